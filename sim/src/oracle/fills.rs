@@ -451,7 +451,13 @@ impl FillOracle {
             return Ok(());
         }
 
-        let Ok(command) = Command::decode(command) else { return Ok(()) };
+        let Ok(command) = Command::decode(command) else {
+            // A sink's own entries delete marks. The oracle `sinks` checks those.
+            if model.table(id.table()).is_some_and(|table| table.schema.sink().is_some()) {
+                region.filled.get_or_insert_default().writes = Some(log_id.index);
+            }
+            return Ok(());
+        };
         let at = At { model, region: id, log_id };
         match command {
             Command::View { change: ViewChange::Attach { legs, view }, .. } if decode_outcome(outcome).is_ok() => {

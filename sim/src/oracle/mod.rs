@@ -31,6 +31,7 @@ mod raft;
 pub(crate) mod reference;
 mod replicas;
 mod scans;
+pub(crate) mod sinks;
 mod sources;
 pub(crate) mod statements;
 mod stored;
@@ -78,6 +79,7 @@ pub const NAMES: &[&str] = &[
     raft::NAME,
     replicas::NAME,
     scans::NAME,
+    sinks::NAME,
     sources::NAME,
     views::NAME,
 ];
@@ -105,7 +107,7 @@ pub(crate) const PARTS: &[&str] =
 
 /// The oracles that need every entry since the cluster was created. A run from stored data lacks the early ones.
 pub const NEED_HISTORY: &[&str] =
-    &[clients::NAME, fills::NAME, indexes::NAME, raft::NAME, scans::NAME, sources::NAME, views::NAME];
+    &[clients::NAME, fills::NAME, indexes::NAME, raft::NAME, scans::NAME, sinks::NAME, sources::NAME, views::NAME];
 
 /// The name of the [`LivenessOracle`].
 pub const LIVENESS: &str = "liveness";

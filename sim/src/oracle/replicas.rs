@@ -193,7 +193,8 @@ fn follows(
         }
         // These take one sequence, after the rows that they remove.
         (Ok(Command::Truncate { .. } | Command::Expire { .. }), Ok(_)) => 1,
-        (Ok(Command::Write { .. } | Command::Feed(_)), Ok(answer)) => answer.rows,
+        // A sink's entry is no `Command`. Its rows delete marks.
+        (Ok(Command::Write { .. } | Command::Feed(_)) | Err(_), Ok(answer)) => answer.rows,
         _ => 0,
     };
     if sequence == before || sequence.0 == before.0 + rows {

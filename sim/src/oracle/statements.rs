@@ -270,9 +270,11 @@ impl Statements {
                     let longest = self.staleness.entry(reader.clone()).or_default();
                     *longest = staleness.max(*longest);
                 }
-                Ok(FullStatement::Base(statement)) => subject(statement).into_iter().for_each(|subject| {
-                    self.at_nodes.entry(subject).or_default().push(ticket);
-                }),
+                Ok(statement) => {
+                    crate::statement::on_storage(statement).and_then(subject).into_iter().for_each(|subject| {
+                        self.at_nodes.entry(subject).or_default().push(ticket);
+                    })
+                }
                 _ => {}
             }
         }

@@ -99,6 +99,7 @@ worded! {
         Volatile = "it depends on time or chance",
         Unordered = "it depends on the order of rows",
         Rounding = "it depends on rounding",
+        LostByBroker = "a broker or a recovery has lost what the sink relies on",
         NotInModel = "its table is not in the model",
         Redefined = "its table was redefined meanwhile",
         TooLarge = "it is too large",

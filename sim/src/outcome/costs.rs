@@ -19,6 +19,8 @@ pub(crate) enum Cost {
     MemoryBytes,
     TimeMs,
     WriteLatencyMs,
+    Messages,
+    RepeatedMessages,
 }
 
 impl Cost {
@@ -36,6 +38,10 @@ impl Cost {
         (Cost::TimeMs, "ms of virtual time"),
         (Cost::WriteLatencyMs, "ms of a median write"),
     ];
+
+    /// Only a phase in which a sink has written to its topic has these.
+    pub const OF_SINKS: [(Cost, &str); 2] =
+        [(Cost::Messages, "messages in topics"), (Cost::RepeatedMessages, "messages that repeat a value")];
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

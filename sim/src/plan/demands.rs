@@ -52,6 +52,7 @@ impl FullStep {
             FullAction::Check(sql) => of_statement(Kind::Reply, sql),
             FullAction::Fault(fault) => Demand::new(Kind::Fault, fault),
             FullAction::Wear(wear) => Demand::new(Kind::Fault, wear),
+            FullAction::Producers(fault) => Demand::new(Kind::Fault, fault),
             FullAction::Ending(part) => Demand::new(Kind::Ending, part),
             FullAction::Sql(_)
             | FullAction::Load(_)

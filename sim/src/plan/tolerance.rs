@@ -20,7 +20,7 @@ use crate::scenario::happened::Happened;
 use crate::scenario::period::Period;
 use crate::scenario::steps::{all_steps, each_step, wear_of};
 use crate::scenario::{FullAction, FullScenario, FullStep, Statement, Unknown, Until};
-use crate::statement::{Kind, facts, kind, without_timeout};
+use crate::statement::{Kind, facts, kind, parse_on_storage, without_timeout};
 
 /// The time that a step without `within` has, unless it retries.
 const USUAL_MS: u64 = 60_000;
@@ -40,7 +40,9 @@ impl FullPlan {
 
     /// Whether a step of the plan starts a fill.
     pub fn has_fill(&self) -> bool {
-        statements(&self.steps).iter().any(|one| matches!(kind(&one.sql), Some(Kind::CreateView | Kind::CreateIndex)))
+        statements(&self.steps)
+            .iter()
+            .any(|one| matches!(kind(&one.sql), Some(Kind::CreateView | Kind::CreateIndex | Kind::CreateSink)))
     }
 
     /// Makes the steps patient, and removes the claims that another fault may legally break.
@@ -178,7 +180,7 @@ fn relax_statement(statement: &mut Statement, can_retry: &impl Fn(&Statement) ->
         statement.unknown = Unknown::Ignore;
         return;
     }
-    if let Ok(sql::Statement::WaitFor { timeout: Some(timeout), .. }) = sql::parse(&statement.sql) {
+    if let Some(sql::Statement::WaitFor { timeout: Some(timeout), .. }) = parse_on_storage(&statement.sql) {
         statement.sql = without_timeout(&statement.sql).to_string();
         statement.within = statement.within.max(Some(Period::ms(timeout.as_millis() as u64)));
     }

@@ -18,8 +18,10 @@ pub(crate) fn text(runs: &[Vec<Phase>], reviewed: &str) -> String {
     let mut text = String::new();
     for (at, Phase { name, .. }) in runs.first().into_iter().flatten().enumerate() {
         text += &format!("phase {name}\n");
-        for (cost, label) in Cost::ALL {
-            let mean = runs.iter().map(|phases| phases[at].costs[&cost] as f64).sum::<f64>() / runs.len() as f64;
+        for (cost, label) in Cost::ALL.into_iter().chain(Cost::OF_SINKS) {
+            let counts = runs.iter().filter_map(|phases| phases[at].costs.get(&cost).copied());
+            let Some(sum) = counts.reduce(u64::saturating_add) else { continue };
+            let mean = sum as f64 / runs.len() as f64;
             let kept = reviewed.get(&(name.as_str(), label)).copied().filter(|old| is_near(*old as f64, mean));
             text += &format!("{:>12} {label}\n", kept.unwrap_or(mean.round() as u64));
         }

@@ -15,6 +15,7 @@ mod places;
 mod replies;
 mod roles;
 mod rules;
+mod sinks;
 mod sources;
 mod stall;
 mod statements;
@@ -396,6 +397,9 @@ impl Listen for Hub {
         self.state().journal.iter_mut().for_each(|journal| journal.record_later(node, event));
         if matches!(event, LaterEvent::ViewGated { .. }) && self.state().knows_history {
             self.check(|state| state.views.on_later_event(event, &state.meta, &state.model, &state.fills));
+        }
+        if self.state().knows_history {
+            self.check(|state| state.checkers.sinks.check_event(now(), &state.model, event));
         }
 
         match event {

@@ -85,6 +85,12 @@ impl Meter {
         }
     }
 
+    /// A broker has stored a sink's batch.
+    pub fn on_messages(&self, all: u64, repeated: u64) {
+        self.change(Cost::Messages, |count| count + all);
+        self.change(Cost::RepeatedMessages, |count| count + repeated);
+    }
+
     pub fn on_write(&self, latency: Duration) {
         if let Some(open) = &mut self.counts().open {
             open.latencies.push(latency);
@@ -93,7 +99,8 @@ impl Meter {
 
     fn change(&self, cost: Cost, change: impl FnOnce(u64) -> u64) {
         if let Some(open) = &mut self.counts().open {
-            open.phase.costs.entry(cost).and_modify(|count| *count = change(*count));
+            let count = open.phase.costs.entry(cost).or_default();
+            *count = change(*count);
         }
     }
 

@@ -6,11 +6,12 @@
 
 use engine::Error;
 use engine::error::Invalid;
-use engine::sql::{Planner, Source, Statement, WaitFor, parse};
+use engine::sql::{Planner, Source, Statement, WaitFor};
 
 use super::clients::Clients;
 use super::steps::{Failed, failed};
 use crate::outcome::Outcome;
+use crate::statement::on_storage;
 
 /// What meta's log says just before a statement is sent.
 pub(super) struct Before {
@@ -43,7 +44,7 @@ impl Before {
     }
 
     fn is_right(&self, clients: &Clients, sql: &str, code: Invalid) -> bool {
-        let Ok(statement) = parse(sql) else { return true };
+        let Some(statement) = engine::sql::parse_full(sql).ok().and_then(on_storage) else { return true };
         let state = clients.hub().state();
         let is_missing = |name: &String| !self.tables.contains(name) || !state.is_published(name);
         let views: Vec<String> = state.views().into_iter().map(|(view, _)| view.name).collect();

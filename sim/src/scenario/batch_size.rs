@@ -10,13 +10,14 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, FunctionArg, FunctionArgExpr, TableFactor, UnaryOperator, Visitor,
 };
-use engine::sql::{Partition, Source, Statement, parse};
+use engine::sql::{Partition, Source, Statement};
 
 use super::progress::Progress;
 use super::steps::all_steps;
 use super::target::Region;
 use super::{FullAction, FullScenario, FullStep, FullWorkloadKind, Rule, Trigger, data};
 use crate::outcome::Outcome;
+use crate::statement::parse_on_storage;
 
 /// Windows of batches that should be left when a leader dies. One may be in flight.
 const WINDOWS_AFTER_A_DEATH: u64 = 3;
@@ -104,7 +105,9 @@ impl Estimate<'_> {
     fn follow(&mut self, steps: &[FullStep]) {
         for step in all_steps(steps) {
             match &step.action {
-                FullAction::Sql(step) => parse(&step.sql).into_iter().for_each(|parsed| self.statement(parsed)),
+                FullAction::Sql(step) => {
+                    parse_on_storage(&step.sql).into_iter().for_each(|parsed| self.statement(parsed))
+                }
                 FullAction::Load(load) => {
                     let (rows, bytes) = data::size(&self.scenario.directory, load).unwrap_or_default();
                     self.add(&load.table, rows, bytes);

@@ -253,11 +253,10 @@ impl Decoder<'_> {
         });
         let err = match engine::sql::parse_full(&numbered) {
             Ok(statement) => {
-                let Some(statement) = statement.base() else { return };
                 if accepted.is_empty() {
-                    self.check_source(sql.span(), statement);
+                    self.check_topic_options(sql.span(), &statement);
                 }
-                return self.makes(statement);
+                return crate::statement::on_storage(statement).iter().for_each(|statement| self.makes(statement));
             }
             Err(err) => err,
         };

@@ -9,7 +9,7 @@ use super::period::Period;
 use super::steps::all_steps;
 use super::{FullAction, FullScenario, FullStep, Trigger, Until, Wait, rule_sql};
 use crate::outcome::line::Line;
-use crate::statement::{Kind, job, kind, parse};
+use crate::statement::{Kind, job, kind, parse_on_storage};
 
 /// A view or an index that a rule names, and that is left at the end.
 struct Fill {
@@ -18,6 +18,7 @@ struct Fill {
     line: u32,
     /// The table of an index.
     table: Option<String>,
+    is_sink: bool,
     is_awaited: bool,
 }
 
@@ -28,6 +29,7 @@ pub(super) fn waits(scenario: &FullScenario) -> Vec<FullStep> {
     let wait = |fill: Fill| {
         let what = match &fill.table {
             Some(table) => format!("INDEX {} ON {}", quote_name(&fill.name), quote_name(table)),
+            None if fill.is_sink => format!("SINK {}", quote_name(&fill.name)),
             None => format!("MATERIALIZED VIEW {}", quote_name(&fill.name)),
         };
         let action = FullAction::Sql(statement(&format!("WAIT FOR {what} TIMEOUT '{timeout}'")));
@@ -65,6 +67,7 @@ fn fills(scenario: &FullScenario) -> Vec<Fill> {
 /// The fill after the last step. None if no step creates it, if it fails, or if a step or a rule may remove it.
 fn follow(scenario: &FullScenario, name: &str, line: u32) -> Option<Fill> {
     let (mut exists, mut table, mut is_awaited) = (false, None, false);
+    let mut is_sink = false;
     for step in all_steps(&scenario.steps) {
         let sql = match &step.action {
             FullAction::Sql(step) if step.error.is_none() => &step.sql,
@@ -74,8 +77,11 @@ fn follow(scenario: &FullScenario, name: &str, line: u32) -> Option<Fill> {
             }
             _ => continue,
         };
-        match parse(sql) {
-            Some(Statement::CreateView(view)) if view.name == name => (exists, table, is_awaited) = (true, None, false),
+        match parse_on_storage(sql) {
+            Some(Statement::CreateView(view)) if view.name == name => {
+                (exists, table, is_awaited) = (true, None, false);
+                is_sink = kind(sql) == Some(Kind::CreateSink);
+            }
             Some(Statement::CreateIndex { name: index, table: of, .. }) if index == name => {
                 (exists, table, is_awaited) = (true, Some(of), false);
             }
@@ -97,7 +103,7 @@ fn follow(scenario: &FullScenario, name: &str, line: u32) -> Option<Fill> {
             exists &= !rule_sql::statements(sql).iter().any(|sql| may_remove(sql, name, table.as_deref()));
         }
     }
-    (exists && !ends_failed(scenario, name)).then(|| Fill { name: name.to_string(), line, table, is_awaited })
+    (exists && !ends_failed(scenario, name)).then(|| Fill { name: name.to_string(), line, table, is_sink, is_awaited })
 }
 
 /// Whether a wait expects the fill to fail, and only queries follow. Another step could heal the view.
@@ -106,7 +112,8 @@ fn ends_failed(scenario: &FullScenario, fill: &str) -> bool {
         |action: &FullAction| matches!(action, FullAction::Sql(step) if kind(&step.sql) == Some(Kind::Query));
     let last = all_steps(&scenario.steps).into_iter().map(|step| &step.action).rfind(|it| !is_query(it));
     let Some(FullAction::Sql(step)) = last else { return false };
-    step.error.as_deref() == Some(Invalid::ViewFailed.code()) && parse(&step.sql).is_some_and(|it| awaits(&it, fill))
+    step.error.as_deref() == Some(Invalid::ViewFailed.code())
+        && parse_on_storage(&step.sql).is_some_and(|it| awaits(&it, fill))
 }
 
 fn awaits(statement: &Statement, fill: &str) -> bool {
@@ -120,7 +127,7 @@ fn may_remove(sql: &str, fill: &str, table: Option<&str>) -> bool {
         is_other_job = name != fill;
         1
     });
-    match parse(&numbered) {
+    match parse_on_storage(&numbered) {
         Some(
             Statement::DropView { name, cascade, .. }
             | Statement::DropTable { name, cascade, .. }

@@ -28,6 +28,7 @@ mod matrix;
 pub(crate) mod overlap;
 pub mod period;
 pub mod position;
+pub(crate) mod producers;
 pub mod progress;
 mod raw;
 mod released;
@@ -249,6 +250,7 @@ pub(crate) enum FullAction {
     Measure(String),
     /// A change of what a disk holds.
     Wear(wear::Wear),
+    Producers(producers::ProducerFault),
 }
 
 /// One SQL statement and what must come of it.

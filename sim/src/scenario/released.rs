@@ -326,7 +326,7 @@ impl From<&Step> for FullStep {
 impl From<&FullStep> for Step {
     fn from(full: &FullStep) -> Step {
         let action = convert_action!(full.action.clone(), FullAction => Action,
-            FullAction::Measure(_) | FullAction::Wear(_) => Action::Sleep(Period::ms(1)),
+            FullAction::Measure(_) | FullAction::Wear(_) | FullAction::Producers(_) => Action::Sleep(Period::ms(1)),
         );
         Step { line: full.id(), action }
     }

@@ -48,8 +48,9 @@ pub(crate) fn of(scenario: &FullScenario, shown: &str, wall: Period) -> BTreeSet
 /// Whether the rules must fire, and nothing keeps the run going after its last fill has started.
 fn ends_at_once(scenario: &FullScenario) -> bool {
     let kind_of = |step: &FullStep| if let FullAction::Sql(one) = &step.action { kind(&one.sql) } else { None };
-    let starts_fill =
-        |step: &FullStep| matches!(kind_of(step), Some(Kind::CreateView | Kind::CreateIndex | Kind::Refill));
+    let starts_fill = |step: &FullStep| {
+        matches!(kind_of(step), Some(Kind::CreateView | Kind::CreateIndex | Kind::CreateSink | Kind::Refill))
+    };
     let waits = |step: &FullStep| {
         matches!(step.action, FullAction::Wait(_) | FullAction::Sleep(_) | FullAction::Join(_) | FullAction::Ending(_))
             || kind_of(step).is_some_and(Kind::is_wait)

@@ -19,7 +19,9 @@ pub(crate) enum Kind {
     CreateTable,
     CreateView,
     CreateIndex,
+    CreateSink,
     DropTable,
+    DropSink,
     DropSource,
     DropView,
     DropIndex,
@@ -34,6 +36,9 @@ pub(crate) enum Kind {
     ControlJob,
     /// PAUSE or RESUME.
     ControlSource,
+    /// PAUSE or RESUME.
+    ControlSink,
+    WaitForSink,
     WaitForFill,
     WaitForSource,
     WaitForCluster,
@@ -106,16 +111,16 @@ impl Kind {
     }
 
     pub fn is_wait(self) -> bool {
-        matches!(self, WaitForFill | WaitForSource | WaitForCluster)
+        matches!(self, WaitForFill | WaitForSource | WaitForSink | WaitForCluster)
     }
 
     pub fn is_create(self) -> bool {
-        matches!(self, CreateTable | CreateView | CreateIndex)
+        matches!(self, CreateTable | CreateView | CreateIndex | CreateSink)
     }
 
     /// CREATE, DROP or ALTER.
     pub fn is_definition(self) -> bool {
-        let is_drop = matches!(self, DropTable | DropSource | DropView | DropIndex);
+        let is_drop = matches!(self, DropTable | DropSource | DropView | DropIndex | DropSink);
         self.is_create() || is_drop || matches!(self, AlterTable | AlterSource | SetReplicas | SetRateLimit | User)
     }
 

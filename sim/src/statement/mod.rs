@@ -4,6 +4,7 @@
 
 pub(crate) mod job;
 mod kind;
+mod sink;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,7 @@ use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 use engine::sql::{AdminVerb, FullStatement, Statement, Written};
 
 pub(crate) use self::kind::Kind;
+pub(crate) use self::sink::{on_storage, parse_on_storage, parse_sink};
 
 /// The functions that depend on time or chance.
 static VOLATILE: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
@@ -60,7 +62,7 @@ pub(crate) struct Clauses {
     relates_rows: bool,
 }
 
-/// None: the engine refuses the text, or it is `SET view_reads`.
+/// None: the engine refuses the text, or only a [`FullStatement`] can hold it.
 pub(crate) fn parse(sql: &str) -> Option<Statement> {
     engine::sql::parse(&job::with_id(sql, |_| 1)).ok()
 }
@@ -69,6 +71,7 @@ pub(crate) fn parse(sql: &str) -> Option<Statement> {
 pub(crate) fn facts(sql: &str) -> Option<Facts> {
     match engine::sql::parse_full(&job::with_id(sql, |_| 1)).ok()? {
         FullStatement::Base(statement) => Some(Facts::of(&statement)),
+        FullStatement::Sink(statement) => Some(Facts::of_sink(statement)),
         other => other.is_setting().then(|| Facts::of_kind(Kind::Setting)),
     }
 }

@@ -13,7 +13,7 @@
 //! | `overlaps`, `activities` | holds an activity open while actions and faults meet it |
 //! | `quorums` | changes the majority of a raft group, round after round |
 //! | `environment`, `outages` | sites, slow CPUs, slow and crowded disks, faults without an end, and latent damage |
-//! | `cuts` | adds consistent reads to a finished walk |
+//! | `sinks`, `cuts` | add a sink or consistent reads to a finished walk |
 //! | `novelties` | uses at once what an action has made |
 //! | `sizes`, `cost` | the few runs with a large table, and the bounds of all others |
 //! | `vary` | changes a stored scenario |
@@ -51,6 +51,7 @@ mod quorums;
 mod replace;
 mod rules;
 mod script;
+mod sinks;
 mod sizes;
 mod sources;
 mod stutter;

@@ -55,7 +55,7 @@ impl Walk {
     }
 
     /// Writes rows of a table or a source, or of one below a view.
-    fn write_to(&mut self, relation: &Relation) {
+    pub(super) fn write_to(&mut self, relation: &Relation) {
         match self.dice.any(&relation.feeders).and_then(|feeder| self.catalog.get(feeder)).cloned() {
             Some(feeder) => self.write_to(&feeder),
             None if relation.is_writable() => self.insert_numbers(&relation.name, [(); 3].map(|()| self.row_number())),

@@ -33,7 +33,7 @@ pub(super) struct Source {
     /// The brokers may have lost what the source needs.
     may_have_gap: bool,
     /// A broker may report offsets from which retention has moved on.
-    was_stale: bool,
+    pub was_stale: bool,
     has_open_transaction: bool,
     is_debezium: bool,
 }
@@ -300,9 +300,9 @@ impl Walk {
         json!({ "schema": { "fields": [{ "field": "after", "fields": [number] }] }, "payload": event })
     }
 
-    fn broker_fault(&mut self, source: &mut Source) {
+    pub(super) fn broker_effect(&self) -> BrokerEffect {
         use BrokerEffect::*;
-        let effect = self.dice.weighted(&[
+        self.dice.weighted(&[
             (MoveLeaders, 6),
             (LoseAnswers, 3),
             (CutAnswers, 5),
@@ -317,7 +317,12 @@ impl Walk {
             (Throttle, 2),
             (Compact, 3),
             (Recreate, 1),
-        ]);
+        ])
+    }
+
+    fn broker_fault(&mut self, source: &mut Source) {
+        use BrokerEffect::*;
+        let effect = self.broker_effect();
         self.inject_broker(source, effect);
         // New messages hide a truncation or a new topic, and leave a stale broker behind.
         if matches!(effect, UncleanElection | Recreate | ChangeId | Stale) && self.dice.percent(70) {
@@ -331,17 +336,22 @@ impl Walk {
         if loses && !source.allows_gaps {
             return self.inject_broker(source, self.dice.pick(&[MoveLeaders, Compact]));
         }
-        let has = |key| effect.keys().contains(&key);
-        let lasts = millis(self.dice.spread(20, if matches!(effect, Down | MoveLeaders) { 3_000 } else { 15_000 }));
-        let lasts = lasts.filter(|_| has("for") && (effect != MoveLeaders || self.dice.percent(40)));
-        let number = (has("number") && self.dice.percent(60)).then(|| self.dice.range(1, source.brokers) as u32);
-        let times = has("times").then(|| self.dice.range(1, 3));
         source.partitions += u64::from(effect == AddPartition);
         source.was_stale |= effect == Stale;
         source.may_have_gap |= loses;
         source.may_have_gap |= effect == Expire && source.was_stale;
         self.note("broker", &effect.to_string());
-        self.inject(Fault::Broker(BrokerFault { effect, topic: None, number, times, lasts }));
+        self.inject(Fault::Broker(self.fault_of_brokers(effect, source.brokers)));
+    }
+
+    pub(super) fn fault_of_brokers(&self, effect: BrokerEffect, brokers: u64) -> BrokerFault {
+        use BrokerEffect::*;
+        let has = |key| effect.keys().contains(&key);
+        let lasts = millis(self.dice.spread(20, if matches!(effect, Down | MoveLeaders) { 3_000 } else { 15_000 }));
+        let lasts = lasts.filter(|_| has("for") && (effect != MoveLeaders || self.dice.percent(40)));
+        let number = (has("number") && self.dice.percent(60)).then(|| self.dice.range(1, brokers) as u32);
+        let times = has("times").then(|| self.dice.range(1, 3));
+        BrokerFault { effect, topic: None, number, times, lasts }
     }
 
     fn wait_for_source(&mut self, source: &mut Source) {

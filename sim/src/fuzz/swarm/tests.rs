@@ -47,7 +47,8 @@ fn every_generated_statement_on_a_table_is_an_intrusion() {
     let others = ["CREATE TABLE", "CREATE SOURCE", "SHOW", "DESCRIBE", "EXPLAIN", "SET", "ADMIN CHECKSUM"];
     for step in (0..400).flat_map(|seed| Walk::of(seed).steps) {
         let FullAction::Sql(crate::scenario::Statement { sql, .. }) = &step else { continue };
-        let is_other = sql.contains(" USER ") || others.iter().any(|start| sql.starts_with(start));
+        let is_other =
+            sql.contains(" USER ") || sql.contains(" SINK ") || others.iter().any(|start| sql.starts_with(start));
         assert!(is_other || overlap::intrusion_of(&step).is_some(), "{sql}");
     }
 }
@@ -87,6 +88,8 @@ fn every_option_message_type_and_fault_is_generated() {
     wanted.extend(StormKind::WORDS.iter().map(|kind| format!("storm:{kind}")));
     wanted.extend(MessageEffect::WORDS.iter().map(|effect| format!("message:every kind {effect}")));
     wanted.extend(BrokerEffect::WORDS.iter().map(|effect| format!("broker:{effect}")));
+    wanted.extend(crate::scenario::producers::ProducerEffect::WORDS.iter().map(|effect| format!("producers:{effect}")));
+    wanted.extend(["wait", "pause", "refill", "drop", "late batch"].map(|action| format!("sink:{action}")));
     wanted.extend(Protocol::WORDS.map(|protocol| format!("client:{protocol}")));
     wanted.extend(["definition", "replica", "partition"].map(|novelty| format!("used at once:{novelty}")));
     wanted.extend(

@@ -45,6 +45,12 @@ pub(super) const DELIVERY: Topic = Topic {
     messages: &["feed", "feed", "feed", "offsets", "append"],
     ..LOGGED
 };
+pub(super) const SINK: Topic = Topic {
+    events: &["SinkResumed", "SinkSending", "SinkSending", "SinkAcknowledged", "SinkRetried"],
+    messages: &["meta", "legs", "view", "absorb", "append"],
+    classes: &["log", "sst"],
+    ..LOGGED
+};
 pub(super) const READ: Topic = Topic {
     events: &["PageRead"],
     messages: &["scan", "scan", "moment", "append"],

@@ -132,6 +132,7 @@ impl Walk {
                 }
                 Some(_) => {}
             }
+            walk.add_sink(seed);
             walk.end();
             walk.bound_pieces();
             walk.add_consistent_reads(seed);

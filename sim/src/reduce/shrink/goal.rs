@@ -164,7 +164,7 @@ impl Goal {
             FullAction::Wait(_) | FullAction::Sleep(_) | FullAction::Measure(_) => {
                 repairs(at) || grounds.needs_faults || grounds.may_lag()
             }
-            FullAction::Fault(_) | FullAction::Wear(_) => grounds.needs_faults,
+            FullAction::Fault(_) | FullAction::Wear(_) | FullAction::Producers(_) => grounds.needs_faults,
             FullAction::Load(load) => !grounds.is_monotone && grounds.relations.contains(&load.table),
             FullAction::Sql(one) => {
                 grounds.is_changed_by(&one.sql) || repairs(at) && kind(&one.sql).is_some_and(Kind::is_wait)

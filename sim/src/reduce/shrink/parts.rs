@@ -60,7 +60,7 @@ impl Size {
                     size.statements += load.rows.map_or(1, |rows| rows.div_ceil(load.batch.max(1)))
                 }
                 FullAction::Fault(fault) => size.add(fault, 1),
-                FullAction::Wear(_) => size.faults += 1,
+                FullAction::Wear(_) | FullAction::Producers(_) => size.faults += 1,
                 FullAction::Repeat { times, steps } => {
                     let once = Size::of_steps(steps);
                     size.faults += once.faults * u64::from(*times);

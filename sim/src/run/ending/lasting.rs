@@ -159,7 +159,7 @@ impl Finale {
                 let has_pause = self.hub.state().views().iter().any(|(_, view)| view.is_paused);
                 let needs_no_node = facts(&one.sql).is_some_and(|facts| match facts.kind {
                     Kind::WaitForFill | Kind::Flush => !has_pause,
-                    Kind::WaitForCluster | Kind::WaitForSource => false,
+                    Kind::WaitForCluster | Kind::WaitForSource | Kind::WaitForSink => false,
                     kind => !kind.is_admin() && !facts.reads_cluster(),
                 });
                 needs_no_node && one.node.is_none() && is_free(&one.client)

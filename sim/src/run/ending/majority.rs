@@ -21,6 +21,7 @@ use engine::types::{LogId, NodeId, RegionId};
 use futures::future::{join, join_all};
 use madsim::time::sleep;
 
+use super::statements::refill;
 use super::{Finale, Ran};
 use crate::oracle::{ClientOracle, Loss, Violation};
 use crate::outcome::account::Skip;
@@ -128,8 +129,8 @@ impl Finale {
                 traffic.dropped.borrow_mut().insert(table.name.clone());
                 format!("DROP {kind} {name} CASCADE")
             }
-            (7, true) => format!("REFILL MATERIALIZED VIEW {name}"),
-            (_, true) => format!("REFILL MATERIALIZED VIEW CONCURRENTLY {name}"),
+            (7, true) => refill(table, ""),
+            (_, true) => refill(table, "CONCURRENTLY "),
             (5, false) => format!("CREATE INDEX {new} ON {name} ({last_column})"),
             (6, false) => format!("TRUNCATE TABLE {name}"),
             (_, false) => {
@@ -229,7 +230,7 @@ impl Finale {
         let mut failed = self.hub.state().views();
         failed.retain(|(table, view)| matches!(view.state, ViewState::Failed(_)) && !table.is_hidden());
         for (view, _) in failed.iter().filter(|(_, view)| view.rate_limit.is_none()) {
-            self.execute(&format!("REFILL MATERIALIZED VIEW {}", quoted(&view.name))).await?;
+            self.execute(&refill(view, "")).await?;
         }
 
         for table in self.tables().iter().filter(|table| table.schema.source().is_none()) {

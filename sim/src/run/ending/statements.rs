@@ -178,6 +178,14 @@ impl Finale {
     }
 }
 
+/// The statement that fills a view or a sink again. For a view, `how` precedes its name.
+pub(super) fn refill(view: &TableDef, how: &str) -> String {
+    match view.schema.sink() {
+        Some(_) => format!("REFILL SINK {} WITH (reuse_topic = true)", quoted(&view.name)),
+        None => format!("REFILL MATERIALIZED VIEW {how}{}", quoted(&view.name)),
+    }
+}
+
 fn appends(table: &TableDef) -> bool {
     table.schema.options().merge_mode == MergeMode::Append
 }

@@ -9,6 +9,7 @@ use engine::meta::view::ViewState;
 use engine::types::{RegionId, TableId};
 
 use super::judge::Watch;
+use super::statements::refill;
 use super::{Finale, POLL, late};
 use crate::outcome::Outcome;
 use crate::outcome::account::Skip;
@@ -183,7 +184,7 @@ impl Finale {
         views.retain(|one| one.view.as_ref().is_some_and(|view| view.rate_limit.is_none()));
         if let Some(view) = views.get(self.draw(views.len())) {
             let how = ["", "CONCURRENTLY "][self.draw(2)];
-            self.execute(&format!("REFILL MATERIALIZED VIEW {how}{}", quoted(&view.name))).await?;
+            self.execute(&refill(view, how)).await?;
         }
         Ok(())
     }

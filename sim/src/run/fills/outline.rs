@@ -8,7 +8,7 @@ use crate::plan::FullPlan;
 use crate::scenario::fault::Fault;
 use crate::scenario::rule_sql::statements;
 use crate::scenario::{FullAction, FullStep, FullWorkloadKind, Rule, Trigger, Unknown, Until};
-use crate::statement::{Facts, Kind, parse};
+use crate::statement::{Facts, Kind, parse, parse_on_storage};
 
 pub(super) struct Outline<'a> {
     pub steps: Vec<Item<'a>>,
@@ -259,7 +259,7 @@ pub(super) fn replaced_views(plan: &FullPlan) -> BTreeSet<String> {
 }
 
 pub(super) fn of_statement(sql: &str, start: Option<String>, may_fail: bool) -> Option<Item<'static>> {
-    let statement = parse(sql)?;
+    let statement = parse_on_storage(sql)?;
     let facts = Facts::of(&statement);
     match statement {
         Statement::Flush { .. } => (start.is_none() && !may_fail).then_some(Item::Flush),

@@ -83,7 +83,10 @@ impl Snapshot {
         let objects: Vec<&[FillId]> = ids.chunk_by(|a, b| journal.object(*a) == journal.object(*b)).collect();
         for of_object in objects {
             // The last stage is the view itself.
-            let (kind, ending) = match of_object[of_object.len() - 1].subject {
+            let subject = of_object[of_object.len() - 1].subject;
+            let is_sink = |view| state.model.table(view).is_some_and(|table| table.schema.sink().is_some());
+            let (kind, ending) = match subject {
+                Subject::View(leg) if is_sink(leg.view) => ("sink", state.ending_of_view(leg.view)),
                 Subject::View(leg) => ("view", state.ending_of_view(leg.view)),
                 Subject::Index(index) => ("index", state.ending_of_index(of_object[0].source.table(), index)),
             };
@@ -109,7 +112,15 @@ impl Snapshot {
                 }
             }
 
-            let end = ending.text(kind == "view");
+            let end = match subject {
+                Subject::View(leg) if kind == "sink" && ending == Ending::Right => {
+                    match state.sinks().is_topic_current(leg.view) {
+                        true => "ready, and its topic ends with the feeder's row for each key",
+                        false => "ready, and its topic lacks some of the feeder's changes",
+                    }
+                }
+                _ => ending.text(kind != "index"),
+            };
             self.former.extend([format!("{title}: {end}"), String::new()]);
             if is_listed {
                 let end = if has_rows { end } else { "not followed, because the run starts from stores" };

@@ -1,7 +1,7 @@
 //! Reports to the run's [account](crate::outcome::account).
 
 use super::{Hub, State};
-use crate::oracle::{CUTS, RESULTS, ViewOracle};
+use crate::oracle::{CUTS, RESULTS, ViewOracle, sinks};
 use crate::outcome::account::{Account, Demand, Need, Skip};
 use crate::outcome::cause::Failed;
 use crate::outcome::full::FailedCheck;
@@ -33,6 +33,7 @@ impl State {
         *account.entry(&Demand::oracle(RESULTS)) = self.checkers.statements.tally().entry();
         *account.entry(&Demand::oracle(CUTS)) = self.views.checked_cuts();
         account.entry(&Demand::oracle(ViewOracle::NAME)).skip(Skip::Uncomputable, self.views.uncomputable);
+        account.entry(&Demand::oracle(sinks::NAME)).skip(Skip::LostByBroker, self.sinks().excused());
 
         for (name, checks) in self.evaluations() {
             let demand = Demand::oracle(&name);

@@ -20,6 +20,7 @@ use crate::oracle::model::Model;
 use crate::oracle::order::Order;
 use crate::oracle::placement::Placement;
 use crate::oracle::promises::Promises;
+use crate::oracle::sinks::Sinks;
 use crate::oracle::statements::Statements;
 use crate::oracle::{
     Contents, Context, FillOracle, LivenessOracle, Notice, Oracle, RaftOracle, ReplicaOracle, Violation,
@@ -44,6 +45,7 @@ pub(super) struct Checkers {
     order: Order,
     availability: Availability,
     pub(super) copies: Copies,
+    pub(super) sinks: Sinks,
     /// What the ending did and skipped.
     ending_features: BTreeSet<String>,
     /// The time of the first check that views are up to date, and the sequences that their feeders had then.
@@ -81,7 +83,7 @@ macro_rules! register {
 register! {
     images, checkers.raft, checkers.replicas, sources, indexes, fills, views, clients, scans, checkers.liveness,
     checkers.placement, checkers.damage, checkers.promises, checkers.statements, checkers.leaks, checkers.availability,
-    checkers.order, checkers.copies
+    checkers.order, checkers.copies, checkers.sinks
 }
 
 impl State {
@@ -133,6 +135,9 @@ impl State {
         // A source that rightly stores no row still shows something.
         let needs_no_scan = are_rows_gone || !contents.rows && !self.source_regions().is_empty();
         idle.retain(|oracle| !(self.is_exempt(oracle) || needs_no_scan && oracle == self.scans.name()));
+        // The messages of a sink need no reader.
+        let has_sink = self.model.tables().any(|table| table.schema.sink().is_some());
+        idle.retain(|oracle| !(has_sink && self.source_regions().is_empty() && oracle == self.sources.name()));
         idle.sort_unstable();
         idle
     }
@@ -232,6 +237,7 @@ impl State {
             }
         }
         self.checkers.due = Some((since, due));
+        let behind = behind.or_else(|| self.sink_lag(excused));
         if behind.is_some() || !excused.is_empty() {
             return behind;
         }

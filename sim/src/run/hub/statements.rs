@@ -25,6 +25,7 @@ impl Hub {
         let ticket = state.knows_history.then(|| state.checkers.statements.begin(now(), client, node, sql));
         if let Some(ticket) = ticket {
             state.views.begin_statement(ticket, sql, &state.meta, &state.model, &state.fills);
+            state.sinks().begin_statement(ticket, now(), sql);
         }
         Followed { hub: self.clone(), ticket }
     }
@@ -84,6 +85,7 @@ impl Followed {
             let scene =
                 Scene { now: now(), model: &state.model, meta: &state.meta, reference: state.views.reference() };
             let answered = state.checkers.statements.answer(ticket, answer, &scene);
+            let answered = answered.and(state.sinks().end_statement(ticket, now(), answer.is_ok()));
             answered.and(state.views.end_statement(ticket, answer.is_ok(), &state.meta, &state.model, &state.fills))
         });
     }

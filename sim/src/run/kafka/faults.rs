@@ -59,6 +59,9 @@ impl Kafka {
         state.silent.clear();
         state.stale.clear();
         state.throttle = None;
+        state.mishaps.clear();
+        state.size_limit = None;
+        self.0.calms.send_replace(());
         state
             .topics
             .values_mut()
@@ -142,6 +145,7 @@ impl Kafka {
             stale.clear();
             topic.id += 1 << 64;
             hub.sources.created(name, topic.id);
+            hub.sinks().record_topic(name);
         } else if matches!(effect, BrokerEffect::UncleanElection | BrokerEffect::Compact) {
             hub.sources.keep_version(name);
         }
@@ -180,6 +184,7 @@ impl Kafka {
                 }
                 _ => effect == BrokerEffect::ChangeId,
             };
+            hub.sinks().record_end(name, number, partition.log.end());
         }
         has_changed
     }

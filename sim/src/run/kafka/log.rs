@@ -8,6 +8,7 @@ use flate2::write::GzEncoder;
 use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::records::{Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType};
 
+use super::producers::Producers;
 use crate::scenario::kafka::{Message, Transaction};
 
 /// A transaction takes the first idle producer from this one on. So only markers tell its transactions apart.
@@ -24,6 +25,7 @@ const RECORD_COUNT_AT: usize = 57;
 pub(super) struct Log {
     /// The oldest offset that can be fetched. It may be in the middle of a batch.
     pub start: u64,
+    pub producers: Producers,
     batches: Vec<Batch>,
     /// In the order of their first offsets.
     transactions: Vec<Span>,
@@ -109,6 +111,11 @@ impl Log {
         self.close(self.transactions.len() - 1, state)
     }
 
+    /// Appends a batch that a client has sent.
+    pub fn append_batch(&mut self, messages: Vec<engine::kafka::Message>) {
+        self.push(Batch { messages, ..Batch::default() });
+    }
+
     /// Gives the batches after `offset` to the open transactions that `draw` picks, by an offset and their number.
     ///
     /// All open transactions end alike, so this changes neither an offset nor a result.
@@ -145,6 +152,7 @@ impl Log {
         let epoch = self.epoch() + 1;
         self.batches.retain(|batch| batch.end() <= end);
         self.transactions.retain(|span| span.first < end);
+        self.producers.truncate(end);
         self.epochs.retain(|(_, first)| *first < end);
         self.epochs.push((epoch, end));
     }

@@ -1,17 +1,23 @@
 //! The simulated Kafka cluster. The nodes reach it over the simulated network, with the shipped client and Kafka's own bytes.
 //!
-//! Producers append to its logs directly, and the oracle `sources` is told of each change.
+//! A scenario's producers append to its logs directly. The oracles `sources` and `sinks` are told of each change.
 //! The brokers share the controller's state, except that a stale broker serves an old copy of it.
 //!
 //! | module | job |
 //! |---|---|
 //! | `log` | the record batches of a partition; pure |
-//! | `serve` | the protocol |
+//! | `serve`, `produce` | the protocol of consumers, and that of producers |
+//! | `producers` | the checks of epochs and sequence numbers; pure |
+//! | `exchanges` | the requests that this broker and Apache Kafka must answer alike |
 //! | `faults` | the `broker` fault |
 //! | `rows` | the message that a row of a source comes from; pure |
 
+#[cfg(test)]
+mod exchanges;
 mod faults;
 mod log;
+mod produce;
+mod producers;
 mod rows;
 mod serve;
 
@@ -32,6 +38,7 @@ use super::hub::Hub;
 use crate::draw::Draws;
 use crate::net::SimNet;
 use crate::scenario::kafka::{self, BROKER, Message, Produce};
+use crate::scenario::producers::ProducerFault;
 
 /// The host of broker 1 has the next number.
 pub(super) const HOSTS: NodeId = NodeId(2_000);
@@ -53,6 +60,8 @@ struct Shared {
     state: Mutex<State>,
     /// Wakes the fetches that wait.
     changed: watch::Sender<()>,
+    /// Releases the batches that a fault delays.
+    calms: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -69,6 +78,11 @@ struct State {
     /// What happens to the next answers.
     spoilers: VecDeque<Spoiler>,
     fetch_delay: Option<serve::FetchDelay>,
+    /// What happens to the next Produce requests.
+    mishaps: VecDeque<(ProducerFault, Credit)>,
+    size_limit: Option<produce::SizeLimit>,
+    /// The number of ids that producers have got.
+    producer_ids: i64,
 }
 
 #[derive(Clone)]
@@ -90,12 +104,13 @@ struct Partition {
 impl Kafka {
     /// Creates the topics and starts the brokers.
     pub(super) fn start(wanted: &kafka::Kafka, net: SimNet, hub: Hub, draws: Draws) -> Kafka {
-        let (state, changed) = (Mutex::default(), watch::Sender::new(()));
-        let kafka = Kafka(Arc::new(Shared { brokers: wanted.brokers, net, hub, draws, state, changed }));
+        let (state, changed, calms) = (Mutex::default(), watch::Sender::new(()), watch::Sender::new(()));
+        let kafka = Kafka(Arc::new(Shared { brokers: wanted.brokers, net, hub, draws, state, changed, calms }));
         for (id, (name, partitions)) in (1..).zip(&wanted.topics) {
             let topic = Topic { id, keyed_partitions: *partitions, partitions: Vec::new() };
             kafka.state().topics.insert(name.clone(), topic);
             kafka.0.hub.state().sources.created(name, id);
+            kafka.0.hub.state().sinks().record_topic(name);
             (0..*partitions).for_each(|_| kafka.add_partition(name));
         }
         (1..=wanted.brokers).for_each(|broker| kafka.boot(broker));
@@ -137,6 +152,7 @@ impl Kafka {
                 });
             }
             self.0.hub.state().sources.produced(name, number, appended, log.stable());
+            self.0.hub.state().sinks().record_write(name);
         }
         self.0.changed.send_replace(());
         Ok(())

@@ -53,7 +53,7 @@ impl Kafka {
         loop {
             let mut request = vec![0; stream.read_u32().await? as usize];
             stream.read_exact(&mut request).await?;
-            let (answer, muted) = self.answer(broker, request.into()).await;
+            let Some((answer, muted)) = self.answer(broker, request.into()).await else { continue };
             if self.state().silent.contains(&broker) {
                 continue;
             }
@@ -68,27 +68,22 @@ impl Kafka {
         }
     }
 
-    /// The answer, and how long the connection is ignored after it.
-    async fn answer(&self, broker: u32, mut request: Bytes) -> (Bytes, Option<Duration>) {
+    /// The answer, and how long the connection is ignored after it. None: there is no answer.
+    async fn answer(&self, broker: u32, mut request: Bytes) -> Option<(Bytes, Option<Duration>)> {
         let header = decode_request_header_from_buffer(&mut request).expect("the client sends a valid header");
         let throttle = self.state().throttle.take_if(|_| header.request_api_key == ApiKey::Fetch as i16);
         if let Some((muted, credit)) = throttle {
             credit();
             let empty =
                 FetchResponse::default().with_throttle_time_ms(muted.as_millis().try_into().unwrap_or(i32::MAX));
-            return (framed(&header, &empty), Some(muted));
+            return Some((framed(&header, &empty), Some(muted)));
         }
         let answer = match ApiKey::try_from(header.request_api_key) {
-            Ok(ApiKey::ApiVersions) => framed(&header, &versions(broker)),
-            Ok(ApiKey::Metadata) => framed(&header, &self.state().metadata(broker, &decoded(&header, request))),
-            Ok(ApiKey::ListOffsets) => framed(&header, &self.state().offsets(broker, &decoded(&header, request))),
-            Ok(ApiKey::OffsetForLeaderEpoch) => {
-                framed(&header, &self.state().epoch_ends(broker, &decoded(&header, request)))
-            }
             Ok(ApiKey::Fetch) => framed(&header, &self.fetch(broker, &decoded(&header, request)).await),
-            other => panic!("the client sends {other:?}, which the broker has not offered"),
+            Ok(ApiKey::Produce) => framed(&header, &self.receive_batches(broker, &decoded(&header, request)).await?),
+            _ => self.state().answer(broker, &header, request),
         };
-        (answer, None)
+        Some((answer, None))
     }
 
     /// Waits until there is a message or an error, or until the request's time is over.
@@ -117,6 +112,20 @@ impl Kafka {
 }
 
 impl State {
+    /// The answer without waits, faults and oracles.
+    pub(super) fn answer(&mut self, broker: u32, header: &RequestHeader, request: Bytes) -> Bytes {
+        match ApiKey::try_from(header.request_api_key) {
+            Ok(ApiKey::ApiVersions) => framed(header, &versions(broker)),
+            Ok(ApiKey::Metadata) => framed(header, &self.metadata(broker, &decoded(header, request))),
+            Ok(ApiKey::ListOffsets) => framed(header, &self.offsets(broker, &decoded(header, request))),
+            Ok(ApiKey::OffsetForLeaderEpoch) => framed(header, &self.epoch_ends(broker, &decoded(header, request))),
+            Ok(ApiKey::Fetch) => framed(header, &self.fetch(broker, &decoded(header, request))),
+            Ok(ApiKey::InitProducerId) => framed(header, &self.new_producer_id()),
+            Ok(ApiKey::Produce) => framed(header, &self.store_batches(broker, &decoded(header, request)).0),
+            other => panic!("the client sends {other:?}, which the broker has not offered"),
+        }
+    }
+
     fn metadata(&self, asked_broker: u32, request: &MetadataRequest) -> MetadataResponse {
         let broker = |number: &u32| {
             let described = MetadataResponseBroker::default().with_node_id(BrokerId(*number as i32));
@@ -219,7 +228,7 @@ impl State {
     }
 
     /// The log of a partition that `broker` believes it leads in `epoch`. A negative epoch is not checked.
-    fn led(&self, broker: u32, topic: &str, partition: i32, epoch: i32) -> Result<&Log, ResponseError> {
+    pub(super) fn led(&self, broker: u32, topic: &str, partition: i32, epoch: i32) -> Result<&Log, ResponseError> {
         match self.topic(broker, topic).and_then(|topic| topic.partitions.get(partition as usize)) {
             Some(partition) if epoch > partition.log.epoch() => Err(ResponseError::UnknownLeaderEpoch),
             Some(partition) if (0..partition.log.epoch()).contains(&epoch) => Err(ResponseError::FencedLeaderEpoch),
@@ -254,6 +263,8 @@ fn versions(broker: u32) -> ApiVersionsResponse {
         (ApiKey::ListOffsets, 1, 4),
         (ApiKey::Fetch, 4, 10),
         (ApiKey::OffsetForLeaderEpoch, 2, 3),
+        (ApiKey::InitProducerId, 0, 1),
+        (ApiKey::Produce, 3, 7),
     ];
     let api = |(key, least, most): (ApiKey, i16, i16)| {
         ApiVersion::default().with_api_key(key as i16).with_min_version(least).with_max_version(most)

@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
-use engine::sql::Statement;
+use engine::sql::{FullStatement, SinkStatement, SinkVerb, Statement};
 
 use super::{Decoder, Node};
 use crate::scenario::kafka::{BROKER, Kafka, Produce};
 use crate::scenario::position::{among, one_of};
+use crate::scenario::producers::ProducerFault;
 use crate::scenario::raw::in_range;
 
 const NO_KAFKA: &str = "expected a Kafka cluster, like `kafka = { topics = { orders = 3 } }` in [cluster]";
@@ -27,16 +28,28 @@ impl Decoder<'_> {
         self.decoded(raw)
     }
 
+    pub(super) fn producers(&mut self, raw: &Node) -> Option<ProducerFault> {
+        if self.cluster.kafka.is_none() {
+            self.source.wrong(raw.span(), NO_KAFKA);
+        }
+        let fault: ProducerFault = self.decoded(raw)?;
+        self.source.take(raw.span(), fault.check().map(|()| fault))
+    }
+
     pub(super) fn check_broker(&mut self, raw: &Node) {
         let Some(kafka) = &self.cluster.kafka else { return self.source.wrong(raw.span(), NO_KAFKA) };
         self.source.take(raw.at("number"), in_range(raw.get("number").unwrap_or(1), 1, kafka.brokers.into()));
         raw.child("topic").into_iter().for_each(|topic| self.check_topic(topic.span(), topic.text()));
     }
 
-    /// Checks that a CREATE SOURCE names the scenario's broker and one of its topics.
-    pub(super) fn check_source(&mut self, span: Range<usize>, statement: &Statement) {
-        let Statement::CreateTable(table) = statement else { return };
-        for (option, value) in table.options.iter().filter(|_| table.source.is_some()) {
+    /// Checks that a new source or sink names the scenario's broker and one of its topics.
+    pub(super) fn check_topic_options(&mut self, span: Range<usize>, statement: &FullStatement) {
+        let options = match statement {
+            FullStatement::Base(Statement::CreateTable(table)) if table.source.is_some() => &table.options,
+            FullStatement::Sink(SinkStatement { verb: SinkVerb::Create(sink), .. }) => &sink.options,
+            _ => return,
+        };
+        for (option, value) in options {
             match option.as_str() {
                 "broker" if value != BROKER => self.source.wrong(span.clone(), one_of("a broker", value, &[BROKER])),
                 "topic" => self.check_topic(span.clone(), value),

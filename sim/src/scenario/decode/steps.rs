@@ -63,6 +63,7 @@ impl Decoder<'_> {
             "corrupt" | "crowd" | "slow_cpu" => {
                 self.build(verb, with(Table::new(), verb.key.name, verb.value()?)).map(FullAction::Wear)
             }
+            "producers" => self.producers(verb).map(FullAction::Producers),
             "repeat" => self.repeat(step),
             _ => self.fault(step, verb).map(FullAction::Fault),
         }

@@ -10,7 +10,8 @@ use engine::catalog::{CreateTable, TableDef, columns};
 use engine::error::Invalid;
 use engine::protocol::cluster::ClusterChange;
 use engine::sql::{
-    self, Budget, Change, Evaluator, Insert, JobVerb, Planner, Source, Statement, Tables, WaitFor, suggest,
+    self, Budget, Change, Evaluator, FullStatement, Insert, JobVerb, Planner, SinkVerb, Source, Statement, Tables,
+    WaitFor, suggest,
 };
 use engine::types::{Alteration, Column, MergeMode, Schema, TableId, Timestamp};
 use engine::{Error, Result};
@@ -126,6 +127,25 @@ impl<'a> Catalog<'a> {
     }
 
     /// What the statement would do now, or why the engine would refuse it.
+    pub(super) fn plan_full(&self, statement: &FullStatement) -> Result<Effect> {
+        let FullStatement::Sink(about) = statement else {
+            return statement.base().map_or(Ok(Effect::Unknown), |statement| self.plan(statement));
+        };
+        let planned = match &about.verb {
+            SinkVerb::Create(sink) => match self.table(&sink.feeder)? {
+                Some(feeder) => self.create(sink.resolve(feeder, &self.evaluator())?)?,
+                None => None,
+            },
+            SinkVerb::Drop { if_exists: true, .. } => None,
+            _ if self.table(&about.name)?.is_some_and(|table| table.schema.sink().is_none()) => {
+                return refuse(Invalid::UnknownTable, format!("{} is not a sink", about.name));
+            }
+            SinkVerb::Drop { .. } => self.drop_table(&about.name, false, false)?,
+            _ => None,
+        };
+        Ok(planned.unwrap_or(Effect::Unknown))
+    }
+
     pub(super) fn plan(&self, statement: &Statement) -> Result<Effect> {
         let planned =
             match statement {

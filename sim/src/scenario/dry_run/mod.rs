@@ -16,6 +16,7 @@ use engine::sql::{self, Planner};
 
 use super::answer::{Answer, check_types};
 use super::{FullCluster, Load, Statement, Unknown, data, job};
+use crate::statement::{on_storage, parse_on_storage};
 use catalog::{Catalog, Effect, Limits};
 
 /// The planner recurses over a statement, and the engine's limit on its depth assumes this much stack.
@@ -77,9 +78,7 @@ fn replay(tasks: &[Task], limits: Limits, directory: &Path) -> Findings {
     let mut catalog = Catalog::new(&planner, limits);
     for task in tasks {
         match task {
-            Task::Anytime(text) => {
-                sql::parse(&job::with_id(text, |_| 1)).iter().for_each(|statement| catalog.may_change(statement))
-            }
+            Task::Anytime(text) => parse_on_storage(text).iter().for_each(|statement| catalog.may_change(statement)),
             Task::Churn(prefix) => catalog.forget_all_beginning_with(prefix),
             _ => {}
         }
@@ -106,7 +105,7 @@ fn replay(tasks: &[Task], limits: Limits, directory: &Path) -> Findings {
     for (at, task) in tasks.iter().enumerate().filter(|_| replay.catalog.has_only_grown()) {
         if let Task::Anytime(text) | Task::WithNulls(text) = task
             && let Err(err) =
-                sql::parse(&job::with_id(text, |_| 1)).and_then(|statement| replay.catalog.plan(&statement))
+                sql::parse_full(&job::with_id(text, |_| 1)).and_then(|statement| replay.catalog.plan_full(&statement))
             && !(matches!(task, Task::WithNulls(_)) && err.code() == engine::error::Invalid::NotNull.code())
         {
             replay.findings.insert(at, refused(&err));
@@ -126,7 +125,7 @@ struct Replay<'a> {
 
 impl Replay<'_> {
     fn statement(&mut self, step: &Statement) -> Result<(), String> {
-        let Ok(statement) = sql::parse(&job::with_id(&step.sql, |_| 1)) else { return Ok(()) };
+        let Ok(full) = sql::parse_full(&job::with_id(&step.sql, |_| 1)) else { return Ok(()) };
         let answers = step.answers();
         // A statement that is refused as invalid has no effect.
         let invalid_codes = Error::CODES.iter().take_while(|code| **code != "not_leader");
@@ -135,7 +134,8 @@ impl Replay<'_> {
             return Ok(());
         }
         let may_fail = answers.iter().any(|answer| answer.error.is_some());
-        let planned = if may_fail { Ok(Effect::Unknown) } else { self.catalog.plan(&statement) };
+        let planned = if may_fail { Ok(Effect::Unknown) } else { self.catalog.plan_full(&full) };
+        let Some(statement) = on_storage(full) else { return planned.map(drop).map_err(|err| refused(&err)) };
         let is_certain = !may_fail && step.start.is_none() && step.unknown != Unknown::Ignore;
         if Catalog::is_changed_by(&statement) {
             self.started.clear();

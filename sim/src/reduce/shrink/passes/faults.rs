@@ -37,7 +37,9 @@ enum Origin {
 pub fn without_faults(scenario: &FullScenario) -> FullScenario {
     let mut calm = FullScenario { storms: Vec::new(), ..scenario.clone() };
     calm.rules.retain(|drawn| matches!(drawn.rule.fault, Fault::Sql(_)));
-    retain_steps(&mut calm.steps, &|step| !matches!(step.action, FullAction::Fault(_) | FullAction::Wear(_)));
+    retain_steps(&mut calm.steps, &|step| {
+        !matches!(step.action, FullAction::Fault(_) | FullAction::Wear(_) | FullAction::Producers(_))
+    });
     if calm != *scenario {
         let waits = |action: &FullAction| {
             matches!(action, FullAction::Wait(Wait { until: Until::Event(_) | Until::Fired(_) | Until::Down(_), .. }))
