@@ -4,15 +4,24 @@ import os
 import pathlib
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 
 
 def free_ports(count):
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
+    """On Linux the ports stay reserved until this process ends. Otherwise another program can take one while its server is down."""
+    sockets = [socket.socket() for _ in range(count)]
+    for one in sockets:
+        # A server with this option can bind beside a socket that does not listen.
+        one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        one.bind(("127.0.0.1", 0))
     ports = [one.getsockname()[1] for one in sockets]
     for one in sockets:
-        one.close()
+        if sys.platform == "linux":
+            one.detach()
+        else:
+            one.close()
     return ports
 
 
