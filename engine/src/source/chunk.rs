@@ -35,6 +35,8 @@ struct Covered {
     rows: Vec<(u32, u64, Op)>,
     /// The cause for each message that could not be decoded.
     skipped: BTreeMap<(u32, u64), String>,
+    /// The report for each message that was applied despite a doubt.
+    doubted: BTreeMap<(u32, u64), String>,
 }
 
 /// A complete chunk, split by region.
@@ -62,6 +64,12 @@ impl Chunk {
     pub fn skip(&mut self, partition: u32, offset: u64, cause: &str) {
         self.bytes += cause.len() as u64;
         self.covered.skipped.insert((partition, offset), format!("skipped offset {offset}: {cause}"));
+    }
+
+    /// Notes a message whose rows may leave the table different from the upstream one.
+    pub fn doubt(&mut self, partition: u32, offset: u64, doubt: &str) {
+        self.bytes += doubt.len() as u64;
+        self.covered.doubted.insert((partition, offset), format!("applied offset {offset}, but {doubt}"));
     }
 
     /// Declares that the chunk holds every message of `offsets`. They continue the partition's earlier ones.
@@ -113,7 +121,7 @@ impl Rows {
 
     /// What `region` lacks of the chunk, if it is at `stored`. None: it has everything.
     pub fn share(&self, region: RegionId, stored: &Offsets) -> Result<Option<Delivery>> {
-        let Covered { ranges, rows, skipped, .. } = &self.covered;
+        let Covered { ranges, rows, skipped, doubted, .. } = &self.covered;
         let mut spans = Vec::new();
         for &(partition, Range { start, end: to }) in ranges {
             let Some(from) = stored.next(partition).filter(|from| *from >= start) else {
@@ -121,9 +129,11 @@ impl Rows {
                 return Err(Error::invalid(Invalid::Mismatch, message));
             };
             if from < to {
-                let mut causes = skipped.range((partition, from)..(partition, to)).map(|(_, cause)| cause);
-                let skipped = causes.clone().count() as u64;
-                spans.push(Span { partition, from, to, skipped, last_skipped: causes.next_back().cloned() });
+                let messages = (partition, from)..(partition, to);
+                let reports = skipped.range(messages.clone()).chain(doubted.range(messages.clone()));
+                let last_skipped = reports.max().map(|(_, report)| report.clone());
+                let skipped = skipped.range(messages).count() as u64;
+                spans.push(Span { partition, from, to, skipped, last_skipped });
             }
         }
         if spans.is_empty() {

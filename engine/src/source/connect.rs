@@ -37,6 +37,12 @@ const UNAVAILABLE: [&str; 8] = [
 const ZERO_TEXTS: [&str; 7] =
     ["", "AA==", "{}", "00000000-0000-0000-0000-000000000000", "1970-01-01", "00:00:00", "1970-01-01T00:00:00"];
 
+/// What Debezium sends for PostgreSQL's dates `-infinity` and `infinity`.
+const INFINITE_DAYS: [i64; 2] = [-2_147_472_691, 2_146_033_979];
+
+/// An infinite timestamp has at least this magnitude. The exact count depends on its sign and its unit.
+const INFINITE_COUNT_MIN: u64 = 9_223_372_036_825_200_000;
+
 /// A JSON value with its schema, if the message has one.
 pub(super) struct Typed<'a> {
     pub document: Document<'a>,
@@ -200,7 +206,8 @@ fn is_zero(value: &Json) -> bool {
             (whole == "0" || ZERO_TEXTS.contains(&whole)) && fraction.trim_matches(['0', 'Z']).is_empty()
         }
         Json::Array(items) => items.is_empty(),
-        Json::Object(fields) => fields.values().all(is_zero),
+        // The bytes of a geometry are never all zero.
+        Json::Object(fields) => fields.iter().all(|(name, value)| name == "wkb" || is_zero(value)),
     }
 }
 
@@ -224,7 +231,10 @@ fn decimal(json: &str, scale: i16) -> Option<String> {
 
 /// The text of a date or a time. None: `kind` is no such type. `Some(None)`: the count is out of range.
 fn temporal(kind: &str, count: i64) -> Option<Option<String>> {
+    let infinity = || Some(if count < 0 { "-infinity" } else { "infinity" }.to_string());
     Some(match kind {
+        "Date" if INFINITE_DAYS.contains(&count) => infinity(),
+        "Timestamp" | "MicroTimestamp" if count.unsigned_abs() >= INFINITE_COUNT_MIN => infinity(),
         "Date" => i32::try_from(count).ok().and_then(date32_to_datetime).map(|time| time.date().to_string()),
         "Timestamp" => timestamp_ms_to_datetime(count).map(|time| time.to_string()),
         "MicroTimestamp" => timestamp_us_to_datetime(count).map(|time| time.to_string()),

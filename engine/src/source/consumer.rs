@@ -157,8 +157,13 @@ impl<'a> Consumer<'a> {
             };
             let epoch = messages.origin().map(|(number, since)| Epoch { number, since });
             for message in batch {
-                match self.decoder.rows(partition, &message) {
-                    Ok(rows) => rows.into_iter().for_each(|row| self.chunk.push(partition, message.offset, row)),
+                match self.decoder.rows_and_doubt(partition, &message) {
+                    Ok((rows, doubt)) => {
+                        rows.into_iter().for_each(|row| self.chunk.push(partition, message.offset, row));
+                        if let Some(doubt) = doubt {
+                            self.chunk.doubt(partition, message.offset, &doubt);
+                        }
+                    }
                     Err(cause) if self.reader.source.on_error == OnError::Skip => {
                         self.chunk.skip(partition, message.offset, &cause);
                     }

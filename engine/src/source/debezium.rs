@@ -2,6 +2,7 @@
 
 use super::connect::Typed;
 use super::json::Document;
+use super::key::Key;
 use crate::types::{PathStep, Selector};
 
 /// The fields of the envelope. A path that starts with another name is a path in the row.
@@ -11,6 +12,7 @@ const ENVELOPE: [&str; 8] = ["before", "after", "op", "source", "transaction", "
 pub(super) struct Change<'a> {
     pub is_delete: bool,
     pub is_update: bool,
+    pub is_insert: bool,
     /// None: the connector has unwrapped the event, so the value is just the row.
     envelope: Option<Typed<'a>>,
     before: Option<Typed<'a>>,
@@ -40,8 +42,10 @@ impl<'a> Change<'a> {
         let has_source = text("source").is_some_and(|json| json.starts_with('{'));
         let Some(op) = text("op").filter(|_| has_images || has_source) else {
             let is_delete = text("__deleted") == Some("true") || text("__op") == Some("d");
+            let is_update = text("__op") == Some("u");
+            let is_insert = text("__op") == Some("c");
             let (before, after) = if is_delete { (Some(value), None) } else { (None, Some(value)) };
-            return Ok(Some(Change { is_delete, is_update: false, envelope: None, before, after }));
+            return Ok(Some(Change { is_delete, is_update, is_insert, envelope: None, before, after }));
         };
 
         let image = |name| value.named(name).filter(|row| row.document.is_object());
@@ -49,24 +53,44 @@ impl<'a> Change<'a> {
         let after = image("after");
         match op {
             "c" | "r" | "u" if after.is_none() => Err("the change event has no object in \"after\"".to_string()),
-            "c" | "r" | "u" | "d" => {
-                Ok(Some(Change { is_delete: op == "d", is_update: op == "u", envelope: Some(value), before, after }))
-            }
+            "c" | "r" | "u" | "d" => Ok(Some(Change {
+                is_delete: op == "d",
+                is_update: op == "u",
+                is_insert: op == "c",
+                envelope: Some(value),
+                before,
+                after,
+            })),
             "t" => Err("the upstream table was truncated; TRUNCATE the source and skip this message".to_string()),
             _ => Err(format!("the change event has the operation \"{op:.20}\"; expected c, r, u or d")),
         }
     }
 
     /// Whether `before` certainly has all old values. By default PostgreSQL logs only those of the message's `key`.
-    pub fn is_before_whole(&self, key: &Typed) -> bool {
+    pub fn is_before_whole(&self, key: &Key) -> bool {
         let Some(before) = &self.before else { return false };
         let connector = self.envelope.as_ref().and_then(|envelope| envelope.named("source")?.named("connector"));
         // Only a schema tells a value from a default.
         let is_logged = |name: &str| {
-            let is_in_key = |value: &Typed| key.named(name).is_some() || key.json() == value.json();
+            let is_in_key = |value: &Typed| key.field(&Selector::Named(name.into())).is_some() || key.is(value.json());
             before.named(name).is_some_and(|value| !value.may_be_filler() && !is_in_key(&value))
         };
-        connector.is_some_and(|name| name.json() != "\"postgresql\"") || before.declared().any(is_logged)
+        connector.is_some_and(|name| name.json() != "\"postgresql\"")
+            || key.is_located_in(before) && before.declared().any(is_logged)
+    }
+
+    /// The new row, or else the old one.
+    pub fn row(&self) -> Option<&Typed<'a>> {
+        self.after.as_ref().or(self.before.as_ref())
+    }
+
+    /// As [`Change::find`]. The old row supplies a value that is unavailable, if it has one.
+    pub fn available(&self, image: Image, selector: &Selector) -> Option<Typed<'a>> {
+        let found = self.find(image, selector)?;
+        if !found.is_unavailable() {
+            return Some(found);
+        }
+        self.find(Image::Before, selector).filter(|old| old.json() != "null").or(Some(found))
     }
 
     /// The value that `selector` names. A selector of the new row reads `image`.

@@ -1,15 +1,19 @@
 //! From a message to a row. Pure: the row depends only on the message and the table's definition, so every reader routes a message
 //! to the same region.
 
+mod doubt;
+
 use super::cell;
 use super::connect::Typed;
-use super::debezium::{self, Change, Image};
+use super::debezium::{Change, Image};
 use super::json::Document;
+use super::key::{Key, field_of_key};
 use crate::catalog::TableDef;
 use crate::kafka::Message;
 use crate::options::Options;
 use crate::types::{
-    Column, ColumnDefault, ColumnType, Format, JsonPath, MergeMode, Op, ROW_BYTES, Reading, Schema, Selector, Value,
+    Column, ColumnDefault, ColumnType, Format, JsonPath, MergeMode, OnError, Op, ROW_BYTES, Reading, Schema, Selector,
+    Value,
 };
 
 /// The seconds since 1970 of the years 1 to 9999.
@@ -21,6 +25,7 @@ pub struct Decoder<'a> {
     /// By column.
     selectors: Vec<Selector>,
     reading: Reading,
+    on_error: OnError,
     /// The key contains the offset, so each message is a new row and none deletes one.
     is_log: bool,
     row_bytes_max: u64,
@@ -56,7 +61,14 @@ impl<'a> Decoder<'a> {
         let selectors: Vec<_> = schema.columns().iter().map(|column| source.selector(column)).collect();
         let is_log = selectors.iter().enumerate().any(|(at, from)| *from == Selector::Offset && schema.is_key(at));
         let row_bytes_max = (options.rpc_frame_bytes / 4).min(ROW_BYTES as u64);
-        Decoder { schema, selectors, reading: schema.source_reading(), is_log, row_bytes_max }
+        Decoder {
+            schema,
+            selectors,
+            reading: schema.source_reading(),
+            on_error: source.on_error,
+            is_log,
+            row_bytes_max,
+        }
     }
 
     /// The last of the message's [rows](Decoder::rows). With `format = 'json'` that is its only row.
@@ -66,22 +78,36 @@ impl<'a> Decoder<'a> {
 
     /// The rows that a message of `partition` writes and deletes, or the cause why it cannot be decoded.
     pub fn rows(&self, partition: u32, message: &Message) -> Result<Vec<Decoded>, String> {
+        self.rows_and_doubt(partition, message).map(|(rows, _)| rows)
+    }
+
+    /// As [`Decoder::rows`], with the [`doubt`] that `on_error = 'skip'` has let pass.
+    pub(super) fn rows_and_doubt(
+        &self,
+        partition: u32,
+        message: &Message,
+    ) -> Result<(Vec<Decoded>, Option<String>), String> {
         let mut parts = Parts { partition, message, key: None, value: None, change: None };
+        if let (Format::Debezium, Some(value)) = (self.reading.format, message.value.as_deref()) {
+            parts.change = Change::parse(Document::parse(value).map_err(|cause| format!("the value {cause}"))?)?;
+        }
+        let doubt = self.doubt(&parts);
+        if let (OnError::Stop, Some(doubt)) = (self.on_error, &doubt) {
+            return Err(format!("{doubt}; on_error = 'skip' applies such an event as it is"));
+        }
+
         let rows = match self.reading.format {
             Format::Json if message.value.is_some() => vec![self.row(&mut parts, Image::After)?],
             Format::Json => vec![self.row(&mut parts, Image::Before)?],
             Format::Debezium => self.changed_rows(&mut parts)?,
         };
         match rows.iter().map(Decoded::bytes).sum::<u64>() {
-            bytes if bytes <= self.row_bytes_max => Ok(rows),
+            bytes if bytes <= self.row_bytes_max => Ok((rows, doubt)),
             bytes => Err(format!("the row has {bytes} bytes, and the limit is {}", self.row_bytes_max)),
         }
     }
 
     fn changed_rows(&self, parts: &mut Parts) -> Result<Vec<Decoded>, String> {
-        if let Some(value) = parts.message.value.as_deref() {
-            parts.change = Change::parse(Document::parse(value).map_err(|cause| format!("the value {cause}"))?)?;
-        }
         let Some(change) = &parts.change else {
             // A tombstone repeats the deletion before it, so it need not name a row. After compaction it is all that is left.
             return match self.row(parts, Image::Before) {
@@ -89,23 +115,20 @@ impl<'a> Decoder<'a> {
                 row => Ok(row.into_iter().filter(|_| !self.is_log).collect()),
             };
         };
-        if self.can_delete()
-            && (change.is_delete || change.is_update)
-            && let Some(key) = parts.typed_key()
-        {
-            self.check_old_key(change, &key)?;
-        }
         if change.is_delete {
             return Ok(vec![self.row(parts, Image::Before)?]);
         }
 
-        // If the table's key is not the upstream table's, an update can change it.
+        let images: &[Image] = if self.has_moved(change) { &[Image::Before, Image::After] } else { &[Image::After] };
+        images.iter().map(|image| self.row(parts, *image)).collect()
+    }
+
+    /// If the table's key is not the upstream table's, an update can change it.
+    fn has_moved(&self, change: &Change) -> bool {
         let text = |image, at: usize| change.find(image, &self.selectors[at]).map(|found| found.json());
         let differs =
             |at| text(Image::Before, at).is_some_and(|old| old != "null" && Some(old) != text(Image::After, at));
-        let has_moved = !self.is_log && (0..self.selectors.len()).any(|at| self.schema.is_key(at) && differs(at));
-        let images: &[Image] = if has_moved { &[Image::Before, Image::After] } else { &[Image::After] };
-        images.iter().map(|image| self.row(parts, *image)).collect()
+        !self.is_log && (0..self.selectors.len()).any(|at| self.schema.is_key(at) && differs(at))
     }
 
     fn can_delete(&self) -> bool {
@@ -123,33 +146,6 @@ impl<'a> Decoder<'a> {
             selector if key.document.is_object() => field_of_key(key, selector).is_some(),
             selector => matches!(selector, Selector::Named(_) | Selector::Value(_)) && self.schema.key().len() == 1,
         }
-    }
-
-    /// Fails if the old value of a key column is unknown. The old row would stay without any error.
-    fn check_old_key(&self, change: &Change, key: &Typed) -> Result<(), String> {
-        for at in self.schema.key().into_iter().filter(|at| !self.is_in_key(key, *at)) {
-            let column = &self.schema.columns()[at];
-            let old = change.find(Image::Before, &self.selectors[at]);
-            let new = change.find(Image::After, &self.selectors[at]);
-            let is_known = match (old, new) {
-                (None, None) => true,
-                (Some(value), _) | (None, Some(value)) if value.json() == key.json() => true,
-                (Some(old), Some(new)) if old.json() == new.json() => true,
-                // An update has a `before` only if the database has logged the old row.
-                (Some(old), _) => {
-                    change.is_update && old.json() != "null" || !old.may_be_filler() || change.is_before_whole(key)
-                }
-                (None, Some(_)) => false,
-            };
-            if !is_known {
-                return Err(format!(
-                    "key column {:?} is not in the message's key, and the change event may lack its old value; the \
-                     upstream table needs REPLICA IDENTITY FULL, and a value of zero also needs schemas in the messages",
-                    column.name
-                ));
-            }
-        }
-        Ok(())
     }
 
     /// The new row, or the deletion of the old one.
@@ -196,10 +192,9 @@ impl<'a> Decoder<'a> {
                 let Some(found) = key.at(&path.0) else { return parts.select(selector, column) };
                 Some(found)
             }
-            (Format::Debezium, Selector::Named(_) | Selector::Value(_)) => parts.change.as_ref().and_then(|change| {
-                let old = || change.find(Image::Before, selector).filter(|old| old.json() != "null");
-                change.find(image, selector).map(|new| if new.is_unavailable() { old().unwrap_or(new) } else { new })
-            }),
+            (Format::Debezium, Selector::Named(_) | Selector::Value(_)) => {
+                parts.change.as_ref().and_then(|change| change.available(image, selector))
+            }
             _ => return parts.select(selector, column),
         };
         found.map(|found| self.convert(&found, column)).transpose()
@@ -237,9 +232,25 @@ impl<'a> Decoder<'a> {
         let cell = match Document::parse(bytes) {
             Ok(key) if key.is_object() => self.key_field(key, selector, column),
             Ok(key) if is_only && bytes.starts_with(b"\"") => Some(of_json(key.text(), column)),
-            _ => is_only.then(|| cell::of_bytes(bytes, column)),
+            _ => self
+                .struct_field(bytes, selector, column)
+                .or(is_only.then_some(bytes))
+                .map(|text| cell::of_bytes(text, column)),
         };
         cell.ok_or_else(|| cannot("is not a field of the message's key"))?.map(Some)
+    }
+
+    /// A field of a key like `Struct{k=1}`. That text has no units and no escapes, so only plain cases are read.
+    fn struct_field<'m>(&self, bytes: &'m [u8], selector: &Selector, column: &Column) -> Option<&'m [u8]> {
+        let is_plain = column.column_type == ColumnType::String || column.column_type.to_arrow().is_integer();
+        if self.reading.format != Format::Debezium || !is_plain {
+            return None;
+        }
+        let key = Key::parse(Some(bytes));
+        match &key {
+            Key::Struct(fields) if fields.len() == self.schema.key().len() => key.field(selector).map(str::as_bytes),
+            _ => None,
+        }
     }
 
     /// The field of a message's key that corresponds to `selector` in its value.
@@ -299,14 +310,6 @@ impl<'m> Parts<'m> {
             Selector::Offset => return cell::of_json(&message.offset.to_string(), column).map(Some),
         };
         json.map(|json| of_json(json, column)).transpose()
-    }
-}
-
-fn field_of_key<'m>(key: &Typed<'m>, selector: &Selector) -> Option<Typed<'m>> {
-    match selector {
-        Selector::Named(name) => key.named(name),
-        Selector::Value(path) => key.at(&path.0).or_else(|| key.at(debezium::in_row(&path.0)?)),
-        _ => None,
     }
 }
 

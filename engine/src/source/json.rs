@@ -52,6 +52,11 @@ impl<'a> Document<'a> {
         self.fields.as_ref().map_or(0, |fields| fields.0.len())
     }
 
+    /// The text of each field's value.
+    pub fn values(&self) -> impl Iterator<Item = &'a str> {
+        self.fields.iter().flat_map(|fields| &fields.0).map(|&(_, value)| value.get())
+    }
+
     /// An error if no document of this kind has a value at `path`. It completes a sentence as that of `parse` does.
     pub fn check_root(&self, path: &[PathStep]) -> Result<(), &'static str> {
         match path.first() {

@@ -29,6 +29,7 @@ mod consumer;
 mod debezium;
 mod decode;
 mod json;
+mod key;
 mod loss;
 mod reader;
 pub(crate) mod reports;

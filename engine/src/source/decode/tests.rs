@@ -1,3 +1,5 @@
+mod recorded;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -243,4 +245,23 @@ fn a_key_column_outside_the_upstream_key_needs_its_old_value() {
         assert!(found.starts_with(expected), "{event}: {found}");
     }
     assert!(changed("", "k INT PRIMARY KEY", Some(r#"{"k": "x"}"#), None).contains("does not fit"));
+}
+
+#[test]
+fn a_doubt_is_found_with_each_form_of_key_and_event() {
+    let timed = "k INT, made TIMESTAMP(6), PRIMARY KEY (k), TIME INDEX (made)";
+    for value in [
+        r#"{"op": "u", "before": null, "after": {"k": 1, "made": 5}}"#,
+        r#"{"op": "d", "before": {"k": 1, "made": 0}}"#,
+        r#"{"k": 1, "made": 5, "__op": "u"}"#,
+        r#"{"k": 1, "made": 0, "__deleted": "true"}"#,
+    ] {
+        for key in [Some(r#"{"k": 1}"#), Some("1"), Some("Struct{k=1}"), Some("\0\x02"), None] {
+            assert!(changed("", timed, key, Some(value)).starts_with("key column"), "{key:?} {value}");
+            let plain = changed("", "k INT PRIMARY KEY", key, Some(value));
+            assert!(plain == "Put 1" || plain == "Delete 1", "{key:?} {value}: {plain}");
+            assert!(changed(", on_error = 'skip'", timed, key, Some(value)).starts_with(&plain), "{key:?} {value}");
+        }
+        assert!(changed("", "made BIGINT PRIMARY KEY", Some("1"), Some(value)).starts_with("key column"), "{value}");
+    }
 }
