@@ -32,6 +32,7 @@ const ENVELOPE_BYTES: u64 = 1 << 20;
 pub struct Connection {
     stream: Box<dyn Stream>,
     address: String,
+    is_tls: bool,
     /// The correlation id of the last request.
     last_id: i32,
     /// The versions that the broker supports of each request.
@@ -51,6 +52,7 @@ impl Connection {
         let mut connection = Connection {
             stream: stream.map_err(|err| Error::io(&err, format_args!("cannot connect to broker {address}")))?,
             address: address.to_string(),
+            is_tls: broker.tls.is_some(),
             last_id: 0,
             versions: Vec::new(),
             timeout: limit + Duration::from_millis(options.source_poll_ms),
@@ -95,7 +97,7 @@ impl Connection {
         let length = frame.len() as u32 - 4;
         frame[..4].copy_from_slice(&length.to_be_bytes());
 
-        let mut answer = self.exchange(&frame).await.map_err(|err| self.error(err))?;
+        let mut answer = self.exchange(&frame).await.map_err(|err| self.broken(&err))?;
         let header = ResponseHeader::decode(&mut answer, R::Response::header_version(version));
         if !header.is_ok_and(|header| header.correlation_id == self.last_id) || !shape.fits(&answer) {
             return Err(self.error("its answer is not a valid Kafka answer"));
@@ -114,6 +116,14 @@ impl Connection {
 
     pub(super) fn error(&self, what: impl Display) -> Error {
         failed(format!("broker {}: {what}", self.address))
+    }
+
+    /// With TLS 1.3, a client learns only at its first request that the broker has refused its certificate.
+    fn broken(&self, err: &io::Error) -> Error {
+        if self.is_tls && self.last_id == 1 && err.kind() != io::ErrorKind::TimedOut {
+            return self.error(format_args!("{err}; it may need a `cert` that it trusts"));
+        }
+        self.error(err)
     }
 
     async fn exchange(&mut self, frame: &[u8]) -> io::Result<Bytes> {
@@ -167,6 +177,9 @@ impl Connection {
         }
         let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(name));
         let answer = self.call(&handshake, &shape::SASL_HANDSHAKE).await?;
+        if answer.error_code == ResponseError::IllegalSaslState.code() {
+            return Err(self.error("it expects no login on this port; remove `sasl`, or use another port"));
+        }
         let offered: Vec<&str> = answer.mechanisms.iter().map(StrBytes::as_str).collect();
         self.check(answer.error_code, format!("SASL {name} (the broker offers {offered:?})"))?;
         if login.mechanism == Mechanism::Plain {
