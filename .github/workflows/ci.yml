@@ -129,6 +129,21 @@ jobs:
       - run: python3 -m venv target/venv && target/venv/bin/pip install --requirement engine/tests/clients/requirements.txt
       - run: target/venv/bin/python -B engine/tests/clients/differential.py target/real/debug/seedbed --first $((GITHUB_RUN_NUMBER * 300)) --seeds 300
 
+  # Sources and sinks against Apache Kafka, Debezium and PostgreSQL. `check` runs only a part of these tests.
+  kafka:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
+        with:
+          cache: real
+          build: cargo real-test --locked --no-run
+      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends default-jre-headless maven postgresql
+      - run: python3 -m venv target/venv && target/venv/bin/pip install --requirement engine/tests/clients/requirements.txt
+      - run: target/venv/bin/python -B engine/tests/clients/kafka.py target/real/debug/seedbed --all
+
   # Known vulnerabilities, licences and sources of all dependencies: .deny.toml.
   dependencies:
     runs-on: ubuntu-24.04
