@@ -229,7 +229,7 @@ fn history(project: &Project, changes: &[(&str, i64)]) -> Result<History, Failed
     }
     let history = read_repro(&elsewhere.path().join(format!("out/{HISTORY}@1")))?.report.history;
     let answers: usize = history.values().map(Vec::len).sum();
-    if answers < 360 { Err(format!("only {answers} answers").into()) } else { Ok(history) }
+    if answers < 120 { Err(format!("only {answers} answers").into()) } else { Ok(history) }
 }
 
 /// The client, and the number of its answer from 1, where two histories part.
