@@ -126,7 +126,7 @@ pub struct Span {
     pub to: u64,
     /// The number of messages in it that could not be decoded.
     pub skipped: u64,
-    /// The offset and the cause of the last of them.
+    /// The offset and the cause of the last of them, or of a later event that was applied in doubt.
     pub last_skipped: Option<String>,
 }
 
@@ -163,7 +163,7 @@ pub struct PartitionOffsets {
     pub next: u64,
     /// The number of messages before `next` that could not be decoded.
     pub skipped: u64,
-    /// The offset and the cause of the last of them.
+    /// The offset and the cause of the last of them, or of a later event that was applied in doubt.
     pub last_skipped: Option<String>,
 }
 

@@ -96,6 +96,7 @@ const EXCHANGES: &[(&str, Ask, Result<&[i64], ResponseError>)] = &[
     ("the end", Bound(LATEST), Ok(&[9])),
     ("the current epoch", EpochEnd(0), Ok(&[0, 9])),
     ("a future epoch", EpochEnd(1), Ok(&[-1, -1])),
+    ("no epoch", EpochEnd(-1), Ok(&[-1, -1])),
 
     ("retention splits a batch", DeleteBefore(1), Ok(&[1])),
     ("the start", Bound(EARLIEST), Ok(&[1])),

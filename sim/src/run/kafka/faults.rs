@@ -92,6 +92,7 @@ impl Kafka {
         };
         if is_new && effect == BrokerEffect::Down {
             self.0.net.crash(host(broker));
+            self.raise_epochs(broker);
         }
         if let Some(lasts) = lasts {
             let kafka = self.clone();
@@ -105,6 +106,20 @@ impl Kafka {
             });
         }
         is_new
+    }
+
+    /// A partition gets one epoch when it loses its leader, and another one when that leader returns.
+    fn raise_epochs(&self, broker: u32) {
+        for (name, topic) in &mut self.state().topics {
+            for (number, Partition { log, .. }) in
+                (0..).zip(&mut topic.partitions).filter(|(_, one)| one.leader == broker)
+            {
+                for _ in 0..2 {
+                    log.elect(0);
+                    self.0.hub.state().sources.elected(name, number, log.end(), log.stable());
+                }
+            }
+        }
     }
 
     /// Gives the broker's partitions to the next broker, without telling it.

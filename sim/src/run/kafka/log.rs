@@ -159,6 +159,9 @@ impl Log {
 
     /// The answer to OffsetForLeaderEpoch: the latest epoch that is not after `asked`, and its end.
     pub fn epoch_end(&self, asked: i32) -> Option<(i32, u64)> {
+        if asked < 0 {
+            return None;
+        }
         if asked == self.epoch() {
             return Some((asked, self.end()));
         }

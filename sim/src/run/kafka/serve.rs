@@ -96,7 +96,7 @@ impl Kafka {
                 data.error_code != 0 || data.records.as_ref().is_some_and(|bytes| !bytes.is_empty())
             };
             let has_news = answer.responses.iter().flat_map(|topic| &topic.partitions).any(is_news);
-            if now() >= deadline || has_news {
+            if now() >= deadline || has_news || is_past_stable(request, &answer) {
                 for topic in request.topics.iter().filter(|_| !has_topic_ids(broker)) {
                     self.0.hub.state().sources.served_without_id(topic.topic.as_str());
                 }
@@ -136,7 +136,10 @@ impl State {
                 .with_partition_index(number)
                 .with_leader_epoch(partition.log.epoch());
             match partition.leader().filter(|leader| self.up.contains(leader)) {
-                Some(leader) => described.with_leader_id(BrokerId(leader as i32)),
+                Some(leader) => {
+                    let leader = BrokerId(leader as i32);
+                    described.with_leader_id(leader).with_replica_nodes(vec![leader]).with_isr_nodes(vec![leader])
+                }
                 None => {
                     described.with_leader_id(BrokerId(-1)).with_error_code(ResponseError::LeaderNotAvailable.code())
                 }
@@ -194,6 +197,7 @@ impl State {
             let partitions = topic.partitions.iter().map(|asked| {
                 let (data, offset) =
                     (PartitionData::default().with_partition_index(asked.partition), asked.fetch_offset as u64);
+                let data = data.with_high_watermark(-1).with_aborted_transactions(None);
                 let log = match self.led(broker, topic.topic.as_str(), asked.partition, asked.current_leader_epoch) {
                     Ok(log) if (log.start..=log.end()).contains(&offset) => log,
                     Ok(_) => return data.with_error_code(ResponseError::OffsetOutOfRange.code()),
@@ -202,17 +206,13 @@ impl State {
                 let room = (request.max_bytes as usize).saturating_sub(sent).min(asked.partition_max_bytes as usize);
                 let records = log.read(offset, visible(log, request.isolation_level), room, sent == 0);
                 sent += records.len();
-                let aborted = log.aborted(offset).filter(|_| request.isolation_level == READ_COMMITTED).map(
-                    |(producer, first)| {
-                        AbortedTransaction::default()
-                            .with_producer_id(ProducerId(producer))
-                            .with_first_offset(first as i64)
-                    },
-                );
+                let aborted = log.aborted(offset).map(|(producer, first)| {
+                    AbortedTransaction::default().with_producer_id(ProducerId(producer)).with_first_offset(first as i64)
+                });
                 data.with_high_watermark(log.end() as i64)
                     .with_last_stable_offset(log.stable() as i64)
                     .with_log_start_offset(log.start as i64)
-                    .with_aborted_transactions(Some(aborted.collect()))
+                    .with_aborted_transactions((request.isolation_level == READ_COMMITTED).then(|| aborted.collect()))
                     .with_records(Some(records))
             });
             topics.push(
@@ -243,6 +243,13 @@ impl Partition {
     fn leader(&self) -> Option<u32> {
         (now() >= self.elected_at).then_some(self.leader)
     }
+}
+
+/// Whether a fetch starts behind the start of an open transaction. Such a fetch does not wait.
+fn is_past_stable(request: &FetchRequest, answer: &FetchResponse) -> bool {
+    let asked = request.topics.iter().flat_map(|topic| &topic.partitions);
+    let mut pairs = asked.zip(answer.responses.iter().flat_map(|topic| &topic.partitions));
+    request.isolation_level == READ_COMMITTED && pairs.any(|(asked, data)| asked.fetch_offset > data.last_stable_offset)
 }
 
 /// The end of the log for a consumer.
