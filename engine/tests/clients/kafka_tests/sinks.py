@@ -4,6 +4,7 @@ import json
 import random
 
 import peers
+import psycopg
 
 from .broker import Topic
 from .logins import login
@@ -44,10 +45,10 @@ class Sinks(Case):
 
     def wait_for_error(self, state, pattern):
         """A slow broker may cause other errors first."""
-        self.db.first(f"SELECT error FROM sys.sinks WHERE state = '{state}' AND error ~* '{pattern}'")
+        self.db.first(f"SELECT last_error FROM sys.sinks WHERE state = '{state}' AND last_error ~* '{pattern}'")
 
     def assert_topic_has_the_table(self):
-        self.assert_rows(self.db, "SELECT state, unsent_keys = 0, error FROM sys.sinks", [("running", True, None)])
+        self.assert_rows(self.db, "SELECT state, unsent_keys = 0, last_error FROM sys.sinks", [("running", True, None)])
         self.db.sql("WAIT FOR SINK s")
         newest = {json.loads(one.key())["k"]: one.value() for one in self.topic.read()}
         live = {key: json.loads(value) for key, value in newest.items() if value is not None}
@@ -97,6 +98,25 @@ class Sinks(Case):
         self.assertEqual(self.topic.ends(), [0, 0, 0])
         self.db.sql("REFILL SINK s")
         self.assert_topic_has_the_table()
+
+    def test_a_restored_sink_is_paused_until_an_admin_resumes_it(self):
+        self.start()
+        self.db.sql("CREATE USER root PASSWORD 'sesame' ROLE admin")
+        self.db.run("sql", "CREATE USER ann PASSWORD 'lily' ROLE read_write")
+        copy = self.db.folder / "copy"
+        self.assertIn("1 sink,", self.db.run("backup", copy).stdout)
+        self.db.kill(1)
+        self.topic.create(2)
+
+        self.db = Seedbed(self)
+        self.db.run("restore", copy)
+        with psycopg.connect(self.db.dsn(user="ann", password="lily"), autocommit=True) as ann:
+            for statement in ["RESUME SINK s", "DROP SINK s", "DROP MATERIALIZED VIEW s", f"CREATE SINK u FROM t WITH ({self.options})"]:
+                self.assertRaises(psycopg.errors.InsufficientPrivilege, ann.execute, statement)
+            self.assertEqual(ann.execute("SELECT state FROM sys.sinks").fetchall(), [("paused",)])
+        self.assertEqual(self.topic.ends(), [0, 0])
+        self.db.run("sql", "RESUME SINK s; WAIT FOR SINK s")
+        self.assertEqual(sum(self.topic.ends()), 3)
 
     def test_keys_land_where_the_java_producer_puts_them(self):
         self.topic.create(7)
