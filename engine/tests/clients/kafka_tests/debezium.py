@@ -77,6 +77,7 @@ class Debezium(Case):
     def test_unwrapped_changes_with_text_keys(self):
         self.check_changes("unwrapped", TYPES + TYPES_THAT_NEED_A_SCHEMA, UNWRAPPED | TEXT_KEYS)
 
+    @nightly
     def test_large_unchanged_values(self):
         tables = """CREATE TABLE t (k int PRIMARY KEY, n int, words text, bytes bytea, list int[]);
             ALTER TABLE t ALTER words SET STORAGE EXTERNAL, ALTER bytes SET STORAGE EXTERNAL, ALTER list SET STORAGE EXTERNAL;
@@ -116,9 +117,11 @@ class Debezium(Case):
         self.assert_follows("t", "SELECT k, made, n FROM t")
         self.assertEqual(self.db.first("SELECT skipped FROM sys.sources WHERE last_error LIKE 'applied offset%'"), 0)
 
+    @nightly
     def test_a_time_index_outside_the_upstream_key(self):
         self.check_time_index("timed")
 
+    @nightly
     @nightly
     def test_a_time_index_with_text_keys(self):
         self.check_time_index("timed_text", TEXT_KEYS)

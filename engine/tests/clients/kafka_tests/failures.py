@@ -13,6 +13,7 @@ class Failures(Case):
         # An upsert that is applied twice leaves the same table, but takes a second sequence.
         self.assertEqual(db.first("SELECT sum(sequence) FROM sys.regions WHERE table_name = 't'"), sum(self.topic.ends()))
 
+    @nightly
     def test_a_killed_node(self):
         self.topic.create(3)
         db = start_source(self)

@@ -4,7 +4,7 @@ import os
 import unittest.mock
 
 from .broker import PASSWORD, USER
-from .rig import Case, Seedbed
+from .rig import Case, Seedbed, nightly
 from .sources import COLUMNS
 
 
@@ -46,6 +46,7 @@ class Logins(Case):
             with self.subTest(name):
                 self.assertEqual(db.read(name), [(1, 7)])
 
+    @nightly
     def test_each_mistake_is_named(self):
         mistakes = {
             "wrong_plain": (self.keys("SASL") | login("PLAIN", password="pen"), "SaslAuthenticationFailed"),

@@ -8,7 +8,7 @@ import psycopg
 
 from .broker import Topic
 from .logins import login
-from .rig import Case, Seedbed
+from .rig import Case, Seedbed, nightly
 
 # Two values of each type.
 TYPES = {
@@ -61,6 +61,7 @@ class Sinks(Case):
         self.topic.create(2)
         self.assert_topic_has_the_table()
 
+    @nightly
     def test_a_refused_login(self):
         self.topic.create(2)
         self.broker.set_password("writer", "old")
@@ -84,6 +85,7 @@ class Sinks(Case):
         self.topic.configure("max.message.bytes", 100_000)
         self.assert_topic_has_the_table()
 
+    @nightly
     def test_a_recreated_topic(self):
         self.topic.create(2)
         self.start()
@@ -118,6 +120,7 @@ class Sinks(Case):
         self.db.run("sql", "RESUME SINK s; WAIT FOR SINK s")
         self.assertEqual(sum(self.topic.ends()), 3)
 
+    @nightly
     def test_keys_land_where_the_java_producer_puts_them(self):
         self.topic.create(7)
         self.start()
@@ -131,6 +134,7 @@ class Sinks(Case):
         peers.run(line, input="".join(f"{key.decode()}\t1\n" for key, _ in placed), encoding="utf-8", timeout=120)
         self.assertEqual(placed, {(one.key(), one.partition()) for one in twin.read()})
 
+    @nightly
     def test_a_source_reads_each_type_back(self):
         self.topic.create(2)
         db = Seedbed(self)

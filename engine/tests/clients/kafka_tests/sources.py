@@ -74,6 +74,7 @@ class Sources(Case):
         self.assert_rows(db, "SELECT next_offset::BIGINT FROM sys.sources", [(10,)])
         self.assertEqual(db.read("t"), [(0, 0), (2, 2), (4, 4)])
 
+    @nightly
     def test_a_compacted_topic(self):
         self.topic.create(config={"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"})
         producer = self.topic.producer({"enable.idempotence": True})
@@ -96,6 +97,7 @@ class Sources(Case):
         for source in ["t", "late"]:
             self.assertEqual(db.read(source), rows([0, 1], 4) + rows(range(2, 9), 2))
 
+    @nightly
     def test_deleted_records(self):
         delete_before = lambda offset: self.broker.admin("delete_records", [TopicPartition(self.topic.name, 0, offset)])
         self.topic.create().send(messages(range(4), 1))
@@ -111,6 +113,7 @@ class Sources(Case):
         db.sql("ALTER SOURCE t SET (start = 'earliest'); RESUME SOURCE t")
         self.assertEqual(db.read("t"), rows([2, 3, 6, 7], 1))
 
+    @nightly
     def test_added_partitions(self):
         self.topic.create().send(messages([9], 1))
         db = Seedbed(self)
@@ -120,6 +123,7 @@ class Sources(Case):
             self.topic.send(messages([partition], 1), partition=partition)
         self.assertEqual(db.read("t"), [(0, 0), (1, 1), (2, 2)])
 
+    @nightly
     def test_a_missing_and_a_recreated_topic(self):
         db = start_source(self)
         self.assert_retries(db, "t", "there is no topic")
@@ -153,6 +157,7 @@ class Sources(Case):
         self.assertNotIn(1, stored.values())
         self.assertEqual(db.read("t"), [(key, stored[key]) for key in range(8)])
 
+    @nightly
     def test_a_restore_needs_no_broker(self):
         self.topic.create()
         old = Seedbed(self)
