@@ -176,7 +176,7 @@ const LIBRARIES: &[(&str, &[&str], &str)] = &[
         "tokio",
         &[
             "disk", "net", "tls", "log", "rpc", "raft", "region", "meta", "frontend", "pg", "fill", "kafka", "source",
-            "server", "storage", "sql", "task",
+            "sink", "server", "storage", "sql", "task",
         ],
         "the other modules are pure; storage only waits for the disk and yields; sql only has a task-local meter",
     ),

@@ -55,11 +55,13 @@ enum Ask {
     OfMissingTopic(&'static Ask),
 }
 
+type Answer = Result<&'static [i64], ResponseError>;
+
 const FIRST_BATCH: Ask = Produce { epoch: 0, sequence: 0, count: 2 };
 const FETCH_ALL: Ask = Fetch { offset: 0, bytes: 10_000 };
 
 #[rustfmt::skip]
-const EXCHANGES: &[(&str, Ask, Result<&[i64], ResponseError>)] = &[
+const EXCHANGES: &[(&str, Ask, Answer)] = &[
     ("a new topic", Describe, Ok(&[0])),
     ("an empty log", FETCH_ALL, Ok(&[])),
     ("the end of an empty log", Bound(LATEST), Ok(&[0])),
