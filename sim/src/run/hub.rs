@@ -645,7 +645,8 @@ mod tests {
         let idle = || one.state().idle_oracles(false);
         let where_there_is_one = [FillOracle::NAME, IndexOracle::NAME, ViewOracle::NAME];
         let always = |oracle: &&str| {
-            !where_there_is_one.contains(oracle) && !["availability", "leaks", "raft", "sources"].contains(oracle)
+            !where_there_is_one.contains(oracle)
+                && !["availability", "leaks", "raft", "sinks", "sources"].contains(oracle)
         };
         assert_eq!(idle(), NAMES.iter().copied().filter(always).collect::<Vec<_>>());
         one.state().asks_for_convergence();
