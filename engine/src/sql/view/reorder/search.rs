@@ -39,10 +39,13 @@ pub(super) fn cheaper(graph: &Graph, written: &Tree) -> Option<Tree> {
     while levels.len() < graph.inputs.len() {
         let mut best: BTreeMap<Inputs, (f64, Order)> = BTreeMap::new();
         for (lefts, rights) in levels.iter().rev().zip(&levels) {
-            for order in lefts.iter().flat_map(|left| rights.iter().filter_map(|right| search.joined(left, right))) {
-                let score = score(&order);
-                if score.is_finite() && best.get(&order.inputs).is_none_or(|(known, _)| score < *known) {
-                    best.insert(order.inputs, (score, order));
+            // A `flat_map` here meets the miscompilation that `.cargo/rustc` describes, and not every build uses that script.
+            for left in lefts {
+                for order in rights.iter().filter_map(|right| search.joined(left, right)) {
+                    let score = score(&order);
+                    if score.is_finite() && best.get(&order.inputs).is_none_or(|(known, _)| score < *known) {
+                        best.insert(order.inputs, (score, order));
+                    }
                 }
             }
         }
