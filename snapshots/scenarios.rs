@@ -6,6 +6,7 @@
 //! The ignored tests repeat runs, and `.ci/run` includes them. They show that the files record the product and not the scheduler:
 //! every story and fill again under another schedule, one scenario with 20 seeds and three sets of options against its snapshots,
 //! and one of which every answer to every client is the same under nineteen unusual sets of options (a test each).
+#![allow(clippy::disallowed_types, reason = "these tests use the released API")]
 
 use std::collections::BTreeMap;
 use std::path::Path;

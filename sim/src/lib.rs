@@ -27,6 +27,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 pub mod archive;
 mod bits;
 pub mod cli;
+mod compat;
 pub mod disk;
 pub mod explore;
 pub mod fuzz;

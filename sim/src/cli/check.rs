@@ -6,10 +6,11 @@ use clap::Args;
 
 use super::{Ended, Failure, project_for, say};
 use crate::outcome::Outcome;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::report::text::counted;
+use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
-use crate::scenario::{FullScenario, PLAN_BYTES_MAX, warnings, within_limit};
+use crate::scenario::{PLAN_BYTES_MAX, warnings, within_limit};
 use crate::text::printable_line;
 
 #[derive(Debug, Args)]
@@ -33,15 +34,15 @@ impl Check {
     pub(super) fn run(self) -> Ended {
         let project = project_for(&self.scenarios)?;
         let files = project.select(&self.scenarios).map_err(Failure::usage)?;
-        let scenarios = project.read_full(&files).map_err(Failure::usage)?;
-        let cells = |scenario: &FullScenario| (1..=scenario.cells.len().max(1) as u64).collect::<Vec<_>>();
+        let scenarios = project.read_scenarios(&files).map_err(Failure::usage)?;
+        let cells = |scenario: &Scenario| (1..=scenario.cells.len().max(1) as u64).collect::<Vec<_>>();
         for (scenario, seed) in scenarios.iter().flat_map(|one| cells(one).into_iter().map(move |seed| (one, seed))) {
             // A plan that cannot be printed and read again could not be replayed.
-            let plan = FullPlan::resolve(scenario, seed);
+            let plan = Plan::resolve(scenario, seed);
             let text = plan.to_toml().map_err(|err| Failure::harness(format!("{}: {err}", scenario.name)))?;
             within_limit(text.len(), &project.shown(&scenario.file()), "scenario's plan", PLAN_BYTES_MAX)
                 .map_err(Failure::usage)?;
-            let again = FullPlan::read(&text, "plan.toml");
+            let again = Plan::read(&text, "plan.toml");
             if again.map_err(|err| Failure::harness(format!("{}: {err}", scenario.name)))? != plan {
                 return Err(Failure::harness(format!(
                     "{}: its plan changes when it is written and read back",
@@ -74,7 +75,7 @@ impl List {
         }
         let width = names.iter().map(|name| name.chars().count()).max().unwrap_or(0);
         for (name, file) in names.iter().zip(&files) {
-            let scenario = FullScenario::read_quickly(file, name).ok();
+            let scenario = Scenario::read_quickly(file, name).ok();
             let title =
                 scenario.map_or_else(|| "(the file has mistakes, which `check` names)".to_string(), |one| title(&one));
             say(format!("{name:width$}  {}", printable_line(&title)));
@@ -84,7 +85,7 @@ impl List {
 }
 
 /// The scenario's title, and its pinned seeds if it has any.
-fn title(scenario: &FullScenario) -> String {
+fn title(scenario: &Scenario) -> String {
     let seeds: Vec<String> = scenario.seeds.iter().map(u64::to_string).collect();
     if seeds.is_empty() { scenario.title.clone() } else { format!("{} (seeds {})", scenario.title, seeds.join(", ")) }
 }

@@ -18,13 +18,14 @@ use super::{Ended, Failure, Format, Work, note, project_for, say, scenarios, sto
 use crate::draw::Draws;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::report::directory::{EVENTS, RunFile};
 use crate::report::progress::Progress;
 use crate::report::summary::{Done, Summary};
-use crate::scenario::FullScenario;
-use crate::sweep::batch::{FullSweep, Recording, TRACE, argument, where_they_part};
+use crate::scenario::model::Scenario;
+use crate::sweep::batch::{Recording, TRACE, argument, where_they_part};
 use crate::sweep::inputs;
+use crate::sweep::model::Sweep;
 use crate::sweep::pool;
 use crate::sweep::process::aslr_can_be_switched;
 use crate::sweep::seeds::{self, Wanted};
@@ -75,7 +76,7 @@ const IS_FORKED: u64 = 32;
 impl Doctor {
     pub(super) fn run(self) -> Ended {
         let project = project_for(&self.scenarios)?;
-        let scenarios: Vec<FullScenario> = scenarios(&project, &self.scenarios)?;
+        let scenarios: Vec<Scenario> = scenarios(&project, &self.scenarios)?;
         let range = match &self.seeds {
             Wanted::Fresh(count) => seeds::fresh(*count),
             Wanted::Range(from, to) => *from..=*to,
@@ -147,7 +148,7 @@ impl Doctor {
                     let cpu_ms = report.cpu_ms + checked.cpu_ms;
                     report = SeedReport { cpu_ms, ..checked.failure.unwrap_or(report) };
                 }
-                let plan = FullPlan::resolve_as(scenario, *seed, sweep.profile);
+                let plan = Plan::resolve_as(scenario, *seed, sweep.profile);
                 let report = inputs::unless_data_changed(report, &plan, &scenario.directory, started_at);
                 let done = Done {
                     cell: scenario.of_seed(*seed).1.map(str::to_string),
@@ -178,8 +179,8 @@ impl Doctor {
 
 /// One seed as usual and under all conditions at once: the first report, or where the runs part.
 fn diagnose(
-    sweep: &FullSweep<'_>,
-    scenario: &FullScenario,
+    sweep: &Sweep<'_>,
+    scenario: &Scenario,
     seed: u64,
     (usual, at_once): (SeedReport, SeedReport),
     elsewhere: &Path,
@@ -216,7 +217,7 @@ fn diagnose(
     // Both once more, recorded. They may happen to be the same this time.
     let mut recordings = Vec::new();
     for (condition, part) in [(Condition::Usual, "usual"), (condition, "otherwise")] {
-        let plan = FullPlan::resolve_as(scenario, seed, sweep.profile);
+        let plan = Plan::resolve_as(scenario, seed, sweep.profile);
         let create = || sweep.directory.seed(&format!("{}-{part}", scenario.name), seed);
         let kept = inputs::keep(sweep.directory, &plan, &scenario.directory, Some(scenario), &create);
         let kept = kept.map_err(Failure::harness)?;
@@ -254,7 +255,7 @@ fn is_the_same(one: &SeedReport, other: &SeedReport) -> bool {
 /// Runs the cases under a condition: their reports and escapes, in the order of the cases; fewer if `stop` is set
 /// meanwhile.
 fn run_all(
-    sweep: &FullSweep<'_>,
+    sweep: &Sweep<'_>,
     cases: &[(usize, u64)],
     condition: Condition,
     stop: &AtomicBool,
@@ -282,13 +283,7 @@ fn run_all(
     reports.into_iter().map(|(_, report)| report).collect()
 }
 
-fn report(
-    sweep: &FullSweep<'_>,
-    scenario: &FullScenario,
-    seed: u64,
-    condition: Condition,
-    stop: &AtomicBool,
-) -> SeedReport {
+fn report(sweep: &Sweep<'_>, scenario: &Scenario, seed: u64, condition: Condition, stop: &AtomicBool) -> SeedReport {
     let trace = trace(condition, seed);
     if trace.is_none() {
         return sweep.report(scenario, seed, &Recording::default(), stop);
@@ -314,7 +309,7 @@ fn trace(condition: Condition, seed: u64) -> Option<String> {
 }
 
 /// The sweep as the condition wants it.
-fn varied<'a>(sweep: &'a FullSweep<'a>, condition: Condition, elsewhere: &Path) -> FullSweep<'a> {
+fn varied<'a>(sweep: &'a Sweep<'a>, condition: Condition, elsewhere: &Path) -> Sweep<'a> {
     let mut workers = sweep.workers.clone();
     workers.aslr = matches!(condition, Condition::WithAslr | Condition::AtOnce);
     if matches!(condition, Condition::Elsewhere | Condition::AtOnce) {
@@ -329,7 +324,7 @@ fn varied<'a>(sweep: &'a FullSweep<'a>, condition: Condition, elsewhere: &Path) 
         ];
         workers.directory = elsewhere.to_path_buf();
     }
-    FullSweep {
+    Sweep {
         project: sweep.project,
         scenarios: (&*sweep.scenarios).into(),
         generated: sweep.generated,

@@ -130,7 +130,7 @@ impl Explore {
 
         let started = Instant::now();
         let explorer = Explorer::of(base, self.settings()).with_kinds(&self.faults);
-        let base = explorer.case_full(None);
+        let base = explorer.case_of(None);
         let (report, points) = list_points(&sweep, &base, &stop);
         let ran = match report.outcome {
             Outcome::Interrupted => Ok(()),
@@ -148,7 +148,7 @@ impl Explore {
                 reporter.begin(&what, (self.depth == 1).then_some(first.runs_planned));
                 reporter.note(&self.estimate(exploration.estimate_ms(&sweep, &report, &points)));
                 let may_start = || self.time.is_none_or(|time| started.elapsed() < time.duration());
-                let ran = exploration.run_full(&sweep, &stop, may_start, |trial, done| {
+                let ran = exploration.run_trials(&sweep, &stop, may_start, |trial, done| {
                     reporter.add(done, json!({ "faults": trial.lines() }))
                 });
                 reporter.summary.base.explored = exploration.totals();

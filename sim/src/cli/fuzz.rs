@@ -38,7 +38,7 @@ impl Fuzz {
             ));
         }
         if let Some(seed) = print {
-            say(generator.text_full(seed).trim_end());
+            say(generator.file_text(seed).trim_end());
             return Ok(Outcome::Pass);
         }
         if run.seeds.is_none() && run.time.is_none() {

@@ -16,12 +16,13 @@ use super::{Ended, Failure, Format, Work, corpus, here, note, project_for, repor
 use crate::hunt::corpus::store::Store;
 use crate::hunt::diff::Change;
 use crate::hunt::library::Library;
+use crate::hunt::model::News;
 use crate::hunt::schedule::Source;
-use crate::hunt::{self, FullNews, Settings, Start};
+use crate::hunt::{self, Settings, Start};
 use crate::outcome::Outcome;
 use crate::report::summary::Summary;
 use crate::scenario::period::Period;
-use crate::sweep::batch::FullSweep;
+use crate::sweep::model::Sweep;
 use crate::sweep::project::Project;
 use crate::sweep::seeds::{self, END, Shard};
 use crate::text::counted;
@@ -171,7 +172,7 @@ impl Hunt {
             Settings { time: self.time.duration(), seed, shard: self.shard, sources, fail_fast: self.fail_fast };
         let start = Start { excused: reporter.summary.excused(), ..start };
         let hunt = hunt::Hunt::starting_from(start, sweep.clone(), settings, &stop);
-        let ran = hunt.run_full(|news| report(news, &hunt, &mut reporter));
+        let ran = hunt.search(|news| report(news, &hunt, &mut reporter));
         let named = name_dropped_checks(&hunt, &sweep, &reporter);
         let saved = self.conclude(&hunt, &store, &reporter).and(named);
         reporter.summary.base.hunted = hunt.totals();
@@ -280,7 +281,7 @@ impl Hunt {
     }
 
     /// Shrinks the first failure of each signature, the worst first, until the time for that is over.
-    fn shrink(&self, sweep: &FullSweep<'_>, summary: &Summary, stop: &Arc<AtomicBool>) {
+    fn shrink(&self, sweep: &Sweep<'_>, summary: &Summary, stop: &Arc<AtomicBool>) {
         let time = self.shrink_for.map_or((self.time.duration() / 2).max(SHRINK_MIN), Period::duration);
         let of = |outcome: Outcome| summary.failures.iter().filter(move |((own, _), _)| *own == outcome);
         let failures: Vec<_> = [Outcome::Safety, Outcome::Panic, Outcome::Liveness].into_iter().flat_map(of).collect();
@@ -313,23 +314,23 @@ impl Hunt {
     }
 }
 
-fn report(news: FullNews, hunt: &hunt::Hunt<'_>, reporter: &mut Reporter<'_>) {
+fn report(news: News, hunt: &hunt::Hunt<'_>, reporter: &mut Reporter<'_>) {
     warn(hunt, reporter);
     match news {
-        FullNews::Ran { source, faults, done } => {
+        News::Ran { source, faults, done } => {
             if let Ok(scenario) = hunt.library.get(&done.scenario) {
                 reporter.introduce(scenario);
             }
             reporter.add(*done, json!({ "source": source.name(), "faults": faults }));
         }
-        FullNews::CutOff { after, replay } => {
+        News::CutOff { after, replay } => {
             reporter.note(&format!("note: a run was cut off after {} s; to run it whole: {replay}", after.as_secs()));
         }
     }
 }
 
 /// A long list goes into a file.
-fn name_dropped_checks(hunt: &hunt::Hunt<'_>, sweep: &FullSweep<'_>, reporter: &Reporter<'_>) -> Result<(), Failure> {
+fn name_dropped_checks(hunt: &hunt::Hunt<'_>, sweep: &Sweep<'_>, reporter: &Reporter<'_>) -> Result<(), Failure> {
     const PRINTED_MAX: usize = 10;
     let dropped = hunt.dropped_checks();
     if dropped.len() <= PRINTED_MAX {

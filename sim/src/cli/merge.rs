@@ -8,7 +8,7 @@ use clap::Args;
 
 use super::{DENY_KNOWN, Detail, Ended, Failure, Format, Strictness, note, report_file, show, write_junit};
 use crate::outcome::Outcome;
-use crate::report::directory::{RUN, RunFile, read_run, read_sum_full};
+use crate::report::directory::{RUN, RunFile, read_run, read_summary};
 use crate::report::full::FullSummary;
 use crate::report::index;
 use crate::report::policy::Policy;
@@ -73,7 +73,7 @@ impl Merge {
         report_file("--html", self.html.as_deref())?;
         let mut wall_ms = 0;
         for part in parts.iter().filter(|part| part.run.summary.is_some()) {
-            let (mut sum, own_ms) = read_sum_full(&part.path).map_err(Failure::usage)?;
+            let (mut sum, own_ms) = read_summary(&part.path).map_err(Failure::usage)?;
             wall_ms = wall_ms.max(own_ms);
             for runs in sum.parts_mut() {
                 *runs = found_again(std::mem::take(runs), &part.path);
@@ -104,7 +104,7 @@ impl Merge {
         write_junit(junit, &summary, &run)?;
         if let Some(page) = &self.html {
             let parts: Vec<&Path> = parts.iter().map(|part| part.path.as_path()).collect();
-            index::write_full(page, &parts, &run, &summary, wall_ms).map_err(Failure::harness)?;
+            index::write_index(page, &parts, &run, &summary, wall_ms).map_err(Failure::harness)?;
         }
         Ok(if run.interrupted { Outcome::Interrupted } else { summary.worst() })
     }

@@ -42,10 +42,11 @@ use crate::report::index::{self, INDEX};
 use crate::report::policy::Policy;
 use crate::report::summary::{Done, Summary};
 use crate::report::{junit, known, markdown};
-use crate::scenario::FullScenario;
 use crate::scenario::fault::Profile;
+use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
-use crate::sweep::batch::{FullSweep, SelfTests};
+use crate::sweep::batch::SelfTests;
+use crate::sweep::model::Sweep;
 use crate::sweep::process::Workers;
 use crate::sweep::project::{Project, absolute, is_path};
 use crate::text::{command, printable};
@@ -200,9 +201,9 @@ impl Strictness {
 const DENY_KNOWN: [&str; 2] = ["--deny", "known"];
 
 /// The summary of a sweep that has not begun, with the project's list of known failures.
-fn empty_summary(project: &Project, scenarios: &[FullScenario], denies_known: bool) -> Result<FullSummary, Failure> {
+fn empty_summary(project: &Project, scenarios: &[Scenario], denies_known: bool) -> Result<FullSummary, Failure> {
     let entries = known::read(&project.root).map_err(Failure::usage)?;
-    Ok(FullSummary::new(Summary::of_full(scenarios), entries, &known::today(), denies_known))
+    Ok(FullSummary::new(Summary::of_scenarios(scenarios), entries, &known::today(), denies_known))
 }
 
 /// How a command ends when it does not end well.
@@ -316,7 +317,7 @@ fn report_file(option: &str, path: Option<&Path>) -> Result<Option<File>, Failur
 }
 
 fn write_junit(file: Option<File>, summary: &FullSummary, run: &RunFile) -> Result<(), Failure> {
-    let written = file.map_or(Ok(()), |mut file| file.write_all(junit::report_full(summary, run).as_bytes()));
+    let written = file.map_or(Ok(()), |mut file| file.write_all(junit::junit_xml(summary, run).as_bytes()));
     written.map_err(|err| Failure::harness(format!("--junit: the report cannot be written: {err}")))
 }
 
@@ -347,7 +348,7 @@ fn project_for(named: &[String]) -> Result<Project, Failure> {
 }
 
 /// The one scenario that `name` means.
-fn scenario(project: &Project, name: &str) -> Result<FullScenario, Failure> {
+fn scenario(project: &Project, name: &str) -> Result<Scenario, Failure> {
     let mut found = scenarios(project, &[name.to_string()])?;
     match found.len() {
         1 => Ok(found.remove(0)),
@@ -357,9 +358,9 @@ fn scenario(project: &Project, name: &str) -> Result<FullScenario, Failure> {
     }
 }
 
-fn scenarios(project: &Project, named: &[String]) -> Result<Vec<FullScenario>, Failure> {
+fn scenarios(project: &Project, named: &[String]) -> Result<Vec<Scenario>, Failure> {
     let files = project.select(named).map_err(Failure::usage)?;
-    let scenarios = project.read_full(&files).map_err(Failure::usage)?;
+    let scenarios = project.read_scenarios(&files).map_err(Failure::usage)?;
     if scenarios.is_empty() {
         return Err(Failure::usage(format!("there is no scenario in {}", project.root.join("scenarios").display())));
     }
@@ -386,11 +387,11 @@ impl Work {
     fn sweep<'a>(
         &self,
         project: &'a Project,
-        scenarios: &'a [FullScenario],
+        scenarios: &'a [Scenario],
         directory: &'a RunDirectory,
-    ) -> Result<FullSweep<'a>, Failure> {
+    ) -> Result<Sweep<'a>, Failure> {
         let program = std::env::current_exe().map_err(Failure::harness)?;
-        Ok(FullSweep {
+        Ok(Sweep {
             project,
             scenarios: scenarios.into(),
             generated: false,
@@ -435,8 +436,8 @@ impl Work {
         let page = directory.path.join(INDEX);
         let mut written = directory.write_run(&RunFile { summary: Some(value), ..run.clone() });
         if let Some(wall_ms) = wall_ms {
-            written = written.and_then(|()| directory.write_sum_full(summary, wall_ms));
-            written = written.and_then(|()| index::write_full(&page, &[&directory.path], run, summary, wall_ms));
+            written = written.and_then(|()| directory.write_summary(summary, wall_ms));
+            written = written.and_then(|()| index::write_index(&page, &[&directory.path], run, summary, wall_ms));
         }
         let detail = Detail::new(self.verbose, written.is_ok().then_some(&page));
         self.format.tell(summary, run, &json, wall_ms, detail);
@@ -476,7 +477,7 @@ impl Format {
     /// A seed is over.
     fn seed(self, done: &Done<FullReport>) -> Result<(), Failure> {
         if self == Format::Json {
-            say(done.json_full().map_err(Failure::harness)?);
+            say(done.json_line().map_err(Failure::harness)?);
         }
         Ok(())
     }
@@ -498,7 +499,7 @@ impl Format {
         if let Some(wall_ms) = wall_ms {
             detail.lines(&full.all(), wall_ms).iter().for_each(say);
             if self == Format::Github {
-                add_step_summary(&markdown::page_full(full, run, wall_ms));
+                add_step_summary(&markdown::summary_page(full, run, wall_ms));
             }
         }
         for expiry in full.stale_entries() {

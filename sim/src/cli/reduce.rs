@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::{Failure, note, stop_on_signals};
-use crate::reduce::kept::FullKept;
+use crate::reduce::model::Kept;
 use crate::reduce::trials::Trials;
 use crate::scenario::period::Period;
 use crate::sweep::inputs::{self, Inputs};
@@ -41,8 +41,8 @@ impl Limits {
 }
 
 /// Reads a failed seed. Warns if its files have changed, or if another program recorded it.
-pub(super) fn open(project: &Project, path: &Path) -> Result<(FullKept, Inputs), Failure> {
-    let kept = FullKept::open(project, path).map_err(Failure::usage)?;
+pub(super) fn open(project: &Project, path: &Path) -> Result<(Kept, Inputs), Failure> {
+    let kept = Kept::open(project, path).map_err(Failure::usage)?;
     let inputs = inputs::find(project, &kept.directory, &kept.repro, &kept.plan).map_err(Failure::usage)?;
     kept.repro.advice(&kept.directory, &project.build()).iter().chain(&inputs.changed).for_each(note);
     Ok((kept, inputs))

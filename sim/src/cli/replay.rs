@@ -18,20 +18,20 @@ use crate::fuzz;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::report::directory::{LOG, PLAN, Repro, RunFile, only_seed, read_repro, write};
 use crate::report::full::{FullSummary, Unchecked};
 use crate::report::summary::{Done, Summary};
 use crate::report::text::{counted, seconds};
 use crate::run::breakpoint::Breakpoint;
 use crate::run::{Requests, log};
-use crate::scenario::FullScenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::folders::data_file;
+use crate::scenario::model::Scenario;
 use crate::scenario::target::Target;
 use crate::sweep::batch::{Recording, argument, compared};
 use crate::sweep::inputs;
-use crate::sweep::judge::{judge_alone, judge_full};
+use crate::sweep::judge::{judge_alone, judge_seed};
 use crate::sweep::log::node_file;
 use crate::sweep::project::{Project, absolute};
 use crate::text::{command, near, quoted};
@@ -89,7 +89,7 @@ const UNTIL: &str = " --until ";
 
 /// What is to be replayed.
 struct Subject {
-    plan: FullPlan,
+    plan: Plan,
     /// Where its data is.
     data: PathBuf,
     source: String,
@@ -97,7 +97,7 @@ struct Subject {
     text: Option<String>,
     command: String,
     /// The scenario, if the plan is exactly what it says for the seed: then the snapshots count.
-    scenario: Option<FullScenario>,
+    scenario: Option<Scenario>,
     /// The run directory that it must repeat, and its record.
     before: Option<(PathBuf, Repro)>,
 }
@@ -123,7 +123,7 @@ impl Replay {
         let directory = self.work.directory(&project)?;
         let sweep = self.work.sweep(&project, &[], &directory)?;
         let is_same_build = subject.before.iter().all(|(_, repro)| repro.other_build(&sweep.build).is_empty());
-        let plan = FullPlan { list_points: self.points || subject.plan.list_points, ..subject.plan.clone() };
+        let plan = Plan { list_points: self.points || subject.plan.list_points, ..subject.plan.clone() };
         let runner = Runner { sweep: &sweep, plan: &plan, data: &subject.data, stop: &stop };
 
         // Find the moment in the kept events, or else in a first run.
@@ -152,7 +152,7 @@ impl Replay {
             Some((moment, reference)) => runner.run(&recording, self.breakpoint(moment, reference, node))?,
             None => {
                 let requests = Requests { handover: self.handover, ..Requests::default() };
-                (sweep.run_full(plan.clone(), &subject.data, &recording, &requests, &stop), Vec::new())
+                (sweep.run_requested(plan.clone(), &subject.data, &recording, &requests, &stop), Vec::new())
             }
         };
         if report.outcome == Outcome::Interrupted {
@@ -225,7 +225,7 @@ impl Replay {
         self.sql.iter().try_for_each(|query| sql::check(query))
     }
 
-    fn node(&self, plan: &FullPlan) -> Result<Option<u32>, Failure> {
+    fn node(&self, plan: &Plan) -> Result<Option<u32>, Failure> {
         let nodes = plan.cluster.nodes;
         match &self.node {
             None => Ok(None),
@@ -290,7 +290,7 @@ impl Replay {
             return self.of_directory(project, path);
         }
         if path.is_file() {
-            let plan = FullPlan::open(path).map_err(Failure::usage)?;
+            let plan = Plan::open(path).map_err(Failure::usage)?;
             let beside = path.parent().unwrap_or(Path::new(".")).to_path_buf();
             // A plan that was kept has its inputs beside it.
             let (data, source, scenario) =
@@ -330,14 +330,14 @@ impl Replay {
     fn of_scenario(&self, project: &Project, seed: u64) -> Result<Subject, Failure> {
         let generator = fuzz::Generator::named(&self.what);
         let scenario = match generator {
-            Some(generator) => generator.scenario_full(seed, &project.root).map_err(Failure::harness)?,
+            Some(generator) => generator.generate(seed, &project.root).map_err(Failure::harness)?,
             None => super::scenario(project, &self.what)?,
         };
         scenario.picked_options().iter().for_each(note);
         let name = if generator.is_some() { scenario.name.clone() } else { project.selector(&scenario) };
         Ok(Subject {
-            plan: FullPlan::resolve_as(&scenario, seed, self.work.profile),
-            text: generator.map(|generator| generator.text_full(seed)),
+            plan: Plan::resolve_as(&scenario, seed, self.work.profile),
+            text: generator.map(|generator| generator.file_text(seed)),
             data: scenario.directory.clone(),
             source: project.shown(&scenario.directory.join(format!("{}.toml", scenario.name))),
             command: command(&["replay", &name, "--seed", &seed.to_string()])
@@ -358,7 +358,7 @@ impl Replay {
             )));
         }
         repro.advice(&directory, &project.build()).iter().for_each(note);
-        let plan = FullPlan::open(&directory.join(PLAN)).map_err(Failure::usage)?;
+        let plan = Plan::open(&directory.join(PLAN)).map_err(Failure::usage)?;
         let found = inputs::find(project, &directory, &repro, &plan).map_err(Failure::usage)?;
         found.changed.iter().for_each(note);
 
@@ -424,7 +424,7 @@ impl Subject {
         let report = match &self.scenario {
             // A run that was cut short has no end to review.
             _ if report.stopped => report,
-            Some(scenario) => judge_full(report, scenario, self.plan.seed, self.plan.profile),
+            Some(scenario) => judge_seed(report, scenario, self.plan.seed, self.plan.profile),
             None => report.map(|report| judge_alone(report, self.plan.expect.outcome)),
         };
         report.map(|report| self.compare(report, is_same_build))
@@ -464,14 +464,14 @@ impl Subject {
 }
 
 /// Whether the plan is exactly what the scenario says for its seed.
-fn is_of(plan: &FullPlan, scenario: &FullScenario) -> bool {
-    FullPlan::resolve_as(scenario, plan.seed, plan.profile) == *plan
+fn is_of(plan: &Plan, scenario: &Scenario) -> bool {
+    Plan::resolve_as(scenario, plan.seed, plan.profile) == *plan
 }
 
 /// The scenario that a plan was made of, if it is still there, and its file.
-fn scenario_of(project: &Project, plan: &FullPlan) -> Option<(FullScenario, String)> {
+fn scenario_of(project: &Project, plan: &Plan) -> Option<(Scenario, String)> {
     let files = project.select(std::slice::from_ref(&plan.scenario)).ok()?;
-    let scenario = project.read_full(&files).ok()?.pop()?;
+    let scenario = project.read_scenarios(&files).ok()?.pop()?;
     let file = project.shown(files.first()?);
     Some((scenario, file))
 }

@@ -27,11 +27,12 @@ use crate::report::known;
 use crate::report::progress::Progress;
 use crate::report::summary::Done;
 use crate::report::text::counted;
-use crate::scenario::FullScenario;
 use crate::scenario::fault::Profile;
+use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
-use crate::sweep::batch::{self, FullSweep, Snapshots};
+use crate::sweep::batch::{self, Snapshots};
 use crate::sweep::mode::Mode;
+use crate::sweep::model::Sweep;
 use crate::sweep::process::total_cpu_ms;
 use crate::sweep::project::{Project, absolute};
 use crate::sweep::seeds::{self, Seeds, Shard, Wanted};
@@ -118,7 +119,7 @@ impl Run {
             project_for(&self.scenarios).or_else(|none| if self.generator.is_some() { here() } else { Err(none) })?;
         let scenarios = match self.generator {
             // What all of them have in common.
-            Some(generator) => vec![generator.scenario_full(0, &project.root).map_err(Failure::harness)?],
+            Some(generator) => vec![generator.generate(0, &project.root).map_err(Failure::harness)?],
             None => self.runnable(scenarios(&project, &self.scenarios)?)?,
         };
         let choice = self.choose(&project, &scenarios)?;
@@ -126,7 +127,7 @@ impl Run {
     }
 
     /// Skips the scenarios that the mode refuses. It is an error if the user named one, or if none is left.
-    fn runnable(&self, scenarios: Vec<FullScenario>) -> Result<Vec<FullScenario>, Failure> {
+    fn runnable(&self, scenarios: Vec<Scenario>) -> Result<Vec<Scenario>, Failure> {
         let mut runnable = Vec::new();
         for scenario in scenarios {
             let is_named = self
@@ -165,15 +166,15 @@ impl Run {
 
         self.generator = None;
         self.work.profile = again.failures.first().map_or(Profile::Default, |(failed, _)| failed.profile);
-        let scenarios = project.read_full(&again.files()).map_err(Failure::usage)?;
+        let scenarios = project.read_scenarios(&again.files()).map_err(Failure::usage)?;
         let seeds = again.failures.iter().map(|(failed, _)| Seeds::List(vec![failed.seed])).collect();
         let choice = Choice { seeds, option: ("--failed", sweep), pinned: false, endless: false };
         self.sweep(project, scenarios, &choice, Some(&again))
     }
 
     /// Runs the seeds of `choice`. It has an entry for each failure of `again`, or else for each scenario.
-    fn sweep(&self, project: Project, scenarios: Vec<FullScenario>, choice: &Choice, again: Option<&Again>) -> Ended {
-        let picked: Vec<String> = scenarios.iter().flat_map(FullScenario::picked_options).collect();
+    fn sweep(&self, project: Project, scenarios: Vec<Scenario>, choice: &Choice, again: Option<&Again>) -> Ended {
+        let picked: Vec<String> = scenarios.iter().flat_map(Scenario::picked_options).collect();
 
         if self.update_snapshots && self.work.profile != Profile::Default {
             return Err(Failure::usage("--update-snapshots goes with the default profile: snapshots must hold for it"));
@@ -192,8 +193,7 @@ impl Run {
         let junit = report_file("--junit", self.junit.as_deref())?;
         let stop = stop_on_signals()?;
         let directory = self.work.directory(&project)?;
-        let sweep =
-            FullSweep { generated: self.generator.is_some(), ..self.work.sweep(&project, &scenarios, &directory)? };
+        let sweep = Sweep { generated: self.generator.is_some(), ..self.work.sweep(&project, &scenarios, &directory)? };
         let run = RunFile {
             v: 1,
             command: self.command(choice),
@@ -305,8 +305,8 @@ impl Run {
     }
 
     /// Whether this seed alone fails the sweep.
-    fn fails(&self, done: &Done<FullReport>, scenarios: &[FullScenario]) -> bool {
-        let pins = |scenario: &FullScenario| scenario.name == done.scenario && scenario.seeds.contains(&done.seed);
+    fn fails(&self, done: &Done<FullReport>, scenarios: &[Scenario]) -> bool {
+        let pins = |scenario: &Scenario| scenario.name == done.scenario && scenario.seeds.contains(&done.seed);
         match done.report.outcome {
             Outcome::Pass => false,
             Outcome::Vacuous => !self.strictness.policy().allow_vacuous || scenarios.iter().any(pins),
@@ -314,7 +314,7 @@ impl Run {
         }
     }
 
-    fn choose(&self, project: &Project, scenarios: &[FullScenario]) -> Result<Choice, Failure> {
+    fn choose(&self, project: &Project, scenarios: &[Scenario]) -> Result<Choice, Failure> {
         if self.shard.is_some() && !matches!(self.seeds, Some(Wanted::Range(..) | Wanted::Git)) {
             return Err(Failure::usage(
                 "--shard goes with --seeds a..b or --seeds git: each machine would draw other fresh seeds",
@@ -323,8 +323,8 @@ impl Run {
         let all = |seeds: Seeds| vec![seeds; scenarios.len()];
         let with_pinned = |fresh: RangeInclusive<u64>| -> Vec<Seeds> {
             // An update runs every cell of a matrix: each has its own fill snapshot, and all must agree on the result.
-            let cells = |one: &FullScenario| (1..=one.cells.len() as u64).filter(|_| self.update_snapshots);
-            let pinned = |one: &FullScenario| one.seeds.iter().copied().chain(cells(one)).collect::<Vec<_>>();
+            let cells = |one: &Scenario| (1..=one.cells.len() as u64).filter(|_| self.update_snapshots);
+            let pinned = |one: &Scenario| one.seeds.iter().copied().chain(cells(one)).collect::<Vec<_>>();
             scenarios.iter().map(|one| Seeds::with_pinned(&pinned(one), fresh.clone())).collect()
         };
         let many = match &self.seeds {

@@ -16,8 +16,9 @@ use crate::report::full::FullSummary;
 use crate::report::progress::Progress;
 use crate::report::summary::{Done, Summary};
 use crate::report::text::seconds;
-use crate::scenario::FullScenario;
-use crate::sweep::batch::{FullSweep, argument};
+use crate::scenario::model::Scenario;
+use crate::sweep::batch::argument;
+use crate::sweep::model::Sweep;
 use crate::sweep::seeds::Shard;
 use crate::text::command;
 
@@ -33,7 +34,7 @@ pub(super) struct Deny {
 pub(super) struct Reporter<'a> {
     pub(super) summary: FullSummary,
     work: &'a Work,
-    sweep: &'a FullSweep<'a>,
+    sweep: &'a Sweep<'a>,
     run: RunFile,
     junit: Option<File>,
     started: Instant,
@@ -46,7 +47,7 @@ impl<'a> Reporter<'a> {
     /// Prepares the run directory. `words` and `shard` are the arguments that repeat the search.
     pub(super) fn open(
         work: &'a Work,
-        sweep: &'a FullSweep<'a>,
+        sweep: &'a Sweep<'a>,
         mut words: Vec<String>,
         shard: Option<Shard>,
         junit: Option<File>,
@@ -90,8 +91,8 @@ impl<'a> Reporter<'a> {
     }
 
     /// Adds the cells and pinned seeds of a scenario that was read after the start.
-    pub(super) fn introduce(&mut self, scenario: &FullScenario) {
-        for (name, cells) in Summary::of_full(std::slice::from_ref(scenario)).cells {
+    pub(super) fn introduce(&mut self, scenario: &Scenario) {
+        for (name, cells) in Summary::of_scenarios(std::slice::from_ref(scenario)).cells {
             self.summary.base.cells.entry(name).or_insert(cells);
         }
         self.summary.base.scenarios.entry(scenario.name.clone()).or_default().pinned.clone_from(&scenario.seeds);
@@ -100,7 +101,7 @@ impl<'a> Reporter<'a> {
     /// Adds a run. Its JSON line also gets the fields of the object `more`.
     pub(super) fn add(&mut self, done: Done<FullReport>, more: Value) {
         if self.work.format == Format::Json {
-            let line = done.json_full().and_then(|line| serde_json::from_str::<Map<String, Value>>(&line));
+            let line = done.json_line().and_then(|line| serde_json::from_str::<Map<String, Value>>(&line));
             let mut line = line.expect("the line of a seed is a JSON object");
             line.extend(more.as_object().cloned().unwrap_or_default());
             say(Value::Object(line));

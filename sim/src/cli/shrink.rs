@@ -9,13 +9,13 @@ use clap::Args;
 use super::reduce::{Limits, open};
 use super::{Ended, Failure, Format, note, project_for, say};
 use crate::outcome::Outcome;
-use crate::reduce::kept::FullKept;
-use crate::reduce::shrink::{Error, Shrunk, Tally, shrink_full};
+use crate::reduce::model::Kept;
+use crate::reduce::shrink::{Error, Shrunk, Tally, shrink_kept};
 use crate::reduce::trials::{Halt, Trials};
 use crate::report::summary::Summary;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
-use crate::sweep::batch::FullSweep;
+use crate::sweep::model::Sweep;
 use crate::sweep::project::{Project, absolute};
 use crate::text::{command, counted, near};
 
@@ -74,7 +74,7 @@ impl AfterSweep {
     }
 
     /// Shrinks the failures of `summary`, if that is asked for. One that cannot be shrunk does not change the exit code.
-    pub(super) fn run(&self, sweep: &FullSweep<'_>, summary: &Summary, format: Format, stop: &Arc<AtomicBool>) {
+    pub(super) fn run(&self, sweep: &Sweep<'_>, summary: &Summary, format: Format, stop: &Arc<AtomicBool>) {
         let tell = |line: String| if format == Format::Json { note(line) } else { say(line) };
         let failures = summary.failures.values().map(|(done, _)| done).filter(|_| self.shrink);
         let failures =
@@ -86,8 +86,7 @@ impl AfterSweep {
             // The path is relative to the project, unless --out named a relative one.
             let directory =
                 directory.map(|path| if path.is_dir() { path.clone() } else { sweep.project.root.join(path) });
-            let kept =
-                directory.and_then(|directory| FullKept::open(sweep.project, &directory)).map_err(Failure::usage);
+            let kept = directory.and_then(|directory| Kept::open(sweep.project, &directory)).map_err(Failure::usage);
             let ended = kept.and_then(|kept| {
                 shrink_to(sweep.project, &kept, &trials, self.shrink_for, &free_name(&kept.directory), &tell)
             });
@@ -100,7 +99,7 @@ impl AfterSweep {
 
 fn shrink_to(
     project: &Project,
-    kept: &FullKept,
+    kept: &Kept,
     trials: &Trials,
     time: Period,
     file: &Path,
@@ -115,9 +114,10 @@ fn shrink_to(
         kept.data.join(format!("{}.toml", kept.plan.scenario)),
         project.locate(&kept.repro.source),
     ];
-    let source =
-        sources.iter().find_map(|source| crate::scenario::FullScenario::read_quickly(source, &kept.repro.source).ok());
-    let shrunk = shrink_full(kept, source.as_ref(), trials, time.duration(), file);
+    let source = sources
+        .iter()
+        .find_map(|source| crate::scenario::model::Scenario::read_quickly(source, &kept.repro.source).ok());
+    let shrunk = shrink_kept(kept, source.as_ref(), trials, time.duration(), file);
     trials.finish();
     let shrunk = match shrunk {
         Ok(shrunk) => shrunk,

@@ -8,7 +8,7 @@ use crate::report::full::FullSummary;
 use crate::report::policy::{Policy, unreviewed};
 use crate::report::resumes::Resumes;
 use crate::report::summary::{Done, OfScenario};
-use crate::scenario::FullScenario;
+use crate::scenario::model::Scenario;
 use crate::sweep::orphans;
 use crate::sweep::project::Project;
 use crate::sweep::update::{Destination, Produced};
@@ -23,7 +23,7 @@ pub(super) struct Collector<'a> {
     /// The project of the working directory.
     project: &'a Project,
     destination: Destination,
-    scenarios: BTreeMap<&'a str, Produced<'a, FullScenario>>,
+    scenarios: BTreeMap<&'a str, Produced<'a, Scenario>>,
     resumes: Resumes,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Written {
 }
 
 impl<'a> Collector<'a> {
-    pub(super) fn new(project: &'a Project, scenarios: &'a [FullScenario], destination: Destination) -> Collector<'a> {
+    pub(super) fn new(project: &'a Project, scenarios: &'a [Scenario], destination: Destination) -> Collector<'a> {
         let scenarios = scenarios
             .iter()
             .map(|one| (one.name.as_str(), Produced::bound_for(one, Cow::Borrowed(one), destination)))
@@ -48,7 +48,7 @@ impl<'a> Collector<'a> {
     }
 
     /// The project that has the scenario's snapshots.
-    pub(super) fn project_of(&self, scenario: &FullScenario) -> Option<&Project> {
+    pub(super) fn project_of(&self, scenario: &Scenario) -> Option<&Project> {
         self.scenarios.get(scenario.name.as_str())?.project.as_ref()
     }
 
@@ -68,7 +68,7 @@ impl<'a> Collector<'a> {
         if produced.is_some() {
             self.resumes.add(&done, "another fault");
         }
-        match produced.and_then(|produced| produced.add_full(done.seed, &done.report)) {
+        match produced.and_then(|produced| produced.add_report(done.seed, &done.report)) {
             Some(disagreement) if self.destination == Destination::Reviewed => {
                 Done { report: done.report.map(|report| disagreement.fail(&done.scenario, report)), ..done }
             }
@@ -147,7 +147,7 @@ impl<'a> Collector<'a> {
     /// Writes the changes of one scenario. Returns how many files it wrote.
     fn write(
         &self,
-        produced: &Produced<'_, FullScenario>,
+        produced: &Produced<'_, Scenario>,
         totals: &OfScenario,
         policy: Policy,
         lines: &mut Vec<String>,
@@ -185,11 +185,11 @@ impl<'a> Collector<'a> {
 }
 
 /// The project's snapshots without a scenario.
-pub(super) fn remarks(project: &Project, scenarios: &[&FullScenario]) -> Vec<String> {
+pub(super) fn remarks(project: &Project, scenarios: &[&Scenario]) -> Vec<String> {
     if scenarios.is_empty() { Vec::new() } else { orphans::warnings(project, scenarios) }
 }
 
-fn outside(produced: &Produced<'_, FullScenario>) -> String {
+fn outside(produced: &Produced<'_, Scenario>) -> String {
     let file = near(&produced.scenario.file());
     format!("{file} has no snapshots: it must be in a folder `scenarios`, under a name that no other scenario has")
 }

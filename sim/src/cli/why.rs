@@ -9,11 +9,11 @@ use super::reduce::{Limits, open};
 use super::{Ended, Failure, Format, note, project_for, say};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
-use crate::reduce::kept::FullKept;
+use crate::plan::model::Plan;
+use crate::reduce::model::Kept;
 use crate::reduce::trials::{Halt, Trials};
 use crate::reduce::why::{self, Effort, SCHEDULES};
-use crate::report::directory::{COMPILER, EVENTS, Repro, RunDirectory, TARGET, write_seed_full};
+use crate::report::directory::{COMPILER, EVENTS, Repro, RunDirectory, TARGET, write_seed_files};
 use crate::sweep::inputs::seed_directory;
 use crate::sweep::project::Project;
 use crate::text::{command, near};
@@ -52,10 +52,10 @@ impl Why {
         ended
     }
 
-    fn explain(&self, project: &Project, kept: FullKept, trials: &Trials) -> Ended {
+    fn explain(&self, project: &Project, kept: Kept, trials: &Trials) -> Ended {
         let scratch = tempfile::tempdir().map_err(Failure::harness)?;
         let events = scratch.path().join(EVENTS);
-        let (plan, report) = match why::reproduce_full(&kept, trials, &events) {
+        let (plan, report) = match why::run_again(&kept, trials, &events) {
             Ok(reproduced) => reproduced,
             Err(Halt::Interrupted) => return Ok(Outcome::Interrupted),
             Err(Halt::OutOfTime) => {
@@ -67,7 +67,7 @@ impl Why {
         kept.confirm(&report).map_err(also)?;
         let kept = of_this_build(project, kept, plan, report, &events)?;
         let effort = Effort { samples: self.samples, to_end: self.to_end };
-        let (answer, halt) = why::explain_full(&kept, trials, effort).map_err(Failure::harness)?;
+        let (answer, halt) = why::explain_kept(&kept, trials, effort).map_err(Failure::harness)?;
         trials.finish();
         match self.format {
             Format::Json => say(serde_json::to_string(&answer).map_err(Failure::harness)?),
@@ -88,13 +88,13 @@ impl Why {
 /// The kept seed if this build repeats its run exactly. Otherwise a new run directory, because the answer names events by number.
 fn of_this_build(
     project: &Project,
-    kept: FullKept,
-    plan: FullPlan,
+    kept: Kept,
+    plan: Plan,
     report: SeedReport,
     events: &Path,
-) -> Result<FullKept, Failure> {
+) -> Result<Kept, Failure> {
     let is_same = plan == kept.plan && report.fingerprint == kept.repro.report.fingerprint;
-    let mut kept = FullKept { plan, repro: Repro { report, ..kept.repro }, ..kept };
+    let mut kept = Kept { plan, repro: Repro { report, ..kept.repro }, ..kept };
     if is_same && kept.directory.join(EVENTS).is_file() {
         return Ok(kept);
     }
@@ -109,7 +109,7 @@ fn of_this_build(
         ..kept.repro
     };
     std::fs::copy(events, kept.directory.join(EVENTS)).map_err(Failure::harness)?;
-    write_seed_full(&kept.directory, &kept.repro.clone().convert(), &kept.plan).map_err(Failure::harness)?;
+    write_seed_files(&kept.directory, &kept.repro.clone().convert(), &kept.plan).map_err(Failure::harness)?;
     note(format!("this build fails in the same way but in another run, which is kept in {}", near(&kept.directory)));
     Ok(kept)
 }

@@ -2,7 +2,7 @@
 //!
 //! 1. [`tolerance`] removes the scenario's expectations that another fault may legally break.
 //! 2. A run of that plan lists its points. `points` prunes the equivalent ones.
-//! 3. [`trial`] makes a plan for each point and fault, with a [branch](crate::plan::Branch) there.
+//! 3. [`trial`] makes a plan for each point and fault, with a [branch](crate::plan::model::Branch) there.
 //! 4. [`queue`] orders the trials, so that an exploration that is cut short has tried as many classes of points as it could.
 //! 5. Each trial runs in a fork of the run without a fault, made at its first point. A fresh worker confirms a failure.
 //! 6. At depth 2, the run of each trial lists its points too. Those of its recovery get a second fault.
@@ -18,6 +18,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use self::queue::{Queue, Taken};
 use self::trial::{Explorer, Found, FullKind, Trial, Verdict};
+pub use crate::compat::explore::run_listing;
 use crate::draw::Draws;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
@@ -27,11 +28,10 @@ pub use crate::plan::tolerance;
 use crate::report::search::Explored;
 use crate::report::summary::Done;
 use crate::run::fork::Fork;
-use crate::sweep::batch::Sweep;
-use crate::sweep::batch::{FullSweep, KEPT, Recording};
-use crate::sweep::case::Case;
-use crate::sweep::case::{FullCase, Keeper};
+use crate::sweep::batch::{KEPT, Recording};
+use crate::sweep::case::Keeper;
 use crate::sweep::forks::{Forks, Lost, confirmed};
+use crate::sweep::model::{Case, Sweep};
 use crate::sweep::pool;
 
 /// The trials in a batch, for each job. Each batch costs each job one more run up to the last point.
@@ -39,12 +39,7 @@ const BATCH_MIN: usize = 16;
 const BATCH_MAX: usize = 256;
 
 /// Runs a case and also returns its points. Neither the case nor the report keeps them.
-pub fn run_listing(sweep: &Sweep<'_>, case: &Case<'_>, stop: &AtomicBool) -> (SeedReport, Vec<Point>) {
-    let (report, points) = list_points(&sweep.settings(), &case.into(), stop);
-    (report.into(), points)
-}
-
-pub(crate) fn list_points(sweep: &FullSweep<'_>, case: &FullCase<'_>, stop: &AtomicBool) -> (FullReport, Vec<Point>) {
+pub(crate) fn list_points(sweep: &Sweep<'_>, case: &Case<'_>, stop: &AtomicBool) -> (FullReport, Vec<Point>) {
     let mut listing = case.clone();
     listing.plan.list_points = true;
     let mut report = sweep.run_case(&listing, &Recording::default(), stop);
@@ -104,7 +99,7 @@ impl<'a> Exploration<'a> {
     }
 
     /// The estimated CPU time of the planned trials with one fault. `base` is the run that listed `points`.
-    pub(crate) fn estimate_ms(&self, sweep: &FullSweep<'_>, base: &SeedReport, points: &[Point]) -> u64 {
+    pub(crate) fn estimate_ms(&self, sweep: &Sweep<'_>, base: &SeedReport, points: &[Point]) -> u64 {
         let is_forked = self.forks(sweep).is_some();
         let agenda = self.agenda();
         let starts = agenda.levels[0].queue.iter().map(|trial| if is_forked { trial.first_point() } else { 0 });
@@ -117,19 +112,9 @@ impl<'a> Exploration<'a> {
     }
 
     /// Runs trials until none is left, `stop` is set or `may_start` returns false. `hear` gets each on this thread.
-    pub fn run(
+    pub(crate) fn run_trials(
         &self,
         sweep: &Sweep<'_>,
-        stop: &AtomicBool,
-        may_start: impl Fn() -> bool + Sync,
-        mut hear: impl FnMut(&Trial, Done),
-    ) -> Result<(), String> {
-        self.run_full(&sweep.settings(), stop, may_start, |trial, done| hear(trial, done.convert()))
-    }
-
-    pub(crate) fn run_full(
-        &self,
-        sweep: &FullSweep<'_>,
         stop: &AtomicBool,
         may_start: impl Fn() -> bool + Sync,
         mut hear: impl FnMut(&Trial, Done<FullReport>),
@@ -150,9 +135,9 @@ impl<'a> Exploration<'a> {
     /// Runs a trial in a fork. A fresh worker runs it if there is no fork, or to confirm a failure.
     fn report(
         &self,
-        sweep: &FullSweep<'_>,
+        sweep: &Sweep<'_>,
         forks: Option<&Forks>,
-        case: &FullCase<'_>,
+        case: &Case<'_>,
         trial: &Trial,
         stop: &AtomicBool,
     ) -> FullReport {
@@ -171,13 +156,13 @@ impl<'a> Exploration<'a> {
 
     fn run_trial(
         &self,
-        sweep: &FullSweep<'_>,
+        sweep: &Sweep<'_>,
         forks: Option<&Forks>,
         trial: &Trial,
         keeper: &Keeper,
         stop: &AtomicBool,
     ) -> Option<Done<FullReport>> {
-        let mut case = self.explorer.case_full(Some(trial));
+        let mut case = self.explorer.case_of(Some(trial));
         let goes_deeper = trial.depth() < self.depth;
         let mut report = self.report(sweep, forks, &case, trial, stop);
         let points = std::mem::take(&mut report.points);
@@ -198,8 +183,8 @@ impl<'a> Exploration<'a> {
         Some(done)
     }
 
-    fn forks(&self, sweep: &FullSweep<'_>) -> Option<Forks> {
-        Forks::of_case(sweep, &self.explorer.case_full(None)).filter(|_| self.may_fork)
+    fn forks(&self, sweep: &Sweep<'_>) -> Option<Forks> {
+        Forks::of_case(sweep, &self.explorer.case_of(None)).filter(|_| self.may_fork)
     }
 
     fn agenda(&self) -> MutexGuard<'_, Agenda> {
@@ -246,7 +231,7 @@ impl Level {
 
     fn count(&mut self, trial: &Trial, verdict: Verdict) {
         self.totals.runs += 1;
-        self.totals.points_tried += u64::from(self.tried.insert(trial.point_full()));
+        self.totals.points_tried += u64::from(self.tried.insert(trial.last_point()));
         self.totals.inconclusive += u64::from(verdict == Verdict::Inconclusive);
         self.totals.without_effect += u64::from(verdict == Verdict::WithoutEffect);
     }
@@ -260,16 +245,16 @@ mod tests {
     use super::points::tests::points;
     use super::trial::Settings;
     use super::*;
-    use crate::plan::FullPlan;
+    use crate::plan::model::Plan;
     use crate::sweep::batch::Snapshots;
     use crate::sweep::seeds::Shard;
 
     fn explorer(shard: Option<Shard>) -> Explorer<'static> {
         let text = "# Goal.\ntitle = \"x\"\n[expect]\nholds = [\"SELECT 1\"]\n";
-        let scenario = crate::scenario::FullScenario::parse(text, "x.toml", "x", Path::new("."))
+        let scenario = crate::scenario::model::Scenario::parse(text, "x.toml", "x", Path::new("."))
             .unwrap_or_else(|err| panic!("{err}"));
-        let (plan, scenario) = (FullPlan::resolve(&scenario, 1), Cow::Owned(scenario));
-        let case = FullCase { scenario, generator: None, plan, variant: None, snapshots: Snapshots::Compare };
+        let (plan, scenario) = (Plan::resolve(&scenario, 1), Cow::Owned(scenario));
+        let case = Case { scenario, generator: None, plan, variant: None, snapshots: Snapshots::Compare };
         Explorer::of(case, Settings { shard, ..Settings::default() })
     }
 
@@ -307,9 +292,9 @@ mod tests {
         let (explorer, all) = (explorer(None), points(&[(1, "after fsync of sst"), (2, "after fsync of sst")]));
         let (_, first) = explorer.first_trials(&all).trials.remove(0);
         let (_, second) = explorer.second_trials(&first, &all).trials.pop().unwrap();
-        let case = explorer.case_full(Some(&second));
+        let case = explorer.case_of(Some(&second));
         assert_eq!(case.variant.as_deref(), Some("power_loss-1-transfer_leader-2"));
-        assert_eq!(case.plan.branches[0], explorer.case_full(Some(&first)).plan.branches[0]);
-        assert_eq!(FullPlan::read(&case.plan.to_toml().unwrap(), "plan.toml").ok(), Some(case.plan));
+        assert_eq!(case.plan.branches[0], explorer.case_of(Some(&first)).plan.branches[0]);
+        assert_eq!(Plan::read(&case.plan.to_toml().unwrap(), "plan.toml").ok(), Some(case.plan));
     }
 }

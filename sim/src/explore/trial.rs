@@ -9,15 +9,16 @@ use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
 use crate::outcome::injected::{Point, Source};
 use crate::outcome::report::SeedReport;
-use crate::plan::{At, Branch};
+use crate::plan::At;
+use crate::plan::model::Branch;
 use crate::run::fork::Fork;
 use crate::scenario::build;
-use crate::scenario::fault::{Death, Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, SlowLink};
+use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::{Death, Direction, DiskEffect, DiskFault, DiskOp, FileClass, SlowLink};
 use crate::scenario::period::Period;
 use crate::scenario::target::{Regions, Target};
 use crate::sweep::batch::Snapshots;
-use crate::sweep::case::Case;
-use crate::sweep::case::FullCase;
+use crate::sweep::model::Case;
 use crate::sweep::seeds::Shard;
 
 /// A node that is down for this long is back before an election.
@@ -107,7 +108,7 @@ pub enum Verdict {
 /// Makes the trials of one seed of one scenario.
 #[derive(Debug)]
 pub struct Explorer<'a> {
-    base: FullCase<'a>,
+    base: Case<'a>,
     settings: Settings,
     kinds: Vec<FullKind>,
 }
@@ -160,11 +161,11 @@ impl Trial {
 
     /// Identifies the point of its last fault. The numbers of points are those of the run with the first fault.
     pub fn point(&self) -> (Option<(u64, Kind)>, u64) {
-        let (first, last) = self.point_full();
+        let (first, last) = self.last_point();
         (first.and_then(|(number, kind)| Some((number, kind.base()?))), last)
     }
 
-    pub(crate) fn point_full(&self) -> (Option<(u64, FullKind)>, u64) {
+    pub(crate) fn last_point(&self) -> (Option<(u64, FullKind)>, u64) {
         (self.first.as_ref().map(|first| (first.place.number, first.kind)), self.last.place.number)
     }
 
@@ -188,11 +189,7 @@ impl Trial {
 
 impl<'a> Explorer<'a> {
     /// Explores `base`. A generated scenario holds under any fault, so only a written one is [relaxed](tolerance::relax).
-    pub fn new(base: Case<'a>, settings: Settings) -> Explorer<'a> {
-        Explorer::of((&base).into(), settings)
-    }
-
-    pub(crate) fn of(mut base: FullCase<'a>, settings: Settings) -> Explorer<'a> {
+    pub(crate) fn of(mut base: Case<'a>, settings: Settings) -> Explorer<'a> {
         if base.generator.is_none() {
             base.plan.relax();
             base.variant = Some("base".to_string());
@@ -210,11 +207,7 @@ impl<'a> Explorer<'a> {
     }
 
     /// The case of a trial, or without one the case that has no further fault.
-    pub fn case(&self, trial: Option<&Trial>) -> Case<'a> {
-        self.case_full(trial).into()
-    }
-
-    pub(crate) fn case_full(&self, trial: Option<&Trial>) -> FullCase<'a> {
+    pub(crate) fn case_of(&self, trial: Option<&Trial>) -> Case<'a> {
         let mut case = self.base.clone();
         if let Some(trial) = trial {
             case.plan.branches.extend(self.fork(trial).branches);

@@ -1,6 +1,6 @@
 //! Generated scenarios: a seed is a whole scenario.
 //!
-//! Both generators build a [`FullScenario`]. It is printed and parsed again before it runs, so the file is the run.
+//! Both generators build a [`Scenario`]. It is printed and parsed again before it runs, so the file is the run.
 
 mod long;
 pub mod swarm;
@@ -8,8 +8,9 @@ pub mod swarm;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::scenario::Scenario;
-use crate::scenario::{FullScenario, write};
+pub use crate::compat::fuzz::{scenario, text};
+use crate::scenario::model::Scenario;
+use crate::scenario::write;
 pub(crate) use swarm::options::extreme_options;
 pub(crate) use swarm::vary;
 
@@ -58,25 +59,19 @@ impl Generator {
         }
     }
 
-    /// The scenario of `seed` as a file that runs by itself, and that [`parse`](crate::scenario::parse) reads.
-    ///
-    /// It lacks what a [`Scenario`] cannot hold, such as the environment. `sim fuzz --print` prints all of it.
-    pub fn text(self, seed: u64) -> String {
-        self.print((&Scenario::from(&self.draw(seed))).into(), seed)
-    }
-
-    pub(crate) fn text_full(self, seed: u64) -> String {
+    /// The scenario of `seed` as a file that runs by itself.
+    pub(crate) fn file_text(self, seed: u64) -> String {
         self.print(self.draw(seed), seed)
     }
 
-    fn draw(self, seed: u64) -> FullScenario {
+    pub(crate) fn draw(self, seed: u64) -> Scenario {
         match self {
             Generator::Long => long::draw(seed),
             Generator::Short => swarm::draw(seed),
         }
     }
 
-    fn print(self, drawn: FullScenario, seed: u64) -> String {
+    pub(crate) fn print(self, drawn: Scenario, seed: u64) -> String {
         let goal = format!(
             "Generated: sim {} --print {seed}. With the name {} and this seed it is the same run.\n\
              Goal: acknowledged rows survive, reads are right, replicas agree, and views equal their queries.",
@@ -95,33 +90,19 @@ impl Generator {
     }
 
     /// The scenario of `seed`, as if it had been read from a file in `directory`.
-    pub fn scenario(self, seed: u64, directory: &Path) -> Result<Scenario, String> {
-        self.scenario_full(seed, directory).map(|full| Scenario::from(&full))
-    }
-
-    pub(crate) fn scenario_full(self, seed: u64, directory: &Path) -> Result<FullScenario, String> {
+    pub(crate) fn generate(self, seed: u64, directory: &Path) -> Result<Scenario, String> {
         let wrong = |err| {
             let number = seed.to_string();
             let print = crate::text::command(&[self.command(), &["--print", number.as_str()][..]].concat());
             format!("the generated scenario of seed {seed} is invalid (`{print}` shows it)\n{err}")
         };
-        FullScenario::parse(&self.text_full(seed), self.file(), self.name(), directory).map_err(wrong)
+        Scenario::parse(&self.file_text(seed), self.file(), self.name(), directory).map_err(wrong)
     }
 }
 
-/// The scenario of `seed`, as if it had been read from a file in `directory`.
-pub fn scenario(seed: u64, directory: &Path) -> Result<Scenario, String> {
-    Generator::Long.scenario(seed, directory)
-}
-
-/// The scenario of `seed` as a file that runs by itself.
-pub fn text(seed: u64) -> String {
-    Generator::Long.text(seed)
-}
-
-fn printed(drawn: FullScenario, goal: String, seed: u64) -> String {
-    let scenario = FullScenario { goal, title: format!("generated with seed {seed}"), seeds: vec![seed], ..drawn };
-    write::text_full(&scenario).expect("the generators draw only values that TOML can hold")
+fn printed(drawn: Scenario, goal: String, seed: u64) -> String {
+    let scenario = Scenario { goal, title: format!("generated with seed {seed}"), seeds: vec![seed], ..drawn };
+    write::to_toml(&scenario).expect("the generators draw only values that TOML can hold")
 }
 
 /// ` WITH (a = 1, b = 2)`, or nothing.

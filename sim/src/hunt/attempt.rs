@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::Hunt;
 use super::corpus::Entry;
 use super::guide::{How, Lesson, Order};
+use super::model::News;
 use super::recipe::{Recipe, takes_faults};
 use super::schedule::{Source, Ticket};
 use super::supply::{Origin, Run, Task};
 use super::vary::{self, Trail};
-use super::{FullNews, Hunt};
 use crate::bits::Bits;
 use crate::draw::Draws;
 use crate::explore::trial::{self, Explorer, Trial, Verdict};
@@ -23,7 +24,7 @@ use crate::report::summary::Done;
 use crate::run::Requests;
 use crate::scenario::fault::Profile;
 use crate::sweep::batch::{Recording, SelfTests};
-use crate::sweep::case::FullCase;
+use crate::sweep::model::Case;
 use crate::sweep::process::Keep;
 use crate::sweep::project::absolute;
 use crate::sweep::worker::WALL_LIMIT;
@@ -39,7 +40,7 @@ const GRACE: Duration = Duration::from_secs(3);
 
 /// A run that is ready to start.
 struct Attempt {
-    case: FullCase<'static>,
+    case: Case<'static>,
     /// The same run as the corpus would store it.
     recipe: Arc<Recipe>,
     order: Option<Order>,
@@ -57,7 +58,7 @@ enum Unprepared {
 }
 
 impl Attempt {
-    fn new(case: FullCase<'static>, recipe: Recipe) -> Attempt {
+    fn new(case: Case<'static>, recipe: Recipe) -> Attempt {
         Attempt { case, recipe: Arc::new(recipe), order: None, explorer: None, trial: None, lists_points: false }
     }
 
@@ -82,7 +83,7 @@ impl Attempt {
 }
 
 impl Hunt<'_> {
-    pub(super) fn work(&self, ticket: Ticket, Task { run, scenario }: Task) -> Option<FullNews> {
+    pub(super) fn work(&self, ticket: Ticket, Task { run, scenario }: Task) -> Option<News> {
         let source = ticket.source;
         let count = |counts: Hunted| self.state().count(ticket, scenario, counts);
         let mut attempt = match self.prepare(run) {
@@ -91,7 +92,7 @@ impl Hunt<'_> {
             Err(Unprepared::Invalid(done)) => {
                 self.note_failure(&done.scenario, &done.report);
                 count(Hunted { runs: 1, failed: 1, ..Hunted::default() });
-                return Some(FullNews::Ran { source, faults: Vec::new(), done });
+                return Some(News::Ran { source, faults: Vec::new(), done });
             }
         };
 
@@ -112,7 +113,7 @@ impl Hunt<'_> {
         if report.signature == WALL_LIMIT && limit < wall && !hangs {
             count(Hunted { cpu_ms, cut_off: 1, ..Hunted::default() });
             return (limit == own_time)
-                .then(|| FullNews::CutOff { after: limit, replay: self.replay_of_cut(attempt, report) });
+                .then(|| News::CutOff { after: limit, replay: self.replay_of_cut(attempt, report) });
         }
 
         let mut verdict = attempt.assess(&mut report);
@@ -138,7 +139,7 @@ impl Hunt<'_> {
             cpu_ms,
             new_coverage,
         });
-        Some(FullNews::Ran { source, faults: attempt.faults(), done: Box::new(self.conclude(attempt, report)) })
+        Some(News::Ran { source, faults: attempt.faults(), done: Box::new(self.conclude(attempt, report)) })
     }
 
     /// A step may fail under other settings because of them, or because of a bug. The scenario as written decides.
@@ -182,7 +183,7 @@ impl Hunt<'_> {
             Origin::Written(name) => self.of_recipe(Recipe::written(&name, seed)).map_err(|_| Unprepared::Skipped),
             Origin::Generated(generator) => {
                 let case = self.sweep.generate(generator, seed).map_err(|what| invalid(generator, seed, what))?;
-                Ok(Attempt::new(case, Recipe::generated(generator.name(), &generator.text_full(seed), seed)))
+                Ok(Attempt::new(case, Recipe::generated(generator.name(), &generator.file_text(seed), seed)))
             }
             Origin::Cell(activity, column) => {
                 let text = swarm::aimed(seed, activity, column).ok_or(Unprepared::Skipped)?;
@@ -234,7 +235,7 @@ impl Hunt<'_> {
         let sweep = self.sweep.with_wall(limit);
         let recording = Recording::default();
         let job = sweep.job(sweep.work_of(plan, &attempt.case.scenario.directory, &recording), &recording);
-        let mut report = sweep.workers.run_full(&job, &requests, &Keep::default(), self.stop);
+        let mut report = sweep.workers.run_job(&job, &requests, &Keep::default(), self.stop);
         let blocks = report.observed.blocks.take();
         (sweep.checked(&attempt.case, report), blocks)
     }
@@ -308,10 +309,10 @@ impl Hunt<'_> {
 }
 
 fn explored(explorer: Arc<Explorer<'static>>, trial: Option<Trial>, lists_points: bool) -> Attempt {
-    let case = explorer.case_full(trial.as_ref());
+    let case = explorer.case_of(trial.as_ref());
     let seed = case.plan.seed;
     let base = match case.generator {
-        Some(generator) => Recipe::generated(generator.name(), &generator.text_full(seed), seed),
+        Some(generator) => Recipe::generated(generator.name(), &generator.file_text(seed), seed),
         None => Recipe { relaxed: true, ..Recipe::written(&case.scenario.name, seed) },
     };
     let recipe = Recipe { branches: case.plan.branches.clone(), ..base };

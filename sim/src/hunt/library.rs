@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-use crate::scenario::FullScenario;
+use crate::scenario::model::Scenario;
 use crate::sweep::project::Project;
 
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub struct Library(BTreeMap<String, Written>);
 struct Written {
     file: PathBuf,
     shown: String,
-    scenario: OnceLock<Result<FullScenario, String>>,
+    scenario: OnceLock<Result<Scenario, String>>,
 }
 
 impl Library {
@@ -26,8 +26,8 @@ impl Library {
         Library(files.iter().map(unread).collect())
     }
 
-    pub fn of_scenarios(scenarios: &[FullScenario]) -> Library {
-        let read = |one: &FullScenario| Written { scenario: OnceLock::from(Ok(one.clone())), ..Written::default() };
+    pub fn of_scenarios(scenarios: &[Scenario]) -> Library {
+        let read = |one: &Scenario| Written { scenario: OnceLock::from(Ok(one.clone())), ..Written::default() };
         Library(scenarios.iter().map(|one| (one.name.clone(), read(one))).collect())
     }
 
@@ -40,11 +40,11 @@ impl Library {
     }
 
     /// Its SQL is only parsed, without a dry run.
-    pub fn get(&self, name: &str) -> Result<&FullScenario, String> {
+    pub fn get(&self, name: &str) -> Result<&Scenario, String> {
         let Written { file, shown, scenario } =
             self.0.get(name).ok_or_else(|| format!("there is no scenario {name}"))?;
         scenario
-            .get_or_init(|| FullScenario::read_quickly(file, shown).map_err(|err| err.to_string()))
+            .get_or_init(|| Scenario::read_quickly(file, shown).map_err(|err| err.to_string()))
             .as_ref()
             .map_err(String::clone)
     }

@@ -18,6 +18,7 @@ pub(crate) mod corpus;
 pub(crate) mod diff;
 mod guide;
 pub(crate) mod library;
+pub(crate) mod model;
 mod recipe;
 pub mod schedule;
 mod settings;
@@ -40,15 +41,16 @@ use self::guide::Guide;
 use self::library::Library;
 use self::schedule::{Scheduler, Source, Ticket};
 use self::supply::{Supply, Task};
+#[allow(clippy::disallowed_types, reason = "a released path")]
+pub use crate::compat::hunt::News;
 use crate::outcome::full::FullReport;
 use crate::report::known::{self, Entry};
 use crate::report::reach::Reach;
 use crate::report::search::Hunted;
 use crate::report::summary::Done;
 use crate::run::blocks;
-use crate::sweep::batch::FullSweep;
-use crate::sweep::batch::Sweep;
 use crate::sweep::case::Keeper;
+use crate::sweep::model::Sweep;
 use crate::sweep::pool;
 use crate::sweep::project::Project;
 use crate::sweep::seeds::Shard;
@@ -73,46 +75,10 @@ pub struct Settings {
     pub fail_fast: bool,
 }
 
-/// What a hunt reports while it runs.
-#[derive(Debug)]
-pub enum News {
-    /// A run has ended. A vacuous one counts as passed.
-    Ran {
-        /// Its source.
-        source: Source,
-        /// The faults that an exploration or a variation added.
-        faults: Vec<String>,
-        /// The run.
-        done: Box<Done>,
-    },
-    /// A run was stopped before the end of the hunt, because it had used up its part of the time.
-    CutOff {
-        /// Its time.
-        after: Duration,
-        /// The command that runs it to its end.
-        replay: String,
-    },
-}
-
-/// The successor of [`News`], whose variants are frozen.
-pub(crate) enum FullNews {
-    Ran { source: Source, faults: Vec<String>, done: Box<Done<FullReport>> },
-    CutOff { after: Duration, replay: String },
-}
-
-impl From<FullNews> for News {
-    fn from(news: FullNews) -> News {
-        match news {
-            FullNews::Ran { source, faults, done } => News::Ran { source, faults, done: Box::new(done.convert()) },
-            FullNews::CutOff { after, replay } => News::CutOff { after, replay },
-        }
-    }
-}
-
 /// A hunt over the scenarios of a sweep, and over generated ones.
 #[derive(Debug)]
 pub struct Hunt<'a> {
-    sweep: FullSweep<'a>,
+    sweep: Sweep<'a>,
     settings: Settings,
     stop: &'a AtomicBool,
     /// The start of the first run, moved on by the time in which no run could start.
@@ -154,20 +120,8 @@ struct State {
 }
 
 impl<'a> Hunt<'a> {
-    /// A hunt whose time starts with its first run. It starts from the shipped corpus.
-    pub fn new(sweep: &'a Sweep<'a>, settings: Settings, stop: &'a AtomicBool) -> Hunt<'a> {
-        let sweep = sweep.full();
-        let library = Library::of_scenarios(&sweep.scenarios);
-        let (_, corpus) = Store::open(&[], &|name| library.has(name)).expect("a test reads the shipped corpus");
-        Hunt::starting_from(Start { library, corpus, ..Start::default() }, sweep, settings, stop)
-    }
-
-    pub(crate) fn starting_from(
-        start: Start,
-        sweep: FullSweep<'a>,
-        settings: Settings,
-        stop: &'a AtomicBool,
-    ) -> Hunt<'a> {
+    /// A hunt whose time starts with its first run.
+    pub(crate) fn starting_from(start: Start, sweep: Sweep<'a>, settings: Settings, stop: &'a AtomicBool) -> Hunt<'a> {
         let Start { library, corpus, change, changed, is_saved, excused } = start;
         let measures_all = is_saved || change.touches_engine();
         let shard = settings.shard.unwrap_or(Shard { part: 1, of: 1 });
@@ -197,11 +151,7 @@ impl<'a> Hunt<'a> {
     }
 
     /// Runs until the time is over, no source has a run left, or `stop` is set. `hear` is called on this thread.
-    pub fn run(&self, mut hear: impl FnMut(News)) -> Result<(), String> {
-        self.run_full(|news| hear(news.into()))
-    }
-
-    pub(crate) fn run_full(&self, mut hear: impl FnMut(FullNews)) -> Result<(), String> {
+    pub(crate) fn search(&self, mut hear: impl FnMut(model::News)) -> Result<(), String> {
         if self.measures_all {
             self.code();
         }

@@ -12,13 +12,14 @@ use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
 use crate::outcome::report::SeedReport;
-use crate::plan::{Branch, FullPlan};
+use crate::plan::model::{Branch, Plan};
 use crate::scenario::ending::{self, Ending};
-use crate::scenario::fault::Fault;
-use crate::scenario::{FullScenario, overlap};
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::Scenario;
+use crate::scenario::overlap;
 use crate::statement::{Kind, kind};
-use crate::sweep::batch::{FullSweep, Snapshots};
-use crate::sweep::case::FullCase;
+use crate::sweep::batch::Snapshots;
+use crate::sweep::model::{Case, Sweep};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -65,16 +66,16 @@ impl Recipe {
             && self.settings.is_empty()
     }
 
-    pub fn scenario(&self, library: &Library) -> Result<FullScenario, String> {
+    pub fn scenario(&self, library: &Library) -> Result<Scenario, String> {
         let Some(text) = &self.text else { return library.get(&self.name).cloned() };
         let generator = Generator::named(&self.name).ok_or_else(|| format!("there is no generator {}", self.name))?;
-        FullScenario::parse(text, generator.file(), generator.name(), Path::new(".")).map_err(|err| err.to_string())
+        Scenario::parse(text, generator.file(), generator.name(), Path::new(".")).map_err(|err| err.to_string())
     }
 
     /// The run. An error means that the recipe is outdated, or that a written scenario is invalid.
-    pub fn case(&self, sweep: &FullSweep<'_>, library: &Library) -> Result<FullCase<'static>, String> {
+    pub fn case(&self, sweep: &Sweep<'_>, library: &Library) -> Result<Case<'static>, String> {
         let scenario = self.scenario(library)?;
-        let mut plan = FullPlan::resolve_as(&scenario, self.seed, sweep.profile);
+        let mut plan = Plan::resolve_as(&scenario, self.seed, sweep.profile);
         // The file may have changed since the recipe was stored, and another profile or seed may add damage.
         if takes_faults(&plan) {
             if self.relaxed {
@@ -99,11 +100,11 @@ impl Recipe {
 
         let variant = (!self.is_as_written()).then(|| self.id());
         let snapshots = if variant.is_none() { Snapshots::Compare } else { Snapshots::Ignore };
-        Ok(FullCase { scenario: Cow::Owned(scenario), generator: None, plan, variant, snapshots })
+        Ok(Case { scenario: Cow::Owned(scenario), generator: None, plan, variant, snapshots })
     }
 
     /// Adds the endings that check what a lasting fault or a statement of a branch leaves behind.
-    fn add_endings(&self, plan: &mut FullPlan) {
+    fn add_endings(&self, plan: &mut Plan) {
         let mut parts = ending::of(&plan.steps);
         let added = || self.branches.iter().filter_map(|branch| branch.fault.as_ref());
         let wanted = [
@@ -119,7 +120,7 @@ impl Recipe {
     }
 
     /// Whether the run ended at something that the recipe's additions may legally break.
-    pub fn is_inconclusive(&self, plan: &FullPlan, report: &SeedReport) -> bool {
+    pub fn is_inconclusive(&self, plan: &Plan, report: &SeedReport) -> bool {
         // The steps were written for other settings. The oracles hold under any.
         if !self.settings.is_empty()
             && matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Harness)
@@ -146,7 +147,7 @@ fn may_block_a_step(sql: &str) -> bool {
 }
 
 /// Whether a correct engine survives the plan with one more fault or another ending.
-pub fn takes_faults(plan: &FullPlan) -> bool {
+pub fn takes_faults(plan: &Plan) -> bool {
     // The steps that open closed replicas allow no fault before them.
     let closes = plan.steps.iter().any(|step| overlap::intrusion_of(&step.action) == Some("close"));
     !closes && plan.expect.outcome == Outcome::Pass && plan.expect.exempt.is_empty() && !plan.damages_disks()

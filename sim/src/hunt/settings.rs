@@ -9,9 +9,9 @@ use engine::types::MergeMode;
 use serde::{Deserialize, Serialize};
 
 use crate::draw::Draws;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
+use crate::scenario::model::{Action, WorkloadKind};
 use crate::scenario::steps::each_step;
-use crate::scenario::{FullAction, FullWorkloadKind};
 
 /// The values that replace those of the scenario.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -26,13 +26,13 @@ pub struct Settings {
 }
 
 impl Settings {
-    pub fn draw(plan: &FullPlan, draws: &Draws) -> Settings {
+    pub fn draw(plan: &Plan, draws: &Draws) -> Settings {
         let mut settings = Settings::default();
         // These workloads track their rows by the mode that the scenario gave.
         let needs_mode = plan
             .workloads
             .iter()
-            .any(|one| !matches!(one.kind, FullWorkloadKind::Check { .. } | FullWorkloadKind::Script { .. }));
+            .any(|one| !matches!(one.kind, WorkloadKind::Check { .. } | WorkloadKind::Script { .. }));
         match draws.range("setting", 0..8) {
             0 | 1 if !needs_mode => {
                 let modes = [MergeMode::Append, MergeMode::Append, MergeMode::LastNonNull, MergeMode::LastRow];
@@ -53,14 +53,14 @@ impl Settings {
     }
 
     /// An error means that stored settings no longer fit the scenario.
-    pub fn apply(&self, plan: &mut FullPlan) -> Result<(), String> {
+    pub fn apply(&self, plan: &mut Plan) -> Result<(), String> {
         let mut options = toml::Table::try_from(&plan.cluster.options).map_err(|err| err.to_string())?;
         options.extend(self.options.clone());
         plan.cluster.options = options.try_into().map_err(|err: toml::de::Error| err.to_string())?;
         plan.cluster.nodes = plan.cluster.nodes.max(self.nodes);
         if !self.tables.is_empty() {
             each_step(&mut plan.steps, &mut |step| {
-                if let FullAction::Sql(statement) = &mut step.action
+                if let Action::Sql(statement) = &mut step.action
                     && let Some(sql) = self.redefined(&statement.sql)
                 {
                     statement.sql = sql;

@@ -6,8 +6,8 @@ use engine::sql::{CreateTable, Statement, quote_name};
 
 use crate::draw::Draws;
 use crate::outcome::injected::Point;
+use crate::scenario::model::{Action, Scenario};
 use crate::scenario::steps::all_steps;
-use crate::scenario::{FullAction, FullScenario};
 use crate::statement::{Kind, kind, parse};
 
 /// What the scenario's steps create.
@@ -22,7 +22,7 @@ struct Objects {
 }
 
 /// A statement on the point's table or view, or else on any. None: the scenario creates nothing.
-pub(super) fn draw(scenario: &FullScenario, point: &Point, draws: &Draws) -> Option<String> {
+pub(super) fn draw(scenario: &Scenario, point: &Point, draws: &Draws) -> Option<String> {
     let objects = Objects::of(scenario);
     let here = BTreeSet::from_iter(point.scene.regions.iter().filter_map(|region| Some(region.rsplit_once('/')?.0)));
     let is_near = draws.chance("own object", 0.6);
@@ -69,17 +69,17 @@ pub(super) fn draw(scenario: &FullScenario, point: &Point, draws: &Draws) -> Opt
 }
 
 /// Statements that leave a view with NULLs or with an empty input. None: no view allows them.
-pub(super) fn draw_edge(scenario: &FullScenario, draws: &Draws) -> Option<String> {
+pub(super) fn draw_edge(scenario: &Scenario, draws: &Draws) -> Option<String> {
     let objects = Objects::of(scenario);
     let all = Vec::from_iter(objects.views.iter().flat_map(|(view, _)| objects.starve(view, draws)));
     draws.pick("edge", &all).cloned().filter(|_| scenario.workloads.is_empty())
 }
 
 impl Objects {
-    fn of(scenario: &FullScenario) -> Objects {
+    fn of(scenario: &Scenario) -> Objects {
         let mut objects = Objects::default();
         for step in all_steps(&scenario.steps) {
-            let FullAction::Sql(step) = &step.action else { continue };
+            let Action::Sql(step) = &step.action else { continue };
             if !kind(&step.sql).is_some_and(|kind| kind.is_create() || kind == Kind::Refill) {
                 continue;
             }
@@ -147,7 +147,7 @@ mod tests {
             REFILL MATERIALIZED VIEW CONCURRENTLY v;
             """
             expect.happened = ["Applied"]"#;
-        let scenario = FullScenario::parse(text, "x", "x", Path::new(".")).unwrap_or_else(|err| panic!("{err}"));
+        let scenario = Scenario::parse(text, "x", "x", Path::new(".")).unwrap_or_else(|err| panic!("{err}"));
         let point = Point { number: 1, at_us: 0, node: 1, what: String::new(), scene: Default::default() };
         let drawn = BTreeSet::from_iter((0..200).filter_map(|seed| draw(&scenario, &point, &Draws::new(seed))));
         for wanted in ["CANCEL JOB OF v", "UPDATE t SET n = NULL; TRUNCATE TABLE u", "DELETE FROM u"] {

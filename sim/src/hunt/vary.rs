@@ -9,13 +9,16 @@ use super::recipe::{Recipe, takes_faults};
 use super::settings::Settings;
 use crate::draw::Draws;
 use crate::outcome::injected::Point;
-use crate::plan::{At, Branch, FullPlan};
+use crate::plan::At;
+use crate::plan::model::{Branch, Plan};
 use crate::scenario::fault::Activity;
+use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::properties::Role;
-use crate::scenario::fault::{Cutoff, Death, Direction, Fault, Stay, lasting};
+use crate::scenario::fault::{Cutoff, Death, Direction, Stay, lasting};
+use crate::scenario::model::{Action, Scenario, Step, Workload, WorkloadKind};
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
-use crate::scenario::{FullAction, FullScenario, FullStep, FullWorkload, FullWorkloadKind, write};
+use crate::scenario::write;
 use crate::scenario::{build, overlap};
 use crate::statement::{Kind, facts, kind};
 
@@ -40,12 +43,12 @@ pub struct Trail {
 }
 
 /// The same scenario under another seed, and perhaps with other settings, actions or another ending.
-pub fn reseeded(recipe: &Recipe, scenario: &FullScenario, draws: &Draws) -> Recipe {
+pub fn reseeded(recipe: &Recipe, scenario: &Scenario, draws: &Draws) -> Recipe {
     // The seed also selects the cell of a matrix.
     let cells = if draws.chance("same cell", 0.6) { scenario.cells.len().max(1) as u64 } else { 1 };
     let seed = draws.range("seed", 1_000..1_000_000_000) * cells + recipe.seed % cells;
     let mut varied = Recipe { seed, branches: Vec::new(), ..recipe.clone() };
-    let plan = FullPlan::resolve(scenario, seed);
+    let plan = Plan::resolve(scenario, seed);
     let is_open = takes_faults(&plan);
     let ending = Some(seed).filter(|_| is_open && draws.chance("ending", 0.5));
 
@@ -57,7 +60,7 @@ pub fn reseeded(recipe: &Recipe, scenario: &FullScenario, draws: &Draws) -> Reci
         if draws.chance("edited", 0.6)
             && let Some(edited) = crate::fuzz::vary::varied(scenario, seed)
         {
-            varied.text = write::text_full(&edited).ok().or(varied.text);
+            varied.text = write::to_toml(&edited).ok().or(varied.text);
         }
     }
 
@@ -71,7 +74,7 @@ pub fn reseeded(recipe: &Recipe, scenario: &FullScenario, draws: &Draws) -> Reci
 
 /// The run of `trail` up to a place near one of its points. There it gets a fault, a statement or another schedule.
 /// `aim` is the feature of interest.
-pub fn branched(trail: &Trail, scenario: &FullScenario, aim: Option<&str>, draws: &Draws) -> Option<Recipe> {
+pub fn branched(trail: &Trail, scenario: &Scenario, aim: Option<&str>, draws: &Draws) -> Option<Recipe> {
     // Early points are listed more densely.
     let index = |name: &str| draws.range(name, 0..trail.points.len() as u64) as usize;
     let point = &trail.points[index("point").max(index("other point"))];
@@ -95,7 +98,7 @@ pub fn branched(trail: &Trail, scenario: &FullScenario, aim: Option<&str>, draws
 }
 
 /// The run of `trail` up to a proposal of `kind`. The logs then stall, and the intrusion of `column` meets the entry.
-pub fn met(trail: &Trail, scenario: &FullScenario, kind: CommandKind, column: &str, draws: &Draws) -> Option<Recipe> {
+pub fn met(trail: &Trail, scenario: &Scenario, kind: CommandKind, column: &str, draws: &Draws) -> Option<Recipe> {
     let points = Vec::from_iter(trail.proposals.iter().filter(|(of, _)| *of == kind).map(|(_, point)| point));
     let point = *draws.pick("proposal", &points)?;
     let mut recipe = Recipe::clone(&trail.recipe);
@@ -110,7 +113,7 @@ pub fn met(trail: &Trail, scenario: &FullScenario, kind: CommandKind, column: &s
     (recipe.branches.len() <= BRANCHES_MAX).then_some(recipe)
 }
 
-fn intrusion(recipe: &Recipe, scenario: &FullScenario, point: &Point, draws: &Draws) -> Option<Fault> {
+fn intrusion(recipe: &Recipe, scenario: &Scenario, point: &Point, draws: &Draws) -> Option<Fault> {
     let target = if draws.chance("own node", 0.8) { Target::Node(point.node as u32) } else { Target::RandomNode };
     let outages = [20, 300, 2 * scenario.cluster.options.election_max_ms];
     let lasts = draws.pick("outage", &outages).copied().map(Period::ms);
@@ -142,18 +145,18 @@ fn intrusion(recipe: &Recipe, scenario: &FullScenario, point: &Point, draws: &Dr
     }
 }
 
-fn has_ample_sessions(scenario: &FullScenario) -> bool {
+fn has_ample_sessions(scenario: &Scenario) -> bool {
     let options = &scenario.cluster.options;
     options.session_window.min(options.session_requests).min(options.meta_results) >= AMPLE_SESSIONS
 }
 
 /// One of the scenario's writes, or maintenance of the point's table or view, or else of the written table.
-fn statement(scenario: &FullScenario, point: &Point, draws: &Draws) -> Option<String> {
+fn statement(scenario: &Scenario, point: &Point, draws: &Draws) -> Option<String> {
     if !has_ample_sessions(scenario) {
         return None;
     }
     let is_write =
-        |step: &&FullStep| matches!(&step.action, FullAction::Sql(one) if kind(&one.sql).is_some_and(Kind::is_write));
+        |step: &&Step| matches!(&step.action, Action::Sql(one) if kind(&one.sql).is_some_and(Kind::is_write));
     let writes = scenario.steps.iter().filter(is_write);
     let writes = Vec::from_iter(writes.filter(|step| !is_awaited(step, &scenario.workloads)));
     let write = draws.pick("write", &writes).and_then(|step| write_of(step));
@@ -168,28 +171,28 @@ fn statement(scenario: &FullScenario, point: &Point, draws: &Draws) -> Option<St
 }
 
 /// The text and the table of a step that writes rows.
-fn write_of(step: &FullStep) -> Option<(&str, String)> {
-    let FullAction::Sql(statement) = &step.action else { return None };
+fn write_of(step: &Step) -> Option<(&str, String)> {
+    let Action::Sql(statement) = &step.action else { return None };
     let table = facts(&statement.sql).filter(|facts| facts.kind.is_write())?.writes?;
     Some((&statement.sql, engine::sql::quote_name(&table)))
 }
 
 /// Whether the step writes to a table whose rows a workload waits for.
-fn is_awaited(step: &FullStep, workloads: &[FullWorkload]) -> bool {
+fn is_awaited(step: &Step, workloads: &[Workload]) -> bool {
     let written = match &step.action {
-        FullAction::Sql(statement) => facts(&statement.sql).and_then(|facts| facts.writes),
-        FullAction::Load(load) => Some(load.table.clone()),
+        Action::Sql(statement) => facts(&statement.sql).and_then(|facts| facts.writes),
+        Action::Load(load) => Some(load.table.clone()),
         _ => None,
     };
     workloads
         .iter()
-        .any(|it| matches!(&it.kind, FullWorkloadKind::Increment { table, .. } if Some(table) == written.as_ref()))
+        .any(|it| matches!(&it.kind, WorkloadKind::Increment { table, .. } if Some(table) == written.as_ref()))
 }
 
 /// A generated scenario without some of its parts. The corpus keeps it if it reaches the rare features more cheaply.
 ///
 /// Only what no other step relies on is cut, so the rest holds under any seed. The ending stays.
-pub fn shrunk(recipe: &Recipe, mut scenario: FullScenario, draws: &Draws) -> Option<Recipe> {
+pub fn shrunk(recipe: &Recipe, mut scenario: Scenario, draws: &Draws) -> Option<Recipe> {
     let share = *draws.pick("share", &[0.2, 0.4, 0.6])?;
     let mut drawn = 0_u64;
     let mut stays = || {
@@ -206,25 +209,25 @@ pub fn shrunk(recipe: &Recipe, mut scenario: FullScenario, draws: &Draws) -> Opt
     let first_rows = scenario.steps.iter().find(|step| write_of(step).is_some()).map(|step| step.id());
     // A query in `holds` may depend on any row.
     if scenario.expect.holds.is_empty() {
-        let is_needed = |step: &FullStep| Some(step.id()) == first_rows || is_awaited(step, &scenario.workloads);
+        let is_needed = |step: &Step| Some(step.id()) == first_rows || is_awaited(step, &scenario.workloads);
         scenario.steps.retain(|step| is_needed(step) || !is_optional(step) || stays());
     }
 
-    let text = Some(write::text_full(&scenario).ok()?);
+    let text = Some(write::to_toml(&scenario).ok()?);
     (text != recipe.text).then(|| Recipe { text, branches: Vec::new(), ..recipe.clone() })
 }
 
-fn is_optional(step: &FullStep) -> bool {
+fn is_optional(step: &Step) -> bool {
     match &step.action {
-        FullAction::Sql(one) => {
+        Action::Sql(one) => {
             let is_optional = |kind: Kind| {
                 kind.is_write()
                     || matches!(kind, Kind::Query | Kind::AdminFlush | Kind::AdminCompact | Kind::AdminCheck)
             };
             one.start.is_none() && kind(&one.sql).is_some_and(is_optional)
         }
-        FullAction::Load(load) => load.start.is_none(),
-        FullAction::Fault(fault) => can_be_cut(fault),
+        Action::Load(load) => load.start.is_none(),
+        Action::Fault(fault) => can_be_cut(fault),
         _ => false,
     }
 }

@@ -8,10 +8,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{FullPlan, check_share};
+use super::model::{Plan, check_share};
 use crate::outcome::injected::{InjectedFault, Source};
-use crate::scenario::FullAction;
-use crate::scenario::fault::Fault;
+use crate::scenario::model::Action;
 use crate::scenario::steps::all_steps;
 use crate::text::{as_text, one_of};
 
@@ -23,22 +22,6 @@ pub struct Mute {
     pub source: Source,
     /// Only this injection of the source, counted from 1. `None` mutes all of them.
     pub nth: Option<u64>,
-}
-
-/// A place where the run leaves its usual course.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Branch {
-    /// The place.
-    pub at: At,
-    /// A salt for all later random choices: delays, torn writes, the order of tasks and election timeouts.
-    pub reseed: Option<u64>,
-    /// Mutes each later fault of a step, rule or storm. Faults that were injected before run their course.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub mute_later: bool,
-    /// A fault to inject. It needs [`At::Point`], and `it` is the point's node and region.
-    #[serde(rename = "do")]
-    pub fault: Option<Fault>,
 }
 
 /// A place in a run.
@@ -67,17 +50,10 @@ impl Mute {
     }
 }
 
-impl Branch {
-    /// A branch that changes nothing yet.
-    pub fn at(at: At) -> Branch {
-        Branch { at, reseed: None, mute_later: false, fault: None }
-    }
-}
-
-impl FullPlan {
+impl Plan {
     /// Every step, rule, storm fault and branch that asks for a fault.
     pub fn sources(&self) -> Vec<Source> {
-        let steps = all_steps(&self.steps).into_iter().filter(|step| matches!(step.action, FullAction::Fault(_)));
+        let steps = all_steps(&self.steps).into_iter().filter(|step| matches!(step.action, Action::Fault(_)));
         let branches = (1..).zip(&self.branches).filter(|(_, branch)| branch.fault.is_some());
         (steps.map(|step| Source::Step(step.id())))
             .chain(self.rules.iter().map(|rule| Source::Rule(rule.name.clone())))

@@ -1,17 +1,18 @@
 //! Lists what a plan demands, before it runs. Pure.
 
-use super::FullPlan;
+use super::model::Plan;
 use crate::oracle::{NAMES, PARTS};
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::line::Line;
+use crate::scenario::Held;
 use crate::scenario::answer::Answer;
+use crate::scenario::model::{Action, Step};
 use crate::scenario::steps::all_steps;
-use crate::scenario::{FullAction, FullStep, Held};
 
 /// The most characters of a statement in the name of a demand.
 const NAME_MAX: usize = 200;
 
-impl FullPlan {
+impl Plan {
     /// The account of a run that has not begun. The sweep adds the snapshots and the cell.
     pub(crate) fn demands(&self) -> Account {
         // Under `may_idle`, faults may miss, and may keep a run from some of its checks.
@@ -23,7 +24,7 @@ impl FullPlan {
         }
         let mut list = |demand, need| _ = account.list(demand, need);
 
-        for demand in all_steps(&self.steps).into_iter().filter_map(FullStep::demand) {
+        for demand in all_steps(&self.steps).into_iter().filter_map(Step::demand) {
             let need = if demand.kind == Kind::Fault { of_faults } else { of_checks };
             list(demand, need);
         }
@@ -43,25 +44,25 @@ impl FullPlan {
     }
 }
 
-impl FullStep {
+impl Step {
     /// What the step demands, beyond its own end.
     pub(crate) fn demand(&self) -> Option<Demand> {
         let expects = |answer: &Answer| answer.error.is_some() || answer.rows.is_some() || answer.returns.is_some();
         let demand = match &self.action {
-            FullAction::Sql(one) if one.answers().iter().any(expects) => of_statement(Kind::Reply, &one.sql),
-            FullAction::Check(sql) => of_statement(Kind::Reply, sql),
-            FullAction::Fault(fault) => Demand::new(Kind::Fault, fault),
-            FullAction::Wear(wear) => Demand::new(Kind::Fault, wear),
-            FullAction::Producers(fault) => Demand::new(Kind::Fault, fault),
-            FullAction::Ending(part) => Demand::new(Kind::Ending, part),
-            FullAction::Sql(_)
-            | FullAction::Load(_)
-            | FullAction::Join(_)
-            | FullAction::Wait(_)
-            | FullAction::Sleep(_)
-            | FullAction::Repeat { .. }
-            | FullAction::Produce(_)
-            | FullAction::Measure(_) => return None,
+            Action::Sql(one) if one.answers().iter().any(expects) => of_statement(Kind::Reply, &one.sql),
+            Action::Check(sql) => of_statement(Kind::Reply, sql),
+            Action::Fault(fault) => Demand::new(Kind::Fault, fault),
+            Action::Wear(wear) => Demand::new(Kind::Fault, wear),
+            Action::Producers(fault) => Demand::new(Kind::Fault, fault),
+            Action::Ending(part) => Demand::new(Kind::Ending, part),
+            Action::Sql(_)
+            | Action::Load(_)
+            | Action::Join(_)
+            | Action::Wait(_)
+            | Action::Sleep(_)
+            | Action::Repeat { .. }
+            | Action::Produce(_)
+            | Action::Measure(_) => return None,
         };
         Some(demand.at(&self.line))
     }

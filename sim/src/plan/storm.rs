@@ -1,14 +1,15 @@
 //! The faults of storms, drawn by seed: whom each hits, when, how hard and for how long.
 
-use super::PlannedFault;
+use super::model::PlannedFault;
 use crate::draw::Draws;
+use crate::scenario::build;
+use crate::scenario::fault::model::{Fault, StormKind};
 use crate::scenario::fault::{
-    Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, FrameKind, Profile, Side, SlowLink,
-    Stay, StormKind,
+    Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, FileClass, FrameKind, Profile, Side, SlowLink, Stay,
 };
+use crate::scenario::model::Storm;
 use crate::scenario::period::Period;
 use crate::scenario::target::{Region, Target};
-use crate::scenario::{Storm, build};
 use engine::protocol::Kind;
 
 /// A storm is a row of slots of equal length per kind, one fault somewhere in each: so none of them moves another.

@@ -8,18 +8,19 @@ use std::collections::BTreeSet;
 
 use engine::sql;
 
-pub use super::released::{damages_disks, has_fill, is_inconclusive, relax};
+pub use crate::compat::plan::{damages_disks, has_fill, is_inconclusive, relax};
 use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::scenario::answer::{DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
 use crate::scenario::clients::STEPS;
 use crate::scenario::fault::properties::{Loss, Role};
 use crate::scenario::happened::Happened;
+use crate::scenario::model::{Action, Scenario, Step};
 use crate::scenario::period::Period;
 use crate::scenario::steps::{all_steps, each_step, wear_of};
-use crate::scenario::{FullAction, FullScenario, FullStep, Statement, Unknown, Until};
+use crate::scenario::{Statement, Unknown, Until};
 use crate::statement::{Kind, facts, kind, parse_on_storage, without_timeout};
 
 /// The time that a step without `within` has, unless it retries.
@@ -31,7 +32,7 @@ const STEP_EXTRA_MS: u64 = 180_000;
 /// The time that the run gets in addition.
 const RUN_EXTRA_MS: u64 = 600_000;
 
-impl FullPlan {
+impl Plan {
     /// Whether the plan destroys durable data. The replicas may just be able to repair that, but not after one more fault.
     pub fn damages_disks(&self) -> bool {
         self.all_faults().any(|fault| fault.properties().destroys == Loss::Durable)
@@ -73,12 +74,12 @@ impl FullPlan {
         let steps = all_steps(&self.steps);
         // Any other line is that of a `holds` query.
         let Some(at) = steps.iter().position(|step| step.id() == line) else { return false };
-        let may_differ = |step: &&FullStep| match &step.action {
-            FullAction::Sql(one) => {
+        let may_differ = |step: &&Step| match &step.action {
+            Action::Sql(one) => {
                 let is_open = one.unknown == Unknown::Ignore || one.accepts(&[UNKNOWN_OUTCOME, PARTIAL]);
                 is_open || (one.start.is_some() && report.outcome == Outcome::Safety)
             }
-            FullAction::Load(load) => load.unknown == Unknown::Ignore,
+            Action::Load(load) => load.unknown == Unknown::Ignore,
             _ => false,
         };
         report.outcome == Outcome::Harness
@@ -89,14 +90,14 @@ impl FullPlan {
 }
 
 /// A sentence for each check that [`relax`] drops from the scenario, in any cell.
-pub(crate) fn dropped_checks(scenario: &FullScenario) -> BTreeSet<String> {
+pub(crate) fn dropped_checks(scenario: &Scenario) -> BTreeSet<String> {
     let cells = scenario.seeds_of_cells();
-    let dropped = cells.flat_map(|seed| relax_and_tell(&mut FullPlan::resolve(scenario, seed)));
+    let dropped = cells.flat_map(|seed| relax_and_tell(&mut Plan::resolve(scenario, seed)));
     dropped.map(|check| format!("{}: not checked: {check}", scenario.name)).collect()
 }
 
 /// Returns the dropped checks, each with its reason.
-fn relax_and_tell(plan: &mut FullPlan) -> Vec<String> {
+fn relax_and_tell(plan: &mut Plan) -> Vec<String> {
     let clients = &plan.cluster.clients;
     // A retry needs a request id and a free choice of the node. PostgreSQL's protocol has neither.
     let can_retry = |one: &Statement| {
@@ -143,26 +144,26 @@ fn sets_ttl(sql: &str) -> bool {
     kind(sql).is_some_and(Kind::is_definition) && facts(sql).is_some_and(|facts| facts.sets_ttl)
 }
 
-fn expects_rows(step: &FullStep) -> bool {
+fn expects_rows(step: &Step) -> bool {
     match &step.action {
-        FullAction::Sql(one) => one.answers().iter().any(|answer| answer.rows.is_some() || answer.returns.is_some()),
-        other => matches!(other, FullAction::Check(_)),
+        Action::Sql(one) => one.answers().iter().any(|answer| answer.rows.is_some() || answer.returns.is_some()),
+        other => matches!(other, Action::Check(_)),
     }
 }
 
-fn relax_step(step: &mut FullStep, can_retry: &impl Fn(&Statement) -> bool) {
+fn relax_step(step: &mut Step, can_retry: &impl Fn(&Statement) -> bool) {
     match &mut step.action {
-        FullAction::Sql(statement) => relax_statement(statement, can_retry),
-        FullAction::Load(load) if load.unknown != Unknown::Ignore => {
+        Action::Sql(statement) => relax_statement(statement, can_retry),
+        Action::Load(load) if load.unknown != Unknown::Ignore => {
             (load.within, load.unknown) = (extended(load.within, load.unknown), Unknown::Retry);
         }
-        FullAction::Check(sql) => {
+        Action::Check(sql) => {
             let mut statement =
                 Statement { sql: sql.clone(), client: Some("check".to_string()), ..Statement::default() };
             relax_statement(&mut statement, can_retry);
-            step.action = FullAction::Sql(statement);
+            step.action = Action::Sql(statement);
         }
-        FullAction::Wait(wait) => wait.within.ms = wait.within.ms.saturating_add(STEP_EXTRA_MS),
+        Action::Wait(wait) => wait.within.ms = wait.within.ms.saturating_add(STEP_EXTRA_MS),
         _ => {}
     }
 }
@@ -198,9 +199,9 @@ fn without_count(claim: &Happened) -> Option<Happened> {
     claim.text[..end.unwrap_or(claim.text.len())].parse().ok()
 }
 
-fn must_succeed(step: &FullStep) -> bool {
+fn must_succeed(step: &Step) -> bool {
     match &step.action {
-        FullAction::Sql(one) => {
+        Action::Sql(one) => {
             // These succeed whenever they are sent, once the earlier steps have succeeded.
             let is_timeless = kind(&one.sql).is_some_and(|kind| {
                 kind.is_definition()
@@ -211,8 +212,8 @@ fn must_succeed(step: &FullStep) -> bool {
             let expects_success = one.error.is_none() && one.one_of.is_empty();
             is_timeless && expects_success && one.unknown == Unknown::Retry && !depends_on_timing(&one.sql)
         }
-        FullAction::Load(load) => load.unknown == Unknown::Retry,
-        FullAction::Wait(wait) => matches!(wait.until, Until::Ready(_) | Until::Leader(_) | Until::Converged(_)),
+        Action::Load(load) => load.unknown == Unknown::Retry,
+        Action::Wait(wait) => matches!(wait.until, Until::Ready(_) | Until::Leader(_) | Until::Converged(_)),
         _ => false,
     }
 }
@@ -221,9 +222,9 @@ fn depends_on_timing(sql: &str) -> bool {
     facts(sql).is_some_and(|facts| facts.reads_cluster() || facts.is_volatile())
 }
 
-fn statements(steps: &[FullStep]) -> Vec<&Statement> {
+fn statements(steps: &[Step]) -> Vec<&Statement> {
     let statements = all_steps(steps).into_iter().filter_map(|step| match &step.action {
-        FullAction::Sql(statement) => Some(statement),
+        Action::Sql(statement) => Some(statement),
         _ => None,
     });
     statements.collect()
@@ -254,9 +255,9 @@ holds = ["SELECT * FROM t WHERE k < 0", "SELECT * FROM sys.jobs"]
 happened = ["a fill was resumed exactly once", "a view failed at most 2 times"]
 "#;
 
-    fn relaxed(more: &str) -> FullPlan {
-        let scenario = FullScenario::parse(&format!("{SCENARIO}{more}"), "x.toml", "x", Path::new("."));
-        let mut plan = FullPlan::resolve(&scenario.unwrap_or_else(|err| panic!("{err}")), 1);
+    fn relaxed(more: &str) -> Plan {
+        let scenario = Scenario::parse(&format!("{SCENARIO}{more}"), "x.toml", "x", Path::new("."));
+        let mut plan = Plan::resolve(&scenario.unwrap_or_else(|err| panic!("{err}")), 1);
         plan.relax();
         plan
     }
@@ -270,7 +271,7 @@ happened = ["a fill was resumed exactly once", "a view failed at most 2 times"]
         assert_eq!((all[2].sql.as_str(), all[3].unknown), ("SELECT * FROM sys.jobs", Unknown::Ignore));
         assert_eq!(plan.expect.holds.len(), 1);
         assert_eq!(plan.expect.happened, ["a view failed".parse().unwrap()]);
-        assert_eq!(FullPlan::read(&plan.to_toml().unwrap(), "plan.toml").ok(), Some(plan));
+        assert_eq!(Plan::read(&plan.to_toml().unwrap(), "plan.toml").ok(), Some(plan));
     }
 
     #[test]
@@ -284,9 +285,8 @@ happened = ["a fill was resumed exactly once", "a view failed at most 2 times"]
 
     #[test]
     fn a_stuck_fill_and_an_oracle_count_but_a_step_that_depends_on_timing_does_not() {
-        let is = |plan: &FullPlan, outcome, signature: &str| {
-            plan.is_inconclusive(&SeedReport::failed(outcome, signature, ""))
-        };
+        let is =
+            |plan: &Plan, outcome, signature: &str| plan.is_inconclusive(&SeedReport::failed(outcome, signature, ""));
         let plan = relaxed("");
         let at = |step: usize| format!("liveness: line {} of x", plan.steps[step].id());
         assert!(!is(&plan, Outcome::Liveness, &at(1)));
@@ -302,9 +302,8 @@ happened = ["a fill was resumed exactly once", "a view failed at most 2 times"]
 
     #[test]
     fn a_slow_disk_is_no_damage() {
-        let damages = |keys| {
-            FullPlan::damages_disks(&relaxed(&format!("[[step]]\ndisk = {{ node = 'n1', op = 'read', {keys} }}")))
-        };
+        let damages =
+            |keys| Plan::damages_disks(&relaxed(&format!("[[step]]\ndisk = {{ node = 'n1', op = 'read', {keys} }}")));
         assert_eq!(
             ["effect = 'slow', delay = '1ms'", "effect = 'eio'", "effect = 'rot'"].map(damages),
             [false, false, true]

@@ -11,12 +11,12 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::run::FullSetup;
 use crate::run::fork::Fork;
+use crate::run::model::Setup;
 use crate::sweep::forks::Forks;
+use crate::sweep::model::{Job, Work};
 use crate::sweep::pool;
 use crate::sweep::process::{Keep, NO_WORKER, Workers};
-use crate::sweep::worker::{FullJob, FullWork};
 use crate::text::counted;
 
 /// The time between two progress lines where the standard error is not a terminal.
@@ -72,7 +72,7 @@ impl Trials {
     }
 
     /// The forks of `setup`, if runs may be forks.
-    pub(crate) fn forks(&self, setup: FullSetup) -> Option<Forks> {
+    pub(crate) fn forks(&self, setup: Setup) -> Option<Forks> {
         Forks::new(&self.workers, setup, self.memory_mb).filter(|_| self.may_fork)
     }
 
@@ -88,29 +88,29 @@ impl Trials {
     }
 
     /// Makes one run.
-    pub(crate) fn one_full(&self, setup: FullSetup) -> Result<SeedReport, Halt> {
+    pub(crate) fn run_one(&self, setup: Setup) -> Result<SeedReport, Halt> {
         self.run(setup, None, &Keep::default())
     }
 
     /// Makes one run and writes its events to the file `events`.
-    pub(crate) fn recorded_full(&self, setup: FullSetup, events: &Path) -> Result<SeedReport, Halt> {
+    pub(crate) fn run_recorded(&self, setup: Setup, events: &Path) -> Result<SeedReport, Halt> {
         self.run(setup, None, &Keep { events: Some(events), log: None })
     }
 
     /// Makes one run and writes the log lines that pass `filter` to the file `log`.
-    pub(crate) fn logged_full(&self, setup: FullSetup, filter: &str, log: &Path) -> Result<SeedReport, Halt> {
+    pub(crate) fn run_logged(&self, setup: Setup, filter: &str, log: &Path) -> Result<SeedReport, Halt> {
         self.run(setup, Some(filter.to_string()), &Keep { events: None, log: Some(log) })
     }
 
     /// Makes all runs. The reports are in the order of `setups`.
-    pub(crate) fn all_full(&self, setups: Vec<FullSetup>) -> Result<Vec<SeedReport>, Halt> {
-        self.some_full(setups).into_iter().collect()
+    pub(crate) fn run_all(&self, setups: Vec<Setup>) -> Result<Vec<SeedReport>, Halt> {
+        self.run_some(setups).into_iter().collect()
     }
 
     /// As [`Trials::all`], but a halt keeps the reports of the runs that were made.
-    pub(crate) fn some_full(&self, setups: Vec<FullSetup>) -> Vec<Result<SeedReport, Halt>> {
+    pub(crate) fn run_some(&self, setups: Vec<Setup>) -> Vec<Result<SeedReport, Halt>> {
         let mut reports = BTreeMap::new();
-        let work = |(at, setup)| (at, self.one_full(setup));
+        let work = |(at, setup)| (at, self.run_one(setup));
         pool::each(self.jobs, setups.into_iter().enumerate(), work, |(at, report)| drop(reports.insert(at, report)));
         reports.into_values().collect()
     }
@@ -166,12 +166,12 @@ impl Trials {
         Ok(())
     }
 
-    fn run(&self, setup: FullSetup, trace: Option<String>, keep: &Keep<'_>) -> Result<SeedReport, Halt> {
+    fn run(&self, setup: Setup, trace: Option<String>, keep: &Keep<'_>) -> Result<SeedReport, Halt> {
         self.may_start()?;
         let wall_ms = u64::try_from(self.workers.wall.as_millis()).unwrap_or(u64::MAX);
-        let (work, record) = (FullWork::Run(Box::new(setup)), keep.events.is_some());
-        let job = FullJob { work, memory_mb: self.memory_mb, wall_ms, record, trace };
-        let report = SeedReport::from(self.workers.run_full(&job, &Default::default(), keep, &self.stop));
+        let (work, record) = (Work::Run(Box::new(setup)), keep.events.is_some());
+        let job = Job { work, memory_mb: self.memory_mb, wall_ms, record, trace };
+        let report = SeedReport::from(self.workers.run_job(&job, &Default::default(), keep, &self.stop));
         if report.outcome == Outcome::Interrupted {
             return Err(Halt::Interrupted);
         }

@@ -19,13 +19,14 @@ use std::path::Path;
 pub use self::answer::{Answer, Count, Earlier, Evidence, Line, Measured, Need, Window};
 use self::search::{Ending, Probe, Search};
 use self::window::Times;
-use super::kept::FullKept;
-pub use super::released::{explain, reproduce};
+use super::model::Kept;
 use super::trials::{Halt, Trials};
+pub use crate::compat::reduce::{explain, reproduce};
 use crate::outcome::Outcome;
 use crate::outcome::injected::{InjectedFault, Source};
 use crate::outcome::report::SeedReport;
-use crate::plan::{At, Branch, FullPlan, Mute};
+use crate::plan::model::{Branch, Plan};
+use crate::plan::{At, Mute};
 use crate::report::directory::{EVENTS, write};
 use crate::report::timeline;
 use crate::run::fork::Fork;
@@ -60,17 +61,16 @@ pub struct Effort {
 ///
 /// If it does not fail as before, up to [`SCHEDULES`] other schedules are tried. Returns the plan that failed, or else the kept
 /// one, with its report.
-pub(crate) fn reproduce_full(kept: &FullKept, trials: &Trials, events: &Path) -> Result<(FullPlan, SeedReport), Halt> {
+pub(crate) fn run_again(kept: &Kept, trials: &Trials, events: &Path) -> Result<(Plan, SeedReport), Halt> {
     trials.status("repeating the failure");
     let report = record(kept, trials, &kept.plan, events)?;
     if report.signature == kept.signature() {
         return Ok((kept.plan.clone(), report));
     }
     trials.status("trying other schedules");
-    let stirred =
-        (1..=SCHEDULES).map(|more| FullPlan { stir: kept.plan.stir.saturating_add(more), ..kept.plan.clone() });
-    let fails = |plan: FullPlan| {
-        let report = trials.one_full(kept.setup(plan.clone(), None))?;
+    let stirred = (1..=SCHEDULES).map(|more| Plan { stir: kept.plan.stir.saturating_add(more), ..kept.plan.clone() });
+    let fails = |plan: Plan| {
+        let report = trials.run_one(kept.setup(plan.clone(), None))?;
         Ok((report.signature == kept.signature()).then_some(plan))
     };
     match trials.first(stirred, fails)? {
@@ -79,13 +79,13 @@ pub(crate) fn reproduce_full(kept: &FullKept, trials: &Trials, events: &Path) ->
     }
 }
 
-fn record(kept: &FullKept, trials: &Trials, plan: &FullPlan, events: &Path) -> Result<SeedReport, Halt> {
-    let mut report = trials.recorded_full(kept.setup(plan.clone(), None), events)?;
+fn record(kept: &Kept, trials: &Trials, plan: &Plan, events: &Path) -> Result<SeedReport, Halt> {
+    let mut report = trials.run_recorded(kept.setup(plan.clone(), None), events)?;
     // A worker that aborts reports no faults. A run that stops just before its last event does.
     if report.outcome == Outcome::Panic && report.fingerprint.is_empty() {
         let times = Times::read(events).map_err(Halt::Broken)?;
         let until = Period::ms((times.of(times.end()) / 1_000).saturating_sub(1));
-        let prefix = trials.one_full(kept.setup(plan.clone(), Some(until)))?;
+        let prefix = trials.run_one(kept.setup(plan.clone(), Some(until)))?;
         (report.faults, report.tables) = (prefix.faults, prefix.tables);
     }
     Ok(report)
@@ -94,7 +94,7 @@ fn record(kept: &FullKept, trials: &Trials, plan: &FullPlan, events: &Path) -> R
 /// Explains the failure in `kept`, whose report and events must be those of this build.
 ///
 /// A search that is halted still gives its answer so far, together with the reason.
-pub(crate) fn explain_full(kept: &FullKept, trials: &Trials, effort: Effort) -> Result<(Answer, Option<Halt>), String> {
+pub(crate) fn explain_kept(kept: &Kept, trials: &Trials, effort: Effort) -> Result<(Answer, Option<Halt>), String> {
     let times = Times::read(&kept.directory.join(EVENTS))?;
     let failed = Failed::new(kept, trials, &times);
     let spans = failed.faults.iter().map(|fault| fault.events_before..fault.events_after).collect();
@@ -117,8 +117,8 @@ pub(crate) fn explain_full(kept: &FullKept, trials: &Trials, effort: Effort) -> 
 
 /// The failed run, and the means to run variations of it.
 struct Failed<'a> {
-    kept: &'a FullKept,
-    plan: &'a FullPlan,
+    kept: &'a Kept,
+    plan: &'a Plan,
     trials: &'a Trials,
     /// The faults that may have caused it, in order.
     faults: Vec<InjectedFault>,
@@ -131,7 +131,7 @@ struct Failed<'a> {
 }
 
 impl<'a> Failed<'a> {
-    fn new(kept: &'a FullKept, trials: &'a Trials, times: &Times) -> Failed<'a> {
+    fn new(kept: &'a Kept, trials: &'a Trials, times: &Times) -> Failed<'a> {
         let report = &kept.repro.report;
         // A transfer that timed out has victims, and may have had its effect.
         let is_suspect =
@@ -198,7 +198,7 @@ impl<'a> Failed<'a> {
     }
 
     fn fresh(&self, fork: &Fork, is_cut_short: bool) -> Result<SeedReport, Halt> {
-        self.trials.one_full(self.kept.setup(fork.plan(self.plan), self.horizon.filter(|_| is_cut_short)))
+        self.trials.run_one(self.kept.setup(fork.plan(self.plan), self.horizon.filter(|_| is_cut_short)))
     }
 
     fn fork_of(&self, probe: Probe) -> Fork {
@@ -212,7 +212,7 @@ impl<'a> Failed<'a> {
 
     /// The answer without its verdict and without the tests of earlier faults.
     fn answer(&self, search: &Search, times: &Times) -> Result<Answer, String> {
-        let FullKept { directory, repro, .. } = self.kept;
+        let Kept { directory, repro, .. } = self.kept;
         let window = search.window().map(|(from, to_event)| {
             let from_event = from.unwrap_or(0);
             let (before, events) =

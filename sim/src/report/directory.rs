@@ -12,10 +12,10 @@ use super::snapshot::Kind;
 use super::summary::Summary;
 use super::text::{columns, story_text};
 use super::timeline;
+pub use crate::compat::report::write_seed;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
-use crate::plan::Plan;
+use crate::plan::model::Plan;
 use crate::text::candidates;
 
 /// The directory of one run.
@@ -215,7 +215,7 @@ impl RunDirectory {
         write_json(&self.path.join(SUM), sum)
     }
 
-    pub(crate) fn write_sum_full(&self, summary: &FullSummary, wall_ms: u64) -> Result<(), String> {
+    pub(crate) fn write_summary(&self, summary: &FullSummary, wall_ms: u64) -> Result<(), String> {
         let base = SumFile { v: 1, wall_ms, summary: summary.all() };
         write_json(&self.path.join(SUM), &FullSumFile { base, split: Some(summary.clone()) })
     }
@@ -255,7 +255,7 @@ pub fn read_sum(directory: &Path) -> Result<SumFile, String> {
 }
 
 /// The summary of the sweep in `directory`, and its real time in milliseconds.
-pub(crate) fn read_sum_full(directory: &Path) -> Result<(FullSummary, u64), String> {
+pub(crate) fn read_summary(directory: &Path) -> Result<(FullSummary, u64), String> {
     // `flatten` cannot read a map whose keys are numbers.
     #[derive(Deserialize)]
     struct Flat {
@@ -274,11 +274,7 @@ fn read_sum_as<T: serde::de::DeserializeOwned>(directory: &Path) -> Result<T, St
 }
 
 /// Writes what is known of a seed into its directory, and the pictures; events and log are there already.
-pub fn write_seed(directory: &Path, repro: &Repro, plan: &Plan) -> Result<(), String> {
-    write_seed_full(directory, &repro.clone().convert(), &plan.into())
-}
-
-pub(crate) fn write_seed_full(directory: &Path, repro: &Repro<FullReport>, plan: &FullPlan) -> Result<(), String> {
+pub(crate) fn write_seed_files(directory: &Path, repro: &Repro<FullReport>, plan: &Plan) -> Result<(), String> {
     let around = repro.report.failure.as_ref().map(|failure| failure.around.as_slice()).unwrap_or_default();
     let faults = faults::lines(&repro.report, usize::MAX).join("\n");
     let events = columns(around, usize::MAX).join("\n");
@@ -286,7 +282,7 @@ pub(crate) fn write_seed_full(directory: &Path, repro: &Repro<FullReport>, plan:
     write(&directory.join(PLAN), &plan.to_toml()?)?;
     write(&directory.join(STORY), &story)?;
     for kind in Kind::ALL.into_iter().filter(|kind| *kind != Kind::Fill || !repro.report.fills.is_empty()) {
-        write(&directory.join(kind.kept_as()), &kind.text_full(&repro.report))?;
+        write(&directory.join(kind.kept_as()), &kind.text_of(&repro.report))?;
     }
     timeline::draw(directory, &repro.clone().convert())?;
     write_json(&directory.join(REPRO), &Stamped { seedbed: Program::this(), file: repro })

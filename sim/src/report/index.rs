@@ -12,6 +12,7 @@ use super::faults;
 use super::full::FullSummary;
 use super::summary::{Done, Summary};
 use super::timeline::{TIMELINE, in_a_page};
+pub use crate::compat::report::write;
 
 /// The page of a run directory.
 pub const INDEX: &str = "index.html";
@@ -25,11 +26,7 @@ const FAULT_LINES: usize = 8;
 type Timelines = BTreeMap<String, BTreeMap<String, PathBuf>>;
 
 /// Writes the page of a sweep to `page`. Its files are in the run directories `parts`.
-pub fn write(page: &Path, parts: &[&Path], run: &RunFile, summary: &Summary, wall_ms: u64) -> Result<(), String> {
-    write_full(page, parts, run, &summary.clone().into(), wall_ms)
-}
-
-pub(crate) fn write_full(
+pub(crate) fn write_index(
     page: &Path,
     parts: &[&Path],
     run: &RunFile,

@@ -8,6 +8,7 @@ use super::full::FullSummary;
 use super::policy::Finding;
 use super::summary::{Done, OfScenario, Summary};
 use super::text::{counted, outcomes};
+pub use crate::compat::report::report;
 use crate::outcome::Outcome;
 
 /// Failure screens that one scenario shows; of further kinds of failure there is the command.
@@ -28,11 +29,7 @@ enum Said {
 }
 
 /// The report. Its times are those of processors: seeds run side by side.
-pub fn report(summary: &Summary, run: &RunFile) -> String {
-    report_full(&summary.clone().into(), run)
-}
-
-pub(crate) fn report_full(full: &FullSummary, run: &RunFile) -> String {
+pub(crate) fn junit_xml(full: &FullSummary, run: &RunFile) -> String {
     let (summary, decisive) = (full.all(), full.decisive());
     let (findings, known) = (full.findings(), full.known_findings());
     let mut cases: Vec<(&str, &str, u64, Said)> = summary

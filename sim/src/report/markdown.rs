@@ -6,6 +6,7 @@ use super::directory::RunFile;
 use super::full::FullSummary;
 use super::summary::Summary;
 use super::text::{counted, outcomes};
+pub use crate::compat::report::page;
 
 /// Screens on the page.
 const SCREENS: usize = 10;
@@ -15,11 +16,7 @@ const FINDINGS: usize = 50;
 const ROOM: usize = 512 << 10;
 
 /// The page of a sweep that took `wall_ms`.
-pub fn page(summary: &Summary, run: &RunFile, wall_ms: u64) -> String {
-    page_full(&summary.clone().into(), run, wall_ms)
-}
-
-pub(crate) fn page_full(full: &FullSummary, run: &RunFile, wall_ms: u64) -> String {
+pub(crate) fn summary_page(full: &FullSummary, run: &RunFile, wall_ms: u64) -> String {
     let (summary, all) = (&full.base, full.all());
     let headline = full.headline().map(|headline| headline + ". ").unwrap_or_default();
     let mut page = format!("### {headline}{}: {}\n\n", counted(all.seeds, "seed"), told(&all));

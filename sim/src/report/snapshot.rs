@@ -20,14 +20,15 @@ use std::path::{Path, PathBuf};
 
 use super::diff::is_same;
 use super::text::{RESULT_ROWS, result_text, story_text, tables};
+pub use crate::compat::report::{of_run, required};
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::account::{self, Demand};
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::scenario::Scenario;
+use crate::scenario::Trigger;
 use crate::scenario::folders::{SCENARIOS, is_flat};
-use crate::scenario::{FullScenario, Trigger};
+use crate::scenario::model::Scenario;
 use crate::text::{near, printable_line, quoted};
 
 /// The end of a pending file's name.
@@ -79,11 +80,7 @@ impl Kind {
     pub const ALL: [Kind; 3] = [Kind::Fill, Kind::Result, Kind::Story];
 
     /// A run's text of this kind.
-    pub fn text(self, report: &SeedReport) -> String {
-        self.text_full(&report.clone().into())
-    }
-
-    pub(crate) fn text_full(self, report: &FullReport) -> String {
+    pub(crate) fn text_of(self, report: &FullReport) -> String {
         match self {
             Kind::Fill => story_text(&report.fills),
             Kind::Result => tables(report.observed.quoted_result.as_ref().unwrap_or(&report.result), RESULT_ROWS),
@@ -139,11 +136,7 @@ impl Kind {
     /// The reviewed file in or below `snapshots`. None if the seed cannot have a snapshot of this kind.
     ///
     /// Only a run shows whether it has a fill snapshot: see [`of_run`].
-    pub fn file(self, snapshots: &Path, scenario: &Scenario, seed: u64) -> Option<PathBuf> {
-        self.path(snapshots, &scenario.into(), seed)
-    }
-
-    pub(crate) fn path(self, snapshots: &Path, scenario: &FullScenario, seed: u64) -> Option<PathBuf> {
+    pub(crate) fn path(self, snapshots: &Path, scenario: &Scenario, seed: u64) -> Option<PathBuf> {
         let must_pass = scenario.expect.outcome == Outcome::Pass;
         let suffix = match self {
             Kind::Fill => must_pass.then(|| format!("{}.fill", cell_suffix(scenario, seed))),
@@ -158,7 +151,7 @@ impl Kind {
 }
 
 /// The file of the scenario's [costs](super::costs). No single run has that snapshot, so it has no [`Kind`].
-pub(crate) fn cost_file(snapshots: &Path, scenario: &FullScenario) -> PathBuf {
+pub(crate) fn cost_file(snapshots: &Path, scenario: &Scenario) -> PathBuf {
     place(snapshots, scenario, &format!("{}.cost.snap", scenario.name))
 }
 
@@ -166,7 +159,7 @@ pub(crate) fn cost_file(snapshots: &Path, scenario: &FullScenario) -> PathBuf {
 ///
 /// An existing file in a folder above the mirror counts too, so a scenario is still compared after it moves down. New
 /// snapshots of regressions stay at the top until the project has a folder for them.
-fn place(snapshots: &Path, scenario: &FullScenario, name: &str) -> PathBuf {
+fn place(snapshots: &Path, scenario: &Scenario, name: &str) -> PathBuf {
     let top = snapshots.with_file_name(SCENARIOS);
     let through_links = || {
         let file = fs::canonicalize(scenario.directory.join(format!("{}.toml", scenario.name))).ok()?;
@@ -194,11 +187,7 @@ impl fmt::Display for Kind {
 ///
 /// If a fill snapshot was reviewed and the run has none, it is here with an empty text, so that it differs. A snapshot
 /// that agrees with a file of an earlier release has that file's text.
-pub fn of_run(snapshots: &Path, scenario: &Scenario, seed: u64, report: &SeedReport) -> Vec<Snapshot> {
-    to_compare(snapshots, &scenario.into(), seed, &report.clone().into())
-}
-
-pub(crate) fn to_compare(snapshots: &Path, scenario: &FullScenario, seed: u64, report: &FullReport) -> Vec<Snapshot> {
+pub(crate) fn to_compare(snapshots: &Path, scenario: &Scenario, seed: u64, report: &FullReport) -> Vec<Snapshot> {
     let mut all = to_record(snapshots, scenario, seed, report);
     for snapshot in &mut all {
         if let Ok(Some(reviewed)) = Stored::read(&snapshot.file)
@@ -212,7 +201,7 @@ pub(crate) fn to_compare(snapshots: &Path, scenario: &FullScenario, seed: u64, r
 }
 
 /// As [`of_run`], always in the current format.
-pub(crate) fn to_record(snapshots: &Path, scenario: &FullScenario, seed: u64, report: &FullReport) -> Vec<Snapshot> {
+pub(crate) fn to_record(snapshots: &Path, scenario: &Scenario, seed: u64, report: &FullReport) -> Vec<Snapshot> {
     if scenario.expect.outcome != Outcome::Pass {
         return Vec::new();
     }
@@ -224,18 +213,14 @@ pub(crate) fn to_record(snapshots: &Path, scenario: &FullScenario, seed: u64, re
             Kind::Fill | Kind::Result => format!("run {name}"),
             Kind::Story => format!("replay {name} --seed {seed}"),
         };
-        Some(Snapshot { kind, file, text: kind.text_full(report), arguments })
+        Some(Snapshot { kind, file, text: kind.text_of(report), arguments })
     };
     Kind::ALL.into_iter().filter_map(of_kind).collect()
 }
 
 /// The files that a scenario needs whichever seeds run: its result, the story of each pinned seed, and the fill snapshot
 /// of each cell that asks for one.
-pub fn required(snapshots: &Path, scenario: &Scenario) -> Vec<PathBuf> {
-    required_full(snapshots, &scenario.into())
-}
-
-pub(crate) fn required_full(snapshots: &Path, scenario: &FullScenario) -> Vec<PathBuf> {
+pub(crate) fn required_files(snapshots: &Path, scenario: &Scenario) -> Vec<PathBuf> {
     if scenario.expect.outcome != Outcome::Pass {
         return Vec::new();
     }
@@ -246,13 +231,13 @@ pub(crate) fn required_full(snapshots: &Path, scenario: &FullScenario) -> Vec<Pa
     all.filter_map(|(kind, seed)| kind.path(snapshots, scenario, seed)).collect()
 }
 
-fn asks_for_fill(scenario: &FullScenario, seed: u64) -> bool {
+fn asks_for_fill(scenario: &Scenario, seed: u64) -> bool {
     let (cell, _) = scenario.of_seed(seed);
     cell.expect.fills.is_some() || cell.rules.iter().any(|drawn| matches!(drawn.rule.on, Trigger::Fill(_)))
 }
 
 /// The kinds of snapshot that a seed must have.
-pub(crate) fn demanded(snapshots: &Path, scenario: &FullScenario, seed: u64) -> Vec<Kind> {
+pub(crate) fn demanded(snapshots: &Path, scenario: &Scenario, seed: u64) -> Vec<Kind> {
     let is_demanded = |kind: &Kind| {
         kind.path(snapshots, scenario, seed)
             .is_some_and(|file| *kind != Kind::Fill || asks_for_fill(scenario, seed) || file.exists())
@@ -277,7 +262,7 @@ pub(crate) fn is_of(stem: &str, scenario: &str) -> bool {
 }
 
 /// `@CELL` for a scenario with a matrix. A hash tells apart the cells whose names are long or differ only in signs.
-fn cell_suffix(scenario: &FullScenario, seed: u64) -> String {
+fn cell_suffix(scenario: &Scenario, seed: u64) -> String {
     let Some(cell) = scenario.of_seed(seed).1 else { return String::new() };
     let slug = |name: &str| {
         let words = name.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| !word.is_empty());
@@ -386,12 +371,12 @@ mod tests {
     use super::*;
     use crate::outcome::report::ResultRows;
 
-    fn scenario(rest: &str) -> FullScenario {
+    fn scenario(rest: &str) -> Scenario {
         let text = format!("# Goal.\ntitle = \"x\"\nseeds = [1]\n{rest}\n[expect]\nresult = [\"SELECT 1\"]\n");
-        FullScenario::parse(&text, "x.toml", "x", Path::new(".")).unwrap_or_else(|err| panic!("{err}"))
+        Scenario::parse(&text, "x.toml", "x", Path::new(".")).unwrap_or_else(|err| panic!("{err}"))
     }
 
-    fn files(scenario: &FullScenario, seed: u64, fills: &[&str]) -> Vec<String> {
+    fn files(scenario: &Scenario, seed: u64, fills: &[&str]) -> Vec<String> {
         let fills = fills.iter().map(ToString::to_string).collect();
         let report = SeedReport { fills, ..SeedReport::new(Outcome::Pass) };
         of_run(Path::new(""), &scenario.into(), seed, &report)
@@ -422,7 +407,7 @@ mod tests {
     fn each_cell_has_its_own_fill_snapshot() {
         let matrix = "[matrix]\nwait = [\"1.5s\", \"2s\"]\n[[step]]\nsleep = \"$wait\"";
         let mut scenario = scenario(matrix);
-        let fill = |scenario: &FullScenario, seed| files(scenario, seed, &["v"]).remove(0);
+        let fill = |scenario: &Scenario, seed| files(scenario, seed, &["v"]).remove(0);
         assert_eq!(
             [2, 3, 4].map(|seed| fill(&scenario, seed)),
             ["x@1-5s.fill.snap", "x@2s.fill.snap", "x@1-5s.fill.snap"]
@@ -437,7 +422,7 @@ mod tests {
         let mut scenario = scenario("[matrix]\nwait = [\"1s\", \"2s\"]\n[[step]]\nsleep = \"$wait\"");
         scenario.cells[1].1.expect.fills = Some(crate::scenario::progress::FillDetail::Exact);
         assert_eq!(
-            required_full(Path::new(""), &scenario),
+            required_files(Path::new(""), &scenario),
             ["x@2s.fill.snap", "x.snap", "x@seed-1.snap"].map(PathBuf::from)
         );
     }

@@ -16,8 +16,7 @@ use crate::outcome::account::Account;
 use crate::outcome::full::FullReport;
 use crate::outcome::observed::Resumed;
 use crate::outcome::report::SeedReport;
-use crate::scenario::FullScenario;
-use crate::scenario::Scenario;
+use crate::scenario::model::Scenario;
 
 /// One seed that is over.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -221,15 +220,10 @@ impl Done {
             alike,
         }
     }
-
-    /// The line of `--format json`.
-    pub fn json(&self) -> Result<String, serde_json::Error> {
-        self.clone().convert::<FullReport>().json_full()
-    }
 }
 
 impl Done<FullReport> {
-    pub(crate) fn json_full(&self) -> Result<String, serde_json::Error> {
+    pub(crate) fn json_line(&self) -> Result<String, serde_json::Error> {
         let report = &self.report;
         let failure = (report.outcome != Outcome::Pass).then(|| FailureFields {
             signature: &report.signature,
@@ -259,15 +253,11 @@ impl Done<FullReport> {
 
 impl Summary {
     /// Nothing yet, of a sweep over `scenarios`.
-    pub fn of(scenarios: &[Scenario]) -> Summary {
-        Summary::of_full(&Vec::from_iter(scenarios.iter().map(FullScenario::from)))
-    }
-
-    pub(crate) fn of_full(scenarios: &[FullScenario]) -> Summary {
-        let named = |(name, _): &(String, FullScenario)| (name.clone(), BTreeMap::new());
-        let cells = |scenario: &FullScenario| (scenario.name.clone(), scenario.cells.iter().map(named).collect());
+    pub(crate) fn of_scenarios(scenarios: &[Scenario]) -> Summary {
+        let named = |(name, _): &(String, Scenario)| (name.clone(), BTreeMap::new());
+        let cells = |scenario: &Scenario| (scenario.name.clone(), scenario.cells.iter().map(named).collect());
         let cells = scenarios.iter().filter(|scenario| !scenario.cells.is_empty()).map(cells).collect();
-        let totals = |scenario: &FullScenario| OfScenario { pinned: scenario.seeds.clone(), ..OfScenario::default() };
+        let totals = |scenario: &Scenario| OfScenario { pinned: scenario.seeds.clone(), ..OfScenario::default() };
         let scenarios = scenarios.iter().map(|scenario| (scenario.name.clone(), totals(scenario))).collect();
         Summary { cells, scenarios, ..Summary::default() }
     }

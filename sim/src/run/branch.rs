@@ -1,4 +1,4 @@
-//! Takes the plan's [branches](crate::plan::Branch) during a run, and knows which faults are muted.
+//! Takes the plan's [branches](crate::plan::model::Branch) during a run, and knows which faults are muted.
 //!
 //! Everything here is synchronous. It spawns no task, sets no timer and draws nothing before a branch is taken, so the run
 //! is the same up to that moment. For the same reason a [fork](super::fork) can add its branches during the run.
@@ -15,8 +15,9 @@ use super::hub::now;
 use crate::draw::Draws;
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::injected::{Point, Scene, Source};
-use crate::plan::{At, Branch, FullPlan, Mute};
-use crate::scenario::fault::Fault;
+use crate::plan::model::{Branch, Plan};
+use crate::plan::{At, Mute};
+use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::properties::End;
 use crate::trace::Trace;
 
@@ -52,7 +53,7 @@ struct State {
 
 impl Branches {
     /// Arms the branches of `plan` on the run that has these draws and this trace. A trunk also pauses for its forks.
-    pub(crate) fn new(plan: &FullPlan, draws: &Draws, trace: &Trace, trunk: Option<Trunk>) -> Branches {
+    pub(crate) fn new(plan: &Plan, draws: &Draws, trace: &Trace, trunk: Option<Trunk>) -> Branches {
         let first_pause = trunk.as_ref().map(|trunk| trunk.first);
         let mut places = plan.branches.iter().map(|branch| branch.at).chain(first_pause);
         let branches = Branches(Arc::new(Shared {

@@ -32,7 +32,7 @@ use self::sessions::Sessions;
 use super::hub::{Hub, now};
 use crate::oracle::model::{Row, row_at};
 use crate::oracle::{Job, SILENT, Violation, judge_checksums};
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::run::cluster::{CLIENTS, Cluster};
 use crate::scenario::{Load, data};
 use crate::statement::{Kind, facts, kind};
@@ -75,7 +75,7 @@ struct Asked<'a> {
 
 impl Clients {
     /// Clients of `cluster`, whose data files are in `directory`.
-    pub fn new(cluster: Cluster, hub: Hub, directory: PathBuf, plan: &FullPlan) -> Clients {
+    pub fn new(cluster: Cluster, hub: Hub, directory: PathBuf, plan: &Plan) -> Clients {
         let written_scenario =
             crate::fuzz::Generator::named(&plan.scenario).is_none().then(|| format!("{}.toml", plan.scenario));
         let shared = Shared { sessions: Sessions::new(plan.cluster.clients.clone()), ..Shared::default() };

@@ -140,33 +140,17 @@ struct State {
 }
 
 impl Cluster {
-    /// Makes the machines, their stores, and starts all of them. The meta group is not formed yet.
-    pub async fn start(wanted: &scenario::Cluster, draws: &Draws, trace: &Trace, hub: &Hub) -> Result<Cluster> {
-        Cluster::start_in(Path::new(""), wanted, draws, trace, hub).await
-    }
-
-    /// As [`Cluster::start`], with the archive of `wanted.store` relative to `directory`. Such stores have their meta group.
-    pub async fn start_in(
-        directory: &Path,
-        wanted: &scenario::Cluster,
-        draws: &Draws,
-        trace: &Trace,
-        hub: &Hub,
-    ) -> Result<Cluster> {
-        Cluster::start_heard_by(Arc::new(hub.clone()), None, directory, &wanted.into(), draws, trace, hub).await
-    }
-
-    /// As [`Cluster::start_in`]. The engine's events go to `listener`, which must pass them on to the hub.
-    pub(super) async fn start_heard_by(
+    /// Makes the machines and starts them. The engine's events go to `listener`, which must pass them on to the hub.
+    pub(crate) async fn start_heard_by(
         listener: Arc<dyn Listen>,
         real: Option<Arc<Real>>,
         directory: &Path,
-        wanted: &scenario::FullCluster,
+        wanted: &scenario::model::Cluster,
         draws: &Draws,
         trace: &Trace,
         hub: &Hub,
     ) -> Result<Cluster> {
-        let scenario::FullCluster { nodes, options, disks, store, clients: own, kafka, environment } = wanted;
+        let scenario::model::Cluster { nodes, options, disks, store, clients: own, kafka, environment } = wanted;
         let sector_bytes = disks.sector_bytes;
         let usual = DiskOptions::default();
         let disks = DiskOptions {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::plan::{At, Branch, FullPlan, Mute};
+use crate::plan::model::{Branch, Plan};
+use crate::plan::{At, Mute};
 
 /// The changes of a fork to the plan of its trunk.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,7 +45,7 @@ impl Fork {
     }
 
     /// The plan that makes the same run in a fresh process.
-    pub(crate) fn plan(&self, trunk: &FullPlan) -> FullPlan {
+    pub(crate) fn plan(&self, trunk: &Plan) -> Plan {
         let mut plan = trunk.clone();
         plan.branches.extend_from_slice(&self.branches);
         plan.mutes.extend_from_slice(&self.mutes);

@@ -1,7 +1,7 @@
 //! The hub receives every event of a run. An event extends the fingerprint, updates the model, goes to the oracles,
 //! counts for the rules and the claims, and adds to the story.
 //!
-//! All of that is synchronous. The hub never acts on the cluster: a rule that fires becomes a [`Strike`] for the
+//! All of that is synchronous. The hub never acts on the cluster: a rule that fires becomes a [`Firing`] for the
 //! injector.
 
 mod account;
@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use engine::catalog::{RegionDef, TableDef};
 use engine::event::{AnyEvent, Event, LaterEvent, Listen, Metadata};
-use engine::meta::{Command, Entry, MetaState, Outcome, Step};
+use engine::meta::{Command, Entry, MetaState, Outcome};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 use tokio::sync::{mpsc, watch};
 
@@ -37,8 +37,9 @@ use self::history::History;
 use self::losses::Losses;
 use self::oracles::Checkers;
 use self::places::Places;
+pub use self::rules::It;
 use self::rules::Rules;
-pub use self::rules::{Executor, It, Strike};
+pub(crate) use self::rules::{Firing, FiringHandler};
 use self::verdict::Verdict;
 use super::curves::Curves;
 use super::fills::Journal;
@@ -47,6 +48,8 @@ use super::logbook::Logbook;
 use super::marks::{Mark, Marks, Scene};
 use super::states::States;
 use super::story::Story;
+#[allow(clippy::disallowed_types, reason = "a released path")]
+pub use crate::compat::run::{Executor, Strike};
 use crate::draw::Draws;
 use crate::net::Frame;
 use crate::oracle::model::Model;
@@ -56,11 +59,11 @@ use crate::oracle::{
 };
 use crate::outcome::account::Account;
 use crate::outcome::full::FailedCheck;
-use crate::plan::{FullPlan, Plan};
-use crate::scenario::FullStep;
+use crate::plan::model::Plan;
 use crate::scenario::Trigger;
 use crate::scenario::durable::Seen;
 use crate::scenario::happened::{Role, Tally};
+use crate::scenario::model::Step;
 use crate::trace::Trace;
 
 /// The receiver of a run's events. Clones share their state.
@@ -71,11 +74,11 @@ struct Shared {
     trace: Trace,
     draws: Draws,
     state: Mutex<State>,
-    strikes: mpsc::UnboundedSender<Strike>,
+    queue: FiringHandler,
     /// The replicas that have swapped their version, and are to be scanned.
     swaps: mpsc::UnboundedSender<(NodeId, RegionId)>,
     /// Carries out strikes at the event itself.
-    executor: Mutex<Option<Executor>>,
+    executor: Mutex<Option<FiringHandler>>,
     work: work::Work,
     /// Changes at each event, and wakes the tasks that wait for a state of the cluster.
     pulse: watch::Sender<u64>,
@@ -110,7 +113,7 @@ pub struct State {
     /// What the scenario is doing now. A run that does not end reports it.
     pub under_way: BTreeSet<String>,
     /// The step that runs now.
-    pub(super) step: Option<FullStep>,
+    pub(super) step: Option<Step>,
     /// What has become of each demand so far.
     pub(super) account: Account,
     /// The failed checks of the scenario's own statements, in order.
@@ -146,18 +149,21 @@ struct Progress {
 
 impl Hub {
     /// A hub for `plan`, with receivers of the fired rules and of the replicas to scan.
-    pub fn new(
+    pub(crate) fn of(
         plan: &Plan,
         trace: Trace,
-    ) -> (Hub, mpsc::UnboundedReceiver<Strike>, mpsc::UnboundedReceiver<(NodeId, RegionId)>) {
-        Hub::of(&plan.into(), trace)
+    ) -> (Hub, mpsc::UnboundedReceiver<Firing>, mpsc::UnboundedReceiver<(NodeId, RegionId)>) {
+        let (queue, fired) = mpsc::unbounded_channel();
+        // The run may be over already.
+        let (hub, swapped) = Hub::with_queue(plan, trace, Arc::new(move |firing| _ = queue.send(firing)));
+        (hub, fired, swapped)
     }
 
-    pub(crate) fn of(
-        plan: &FullPlan,
+    pub(crate) fn with_queue(
+        plan: &Plan,
         trace: Trace,
-    ) -> (Hub, mpsc::UnboundedReceiver<Strike>, mpsc::UnboundedReceiver<(NodeId, RegionId)>) {
-        let (strikes, struck) = mpsc::unbounded_channel();
+        queue: FiringHandler,
+    ) -> (Hub, mpsc::UnboundedReceiver<(NodeId, RegionId)>) {
         let (swaps, swapped) = mpsc::unbounded_channel();
         let may_fail = plan.expect.happened.iter().any(|claim| claim.is_about(&["ViewFailed", "LegFailed"]));
         let state = State {
@@ -194,13 +200,13 @@ impl Hub {
             trace,
             draws,
             state: Mutex::new(state),
-            strikes,
+            queue,
             swaps,
             executor: Mutex::default(),
             work: Default::default(),
             pulse,
         };
-        (Hub(Arc::new(shared)), struck, swapped)
+        (Hub(Arc::new(shared)), swapped)
     }
 
     /// Locks the hub's state.
@@ -270,7 +276,7 @@ impl Hub {
     }
 
     /// Returns the rules that the event fires.
-    fn receive(&self, node: NodeId, event: &Event) -> Vec<Strike> {
+    fn receive(&self, node: NodeId, event: &Event) -> Vec<Firing> {
         let at = now();
         let payload = postcard::to_allocvec(event).expect("every event has an encoding");
         let text = self.state().recorded_text(event);
@@ -280,12 +286,12 @@ impl Hub {
         state.hear(at, node, event)
     }
 
-    fn inject(&self, strikes: Vec<Strike>) {
+    fn inject(&self, strikes: Vec<Firing>) {
         for strike in strikes {
             let executor = self.0.executor.lock().unwrap_or_else(PoisonError::into_inner).clone();
             match executor.filter(|_| strike.at_once) {
                 Some(executor) => executor(strike),
-                None => self.carry_out(strike),
+                None => self.enqueue(strike),
             }
         }
     }
@@ -301,7 +307,7 @@ impl Hub {
     }
 
     /// Returns the rules that a durable step on `node` fires. The caller injects them before the node continues.
-    pub fn durable(&self, node: NodeId, seen: &Seen) -> Vec<Strike> {
+    pub(crate) fn fired_by_step(&self, node: NodeId, seen: &Seen) -> Vec<Firing> {
         self.state().step(node, seen)
     }
 
@@ -310,20 +316,19 @@ impl Hub {
         self.state().rules.armed.iter().any(|armed| matches!(armed.rule.on, Trigger::Sending(_)))
     }
 
-    /// As [`Hub::durable`], for a frame that a node is about to send, or has sent.
-    pub fn sending(&self, frame: &Frame) -> Vec<Strike> {
+    /// As [`Hub::fired_by_step`], for a frame that a node is about to send, or has sent.
+    pub(crate) fn fired_by_frame(&self, frame: &Frame) -> Vec<Firing> {
         self.state().sending(frame)
     }
 
     /// Sets the executor of the rules that must act within their event.
-    pub fn strike_at_once_by(&self, executor: Option<Executor>) {
+    pub(crate) fn set_executor(&self, executor: Option<FiringHandler>) {
         *self.0.executor.lock().unwrap_or_else(PoisonError::into_inner) = executor;
     }
 
     /// Queues `strike` for the injector's task.
-    pub fn carry_out(&self, strike: Strike) {
-        // The run may be over already.
-        let _ = self.0.strikes.send(strike);
+    pub(crate) fn enqueue(&self, strike: Firing) {
+        (self.0.queue)(strike);
     }
 
     /// The states that events have met, as features for the corpus.
@@ -443,7 +448,7 @@ impl Listen for Hub {
 }
 
 impl State {
-    fn hear(&mut self, at: Duration, node: NodeId, event: &Event) -> Vec<Strike> {
+    fn hear(&mut self, at: Duration, node: NodeId, event: &Event) -> Vec<Firing> {
         let waits = |region: RegionId| self.unanswered(region) > 0;
         let region = event.region();
         let scene = Scene {
@@ -496,7 +501,7 @@ impl State {
     }
 
     /// Returns the rules that the event fires, and whether a step waits for its kind.
-    fn hear_later(&mut self, node: NodeId, event: &LaterEvent) -> (Vec<Strike>, bool) {
+    fn hear_later(&mut self, node: NodeId, event: &LaterEvent) -> (Vec<Firing>, bool) {
         let tables = std::mem::take(&mut self.places.tables);
         let table = |id: u32| tables.get(&id).cloned();
         self.tally.count(node, event, false, &table);
@@ -512,7 +517,7 @@ impl State {
         node: NodeId,
         event: &dyn AnyEvent,
         table: &dyn Fn(u32) -> Option<String>,
-    ) -> Vec<Strike> {
+    ) -> Vec<Firing> {
         for (condition, count) in &mut self.rules.waits {
             *count += u64::from(condition.matches_any(node, event, table, None));
         }
@@ -558,8 +563,7 @@ impl State {
             violations.into_iter().for_each(|violation| self.fail(at, violation));
         }
 
-        let has_moved =
-            matches!(&outcome, Outcome::Advanced { reached } if reached.iter().any(|one| one.step == Step::Leaving));
+        let has_moved = matches!(&outcome, Outcome::Advanced { reached } if reached.iter().any(|one| one.step == engine::meta::Step::Leaving));
         if has_moved || !recovered.is_empty() {
             self.moved();
         }
@@ -618,11 +622,11 @@ mod tests {
     use crate::oracle::testing::{BY, PLACE, applied, done};
     use crate::oracle::{LIVENESS, NAMES};
 
-    fn plan(expect: &str) -> FullPlan {
+    fn plan(expect: &str) -> Plan {
         let text = format!("# Goal.\ntitle = \"x\"\n[expect]\nholds = [\"SELECT 1\"]\n{expect}\n");
-        let scenario = crate::scenario::FullScenario::parse(&text, "x.toml", "x", std::path::Path::new("."))
+        let scenario = crate::scenario::model::Scenario::parse(&text, "x.toml", "x", std::path::Path::new("."))
             .unwrap_or_else(|err| panic!("{err}"));
-        FullPlan::resolve(&scenario, 1)
+        Plan::resolve(&scenario, 1)
     }
 
     fn hub(expect: &str) -> Hub {

@@ -5,17 +5,19 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use super::Escape;
 use super::hub::Hub;
 use super::leak::{Before, Leak};
-use super::{Escape, FullSetup};
+use super::model::Setup;
 use crate::oracle::Violation;
 use crate::outcome::Outcome;
 use crate::outcome::report::Effect;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::scenario::fault::Profile;
 use crate::scenario::happened::{Claim, Happened};
+use crate::scenario::model::{Action, Cluster, Step};
 use crate::scenario::period::{Period, as_text};
-use crate::scenario::{Disks, Expect, FullAction, FullCluster, FullStep, Statement, default_options};
+use crate::scenario::{Disks, Expect, Statement, default_options};
 
 /// What a worker does instead of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,9 +123,9 @@ as_text!(SelfTest);
 
 /// The run of a self-test: one node, one table, two rows. It is built in code, because the simulation's thread must not
 /// parse a scenario.
-pub(super) fn setup(test: SelfTest, seed: u64) -> FullSetup {
+pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
     let sql = |sql: &str| {
-        FullAction::Sql(Statement {
+        Action::Sql(Statement {
             sql: sql.to_string(),
             error: None,
             rows: None,
@@ -140,10 +142,10 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> FullSetup {
         sql("CREATE TABLE t (k BIGINT PRIMARY KEY, v BIGINT)"),
         sql("INSERT INTO t VALUES (1, 10), (2, 20)"),
         // The misbehaviour happens during this sleep.
-        FullAction::Sleep(Period::ms(500)),
+        Action::Sleep(Period::ms(500)),
     ];
     if test == SelfTest::Liveness {
-        actions.push(FullAction::Sleep(Period::ms(3_600_000)));
+        actions.push(Action::Sleep(Period::ms(3_600_000)));
     }
     let power_loss = Happened {
         text: "a node lost power".to_string(),
@@ -164,7 +166,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> FullSetup {
         fills: None,
         outcome: Outcome::Pass,
     };
-    let plan = FullPlan {
+    let plan = Plan {
         cell: None,
         scenario: "self_test".to_string(),
         title: "the harness is tried".to_string(),
@@ -172,7 +174,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> FullSetup {
         stir: 0,
         profile: Profile::Default,
         budget: Period::ms(120_000),
-        cluster: FullCluster {
+        cluster: Cluster {
             nodes: 1,
             options: default_options().into(),
             disks: Disks::default(),
@@ -182,7 +184,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> FullSetup {
             environment: Default::default(),
         },
         expect,
-        steps: actions.into_iter().enumerate().map(|(at, action)| FullStep::at(at as u32 + 1, action)).collect(),
+        steps: actions.into_iter().enumerate().map(|(at, action)| Step::at(at as u32 + 1, action)).collect(),
         rules: Vec::new(),
         workloads: Vec::new(),
         faults: Vec::new(),
@@ -191,7 +193,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> FullSetup {
         branches: Vec::new(),
         list_points: false,
     };
-    FullSetup { plan, directory: PathBuf::from("/"), until: None, disks: None }
+    Setup { plan, directory: PathBuf::from("/"), until: None, disks: None }
 }
 
 /// Misbehaves once the rows are written.

@@ -23,20 +23,21 @@ use madsim::runtime::{Handle, Runtime};
 use madsim::task::JoinHandle;
 use tokio::sync::{mpsc, oneshot};
 
+use super::Requests;
 use super::branch::Branches;
 use super::breakpoint::Armed;
 use super::calm::{self, late};
 use super::cells::quoted_rows;
 use super::clients::{Clients, as_text, quoted};
 use super::ending::Finale;
-use super::hub::{Hub, Strike, now};
+use super::hub::{Firing, Hub, now};
 use super::inject::{History, Injector, Listener};
 use super::live::Live;
+use super::model::Setup;
 use super::real::Real;
 use super::refusal::Before;
 use super::self_test::{Trial, misbehave};
 use super::steps::{Beside, Failed, Steps, account_for, check};
-use super::{FullSetup, Requests};
 use super::{escapes, fills, handover, meter, probes, scans, work, workload};
 use crate::draw::Draws;
 use crate::oracle::{LIVENESS, ViewOracle};
@@ -46,18 +47,19 @@ use crate::outcome::cause::{Cause, Part};
 use crate::outcome::full::{FullReport, Observed};
 use crate::outcome::line::Line;
 use crate::outcome::report::{Checkpoint, Failure, ResultRows, SeedReport};
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::run::cluster::Cluster;
+use crate::scenario::Held;
 use crate::scenario::ending::{self, Ending};
+use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
-use crate::scenario::{FullScenario, Held};
 use crate::trace::{self, Trace};
 
 /// How often a run probes a drawn disk at a drawn moment.
 const DISK_PROBES: u64 = 3;
 
 /// Runs the setup's plan. A `trial` makes the run misbehave on purpose. The caller's thread must be fresh.
-pub fn run(setup: FullSetup, requests: Requests, live: &Arc<Live>, trial: Option<Trial>) -> FullReport {
+pub fn run(setup: Setup, requests: Requests, live: &Arc<Live>, trial: Option<Trial>) -> FullReport {
     let plan = &setup.plan;
     let (real, pace) = requests.servers.map(Real::start_pacing).unzip();
     // madsim asks the kernel for zero random bytes here.
@@ -158,7 +160,7 @@ enum Ended {
 }
 
 /// Selects another task schedule for the same plan, by consuming random numbers.
-async fn stir_schedule(plan: &FullPlan) {
+async fn stir_schedule(plan: &Plan) {
     for _ in 0..plan.stir {
         let _: u64 = madsim::rand::random();
         tokio::task::yield_now().await;
@@ -166,7 +168,7 @@ async fn stir_schedule(plan: &FullPlan) {
 }
 
 /// The failure of a run that used up its virtual time. It names the work in flight.
-fn budget_failure(plan: &FullPlan, hub: &Hub) -> Failed {
+fn budget_failure(plan: &Plan, hub: &Hub) -> Failed {
     let waits = Vec::from_iter(hub.state().under_way.iter().cloned()).join(", ");
     let what = format!("the budget of {} of virtual time is used up: it waits for {waits}", plan.budget);
     Failed { outcome: Outcome::Liveness, cause: Cause::Budget(plan.budget.to_string()), what }
@@ -176,7 +178,7 @@ fn budget_failure(plan: &FullPlan, hub: &Hub) -> Failed {
 ///
 /// Beside a lasting fault, `steps` ends the steps instead, so that the run checks what is stuck.
 async fn out_of_budget(
-    plan: &FullPlan,
+    plan: &Plan,
     verdict: &OnceLock<FullReport>,
     (branches, is_judging): (&Branches, &AtomicBool),
     steps: oneshot::Sender<()>,
@@ -184,7 +186,7 @@ async fn out_of_budget(
     sleep_in_a_task(plan.budget.duration()).await;
     if branches.has_lasting_fault() || is_judging.load(Ordering::Relaxed) {
         let _ = steps.send(());
-        sleep_in_a_task(2 * plan.budget.duration().max(FullScenario::USUAL_BUDGET.duration())).await;
+        sleep_in_a_task(2 * plan.budget.duration().max(Scenario::USUAL_BUDGET.duration())).await;
     }
     if verdict.get().is_some() {
         std::future::pending::<()>().await;
@@ -264,9 +266,9 @@ impl Run {
     /// Runs all phases. Returns whether every step and workload finished.
     async fn execute(
         &mut self,
-        plan: &FullPlan,
+        plan: &Plan,
         directory: &Path,
-        fired: mpsc::UnboundedReceiver<Strike>,
+        fired: mpsc::UnboundedReceiver<Firing>,
         swapped: mpsc::UnboundedReceiver<(NodeId, RegionId)>,
         mut is_over_budget: oneshot::Receiver<()>,
     ) -> Result<bool, Failed> {
@@ -349,11 +351,7 @@ impl Run {
     }
 
     /// Starts the nodes, and attaches the clients and the injector to them.
-    async fn start_cluster(
-        &mut self,
-        plan: &FullPlan,
-        directory: &Path,
-    ) -> Result<(Cluster, Clients, Injector), Failed> {
+    async fn start_cluster(&mut self, plan: &Plan, directory: &Path) -> Result<(Cluster, Clients, Injector), Failed> {
         let hub = &self.hub;
         let broken = |err: engine::Error| Failed::new(Outcome::Harness, format!("the cluster does not start: {err}"));
         let start = "the cluster's start".to_string();
@@ -395,10 +393,10 @@ impl Run {
     /// Spawns the tasks that fire rules, inject the planned faults, and probe or measure the nodes.
     fn spawn_background(
         &self,
-        plan: &FullPlan,
+        plan: &Plan,
         cluster: &Cluster,
         injector: &Injector,
-        fired: mpsc::UnboundedReceiver<Strike>,
+        fired: mpsc::UnboundedReceiver<Firing>,
         swapped: mpsc::UnboundedReceiver<(NodeId, RegionId)>,
     ) {
         let hub = &self.hub;
@@ -426,7 +424,7 @@ impl Run {
     }
 
     /// Lifts all faults and runs the final checks. `holds` and `result` run only if every step and workload finished.
-    async fn calm_and_check(&mut self, plan: &FullPlan, is_whole: bool) -> Result<(), Failed> {
+    async fn calm_and_check(&mut self, plan: &Plan, is_whole: bool) -> Result<(), Failed> {
         let Some(Parts { cluster, clients, injector, result }) = &mut self.parts else { return Ok(()) };
         self.hub.note("calm", "all faults are lifted");
         self.hub.state().under_way.insert("the checks after the faults".to_string());
@@ -484,7 +482,7 @@ impl Run {
     }
 
     /// The report of the run so far.
-    async fn report(&self, plan: &FullPlan, ended: Ended) -> FullReport {
+    async fn report(&self, plan: &Plan, ended: Ended) -> FullReport {
         let mut report = SeedReport::new(Outcome::Pass);
         let mut quoted_result: Vec<ResultRows> = Vec::new();
         if let Some(parts) = &self.parts {
@@ -543,7 +541,7 @@ impl Run {
 type Workload = (String, JoinHandle<Result<(), Failed>>);
 
 /// Spawns a task for each workload. One that a rule starts waits for that rule.
-fn spawn_workloads(plan: &FullPlan, hub: &Hub, clients: &Clients, beside: &Beside) -> Vec<Workload> {
+fn spawn_workloads(plan: &Plan, hub: &Hub, clients: &Clients, beside: &Beside) -> Vec<Workload> {
     let mut workloads = Vec::new();
     let mut next_client = 0;
     for planned in plan.workloads.clone() {
@@ -569,12 +567,7 @@ fn spawn_workloads(plan: &FullPlan, hub: &Hub, clients: &Clients, beside: &Besid
 }
 
 /// Runs the steps, then waits for the workloads. Returns whether all of them finished.
-async fn run_actors(
-    plan: &FullPlan,
-    hub: &Hub,
-    steps: &mut Steps,
-    mut workloads: Vec<Workload>,
-) -> Result<bool, Failed> {
+async fn run_actors(plan: &Plan, hub: &Hub, steps: &mut Steps, mut workloads: Vec<Workload>) -> Result<bool, Failed> {
     let mut is_whole = excuse_timeout(hub, steps.run(&plan.steps).await)?;
 
     // A workload whose rule has not fired by the end of all others never starts.

@@ -22,11 +22,12 @@ pub(super) use crate::outcome::cause::Failed;
 use crate::outcome::line::Line;
 use crate::run::cluster::Cluster;
 use crate::scenario::clients::STEPS;
+use crate::scenario::model::{Action, Step};
 use crate::scenario::overlap::intrusion_of;
 use crate::scenario::period::Period;
 use crate::scenario::steps::setup_len;
 use crate::scenario::target::Target;
-use crate::scenario::{FullAction, FullStep, Load, Statement, Unknown, Until, Wait};
+use crate::scenario::{Load, Statement, Unknown, Until, Wait};
 use crate::statement::{Kind, kind};
 use crate::text::counted;
 
@@ -95,7 +96,7 @@ impl Steps {
     }
 
     /// Runs the steps, then waits for the background steps that no step has joined.
-    pub async fn run(&mut self, steps: &[FullStep]) -> Result<(), Failed> {
+    pub async fn run(&mut self, steps: &[Step]) -> Result<(), Failed> {
         let (setup, rest) = steps.split_at(setup_len(steps));
         let set_up = self.in_order(setup).await;
         self.beside.is_set_up.send_replace(true);
@@ -111,15 +112,15 @@ impl Steps {
         Ok(())
     }
 
-    async fn in_order(&mut self, steps: &[FullStep]) -> Result<(), Failed> {
+    async fn in_order(&mut self, steps: &[Step]) -> Result<(), Failed> {
         for step in steps {
             self.step(step).await?;
         }
         Ok(())
     }
 
-    async fn step(&mut self, step: &FullStep) -> Result<(), Failed> {
-        if matches!(step.action, FullAction::Ending(_)) {
+    async fn step(&mut self, step: &Step) -> Result<(), Failed> {
+        if matches!(step.action, Action::Ending(_)) {
             return Ok(());
         }
         let at_line = |failed: Failed| failed.at_line(&step.line);
@@ -128,51 +129,51 @@ impl Steps {
         self.hub.state().step = Some(step.clone());
         super::script::begun(step.id());
         // The injector counts a fault, because only it knows whether the fault hits.
-        if let Some(name) = intrusion_of(&step.action).filter(|_| !matches!(step.action, FullAction::Fault(_))) {
+        if let Some(name) = intrusion_of(&step.action).filter(|_| !matches!(step.action, Action::Fault(_))) {
             self.injector.intruded(self.injector.open_rows(), name);
         }
         match &step.action {
-            FullAction::Sql(statement) => self.sql(step, statement).await?,
-            FullAction::Load(load) => self.load(&step.line, load).await?,
-            FullAction::Produce(produce) => {
+            Action::Sql(statement) => self.sql(step, statement).await?,
+            Action::Load(load) => self.load(&step.line, load).await?,
+            Action::Produce(produce) => {
                 let produced = self.clients.kafka().and_then(|kafka| kafka.produce(produce));
                 produced.map_err(|what| at_line(Failed::new(Outcome::Harness, what)))?;
                 let told =
                     format!("produce to {}: {}", produce.topic, counted(produce.messages.len() as u64, "message"));
                 self.hub.state().story.step(step.id(), told);
             }
-            FullAction::Join(name) => {
+            Action::Join(name) => {
                 let Some(started) = self.started.remove(name) else {
                     return Err(at_line(wrong(format!("no statement was started as {name:?}"))));
                 };
                 self.join(name, started).await?;
             }
-            FullAction::Wait(wait) => self.wait(wait).await.map_err(at_line)?,
-            FullAction::Check(sql) => {
+            Action::Wait(wait) => self.wait(wait).await.map_err(at_line)?,
+            Action::Check(sql) => {
                 let checked = check(&self.clients, sql).await.map_err(at_line);
                 account_for(&self.hub, step.demand(), sql, checked.map(Ok))?;
             }
-            FullAction::Measure(name) => {
+            Action::Measure(name) => {
                 self.hub.meter().into_iter().for_each(|meter| meter.begin_phase(name, &self.cluster));
                 // Reviewed cost snapshots include this pause.
                 self.hub.sleep(Duration::from_millis(1)).await;
             }
-            FullAction::Sleep(period) => self.hub.sleep(period.duration()).await,
-            FullAction::Ending(_) => {}
-            FullAction::Repeat { times, steps } => {
+            Action::Sleep(period) => self.hub.sleep(period.duration()).await,
+            Action::Ending(_) => {}
+            Action::Repeat { times, steps } => {
                 for _ in 0..*times {
                     for step in steps {
                         Box::pin(self.step(step)).await?;
                     }
                 }
             }
-            FullAction::Wear(wear) => {
+            Action::Wear(wear) => {
                 let has_hit = self.injector.wear(wear);
                 let checked = if has_hit { Ok(()) } else { Err(Skip::NoEffect) };
                 step.demand().iter().for_each(|demand| self.hub.account(demand, checked));
                 self.hub.state().story.step(step.id(), wear.to_string());
             }
-            FullAction::Producers(fault) => {
+            Action::Producers(fault) => {
                 let kafka = self.clients.kafka().map_err(|what| at_line(wrong(what)))?;
                 let (hub, demand) = (self.hub.clone(), step.demand());
                 let credit = move || demand.iter().for_each(|demand| hub.account(demand, Ok(())));
@@ -180,7 +181,7 @@ impl Steps {
                 self.hub.note("fault", &format!("fault step: {fault}"));
                 self.hub.state().story.step(step.id(), fault.to_string());
             }
-            FullAction::Fault(fault) => {
+            Action::Fault(fault) => {
                 let told = self.injector.inject_step(step.id(), fault).await;
                 // The verdict takes this back if the fault has no effect by the end.
                 step.demand().iter().for_each(|demand| self.hub.account(demand, Ok(())));
@@ -199,7 +200,7 @@ impl Steps {
         started.await.map_err(|err| wrong(format!("{name}: {err}")))?
     }
 
-    async fn sql(&mut self, step: &FullStep, statement: &Statement) -> Result<(), Failed> {
+    async fn sql(&mut self, step: &Step, statement: &Statement) -> Result<(), Failed> {
         let (clients, hub) = (self.clients.clone(), self.hub.clone());
         let node = statement.node.as_ref().and_then(|target| self.nodes("sql", target).first().copied());
         if statement.node.is_some() && node.is_none() {

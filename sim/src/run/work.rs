@@ -12,8 +12,9 @@ use super::steps::Failed;
 use crate::oracle::LIVENESS;
 use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
-use crate::plan::FullPlan;
-use crate::scenario::{FullAction, FullScenario, FullStep, Until};
+use crate::plan::model::Plan;
+use crate::scenario::Until;
+use crate::scenario::model::{Action, Scenario, Step};
 use crate::statement::kind;
 
 /// The limit for a scenario with the default `budget`. It grows with that.
@@ -47,18 +48,18 @@ pub(super) fn is_of_a_client(event: &Event) -> bool {
 }
 
 /// Whether the run waits for a state of the cluster, which the answers to other clients do not bring closer.
-fn waits_for_the_cluster(step: &FullStep) -> bool {
+fn waits_for_the_cluster(step: &Step) -> bool {
     match &step.action {
-        FullAction::Sql(one) => kind(&one.sql).is_some_and(|kind| kind.is_wait() || kind.is_definition()),
-        FullAction::Wait(wait) => matches!(wait.until, Until::Ready(_) | Until::Leader(_)),
+        Action::Sql(one) => kind(&one.sql).is_some_and(|kind| kind.is_wait() || kind.is_definition()),
+        Action::Wait(wait) => matches!(wait.until, Until::Ready(_) | Until::Leader(_)),
         _ => false,
     }
 }
 
 /// Returns when the budget is used up. Heartbeats, other clients and retries during an outage get an allowance. The time
 /// of a sleep does not count.
-pub(super) async fn until_used_up(plan: &FullPlan, hub: &Hub, injector: &Injector) -> Failed {
-    let limit = EVENTS_MAX * plan.budget.ms.div_ceil(FullScenario::USUAL_BUDGET.ms).max(1);
+pub(super) async fn until_used_up(plan: &Plan, hub: &Hub, injector: &Injector) -> Failed {
+    let limit = EVENTS_MAX * plan.budget.ms.div_ceil(Scenario::USUAL_BUDGET.ms).max(1);
     let nodes = u64::from(plan.cluster.nodes);
     let mut wasted = 0;
     while wasted < limit {

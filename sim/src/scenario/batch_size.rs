@@ -12,10 +12,11 @@ use datafusion::sql::sqlparser::ast::{
 };
 use engine::sql::{Partition, Source, Statement};
 
+use super::model::{Action, Rule, Scenario, Step, WorkloadKind};
 use super::progress::Progress;
 use super::steps::all_steps;
 use super::target::Region;
-use super::{FullAction, FullScenario, FullStep, FullWorkloadKind, Rule, Trigger, data};
+use super::{Trigger, data};
 use crate::outcome::Outcome;
 use crate::statement::parse_on_storage;
 
@@ -33,7 +34,7 @@ const COMBINED_PAGE_ROWS: u64 = 32_768;
 const ROW_BYTES: u64 = 64;
 
 /// Sets the options that the rules need. `is_set` tells whether the file has an option.
-pub(super) fn pick(scenario: &mut FullScenario, is_set: &dyn Fn(&str) -> bool) -> Option<Picked> {
+pub(super) fn pick(scenario: &mut Scenario, is_set: &dyn Fn(&str) -> bool) -> Option<Picked> {
     let rules = || scenario.rules.iter().map(|drawn| &drawn.rule);
     let must_fire = !scenario.expect.may_idle && scenario.expect.outcome == Outcome::Pass;
     let has_size = is_set("fill_chunk_rows") || is_set("fill_chunk_bytes");
@@ -54,7 +55,7 @@ pub(super) fn pick(scenario: &mut FullScenario, is_set: &dyn Fn(&str) -> bool) -
 }
 
 /// An estimate of the rows that the steps put into tables.
-pub(super) fn table_rows(scenario: &FullScenario) -> u64 {
+pub(super) fn table_rows(scenario: &Scenario) -> u64 {
     let tables = Estimate::of(scenario).relations.into_values().filter(|size| !size.is_view);
     tables.map(|size| size.rows).fold(0, u64::saturating_add)
 }
@@ -77,7 +78,7 @@ impl fmt::Display for Picked {
 }
 
 struct Estimate<'a> {
-    scenario: &'a FullScenario,
+    scenario: &'a Scenario,
     /// By name, in lower case.
     relations: BTreeMap<String, Size>,
     /// By view or index: its sources, and the most rows of a batch.
@@ -95,20 +96,18 @@ struct Size {
 }
 
 impl Estimate<'_> {
-    fn of(scenario: &FullScenario) -> Estimate<'_> {
+    fn of(scenario: &Scenario) -> Estimate<'_> {
         let mut estimate = Estimate { scenario, relations: BTreeMap::new(), fills: BTreeMap::new() };
         estimate.follow(&scenario.steps);
         estimate
     }
 
     /// A repeated step counts once, because it usually writes the same keys again.
-    fn follow(&mut self, steps: &[FullStep]) {
+    fn follow(&mut self, steps: &[Step]) {
         for step in all_steps(steps) {
             match &step.action {
-                FullAction::Sql(step) => {
-                    parse_on_storage(&step.sql).into_iter().for_each(|parsed| self.statement(parsed))
-                }
-                FullAction::Load(load) => {
+                Action::Sql(step) => parse_on_storage(&step.sql).into_iter().for_each(|parsed| self.statement(parsed)),
+                Action::Load(load) => {
                     let (rows, bytes) = data::size(&self.scenario.directory, load).unwrap_or_default();
                     self.add(&load.table, rows, bytes);
                 }
@@ -191,8 +190,8 @@ impl Estimate<'_> {
         let Trigger::Fill(place) = &rule.on else { return None };
         let options = &self.scenario.cluster.options;
         let is_limited = *batch < options.write_batch_rows;
-        let writes = |kind: &FullWorkloadKind| {
-            !matches!(kind, FullWorkloadKind::Check { .. } | FullWorkloadKind::Script { .. })
+        let writes = |kind: &WorkloadKind| {
+            !matches!(kind, WorkloadKind::Check { .. } | WorkloadKind::Script { .. })
                 || !kind.scripted_writes().is_empty()
         };
         let has_clients = self.scenario.workloads.iter().any(|one| writes(&one.kind));

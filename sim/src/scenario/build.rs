@@ -5,32 +5,31 @@ use std::str::FromStr;
 
 use super::clients::Clients;
 use super::durable::{Durable, FileKind, StepKind, When};
+use super::fault::model::{Fault, StormKind};
 use super::fault::{
-    Activity, Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, Hold, MessageEffect,
-    MessageFault, Side, SlowLink, Stay, StormKind,
+    Activity, Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, FileClass, Hold, MessageEffect, MessageFault,
+    Side, SlowLink, Stay,
 };
+use super::model::{Action, Cluster, DrawnRule, Rule, Scenario, Step, Storm, Workload, WorkloadKind};
 use super::period::{Offset, Period};
 use super::progress::FillPlace;
 use super::sending::Sending;
 use super::target::{Region, Regions, Target};
-use super::{
-    Disks, DrawnRule, Each, Expect, FullAction, FullCluster, FullScenario, FullStep, FullWorkload, FullWorkloadKind,
-    Rule, Statement, Storm, Trigger, Unknown, default_options,
-};
+use super::{Disks, Each, Expect, Statement, Trigger, Unknown, default_options};
 use crate::outcome::Outcome;
 
-impl FullScenario {
+impl Scenario {
     /// A cluster without steps and claims. Its faults need not have an effect.
-    pub(crate) fn blank(nodes: u32) -> FullScenario {
+    pub(crate) fn blank(nodes: u32) -> Scenario {
         let options = default_options().into();
-        FullScenario {
+        Scenario {
             name: String::new(),
             directory: PathBuf::new(),
             goal: String::new(),
             title: String::new(),
             seeds: Vec::new(),
-            budget: FullScenario::USUAL_BUDGET,
-            cluster: FullCluster {
+            budget: Scenario::USUAL_BUDGET,
+            cluster: Cluster {
                 nodes,
                 options,
                 disks: Disks::default(),
@@ -65,10 +64,10 @@ impl FullScenario {
         self.rules.push(DrawnRule { nth_most: rule.nth, rule: Rule { name, ..rule } });
     }
 
-    pub(crate) fn add_workload(&mut self, kind: FullWorkloadKind, clients: u64, ops: u64, sleep: Option<Period>) {
+    pub(crate) fn add_workload(&mut self, kind: WorkloadKind, clients: u64, ops: u64, sleep: Option<Period>) {
         let name = format!("workload {}", self.workloads.len() + 1);
         let clients = clients as u32;
-        self.workloads.push(FullWorkload {
+        self.workloads.push(Workload {
             name,
             kind,
             forbid: Vec::new(),
@@ -106,8 +105,8 @@ pub(crate) fn millis(ms: u64) -> Option<Period> {
 }
 
 /// Steps get their lines when their text is parsed.
-pub(crate) fn steps(actions: Vec<FullAction>) -> Vec<FullStep> {
-    actions.into_iter().map(|action| FullStep::at(0, action)).collect()
+pub(crate) fn steps(actions: Vec<Action>) -> Vec<Step> {
+    actions.into_iter().map(|action| Step::at(0, action)).collect()
 }
 
 /// A statement that is resent until it is answered, and accepts any success.
@@ -172,7 +171,7 @@ pub(crate) fn durable(file: FileKind, step: StepKind, when: When) -> Trigger {
     Trigger::Durable(Durable { when, step, file, node: None, regions: None })
 }
 
-/// A rule that fires once. [`FullScenario::add_rule`] names it.
+/// A rule that fires once. [`Scenario::add_rule`] names it.
 pub(crate) fn rule(on: Trigger, nth: u64, fault: Fault) -> Rule {
     Rule { name: String::new(), line: 0, on, nth, times: 1, after: None, at_once: false, each: None, fault }
 }

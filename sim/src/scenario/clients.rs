@@ -5,11 +5,11 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::model::{Action, Step, Workload};
 use super::period::Period;
 use super::position::one_of;
 use super::steps::all_steps;
 use super::target::Target;
-use super::{FullAction, FullStep, FullWorkload};
 
 /// The client of the steps that name none.
 pub const STEPS: &str = "steps";
@@ -78,12 +78,12 @@ pub fn settings<'a>(clients: &'a Clients, name: &str) -> Option<&'a Client> {
 }
 
 /// The names that settings can apply to, sorted.
-pub(crate) fn names<'a>(steps: &'a [FullStep], workloads: &'a [FullWorkload]) -> Vec<&'a str> {
+pub(crate) fn names<'a>(steps: &'a [Step], workloads: &'a [Workload]) -> Vec<&'a str> {
     let mut found: Vec<&str> = workloads.iter().map(|workload| workload.name.as_str()).collect();
     for step in all_steps(steps) {
         let client = match &step.action {
-            FullAction::Sql(statement) => &statement.client,
-            FullAction::Load(load) => &load.client,
+            Action::Sql(statement) => &statement.client,
+            Action::Load(load) => &load.client,
             _ => continue,
         };
         let client = client.as_deref().unwrap_or(STEPS);
@@ -96,9 +96,9 @@ pub(crate) fn names<'a>(steps: &'a [FullStep], workloads: &'a [FullWorkload]) ->
 }
 
 /// Whether a `load` step has the client called `name`.
-pub(super) fn loads(steps: &[FullStep], name: &str) -> bool {
+pub(super) fn loads(steps: &[Step], name: &str) -> bool {
     let is_named = |client: &Option<String>| client.as_deref().unwrap_or(STEPS) == name;
-    all_steps(steps).iter().any(|step| matches!(&step.action, FullAction::Load(load) if is_named(&load.client)))
+    all_steps(steps).iter().any(|step| matches!(&step.action, Action::Load(load) if is_named(&load.client)))
 }
 
 /// The clients of a workload are called `WORKLOAD/1`, `WORKLOAD/2` and so on.
@@ -148,7 +148,7 @@ mod tests {
             ("", "{ messages = { effect = \"lose\", kinds = [] } }", "at least one kind"),
             ("", "{ messages = { effect = \"repeat\", kinds = [\"sql\"], delay = \"1s\" } }", "cannot be repeated"),
         ] {
-            let problems = crate::scenario::FullScenario::parse(&text(clients, step), "x", "x", Path::new("."))
+            let problems = crate::scenario::model::Scenario::parse(&text(clients, step), "x", "x", Path::new("."))
                 .unwrap_err()
                 .to_string();
             assert!(problems.contains(hint), "{clients}{step}: {problems}");
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_client_without_statements_is_not_written() {
-        let mut scenario = crate::scenario::FullScenario::parse(
+        let mut scenario = crate::scenario::model::Scenario::parse(
             &text("a = {}, w = { beside = \"n2\" }", ""),
             "x",
             "x",
@@ -165,6 +165,6 @@ mod tests {
         )
         .unwrap();
         scenario.workloads.clear();
-        assert!(write::text_full(&scenario).unwrap().contains("clients = { a = {} }\n"));
+        assert!(write::to_toml(&scenario).unwrap().contains("clients = { a = {} }\n"));
     }
 }

@@ -1,4 +1,4 @@
-//! The second pass: from the checked values of a file to a [`FullScenario`]. It checks how the parts fit together.
+//! The second pass: from the checked values of a file to a [`Scenario`]. It checks how the parts fit together.
 //!
 //! A function returns `None` only after a problem has been recorded.
 
@@ -29,10 +29,11 @@ use super::dry_run::{DryRun, Task};
 use super::folders::data_file;
 use super::language::{SCENARIO, SEED_MAX};
 use super::matrix::Cell;
+use super::model::{Cluster, Scenario};
 use super::position::{Problems, Source, fatal_problem, one_of};
 use super::raw::{self, Node, Shape};
 use super::target::{Regions, Target};
-use super::{FullCluster, FullScenario, Store, Unknown, implied};
+use super::{Store, Unknown, implied};
 use crate::archive::Archive;
 use crate::outcome::Outcome;
 
@@ -45,14 +46,14 @@ pub(super) fn scenario(
     name: &str,
     directory: &Path,
     dry_run: Option<&mut DryRun>,
-) -> Result<FullScenario, Problems> {
+) -> Result<Scenario, Problems> {
     let mut decoder = Decoder {
         source: Source::new(shown, text, &cell.edits),
         text: &cell.text,
         directory,
         unknown: Unknown::Fail,
         sql_files: Vec::new(),
-        cluster: FullScenario::blank(FullScenario::USUAL_NODES).cluster,
+        cluster: Scenario::blank(Scenario::USUAL_NODES).cluster,
         started: BTreeMap::new(),
         rule_names: BTreeSet::new(),
         taken: BTreeSet::new(),
@@ -83,7 +84,7 @@ pub(super) fn scenario(
     }
     decoder.source.finish()?;
     let sql_files = decoder.sql_files;
-    scenario.map(|full| FullScenario { sql_files, ..full }).ok_or_else(|| Problems(Vec::new()))
+    scenario.map(|full| Scenario { sql_files, ..full }).ok_or_else(|| Problems(Vec::new()))
 }
 
 struct Decoder<'a> {
@@ -94,7 +95,7 @@ struct Decoder<'a> {
     /// The default of the steps.
     unknown: Unknown,
     sql_files: Vec<String>,
-    cluster: FullCluster,
+    cluster: Cluster,
     /// Statements that were started and not yet joined, with the place.
     started: BTreeMap<String, Range<usize>>,
     rule_names: BTreeSet<String>,
@@ -112,7 +113,7 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    fn scenario(&mut self, raw: &Node, goal: String, name: &str) -> Option<FullScenario> {
+    fn scenario(&mut self, raw: &Node, goal: String, name: &str) -> Option<Scenario> {
         raw.child("cluster").into_iter().for_each(|cluster| self.cluster(cluster));
         self.check_targets(raw, false);
         let seeds = self.seeds(raw.items("seeds"));
@@ -131,7 +132,7 @@ impl Decoder<'_> {
         let expect = self.expect(raw);
         self.check_names();
 
-        let mut scenario = FullScenario {
+        let mut scenario = Scenario {
             name: name.to_string(),
             directory: self.directory.to_path_buf(),
             title: self.title(raw, &goal),
@@ -144,7 +145,7 @@ impl Decoder<'_> {
             workloads,
             storms,
             expect: expect?,
-            ..FullScenario::blank(1)
+            ..Scenario::blank(1)
         };
         if is_short {
             scenario.steps.extend(implied::waits(&scenario));
@@ -157,7 +158,7 @@ impl Decoder<'_> {
         let options = raw.child("cluster").map(|cluster| cluster.items("options")).unwrap_or_default();
         let picked =
             super::batch_size::pick(&mut scenario, &|name| options.iter().any(|option| option.name.get_ref() == name));
-        Some(FullScenario { picked: picked.into_iter().collect(), ..scenario })
+        Some(Scenario { picked: picked.into_iter().collect(), ..scenario })
     }
 
     /// The `title`, or else the first sentence of the goal.

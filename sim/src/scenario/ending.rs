@@ -6,10 +6,10 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::fault::words;
+use super::model::{Action, Step};
 use super::period::as_text;
 use super::position::one_of;
 use super::steps::all_steps;
-use super::{FullAction, FullStep};
 use crate::draw::Draws;
 use crate::outcome::line::Line;
 
@@ -78,19 +78,19 @@ impl Ending {
 }
 
 /// The steps of the ending.
-pub(crate) fn steps(steps: &[FullStep]) -> Vec<(&FullStep, Ending)> {
-    let part = |step: &FullStep| if let FullAction::Ending(part) = step.action { Some(part) } else { None };
+pub(crate) fn steps(steps: &[Step]) -> Vec<(&Step, Ending)> {
+    let part = |step: &Step| if let Action::Ending(part) = step.action { Some(part) } else { None };
     all_steps(steps).into_iter().filter_map(|step| Some((step, part(step)?))).collect()
 }
 
 /// The ending among `steps`.
-pub(crate) fn of(steps: &[FullStep]) -> Vec<Ending> {
+pub(crate) fn of(steps: &[Step]) -> Vec<Ending> {
     self::steps(steps).into_iter().map(|(_, part)| part).collect()
 }
 
 /// Replaces the ending. Its steps get the lines after the last one, unless the steps have no lines yet.
-pub(crate) fn set(steps: &mut Vec<FullStep>, ending: &[Ending]) {
-    steps.retain(|step| !matches!(step.action, FullAction::Ending(_)));
+pub(crate) fn set(steps: &mut Vec<Step>, ending: &[Ending]) {
+    steps.retain(|step| !matches!(step.action, Action::Ending(_)));
     let mut line = all_steps(steps)
         .iter()
         .filter_map(|step| if let Line::Own(line) = step.line { Some(line) } else { None })
@@ -99,7 +99,7 @@ pub(crate) fn set(steps: &mut Vec<FullStep>, ending: &[Ending]) {
     line += u32::from(line == 0 && steps.iter().any(|step| step.id() > 0));
     for part in ending {
         line += u32::from(line > 0);
-        steps.push(FullStep::at(line, FullAction::Ending(*part)));
+        steps.push(Step::at(line, Action::Ending(*part)));
     }
 }
 
@@ -125,7 +125,7 @@ mod tests {
         ] {
             let text = format!("# Goal.\ntitle = \"x\"\n[[step]]\n{step}\n[expect]\nholds = [\"SELECT 1\"]\n");
             let message =
-                crate::scenario::FullScenario::parse(&text, "x.toml", "x", Path::new(".")).unwrap_err().to_string();
+                crate::scenario::model::Scenario::parse(&text, "x.toml", "x", Path::new(".")).unwrap_err().to_string();
             assert!(message.contains(hint), "{message}");
         }
     }

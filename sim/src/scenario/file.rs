@@ -1,4 +1,4 @@
-//! From a file to a [`FullScenario`]: the limit on its size, its encoding, and the cells of its matrix.
+//! From a file to a [`Scenario`]: the limit on its size, its encoding, and the cells of its matrix.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -8,8 +8,9 @@ use toml_parser::lexer::TokenKind;
 
 use super::data::encoding;
 use super::dry_run::DryRun;
+use super::model::Scenario;
 use super::position::{Problem, Problems, Source};
-use super::{FullScenario, decode, matrix};
+use super::{decode, matrix};
 use crate::outcome::Outcome;
 
 /// The size of a scenario file at most. The TOML parser needs up to a hundred times as much memory.
@@ -19,29 +20,29 @@ pub const PLAN_BYTES_MAX: usize = 16 << 20;
 /// Each brace, and each dot in a key, makes the TOML parser allocate a table of over a kilobyte.
 const BRACES_AND_DOTS_MAX: usize = 500_000;
 
-impl FullScenario {
-    /// Reads the scenario at `path`, and checks it as [`FullScenario::dry_run`] does. Messages name the file `shown`.
-    pub fn read(path: &Path, shown: &str) -> Result<FullScenario, Problems> {
+impl Scenario {
+    /// Reads the scenario at `path`, and checks it as [`Scenario::dry_run`] does. Messages name the file `shown`.
+    pub fn read(path: &Path, shown: &str) -> Result<Scenario, Problems> {
         read_with(path, shown, |directory| Some(DryRun::new(directory)))
     }
 
     /// Reads the scenario at `path`, and only parses its SQL.
-    pub fn read_quickly(path: &Path, shown: &str) -> Result<FullScenario, Problems> {
+    pub fn read_quickly(path: &Path, shown: &str) -> Result<Scenario, Problems> {
         read_with(path, shown, |_| None)
     }
 
     /// The scenario of `text`. Its SQL is only parsed, and its data files are in `directory`.
-    pub fn parse(text: &str, shown: &str, name: &str, directory: &Path) -> Result<FullScenario, Problems> {
+    pub fn parse(text: &str, shown: &str, name: &str, directory: &Path) -> Result<Scenario, Problems> {
         of_cells(text, shown, name, directory, None)
     }
 
     /// Also refuses the statements that the engine is certain to refuse, and data that does not fit its table.
-    pub fn dry_run(text: &str, shown: &str, name: &str, directory: &Path) -> Result<FullScenario, Problems> {
+    pub fn dry_run(text: &str, shown: &str, name: &str, directory: &Path) -> Result<Scenario, Problems> {
         of_cells(text, shown, name, directory, Some(DryRun::new(directory)))
     }
 }
 
-fn read_with(path: &Path, shown: &str, dry_run: fn(&Path) -> Option<DryRun>) -> Result<FullScenario, Problems> {
+fn read_with(path: &Path, shown: &str, dry_run: fn(&Path) -> Option<DryRun>) -> Result<Scenario, Problems> {
     let text = read_text(path, shown, "scenario", SCENARIO_BYTES_MAX)?;
     let name = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
     let directory = path.parent().unwrap_or(Path::new("."));
@@ -103,7 +104,7 @@ fn of_cells(
     name: &str,
     directory: &Path,
     mut dry_run: Option<DryRun>,
-) -> Result<FullScenario, Problems> {
+) -> Result<Scenario, Problems> {
     within_limit(text.len(), shown, "scenario", SCENARIO_BYTES_MAX)?;
     let text = &text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     check_tokens(text, shown)?;
@@ -146,13 +147,13 @@ fn check_tokens(text: &str, shown: &str) -> Result<(), Problems> {
 }
 
 /// The scenario of all cells.
-fn combined(cells: Vec<(String, FullScenario)>) -> Result<FullScenario, String> {
+fn combined(cells: Vec<(String, Scenario)>) -> Result<Scenario, String> {
     let Some((name, first)) = cells.first() else { return Err("expected a cell".to_string()) };
     let mut scenario = first.clone();
     if name.is_empty() {
         return Ok(scenario);
     }
-    let alike = |(_, cell): &(String, FullScenario)| {
+    let alike = |(_, cell): &(String, Scenario)| {
         (&cell.title, &cell.seeds) == (&first.title, &first.seeds)
             && (&cell.expect.result, cell.expect.outcome) == (&first.expect.result, first.expect.outcome)
     };

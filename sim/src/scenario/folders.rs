@@ -5,8 +5,8 @@ use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::model::{Action, Scenario};
 use super::steps::each_step;
-use super::{FullAction, FullScenario};
 
 /// A project's folder of scenarios.
 pub(crate) const SCENARIOS: &str = "scenarios";
@@ -54,7 +54,7 @@ pub(crate) fn is_flat(below: &Path) -> bool {
 }
 
 /// Makes the paths of the data files relative to `folder`.
-pub(crate) fn move_to(scenario: &mut FullScenario, folder: &Path) -> Result<(), String> {
+pub(crate) fn move_to(scenario: &mut Scenario, folder: &Path) -> Result<(), String> {
     let real = |path: &Path| path.canonicalize().map_err(|err| format!("{}: {err}", path.display()));
     let (old, new) = (scenario.directory.clone(), real(folder)?);
     let mut moved = Ok(());
@@ -69,7 +69,7 @@ pub(crate) fn move_to(scenario: &mut FullScenario, folder: &Path) -> Result<(), 
         }
     };
     each_step(&mut scenario.steps, &mut |step| {
-        if let FullAction::Load(load) = &mut step.action
+        if let Action::Load(load) = &mut step.action
             && load.dialect.content.is_none()
         {
             change(&mut load.file);

@@ -4,10 +4,11 @@ use engine::error::Invalid;
 use engine::sql::{JobVerb, Statement, WaitFor, quote_name};
 
 use super::build::statement;
-use super::fault::Fault;
+use super::fault::model::Fault;
+use super::model::{Action, Scenario, Step};
 use super::period::Period;
 use super::steps::all_steps;
-use super::{FullAction, FullScenario, FullStep, Trigger, Until, Wait, rule_sql};
+use super::{Trigger, Until, Wait, rule_sql};
 use crate::outcome::line::Line;
 use crate::statement::{Kind, job, kind, parse_on_storage};
 
@@ -23,7 +24,7 @@ struct Fill {
 }
 
 /// The steps that wait for the fills that no step waits for.
-pub(super) fn waits(scenario: &FullScenario) -> Vec<FullStep> {
+pub(super) fn waits(scenario: &Scenario) -> Vec<Step> {
     // The wait times out before the budget does, because its message tells how far the fill came.
     let timeout = Period::ms(scenario.budget.ms.div_ceil(2));
     let wait = |fill: Fill| {
@@ -32,14 +33,14 @@ pub(super) fn waits(scenario: &FullScenario) -> Vec<FullStep> {
             None if fill.is_sink => format!("SINK {}", quote_name(&fill.name)),
             None => format!("MATERIALIZED VIEW {}", quote_name(&fill.name)),
         };
-        let action = FullAction::Sql(statement(&format!("WAIT FOR {what} TIMEOUT '{timeout}'")));
-        FullStep { line: Line::Wait { rule: fill.line }, action }
+        let action = Action::Sql(statement(&format!("WAIT FOR {what} TIMEOUT '{timeout}'")));
+        Step { line: Line::Wait { rule: fill.line }, action }
     };
     fills(scenario).into_iter().filter(|fill| !fill.is_awaited).map(wait).collect()
 }
 
 /// A query of each view. None if a script writes, because the rows may then depend on the seed.
-pub(super) fn result(scenario: &FullScenario) -> Vec<String> {
+pub(super) fn result(scenario: &Scenario) -> Vec<String> {
     if scenario.workloads.iter().any(|workload| !workload.kind.scripted_writes().is_empty()) {
         return Vec::new();
     }
@@ -48,11 +49,11 @@ pub(super) fn result(scenario: &FullScenario) -> Vec<String> {
 }
 
 /// The line of each rule whose fill may outlast the steps, and the name of that fill.
-pub(super) fn unawaited(scenario: &FullScenario) -> Vec<(u32, String)> {
+pub(super) fn unawaited(scenario: &Scenario) -> Vec<(u32, String)> {
     fills(scenario).into_iter().filter(|fill| !fill.is_awaited).map(|fill| (fill.line, fill.name)).collect()
 }
 
-fn fills(scenario: &FullScenario) -> Vec<Fill> {
+fn fills(scenario: &Scenario) -> Vec<Fill> {
     let mut fills: Vec<Fill> = Vec::new();
     for rule in scenario.rules.iter().map(|drawn| &drawn.rule) {
         if let Trigger::Fill(place) = &rule.on
@@ -65,13 +66,13 @@ fn fills(scenario: &FullScenario) -> Vec<Fill> {
 }
 
 /// The fill after the last step. None if no step creates it, if it fails, or if a step or a rule may remove it.
-fn follow(scenario: &FullScenario, name: &str, line: u32) -> Option<Fill> {
+fn follow(scenario: &Scenario, name: &str, line: u32) -> Option<Fill> {
     let (mut exists, mut table, mut is_awaited) = (false, None, false);
     let mut is_sink = false;
     for step in all_steps(&scenario.steps) {
         let sql = match &step.action {
-            FullAction::Sql(step) if step.error.is_none() => &step.sql,
-            FullAction::Wait(Wait { until: Until::Ready(ready), .. }) if ready == name => {
+            Action::Sql(step) if step.error.is_none() => &step.sql,
+            Action::Wait(Wait { until: Until::Ready(ready), .. }) if ready == name => {
                 is_awaited = true;
                 continue;
             }
@@ -107,11 +108,10 @@ fn follow(scenario: &FullScenario, name: &str, line: u32) -> Option<Fill> {
 }
 
 /// Whether a wait expects the fill to fail, and only queries follow. Another step could heal the view.
-fn ends_failed(scenario: &FullScenario, fill: &str) -> bool {
-    let is_query =
-        |action: &FullAction| matches!(action, FullAction::Sql(step) if kind(&step.sql) == Some(Kind::Query));
+fn ends_failed(scenario: &Scenario, fill: &str) -> bool {
+    let is_query = |action: &Action| matches!(action, Action::Sql(step) if kind(&step.sql) == Some(Kind::Query));
     let last = all_steps(&scenario.steps).into_iter().map(|step| &step.action).rfind(|it| !is_query(it));
-    let Some(FullAction::Sql(step)) = last else { return false };
+    let Some(Action::Sql(step)) = last else { return false };
     step.error.as_deref() == Some(Invalid::ViewFailed.code())
         && parse_on_storage(&step.sql).is_some_and(|it| awaits(&it, fill))
 }

@@ -4,7 +4,7 @@
 //! wrong. Random choices are not made here but in [`crate::plan`]; nothing here knows how a verb is carried out.
 
 pub mod answer;
-mod batch_size;
+pub(crate) mod batch_size;
 pub(crate) mod build;
 pub mod clients;
 pub mod condition;
@@ -25,13 +25,13 @@ pub mod kafka;
 mod keys;
 mod language;
 mod matrix;
+pub(crate) mod model;
 pub(crate) mod overlap;
 pub mod period;
 pub mod position;
 pub(crate) mod producers;
 pub mod progress;
 mod raw;
-mod released;
 pub(crate) mod rule_sql;
 pub mod schema;
 pub(crate) mod script;
@@ -45,19 +45,16 @@ pub(crate) mod warnings;
 pub(crate) mod wear;
 pub mod write;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::collections::BTreeMap;
 
-use engine::options::{FullOptions, Options};
+use engine::options::Options;
 use serde::{Deserialize, Serialize};
 
 use crate::outcome::Outcome;
-use crate::outcome::line::Line;
 use answer::{Answer, Rows};
 use condition::Condition;
 use data::Dialect;
 use durable::Durable;
-use fault::{Fault, StormKind};
 use happened::Happened;
 use period::Period;
 use progress::{FillDetail, FillPlace};
@@ -65,102 +62,14 @@ use sending::Sending;
 use sql_type::SqlType;
 use target::{Regions, Target};
 
+#[allow(clippy::disallowed_types, reason = "a released path")]
+pub use crate::compat::scenario::{
+    Action, Cluster, DrawnRule, Rule, Scenario, Step, Storm, Workload, WorkloadKind, dry_run, parse, read, read_quickly,
+};
 pub use file::{PLAN_BYTES_MAX, SCENARIO_BYTES_MAX};
 pub(crate) use file::{read_text, within_limit};
 #[cfg(test)]
 pub(crate) use language::WORKLOADS;
-pub use released::{Action, Cluster, Scenario, Step, Workload, WorkloadKind, dry_run, parse, read, read_quickly};
-
-/// One scenario as its file says it.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct FullScenario {
-    /// The file's stem.
-    pub name: String,
-    /// Where the file is: paths of data are relative to it.
-    pub directory: PathBuf,
-    /// The first comment: goal and method.
-    pub goal: String,
-    /// One line.
-    pub title: String,
-    /// Pinned seeds: run in every `cargo test`, with a reviewed story.
-    pub seeds: Vec<u64>,
-    /// Virtual time after which the run has failed.
-    pub budget: Period,
-    /// The nodes.
-    pub cluster: FullCluster,
-    /// What is done, in order; each step waits for the one before.
-    pub steps: Vec<FullStep>,
-    /// What is done at events.
-    pub rules: Vec<DrawnRule>,
-    /// Clients beside the steps.
-    pub workloads: Vec<FullWorkload>,
-    /// Random faults.
-    pub storms: Vec<Storm>,
-    /// What must be true.
-    pub expect: Expect,
-    /// With a matrix: the scenario of each cell, with the name of the cell; what is said above is the first one's.
-    pub cells: Vec<(String, FullScenario)>,
-    /// The options that the simulator picked, for the scenario or for its cells.
-    pub picked: BTreeSet<batch_size::Picked>,
-    /// The SQL files that it includes, as it names them.
-    pub sql_files: Vec<String>,
-}
-
-impl FullScenario {
-    /// The budget of a scenario that names none.
-    pub(crate) const USUAL_BUDGET: Period = Period::ms(600_000);
-    const USUAL_NODES: u32 = 3;
-
-    /// A line for each choice of options.
-    pub fn picked_options(&self) -> Vec<String> {
-        self.picked.iter().map(|picked| format!("{}: {picked}", self.name)).collect()
-    }
-
-    /// Whether it has a `measure` step, and so a cost snapshot.
-    pub fn is_measured(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step.action, FullAction::Measure(_)))
-    }
-
-    /// One seed for each cell, or one seed if there is no matrix.
-    pub fn seeds_of_cells(&self) -> std::ops::Range<u64> {
-        0..self.cells.len().max(1) as u64
-    }
-
-    /// What a seed runs: this scenario, or one of its cells, with the cell's name. Cells take turns.
-    pub fn of_seed(&self, seed: u64) -> (&FullScenario, Option<&str>) {
-        let turn = seed % (self.cells.len() as u64).max(1);
-        match self.cells.get(turn as usize) {
-            Some((name, cell)) => (cell, Some(name)),
-            None => (self, None),
-        }
-    }
-}
-
-/// The nodes of a scenario.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct FullCluster {
-    /// How many.
-    pub nodes: u32,
-    /// Their options: the scenario's over the simulation's over the product's.
-    #[serde(deserialize_with = "FullOptions::read")]
-    pub options: FullOptions,
-    /// How good their disks are.
-    #[serde(default, skip_serializing_if = "Disks::are_usual")]
-    pub disks: Disks,
-    /// The stores that they start from; none: a new cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub store: Option<Store>,
-    /// The clients that do not use the shared frontend.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub clients: clients::Clients,
-    /// The Kafka cluster that sources read.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub kafka: Option<kafka::Kafka>,
-    /// What their links and disks are like for the whole run.
-    #[serde(default, skip_serializing_if = "environment::Environment::is_usual")]
-    pub environment: environment::Environment,
-}
 
 /// The stores of a stopped cluster, in an [archive](crate::archive).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -188,69 +97,9 @@ pub struct Disks {
 }
 
 impl Disks {
-    fn are_usual(&self) -> bool {
+    pub(crate) fn are_usual(&self) -> bool {
         *self == Disks::default()
     }
-}
-
-/// One step, with the line of the file that it stands on.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct FullStep {
-    /// Where it is written.
-    #[serde(deserialize_with = "Line::read")]
-    pub line: Line,
-    /// What is done.
-    #[serde(rename = "do")]
-    pub action: FullAction,
-}
-
-impl FullStep {
-    /// A step on a line of the scenario's own file. Line 0 is none.
-    pub fn at(line: u32, action: FullAction) -> FullStep {
-        FullStep { line: Line::of(line), action }
-    }
-
-    /// The number that identifies it in signatures, scripts and lists of faults.
-    pub fn id(&self) -> u32 {
-        self.line.number()
-    }
-}
-
-/// What a step does.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum FullAction {
-    /// A statement.
-    Sql(Statement),
-    /// Rows of a file, inserted.
-    Load(Load),
-    /// Waits for the statement that was started under this name, and checks its outcome.
-    Join(String),
-    /// Waits for a state of the cluster.
-    Wait(Wait),
-    /// A query that must return no row, now.
-    Check(String),
-    /// Lets virtual time pass.
-    Sleep(Period),
-    /// The same steps several times.
-    Repeat {
-        /// How often.
-        times: u32,
-        /// What.
-        steps: Vec<FullStep>,
-    },
-    /// A fault, on purpose.
-    Fault(Fault),
-    /// Messages for a topic.
-    Produce(kafka::Produce),
-    /// A step of the ending, which runs after all other steps and the checks of the scenario.
-    Ending(ending::Ending),
-    /// Starts the phase with this name in the cost snapshot.
-    Measure(String),
-    /// A change of what a disk holds.
-    Wear(wear::Wear),
-    Producers(producers::ProducerFault),
 }
 
 /// One SQL statement and what must come of it.
@@ -373,42 +222,6 @@ pub enum Until {
     Fired(String),
 }
 
-/// A rule of which the seed draws at which event it strikes.
-#[derive(Clone, Debug, PartialEq)]
-pub struct DrawnRule {
-    /// The rule; its `nth` is the least.
-    pub rule: Rule,
-    /// The most.
-    pub nth_most: u64,
-}
-
-/// What is done at an event, armed from the start.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Rule {
-    /// For reports and `wait = { fired = ".." }`.
-    pub name: String,
-    /// Line of the scenario, for reports.
-    pub line: u32,
-    /// Which events count.
-    pub on: Trigger,
-    /// It strikes at the n-th of them.
-    pub nth: u64,
-    /// It strikes so often at most, at consecutive events.
-    pub times: u64,
-    /// It strikes so long after the event.
-    pub after: Option<Period>,
-    /// Who dies of it neither writes nor sends anything after the event. (So it always is at a sending; at a durable
-    /// step its disk takes nothing more.)
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub at_once: bool,
-    /// It counts and strikes once for each of these; none: once.
-    pub each: Option<Each>,
-    /// What is done.
-    #[serde(rename = "do")]
-    pub fault: Fault,
-}
-
 /// What a rule waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trigger {
@@ -435,98 +248,6 @@ pub enum Each {
     Replica,
 }
 
-/// Clients that do something of a kind beside the steps; ends by count, never by time.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct FullWorkload {
-    /// For reports and the names of its draws.
-    pub name: String,
-    /// What they do.
-    #[serde(deserialize_with = "FullWorkloadKind::read")]
-    pub kind: FullWorkloadKind,
-    /// The errors that fail the run after a client's first answer. Otherwise the client retries them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub forbid: Vec<String>,
-    /// How many clients.
-    pub clients: u32,
-    /// Statements of all clients together.
-    pub ops: u64,
-    /// How fast they come, in percent of what the cluster is measured to take; none: as fast as they are answered.
-    pub load_percent: Option<u64>,
-    /// How long a client waits before each statement.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sleep: Option<Period>,
-    /// The name that its statements are drawn by. None: the scenario's name, so renaming the file changes them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub data: Option<String>,
-}
-
-/// What the clients of a workload do. Each client owns its keys, so that the end does not depend on the seed.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum FullWorkloadKind {
-    /// Statements in these proportions on rows of a table.
-    Mutate {
-        /// The table.
-        table: String,
-        /// The proportions.
-        mix: Mix,
-        /// How old reads may be; none: not at all.
-        staleness: Option<Period>,
-    },
-    /// `UPDATE .. SET column = column + 1`, exactly once each.
-    Increment {
-        /// The table.
-        table: String,
-        /// The column.
-        column: String,
-        /// It begins when the table has so many rows: which ones it takes depends on what is there.
-        rows: u64,
-    },
-    /// Transfers between accounts, as rows of a ledger whose sum is 0 at every moment.
-    Transfer {
-        /// The ledger: `transfer STRING, account BIGINT, amount BIGINT, PRIMARY KEY (transfer, account)`.
-        table: String,
-        /// Proportions of transfers that are made, corrected and cancelled, and of reads of the whole ledger.
-        mix: Mix,
-        /// How old reads may be; none: not at all.
-        staleness: Option<Period>,
-    },
-    /// The auction of Nexmark: rows of the tables `person`, `auction` and `bid`.
-    Nexmark,
-    /// What hosts say of their processors every ten seconds, some of it late and some of it twice.
-    Metrics {
-        /// The table: `hostname STRING, ts TIMESTAMP(3)`, and any of the fields.
-        table: String,
-    },
-    /// The user's own statements.
-    Script {
-        /// The [script](script::Script), as the user wrote it.
-        sql: String,
-        /// How old its reads may be; none: not at all.
-        staleness: Option<Period>,
-    },
-    /// A query that must never return a row.
-    Check {
-        /// The query.
-        query: String,
-        /// How old what it reads may be; none: not at all.
-        staleness: Option<Period>,
-    },
-    /// Tables, views and indexes are made, changed and dropped without a pause.
-    Ddl {
-        /// What their names begin with.
-        table: String,
-    },
-    /// Messages that put and delete rows of a source.
-    Produce {
-        /// The source.
-        table: String,
-        /// The proportions of new rows, replaced rows and deletions.
-        mix: Mix,
-    },
-}
-
 /// Proportions of the statements of a workload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -536,23 +257,6 @@ pub struct Mix {
     pub update: u32,
     pub delete: u32,
     pub read: u32,
-}
-
-/// Random faults, drawn per seed before the run.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Storm {
-    /// For the names of its draws and faults.
-    pub name: String,
-    /// Which faults.
-    pub kinds: Vec<StormKind>,
-    /// From this moment after the start of the steps.
-    pub from: Period,
-    /// Until this moment.
-    pub until: Period,
-    /// How far two faults of one kind are apart, on average.
-    pub every: Period,
-    /// Whom they hit, one drawn each time.
-    pub targets: Vec<Target>,
 }
 
 /// What must be true of a run.

@@ -5,8 +5,9 @@ use std::sync::LazyLock;
 
 use engine::command_kind::CommandKind;
 
-use super::FullAction;
-use super::fault::{Activity, Fault, verb_names};
+use super::fault::model::Fault;
+use super::fault::{Activity, verb_names};
+use super::model::Action;
 use crate::statement::{Kind, kind};
 
 /// The start of the feature that names a cell.
@@ -107,12 +108,12 @@ fn column_of_statement(sql: &str) -> Option<&'static str> {
 }
 
 /// The name of the intrusion that a step is.
-pub(crate) fn intrusion_of(action: &FullAction) -> Option<&'static str> {
+pub(crate) fn intrusion_of(action: &Action) -> Option<&'static str> {
     match action {
-        FullAction::Sql(statement) => column_of_statement(&statement.sql),
-        FullAction::Load(load) => Some(if load.ingest.is_some() { "ingest" } else { "insert" }),
-        FullAction::Produce(_) => Some("produce"),
-        FullAction::Fault(fault) => Some(fault.verb()).filter(|verb| !NO_INTRUSIONS.contains(verb)),
+        Action::Sql(statement) => column_of_statement(&statement.sql),
+        Action::Load(load) => Some(if load.ingest.is_some() { "ingest" } else { "insert" }),
+        Action::Produce(_) => Some("produce"),
+        Action::Fault(fault) => Some(fault.verb()).filter(|verb| !NO_INTRUSIONS.contains(verb)),
         _ => None,
     }
 }

@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
 
-use super::FullWorkloadKind;
+use super::model::WorkloadKind;
 use super::sql_text::{self, Mistake};
 use crate::statement::{Kind, facts, kind};
 use crate::text::one_of;
@@ -45,10 +45,10 @@ pub(crate) struct Template {
     holes: Vec<Range<usize>>,
 }
 
-impl FullWorkloadKind {
+impl WorkloadKind {
     /// The script that the clients run. None for the built-in kinds.
     pub(crate) fn script(&self) -> Option<Script> {
-        let FullWorkloadKind::Script { sql, .. } = self else { return None };
+        let WorkloadKind::Script { sql, .. } = self else { return None };
         Script::parse(sql).ok()
     }
 

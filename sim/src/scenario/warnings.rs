@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use super::model::{Action, Scenario, Step};
 use super::period::Period;
 use super::steps::all_steps;
-use super::{FullAction, FullScenario, FullStep, batch_size, implied};
+use super::{batch_size, implied};
 use crate::statement::{Kind, kind};
 
 /// The rows that an optimized build loads, fills and checks in a millisecond of CPU.
 const ROWS_PER_MS: u64 = 10;
 
 /// The warnings for all cells. `shown` names the file, and `wall` is the real time that a run gets.
-pub(crate) fn of(scenario: &FullScenario, shown: &str, wall: Period) -> BTreeSet<String> {
+pub(crate) fn of(scenario: &Scenario, shown: &str, wall: Period) -> BTreeSet<String> {
     let mut cells = vec![scenario];
     cells.extend(scenario.cells.iter().map(|(_, cell)| cell));
     cells.dedup_by(|one, other| one.steps == other.steps && one.workloads == other.workloads);
@@ -46,13 +47,13 @@ pub(crate) fn of(scenario: &FullScenario, shown: &str, wall: Period) -> BTreeSet
 }
 
 /// Whether the rules must fire, and nothing keeps the run going after its last fill has started.
-fn ends_at_once(scenario: &FullScenario) -> bool {
-    let kind_of = |step: &FullStep| if let FullAction::Sql(one) = &step.action { kind(&one.sql) } else { None };
-    let starts_fill = |step: &FullStep| {
+fn ends_at_once(scenario: &Scenario) -> bool {
+    let kind_of = |step: &Step| if let Action::Sql(one) = &step.action { kind(&one.sql) } else { None };
+    let starts_fill = |step: &Step| {
         matches!(kind_of(step), Some(Kind::CreateView | Kind::CreateIndex | Kind::CreateSink | Kind::Refill))
     };
-    let waits = |step: &FullStep| {
-        matches!(step.action, FullAction::Wait(_) | FullAction::Sleep(_) | FullAction::Join(_) | FullAction::Ending(_))
+    let waits = |step: &Step| {
+        matches!(step.action, Action::Wait(_) | Action::Sleep(_) | Action::Join(_) | Action::Ending(_))
             || kind_of(step).is_some_and(Kind::is_wait)
     };
     let mut last_steps = all_steps(&scenario.steps).into_iter().rev().take_while(|step| !starts_fill(step));

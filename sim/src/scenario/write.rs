@@ -10,11 +10,13 @@ use serde::Serialize;
 use toml::{Table, Value};
 
 use super::condition::Test;
-use super::fault::Fault;
+use super::fault::model::Fault;
 use super::language::SCENARIO;
 use super::language::step::STEP;
+use super::model::{Action, DrawnRule, Scenario, Storm, Workload};
 use super::raw::Key;
-use super::{DrawnRule, Expect, FullAction, FullScenario, FullWorkload, Statement, Storm, Trigger, default_options};
+use super::{Expect, Statement, Trigger, default_options};
+pub use crate::compat::scenario::text;
 
 /// A list that is longer than this has one item a line, unless its items are single words.
 const LIST_WIDTH: usize = 100;
@@ -30,16 +32,12 @@ const FIRST: &[&str] =
 type Entries = Vec<(String, String)>;
 
 /// The text of `scenario`. Of a matrix it is the first cell.
-pub fn text(scenario: &super::Scenario) -> Result<String, String> {
-    text_full(&scenario.into())
-}
-
-pub(crate) fn text_full(scenario: &FullScenario) -> Result<String, String> {
+pub(crate) fn to_toml(scenario: &Scenario) -> Result<String, String> {
     let mut head = vec![entry("title", &scenario.title)?];
     if !scenario.seeds.is_empty() {
         head.push(entry("seeds", &scenario.seeds)?);
     }
-    if scenario.budget != FullScenario::USUAL_BUDGET {
+    if scenario.budget != Scenario::USUAL_BUDGET {
         head.push(entry("budget", &scenario.budget)?);
     }
     let goal: Vec<String> = scenario.goal.lines().map(|line| format!("# {line}").trim_end().to_string()).collect();
@@ -61,7 +59,7 @@ pub(crate) fn text_full(scenario: &FullScenario) -> Result<String, String> {
 }
 
 /// Writes the scenario into `folder` without the short forms, which earlier releases refuse. Returns it as that file has it.
-pub(crate) fn long_form(scenario: &FullScenario, folder: &Path) -> Result<FullScenario, String> {
+pub(crate) fn long_form(scenario: &Scenario, folder: &Path) -> Result<Scenario, String> {
     let mut scenario = scenario.clone();
     super::folders::move_to(&mut scenario, folder)?;
     // Those releases need an expectation beside the fill snapshot.
@@ -69,12 +67,11 @@ pub(crate) fn long_form(scenario: &FullScenario, folder: &Path) -> Result<FullSc
 
     let name = format!("{}.toml", scenario.name);
     let file = folder.join(&name);
-    std::fs::write(&file, text_full(&scenario)?)
-        .map_err(|err| format!("{} cannot be written: {err}", file.display()))?;
-    FullScenario::read_quickly(&file, &name).map_err(|problems| problems.to_string())
+    std::fs::write(&file, to_toml(&scenario)?).map_err(|err| format!("{} cannot be written: {err}", file.display()))?;
+    Scenario::read_quickly(&file, &name).map_err(|problems| problems.to_string())
 }
 
-fn cluster(scenario: &FullScenario) -> Result<Entries, String> {
+fn cluster(scenario: &Scenario) -> Result<Entries, String> {
     // A shrunk scenario may have lost all statements of a client.
     let (mut cluster, names) = (scenario.cluster.clone(), super::clients::names(&scenario.steps, &scenario.workloads));
     cluster.clients.retain(|name, _| names.contains(&name.as_str()));
@@ -85,12 +82,12 @@ fn cluster(scenario: &FullScenario) -> Result<Entries, String> {
     Ok(entries(&[], keys))
 }
 
-fn action(action: &FullAction) -> Result<Entries, String> {
+fn action(action: &Action) -> Result<Entries, String> {
     match action {
-        FullAction::Fault(one) => fault(one),
-        FullAction::Sql(one) => statement(one),
-        FullAction::Wear(one) => variant(one).map(|(verb, body)| step(&verb, body)),
-        FullAction::Repeat { times, steps } => {
+        Action::Fault(one) => fault(one),
+        Action::Sql(one) => statement(one),
+        Action::Wear(one) => variant(one).map(|(verb, body)| step(&verb, body)),
+        Action::Repeat { times, steps } => {
             let steps = steps.iter().map(|step| Ok(format!("    {},\n", inline(&self::action(&step.action)?))));
             let steps = steps.collect::<Result<String, String>>()?;
             Ok(vec![entry("repeat", times)?, ("steps".to_string(), format!("[\n{steps}]"))])
@@ -194,14 +191,14 @@ fn trigger(trigger: &Trigger) -> Result<Entries, String> {
     Ok(keys)
 }
 
-fn workload(workload: &FullWorkload) -> Result<Entries, String> {
+fn workload(workload: &Workload) -> Result<Entries, String> {
     let mut keys = table(workload)?;
     let (kind, body) = variant(&workload.kind)?;
     keys.insert("kind".to_string(), Value::String(kind));
     if let Value::Table(body) = body {
         keys.extend(body);
     }
-    if matches!(workload.kind, super::FullWorkloadKind::Script { .. }) {
+    if matches!(workload.kind, super::model::WorkloadKind::Script { .. }) {
         keys.remove("kind");
     }
     if let Some(Value::Table(mix)) = keys.get_mut("mix") {
@@ -301,8 +298,8 @@ pub(crate) mod tests {
     use crate::scenario::steps;
 
     /// The scenario without what depends on the layout of its file.
-    fn without_lines(scenario: &FullScenario) -> FullScenario {
-        let mut scenario = FullScenario { cells: Vec::new(), ..scenario.clone() };
+    fn without_lines(scenario: &Scenario) -> Scenario {
+        let mut scenario = Scenario { cells: Vec::new(), ..scenario.clone() };
         steps::each_step(&mut scenario.steps, &mut |step| step.line = crate::outcome::line::Line::Own(0));
         scenario.picked.clear();
         scenario.sql_files.clear();
@@ -311,9 +308,9 @@ pub(crate) mod tests {
         scenario
     }
 
-    pub(crate) fn assert_read_back(scenario: &FullScenario) {
-        let written = text_full(scenario).unwrap();
-        let again = FullScenario::parse(&written, &scenario.name, &scenario.name, &scenario.directory);
+    pub(crate) fn assert_read_back(scenario: &Scenario) {
+        let written = to_toml(scenario).unwrap();
+        let again = Scenario::parse(&written, &scenario.name, &scenario.name, &scenario.directory);
         let again = again.unwrap_or_else(|problems| panic!("{problems}\n{written}"));
         assert_eq!(without_lines(&again), without_lines(scenario), "{written}");
     }
@@ -324,7 +321,7 @@ pub(crate) mod tests {
         let files: Vec<_> = glob::glob(&pattern).unwrap().map(Result::unwrap).collect();
         assert!(files.len() > 100);
         for file in files {
-            let scenario = FullScenario::read_quickly(&file, &file.display().to_string())
+            let scenario = Scenario::read_quickly(&file, &file.display().to_string())
                 .unwrap_or_else(|problems| panic!("{problems}"));
             assert_read_back(&scenario);
             scenario.cells.iter().for_each(|(_, cell)| assert_read_back(cell));
@@ -345,7 +342,7 @@ pub(crate) mod tests {
             ]
             expect = { happened = ["NodeStarted"] }"#;
         assert_read_back(
-            &FullScenario::parse(text, "x", "x", folder.path()).unwrap_or_else(|problems| panic!("{problems}")),
+            &Scenario::parse(text, "x", "x", folder.path()).unwrap_or_else(|problems| panic!("{problems}")),
         );
     }
 
@@ -356,6 +353,6 @@ pub(crate) mod tests {
             [[step]]\npartition = [[\"n1\"], [\"n2\"]]\nfor = \"2s\"\n\n\
             [[on]]\nevent = \"FlushStarted\"\nregion = \"t/0\"\nnth = 2\ndo = { crash = \"it\", restart_after = \"1s\" }\n\n\
             [expect]\nhappened = [\"a process crashed\"]\n";
-        assert_eq!(text_full(&FullScenario::parse(written, "x", "x", Path::new(".")).unwrap()).unwrap(), written);
+        assert_eq!(to_toml(&Scenario::parse(written, "x", "x", Path::new(".")).unwrap()).unwrap(), written);
     }
 }

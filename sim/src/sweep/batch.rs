@@ -8,25 +8,28 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use super::case::{FullCase, Keeper};
+use super::case::Keeper;
 use super::mode::Mode;
+use super::model;
+use super::model::{Case, Job, Work};
 use super::pool;
 use super::process::{Keep, Workers};
 use super::project::{self, Project};
-pub use super::released::Sweep;
+#[allow(clippy::disallowed_types, reason = "a released path")]
+pub use crate::compat::sweep::Sweep;
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
-use crate::report::directory::{COMPILER, DISKS, EVENTS, LOG, PLAN, Repro, RunDirectory, TARGET, write_seed_full};
+use crate::plan::model::Plan;
+use crate::report::directory::{COMPILER, DISKS, EVENTS, LOG, PLAN, Repro, RunDirectory, TARGET, write_seed_files};
 use crate::report::summary::Done;
 use crate::report::text::seconds;
-use crate::run::{FullSetup, Requests, SelfTest};
-use crate::scenario::FullScenario;
+use crate::run::model::Setup;
+use crate::run::{Requests, SelfTest};
 use crate::scenario::fault::Profile;
+use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
-use crate::sweep::worker::{FullJob, FullWork};
 use crate::text::{command, quoted};
 
 /// The failures of one signature that get a run directory. Later ones are only counted.
@@ -35,33 +38,6 @@ pub const KEPT: u64 = 10;
 /// The log filter of a recorded failure. It omits the events, which have their own file, and raft's debug lines,
 /// which take about 100 MB.
 pub const TRACE: &str = "debug,openraft=info,engine::event=off";
-
-/// The settings that all seeds of a sweep share.
-#[derive(Clone, Debug)]
-pub(crate) struct FullSweep<'a> {
-    /// The project.
-    pub project: &'a Project,
-    /// The scenarios.
-    pub scenarios: Cow<'a, [FullScenario]>,
-    /// Each seed runs a generated scenario. The names of `scenarios` then choose the [`Generator`].
-    pub generated: bool,
-    /// The settings of the worker processes.
-    pub workers: Workers,
-    /// The number of workers that run at a time.
-    pub jobs: usize,
-    /// The memory limit of each worker.
-    pub memory_mb: u64,
-    /// The seeds that run a test of the harness instead of their scenario.
-    pub self_tests: SelfTests,
-    /// How much damage storms may do.
-    pub profile: Profile,
-    /// Where failures are kept.
-    pub directory: &'a RunDirectory,
-    /// The build's name. Fingerprints can be compared only within one build.
-    pub build: String,
-    /// The project's commit.
-    pub commit: String,
-}
 
 /// The files that a run writes in addition to its report.
 #[derive(Clone, Debug, Default)]
@@ -89,9 +65,9 @@ pub enum Snapshots {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SelfTests(Vec<(SelfTest, Option<u64>)>);
 
-impl FullSweep<'_> {
+impl model::Sweep<'_> {
     /// The case of a seed of the sweep's scenario with this index.
-    pub(crate) fn case_at(&self, scenario: usize, seed: u64, snapshots: Snapshots) -> Result<FullCase<'_>, String> {
+    pub(crate) fn case_at(&self, scenario: usize, seed: u64, snapshots: Snapshots) -> Result<Case<'_>, String> {
         let scenario = &self.scenarios[scenario];
         match self.generated {
             true => self.generate(Generator::named(&scenario.name).unwrap_or(Generator::Long), seed),
@@ -105,7 +81,7 @@ impl FullSweep<'_> {
         &self,
         cases: &mut (dyn Iterator<Item = (usize, u64)> + Send),
         mode: &Mode,
-        case: &(dyn Fn(usize, u64) -> Result<FullCase<'c>, String> + Sync),
+        case: &(dyn Fn(usize, u64) -> Result<Case<'c>, String> + Sync),
         goes_on: &(dyn Fn(usize, &Done<FullReport>) -> bool + Sync),
         stop: &AtomicBool,
         mut done: &mut dyn FnMut(Done<FullReport>),
@@ -144,8 +120,8 @@ impl FullSweep<'_> {
     }
 
     /// The same sweep with another limit on the real time of a run.
-    pub fn with_wall(&self, wall: Duration) -> FullSweep<'_> {
-        FullSweep {
+    pub fn with_wall(&self, wall: Duration) -> model::Sweep<'_> {
+        model::Sweep {
             workers: Workers { wall, ..self.workers.clone() },
             scenarios: Cow::Borrowed(&self.scenarios),
             self_tests: self.self_tests.clone(),
@@ -156,32 +132,20 @@ impl FullSweep<'_> {
     }
 
     /// Runs one seed. The report is not checked against the expected outcome or the snapshots.
-    pub fn report(
-        &self,
-        scenario: &FullScenario,
-        seed: u64,
-        recording: &Recording<'_>,
-        stop: &AtomicBool,
-    ) -> SeedReport {
-        let plan = FullPlan::resolve_as(scenario, seed, self.profile);
+    pub fn report(&self, scenario: &Scenario, seed: u64, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
+        let plan = Plan::resolve_as(scenario, seed, self.profile);
         self.run_plan(plan, &scenario.directory, recording, stop)
     }
 
     /// Runs a plan. The report is not checked against the expected outcome or the snapshots.
-    pub fn run_plan(
-        &self,
-        plan: FullPlan,
-        directory: &Path,
-        recording: &Recording<'_>,
-        stop: &AtomicBool,
-    ) -> SeedReport {
-        self.run_full(plan, directory, recording, &Requests::default(), stop).into()
+    pub fn run_plan(&self, plan: Plan, directory: &Path, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
+        self.run_requested(plan, directory, recording, &Requests::default(), stop).into()
     }
 
     /// The plan as a worker gets it, or the self-test that replaces it.
-    pub(crate) fn work_of(&self, plan: FullPlan, directory: &Path, recording: &Recording<'_>) -> FullWork {
+    pub(crate) fn work_of(&self, plan: Plan, directory: &Path, recording: &Recording<'_>) -> Work {
         match self.self_tests.of(plan.seed) {
-            Some(test) => FullWork::SelfTest { test, seed: plan.seed },
+            Some(test) => Work::SelfTest { test, seed: plan.seed },
             None => self.work(plan, directory, recording),
         }
     }
@@ -191,7 +155,7 @@ impl FullSweep<'_> {
         directory: &Path,
         source: &str,
         command: &str,
-        plan: &FullPlan,
+        plan: &Plan,
         report: &FullReport,
     ) -> Result<(), String> {
         // Callers give the source as it is shown, which may be relative to the working directory.
@@ -216,38 +180,38 @@ impl FullSweep<'_> {
             command: command.to_string(),
             report: report.clone(),
         };
-        write_seed_full(directory, &repro, plan)
+        write_seed_files(directory, &repro, plan)
     }
 
     /// The command that runs a seed again.
-    pub fn replay(&self, scenario: &FullScenario, seed: u64) -> String {
+    pub fn replay(&self, scenario: &Scenario, seed: u64) -> String {
         let name = if self.generated { scenario.name.clone() } else { self.project.selector(scenario) };
         command(&["replay", &name, "--seed", &seed.to_string()]) + &argument(self.profile) + &self.self_tests.argument()
     }
 
     /// The path of the scenario's file, for display.
-    pub fn source(&self, scenario: &FullScenario) -> String {
+    pub fn source(&self, scenario: &Scenario) -> String {
         self.project.shown(&scenario.file())
     }
 
-    fn work(&self, plan: FullPlan, directory: &Path, recording: &Recording<'_>) -> FullWork {
+    fn work(&self, plan: Plan, directory: &Path, recording: &Recording<'_>) -> Work {
         // The worker has another working directory.
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
         let disks = recording.directory.filter(|_| recording.disks).map(|kept| absolute(&kept.join(DISKS)));
-        FullWork::Run(Box::new(FullSetup { plan, directory: absolute(directory), until: recording.until, disks }))
+        Work::Run(Box::new(Setup { plan, directory: absolute(directory), until: recording.until, disks }))
     }
 
     /// The work with the sweep's limits.
-    pub(crate) fn job(&self, work: FullWork, recording: &Recording<'_>) -> FullJob {
+    pub(crate) fn job(&self, work: Work, recording: &Recording<'_>) -> Job {
         let record = recording.directory.is_some();
         let wall_ms = u64::try_from(self.workers.wall.as_millis()).unwrap_or(u64::MAX);
-        FullJob { work, memory_mb: self.memory_mb, wall_ms, record, trace: recording.trace.clone() }
+        Job { work, memory_mb: self.memory_mb, wall_ms, record, trace: recording.trace.clone() }
     }
 
-    /// As [`FullSweep::run_plan`], with the successors of its setup and report.
-    pub(crate) fn run_full(
+    /// As [`model::Sweep::run_plan`], with the successors of its setup and report.
+    pub(crate) fn run_requested(
         &self,
-        plan: FullPlan,
+        plan: Plan,
         directory: &Path,
         recording: &Recording<'_>,
         requests: &Requests,
@@ -256,7 +220,7 @@ impl FullSweep<'_> {
         let job = self.job(self.work_of(plan, directory, recording), recording);
         let events = recording.directory.map(|directory| directory.join(EVENTS));
         let log = recording.directory.map(|directory| directory.join(LOG));
-        self.workers.run_full(&job, requests, &Keep { events: events.as_deref(), log: log.as_deref() }, stop)
+        self.workers.run_job(&job, requests, &Keep { events: events.as_deref(), log: log.as_deref() }, stop)
     }
 }
 

@@ -7,41 +7,29 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
-use super::batch::{FullSweep, Recording, Snapshots, TRACE, argument, compared};
+use super::batch::{Recording, Snapshots, TRACE, argument, compared};
 use super::failed::Failed;
 use super::inputs;
-use super::judge::{judge_alone, judge_full, judge_kinds};
+use super::judge::{judge_alone, judge_kinds, judge_seed};
+use super::model;
+use super::model::Sweep;
 use super::process::NO_WORKER;
-pub use super::released::Case;
+#[allow(clippy::disallowed_types, reason = "a released path")]
+pub use crate::compat::sweep::Case;
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::report::directory::write;
 use crate::report::summary::{Done, SIGNATURES};
 use crate::run::Requests;
-use crate::scenario::FullScenario;
+use crate::scenario::model::Scenario;
 use crate::text::command;
 
 /// The variant of a run that is repeated without `scan_percent`.
 const ALL_SCANS: &str = "all-scans";
-
-/// A plan, and where it came from.
-#[derive(Clone, Debug)]
-pub(crate) struct FullCase<'a> {
-    /// The scenario.
-    pub scenario: Cow<'a, FullScenario>,
-    /// The generator of the scenario, if it has no file.
-    pub generator: Option<Generator>,
-    /// The plan to run.
-    pub plan: FullPlan,
-    /// A suffix for the run directory's name. It is set if the plan differs from the scenario's plan for this seed.
-    pub variant: Option<String>,
-    /// Whether the reviewed snapshots count.
-    pub snapshots: Snapshots,
-}
 
 /// Decides which failures get a run directory.
 #[derive(Debug)]
@@ -71,34 +59,35 @@ impl Keeper {
     }
 }
 
-impl FullSweep<'_> {
+impl Sweep<'_> {
     /// The case of a written scenario.
-    pub fn case<'s>(&self, scenario: &'s FullScenario, seed: u64, snapshots: Snapshots) -> FullCase<'s> {
-        let plan = FullPlan::resolve_as(scenario, seed, self.profile);
-        FullCase { scenario: Cow::Borrowed(scenario), generator: None, plan, variant: None, snapshots }
+    pub fn case<'s>(&self, scenario: &'s Scenario, seed: u64, snapshots: Snapshots) -> model::Case<'s> {
+        let plan = Plan::resolve_as(scenario, seed, self.profile);
+        model::Case { scenario: Cow::Borrowed(scenario), generator: None, plan, variant: None, snapshots }
     }
 
     /// The case that `generator` gives for `seed`.
-    pub fn generate<'s>(&self, generator: Generator, seed: u64) -> Result<FullCase<'s>, String> {
-        let scenario = generator.scenario_full(seed, &self.directory.place(generator.name(), seed))?;
-        let plan = FullPlan::resolve_as(&scenario, seed, self.profile);
+    pub fn generate<'s>(&self, generator: Generator, seed: u64) -> Result<model::Case<'s>, String> {
+        let scenario = generator.generate(seed, &self.directory.place(generator.name(), seed))?;
+        let plan = Plan::resolve_as(&scenario, seed, self.profile);
         let (scenario, generator) = (Cow::Owned(scenario), Some(generator));
-        Ok(FullCase { scenario, generator, plan, variant: None, snapshots: Snapshots::Ignore })
+        Ok(model::Case { scenario, generator, plan, variant: None, snapshots: Snapshots::Ignore })
     }
 
     /// Runs a case, and checks it against its expected outcome and its snapshots.
-    pub(crate) fn run_case(&self, case: &FullCase<'_>, recording: &Recording<'_>, stop: &AtomicBool) -> FullReport {
-        let report = self.run_full(case.plan.clone(), &case.scenario.directory, recording, &Requests::default(), stop);
+    pub(crate) fn run_case(&self, case: &model::Case<'_>, recording: &Recording<'_>, stop: &AtomicBool) -> FullReport {
+        let report =
+            self.run_requested(case.plan.clone(), &case.scenario.directory, recording, &Requests::default(), stop);
         self.checked(case, report)
     }
 
     /// Checks a worker's report of a case against its expected outcome and its snapshots.
-    pub(crate) fn checked(&self, case: &FullCase<'_>, mut report: FullReport) -> FullReport {
+    pub(crate) fn checked(&self, case: &model::Case<'_>, mut report: FullReport) -> FullReport {
         // A drawn fault may hit nothing, so only the run's own report lists faults.
         let drawn = case.generator.into_iter().flat_map(|generator| generator.features(case.plan.seed));
         report.features.extend(drawn.filter(|feature| !feature.starts_with("fault:")));
         match case.snapshots {
-            Snapshots::Compare => judge_full(report, &case.scenario, case.plan.seed, self.profile),
+            Snapshots::Compare => judge_seed(report, &case.scenario, case.plan.seed, self.profile),
             // A scenario without a file has no snapshots.
             Snapshots::Ignore if case.generator.is_none() && case.scenario.file().exists() => {
                 judge_kinds(report, &case.scenario, case.plan.seed, None, &[])
@@ -111,7 +100,7 @@ impl FullSweep<'_> {
     /// If an oracle finds one, that run replaces `case`.
     pub(crate) fn first_wrong_state(
         &self,
-        case: &mut FullCase<'_>,
+        case: &mut model::Case<'_>,
         report: FullReport,
         stop: &AtomicBool,
     ) -> FullReport {
@@ -145,7 +134,7 @@ impl FullSweep<'_> {
     /// Keeps the case if it failed. The error says that its files could not be written.
     pub(crate) fn conclude(
         &self,
-        case: &FullCase<'_>,
+        case: &model::Case<'_>,
         mut report: FullReport,
         keeper: &Keeper,
         stop: &AtomicBool,
@@ -159,7 +148,12 @@ impl FullSweep<'_> {
         (self.done(case, report, directory), kept.and(listed))
     }
 
-    pub(super) fn done(&self, case: &FullCase<'_>, report: FullReport, directory: Option<&Path>) -> Done<FullReport> {
+    pub(super) fn done(
+        &self,
+        case: &model::Case<'_>,
+        report: FullReport,
+        directory: Option<&Path>,
+    ) -> Done<FullReport> {
         Done {
             scenario: case.scenario.name.clone(),
             file: self.file(case, directory),
@@ -172,7 +166,7 @@ impl FullSweep<'_> {
     }
 
     /// The command that repeats a case. A variant without a run directory can only be found by exploring again.
-    pub fn command(&self, case: &FullCase<'_>, directory: Option<&Path>) -> String {
+    pub fn command(&self, case: &model::Case<'_>, directory: Option<&Path>) -> String {
         let name = match case.generator {
             Some(generator) => generator.name().to_string(),
             None => self.project.selector(&case.scenario),
@@ -191,7 +185,7 @@ impl FullSweep<'_> {
     /// Writes the run directory of a failure, and returns it. A run that is recorded and then differs is nondeterministic.
     pub(crate) fn keep(
         &self,
-        case: &FullCase<'_>,
+        case: &model::Case<'_>,
         report: &mut FullReport,
         keeper: &Keeper,
         stop: &AtomicBool,
@@ -206,7 +200,7 @@ impl FullSweep<'_> {
         let written = case.generator.is_none().then_some(&*case.scenario);
         let directory = inputs::seed_directory(self.directory, &case.plan, case.variant.as_deref(), data, written)?;
         if let Some(generator) = case.generator {
-            write(&directory.join(generator.file()), &generator.text_full(case.plan.seed))?;
+            write(&directory.join(generator.file()), &generator.file_text(case.plan.seed))?;
         }
 
         // If the data has changed, only a second run shows that the copy gives this failure.
@@ -237,7 +231,7 @@ impl FullSweep<'_> {
         Ok(Some(directory))
     }
 
-    fn file(&self, case: &FullCase<'_>, directory: Option<&Path>) -> String {
+    fn file(&self, case: &model::Case<'_>, directory: Option<&Path>) -> String {
         match (case.generator, directory) {
             (Some(generator), Some(directory)) => {
                 self.project.shown(&super::project::absolute(&directory.join(generator.file())))

@@ -7,23 +7,23 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 
-use super::batch::{FullSweep, Recording, Snapshots};
+use super::batch::{Recording, Snapshots};
 use super::failed::Failed;
 use super::mode::Mode;
+use super::model::Sweep;
 use super::pool;
 use super::project::Project;
 use crate::outcome::Outcome;
 use crate::outcome::costs::Phase;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::report::costs;
 use crate::report::diff::{diff, is_same};
 use crate::report::snapshot::{Stored, cost_file, new_header};
 use crate::report::summary::Done;
 use crate::run::Requests;
-use crate::scenario::FullAction;
-use crate::scenario::FullScenario;
+use crate::scenario::model::{Action, Scenario};
 use crate::text::{near, quoted};
 
 const SEEDS: RangeInclusive<u64> = 1..=5;
@@ -37,11 +37,11 @@ pub(crate) struct CostSnapshot {
     pub new: Stored,
 }
 
-impl FullSweep<'_> {
+impl Sweep<'_> {
     /// The error is the first seed that does not pass.
     pub(crate) fn measure(
         &self,
-        scenario: &FullScenario,
+        scenario: &Scenario,
 
         stir: u64,
         stop: &AtomicBool,
@@ -51,13 +51,13 @@ impl FullSweep<'_> {
         }
         let requests = Requests { measures: true, ..Requests::default() };
         let run = |seed| {
-            let plan = FullPlan { stir, ..FullPlan::resolve(scenario, seed) };
-            (seed, self.run_full(plan, &scenario.directory, &Recording::default(), &requests, stop))
+            let plan = Plan { stir, ..Plan::resolve(scenario, seed) };
+            (seed, self.run_requested(plan, &scenario.directory, &Recording::default(), &requests, stop))
         };
         let mut reports = BTreeMap::new();
         pool::each(self.jobs, SEEDS, run, |(seed, report)| _ = reports.insert(seed, report));
 
-        let phases = scenario.steps.iter().filter(|step| matches!(step.action, FullAction::Measure(_))).count();
+        let phases = scenario.steps.iter().filter(|step| matches!(step.action, Action::Measure(_))).count();
         let measured = |(seed, report): (u64, FullReport)| match report.outcome {
             Outcome::Pass if report.observed.phases.len() == phases => Ok((seed, report.observed.phases)),
             Outcome::Pass => {
@@ -89,7 +89,7 @@ impl FullSweep<'_> {
 
 impl CostSnapshot {
     /// None if the scenario has neither phases nor a reviewed file.
-    pub fn of(project: &Project, scenario: &FullScenario, measured: Measured) -> Result<Option<CostSnapshot>, String> {
+    pub fn of(project: &Project, scenario: &Scenario, measured: Measured) -> Result<Option<CostSnapshot>, String> {
         let file = cost_file(&project.snapshots(), scenario);
         let reviewed = Stored::read(&file)?;
         if measured.is_empty() && reviewed.is_none() {
@@ -104,7 +104,7 @@ impl CostSnapshot {
     }
 
     /// The failure, if there is a reviewed file and it differs.
-    pub fn difference(&self, scenario: &FullScenario) -> Option<(u64, FullReport)> {
+    pub fn difference(&self, scenario: &Scenario) -> Option<(u64, FullReport)> {
         let reviewed = self.reviewed.as_ref().filter(|reviewed| !is_same(&reviewed.text, &self.new.text))?;
         let (first, last) = SEEDS.into_inner();
         let what = format!("the mean costs of the seeds {first} to {last} differ from their reviewed snapshot");

@@ -7,18 +7,18 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::batch::{FullSweep, Snapshots};
-use super::case::FullCase;
+use super::batch::Snapshots;
 use super::inputs;
+use super::model::{Case, Sweep};
 use super::project::{Project, absolute};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::report::directory::{PLAN, RunFile, read_repro, read_run, read_sum, write};
 use crate::report::policy::Policy;
-use crate::scenario::FullScenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::folders::SCENARIOS;
+use crate::scenario::model::Scenario;
 use crate::text::near;
 
 /// The list in a sweep's directory, with one [`Failed`] in each line.
@@ -35,7 +35,7 @@ pub(crate) struct Failed {
     outcome: Outcome,
     /// The scenario's file, relative to the project. None if it is generated.
     source: Option<String>,
-    /// See [`FullCase::variant`].
+    /// See [`Case::variant`].
     variant: Option<String>,
     /// Its run directory, relative to the sweep's.
     directory: Option<String>,
@@ -51,7 +51,7 @@ pub(crate) enum Origin {
     Kept(PathBuf),
 }
 
-impl FullSweep<'_> {
+impl Sweep<'_> {
     /// Prepares the sweep's directory, and makes this the project's last sweep.
     pub(crate) fn begin(&self, run: &RunFile) -> Result<(), String> {
         self.directory.clear()?;
@@ -77,7 +77,7 @@ impl FullSweep<'_> {
     }
 
     /// The case that repeats a failure. The sweep must have the scenario of an [`Origin::File`].
-    pub(crate) fn repeat(&self, failed: &Failed, origin: &Origin) -> Result<FullCase<'_>, String> {
+    pub(crate) fn repeat(&self, failed: &Failed, origin: &Origin) -> Result<Case<'_>, String> {
         let directory = match origin {
             Origin::Generator(generator) => return self.generate(*generator, failed.seed),
             Origin::File(file) => {
@@ -88,27 +88,21 @@ impl FullSweep<'_> {
             Origin::Kept(directory) => directory,
         };
 
-        let plan = FullPlan::open(&directory.join(PLAN)).map_err(|problems| problems.to_string())?;
+        let plan = Plan::open(&directory.join(PLAN)).map_err(|problems| problems.to_string())?;
         let found = inputs::find(self.project, directory, &read_repro(directory)?, &plan)?;
         let snapshots = if found.scenario.is_some() { Snapshots::Compare } else { Snapshots::Ignore };
-        let scenario = found.scenario.unwrap_or_else(|| FullScenario {
+        let scenario = found.scenario.unwrap_or_else(|| Scenario {
             name: plan.scenario.clone(),
             directory: found.data,
             expect: plan.expect.clone(),
-            ..FullScenario::blank(1)
+            ..Scenario::blank(1)
         });
-        Ok(FullCase {
-            scenario: Cow::Owned(scenario),
-            generator: None,
-            plan,
-            variant: failed.variant.clone(),
-            snapshots,
-        })
+        Ok(Case { scenario: Cow::Owned(scenario), generator: None, plan, variant: failed.variant.clone(), snapshots })
     }
 }
 
 impl Failed {
-    pub(super) fn of(project: &Project, case: &FullCase<'_>, outcome: Outcome, directory: Option<&Path>) -> Failed {
+    pub(super) fn of(project: &Project, case: &Case<'_>, outcome: Outcome, directory: Option<&Path>) -> Failed {
         Failed {
             scenario: case.scenario.name.clone(),
             seed: case.plan.seed,

@@ -12,18 +12,17 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use super::batch::{FullSweep, SelfTests, compared};
-use super::case::FullCase;
+use super::batch::{SelfTests, compared};
+use super::model::{Case, Job, Sweep, Work};
 use super::process::{GLANCE, Heard, Workers, hear, signal, warn};
 use super::worker::trunk::HEADER;
-use super::worker::{FullJob, FullWork};
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::plan::At;
-use crate::run::FullSetup;
 use crate::run::fork::Fork;
 use crate::run::message::FullMessage;
+use crate::run::model::Setup;
 
 /// The time that a trunk has to reap its fork before both are killed.
 const REAPING: Duration = Duration::from_secs(1);
@@ -55,18 +54,17 @@ struct Process {
 
 impl Forks {
     /// The forks of `setup`. None: this system has no death signal, so a fork could outlive a killed runner.
-    pub(crate) fn new(workers: &Workers, setup: FullSetup, memory_mb: u64) -> Option<Forks> {
-        let job =
-            FullJob { work: FullWork::Run(Box::new(setup)), memory_mb, wall_ms: u64::MAX, record: false, trace: None };
+    pub(crate) fn new(workers: &Workers, setup: Setup, memory_mb: u64) -> Option<Forks> {
+        let job = Job { work: Work::Run(Box::new(setup)), memory_mb, wall_ms: u64::MAX, record: false, trace: None };
         let opening = format!("{HEADER}{}\n", serde_json::to_string(&job).ok()?);
         cfg!(target_os = "linux").then(|| Forks { workers: workers.clone(), opening, idle: Mutex::default() })
     }
 
     /// The forks of a case. A sweep with self-tests has none, because those replace the plan.
-    pub(crate) fn of_case(sweep: &FullSweep<'_>, case: &FullCase<'_>) -> Option<Forks> {
+    pub(crate) fn of_case(sweep: &Sweep<'_>, case: &Case<'_>) -> Option<Forks> {
         let directory = &case.scenario.directory;
         let directory = std::path::absolute(directory).unwrap_or_else(|_| directory.clone());
-        let setup = FullSetup { plan: case.plan.clone(), directory, until: None, disks: None };
+        let setup = Setup { plan: case.plan.clone(), directory, until: None, disks: None };
         Forks::new(&sweep.workers, setup, sweep.memory_mb).filter(|_| sweep.self_tests == SelfTests::default())
     }
 

@@ -14,12 +14,12 @@ use super::project::{Project, absolute};
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::report::directory::{LARGE_INPUTS, PLAN, Repro, RunDirectory};
 use crate::report::snapshot::Kind;
 
-use crate::scenario::FullScenario;
 use crate::scenario::folders::{DATA_INDEX, DataIndex, KeptFile, SCENARIOS, data_file};
+use crate::scenario::model::Scenario;
 use crate::text::near;
 
 const INPUTS: &str = "inputs";
@@ -32,7 +32,7 @@ pub(crate) struct Inputs {
     /// The absolute path of the folder that the plan's data files are relative to.
     pub data: PathBuf,
     /// The scenario that gives exactly this plan: the project's, or else the copy. Its snapshots apply.
-    pub scenario: Option<FullScenario>,
+    pub scenario: Option<Scenario>,
     /// A warning for each file that differs from what the recorded run read. With any, the runs cannot be compared.
     pub changed: Vec<String>,
     /// The scenario's folder in the project, if it still has the same data.
@@ -40,7 +40,7 @@ pub(crate) struct Inputs {
 }
 
 /// Finds the inputs of the seed in `directory`. The project's data replaces copies that are missing or changed.
-pub(crate) fn find(project: &Project, directory: &Path, repro: &Repro, plan: &FullPlan) -> Result<Inputs, String> {
+pub(crate) fn find(project: &Project, directory: &Path, repro: &Repro, plan: &Plan) -> Result<Inputs, String> {
     let source = absolute(&project.locate(&repro.source));
     let home = source.parent().unwrap_or(&project.root);
     let kept = &absolute(&directory.join(INPUTS).join(SCENARIOS));
@@ -79,8 +79,8 @@ pub(crate) fn find(project: &Project, directory: &Path, repro: &Repro, plan: &Fu
     let copy = kept.join(format!("{}.toml", plan.scenario));
     let sources = (is_home_intact || data == home).then_some(&source).into_iter().chain([&copy]);
     let scenario = sources
-        .filter_map(|file| FullScenario::read_quickly(file, &repro.source).ok())
-        .find(|scenario| FullPlan::resolve_as(scenario, plan.seed, plan.profile).is_stored_as(plan));
+        .filter_map(|file| Scenario::read_quickly(file, &repro.source).ok())
+        .find(|scenario| Plan::resolve_as(scenario, plan.seed, plan.profile).is_stored_as(plan));
     let original = (is_home_intact && home.is_dir()).then(|| home.to_path_buf());
     Ok(Inputs { data: data.to_path_buf(), scenario, changed, original })
 }
@@ -88,10 +88,10 @@ pub(crate) fn find(project: &Project, directory: &Path, repro: &Repro, plan: &Fu
 /// Creates the directory of a seed, with copies of the scenario and of the files that `plan` reads from `data`.
 pub(crate) fn seed_directory(
     run: &RunDirectory,
-    plan: &FullPlan,
+    plan: &Plan,
     variant: Option<&str>,
     data: &Path,
-    scenario: Option<&FullScenario>,
+    scenario: Option<&Scenario>,
 ) -> Result<PathBuf, String> {
     keep(run, plan, data, scenario, &|| run.variant(&plan.scenario, plan.seed, variant))
 }
@@ -99,9 +99,9 @@ pub(crate) fn seed_directory(
 /// [`seed_directory`], in the directory that `create` makes in `run`.
 pub(crate) fn keep(
     run: &RunDirectory,
-    plan: &FullPlan,
+    plan: &Plan,
     data: &Path,
-    scenario: Option<&FullScenario>,
+    scenario: Option<&Scenario>,
     create: &dyn Fn() -> Result<PathBuf, String>,
 ) -> Result<PathBuf, String> {
     let unwritten = |err: io::Error| format!("{} cannot be written: {err}", run.path.display());
@@ -111,7 +111,7 @@ pub(crate) fn keep(
     let inputs = staging.path().join(INPUTS);
     let mut index = DataIndex { plan: hex(Hash128::of(plan.to_toml()?.as_bytes())), ..DataIndex::default() };
     let cells = scenario.iter().flat_map(|scenario| &scenario.cells);
-    let of_cells = cells.clone().flat_map(|(_, cell)| files(&FullPlan::resolve(cell, plan.seed)));
+    let of_cells = cells.clone().flat_map(|(_, cell)| files(&Plan::resolve(cell, plan.seed)));
     let shared_sql = scenario.into_iter().chain(cells.map(|(_, cell)| cell)).flat_map(|cell| cell.sql_files.clone());
     for file in of_cells.chain(files(plan)).chain(shared_sql).collect::<BTreeSet<_>>() {
         // The run itself reports a missing file.
@@ -131,7 +131,7 @@ pub(crate) fn keep(
 }
 
 /// A data file of the plan that was changed or removed after `started`.
-pub(crate) fn changed_since(plan: &FullPlan, data: &Path, started: SystemTime) -> Option<PathBuf> {
+pub(crate) fn changed_since(plan: &Plan, data: &Path, started: SystemTime) -> Option<PathBuf> {
     let is_older = |file: fs::Metadata| {
         UNIX_EPOCH + Duration::new(file.ctime().unsigned_abs(), file.ctime_nsec() as u32) < started
     };
@@ -139,7 +139,7 @@ pub(crate) fn changed_since(plan: &FullPlan, data: &Path, started: SystemTime) -
 }
 
 /// Replaces a verdict of nondeterminism if the data changed after `started`: the two runs may have read different rows.
-pub(crate) fn unless_data_changed(report: SeedReport, plan: &FullPlan, data: &Path, started: SystemTime) -> SeedReport {
+pub(crate) fn unless_data_changed(report: SeedReport, plan: &Plan, data: &Path, started: SystemTime) -> SeedReport {
     match changed_since(plan, data, started).filter(|_| report.outcome == Outcome::Nondeterminism) {
         Some(file) => {
             let what = format!("{} changed while the seeds were running; run them again", near(&file));
@@ -150,7 +150,7 @@ pub(crate) fn unless_data_changed(report: SeedReport, plan: &FullPlan, data: &Pa
 }
 
 /// The data files and the store that a plan reads, as it names them.
-fn files(plan: &FullPlan) -> BTreeSet<String> {
+fn files(plan: &Plan) -> BTreeSet<String> {
     let stores = plan.cluster.store.iter().map(|store| store.file.clone());
     stores.chain(plan.loads().into_iter().map(|(_, file)| file.to_string())).collect()
 }
@@ -178,7 +178,7 @@ fn keep_data(file: &Path, inputs: &Path, sweep: &Path) -> io::Result<KeptFile> {
 }
 
 /// Copies the scenario's file, if it has one, and the reviewed snapshots of the seed.
-fn keep_scenario(scenario: &FullScenario, seed: u64, inputs: &Path) -> io::Result<()> {
+fn keep_scenario(scenario: &Scenario, seed: u64, inputs: &Path) -> io::Result<()> {
     let project = scenario.project();
     let snapshot = |kind: Kind| Some((kind.path(&project.as_ref()?.snapshots(), scenario, seed)?, "snapshots"));
     let all = Kind::ALL.into_iter().filter_map(snapshot).chain([(scenario.file(), SCENARIOS)]);

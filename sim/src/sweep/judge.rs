@@ -2,34 +2,34 @@
 
 use std::path::Path;
 
-pub use super::released::{judge, judge_own, result_file, story_file};
+pub use crate::compat::sweep::{judge, judge_own, result_file, story_file};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Need, Skip};
 use crate::outcome::full::{FailedCheck, FullReport};
 use crate::outcome::report::SeedReport;
 use crate::report::diff::{bounded, diff, is_same};
 use crate::report::snapshot::{self, Kind, Snapshot, Stored};
-use crate::scenario::FullScenario;
 use crate::scenario::fault::Profile;
+use crate::scenario::model::Scenario;
 use crate::text::near;
 
 /// The most lines of one snapshot's diff in a report.
 pub const EVIDENCE_LINES: usize = 200;
 
 /// Checks a report against the expected outcome and the snapshots. Under the unbounded profile, a run need not reach its end.
-pub(crate) fn judge_full(report: FullReport, scenario: &FullScenario, seed: u64, profile: Profile) -> FullReport {
+pub(crate) fn judge_seed(report: FullReport, scenario: &Scenario, seed: u64, profile: Profile) -> FullReport {
     judge_only(report, scenario, seed, if profile == Profile::Unbounded { &[] } else { &Kind::ALL })
 }
 
 /// [`judge`] with some kinds of the snapshots in the scenario's own project.
-pub(super) fn judge_only(report: FullReport, scenario: &FullScenario, seed: u64, kinds: &[Kind]) -> FullReport {
+pub(super) fn judge_only(report: FullReport, scenario: &Scenario, seed: u64, kinds: &[Kind]) -> FullReport {
     judge_kinds(report, scenario, seed, scenario.project().map(|project| project.snapshots()).as_deref(), kinds)
 }
 
 /// Compares the snapshots of these `kinds` with their files in the folder `snapshots`, and accounts for all of them.
-pub(super) fn judge_kinds(
+pub(crate) fn judge_kinds(
     mut report: FullReport,
-    scenario: &FullScenario,
+    scenario: &Scenario,
     seed: u64,
     snapshots: Option<&Path>,
     kinds: &[Kind],
@@ -117,13 +117,17 @@ mod tests {
     use super::*;
     use crate::outcome::report::ResultRows;
 
-    fn scenario(outcome: &str) -> crate::scenario::Scenario {
+    fn scenario(outcome: &str) -> Scenario {
         let expect = match outcome {
             "pass" => "result = [\"SELECT 1\"]".to_string(),
             _ => format!("outcome = \"{outcome}\""),
         };
         let text = format!("# Goal.\ntitle = \"x\"\nseeds = [1]\n[expect]\n{expect}\n");
-        crate::scenario::parse(&text, "x.toml", "x", Path::new(".")).unwrap_or_else(|err| panic!("{err}"))
+        Scenario::parse(&text, "x.toml", "x", Path::new(".")).unwrap_or_else(|err| panic!("{err}"))
+    }
+
+    fn judge(report: SeedReport, scenario: &Scenario, seed: u64, snapshots: &Path) -> SeedReport {
+        judge_kinds(report.into(), scenario, seed, Some(snapshots), &Kind::ALL).into()
     }
 
     fn passed() -> SeedReport {

@@ -19,16 +19,16 @@ pub(crate) mod inputs;
 pub mod judge;
 pub mod log;
 pub(crate) mod mode;
+pub(crate) mod model;
 pub(crate) mod orphans;
 pub mod process;
 pub mod project;
 pub(crate) mod real;
-mod released;
 pub mod update;
 pub(crate) mod upgrade;
 pub mod worker;
-pub mod written;
 
+pub use crate::compat::written;
 pub use seedbed_world::sweep::{pool, seeds};
 
 // Former path.

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use super::real;
 use super::upgrade::{self, OldSim};
-use crate::plan::FullPlan;
-use crate::scenario::FullScenario;
+use crate::plan::model::Plan;
+use crate::scenario::model::Scenario;
 use crate::text::{command, near};
 
 #[derive(Clone, Debug, Default)]
@@ -21,15 +21,15 @@ pub(crate) enum Mode {
 
 impl Mode {
     /// Why the scenario cannot run in this mode.
-    pub(crate) fn refusal(&self, scenario: &FullScenario) -> Option<String> {
-        let (how, obstacles): (_, fn(&FullPlan) -> Vec<&'static str>) = match self {
+    pub(crate) fn refusal(&self, scenario: &Scenario) -> Option<String> {
+        let (how, obstacles): (_, fn(&Plan) -> Vec<&'static str>) = match self {
             Mode::Simulated => return None,
             Mode::Real(_) => ("on real processes", real::obstacles),
             Mode::Upgrade(_) => ("across an upgrade", upgrade::obstacles),
         };
         let mut found = BTreeSet::new();
         for seed in scenario.seeds_of_cells() {
-            found.extend(obstacles(&FullPlan::resolve(scenario, seed)));
+            found.extend(obstacles(&Plan::resolve(scenario, seed)));
             found.extend((!scenario.of_seed(seed).0.storms.is_empty()).then_some("a storm"));
         }
         let found = Vec::from_iter(found).join(", ");

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use super::project::{Project, files_below};
 use crate::report::snapshot::{Kind, cost_file, is_of};
-use crate::scenario::FullScenario;
+use crate::scenario::model::Scenario;
 use crate::text::command;
 
 /// A warning for each TOML file that is no scenario, and for each unused snapshot.
-pub(crate) fn warnings(project: &Project, scenarios: &[&FullScenario]) -> Vec<String> {
+pub(crate) fn warnings(project: &Project, scenarios: &[&Scenario]) -> Vec<String> {
     let (_, mut others) = project.toml_files().unwrap_or_default();
     others.sort();
     let skipped = others
@@ -26,7 +26,7 @@ pub(crate) fn warnings(project: &Project, scenarios: &[&FullScenario]) -> Vec<St
 }
 
 /// Each unused snapshot, with the reason: its scenario does not exist, or is one of `scenarios` and does not use it.
-pub(crate) fn snapshots(project: &Project, scenarios: &[&FullScenario]) -> Vec<(PathBuf, String)> {
+pub(crate) fn snapshots(project: &Project, scenarios: &[&Scenario]) -> Vec<(PathBuf, String)> {
     let why = |source: Option<PathBuf>| {
         source.map_or("has no scenario".to_string(), |source| format!("is not used by {}", project.shown(&source)))
     };
@@ -34,7 +34,7 @@ pub(crate) fn snapshots(project: &Project, scenarios: &[&FullScenario]) -> Vec<(
 }
 
 /// The same snapshots, each with its scenario's file.
-pub(crate) fn unused(project: &Project, scenarios: &[&FullScenario]) -> Vec<(PathBuf, Option<PathBuf>)> {
+pub(crate) fn unused(project: &Project, scenarios: &[&Scenario]) -> Vec<(PathBuf, Option<PathBuf>)> {
     let folder = project.snapshots();
     let (Ok(mut snapshots), Ok(sources)) = (files_below(&folder, "snap"), project.files()) else { return Vec::new() };
     snapshots.sort();

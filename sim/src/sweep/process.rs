@@ -24,7 +24,8 @@ use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::run::Requests;
 use crate::run::message::FullMessage;
-use crate::sweep::worker::{self, ARGUMENT, FullJob, WALL_LIMIT};
+use crate::sweep::model::Job;
+use crate::sweep::worker::{self, ARGUMENT, WALL_LIMIT};
 
 /// The settings of a sweep's workers. Only `doctor` varies them, to check that no run depends on them.
 #[derive(Clone, Debug)]
@@ -87,13 +88,7 @@ impl Workers {
         Workers { program, wall, aslr: false, environment: Vec::new(), directory: PathBuf::from("/") }
     }
 
-    pub(crate) fn run_full(
-        &self,
-        job: &FullJob,
-        requests: &Requests,
-        keep: &Keep<'_>,
-        stop: &AtomicBool,
-    ) -> FullReport {
+    pub(crate) fn run_job(&self, job: &Job, requests: &Requests, keep: &Keep<'_>, stop: &AtomicBool) -> FullReport {
         let ran = worker::input(job, requests).and_then(|input| self.try_run(input, keep, stop));
         ran.unwrap_or_else(|message| SeedReport::failed(Outcome::Harness, NO_WORKER, message).into())
     }

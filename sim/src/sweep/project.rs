@@ -5,13 +5,13 @@ use std::fs;
 use std::path::{self, Component, Path, PathBuf};
 use std::process::Command;
 
-pub use super::released::file_of;
+pub use crate::compat::sweep::file_of;
 use crate::report::directory::{REPRO, read_repro, seed_directories};
 use crate::report::program;
-use crate::scenario::FullScenario;
 use crate::scenario::file::is_other_toml;
 pub use crate::scenario::folders::REGRESSIONS;
 use crate::scenario::folders::{SCENARIOS, is_flat};
+use crate::scenario::model::Scenario;
 use crate::scenario::position::{Problems, beside, one_of};
 use crate::text::near;
 
@@ -179,11 +179,11 @@ impl Project {
     }
 
     /// Reads scenario files. The error has the problems of all of them, each once.
-    pub(crate) fn read_full(&self, files: &[PathBuf]) -> Result<Vec<FullScenario>, Problems> {
+    pub(crate) fn read_scenarios(&self, files: &[PathBuf]) -> Result<Vec<Scenario>, Problems> {
         let mut scenarios = Vec::new();
         let mut problems = Vec::new();
         for file in files {
-            match FullScenario::read(file, &self.shown(file)) {
+            match Scenario::read(file, &self.shown(file)) {
                 Ok(scenario) => scenarios.push(scenario),
                 Err(Problems(found)) => problems.extend(found),
             }
@@ -206,7 +206,7 @@ impl Project {
     }
 
     /// Whether the scenario's file is in this project.
-    pub(crate) fn contains(&self, scenario: &FullScenario) -> bool {
+    pub(crate) fn contains(&self, scenario: &Scenario) -> bool {
         scenario.project().is_some_and(|own| is_same(&self.root, &own.root))
     }
 
@@ -217,7 +217,7 @@ impl Project {
     }
 
     /// The argument that selects the scenario from the working directory: its name, or else its path.
-    pub(crate) fn selector(&self, scenario: &FullScenario) -> String {
+    pub(crate) fn selector(&self, scenario: &Scenario) -> String {
         let (name, file) = (&scenario.name, scenario.file());
         let is_plain = !name.starts_with('-') && crate::fuzz::Generator::named(name).is_none();
         let is_listed = files_below(&self.root.join(SCENARIOS), "toml").is_ok_and(|files| {
@@ -256,7 +256,7 @@ impl Project {
     }
 }
 
-impl FullScenario {
+impl Scenario {
     /// Its file, as an absolute path.
     pub(crate) fn file(&self) -> PathBuf {
         absolute(&self.directory.join(format!("{}.toml", self.name)))

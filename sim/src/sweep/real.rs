@@ -4,24 +4,25 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
-use super::batch::{FullSweep, Recording};
-use super::case::FullCase;
+use super::batch::Recording;
 use super::failed::Failed;
 use super::judge::judge_only;
 use super::mode::Mode;
+use super::model::{Case, Sweep};
 use super::project::absolute;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::Effect;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::report::snapshot::Kind;
 use crate::report::summary::Done;
 use crate::run::Requests;
 use crate::run::real::Servers;
-use crate::scenario::fault::Fault;
+use crate::scenario::fault::model::Fault;
 use crate::scenario::happened::Claim;
+use crate::scenario::model::Action;
 use crate::scenario::steps::{retain_steps, wear_of};
-use crate::scenario::{Disks, FullAction, Trigger};
+use crate::scenario::{Disks, Trigger};
 
 /// The folder of a run directory with the servers' files.
 pub(crate) const NODES: &str = "nodes";
@@ -30,7 +31,7 @@ pub(super) const CAVEAT: &str = "on real processes, `power_loss` is SIGKILL and 
     disk_images reads no disk, the oracle leaks and endings are off, and stories are not compared.";
 
 /// The parts of a plan that need a simulated disk, broker or node.
-pub(super) fn obstacles(plan: &FullPlan) -> Vec<&'static str> {
+pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {
     use Fault::{Broker, Disk, Hold, LoseLogEnd, WipeLog, WipeReplica};
     let faults = plan
         .all_faults()
@@ -48,26 +49,26 @@ pub(super) fn obstacles(plan: &FullPlan) -> Vec<&'static str> {
 }
 
 /// Removes the checks that [`CAVEAT`] names.
-fn adapt(plan: &mut FullPlan) {
+fn adapt(plan: &mut Plan) {
     use Effect::{DirectoryEntriesLost, SectorsTorn, UnsyncedBytesLost};
     plan.expect
         .happened
         .retain(|one| !matches!(one.claim, Claim::Effect(DirectoryEntriesLost | SectorsTorn | UnsyncedBytesLost)));
     plan.expect.image_percent = None;
-    retain_steps(&mut plan.steps, &|step| !matches!(step.action, FullAction::Ending(_)));
+    retain_steps(&mut plan.steps, &|step| !matches!(step.action, Action::Ending(_)));
 }
 
-impl FullSweep<'_> {
+impl Sweep<'_> {
     /// A run cannot be repeated, so each one is recorded. Only a failure keeps its files.
     pub(super) fn run_real(
         &self,
-        mut case: FullCase<'_>,
+        mut case: Case<'_>,
         program: &Path,
         stop: &AtomicBool,
     ) -> Result<Done<FullReport>, String> {
         adapt(&mut case.plan);
         case.variant = Some("real".to_string());
-        let FullCase { scenario, plan, variant, .. } = &case;
+        let Case { scenario, plan, variant, .. } = &case;
         let directory = self.directory.variant(&plan.scenario, plan.seed, variant.as_deref())?;
         let servers = Servers { program: program.to_path_buf(), folder: absolute(&directory.join(NODES)) };
         // A runner that was killed leaves its stores behind.
@@ -75,7 +76,7 @@ impl FullSweep<'_> {
 
         let requests = Requests { servers: Some(servers.clone()), ..Requests::default() };
         let recording = Recording { directory: Some(&directory), ..Recording::default() };
-        let report = self.run_full(plan.clone(), &scenario.directory, &recording, &requests, stop);
+        let report = self.run_requested(plan.clone(), &scenario.directory, &recording, &requests, stop);
         let is_result_right = judge_only(report.clone(), scenario, plan.seed, &[Kind::Result]).outcome == Outcome::Pass;
         let mut report = judge_only(report, scenario, plan.seed, &[Kind::Fill, Kind::Result]);
         let stall_ms = report.observed.stall_ms.unwrap_or(0);

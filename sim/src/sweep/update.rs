@@ -15,14 +15,15 @@ use crate::report::diff::{bounded, diff, is_same};
 use crate::report::policy::Policy;
 use crate::report::snapshot::{self, Kind, Snapshot, Stored};
 use crate::report::summary::OfScenario;
-use crate::scenario::{FullScenario, Scenario};
+use crate::scenario::model::Scenario;
 
 /// The snapshots that the seeds of one scenario produced.
 #[derive(Debug)]
-pub struct Produced<'a, S = Scenario> {
+#[allow(clippy::disallowed_types, reason = "the default is released")]
+pub struct Produced<'a, S = crate::scenario::Scenario> {
     /// The scenario.
     pub scenario: &'a S,
-    full: Cow<'a, FullScenario>,
+    full: Cow<'a, Scenario>,
     /// Its own project. A scenario outside `scenarios/` has none, and so no snapshot files.
     pub project: Option<Project>,
     /// By reviewed file: the first seed that produced it.
@@ -61,16 +62,9 @@ pub struct Change {
     pub reviewed: Option<Stored>,
 }
 
-impl<'a> Produced<'a> {
-    /// An empty collection.
-    pub fn new(scenario: &'a Scenario) -> Produced<'a> {
-        Produced::bound_for(scenario, Cow::Owned(scenario.into()), Destination::Pending)
-    }
-}
-
 impl<'a, S> Produced<'a, S> {
     /// An empty collection. An update of the reviewed files also brings them to the current format.
-    pub(crate) fn bound_for(scenario: &'a S, full: Cow<'a, FullScenario>, destination: Destination) -> Self {
+    pub(crate) fn bound_for(scenario: &'a S, full: Cow<'a, Scenario>, destination: Destination) -> Self {
         Produced {
             scenario,
             project: full.project(),
@@ -83,11 +77,7 @@ impl<'a, S> Produced<'a, S> {
     }
 
     /// Adds the snapshots of a seed, if its run passed every other check.
-    pub fn add(&mut self, seed: u64, report: &SeedReport) -> Option<Disagreement> {
-        self.add_full(seed, &report.clone().into())
-    }
-
-    pub(crate) fn add_full(&mut self, seed: u64, report: &FullReport) -> Option<Disagreement> {
+    pub(crate) fn add_report(&mut self, seed: u64, report: &FullReport) -> Option<Disagreement> {
         if !matches!(report.outcome, Outcome::Pass | Outcome::Snapshot) {
             return None;
         }
@@ -112,7 +102,7 @@ impl<'a, S> Produced<'a, S> {
     pub fn missing(&self) -> BTreeSet<PathBuf> {
         let fills = self.first.iter().filter(|(_, (_, one))| one.kind == Kind::Fill && !one.text.is_empty());
         let needed =
-            snapshot::required_full(&self.folder(), &self.full).into_iter().chain(fills.map(|(file, _)| file.clone()));
+            snapshot::required_files(&self.folder(), &self.full).into_iter().chain(fills.map(|(file, _)| file.clone()));
         needed.filter(|file| self.project.is_none() || !file.exists()).collect()
     }
 

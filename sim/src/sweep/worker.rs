@@ -1,6 +1,6 @@
 //! The worker's side: one process, one seed.
 //!
-//! The worker reads a [`FullJob`] from its standard input, and writes only [`Message`]s to its standard output. Prints
+//! The worker reads a [`model::Job`] from its standard input, and writes only [`Message`]s to its standard output. Prints
 //! are redirected to the standard error. The job is parsed first, and the simulation then runs on a fresh thread.
 //! Any panic fails the run, even a caught one. The runner detects an abort, a stack overflow or a lack of memory.
 
@@ -19,14 +19,17 @@ use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
 use seedbed_world::sweep::process::die_with_parent;
 use serde::{Deserialize, Serialize};
 
-pub use super::released::{Job, Work};
+use super::model;
+#[allow(clippy::disallowed_types, reason = "a released path")]
+pub use crate::compat::sweep::{Job, Work};
 use crate::outcome::Outcome;
 use crate::outcome::full::{FullReport, Observed};
 use crate::outcome::report::SeedReport;
 use crate::run::live::Live;
 use crate::run::message::FullMessage;
 pub use crate::run::message::Message;
-use crate::run::{FullSetup, Requests, SelfTest, run_full, run_self_test_full};
+use crate::run::model::Setup;
+use crate::run::{Requests, SelfTest, simulate_plan, simulate_self_test};
 use crate::run::{escapes, log};
 pub use crate::text::without_numbers;
 
@@ -41,35 +44,6 @@ const STACK_BYTES: usize = 32 << 20;
 
 /// macOS counts the peak of a process in bytes, Linux in KiB.
 const RSS_UNITS_PER_KB: u64 = if cfg!(target_os = "macos") { 1024 } else { 1 };
-
-/// What a worker is asked to do.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct FullJob {
-    /// The run.
-    pub work: FullWork,
-    /// The limit on the process's address space.
-    pub memory_mb: u64,
-    /// The real time after which the worker reports its progress and exits.
-    pub wall_ms: u64,
-    /// Sends each event as it happens.
-    pub record: bool,
-    /// Filter of `tracing` (`debug`, `engine::raft=trace`); the log goes to the standard error. None: off.
-    pub trace: Option<String>,
-}
-
-/// The kind of run.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum FullWork {
-    /// A scenario.
-    Run(Box<FullSetup>),
-    /// A test of the harness.
-    SelfTest {
-        /// The test.
-        test: SelfTest,
-        /// The seed.
-        seed: u64,
-    },
-}
 
 /// The first panic of the process, for the report.
 static PANIC: Mutex<Option<Panicked>> = Mutex::new(None);
@@ -145,11 +119,11 @@ fn work() -> Result<(), String> {
     send_report(report, &heard, &messages)
 }
 
-impl FullWork {
+impl model::Work {
     fn run(self, requests: Requests, live: &Arc<Live>) -> FullReport {
         match self {
-            FullWork::Run(setup) => run_full(*setup, requests, live),
-            FullWork::SelfTest { test, seed } => run_self_test_full(test, seed, requests, live),
+            model::Work::Run(setup) => simulate_plan(*setup, requests, live),
+            model::Work::SelfTest { test, seed } => simulate_self_test(test, seed, requests, live),
         }
     }
 }
@@ -192,16 +166,16 @@ fn send_report(report: Option<FullReport>, heard: &Live, mut messages: &File) ->
 }
 
 /// The standard input of a worker: the job, then its requests.
-pub(crate) fn input(job: &FullJob, requests: &Requests) -> Result<Vec<u8>, String> {
+pub(crate) fn input(job: &model::Job, requests: &Requests) -> Result<Vec<u8>, String> {
     let failed = |err: serde_json::Error| format!("the job cannot be written: {err}");
     let mut input = serde_json::to_vec(job).map_err(failed)?;
     serde_json::to_writer(&mut input, requests).map_err(failed)?;
     Ok(input)
 }
 
-fn decode(input: &str) -> serde_json::Result<(FullJob, Requests)> {
+fn decode(input: &str) -> serde_json::Result<(model::Job, Requests)> {
     let mut values = serde_json::Deserializer::from_str(input);
-    let job = FullJob::deserialize(&mut values)?;
+    let job = model::Job::deserialize(&mut values)?;
     let requests = values.into_iter::<Requests>().next().transpose()?;
     Ok((job, requests.unwrap_or_default()))
 }

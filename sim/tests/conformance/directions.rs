@@ -39,6 +39,8 @@ const SIM: Layers = &[
     &["explore", "reduce"],
     &["hunt"],
     &["cli"],
+    // Other modules only re-export its items, at their released paths.
+    &["compat"],
 ];
 
 /// Describes each upward import, and each difference between the table and the modules that exist.
@@ -53,6 +55,10 @@ fn violations(sources: &[Source], layers: Layers, re_exports: &[&str]) -> BTreeS
         };
         for import in uses(&source.text, &source.module).iter().filter(|import| import.is_inner) {
             let used = import.path[0].as_str();
+            let line = source.text.lines().nth(import.line - 1).unwrap_or_default();
+            if line.trim_start().starts_with("pub use crate::compat::") {
+                continue;
+            }
             if used != own && !re_exports.contains(&used) && layer_of(used).is_none_or(|layer| layer >= own_layer) {
                 found.insert(format!(
                     "{}:{}: {used} is not in a layer below {own}",
@@ -90,12 +96,13 @@ fn upward_and_sideways_imports_and_an_outdated_table_are_reported() {
     let source = |name: &str, text: &str| Source { file: name.into(), module: vec![name.into()], text: text.into() };
     let sources = [
         source("low", "use crate::high::A;\nfn f() { super::beside::g() }"),
-        source("beside", "use crate::alias;"),
+        source("beside", "use crate::alias;\npub use crate::compat::A;\nuse crate::compat::B;"),
         source("high", "use crate::{low, high::B, outside};"),
         source("new", ""),
     ];
     let expected = [
         "beside:1: alias is not in a layer below beside",
+        "beside:3: compat is not in a layer below beside",
         "low:1: high is not in a layer below low",
         "low:2: beside is not in a layer below low",
         "the module new is not in the table",

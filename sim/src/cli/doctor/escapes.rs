@@ -4,21 +4,17 @@ use std::sync::atomic::AtomicBool;
 
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::run::Requests;
-use crate::scenario::FullScenario;
-use crate::sweep::batch::{FullSweep, Recording};
+use crate::scenario::model::Scenario;
+use crate::sweep::batch::Recording;
+use crate::sweep::model::Sweep;
 
 /// Runs a seed as usual, and returns its calls too.
-pub(super) fn run(
-    sweep: &FullSweep<'_>,
-    scenario: &FullScenario,
-    seed: u64,
-    stop: &AtomicBool,
-) -> (SeedReport, Vec<String>) {
-    let plan = FullPlan::resolve_as(scenario, seed, sweep.profile);
+pub(super) fn run(sweep: &Sweep<'_>, scenario: &Scenario, seed: u64, stop: &AtomicBool) -> (SeedReport, Vec<String>) {
+    let plan = Plan::resolve_as(scenario, seed, sweep.profile);
     let requests = Requests { escapes: true, ..Requests::default() };
-    let report = sweep.run_full(plan, &scenario.directory, &Recording::default(), &requests, stop);
+    let report = sweep.run_requested(plan, &scenario.directory, &Recording::default(), &requests, stop);
     let calls = report.observed.escapes.clone();
     (report.into(), calls)
 }

@@ -7,11 +7,13 @@ use crate::explore::list_points;
 use crate::explore::trial::{Explorer, Settings};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::{At, Branch};
+use crate::plan::At;
+use crate::plan::model::Branch;
 use crate::run::fork::Fork;
-use crate::scenario::FullScenario;
-use crate::sweep::batch::{FullSweep, Recording, Snapshots};
+use crate::scenario::model::Scenario;
+use crate::sweep::batch::{Recording, Snapshots};
 use crate::sweep::forks::{Forks, confirmed};
+use crate::sweep::model::Sweep;
 
 /// The result of the check.
 #[derive(Default)]
@@ -24,9 +26,9 @@ pub(super) struct Checked {
 }
 
 /// Forks the seed at a drawn point, as `sim explore` does, and at a drawn event, as `sim why` does.
-pub(super) fn check(sweep: &FullSweep<'_>, scenario: &FullScenario, seed: u64, stop: &AtomicBool) -> Checked {
+pub(super) fn check(sweep: &Sweep<'_>, scenario: &Scenario, seed: u64, stop: &AtomicBool) -> Checked {
     let explorer = Explorer::of(sweep.case(scenario, seed, Snapshots::Ignore), Settings::default());
-    let base = explorer.case_full(None);
+    let base = explorer.case_of(None);
     let Some(forks) = Forks::of_case(sweep, &base) else { return Checked::default() };
     let (report, points) = list_points(sweep, &base, stop);
 

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use super::super::{Format, note, project, say, say_error};
 use super::Replay;
 use crate::outcome::Outcome;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::report::directory::{PLAN, only_seed, read_repro};
 use crate::sweep::pool;
 use crate::text::{counted, without_numbers, without_program};
@@ -131,7 +131,7 @@ impl Replay {
             ),
             None if path.is_dir() => of_directory(path).map(|(subjects, signature)| (subjects, Some(signature)))?,
             None if path.is_file() => {
-                FullPlan::open(path).map_err(|problems| format!("{problems}\nA scenario needs --seed S"))?;
+                Plan::open(path).map_err(|problems| format!("{problems}\nA scenario needs --seed S"))?;
                 (vec![words(&[&self.what])], None)
             }
             None => return Err(format!("there is no run directory or plan {}. A scenario needs --seed S", self.what)),

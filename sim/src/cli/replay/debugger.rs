@@ -11,7 +11,8 @@ use crate::cli::Failure;
 use crate::run::Requests;
 use crate::run::breakpoint::Breakpoint;
 use crate::sweep::batch::Recording;
-use crate::sweep::worker::{self, ARGUMENT, FullJob};
+use crate::sweep::model::Job;
+use crate::sweep::worker::{self, ARGUMENT};
 use crate::text::quoted;
 
 /// The worker's standard input, in the run directory.
@@ -34,7 +35,7 @@ impl Debugger {
         let job = runner.job(&Recording::default());
         let breakpoint = Some(Breakpoint { event, traps: true, ..Breakpoint::default() });
         let requests = Requests { breakpoint, ..Requests::default() };
-        let input = worker::input(&FullJob { wall_ms: WALL_MS, ..job }, &requests).map_err(Failure::harness)?;
+        let input = worker::input(&Job { wall_ms: WALL_MS, ..job }, &requests).map_err(Failure::harness)?;
         let file = std::path::absolute(kept.join(JOB)).map_err(Failure::harness)?;
         std::fs::write(&file, input).map_err(|err| Failure::harness(format!("{}: {err}", file.display())))?;
 

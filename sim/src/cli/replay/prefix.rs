@@ -11,18 +11,18 @@ use crate::cli::{Failure, note};
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::report::directory::{EVENTS, LOG};
 use crate::run::Requests;
 use crate::run::breakpoint::{Answer, Breakpoint};
-use crate::sweep::batch::{FullSweep, Recording, where_they_part};
+use crate::sweep::batch::{Recording, where_they_part};
+use crate::sweep::model::{Job, Sweep};
 use crate::sweep::process::Keep;
-use crate::sweep::worker::FullJob;
 
 /// The runs of one plan that a replay needs.
 pub(super) struct Runner<'a> {
-    pub sweep: &'a FullSweep<'a>,
-    pub plan: &'a FullPlan,
+    pub sweep: &'a Sweep<'a>,
+    pub plan: &'a Plan,
     pub data: &'a Path,
     pub stop: &'a AtomicBool,
 }
@@ -93,7 +93,7 @@ impl Runner<'_> {
     }
 
     /// The job of a worker that runs the plan.
-    pub fn job(&self, recording: &Recording<'_>) -> FullJob {
+    pub fn job(&self, recording: &Recording<'_>) -> Job {
         self.sweep.job(self.sweep.work_of(self.plan.clone(), self.data, recording), recording)
     }
 
@@ -106,7 +106,7 @@ impl Runner<'_> {
         let log = recording.directory.map(|kept| kept.join(LOG));
         let keep = Keep { events: events.as_deref(), log: log.as_deref() };
         let requests = Requests { breakpoint: Some(breakpoint.clone()), ..Requests::default() };
-        let mut report = self.sweep.workers.run_full(&job, &requests, &keep, self.stop);
+        let mut report = self.sweep.workers.run_job(&job, &requests, &keep, self.stop);
 
         // The run goes on for a moment after its last event. A failure in that moment is reported, but it is a prefix too.
         if breakpoint.ends_run && report.events == breakpoint.event {

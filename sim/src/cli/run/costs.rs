@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::json;
 
-use super::{Done, Failure, Format, FullReport, FullSummary, FullSweep, Outcome, Run, say};
+use super::{Done, Failure, Format, FullReport, FullSummary, Outcome, Run, Sweep, say};
 use crate::cli::snapshots::Written;
 use crate::outcome::account::{Demand, Entry, Kind, Need, Skip};
 use crate::report::snapshot::{pending, remove};
@@ -20,7 +20,7 @@ impl Run {
     /// Measures the scenario at `index`, which belongs to `project`, and compares or writes its cost snapshot.
     pub(super) fn check_costs(
         &self,
-        sweep: &FullSweep<'_>,
+        sweep: &Sweep<'_>,
         (index, project): (usize, Option<&Project>),
 
         stop: &AtomicBool,
@@ -39,7 +39,7 @@ impl Run {
     /// Reports to `entry` what became of the comparison.
     fn compare_costs(
         &self,
-        sweep: &FullSweep<'_>,
+        sweep: &Sweep<'_>,
         (index, project): (usize, Option<&Project>),
         stop: &AtomicBool,
         summary: &mut FullSummary,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::{FullScenario, FullSummary, Mode, Profile, Project, Run, Unchecked, costs};
+use super::{FullSummary, Mode, Profile, Project, Run, Scenario, Unchecked, costs};
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::report::ledger::{Key, Ledger};
 use crate::report::snapshot;
@@ -11,7 +11,7 @@ use crate::sweep::orphans;
 use crate::text::command;
 
 impl Run {
-    pub(super) fn list_demands(&self, scenarios: &[FullScenario], summary: &mut FullSummary) {
+    pub(super) fn list_demands(&self, scenarios: &[Scenario], summary: &mut FullSummary) {
         // The seeds that failed are only a part of their sweep.
         summary.unchecked = if self.failed.is_some() { Unchecked::Allow } else { self.strictness.unchecked() };
         summary.is_shard = self.shard.is_some_and(|shard| shard.of > 1);
@@ -51,8 +51,8 @@ impl Run {
 }
 
 /// A reviewed file is a demand, also if an edit has made its scenario stop producing it.
-fn list_unused_files(scenarios: &[FullScenario], ledger: &mut Ledger) {
-    let mut projects: BTreeMap<PathBuf, (Project, Vec<&FullScenario>)> = BTreeMap::new();
+fn list_unused_files(scenarios: &[Scenario], ledger: &mut Ledger) {
+    let mut projects: BTreeMap<PathBuf, (Project, Vec<&Scenario>)> = BTreeMap::new();
     for (scenario, project) in scenarios.iter().filter_map(|scenario| Some((scenario, scenario.project()?))) {
         projects.entry(project.root.clone()).or_insert((project, Vec::new())).1.push(scenario);
     }

@@ -3,9 +3,9 @@
 use super::tables::{CLIENTS, Merge, Table};
 use super::views::{Index, View};
 use super::{Dice, sleep, sql, sql_to_all};
-use crate::scenario::FullAction;
 use crate::scenario::build;
-use crate::scenario::fault::Fault;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::Action;
 use crate::scenario::target::{Region, Target};
 
 /// Rows that one statement writes at most.
@@ -31,8 +31,8 @@ const CHANGES: &[&str] = &[
 ];
 
 /// All steps between the creation of the tables and the end.
-pub(super) fn draw(dice: &Dice, tables: &[Table], views: &[View], indexes: &[Index]) -> Vec<FullAction> {
-    let mut changes: Vec<(u64, FullAction)> = Vec::new();
+pub(super) fn draw(dice: &Dice, tables: &[Table], views: &[View], indexes: &[Index]) -> Vec<Action> {
+    let mut changes: Vec<(u64, Action)> = Vec::new();
     let at = |name: &str| dice.range(format_args!("when/{name}"), 0, 999);
     for table in tables {
         let name = &table.name;
@@ -61,15 +61,15 @@ pub(super) fn draw(dice: &Dice, tables: &[Table], views: &[View], indexes: &[Ind
     if dice.has("change", "other options") {
         // The value is outside the drawn range, so it is always a change.
         let option = Fault::Option([("raft_keep_entries".to_string(), 1017.into())].into());
-        changes.push((at("other options"), FullAction::Fault(option)));
+        changes.push((at("other options"), Action::Fault(option)));
     }
 
     changes.sort_by_key(|(place, _)| *place);
     let mut steps = Vec::new();
     for (number, (_, step)) in changes.into_iter().enumerate() {
-        let restart = matches!(step, FullAction::Fault(Fault::Option(_))).then_some(Fault::Restart(Target::Node(1)));
+        let restart = matches!(step, Action::Fault(Fault::Option(_))).then_some(Fault::Restart(Target::Node(1)));
         steps.push(step);
-        steps.extend(restart.map(FullAction::Fault));
+        steps.extend(restart.map(Action::Fault));
         if dice.has("pause", number) {
             steps.push(sleep(dice.spread(format_args!("pause/{number}"), 1, 2_000)));
         }
@@ -78,7 +78,7 @@ pub(super) fn draw(dice: &Dice, tables: &[Table], views: &[View], indexes: &[Ind
 }
 
 /// The step of a change; none where it would take away what a client counts on, or what such a table cannot do.
-fn statement(change: &str, table: &Table, number: u64) -> Option<FullAction> {
+fn statement(change: &str, table: &Table, number: u64) -> Option<Action> {
     let name = &table.name;
     let is_kept = table.increments.is_some();
     let can_change = table.merge != Merge::Append;
@@ -99,8 +99,8 @@ fn statement(change: &str, table: &Table, number: u64) -> Option<FullAction> {
         "look up" => format!("SELECT * FROM {name} WHERE v = {number}"),
         "hand over" if table.replicas > 1 => {
             // A node may be down at the first attempt.
-            let transfer = FullAction::Fault(build::transfer(Region::Of(name.clone(), 0), None));
-            return Some(FullAction::Repeat { times: 4, steps: build::steps(vec![transfer, sleep(700)]) });
+            let transfer = Action::Fault(build::transfer(Region::Of(name.clone(), 0), None));
+            return Some(Action::Repeat { times: 4, steps: build::steps(vec![transfer, sleep(700)]) });
         }
         _ => return None,
     };

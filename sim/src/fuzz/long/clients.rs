@@ -2,8 +2,9 @@
 
 use super::tables::{Merge, Table};
 use super::{Dice, sql};
+use crate::scenario::Mix;
+use crate::scenario::model::{Action, Scenario, WorkloadKind};
 use crate::scenario::period::Period;
-use crate::scenario::{FullAction, FullScenario, FullWorkloadKind, Mix};
 
 const LEDGER: &str = "CREATE TABLE ledger (transfer STRING, account BIGINT, amount BIGINT NOT NULL, \
     PRIMARY KEY (transfer, account)) PARTITION ON COLUMNS (transfer) (transfer < 't02', transfer >= 't02')";
@@ -20,10 +21,10 @@ const NEXMARK: &[&str] = &[
 ];
 
 /// Returns the steps that create the workloads' own tables.
-pub(super) fn add_workloads(dice: &Dice, scenario: &mut FullScenario, tables: &[Table]) -> Vec<FullAction> {
+pub(super) fn add_workloads(dice: &Dice, scenario: &mut Scenario, tables: &[Table]) -> Vec<Action> {
     for table in tables {
         if let Some(count) = table.increments {
-            let kind = FullWorkloadKind::Increment { table: table.name.clone(), column: "c".to_string(), rows: 1 };
+            let kind = WorkloadKind::Increment { table: table.name.clone(), column: "c".to_string(), rows: 1 };
             scenario.add_workload(
                 kind,
                 dice.range(format_args!("{}/increment/clients", table.name), 1, 3),
@@ -37,10 +38,10 @@ pub(super) fn add_workloads(dice: &Dice, scenario: &mut FullScenario, tables: &[
 
     let mix = Mix { insert: 5, update: 2, delete: 1, read: 3 };
     let with_own_tables = [
-        ("transfer", FullWorkloadKind::Transfer { table: "ledger".to_string(), mix, staleness: None }, &[LEDGER][..]),
-        ("nexmark", FullWorkloadKind::Nexmark, NEXMARK),
-        ("metrics", FullWorkloadKind::Metrics { table: "cpu".to_string() }, &[CPU]),
-        ("ddl", FullWorkloadKind::Ddl { table: "goes".to_string() }, &[]),
+        ("transfer", WorkloadKind::Transfer { table: "ledger".to_string(), mix, staleness: None }, &[LEDGER][..]),
+        ("nexmark", WorkloadKind::Nexmark, NEXMARK),
+        ("metrics", WorkloadKind::Metrics { table: "cpu".to_string() }, &[CPU]),
+        ("ddl", WorkloadKind::Ddl { table: "goes".to_string() }, &[]),
     ];
     let mut steps = Vec::new();
     for (name, kind, tables) in with_own_tables.into_iter().filter(|(name, ..)| dice.has("workload", name)) {
@@ -50,17 +51,12 @@ pub(super) fn add_workloads(dice: &Dice, scenario: &mut FullScenario, tables: &[
     }
     if dice.has("workload", "transfer") && dice.has("workload", "check") {
         let query = "SELECT transfer FROM ledger GROUP BY transfer HAVING count(*) <> 2 OR sum(amount) <> 0".into();
-        scenario.add_workload(
-            FullWorkloadKind::Check { query, staleness: None },
-            1,
-            dice.range("check/ops", 10, 60),
-            None,
-        );
+        scenario.add_workload(WorkloadKind::Check { query, staleness: None }, 1, dice.range("check/ops", 10, 60), None);
     }
     steps
 }
 
-fn add_mutate(dice: &Dice, scenario: &mut FullScenario, table: &Table) {
+fn add_mutate(dice: &Dice, scenario: &mut Scenario, table: &Table) {
     let name = &table.name;
     let count = |what: &str, least, most| dice.range(format_args!("{name}/mutate/{what}"), least, most);
     let has = |what: &str| dice.has("mix", format_args!("{name}/{what}"));
@@ -68,6 +64,6 @@ fn add_mutate(dice: &Dice, scenario: &mut FullScenario, table: &Table) {
     let [update, delete] = if table.merge == Merge::Append { [0, 0] } else { ["update", "delete"].map(weight) };
     let mix = Mix { insert: count("insert", 1, 5) as u32, update, delete, read: weight("read") };
     let staleness = (has("read") && has("staleness")).then(|| Period::ms(count("staleness", 1, 5_000)));
-    let kind = FullWorkloadKind::Mutate { table: name.clone(), mix, staleness };
+    let kind = WorkloadKind::Mutate { table: name.clone(), mix, staleness };
     scenario.add_workload(kind, count("clients", 1, 4), count("ops", 10, 200), None);
 }

@@ -2,11 +2,13 @@
 
 use super::views::{Index, View};
 use super::{Dice, sleep, sql};
+use crate::scenario::Trigger;
 use crate::scenario::build::{self, named};
 use crate::scenario::durable::{FileKind, StepKind, When};
-use crate::scenario::fault::{Fault, Side, StormKind};
+use crate::scenario::fault::Side;
+use crate::scenario::fault::model::{Fault, StormKind};
+use crate::scenario::model::{Action, Rule, Scenario};
 use crate::scenario::target::{Region, Target};
-use crate::scenario::{FullAction, FullScenario, Rule, Trigger};
 
 /// Storms that a seed has at most.
 const STORMS: u64 = 2;
@@ -38,7 +40,7 @@ const WITH_INDEX: &[(&str, u64)] = &[("IndexComplete", 1)];
 const PROGRESS: &[&str] =
     &["0%", "first batch", "25%", "50%", "90%", "100%", "end of round 1", "50% of round 2", "going live"];
 
-pub(super) fn add_rules(dice: &Dice, scenario: &mut FullScenario, views: &[View], indexes: &[Index]) {
+pub(super) fn add_rules(dice: &Dice, scenario: &mut Scenario, views: &[View], indexes: &[Index]) {
     let fault = |name: &str, draw: &str, choices: usize| {
         let ms = dice.spread(format_args!("{name}/time"), 100, 12_000);
         dice.pick(format_args!("{name}/{draw}"), &FAULTS[..choices])(ms)
@@ -86,7 +88,7 @@ pub(super) fn wiping(dice: &Dice, nodes: u64) -> Option<u64> {
     (1..=STORMS).find(|number| fits && dice.has(&format!("storm {number}"), StormKind::Wipe))
 }
 
-pub(super) fn add_storms(dice: &Dice, scenario: &mut FullScenario) {
+pub(super) fn add_storms(dice: &Dice, scenario: &mut Scenario) {
     let nodes = scenario.cluster.nodes;
     let targets = [&[][..], &[], &[Target::RandomNode, Target::EveryNode], &[build::leader("t1"), Target::Node(1)]];
     for number in 1..=STORMS {
@@ -104,7 +106,7 @@ pub(super) fn add_storms(dice: &Dice, scenario: &mut FullScenario) {
 }
 
 /// Steps after the last storm. Each node writes, syncs, reads and sends, so a fault that is still armed has an effect.
-pub(super) fn outlast(scenario: &FullScenario) -> Vec<FullAction> {
+pub(super) fn outlast(scenario: &Scenario) -> Vec<Action> {
     let Some(until) = scenario.storms.iter().map(|storm| storm.until).max() else { return Vec::new() };
     let nodes = scenario.cluster.nodes;
     let table = "afterwards (k BIGINT PRIMARY KEY)";

@@ -17,13 +17,14 @@ use super::with;
 use crate::draw::Draws;
 use crate::scenario::build::{self, millis};
 use crate::scenario::ending;
+use crate::scenario::model::{Action, Scenario};
 use crate::scenario::period::Period;
-use crate::scenario::{FullAction, FullScenario, Held, Statement, Unknown};
+use crate::scenario::{Held, Statement, Unknown};
 
-pub(super) fn draw(seed: u64) -> FullScenario {
+pub(super) fn draw(seed: u64) -> Scenario {
     let dice = Dice(Draws::new(seed));
     let nodes = *dice.pick("nodes", &[1, 2, 3, 3, 3, 3, 4, 5]);
-    let mut scenario = FullScenario { budget: Period::ms(3_600_000), ..FullScenario::blank(nodes as u32) };
+    let mut scenario = Scenario { budget: Period::ms(3_600_000), ..Scenario::blank(nodes as u32) };
     scenario.cluster.options = if seed % 4 == 3 { Default::default() } else { options::draw(&dice).into() };
 
     // A region that loses a node for good needs a majority without it.
@@ -34,7 +35,7 @@ pub(super) fn draw(seed: u64) -> FullScenario {
     faults::add_rules(&dice, &mut scenario, &views, &indexes);
     faults::add_storms(&dice, &mut scenario);
 
-    let mut steps: Vec<FullAction> = tables.iter().map(|table| sql(&table.create())).collect();
+    let mut steps: Vec<Action> = tables.iter().map(|table| sql(&table.create())).collect();
     steps.extend(clients::add_workloads(&dice, &mut scenario, &tables));
     steps.extend(changes::draw(&dice, &tables, &views, &indexes));
     steps.extend(views.iter().map(|view| sql(&format!("WAIT FOR MATERIALIZED VIEW {} TIMEOUT '400s'", view.name))));
@@ -80,17 +81,17 @@ impl Dice {
     }
 }
 
-fn sql(sql: &str) -> FullAction {
-    FullAction::Sql(build::statement(sql))
+fn sql(sql: &str) -> Action {
+    Action::Sql(build::statement(sql))
 }
 
 /// A statement for all replicas. It is not resent, because one of them may be lost for good.
-fn sql_to_all(sql: &str) -> FullAction {
-    FullAction::Sql(Statement { unknown: Unknown::Ignore, within: millis(20_000), ..build::statement(sql) })
+fn sql_to_all(sql: &str) -> Action {
+    Action::Sql(Statement { unknown: Unknown::Ignore, within: millis(20_000), ..build::statement(sql) })
 }
 
-fn sleep(ms: u64) -> FullAction {
-    FullAction::Sleep(Period::ms(ms))
+fn sleep(ms: u64) -> Action {
+    Action::Sleep(Period::ms(ms))
 }
 
 #[cfg(test)]
@@ -99,19 +100,20 @@ mod tests {
 
     use super::options;
     use crate::fuzz::text;
-    use crate::plan::FullPlan;
+    use crate::plan::model::Plan;
     use crate::scenario::default_options;
-    use crate::scenario::fault::StormKind;
+    use crate::scenario::fault::model::StormKind;
 
     const SEEDS: u64 = 400;
 
     #[test]
     fn a_generated_scenario_and_every_fault_of_its_storms_is_written_and_read_back() {
-        use crate::scenario::{FullAction, FullStep};
+        use crate::scenario::model::Action;
+        use crate::scenario::model::Step;
         for seed in 0..30 {
-            let mut scenario = crate::fuzz::Generator::Long.scenario_full(seed, Path::new(".")).unwrap();
-            let faults = FullPlan::resolve(&scenario, seed).faults.into_iter();
-            scenario.steps.extend(faults.map(|planned| FullStep::at(0, FullAction::Fault(planned.fault))));
+            let mut scenario = crate::fuzz::Generator::Long.generate(seed, Path::new(".")).unwrap();
+            let faults = Plan::resolve(&scenario, seed).faults.into_iter();
+            scenario.steps.extend(faults.map(|planned| Step::at(0, Action::Fault(planned.fault))));
             crate::scenario::write::tests::assert_read_back(&scenario);
         }
     }
@@ -120,10 +122,10 @@ mod tests {
     fn every_seed_is_a_scenario_that_the_language_takes() {
         for seed in 0..SEEDS {
             let scenario = crate::fuzz::Generator::Long
-                .scenario_full(seed, Path::new("."))
+                .generate(seed, Path::new("."))
                 .unwrap_or_else(|err| panic!("{err}\n{}", text(seed)));
-            let plan = FullPlan::resolve(&scenario, seed);
-            let again = FullPlan::read(&plan.to_toml().unwrap(), "plan.toml");
+            let plan = Plan::resolve(&scenario, seed);
+            let again = Plan::read(&plan.to_toml().unwrap(), "plan.toml");
             assert_eq!(again.unwrap_or_else(|err| panic!("seed {seed}: {err}")), plan);
         }
     }

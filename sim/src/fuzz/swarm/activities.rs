@@ -5,11 +5,13 @@ use super::drills::Cluster;
 use super::script::RACED;
 use super::topics::{self, Topic};
 use super::walk::Walk;
+use crate::scenario::Statement;
 use crate::scenario::build;
-use crate::scenario::fault::{Activity, Fault};
+use crate::scenario::fault::Activity;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::Action;
 use crate::scenario::overlap::Intrusion;
 use crate::scenario::target::{Region, Target};
-use crate::scenario::{FullAction, Statement};
 
 /// How runs are made for an activity.
 pub(super) struct Recipe {
@@ -221,14 +223,14 @@ impl Walk {
     fn detach(&mut self, first: usize) -> Started {
         let mut started = Started::default();
         for at in first..self.steps.len() {
-            let FullAction::Sql(mut statement) = self.steps[at].clone() else { continue };
+            let Action::Sql(mut statement) = self.steps[at].clone() else { continue };
             let name = self.name("s");
             // The steps after a definition rely on its success, and on their frontend's knowledge of it.
             let defines = ["CREATE", "DROP", "ALTER"].iter().any(|verb| statement.sql.starts_with(verb));
             if !defines {
                 statement = self.by_observer(0, statement.or(RACED));
             }
-            self.steps[at] = FullAction::Sql(Statement { start: Some(name.clone()), ..statement });
+            self.steps[at] = Action::Sql(Statement { start: Some(name.clone()), ..statement });
             started.statements.push(name);
         }
         started

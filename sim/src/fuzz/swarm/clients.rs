@@ -9,8 +9,9 @@ use super::values::Term;
 use super::walk::Walk;
 use crate::scenario::build::millis;
 use crate::scenario::clients::Client;
+use crate::scenario::model::WorkloadKind;
 use crate::scenario::target::Target;
-use crate::scenario::{FullWorkloadKind, Mix, Statement};
+use crate::scenario::{Mix, Statement};
 
 /// The client whose reads may be stale.
 const STALE: &str = "stale";
@@ -170,10 +171,10 @@ impl Walk {
         let kind = self.dice.pick(&["mutate", "mutate", "increment"]);
         let workload = if kind == "mutate" {
             let mix = Mix { insert: 4, update: 2, delete: 2, read: 2 };
-            FullWorkloadKind::Mutate { table: name.clone(), mix, staleness: None }
+            WorkloadKind::Mutate { table: name.clone(), mix, staleness: None }
         } else {
             self.push(Statement::new(format!("INSERT INTO {name} VALUES (1, 0), (2, 0)")));
-            FullWorkloadKind::Increment { table: name.clone(), column: "n".to_string(), rows: 1 }
+            WorkloadKind::Increment { table: name.clone(), column: "n".to_string(), rows: 1 }
         };
         let dice = &self.dice;
         self.scenario.add_workload(workload, dice.range(1, 3), dice.range(12, 28), millis(dice.spread(5, 800)));

@@ -3,8 +3,8 @@
 use toml::Value;
 
 use super::walk::Walk;
-use crate::scenario::FullAction;
-use crate::scenario::fault::Fault;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::Action;
 
 /// The percentage of runs that have no bound.
 pub(super) const HEAVY_PERCENT: u64 = 8;
@@ -27,8 +27,7 @@ const LIMITS: &[(&str, u64)] = &[
 impl Walk {
     /// A statement costs one unit, and one more for every two replicas that it may reach.
     pub(super) fn is_over_budget(&self) -> bool {
-        let statements =
-            self.steps.iter().filter(|step| matches!(step, FullAction::Sql(_) | FullAction::Produce(_))).count();
+        let statements = self.steps.iter().filter(|step| matches!(step, Action::Sql(_) | Action::Produce(_))).count();
         let replicas: u64 = self.catalog.relations.iter().map(|one| one.regions * one.replicas).sum();
         !self.is_heavy && statements as u64 * (1 + replicas / 2) > BUDGET
     }
@@ -48,7 +47,7 @@ impl Walk {
 
         self.settings.first.iter_mut().for_each(raise);
         let of_steps = self.steps.iter_mut().filter_map(|step| match step {
-            FullAction::Fault(fault) => Some(fault),
+            Action::Fault(fault) => Some(fault),
             _ => None,
         });
         for fault in of_steps.chain(self.scenario.rules.iter_mut().map(|drawn| &mut drawn.rule.fault)) {
@@ -60,10 +59,10 @@ impl Walk {
 }
 
 /// The rows that a step lists.
-fn rows_of(step: &FullAction) -> usize {
+fn rows_of(step: &Action) -> usize {
     match step {
-        FullAction::Sql(statement) if statement.is_write() => statement.sql.split("), (").count(),
-        FullAction::Produce(produce) => produce.messages.len(),
+        Action::Sql(statement) if statement.is_write() => statement.sql.split("), (").count(),
+        Action::Produce(produce) => produce.messages.len(),
         _ => 0,
     }
 }

@@ -7,9 +7,10 @@ use super::faults::Place;
 use super::script::{RACED, VIEW_FAILED};
 use super::topics;
 use super::walk::Walk;
+use crate::scenario::Statement;
 use crate::scenario::build::{self, named};
+use crate::scenario::model::Action;
 use crate::scenario::target::{Region, Regions, Target};
-use crate::scenario::{FullAction, Statement};
 use crate::statement::{Kind, facts};
 
 /// The percentage of the runs with a view that read consistently.
@@ -33,7 +34,7 @@ impl Walk {
     /// Starts reads before some steps, and joins them before the endings. Returns their number.
     fn weave_reads(&mut self, is_default: bool) -> u64 {
         let mut steps = std::mem::take(&mut self.steps);
-        let endings = steps.split_off(steps.iter().take_while(|step| !matches!(step, FullAction::Ending(_))).count());
+        let endings = steps.split_off(steps.iter().take_while(|step| !matches!(step, Action::Ending(_))).count());
         let first_view = steps.iter().position(|step| created_view(step).is_some()).unwrap_or(steps.len());
         let mut places = self.dice.shuffled(Vec::from_iter(first_view..steps.len()));
         places.truncate(READS_MAX - 1);
@@ -42,7 +43,7 @@ impl Walk {
         let mut views = Vec::new();
         let mut joins = Vec::new();
         for (at, mut step) in steps.into_iter().enumerate() {
-            if let FullAction::Sql(statement) = &mut step
+            if let Action::Sql(statement) = &mut step
                 && is_default
                 && reads_one_of(statement, &views)
             {
@@ -52,8 +53,8 @@ impl Walk {
             self.steps.push(step);
             if places.contains(&at) && !views.is_empty() {
                 let name = self.name("s");
-                self.steps.push(FullAction::Sql(Statement { start: Some(name.clone()), ..self.read_of(&views) }));
-                joins.push(FullAction::Join(name));
+                self.steps.push(Action::Sql(Statement { start: Some(name.clone()), ..self.read_of(&views) }));
+                joins.push(Action::Join(name));
             }
         }
         let reads = joins.len() as u64;
@@ -88,7 +89,7 @@ impl Walk {
         if self.dice.percent(15) {
             settings.push(format!("SET read_staleness = '{}ms'", self.clients.staleness_ms));
         }
-        let step = |sql| FullAction::Sql(Statement { client: Some(CLIENT.to_string()), ..Statement::new(sql) });
+        let step = |sql| Action::Sql(Statement { client: Some(CLIENT.to_string()), ..Statement::new(sql) });
         self.steps.splice(0..0, settings.into_iter().map(step));
     }
 
@@ -105,8 +106,8 @@ impl Walk {
     }
 }
 
-fn created_view(step: &FullAction) -> Option<String> {
-    let FullAction::Sql(statement) = step else { return None };
+fn created_view(step: &Action) -> Option<String> {
+    let Action::Sql(statement) = step else { return None };
     // The generator's own statements have this spelling, and most others are long.
     statement.sql.starts_with("CREATE MATERIALIZED VIEW").then(|| facts(&statement.sql)?.creates)?
 }

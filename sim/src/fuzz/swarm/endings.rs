@@ -1,8 +1,8 @@
 //! The ending of a short scenario.
 
 use super::walk::Walk;
-use crate::scenario::FullAction;
 use crate::scenario::ending::{self, Ending};
+use crate::scenario::model::Action;
 
 impl Walk {
     /// Sometimes leaves the fills running, for a majority to finish. Returns whether it did.
@@ -14,11 +14,11 @@ impl Walk {
             self.wait_for(&job);
             // At a low rate, the rows of a workload take longer than an ending waits.
             if !job.is_limited || self.scenario.workloads.is_empty() {
-                self.steps.pop_if(|last| matches!(last, FullAction::Sql(wait) if wait.sql.starts_with("WAIT FOR")));
+                self.steps.pop_if(|last| matches!(last, Action::Sql(wait) if wait.sql.starts_with("WAIT FOR")));
             }
         }
         self.join_all();
-        self.steps.push(FullAction::Ending(Ending::FaultsStay));
+        self.steps.push(Action::Ending(Ending::FaultsStay));
         true
     }
 
@@ -46,6 +46,6 @@ impl Walk {
         if self.is_crowded || !self.outages.is_empty() {
             parts.insert(0, Ending::Outlast);
         }
-        self.steps.extend(parts.into_iter().map(FullAction::Ending));
+        self.steps.extend(parts.into_iter().map(Action::Ending));
     }
 }

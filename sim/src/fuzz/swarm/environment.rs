@@ -7,11 +7,12 @@ use super::outages::OUTAGE;
 use super::script::VIEW_FAILED;
 use super::sizes::LARGE;
 use super::walk::Walk;
+use crate::scenario::Statement;
 use crate::scenario::environment::Environment;
+use crate::scenario::model::Action;
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
 use crate::scenario::wear::Wear;
-use crate::scenario::{FullAction, Statement};
 use crate::statement::{Kind, kind};
 
 pub(super) const DEEP_VIEW: &str = "deep view";
@@ -75,7 +76,7 @@ impl Walk {
         }
 
         let statements = self.steps.iter().enumerate().filter_map(|(at, step)| match step {
-            FullAction::Sql(statement) => Some((at, kind(&statement.sql)?)),
+            Action::Sql(statement) => Some((at, kind(&statement.sql)?)),
             _ => None,
         });
         let is_for_a_fill = dice.percent(70);
@@ -86,7 +87,7 @@ impl Walk {
             let timeout = self.settings.least("rpc_timeout_ms");
             let per_row = Period::ms(timeout.div_ceil(dice.pick(&[2, 8, 32])));
             let lasts = Some(Period::ms((timeout * dice.range(2, 8)).min(20_000)));
-            self.steps.insert(at, FullAction::Wear(Wear::SlowCpu { node, per_row, lasts }));
+            self.steps.insert(at, Action::Wear(Wear::SlowCpu { node, per_row, lasts }));
             self.note("fault", "slow_cpu");
         }
     }

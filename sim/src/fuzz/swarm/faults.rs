@@ -15,13 +15,15 @@ use super::stutter::Stutter;
 use super::topics::{self, Topic};
 use super::walk::Walk;
 use crate::scenario::build::{self, millis, named};
+use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::{
-    Activity, Cutoff, Direction, DiskFault, DiskOp, Fault, FileClass, MessageEffect, Side, SlowLink, Stay,
+    Activity, Cutoff, Direction, DiskFault, DiskOp, FileClass, MessageEffect, Side, SlowLink, Stay,
 };
 use crate::scenario::fault::{DiskEffect::*, DiskOp::*, FileClass::*};
+use crate::scenario::model::Action;
 use crate::scenario::period::Period;
 use crate::scenario::target::{Region, Regions, Target};
-use crate::scenario::{FullAction, Until, Wait, overlap};
+use crate::scenario::{Until, Wait, overlap};
 
 /// Enough draws to get the rarest fault of a run.
 const VERB_DRAWS: u64 = 500;
@@ -510,8 +512,7 @@ impl Walk {
         for _ in 0..2 {
             let how = self.dice.pick(&[Fault::Wipe, Fault::Wipe, Fault::WipeLog, Fault::WipeReplica]);
             self.inject(build::kill(how, node.clone(), 100));
-            self.steps
-                .push(FullAction::Wait(Wait { until: Until::Converged(Regions::All), within: Period::ms(240_000) }));
+            self.steps.push(Action::Wait(Wait { until: Until::Converged(Regions::All), within: Period::ms(240_000) }));
             self.act(true);
         }
         true

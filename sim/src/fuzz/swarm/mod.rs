@@ -67,13 +67,12 @@ mod walk;
 mod writes;
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
-use super::Generator;
-use crate::scenario::Scenario;
+pub use crate::compat::fuzz::swarm::{scenario, text};
 use crate::scenario::build::{self, millis, named};
 use crate::scenario::fault::Activity;
-use crate::scenario::{FullAction, FullScenario, overlap};
+use crate::scenario::model::{Action, Scenario};
+use crate::scenario::overlap;
 use walk::Walk;
 
 /// The name of every short scenario, as reports and `sim replay` use it.
@@ -81,16 +80,6 @@ pub const NAME: &str = "swarm";
 
 /// The file that keeps the scenario of a seed in its run directory.
 pub const FILE: &str = "swarm.toml";
-
-/// The scenario of `seed`, as if it had been read from a file in `directory`.
-pub fn scenario(seed: u64, directory: &Path) -> Result<Scenario, String> {
-    Generator::Short.scenario(seed, directory)
-}
-
-/// The scenario of `seed` as a file that runs by itself.
-pub fn text(seed: u64) -> String {
-    Generator::Short.text(seed)
-}
 
 /// A scenario that tries to fill a cell of [`overlap::table`], as a file. `None`: no draw of this seed allows the cell.
 pub(crate) fn aimed(seed: u64, activity: Activity, column: &str) -> Option<String> {
@@ -100,14 +89,14 @@ pub(crate) fn aimed(seed: u64, activity: Activity, column: &str) -> Option<Strin
     Some(super::printed(finish(walk), goal, seed))
 }
 
-pub(super) fn draw(seed: u64) -> FullScenario {
+pub(super) fn draw(seed: u64) -> Scenario {
     finish(Walk::of(seed))
 }
 
-fn finish(walk: Walk) -> FullScenario {
+fn finish(walk: Walk) -> Scenario {
     let is_large = walk.is_large();
     let Walk { mut scenario, steps, dice, focus, settings, features, .. } = walk;
-    let has_latent_damage = steps.iter().any(|step| matches!(step, FullAction::Wear(wear) if wear.is_damage()));
+    let has_latent_damage = steps.iter().any(|step| matches!(step, Action::Wear(wear) if wear.is_damage()));
     scenario.steps = build::steps(steps);
     scenario.cluster.options.base = settings.first.clone().try_into().expect("each range fits the type of its option");
 

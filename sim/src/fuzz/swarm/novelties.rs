@@ -4,8 +4,8 @@ use engine::sql::Statement as Sql;
 
 use super::catalog::Relation;
 use super::walk::Walk;
-use crate::scenario::FullAction;
-use crate::scenario::fault::Fault;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::Action;
 use crate::scenario::target::Target;
 use crate::statement::{Facts, Kind, kind, parse};
 
@@ -64,10 +64,10 @@ impl Walk {
     }
 }
 
-fn novelty_of(step: &FullAction) -> Option<Novelty> {
+fn novelty_of(step: &Action) -> Option<Novelty> {
     let statement = match step {
-        FullAction::Fault(Fault::Broker(fault)) => return fault.effect.changes_topic().then_some(Novelty::Partition),
-        FullAction::Sql(step) if !matches!(kind(&step.sql)?, Kind::Insert | Kind::Query) => parse(&step.sql)?,
+        Action::Fault(Fault::Broker(fault)) => return fault.effect.changes_topic().then_some(Novelty::Partition),
+        Action::Sql(step) if !matches!(kind(&step.sql)?, Kind::Insert | Kind::Query) => parse(&step.sql)?,
         _ => return None,
     };
     if let Sql::MoveReplica { to, .. } = statement {

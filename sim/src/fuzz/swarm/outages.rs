@@ -5,12 +5,14 @@
 use super::admin::NODE_WITHIN_MS;
 use super::script::{FORGOTTEN, VIEW_FAILED};
 use super::walk::Walk;
+use crate::scenario::Statement;
 use crate::scenario::build;
-use crate::scenario::fault::{Fault, lasting};
+use crate::scenario::fault::lasting;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::Action;
 use crate::scenario::target::Target;
 use crate::scenario::wear::StoredFile::{self, Catalog, Small};
 use crate::scenario::wear::Wear;
-use crate::scenario::{FullAction, Statement};
 
 pub(super) const OUTAGE: &str = "outage";
 pub(super) const CORRUPT: &str = "corrupt";
@@ -82,7 +84,7 @@ impl Walk {
         let weight = |file: &StoredFile| if matches!(file, Catalog | Small) { 1 } else { 3 };
         let files = Vec::from_iter(StoredFile::ALL.iter().map(|file| (*file, weight(file))));
         let (node, file) = (self.node() as u32, self.dice.weighted(&files));
-        self.steps.push(FullAction::Wear(Wear::Corrupt { node: Target::Node(node), file }));
+        self.steps.push(Action::Wear(Wear::Corrupt { node: Target::Node(node), file }));
         self.note("corrupted", &file.to_string());
         // The node stops at its next start.
         if file == Small {
@@ -125,7 +127,7 @@ impl Walk {
         let insert = Statement::new(format!("INSERT INTO {table} {rows}")).or(FORGOTTEN);
         self.repeat(12, insert.clone());
         let room = self.dice.pick(&[0, 20_000, 60_000, 150_000]);
-        self.steps.push(FullAction::Wear(Wear::Crowd { node: Target::EveryNode, room }));
+        self.steps.push(Action::Wear(Wear::Crowd { node: Target::EveryNode, room }));
         self.note("environment", "crowded disks");
 
         match self.dice.range(0, if self.nodes > 3 { 4 } else { 0 }) {
@@ -145,7 +147,7 @@ impl Walk {
     }
 
     fn repeat(&mut self, times: u32, statement: Statement) {
-        let steps = build::steps(vec![FullAction::Sql(statement), FullAction::Sleep(build::named("200ms"))]);
-        self.steps.push(FullAction::Repeat { times, steps });
+        let steps = build::steps(vec![Action::Sql(statement), Action::Sleep(build::named("200ms"))]);
+        self.steps.push(Action::Repeat { times, steps });
     }
 }

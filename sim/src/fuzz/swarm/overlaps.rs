@@ -5,10 +5,11 @@
 use super::activities::{Started, recipe};
 use super::catalog::Relation;
 use super::walk::Walk;
+use crate::scenario::build;
 use crate::scenario::fault::Activity;
+use crate::scenario::model::Action;
 use crate::scenario::overlap::{self, Intrusion, Object};
 use crate::scenario::target::{Region, Target};
-use crate::scenario::{FullAction, build};
 
 /// The name of the action.
 pub(super) const OVERLAP: &str = "overlap";
@@ -132,7 +133,7 @@ impl Walk {
         self.inject(build::hold(activity, laggard.clone(), earlier_points + nth, ms, within_ms));
         self.note("held", &activity.to_string());
         if outlives_statements {
-            self.steps.extend(statements.drain(..).map(FullAction::Join));
+            self.steps.extend(statements.drain(..).map(Action::Join));
         }
 
         self.is_racing = is_racing;
@@ -149,7 +150,7 @@ impl Walk {
             self.purge_logs(&table);
         }
         self.sleep(ms);
-        self.steps.extend(statements.into_iter().map(FullAction::Join));
+        self.steps.extend(statements.into_iter().map(Action::Join));
         self.use_result(table, laggard);
         is_met
     }

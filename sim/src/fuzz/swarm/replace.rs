@@ -5,8 +5,9 @@ use super::script::{JOB_FAILED, VIEW_FAILED};
 use super::topics;
 use super::walk::Walk;
 use crate::scenario::build::named;
+use crate::scenario::model::Action;
 use crate::scenario::period::Period;
-use crate::scenario::{FullAction, Statement, Until, Wait};
+use crate::scenario::{Statement, Until, Wait};
 
 impl Walk {
     pub(super) fn replace_view(&mut self) -> bool {
@@ -25,7 +26,7 @@ impl Walk {
         let loses_successor = !either.is_fragile && self.dice.percent(20);
         if loses_successor {
             let until = Until::Event(named("ProcedureStep with step = closing"));
-            self.steps.push(FullAction::Wait(Wait { until, within: Period::ms(480_000) }));
+            self.steps.push(Action::Wait(Wait { until, within: Period::ms(480_000) }));
             self.push(Statement::new(format!("CANCEL JOB OF {}", old.name)).or(&["unsupported"]));
             self.read_either(1, &either);
             self.catalog.put_job(job.clone());

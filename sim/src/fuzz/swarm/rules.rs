@@ -6,11 +6,13 @@ use super::catalog::Relation;
 use super::faults::{Cause, Class, Drawn, Place};
 use super::topics;
 use super::walk::Walk;
+use crate::scenario::Trigger;
 use crate::scenario::build::{self, millis, named};
 use crate::scenario::durable::{FileKind, When};
-use crate::scenario::fault::{Fault, Side, StormKind};
+use crate::scenario::fault::Side;
+use crate::scenario::fault::model::{Fault, StormKind};
+use crate::scenario::model::{Rule, WorkloadKind};
 use crate::scenario::target::{Region, Regions, Target};
-use crate::scenario::{FullWorkloadKind, Rule, Trigger};
 
 pub(super) const PROGRESS: &[&str] = &[
     "0%",
@@ -51,7 +53,7 @@ impl Walk {
             }
         }
         let writer = self.scenario.workloads.iter().find(|workload| match &workload.kind {
-            FullWorkloadKind::Mutate { table, .. } | FullWorkloadKind::Increment { table, .. } => *table == feeder.name,
+            WorkloadKind::Mutate { table, .. } | WorkloadKind::Increment { table, .. } => *table == feeder.name,
             _ => false,
         });
         if let Some(workload) = writer.map(|workload| workload.name.clone()).filter(|_| self.dice.percent(40)) {

@@ -7,12 +7,14 @@ use super::script::VIEW_FAILED;
 use super::topics;
 use super::walk::Walk;
 use crate::fuzz::with;
+use crate::scenario::Statement;
 use crate::scenario::build::{self, millis, named};
-use crate::scenario::fault::{Fault, MessageEffect};
+use crate::scenario::fault::MessageEffect;
+use crate::scenario::fault::model::Fault;
 use crate::scenario::kafka::{BrokerEffect, Kafka};
+use crate::scenario::model::Action;
 use crate::scenario::producers::{ProducerEffect, ProducerFault};
 use crate::scenario::target::{Region, Regions, Target};
-use crate::scenario::{FullAction, Statement};
 
 /// The percentage of runs with a sink.
 const PERCENT: u64 = 10;
@@ -151,7 +153,7 @@ impl Walk {
         let bytes = (effect == ProducerEffect::Limit).then(|| self.dice.spread(80, 1_000));
         let lasts = millis(ms).filter(|_| matches!(effect, ProducerEffect::Delay | ProducerEffect::Limit));
         self.note("producers", &effect.to_string());
-        self.steps.push(FullAction::Producers(ProducerFault { effect, bytes, lasts }));
+        self.steps.push(Action::Producers(ProducerFault { effect, bytes, lasts }));
     }
 
     fn disturb_topic(&mut self, sink: &mut Sink) {

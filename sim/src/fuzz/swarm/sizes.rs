@@ -9,7 +9,7 @@ use super::values::Term;
 use super::walk::Walk;
 use crate::scenario::Statement;
 use crate::scenario::build;
-use crate::scenario::fault::Fault;
+use crate::scenario::fault::model::Fault;
 
 /// The name of the drill.
 pub(super) const LARGE: &str = "large";

@@ -9,10 +9,12 @@ use super::topics;
 use super::values::{Term, Type};
 use super::walk::Walk;
 use crate::fuzz::with;
+use crate::scenario::Statement;
 use crate::scenario::build::{self, millis};
-use crate::scenario::fault::{Fault, Side};
+use crate::scenario::fault::Side;
+use crate::scenario::fault::model::Fault;
 use crate::scenario::kafka::{BrokerEffect, BrokerFault, Kafka, Message, Produce, Transaction};
-use crate::scenario::{FullAction, Statement};
+use crate::scenario::model::Action;
 
 /// The name of the action, and of the topic.
 pub(super) const SOURCE: &str = "source";
@@ -98,7 +100,7 @@ impl Walk {
         let Some(source) = &self.source else { return };
         let messages = (0..self.dice.range(1, 4)).map(|_| self.message(source)).collect();
         let partition = Some(source.partitions as u32 - 1);
-        self.steps.push(FullAction::Produce(Produce {
+        self.steps.push(Action::Produce(Produce {
             topic: SOURCE.to_string(),
             partition,
             messages,
@@ -243,13 +245,7 @@ impl Walk {
             self.note("message", "feed lost");
             self.inject(build::cut("feed", Side::Answer, 1));
         }
-        self.steps.push(FullAction::Produce(Produce {
-            topic: SOURCE.to_string(),
-            partition,
-            messages,
-            gzip,
-            transaction,
-        }));
+        self.steps.push(Action::Produce(Produce { topic: SOURCE.to_string(), partition, messages, gzip, transaction }));
         if self.is_terse {
             return;
         }

@@ -1,5 +1,6 @@
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::path::Path;
 
 use engine::access::UserChange;
 use engine::protocol::Kind;
@@ -8,11 +9,14 @@ use engine::types::TableOptions;
 
 use super::walk::Walk;
 use super::*;
-use crate::plan::FullPlan;
+use crate::fuzz::Generator;
+use crate::plan::model::Plan;
 use crate::scenario::clients::Protocol;
-use crate::scenario::fault::{DiskEffect, Fault, MessageEffect, StormKind};
+use crate::scenario::fault::model::{Fault, StormKind};
+use crate::scenario::fault::{DiskEffect, MessageEffect};
+use crate::scenario::job;
 use crate::scenario::kafka::BrokerEffect;
-use crate::scenario::{FullAction, job};
+use crate::scenario::model::Action;
 
 /// Enough seeds for the rarest feature. They are only generated, not run.
 const MANY: u64 = 6_000;
@@ -21,9 +25,9 @@ const MANY: u64 = 6_000;
 fn every_seed_parses_and_passes_the_sql_check() {
     for seed in 0..200 {
         crate::scenario::parse(&text(seed), FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{seed}: {err}"));
-        let scenario = FullScenario::dry_run(&Generator::Short.text_full(seed), FILE, NAME, Path::new("."));
-        let plan = FullPlan::resolve(&scenario.unwrap_or_else(|err| panic!("{seed}: {err}")), seed);
-        assert_eq!(FullPlan::read(&plan.to_toml().unwrap(), "plan.toml").unwrap_or_else(|err| panic!("{err}")), plan);
+        let scenario = Scenario::dry_run(&Generator::Short.file_text(seed), FILE, NAME, Path::new("."));
+        let plan = Plan::resolve(&scenario.unwrap_or_else(|err| panic!("{seed}: {err}")), seed);
+        assert_eq!(Plan::read(&plan.to_toml().unwrap(), "plan.toml").unwrap_or_else(|err| panic!("{err}")), plan);
     }
 }
 
@@ -33,10 +37,9 @@ fn a_scenario_can_be_aimed_at_each_row_and_column_of_the_overlaps() {
         let overlap::Row::Held(activity) = row else { continue };
         let cell = row.cell(column);
         let text = aimed(seed, activity, column).expect(&cell);
-        let scenario = crate::scenario::FullScenario::parse(&text, FILE, NAME, Path::new("."))
+        let scenario = crate::scenario::model::Scenario::parse(&text, FILE, NAME, Path::new("."))
             .unwrap_or_else(|err| panic!("{err}"));
-        let is_held =
-            |step: &&FullAction| matches!(step, FullAction::Fault(Fault::Hold(hold)) if hold.activity == activity);
+        let is_held = |step: &&Action| matches!(step, Action::Fault(Fault::Hold(hold)) if hold.activity == activity);
         let mut later = scenario.steps.iter().map(|step| &step.action).skip_while(|step| !is_held(step));
         assert!(later.any(|step| overlap::intrusion_of(step) == Some(column)), "{cell}");
     }
@@ -46,7 +49,7 @@ fn a_scenario_can_be_aimed_at_each_row_and_column_of_the_overlaps() {
 fn every_generated_statement_on_a_table_is_an_intrusion() {
     let others = ["CREATE TABLE", "CREATE SOURCE", "SHOW", "DESCRIBE", "EXPLAIN", "SET", "ADMIN CHECKSUM"];
     for step in (0..400).flat_map(|seed| Walk::of(seed).steps) {
-        let FullAction::Sql(crate::scenario::Statement { sql, .. }) = &step else { continue };
+        let Action::Sql(crate::scenario::Statement { sql, .. }) = &step else { continue };
         let is_other =
             sql.contains(" USER ") || sql.contains(" SINK ") || others.iter().any(|start| sql.starts_with(start));
         assert!(is_other || overlap::intrusion_of(&step).is_some(), "{sql}");
@@ -56,7 +59,7 @@ fn every_generated_statement_on_a_table_is_an_intrusion() {
 #[test]
 fn a_varied_scenario_differs_and_passes_the_sql_check() {
     for seed in 0..30 {
-        let stored = crate::fuzz::Generator::Short.scenario_full(seed, Path::new(".")).unwrap();
+        let stored = crate::fuzz::Generator::Short.generate(seed, Path::new(".")).unwrap();
         let Some(varied) = (seed..seed + 20).find_map(|seed| vary::varied(&stored, seed)) else {
             // No change goes before a step that opens a closed replica, and none goes among the endings.
             let last = stored.steps.iter().rev().find_map(|step| crate::scenario::overlap::intrusion_of(&step.action));
@@ -64,8 +67,8 @@ fn a_varied_scenario_differs_and_passes_the_sql_check() {
             continue;
         };
         assert_ne!(varied, stored);
-        let text = crate::scenario::write::text_full(&varied).unwrap();
-        FullScenario::dry_run(&text, FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{seed}: {err}"));
+        let text = crate::scenario::write::to_toml(&varied).unwrap();
+        Scenario::dry_run(&text, FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{seed}: {err}"));
     }
 }
 
@@ -106,7 +109,7 @@ fn every_option_message_type_and_fault_is_generated() {
     let mut effects = BTreeSet::from_iter(DiskEffect::ALL.iter().filter(|effect| **effect != DiskEffect::Lie));
     let mut steps = (0..MANY).flat_map(|seed| Walk::of(seed).steps);
     while let Some(step) = steps.next().filter(|_| !effects.is_empty()) {
-        effects.retain(|effect| !matches!(&step, FullAction::Fault(Fault::Disk(disk)) if disk.effect == **effect));
+        effects.retain(|effect| !matches!(&step, Action::Fault(Fault::Disk(disk)) if disk.effect == **effect));
     }
     wanted.extend(effects.iter().map(|effect| format!("disk:{effect}")));
     assert!(wanted.is_empty(), "never generated: {wanted:?}");
@@ -151,7 +154,7 @@ fn a_flush_may_be_refused_while_a_job_is_paused() {
     for seed in 0..MANY {
         let mut is_paused = false;
         for step in Walk::of(seed).steps {
-            let FullAction::Sql(step) = step else { continue };
+            let Action::Sql(step) = step else { continue };
             match step.sql.split(' ').next() {
                 Some("PAUSE") => is_paused |= step.sql.starts_with("PAUSE JOB"),
                 Some("RESUME" | "CANCEL" | "DROP" | "REFILL" | "TRUNCATE") => is_paused = false,
@@ -228,7 +231,7 @@ fn every_kind_of_statement_is_generated() {
     let mut missing: BTreeSet<&str> = KINDS.iter().copied().collect();
     let mut steps = (0..MANY).flat_map(|seed| Walk::of(seed).steps);
     while let Some(step) = steps.next().filter(|_| !missing.is_empty()) {
-        if let FullAction::Sql(step) = step {
+        if let Action::Sql(step) = step {
             let parsed = engine::sql::parse_full(&job::with_id(&step.sql, |_| 1));
             if let Some(statement) = parsed.unwrap_or_else(|err| panic!("{}: {err}", step.sql)).base() {
                 missing.remove(kind_of(statement));

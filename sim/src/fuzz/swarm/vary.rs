@@ -8,13 +8,15 @@ use super::activities::recipe;
 use super::admin::{NODE_WITHIN_MS, REPLICA_FAILED};
 use super::dice::Dice;
 use super::script::{RACED, VIEW_FAILED};
-use crate::scenario::fault::{Activity, Fault};
+use crate::scenario::fault::Activity;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::{Action, Scenario, Step};
 use crate::scenario::overlap::intrusion_of;
 use crate::scenario::target::Region;
-use crate::scenario::{FullAction, FullScenario, FullStep, Statement, build};
+use crate::scenario::{Statement, build};
 
 /// `scenario` with one to three changes, or `None` if none fits. Its steps get their lines when its text is parsed.
-pub(crate) fn varied(scenario: &FullScenario, seed: u64) -> Option<FullScenario> {
+pub(crate) fn varied(scenario: &Scenario, seed: u64) -> Option<Scenario> {
     let dice = Dice::new(seed);
     let mut scenario = scenario.clone();
     scenario.expect.may_idle = true;
@@ -26,7 +28,7 @@ pub(crate) fn varied(scenario: &FullScenario, seed: u64) -> Option<FullScenario>
 }
 
 /// Returns `None` if the drawn change does not fit the drawn step.
-fn change_a_step(dice: &Dice, scenario: &mut FullScenario) -> Option<()> {
+fn change_a_step(dice: &Dice, scenario: &mut Scenario) -> Option<()> {
     let at = dice.any(0..scenario.steps.len())?;
     let (before, rest) = scenario.steps.split_at(at);
     // Closed replicas must be opened by the next steps, without a fault in between.
@@ -39,18 +41,18 @@ fn change_a_step(dice: &Dice, scenario: &mut FullScenario) -> Option<()> {
 
     let activities = activities_of(&step);
     let steps = match step {
-        FullAction::Fault(Fault::Hold(mut hold)) => {
+        Action::Fault(Fault::Hold(mut hold)) => {
             hold.nth = dice.range(1, recipe(hold.activity).points);
-            vec![FullAction::Fault(Fault::Hold(hold)), intrusion]
+            vec![Action::Fault(Fault::Hold(hold)), intrusion]
         }
-        FullAction::Sql(statement) if statement.start.is_none() && !activities.is_empty() && dice.percent(60) => {
+        Action::Sql(statement) if statement.start.is_none() && !activities.is_empty() && dice.percent(60) => {
             let activity = dice.pick(activities);
             let hold = build::hold(activity, None, dice.spread(1, recipe(activity).points), 400, 500);
             let name = format!("held{}", dice.range(0, 1 << 40));
             let statement = Statement { start: Some(name.clone()), ..statement };
-            vec![FullAction::Sql(statement), FullAction::Fault(hold), intrusion, FullAction::Join(name)]
+            vec![Action::Sql(statement), Action::Fault(hold), intrusion, Action::Join(name)]
         }
-        FullAction::Sql(_) | FullAction::Produce(_) | FullAction::Load(_) | FullAction::Fault(_) => {
+        Action::Sql(_) | Action::Produce(_) | Action::Load(_) | Action::Fault(_) => {
             vec![step, intrusion]
         }
         _ => return None,
@@ -60,8 +62,8 @@ fn change_a_step(dice: &Dice, scenario: &mut FullScenario) -> Option<()> {
 }
 
 /// The table or view that a step creates.
-fn created(step: &FullStep) -> Option<String> {
-    let FullAction::Sql(statement) = &step.action else { return None };
+fn created(step: &Step) -> Option<String> {
+    let Action::Sql(statement) = &step.action else { return None };
     match statement.sql.starts_with("CREATE").then(|| sql::parse(&statement.sql))?.ok()? {
         sql::Statement::CreateTable(table) => Some(table.name),
         sql::Statement::CreateView(view) => Some(view.name),
@@ -70,7 +72,7 @@ fn created(step: &FullStep) -> Option<String> {
 }
 
 /// The activities that a step may start.
-fn activities_of(step: &FullAction) -> &'static [Activity] {
+fn activities_of(step: &Action) -> &'static [Activity] {
     use Activity::*;
     match intrusion_of(step).unwrap_or_default() {
         "insert" | "update" | "delete" => &[Write, Commit, Batch],
@@ -89,28 +91,26 @@ fn activities_of(step: &FullAction) -> &'static [Activity] {
 }
 
 /// A fault, a flush or a compaction of `relation`, or the last write of `before` again.
-fn intrusion(dice: &Dice, scenario: &FullScenario, before: &[FullStep], relation: &str) -> FullAction {
+fn intrusion(dice: &Dice, scenario: &Scenario, before: &[Step], relation: &str) -> Action {
     let mut earlier = before.iter().rev().map(|step| &step.action);
     let write = earlier.find_map(|step| match step {
-        FullAction::Sql(write) if write.is_write() && !write.one_of.is_empty() => Some(write.clone()),
-        FullAction::Sql(write) if write.is_write() && write.error.is_none() => Some(Statement::new(write.sql.clone())),
+        Action::Sql(write) if write.is_write() && !write.one_of.is_empty() => Some(write.clone()),
+        Action::Sql(write) if write.is_write() && write.error.is_none() => Some(Statement::new(write.sql.clone())),
         _ => None,
     });
     // A query in `holds` may depend on the rows.
     if let Some(write) = write.filter(|_| scenario.expect.holds.is_empty() && dice.percent(30)) {
-        return FullAction::Sql(Statement { start: None, ..write }.or(RACED));
+        return Action::Sql(Statement { start: None, ..write }.or(RACED));
     }
     match dice.range(0, 4) {
-        0 if scenario.cluster.nodes > 1 => {
-            FullAction::Fault(build::transfer(Region::Of(relation.to_string(), 0), None))
-        }
+        0 if scenario.cluster.nodes > 1 => Action::Fault(build::transfer(Region::Of(relation.to_string(), 0), None)),
         0 | 1 => {
             let how = dice.pick(&[Fault::Crash, Fault::PowerLoss]);
-            FullAction::Fault(build::kill(how, build::leader(relation), dice.spread(5, 300)))
+            Action::Fault(build::kill(how, build::leader(relation), dice.spread(5, 300)))
         }
         _ => {
             let admin = Statement::new(format!("ADMIN {} TABLE {relation}", dice.pick(&["FLUSH", "COMPACT"])));
-            FullAction::Sql(admin.within(NODE_WITHIN_MS).or(REPLICA_FAILED).or(VIEW_FAILED).or(RACED))
+            Action::Sql(admin.within(NODE_WITHIN_MS).or(REPLICA_FAILED).or(VIEW_FAILED).or(RACED))
         }
     }
 }

@@ -11,7 +11,7 @@ use super::values::Term;
 use super::walk::Walk;
 use crate::scenario::Statement;
 use crate::scenario::build;
-use crate::scenario::fault::Fault;
+use crate::scenario::fault::model::Fault;
 
 impl Walk {
     /// Once in a run: three views, each on the one before, and the last often on both. Then the first lags or fails, and the last must

@@ -23,10 +23,11 @@ use super::script::{FORGOTTEN, RACED};
 use super::sizes::LARGE;
 use super::sources::{SOURCE, Source};
 use super::topics;
-use crate::scenario::fault::Fault;
+use crate::scenario::Statement;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::{Action, Scenario};
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
-use crate::scenario::{FullAction, FullScenario, Statement};
 
 /// The walk stops when it has about this many steps.
 const STEPS: (u64, u64) = (14, 48);
@@ -82,9 +83,9 @@ pub(super) struct Walk {
     pub clients: Clients,
     pub faults: Faults,
     pub source: Option<Source>,
-    pub steps: Vec<FullAction>,
+    pub steps: Vec<Action>,
     /// Everything but the steps.
-    pub scenario: FullScenario,
+    pub scenario: Scenario,
     pub features: BTreeSet<String>,
     /// A change of the catalog runs in the background.
     pub is_racing: bool,
@@ -154,7 +155,7 @@ impl Walk {
             settings.fix(recipe(goal.activity).options);
         }
         let (nodes, is_single) = deal.cluster(&dice);
-        let mut scenario = FullScenario::blank(nodes as u32);
+        let mut scenario = Scenario::blank(nodes as u32);
         scenario.cluster.environment = environment::draw(&dice, deal, nodes);
         environment::raise_timeouts(&mut settings, scenario.cluster.environment);
         let is_wide = dice.percent(if focus.is_view_logic() && drill.is_none() { 40 } else { 8 });
@@ -422,7 +423,7 @@ impl Walk {
             self.join_all();
         }
         for at in &self.started {
-            if let FullAction::Sql(started) = &mut self.steps[*at] {
+            if let Action::Sql(started) = &mut self.steps[*at] {
                 *started = std::mem::take(started).or(RACED);
             }
         }
@@ -430,13 +431,13 @@ impl Walk {
             return self.push(statement);
         }
         let name = self.name("s");
-        self.steps.push(FullAction::Sql(Statement { start: Some(name.clone()), ..statement }));
+        self.steps.push(Action::Sql(Statement { start: Some(name.clone()), ..statement }));
         self.note("client", "overlaps a definition");
         self.is_racing = true;
         self.short_sleep();
         self.act(true);
         self.is_racing = false;
-        self.steps.push(FullAction::Join(name));
+        self.steps.push(Action::Join(name));
     }
 
     /// Appends the statement as it is. A fault that was aimed at it is injected while it runs.
@@ -449,21 +450,21 @@ impl Walk {
         let mut statement = statement.or_if(may_be_misled || may_be_split, FORGOTTEN);
         let Some(relation) = self.faults.interrupts.take().filter(|_| !self.is_terse) else {
             self.started.extend(statement.start.is_some().then_some(self.steps.len()));
-            return self.steps.push(FullAction::Sql(statement));
+            return self.steps.push(Action::Sql(statement));
         };
         let join = statement.start.is_none().then(|| self.name("s"));
         self.started.extend(statement.start.is_some().then_some(self.steps.len()));
         statement.start = statement.start.take().or(join.clone());
-        self.steps.push(FullAction::Sql(statement));
+        self.steps.push(Action::Sql(statement));
         self.short_sleep();
         self.disturb(&relation);
-        self.steps.extend(join.map(FullAction::Join));
+        self.steps.extend(join.map(Action::Join));
     }
 
     pub(super) fn join_all(&mut self) {
         for at in std::mem::take(&mut self.started) {
-            if let FullAction::Sql(Statement { start: Some(name), .. }) = &self.steps[at] {
-                self.steps.push(FullAction::Join(name.clone()));
+            if let Action::Sql(Statement { start: Some(name), .. }) = &self.steps[at] {
+                self.steps.push(Action::Join(name.clone()));
             }
         }
     }
@@ -471,11 +472,11 @@ impl Walk {
     /// Appends a step with the fault.
     pub(super) fn inject(&mut self, fault: Fault) {
         self.note("fault", fault.verb());
-        self.steps.push(FullAction::Fault(fault));
+        self.steps.push(Action::Fault(fault));
     }
 
     pub(super) fn sleep(&mut self, ms: u64) {
-        self.steps.push(FullAction::Sleep(Period::ms(ms)));
+        self.steps.push(Action::Sleep(Period::ms(ms)));
     }
 
     /// Sleeps for a part of the time that a statement takes.

@@ -10,7 +10,8 @@ use super::walk::Walk;
 use crate::scenario::build::{self, named};
 use crate::scenario::data::Dialect;
 use crate::scenario::fault::MessageEffect;
-use crate::scenario::{FullAction, Load, Statement, Unknown};
+use crate::scenario::model::Action;
+use crate::scenario::{Load, Statement, Unknown};
 
 impl Walk {
     fn writable(&self) -> Option<Relation> {
@@ -444,7 +445,7 @@ impl Walk {
         }
         self.aim(&topics::WRITE, &table.name);
         self.catalog.put(table);
-        self.steps.push(FullAction::Load(load));
+        self.steps.push(Action::Load(load));
         true
     }
 

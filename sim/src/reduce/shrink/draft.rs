@@ -4,29 +4,24 @@ use super::goal::{Goal, without_claims};
 use super::parts::free_line;
 use super::passes::expand_storms;
 use super::search::Seen;
-use crate::plan::FullPlan;
-use crate::reduce::kept::FullKept;
+use crate::plan::model::Plan;
+use crate::reduce::model::Kept;
 use crate::scenario::answer::{Answer, DEADLINE, UNKNOWN_OUTCOME};
 use crate::scenario::build::statement;
+use crate::scenario::model::{Action, DrawnRule, Scenario, Step, Workload};
 use crate::scenario::steps::each_step;
-use crate::scenario::{DrawnRule, FullAction, FullScenario, FullStep, FullWorkload, Statement, Unknown};
+use crate::scenario::{Statement, Unknown};
 
 /// What `[expect]` claims where only the oracles are to check: it must claim something.
 pub const ALWAYS: &str = "NodeStarted";
 
 /// The scenario, and whether it runs exactly as the seed's plan did.
-pub fn draft(
-    kept: &FullKept,
-    source: Option<&FullScenario>,
-    goal: &Goal,
-    seen: &Seen,
-) -> Result<(FullScenario, bool), String> {
+pub fn draft(kept: &Kept, source: Option<&Scenario>, goal: &Goal, seen: &Seen) -> Result<(Scenario, bool), String> {
     let plan = &kept.plan;
-    let mut draft =
-        FullScenario { name: plan.scenario.clone(), directory: kept.data.clone(), ..FullScenario::blank(1) };
+    let mut draft = Scenario { name: plan.scenario.clone(), directory: kept.data.clone(), ..Scenario::blank(1) };
     (draft.goal, draft.title) = ("A draft.".to_string(), "a draft".to_string());
     draft.expect.happened.push(ALWAYS.parse()?);
-    let source = source.filter(|source| FullPlan::resolve_as(source, plan.seed, plan.profile) == *plan);
+    let source = source.filter(|source| Plan::resolve_as(source, plan.seed, plan.profile) == *plan);
     let cell = source.map(|source| source.of_seed(plan.seed).0);
     (draft.budget, draft.cluster, draft.steps) = (plan.budget, plan.cluster.clone(), plan.steps.clone());
     draft.rules = plan.rules.iter().map(|rule| DrawnRule { rule: rule.clone(), nth_most: rule.nth }).collect();
@@ -34,7 +29,7 @@ pub fn draft(
         // The new file has another name, and its clients must write the same rows.
         let data = cell.and_then(|cell| cell.workloads[at].data.clone()).or_else(|| Some(plan.scenario.clone()));
         let (name, kind, clients) = (planned.name.clone(), planned.kind.clone(), planned.clients.len() as u32);
-        draft.workloads.push(FullWorkload {
+        draft.workloads.push(Workload {
             forbid: planned.forbid.clone(),
             name,
             kind,
@@ -62,16 +57,16 @@ pub fn draft(
 }
 
 /// Makes the steps that did not fail expect nothing of their answers. They send the same statements as before.
-pub(super) fn drop_claims(draft: &mut FullScenario, goal: &Goal) {
+pub(super) fn drop_claims(draft: &mut Scenario, goal: &Goal) {
     each_step(&mut draft.steps, &mut |step| match &mut step.action {
         _ if Some(step.line.number()) == goal.line => {}
         // A shrunk scenario has no cost snapshot. The pause keeps its schedule.
-        FullAction::Measure(_) => step.action = FullAction::Sleep(crate::scenario::period::Period::ms(1)),
-        FullAction::Check(sql) => {
+        Action::Measure(_) => step.action = Action::Sleep(crate::scenario::period::Period::ms(1)),
+        Action::Check(sql) => {
             let client = Some("check".to_string());
-            step.action = FullAction::Sql(Statement { client, unknown: Unknown::Fail, ..statement(sql) });
+            step.action = Action::Sql(Statement { client, unknown: Unknown::Fail, ..statement(sql) });
         }
-        FullAction::Sql(one) => match one.error.as_deref() {
+        Action::Sql(one) => match one.error.as_deref() {
             None if one.one_of.iter().any(|answer| answer.error.is_some()) => {
                 one.one_of.retain(|answer| answer.error.is_some());
                 one.one_of.insert(0, Answer { ok: true, ..Answer::default() });
@@ -86,11 +81,11 @@ pub(super) fn drop_claims(draft: &mut FullScenario, goal: &Goal) {
 }
 
 /// If an oracle or a panic ended the run during a query of `[expect]`, that query becomes the last step.
-fn keep_last_query(draft: &mut FullScenario, plan: &FullPlan, goal: &Goal, seen: &Seen) -> bool {
+fn keep_last_query(draft: &mut Scenario, plan: &Plan, goal: &Goal, seen: &Seen) -> bool {
     let mut queries = plan.expect.result.iter().chain(plan.expect.holds.iter().map(|held| &held.sql));
     let last = seen.script.sent.last().filter(|sent| ["check", "result"].contains(&sent.client.as_str()));
     let last = last.and_then(|sent| sent.sql.as_ref()).filter(|_| goal.line.is_none());
     let Some(sql) = last.filter(|sql| queries.any(|query| query == *sql)) else { return false };
-    draft.steps.push(FullStep::at(free_line(draft), FullAction::Sql(statement(sql))));
+    draft.steps.push(Step::at(free_line(draft), Action::Sql(statement(sql))));
     true
 }

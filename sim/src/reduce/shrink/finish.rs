@@ -13,14 +13,16 @@ use super::search::Found;
 use super::{Error, Lab, safety_oracles};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::reduce::trials::Halt;
-use crate::run::FullSetup;
-use crate::scenario::fault::{Death, Fault, Profile};
+use crate::run::model::Setup;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::{Death, Profile};
 use crate::scenario::folders::move_to;
+use crate::scenario::model::{Action, Scenario};
 use crate::scenario::steps::{all_steps, fault_of, retain_steps};
 use crate::scenario::target::Target;
-use crate::scenario::{self, Exempt, FullAction, FullScenario};
+use crate::scenario::{self, Exempt};
 use crate::text::printable_line;
 
 /// The result is run with the seeds from 1 to this.
@@ -73,25 +75,25 @@ pub fn write(lab: &Lab<'_>, best: Found, mut halt: Option<Halt>, time: Duration,
     move_to(&mut scenario, folder).map_err(Halt::Broken)?;
     scenario.name = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     scenario.title = title(lab);
-    let text = |scenario: &FullScenario, seed, tally| {
+    let text = |scenario: &Scenario, seed, tally| {
         let goal = header(lab, tally, goal.profile);
-        scenario::write::text_full(&FullScenario { goal, seeds: vec![seed], ..scenario.clone() }).map_err(Halt::Broken)
+        scenario::write::to_toml(&Scenario { goal, seeds: vec![seed], ..scenario.clone() }).map_err(Halt::Broken)
     };
     let shown = file.display().to_string();
     let unread = |problems: scenario::position::Problems| Halt::Broken(problems.to_string());
     let parsed =
-        FullScenario::parse(&text(&scenario, seed, Tally::default())?, &shown, &scenario.name, &scenario.directory);
+        Scenario::parse(&text(&scenario, seed, Tally::default())?, &shown, &scenario.name, &scenario.directory);
     let parsed = parsed.map_err(unread)?;
     let line = goal.line.and_then(|line| Some(lines(&parsed)[lines(&scenario).iter().position(|own| *own == line)?]));
     let profile = goal.profile;
-    let run = |scenario: &FullScenario, seed| {
-        let setup = lab.kept.setup(FullPlan::resolve_as(scenario, seed, profile), None);
-        FullSetup { directory: parsed.directory.clone(), ..setup }
+    let run = |scenario: &Scenario, seed| {
+        let setup = lab.kept.setup(Plan::resolve_as(scenario, seed, profile), None);
+        Setup { directory: parsed.directory.clone(), ..setup }
     };
 
     lab.trials.allow(Some(time));
     lab.trials.status(format!("running the result under {SCHEDULES} schedules"));
-    let reports = lab.trials.some_full((1..=SCHEDULES).map(|seed| run(&parsed, seed)).collect());
+    let reports = lab.trials.run_some((1..=SCHEDULES).map(|seed| run(&parsed, seed)).collect());
     let in_file = Goal { line, ..goal.clone() };
     let mut tally = Tally::default();
     let mut others: BTreeMap<String, Vec<u64>> = BTreeMap::new();
@@ -110,8 +112,8 @@ pub fn write(lab: &Lab<'_>, best: Found, mut halt: Option<Halt>, time: Duration,
     create(file, &text(&scenario, seed, tally)?)?;
 
     lab.trials.allow(None);
-    let written = FullScenario::read(file, &shown).map_err(unread)?;
-    match lab.trials.one_full(run(&written, seed)) {
+    let written = Scenario::read(file, &shown).map_err(unread)?;
+    match lab.trials.run_one(run(&written, seed)) {
         Ok(report) if in_file.is_met(&report) => {}
         Ok(report) => {
             let ended = if report.signature.is_empty() { "pass" } else { &report.signature };
@@ -122,8 +124,8 @@ pub fn write(lab: &Lab<'_>, best: Found, mut halt: Option<Halt>, time: Duration,
     if tally.failed + tally.failed_differently == tally.runs {
         notes.extend(doubt.ok().flatten());
     }
-    let (before, after) = (Size::of_full_plan(&lab.kept.plan), Size::of_scenario(&written, seed, profile));
-    let plan = FullPlan::resolve_as(&written, seed, profile);
+    let (before, after) = (Size::of_resolved(&lab.kept.plan), Size::of_scenario(&written, seed, profile));
+    let plan = Plan::resolve_as(&written, seed, profile);
     let has_data = !plan.loads().is_empty() || plan.cluster.store.is_some();
     Ok(Shrunk { before, after, seed, profile, tally, halt, notes, has_data })
 }
@@ -138,13 +140,13 @@ pub(super) fn likelier_failure(others: &BTreeMap<String, Vec<u64>>, tally: Tally
 }
 
 /// A profile matters only to storms, and `unbounded` also to what the cluster need not survive.
-fn needed_profile(scenario: &FullScenario, profile: Profile) -> Profile {
+fn needed_profile(scenario: &Scenario, profile: Profile) -> Profile {
     let has_damage = faults(scenario).into_iter().any(|fault| fault.properties().needs_replicas());
     let matters = !scenario.storms.is_empty() || profile == Profile::Unbounded && has_damage;
     if matters { profile } else { Profile::Default }
 }
 
-fn kept_for_the_expectation(goal: &Goal, scenario: &FullScenario) -> Vec<String> {
+fn kept_for_the_expectation(goal: &Goal, scenario: &Scenario) -> Vec<String> {
     let grounds = goal.grounds(scenario);
     let relations = Vec::from_iter(grounds.relations).join(", ");
     let kept = match (grounds.needs_faults, grounds.is_monotone) {
@@ -156,7 +158,7 @@ fn kept_for_the_expectation(goal: &Goal, scenario: &FullScenario) -> Vec<String>
 }
 
 /// Claims the deaths that are certain, so that the test turns vacuous if they stop happening.
-fn claim_deaths(scenario: &mut FullScenario) {
+fn claim_deaths(scenario: &mut Scenario) {
     let is_certain = |death: &Death| matches!(death.target, Target::Node(_) | Target::EveryNode | Target::RandomNode);
     let first = all_steps(&scenario.steps).into_iter().find_map(fault_of);
     let claim = match first.filter(|_| scenario.rules.is_empty() && scenario.storms.is_empty()) {
@@ -174,7 +176,7 @@ fn claim_deaths(scenario: &mut FullScenario) {
 /// Runs the scenario past its failure, and exempts the oracles that would then have nothing to check.
 ///
 /// Returns a doubt if that run does not reach its end: then nothing shows that a fixed engine passes.
-fn probe(lab: &Lab<'_>, scenario: &mut FullScenario, seed: u64) -> Result<Option<String>, Halt> {
+fn probe(lab: &Lab<'_>, scenario: &mut Scenario, seed: u64) -> Result<Option<String>, Halt> {
     let oracles = safety_oracles();
     let has_ended = |report: &SeedReport| matches!(report.outcome, Outcome::Pass | Outcome::Vacuous);
     let mut probed = scenario.clone();
@@ -210,9 +212,9 @@ fn probe(lab: &Lab<'_>, scenario: &mut FullScenario, seed: u64) -> Result<Option
 }
 
 /// The lines of all steps and `holds` queries, in order.
-fn lines(scenario: &FullScenario) -> Vec<u32> {
+fn lines(scenario: &Scenario) -> Vec<u32> {
     // Steps inside of a `repeat` may share its line, and the `repeat` itself never fails.
-    let steps = all_steps(&scenario.steps).into_iter().filter(|step| !matches!(step.action, FullAction::Repeat { .. }));
+    let steps = all_steps(&scenario.steps).into_iter().filter(|step| !matches!(step.action, Action::Repeat { .. }));
     steps.map(|step| step.id()).chain(scenario.expect.holds.iter().map(|held| held.line)).collect()
 }
 

@@ -10,9 +10,11 @@ use crate::outcome::Outcome;
 use crate::outcome::cause::{CHECK_FAILED, Cause, headline};
 use crate::outcome::report::SeedReport;
 use crate::scenario::build::statement;
-use crate::scenario::fault::{Fault, Profile};
+use crate::scenario::fault::Profile;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::{Action, Scenario, Step, WorkloadKind};
 use crate::scenario::steps::{all_steps, fault_of, retain_steps, wear_of};
-use crate::scenario::{FullAction, FullScenario, FullStep, FullWorkloadKind, Statement, Until};
+use crate::scenario::{Statement, Until};
 use crate::statement::{Kind, facts, kind};
 use crate::text::without_numbers;
 
@@ -72,9 +74,9 @@ impl Goal {
     }
 
     /// Whether `after`, an edit of `before`, passes on a correct engine if `before` does.
-    pub fn allows(&self, before: &FullScenario, after: &FullScenario) -> bool {
+    pub fn allows(&self, before: &Scenario, after: &Scenario) -> bool {
         let steps = all_steps(&after.steps);
-        let stays = |step: &&FullStep| steps.iter().any(|kept| kept.id() == step.id() && is_same(step, kept));
+        let stays = |step: &&Step| steps.iter().any(|kept| kept.id() == step.id() && is_same(step, kept));
         let grounds = self.grounds(before);
         let pinned = self.pinned(before, after, &grounds);
         let rules =
@@ -92,7 +94,7 @@ impl Goal {
     }
 
     /// Whether the cluster may lose nodes and replicas: no fault relies on the other replicas.
-    pub fn may_thin(scenario: &FullScenario) -> bool {
+    pub fn may_thin(scenario: &Scenario) -> bool {
         let relies = |fault: &&Fault| fault.properties().needs_replicas() || fault.properties().awaits.is_some();
         let is_damaged = wear_of(&scenario.steps).iter().any(|wear| wear.is_damage());
         scenario.storms.is_empty()
@@ -102,7 +104,7 @@ impl Goal {
     }
 
     /// What the expectation depends on. Nothing if there is none, or if the control run checks it.
-    pub fn grounds(&self, scenario: &FullScenario) -> Grounds {
+    pub fn grounds(&self, scenario: &Scenario) -> Grounds {
         if self.has_control || !self.is_expectation() {
             return Grounds::default();
         }
@@ -110,14 +112,14 @@ impl Goal {
         let step = steps.iter().find(|step| Some(step.id()) == self.line).map(|step| &step.action);
         let held = scenario.expect.holds.iter().find(|held| Some(held.line) == self.line).map(|held| &held.sql);
         let of_workloads = scenario.workloads.iter().filter_map(|workload| match &workload.kind {
-            FullWorkloadKind::Check { query, .. } if self.is_of_a_check() => Some(query),
+            WorkloadKind::Check { query, .. } if self.is_of_a_check() => Some(query),
             // It waits for rows.
-            FullWorkloadKind::Increment { table, .. } if self.outcome == Outcome::Liveness => Some(table),
+            WorkloadKind::Increment { table, .. } if self.outcome == Outcome::Liveness => Some(table),
             _ => None,
         });
         let mut grounds = match (step, held) {
-            (Some(FullAction::Check(query)), _) | (None, Some(query)) => Grounds::of_query(query),
-            (Some(FullAction::Sql(one)), _) if *one != without_claims(one) => {
+            (Some(Action::Check(query)), _) | (None, Some(query)) => Grounds::of_query(query),
+            (Some(Action::Sql(one)), _) if *one != without_claims(one) => {
                 let Grounds { relations, needs_faults, .. } = Grounds::of_query(&one.sql);
                 Grounds {
                     relations,
@@ -125,7 +127,7 @@ impl Goal {
                     needs_faults: needs_faults || one.answers().iter().all(|answer| answer.error.is_some()),
                 }
             }
-            (Some(FullAction::Wait(wait)), _)
+            (Some(Action::Wait(wait)), _)
                 if matches!(wait.until, Until::Event(_) | Until::Fired(_) | Until::Down(_)) =>
             {
                 let relations = steps.iter().copied().filter_map(made_by).collect();
@@ -134,7 +136,7 @@ impl Goal {
             (Some(_), _) => Grounds::default(),
             (None, None) => Grounds { relations: words(&of_workloads.collect::<Vec<_>>()), ..Grounds::default() },
         };
-        let made: Vec<(String, &FullStep)> = steps.iter().filter_map(|step| Some((made_by(step)?, *step))).collect();
+        let made: Vec<(String, &Step)> = steps.iter().filter_map(|step| Some((made_by(step)?, *step))).collect();
         let names: BTreeSet<String> = made.iter().map(|(name, _)| name.clone()).collect();
         grounds.relations = &grounds.relations & &names;
         // A view comes after what it reads.
@@ -149,7 +151,7 @@ impl Goal {
     }
 
     /// The steps of `before` that must stay as they are.
-    fn pinned<'a>(&self, before: &'a FullScenario, after: &FullScenario, grounds: &Grounds) -> Vec<&'a FullStep> {
+    fn pinned<'a>(&self, before: &'a Scenario, after: &Scenario, grounds: &Grounds) -> Vec<&'a Step> {
         let steps = all_steps(&before.steps);
         // What lies between two damages may be the time that the replicas need to repair the first.
         let damages = all_steps(&after.steps)
@@ -159,20 +161,20 @@ impl Goal {
             damages.filter_map(|kept| steps.iter().position(|step| step.id() == kept.id())).collect();
         let repairs = |at: usize| damages.first().is_some_and(|first| *first < at) && damages.last() > Some(&at);
         let failed = steps.iter().position(|step| Some(step.id()) == self.line).unwrap_or(steps.len());
-        let is_pinned = |at: usize, step: &FullStep| match &step.action {
+        let is_pinned = |at: usize, step: &Step| match &step.action {
             _ if at >= failed => at == failed,
-            FullAction::Wait(_) | FullAction::Sleep(_) | FullAction::Measure(_) => {
+            Action::Wait(_) | Action::Sleep(_) | Action::Measure(_) => {
                 repairs(at) || grounds.needs_faults || grounds.may_lag()
             }
-            FullAction::Fault(_) | FullAction::Wear(_) | FullAction::Producers(_) => grounds.needs_faults,
-            FullAction::Load(load) => !grounds.is_monotone && grounds.relations.contains(&load.table),
-            FullAction::Sql(one) => {
+            Action::Fault(_) | Action::Wear(_) | Action::Producers(_) => grounds.needs_faults,
+            Action::Load(load) => !grounds.is_monotone && grounds.relations.contains(&load.table),
+            Action::Sql(one) => {
                 grounds.is_changed_by(&one.sql) || repairs(at) && kind(&one.sql).is_some_and(Kind::is_wait)
             }
-            FullAction::Repeat { steps, .. } => !words(steps).is_disjoint(&grounds.relations) && !grounds.is_monotone,
-            FullAction::Join(_) => !grounds.relations.is_empty() && !grounds.is_monotone,
-            FullAction::Produce(_) => !grounds.relations.is_empty() && !grounds.is_monotone,
-            FullAction::Check(_) | FullAction::Ending(_) => false,
+            Action::Repeat { steps, .. } => !words(steps).is_disjoint(&grounds.relations) && !grounds.is_monotone,
+            Action::Join(_) => !grounds.relations.is_empty() && !grounds.is_monotone,
+            Action::Produce(_) => !grounds.relations.is_empty() && !grounds.is_monotone,
+            Action::Check(_) | Action::Ending(_) => false,
         };
         steps.iter().enumerate().filter(|(at, step)| is_pinned(*at, step)).map(|(_, step)| *step).collect()
     }
@@ -219,7 +221,7 @@ pub fn without_claims(one: &Statement) -> Statement {
 }
 
 /// Whether a fault of `after` still needs one of the `lost` ends of `before`.
-fn needs_any(before: &FullScenario, after: &FullScenario, lost: &BTreeSet<u32>) -> bool {
+fn needs_any(before: &Scenario, after: &Scenario, lost: &BTreeSet<u32>) -> bool {
     let kept = all_steps(&after.steps).into_iter().map(|step| step.id());
     let kept: BTreeSet<u32> = kept.chain(after.rules.iter().map(|drawn| drawn.rule.line)).chain(lost.clone()).collect();
     let mut restored = before.clone();
@@ -229,12 +231,12 @@ fn needs_any(before: &FullScenario, after: &FullScenario, lost: &BTreeSet<u32>) 
 }
 
 /// Whether two steps do the same. How a client treats a lost answer does not matter here.
-fn is_same(one: &FullStep, other: &FullStep) -> bool {
+fn is_same(one: &Step, other: &Step) -> bool {
     match (&one.action, &other.action) {
-        (FullAction::Sql(one), FullAction::Sql(other)) => {
+        (Action::Sql(one), Action::Sql(other)) => {
             *one == Statement { unknown: one.unknown, within: one.within, client: one.client.clone(), ..other.clone() }
         }
-        (FullAction::Load(one), FullAction::Load(other)) => (one.rows, &one.file) == (other.rows, &other.file),
+        (Action::Load(one), Action::Load(other)) => (one.rows, &one.file) == (other.rows, &other.file),
         (one, other) => one == other,
     }
 }

@@ -21,21 +21,22 @@ mod tests;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-pub use super::released::shrink;
+pub use crate::compat::reduce::shrink;
 pub use finish::{Shrunk, Tally};
 pub use parts::Size;
 
 use self::goal::Goal;
 use self::search::{Attempt, Found, Search, Seen, Test};
-use super::kept::FullKept;
+use super::model::Kept;
 use super::trials::{Halt, Trials};
 use crate::oracle::{LIVENESS, NAMES};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::run::script::{self, Script};
+use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
-use crate::scenario::{self, Exempt, FullScenario};
+use crate::scenario::{self, Exempt};
 
 /// The schedules under which a plan is tried before it counts as not failing on this build.
 const STIRS: u64 = 4;
@@ -61,9 +62,9 @@ impl From<Halt> for Error {
 /// Shrinks the failure of `kept`, for about `time` at most, and writes the scenario to `file`. Its folder must exist.
 ///
 /// `source` is the scenario that the seed ran, if it is still there. After Ctrl-C the best scenario so far is written.
-pub(crate) fn shrink_full(
-    kept: &FullKept,
-    source: Option<&FullScenario>,
+pub(crate) fn shrink_kept(
+    kept: &Kept,
+    source: Option<&Scenario>,
     trials: &Trials,
     time: Duration,
     file: &Path,
@@ -87,21 +88,21 @@ pub(crate) fn shrink_full(
 
 /// Runs candidates in workers.
 struct Lab<'a> {
-    kept: &'a FullKept,
+    kept: &'a Kept,
     trials: &'a Trials,
     goal: Goal,
 }
 
 impl Lab<'_> {
     /// A scenario that has the failure on this build.
-    fn repeat(&self, source: Option<&FullScenario>) -> Result<Found, Error> {
+    fn repeat(&self, source: Option<&Scenario>) -> Result<Found, Error> {
         let plan = &self.kept.plan;
-        let (report, seen) = self.run(FullPlan { list_points: !plan.branches.is_empty(), ..plan.clone() }, None)?;
+        let (report, seen) = self.run(Plan { list_points: !plan.branches.is_empty(), ..plan.clone() }, None)?;
         let (seen, is_same_run) = match self.kept.confirm(&report) {
             Ok(()) => (seen, true),
             // Another build schedules differently.
             Err(message) => {
-                let stirred = (1..=STIRS).map(|more| FullPlan { stir: plan.stir + more, ..plan.clone() });
+                let stirred = (1..=STIRS).map(|more| Plan { stir: plan.stir + more, ..plan.clone() });
                 let found = self.trials.first(stirred, |plan| self.fails(plan, None))?;
                 let message = format!("{message}. Nor does that happen under {STIRS} other schedules");
                 (found.ok_or(Error::NotRepeated(message))?, false)
@@ -124,15 +125,15 @@ impl Lab<'_> {
         Ok(Found { seed: attempts[at].seed, scenario, seen })
     }
 
-    fn plan(&self, scenario: &FullScenario, seed: u64) -> FullPlan {
-        FullPlan::resolve_as(scenario, seed, self.goal.profile)
+    fn plan(&self, scenario: &Scenario, seed: u64) -> Plan {
+        Plan::resolve_as(scenario, seed, self.goal.profile)
     }
 
-    fn run(&self, plan: FullPlan, until: Option<Period>) -> Result<(SeedReport, Seen), Halt> {
+    fn run(&self, plan: Plan, until: Option<Period>) -> Result<(SeedReport, Seen), Halt> {
         let broken = |err: std::io::Error| Halt::Broken(format!("a temporary file cannot be used: {err}"));
         let folder = tempfile::tempdir().map_err(broken)?;
         let log = folder.path().join("script");
-        let report = self.trials.logged_full(self.kept.setup(plan, until), script::FILTER, &log)?;
+        let report = self.trials.run_logged(self.kept.setup(plan, until), script::FILTER, &log)?;
         let script = Script::read(&String::from_utf8_lossy(&std::fs::read(&log).map_err(broken)?));
         // A worker that died without a report has only left its script.
         let last_ms = script.sent.last().map_or(0, |sent| sent.at_us / 1000);
@@ -141,22 +142,22 @@ impl Lab<'_> {
         Ok((report, Seen { at_ms, script, faults }))
     }
 
-    fn fails(&self, plan: FullPlan, until: Option<Period>) -> Result<Option<Seen>, Halt> {
+    fn fails(&self, plan: Plan, until: Option<Period>) -> Result<Option<Seen>, Halt> {
         self.run(plan, until).map(|(report, seen)| self.goal.is_met(&report).then_some(seen))
     }
 
     /// Runs a scenario to its end: the findings of these oracles do not stop it.
-    fn run_without(&self, oracles: &[&str], scenario: &FullScenario, seed: u64) -> Result<SeedReport, Halt> {
+    fn run_without(&self, oracles: &[&str], scenario: &Scenario, seed: u64) -> Result<SeedReport, Halt> {
         let mut plan = self.plan(scenario, seed);
         let exempt = |oracle: &&str| Exempt { oracle: oracle.to_string(), reason: String::new() };
         plan.expect.exempt.extend(oracles.iter().map(exempt));
-        self.trials.one_full(self.kept.setup(plan, None))
+        self.trials.run_one(self.kept.setup(plan, None))
     }
 
     /// Checks the parts that the failing run did not reach: a fixed engine will reach them.
-    fn is_sound(&self, scenario: &FullScenario, seed: u64, seen: &Seen) -> Result<bool, Halt> {
-        let text = scenario::write::text_full(scenario).map_err(Halt::Broken)?;
-        if FullScenario::dry_run(&text, &scenario.name, &scenario.name, &scenario.directory).is_err() {
+    fn is_sound(&self, scenario: &Scenario, seed: u64, seen: &Seen) -> Result<bool, Halt> {
+        let text = scenario::write::to_toml(scenario).map_err(Halt::Broken)?;
+        if Scenario::dry_run(&text, &scenario.name, &scenario.name, &scenario.directory).is_err() {
             return Ok(false);
         }
         // Only a running workload finds out whether its table has the columns that it needs.
@@ -165,14 +166,14 @@ impl Lab<'_> {
     }
 
     /// The control run: without its faults the scenario meets its expectations, so the faults cause the failure.
-    fn passes_without_faults(&self, scenario: &FullScenario, seed: u64) -> Result<bool, Halt> {
+    fn passes_without_faults(&self, scenario: &Scenario, seed: u64) -> Result<bool, Halt> {
         let calm = passes::without_faults(scenario);
         let lines = crate::scenario::steps::all_steps(&calm.steps).into_iter().map(|step| step.id());
         let mut lines = lines.chain(calm.expect.holds.iter().map(|held| held.line));
         if self.goal.line.is_some_and(|failed| !lines.any(|line| line == failed)) {
             return Ok(false);
         }
-        let report = self.trials.one_full(self.kept.setup(self.plan(&calm, seed), None))?;
+        let report = self.trials.run_one(self.kept.setup(self.plan(&calm, seed), None))?;
         Ok(matches!(report.outcome, Outcome::Pass | Outcome::Vacuous))
     }
 }

@@ -9,12 +9,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::scenario::clients::names as client_names;
+use crate::scenario::fault::Profile;
+use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::properties::{End, Role};
-use crate::scenario::fault::{Fault, Profile};
+use crate::scenario::model::{Action, Scenario, Step, Workload, WorkloadKind};
 use crate::scenario::steps::{all_steps, each_step, fault_of, retain_steps};
-use crate::scenario::{FullAction, FullScenario, FullStep, FullWorkload, FullWorkloadKind, Statement, Until, Wait};
+use crate::scenario::{Statement, Until, Wait};
 use crate::statement::{facts, kind};
 use crate::text::counted;
 
@@ -29,14 +31,14 @@ pub struct Size {
 
 impl Size {
     /// The size of a plan. A load of a whole file counts as one statement.
-    pub(crate) fn of_full_plan(plan: &FullPlan) -> Size {
+    pub(crate) fn of_resolved(plan: &Plan) -> Size {
         let mut size = Size::of_steps(&plan.steps);
         for rule in &plan.rules {
             size.add(&rule.fault, rule.times);
         }
         let open = open_faults(&plan.steps, plan.rules.iter().map(|rule| &rule.fault));
         let ends = needed_ends(&plan.steps, &open);
-        let is_restart = |step: &&FullStep| matches!(step.action, FullAction::Fault(Fault::Restart(_)));
+        let is_restart = |step: &&Step| matches!(step.action, Action::Fault(Fault::Restart(_)));
         size.faults -= plan.steps.iter().filter(is_restart).filter(|step| ends.contains(&step.id())).count() as u64;
         size.faults += plan.faults.len() as u64;
         size.statements += plan.workloads.iter().map(|workload| workload.ops).sum::<u64>();
@@ -45,28 +47,24 @@ impl Size {
     }
 
     /// The size of a scenario at a seed.
-    pub(crate) fn of_scenario(scenario: &FullScenario, seed: u64, profile: Profile) -> Size {
-        Size::of_full_plan(&FullPlan::resolve_as(scenario, seed, profile))
+    pub(crate) fn of_scenario(scenario: &Scenario, seed: u64, profile: Profile) -> Size {
+        Size::of_resolved(&Plan::resolve_as(scenario, seed, profile))
     }
 
-    fn of_steps(steps: &[FullStep]) -> Size {
+    fn of_steps(steps: &[Step]) -> Size {
         let mut size = Size::default();
         for step in steps {
             match &step.action {
-                FullAction::Sql(_) | FullAction::Check(_) | FullAction::Produce(_) | FullAction::Ending(_) => {
-                    size.statements += 1
-                }
-                FullAction::Load(load) => {
-                    size.statements += load.rows.map_or(1, |rows| rows.div_ceil(load.batch.max(1)))
-                }
-                FullAction::Fault(fault) => size.add(fault, 1),
-                FullAction::Wear(_) | FullAction::Producers(_) => size.faults += 1,
-                FullAction::Repeat { times, steps } => {
+                Action::Sql(_) | Action::Check(_) | Action::Produce(_) | Action::Ending(_) => size.statements += 1,
+                Action::Load(load) => size.statements += load.rows.map_or(1, |rows| rows.div_ceil(load.batch.max(1))),
+                Action::Fault(fault) => size.add(fault, 1),
+                Action::Wear(_) | Action::Producers(_) => size.faults += 1,
+                Action::Repeat { times, steps } => {
                     let once = Size::of_steps(steps);
                     size.faults += once.faults * u64::from(*times);
                     size.statements += once.statements * u64::from(*times);
                 }
-                FullAction::Join(_) | FullAction::Wait(_) | FullAction::Sleep(_) | FullAction::Measure(_) => {}
+                Action::Join(_) | Action::Wait(_) | Action::Sleep(_) | Action::Measure(_) => {}
             }
         }
         size
@@ -88,14 +86,14 @@ impl fmt::Display for Size {
 }
 
 /// The first line that no step, rule or `holds` query has. All lines after it are free too.
-pub fn free_line(scenario: &FullScenario) -> u32 {
+pub fn free_line(scenario: &Scenario) -> u32 {
     let steps = all_steps(&scenario.steps).into_iter().map(|step| step.id());
     let rules = scenario.rules.iter().map(|drawn| drawn.rule.line);
     steps.chain(rules).chain(scenario.expect.holds.iter().map(|held| held.line)).max().unwrap_or(0) + 1
 }
 
 /// The faults of all steps and rules.
-pub fn faults(scenario: &FullScenario) -> Vec<&Fault> {
+pub fn faults(scenario: &Scenario) -> Vec<&Fault> {
     let steps = all_steps(&scenario.steps).into_iter().filter_map(fault_of);
     steps.chain(scenario.rules.iter().map(|drawn| &drawn.rule.fault)).collect()
 }
@@ -106,13 +104,13 @@ fn is_ended_by(fault: &Fault, end: &Fault) -> bool {
 }
 
 /// The faults that need an end, each with its position among all steps. That of a rule is 0.
-fn open_faults<'a>(steps: &'a [FullStep], rules: impl Iterator<Item = &'a Fault>) -> Vec<(usize, &'a Fault)> {
+fn open_faults<'a>(steps: &'a [Step], rules: impl Iterator<Item = &'a Fault>) -> Vec<(usize, &'a Fault)> {
     let steps = all_steps(steps).into_iter().enumerate().filter_map(|(at, step)| Some((at + 1, fault_of(step)?)));
     steps.chain(rules.map(|fault| (0, fault))).filter(|(_, fault)| fault.properties().awaits.is_some()).collect()
 }
 
 /// The lines of the steps that end one of the `open` faults.
-fn needed_ends(steps: &[FullStep], open: &[(usize, &Fault)]) -> BTreeSet<u32> {
+fn needed_ends(steps: &[Step], open: &[(usize, &Fault)]) -> BTreeSet<u32> {
     let steps = all_steps(steps);
     let mut needed = BTreeSet::new();
     for (at, fault) in open {
@@ -129,7 +127,7 @@ fn needed_ends(steps: &[FullStep], open: &[(usize, &Fault)]) -> BTreeSet<u32> {
 }
 
 /// The lines of the steps and rules that end a fault of the scenario.
-pub fn ends(scenario: &FullScenario) -> BTreeSet<u32> {
+pub fn ends(scenario: &Scenario) -> BTreeSet<u32> {
     let open = open_faults(&scenario.steps, scenario.rules.iter().map(|drawn| &drawn.rule.fault));
     let mut ends = needed_ends(&scenario.steps, &open);
     let rules = scenario.rules.iter().map(|drawn| &drawn.rule);
@@ -139,8 +137,8 @@ pub fn ends(scenario: &FullScenario) -> BTreeSet<u32> {
 }
 
 /// The name of the table, view, index, pin or column that a step creates.
-pub fn made_by(step: &FullStep) -> Option<String> {
-    let FullAction::Sql(Statement { sql, error: None, .. }) = &step.action else { return None };
+pub fn made_by(step: &Step) -> Option<String> {
+    let Action::Sql(Statement { sql, error: None, .. }) = &step.action else { return None };
     if kind(sql)?.is_write() {
         return None;
     }
@@ -158,20 +156,20 @@ pub fn words(part: &impl Serialize) -> BTreeSet<String> {
 }
 
 /// The tables and views that a workload needs are among these words.
-pub fn workload_words(workload: &FullWorkload) -> BTreeSet<String> {
+pub fn workload_words(workload: &Workload) -> BTreeSet<String> {
     match &workload.kind {
-        FullWorkloadKind::Nexmark => ["person", "auction", "bid"].map(String::from).into(),
+        WorkloadKind::Nexmark => ["person", "auction", "bid"].map(String::from).into(),
         kind => words(kind),
     }
 }
 
 /// Renames nodes (`n2`) or regions (`flights/1`) in all faults, waits, rules and clients.
-pub fn rename(scenario: &mut FullScenario, new: &impl Fn(&str) -> Option<String>) {
+pub fn rename(scenario: &mut Scenario, new: &impl Fn(&str) -> Option<String>) {
     each_step(&mut scenario.steps, &mut |step| match &mut step.action {
-        FullAction::Fault(fault) => reword(fault, new),
-        FullAction::Wear(wear) => reword(wear, new),
-        FullAction::Wait(wait) => reword(wait, new),
-        FullAction::Sql(statement) => reword(&mut statement.node, new),
+        Action::Fault(fault) => reword(fault, new),
+        Action::Wear(wear) => reword(wear, new),
+        Action::Wait(wait) => reword(wait, new),
+        Action::Sql(statement) => reword(&mut statement.node, new),
         _ => {}
     });
     for drawn in &mut scenario.rules {
@@ -202,8 +200,8 @@ fn each_text(value: &mut Value, change: &mut impl FnMut(&mut String)) {
 }
 
 /// Removes from `after`, an edit of `before`, what cannot stay without the parts that the edit removed.
-pub fn remove_orphans(before: &FullScenario, after: &mut FullScenario) {
-    let made = |scenario: &FullScenario| -> BTreeSet<String> {
+pub fn remove_orphans(before: &Scenario, after: &mut Scenario) {
+    let made = |scenario: &Scenario| -> BTreeSet<String> {
         all_steps(&scenario.steps).into_iter().filter_map(made_by).collect()
     };
     let (made_before, mut gone) = (made(before), BTreeSet::new());
@@ -214,7 +212,7 @@ pub fn remove_orphans(before: &FullScenario, after: &mut FullScenario) {
             break;
         }
         gone = missing;
-        let is_repeat = |step: &FullStep| matches!(step.action, FullAction::Repeat { .. });
+        let is_repeat = |step: &Step| matches!(step.action, Action::Repeat { .. });
         retain_steps(&mut after.steps, &|step| is_repeat(step) || words(&step.action).is_disjoint(&gone));
         after.rules.retain(|drawn| words(&(&drawn.rule.on, &drawn.rule.each, &drawn.rule.fault)).is_disjoint(&gone));
         after.workloads.retain(|workload| workload_words(workload).is_disjoint(&gone));
@@ -230,9 +228,9 @@ pub fn remove_orphans(before: &FullScenario, after: &mut FullScenario) {
     let started: BTreeSet<String> = all_steps(&after.steps).into_iter().filter_map(started_by).cloned().collect();
     let rules: BTreeSet<&String> = after.rules.iter().map(|drawn| &drawn.rule.name).collect();
     retain_steps(&mut after.steps, &|step| match &step.action {
-        FullAction::Join(name) => started.contains(name),
-        FullAction::Wait(Wait { until: Until::Fired(rule), .. }) => rules.contains(rule),
-        FullAction::Fault(_) => !idle_ends.contains(&step.id()),
+        Action::Join(name) => started.contains(name),
+        Action::Wait(Wait { until: Until::Fired(rule), .. }) => rules.contains(rule),
+        Action::Fault(_) => !idle_ends.contains(&step.id()),
         _ => true,
     });
 
@@ -241,10 +239,10 @@ pub fn remove_orphans(before: &FullScenario, after: &mut FullScenario) {
 }
 
 /// The name under which a step goes on beside the later ones.
-fn started_by(step: &FullStep) -> Option<&String> {
+fn started_by(step: &Step) -> Option<&String> {
     match &step.action {
-        FullAction::Sql(statement) => statement.start.as_ref(),
-        FullAction::Load(load) => load.start.as_ref(),
+        Action::Sql(statement) => statement.start.as_ref(),
+        Action::Load(load) => load.start.as_ref(),
         _ => None,
     }
 }

@@ -2,12 +2,14 @@
 
 use crate::outcome::injected::{InjectedFault, Point, Source};
 use crate::outcome::report::SeedReport;
-use crate::plan::{At, FullPlan};
+use crate::plan::At;
+use crate::plan::model::Plan;
+use crate::scenario::Trigger;
 use crate::scenario::condition::Condition;
-use crate::scenario::{DrawnRule, FullScenario, Trigger};
+use crate::scenario::model::{DrawnRule, Scenario};
 
 /// Moves the timed rules that stand for the branches of `plan` to their points. `report` is of a run that listed its points.
-pub fn tie_to_points(scenario: &mut FullScenario, plan: &FullPlan, report: &SeedReport) {
+pub fn tie_to_points(scenario: &mut Scenario, plan: &Plan, report: &SeedReport) {
     for injected in &report.faults {
         let Source::Branch(number) = injected.source else { continue };
         let Some(At::Point(at)) = plan.branches.get(number - 1).map(|branch| branch.at) else { continue };

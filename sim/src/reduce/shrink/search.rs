@@ -11,8 +11,9 @@ use crate::hash::Hash128;
 use crate::outcome::injected::InjectedFault;
 use crate::reduce::trials::Halt;
 use crate::run::script::Script;
+use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
-use crate::scenario::{FullScenario, write};
+use crate::scenario::write;
 
 /// Other schedules that are tried to learn how often the best scenario fails.
 const SAMPLES: usize = 4;
@@ -44,7 +45,7 @@ pub struct Seen {
 #[derive(Clone, Debug)]
 pub struct Found {
     /// The scenario.
-    pub scenario: FullScenario,
+    pub scenario: Scenario,
     /// The seed at which it fails.
     pub seed: u64,
     /// How it failed.
@@ -55,7 +56,7 @@ pub struct Found {
 #[derive(Clone, Copy, Debug)]
 pub struct Attempt<'a> {
     /// What is run.
-    pub scenario: &'a FullScenario,
+    pub scenario: &'a Scenario,
     /// The schedule.
     pub seed: u64,
     /// The virtual time at which it counts as passed.
@@ -96,7 +97,7 @@ pub struct Search<'a> {
 impl<'a> Search<'a> {
     /// A search that starts from `best`.
     pub fn new(best: Found, goal: &'a Goal, test: &'a dyn Test) -> Search<'a> {
-        let visited = write::text_full(&best.scenario).iter().map(|text| Hash128::of(text.as_bytes())).collect();
+        let visited = write::to_toml(&best.scenario).iter().map(|text| Hash128::of(text.as_bytes())).collect();
         let seeds = (1..=4 * SAMPLES as u64).collect();
         Search {
             best,
@@ -137,7 +138,7 @@ impl<'a> Search<'a> {
     fn apply(&mut self, pass: &str, mut edits: VecDeque<Edit>) -> Result<(), Halt> {
         while !edits.is_empty() {
             let made = edits.iter().enumerate().filter_map(|(at, edit)| Some((at, self.candidate(edit)?)));
-            let candidates: Vec<(usize, (FullScenario, u128))> = made.take(self.test.width().max(1)).collect();
+            let candidates: Vec<(usize, (Scenario, u128))> = made.take(self.test.width().max(1)).collect();
             let Some((last, _)) = candidates.last() else { break };
             let (mut attempts, mut origins) = (Vec::new(), Vec::new());
             for (at, (scenario, hash)) in &candidates {
@@ -178,7 +179,7 @@ impl<'a> Search<'a> {
     }
 
     /// The best scenario after `edit`, with the hash of its text. None if it is not worth a run.
-    fn candidate(&self, edit: &Edit) -> Option<(FullScenario, u128)> {
+    fn candidate(&self, edit: &Edit) -> Option<(Scenario, u128)> {
         let before = &self.best.scenario;
         let mut after = before.clone();
         edit(&mut after, &self.best);
@@ -186,10 +187,10 @@ impl<'a> Search<'a> {
             return None;
         }
         remove_orphans(before, &mut after);
-        let text = write::text_full(&after).ok()?;
+        let text = write::to_toml(&after).ok()?;
         let hash = Hash128::of(text.as_bytes());
         let is_new = !self.visited.contains(&hash) && !self.untried(hash).is_empty();
-        let is_valid = || FullScenario::parse(&text, &after.name, &after.name, &after.directory).is_ok();
+        let is_valid = || Scenario::parse(&text, &after.name, &after.name, &after.directory).is_ok();
         (is_new && self.goal.allows(before, &after) && is_valid()).then_some((after, hash))
     }
 

@@ -9,13 +9,14 @@ use super::search::{Attempt, Found, Search, Seen, Test};
 use crate::outcome::Outcome;
 use crate::outcome::injected::{Anchor, InjectedFault, Source};
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::reduce::trials::Halt;
 use crate::run::script::Sent;
 use crate::scenario::fault::Profile;
 use crate::scenario::folders::relative;
+use crate::scenario::model::{Action, Scenario};
 use crate::scenario::steps::all_steps;
-use crate::scenario::{FullAction, FullScenario, write};
+use crate::scenario::write;
 
 /// Fails if `fails` says so of the text and the seed. A statement takes 10 ms, and every rule and storm injects.
 struct Fake<F> {
@@ -28,7 +29,7 @@ impl<F: Fn(&str, u64) -> bool> Test for Fake<F> {
     fn first(&self, attempts: &[Attempt<'_>]) -> Result<Option<(usize, Seen)>, Halt> {
         for (at, Attempt { scenario, seed, .. }) in attempts.iter().enumerate() {
             self.runs_left.set(self.runs_left.get().checked_sub(1).ok_or(Halt::Interrupted)?);
-            if (self.fails)(&write::text_full(scenario).unwrap(), *seed) {
+            if (self.fails)(&write::to_toml(scenario).unwrap(), *seed) {
                 return Ok(Some((at, seen(scenario, *seed))));
             }
         }
@@ -40,11 +41,11 @@ impl<F: Fn(&str, u64) -> bool> Test for Fake<F> {
     }
 }
 
-fn seen(scenario: &FullScenario, seed: u64) -> Seen {
+fn seen(scenario: &Scenario, seed: u64) -> Seen {
     let (mut seen, mut now) = (Seen::default(), 0);
     for step in all_steps(&scenario.steps) {
         seen.script.begun.insert(step.id(), now);
-        now += if let FullAction::Sleep(period) = step.action { period.ms * 1000 } else { 10_000 };
+        now += if let Action::Sleep(period) = step.action { period.ms * 1000 } else { 10_000 };
         seen.script.done.insert(step.id(), now);
     }
     for workload in &scenario.workloads {
@@ -55,7 +56,7 @@ fn seen(scenario: &FullScenario, seed: u64) -> Seen {
             refused: false,
         }));
     }
-    let plan = FullPlan::resolve(scenario, seed);
+    let plan = Plan::resolve(scenario, seed);
     let rules = plan.rules.iter().map(|rule| (Source::Rule(rule.name.clone()), rule.after.unwrap_or_default()));
     let storms = plan.faults.iter().map(|planned| (Source::Storm(planned.name.clone()), planned.at));
     let injected = rules.chain(storms).map(|(source, at)| {
@@ -68,9 +69,9 @@ fn seen(scenario: &FullScenario, seed: u64) -> Seen {
     Seen { at_ms: 60_000, faults: injected.collect(), ..seen }
 }
 
-fn scenario(body: &str) -> FullScenario {
+fn scenario(body: &str) -> Scenario {
     let text = format!("# Goal.\ntitle = \"x\"\n{body}");
-    FullScenario::parse(&text, "x.toml", "x", Path::new(".")).unwrap_or_else(|problems| panic!("{problems}"))
+    Scenario::parse(&text, "x.toml", "x", Path::new(".")).unwrap_or_else(|problems| panic!("{problems}"))
 }
 
 fn finding() -> Goal {
@@ -81,17 +82,17 @@ fn failed_at(line: u32, message: &str) -> SeedReport {
     SeedReport::failed(Outcome::Safety, format!("safety: line {line} of x"), format!("line {line}: {message}"))
 }
 
-fn search(start: &FullScenario, goal: &Goal, fake: &Fake<impl Fn(&str, u64) -> bool>) -> (Found, Result<(), Halt>) {
+fn search(start: &Scenario, goal: &Goal, fake: &Fake<impl Fn(&str, u64) -> bool>) -> (Found, Result<(), Halt>) {
     let mut search = Search::new(Found { scenario: start.clone(), seed: 9, seen: seen(start, 9) }, goal, fake);
     let ended = search.run();
     (search.best, ended)
 }
 
-fn shrunk(start: &FullScenario, goal: &Goal, fails: impl Fn(&str) -> bool) -> String {
+fn shrunk(start: &Scenario, goal: &Goal, fails: impl Fn(&str) -> bool) -> String {
     let fake = Fake { fails: |text: &str, _| fails(text), width: 1, runs_left: Cell::new(2_000) };
     let (best, ended) = search(start, goal, &fake);
     assert_eq!(ended, Ok(()));
-    write::text_full(&best.scenario).unwrap()
+    write::to_toml(&best.scenario).unwrap()
 }
 
 const LARGE: &str = r#"
@@ -200,7 +201,7 @@ fn the_result_is_the_same_for_any_number_of_jobs_though_the_failure_depends_on_t
 fn a_small_scenario_keeps_what_makes_it_fail_under_most_schedules() {
     let fails = |text: &str, seed: u64| text.contains("77") && (text.contains("write_window") || seed == 9);
     let (best, _) = search(&scenario(LARGE), &finding(), &Fake { fails, width: 1, runs_left: Cell::new(2_000) });
-    assert!(write::text_full(&best.scenario).unwrap().contains("options = { write_window = 1 }"));
+    assert!(write::to_toml(&best.scenario).unwrap().contains("options = { write_window = 1 }"));
 }
 
 #[test]
@@ -226,7 +227,7 @@ fn an_interrupted_search_has_its_best_result() {
     let fake = Fake { fails: |text: &str, _| text.contains("77"), width: 1, runs_left: Cell::new(4) };
     let (best, ended) = search(&scenario(LARGE), &finding(), &fake);
     assert_eq!(ended, Err(Halt::Interrupted));
-    let text = write::text_full(&best.scenario).unwrap();
+    let text = write::to_toml(&best.scenario).unwrap();
     assert!(text.contains("77") && !text.contains("[[storm]]"), "{text}");
 }
 

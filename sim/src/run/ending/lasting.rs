@@ -11,12 +11,13 @@ use crate::outcome::Outcome;
 use crate::outcome::account::Skip;
 use crate::outcome::cause::Cause;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::run::hub::now;
 use crate::run::inject::Outage;
 use crate::run::steps::Failed;
+use crate::scenario::Until;
 use crate::scenario::clients::STEPS;
-use crate::scenario::{FullAction, FullStep, Until};
+use crate::scenario::model::{Action, Step};
 use crate::statement::{Kind, facts};
 
 impl Finale {
@@ -114,7 +115,7 @@ impl Finale {
         // The caller is polled at each event, and madsim keeps a timer for each poll of a `Sleep`.
         drop(madsim::task::spawn(madsim::time::sleep(Duration::from_secs(2))).await);
         watch.refresh(self);
-        let is_asleep = self.hub.state().step.as_ref().is_some_and(|step| matches!(step.action, FullAction::Sleep(_)));
+        let is_asleep = self.hub.state().step.as_ref().is_some_and(|step| matches!(step.action, Action::Sleep(_)));
         if std::mem::replace(seen, self.position()) != *seen || is_asleep {
             watch.since = now();
         }
@@ -122,7 +123,7 @@ impl Finale {
 
     /// The running step, and a count that grows while fills or workloads advance.
     fn position(&self) -> (Option<u32>, u64) {
-        let step = self.hub.state().step.as_ref().map(FullStep::id);
+        let step = self.hub.state().step.as_ref().map(Step::id);
         let advances: u64 = self.hub.state().availability().advances.values().sum();
         (step, advances + if step.is_none() { self.hub.answers() } else { 0 })
     }
@@ -132,7 +133,7 @@ impl Finale {
     }
 
     /// Fails if the running step, which has timed out, needs only majorities, and each region has one.
-    pub(in crate::run) async fn check_late_step(&self, plan: &FullPlan) -> Result<(), Failed> {
+    pub(in crate::run) async fn check_late_step(&self, plan: &Plan) -> Result<(), Failed> {
         let watch = Watch::new(self);
         let step = self.hub.state().step.clone();
         let Some(step) = step.filter(|step| self.is_all_owed(&watch) && self.needs_only_majorities(plan, step)) else {
@@ -143,7 +144,7 @@ impl Finale {
         Err(self.broken("a step does not advance", &watch, watch.owed.bound, stuck).await)
     }
 
-    fn needs_only_majorities(&self, plan: &FullPlan, step: &FullStep) -> bool {
+    fn needs_only_majorities(&self, plan: &Plan, step: &Step) -> bool {
         // A written step may rely on the timing that its author planned.
         let signature = Cause::Step(step.id()).signature(Outcome::Liveness, &plan.scenario);
         let report = SeedReport::failed(Outcome::Liveness, signature, "");
@@ -155,7 +156,7 @@ impl Finale {
             settings.is_none_or(|client| client.beside.is_none() && client.protocol.is_none())
         };
         match &step.action {
-            FullAction::Sql(one) => {
+            Action::Sql(one) => {
                 let has_pause = self.hub.state().views().iter().any(|(_, view)| view.is_paused);
                 let needs_no_node = facts(&one.sql).is_some_and(|facts| match facts.kind {
                     Kind::WaitForFill | Kind::Flush => !has_pause,
@@ -164,8 +165,8 @@ impl Finale {
                 });
                 needs_no_node && one.node.is_none() && is_free(&one.client)
             }
-            FullAction::Load(load) => is_free(&load.client),
-            FullAction::Wait(wait) => matches!(wait.until, Until::Ready(_) | Until::Leader(_)),
+            Action::Load(load) => is_free(&load.client),
+            Action::Wait(wait) => matches!(wait.until, Until::Ready(_) | Until::Leader(_)),
             _ => false,
         }
     }

@@ -33,9 +33,9 @@ use crate::oracle::{LIVENESS, PROGRESS};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Skip};
 use crate::outcome::cause::Cause;
-use crate::plan::FullPlan;
-use crate::scenario::FullStep;
+use crate::plan::model::Plan;
 use crate::scenario::ending::{self, Ending};
+use crate::scenario::model::Step;
 
 /// The timeout of a request that needs no disk.
 const ASK: Duration = Duration::from_secs(5);
@@ -83,7 +83,7 @@ impl Finale {
     }
 
     /// Runs the steps that keep the scenario's faults. The calm follows.
-    pub(super) async fn before_calm(&self, plan: &FullPlan) -> Result<(), Failed> {
+    pub(super) async fn before_calm(&self, plan: &Plan) -> Result<(), Failed> {
         // A row would change what the scenario's own queries return.
         let writes = plan.expect.result.is_empty() && plan.expect.holds.is_empty();
         for (step, part) in ending::steps(&plan.steps).into_iter().filter(|(_, part)| part.is_before_calm()) {
@@ -107,7 +107,7 @@ impl Finale {
     }
 
     /// Runs all other steps. The cluster has converged and has passed the scenario's checks.
-    pub(super) async fn after_checks(&self, plan: &FullPlan) -> Result<(), Failed> {
+    pub(super) async fn after_checks(&self, plan: &Plan) -> Result<(), Failed> {
         let mut steps = ending::steps(&plan.steps);
         steps.retain(|(_, part)| !part.is_before_calm());
 
@@ -286,7 +286,7 @@ impl Finale {
         Ok(())
     }
 
-    fn begin(&self, step: &FullStep, part: Ending) {
+    fn begin(&self, step: &Step, part: Ending) {
         script::begun(step.id());
         self.turn.set((part, 0));
         self.hub.note("step", &format!("the ending {part} of {} begins", step.line));
@@ -305,7 +305,7 @@ impl Finale {
         }
     }
 
-    fn end(&self, step: &FullStep, part: Ending, ended: Ran) -> Result<(), Failed> {
+    fn end(&self, step: &Step, part: Ending, ended: Ran) -> Result<(), Failed> {
         let demand = step.demand().expect("an ending is a demand");
         let ran = ended.inspect_err(|_| self.hub.conclude(&demand, false)).map_err(|failed| match failed.cause {
             Cause::Oracle(..) => failed,

@@ -9,9 +9,9 @@ use super::impact::Impact;
 use super::outline::{Item, Outline, of_statement};
 use super::record::{Fired, Record};
 use super::snapshot::rounds;
-use crate::plan::FullPlan;
-use crate::scenario::FullWorkloadKind;
-use crate::scenario::fault::Fault;
+use crate::plan::model::Plan;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::WorkloadKind;
 use crate::scenario::progress::{FillDetail, Progress};
 use crate::scenario::steps::{all_steps, fault_of};
 
@@ -36,14 +36,14 @@ pub(super) fn guessed(sql: &str, start: Option<String>, may_fail: bool) -> Optio
 }
 
 /// Whether the snapshot of format 1 has rows and keys: no table is written while any fill runs.
-pub(super) fn is_exact(plan: &FullPlan, outline: &Outline<'_>) -> bool {
+pub(super) fn is_exact(plan: &Plan, outline: &Outline<'_>) -> bool {
     let resizes = |item: &Item<'_>| matches!(item, Item::Fault(Fault::Option(options)) if options.keys().any(|name| name.starts_with("fill_")));
     let mut of_rules = outline.rules.iter().flat_map(|(_, items)| items);
     let mut races = of_rules.any(|item| resizes(item) || matches!(item, Item::Write(_)));
     races |= plan
         .workloads
         .iter()
-        .any(|workload| !matches!(workload.kind, FullWorkloadKind::Check { .. } | FullWorkloadKind::Script { .. }));
+        .any(|workload| !matches!(workload.kind, WorkloadKind::Check { .. } | WorkloadKind::Script { .. }));
 
     let mut filling: BTreeSet<&String> = BTreeSet::new();
     let mut writing: BTreeSet<&str> = BTreeSet::new();

@@ -2,7 +2,7 @@
 
 use engine::options::Options;
 
-use crate::scenario::fault::Fault;
+use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::properties::{Outage, Properties, Role};
 use crate::scenario::period::Period;
 use crate::scenario::target::{Region, Regions, Target};

@@ -12,8 +12,8 @@ use super::outline::{Fixed, Outline, Rounds};
 use super::record::{Fired, Record};
 use super::snapshot::{region, rounds};
 use crate::run::hub::Ending;
-use crate::scenario::Rule;
-use crate::scenario::fault::Fault;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::Rule;
 use crate::scenario::progress::{FillDetail, Progress};
 use crate::text::counted;
 

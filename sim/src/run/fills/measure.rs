@@ -8,7 +8,7 @@ use super::impact::{Impact, disrupts};
 use super::record::{Fired, Record};
 use super::{Subject, snapshot};
 use crate::outcome::observed::Resumed;
-use crate::scenario::fault::Fault;
+use crate::scenario::fault::model::Fault;
 use crate::text::printable_line;
 
 impl Record<'_> {

@@ -39,10 +39,11 @@ pub(super) use self::snapshot::snapshot;
 use super::hub;
 use crate::oracle::model::{Frontier, Model};
 use crate::oracle::{EPOCH_ATTEMPTS, is_shown};
-use crate::plan::FullPlan;
-use crate::scenario::fault::Fault;
+use crate::plan::model::Plan;
+use crate::scenario::Trigger;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::Rule;
 use crate::scenario::target::Region;
-use crate::scenario::{Rule, Trigger};
 
 /// One fill from one source region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -174,7 +175,7 @@ pub(super) struct Moved {
 
 impl Journal {
     /// A journal, if the plan has a use for one.
-    pub fn of(plan: &FullPlan) -> Option<Journal> {
+    pub fn of(plan: &Plan) -> Option<Journal> {
         let is_claimed = plan.expect.happened.iter().any(|claim| claim.needs_journal());
         (is_claimed || has_snapshot(plan)).then(|| Journal {
             options: plan.cluster.options.base.clone(),
@@ -614,7 +615,7 @@ impl Fill {
     }
 }
 
-fn has_snapshot(plan: &FullPlan) -> bool {
+fn has_snapshot(plan: &Plan) -> bool {
     plan.expect.fills.is_some() || plan.rules.iter().any(|rule| matches!(rule.on, Trigger::Fill(_)))
 }
 

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use engine::sql::{Statement, WaitFor};
 
-use crate::plan::FullPlan;
-use crate::scenario::fault::Fault;
+use crate::plan::model::Plan;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::{Action, Rule, Step, WorkloadKind};
 use crate::scenario::rule_sql::statements;
-use crate::scenario::{FullAction, FullStep, FullWorkloadKind, Rule, Trigger, Unknown, Until};
+use crate::scenario::{Trigger, Unknown, Until};
 use crate::statement::{Facts, Kind, parse, parse_on_storage};
 
 pub(super) struct Outline<'a> {
@@ -76,7 +77,7 @@ pub(super) struct Fixed<'a> {
 }
 
 impl<'a> Outline<'a> {
-    pub fn of(plan: &'a FullPlan, read: Read) -> Outline<'a> {
+    pub fn of(plan: &'a Plan, read: Read) -> Outline<'a> {
         let mut steps = Vec::new();
         follow(&plan.steps, read, &mut steps);
         let free = plan.workloads.iter().filter(|workload| !plan.rules.iter().any(|rule| rule.starts(&workload.name)));
@@ -187,38 +188,38 @@ impl Item<'_> {
 }
 
 /// The first table whose rows the rule changes, itself or through a workload.
-pub(super) fn first_written(plan: &FullPlan, rule: &Rule) -> Option<String> {
+pub(super) fn first_written(plan: &Plan, rule: &Rule) -> Option<String> {
     of_rule(plan, rule, of_statement).iter().find_map(Item::table).map(str::to_string)
 }
 
-fn follow<'a>(steps: &'a [FullStep], read: Read, items: &mut Vec<Item<'a>>) {
+fn follow<'a>(steps: &'a [Step], read: Read, items: &mut Vec<Item<'a>>) {
     for step in steps {
         match &step.action {
-            FullAction::Sql(step) => {
+            Action::Sql(step) => {
                 let may_fail = step.unknown == Unknown::Ignore || step.answers().iter().any(|one| one.error.is_some());
                 items.extend(read(&step.sql, step.start.clone(), may_fail));
             }
-            FullAction::Load(load) => items.push(Item::Write(Write {
+            Action::Load(load) => items.push(Item::Write(Write {
                 table: load.table.clone(),
                 start: load.start.clone(),
                 may_fail: load.unknown == Unknown::Ignore,
                 ..Write::default()
             })),
-            FullAction::Join(name) => items.push(Item::Join(name)),
-            FullAction::Wait(wait) => match &wait.until {
+            Action::Join(name) => items.push(Item::Join(name)),
+            Action::Wait(wait) => match &wait.until {
                 Until::Ready(name) => items.push(Item::Wait { name: name.clone(), may_fail: false }),
                 Until::Fired(rule) => items.push(Item::Fired(rule)),
                 _ => {}
             },
             // Twice, because its end comes before its start.
-            FullAction::Repeat { times, steps } => (0..(*times).min(2)).for_each(|_| follow(steps, read, items)),
-            FullAction::Fault(fault) => items.push(Item::Fault(fault)),
+            Action::Repeat { times, steps } => (0..(*times).min(2)).for_each(|_| follow(steps, read, items)),
+            Action::Fault(fault) => items.push(Item::Fault(fault)),
             _ => {}
         }
     }
 }
 
-fn of_rule<'a>(plan: &FullPlan, rule: &'a Rule, read: Read) -> Vec<Item<'a>> {
+fn of_rule<'a>(plan: &Plan, rule: &'a Rule, read: Read) -> Vec<Item<'a>> {
     match (plan.workloads.iter().find(|workload| rule.starts(&workload.name)), &rule.fault) {
         (Some(workload), _) => of_workload(&workload.kind),
         (None, Fault::Sql(sql)) => statements(sql).iter().filter_map(|sql| read(sql, None, false)).collect(),
@@ -226,25 +227,23 @@ fn of_rule<'a>(plan: &FullPlan, rule: &'a Rule, read: Read) -> Vec<Item<'a>> {
     }
 }
 
-fn of_workload<'a>(kind: &FullWorkloadKind) -> Vec<Item<'a>> {
+fn of_workload<'a>(kind: &WorkloadKind) -> Vec<Item<'a>> {
     let scripted = kind.scripted_writes();
     let tables = match kind {
-        FullWorkloadKind::Mutate { table, .. }
-        | FullWorkloadKind::Increment { table, .. }
-        | FullWorkloadKind::Transfer { table, .. }
-        | FullWorkloadKind::Metrics { table }
-        | FullWorkloadKind::Produce { table, .. } => vec![table.as_str()],
-        FullWorkloadKind::Nexmark => vec!["person", "auction", "bid"],
-        FullWorkloadKind::Check { .. } | FullWorkloadKind::Script { .. } => {
-            scripted.iter().map(String::as_str).collect()
-        }
-        FullWorkloadKind::Ddl { .. } => Vec::new(),
+        WorkloadKind::Mutate { table, .. }
+        | WorkloadKind::Increment { table, .. }
+        | WorkloadKind::Transfer { table, .. }
+        | WorkloadKind::Metrics { table }
+        | WorkloadKind::Produce { table, .. } => vec![table.as_str()],
+        WorkloadKind::Nexmark => vec!["person", "auction", "bid"],
+        WorkloadKind::Check { .. } | WorkloadKind::Script { .. } => scripted.iter().map(String::as_str).collect(),
+        WorkloadKind::Ddl { .. } => Vec::new(),
     };
     tables.into_iter().map(|table| Item::Write(Write { table: table.to_string(), ..Write::default() })).collect()
 }
 
 /// The views that a step gives a successor.
-pub(super) fn replaced_views(plan: &FullPlan) -> BTreeSet<String> {
+pub(super) fn replaced_views(plan: &Plan) -> BTreeSet<String> {
     let fills = |read: Read| {
         let steps = Outline::of(plan, read).steps.into_iter();
         Vec::from_iter(steps.filter_map(|item| if let Item::Fill(name) = item { Some(name) } else { None }))
@@ -307,8 +306,8 @@ mod tests {
             expect = {{ holds = ["SELECT 1"] }}"#,
             steps.join(", ")
         );
-        let scenario = crate::scenario::FullScenario::parse(&text, "x.toml", "x", std::path::Path::new("."));
-        let plan = FullPlan::resolve(&scenario.unwrap_or_else(|err| panic!("{err}")), 1);
+        let scenario = crate::scenario::model::Scenario::parse(&text, "x.toml", "x", std::path::Path::new("."));
+        let plan = Plan::resolve(&scenario.unwrap_or_else(|err| panic!("{err}")), 1);
         Outline::of(&plan, of_statement).fixed("v", &BTreeSet::from(["t"]), &|_| true).rounds
     }
 

@@ -12,16 +12,17 @@ use super::{Fill, FillId, Interruption, Journal, Subject};
 use crate::oracle::evidence::value_text;
 use crate::oracle::model::Model;
 use crate::oracle::rows_routed_to;
-use crate::plan::FullPlan;
-use crate::scenario::fault::Fault;
+use crate::plan::model::Plan;
+use crate::scenario::Trigger;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::Rule;
 use crate::scenario::progress::Progress;
 use crate::scenario::target::{Region, Regions, Target};
-use crate::scenario::{Rule, Trigger};
 use crate::text::{counted, printable_line};
 
 pub(super) struct Record<'a> {
     pub model: &'a Model,
-    pub plan: &'a FullPlan,
+    pub plan: &'a Plan,
     pub journal: &'a Journal,
     pub id: FillId,
     pub fill: &'a Fill,

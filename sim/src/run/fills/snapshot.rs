@@ -13,10 +13,11 @@ use crate::oracle::model::Model;
 use crate::oracle::rows_routed_to;
 use crate::outcome::injected::{self, InjectedFault};
 use crate::outcome::observed::Resumed;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::run::hub::{Ending, State};
+use crate::scenario::Trigger;
+use crate::scenario::model::{Rule, WorkloadKind};
 use crate::scenario::progress::Progress;
-use crate::scenario::{FullWorkloadKind, Rule, Trigger};
 use crate::text::{counted, printable_line};
 
 /// What the journal says at the end of a run.
@@ -36,12 +37,7 @@ pub(in crate::run) struct Snapshot {
 }
 
 /// Closes the journal, and gives its resumes to the claims. Only a run that `is_whole` can have lines.
-pub(in crate::run) fn snapshot(
-    state: &mut State,
-    plan: &FullPlan,
-    faults: &[InjectedFault],
-    is_whole: bool,
-) -> Snapshot {
+pub(in crate::run) fn snapshot(state: &mut State, plan: &Plan, faults: &[InjectedFault], is_whole: bool) -> Snapshot {
     let mut snapshot = Snapshot::default();
     let Some(mut journal) = state.journal.take() else { return snapshot };
     if is_whole && has_snapshot(plan) {
@@ -73,7 +69,7 @@ pub(in crate::run) fn snapshot(
 }
 
 impl Snapshot {
-    fn write(&mut self, state: &mut State, plan: &FullPlan, journal: &mut Journal) {
+    fn write(&mut self, state: &mut State, plan: &Plan, journal: &mut Journal) {
         let outline = Outline::of(plan, of_statement);
         let guessed = Outline::of(plan, former::guessed);
         let was_exact = former::is_exact(plan, &outline);
@@ -93,7 +89,7 @@ impl Snapshot {
             let name = journal.name(of_object[0]);
             let title = format!("{kind} {}", printable_line(name));
             // The schedule decides which fills of a `ddl` workload begin. A run from stores has no model of their rows.
-            let has_churn = plan.workloads.iter().any(|workload| matches!(workload.kind, FullWorkloadKind::Ddl { .. }));
+            let has_churn = plan.workloads.iter().any(|workload| matches!(workload.kind, WorkloadKind::Ddl { .. }));
             let is_listed = !has_churn || outline.creates(name) || ending == Ending::Wrong;
             let has_rows = state.knows_history();
 

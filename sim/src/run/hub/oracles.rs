@@ -25,7 +25,7 @@ use crate::oracle::statements::Statements;
 use crate::oracle::{
     Contents, Context, FillOracle, LivenessOracle, Notice, Oracle, RaftOracle, ReplicaOracle, Violation,
 };
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 
 /// For this long after the faults, a view must reach the newest rows of its feeders. Afterwards it must reach the rows
 /// that were there at the first check.
@@ -53,7 +53,7 @@ pub(super) struct Checkers {
 }
 
 impl Checkers {
-    pub(super) fn new(plan: &FullPlan) -> Checkers {
+    pub(super) fn new(plan: &Plan) -> Checkers {
         // A built-in workload checks its own results. The reference checks those of a script.
         let built_in = plan.workloads.iter().filter(|workload| workload.kind.script().is_none());
         let workloads = built_in.map(|workload| workload.name.clone()).collect();

@@ -10,7 +10,7 @@ use engine::protocol::cluster::NodeState;
 use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 
 use super::{It, State};
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::scenario::target::{Region, Regions};
 
 /// The tables, replicas and leaders of the cluster.
@@ -31,7 +31,7 @@ pub(super) struct Places {
 }
 
 impl Places {
-    pub(super) fn new(plan: &FullPlan) -> Places {
+    pub(super) fn new(plan: &Plan) -> Places {
         let of_meta = |node| (ReplicaId(node), (RegionId::META, NodeId(node)));
         let spares = plan.spares();
         let founders = (1..=u64::from(plan.cluster.nodes)).filter(|node| !spares.contains(&NodeId(*node)));

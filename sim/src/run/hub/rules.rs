@@ -9,17 +9,18 @@ use engine::types::{NodeId, RegionId};
 
 use super::{Hub, State};
 use crate::net::Frame;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::run::fills::Moved;
 use crate::scenario::condition::Condition;
 use crate::scenario::durable::Seen;
-use crate::scenario::fault::Fault;
-use crate::scenario::{Each, Rule, Trigger};
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::Rule;
+use crate::scenario::{Each, Trigger};
 use crate::text::counted;
 
 /// A rule that has fired, with the fault to inject.
 #[derive(Clone, Debug)]
-pub struct Strike {
+pub(crate) struct Firing {
     /// Which rule, for reports.
     pub rule: String,
     /// The delay before the injection.
@@ -45,8 +46,8 @@ pub struct It {
     pub region: Option<RegionId>,
 }
 
-/// Injects a fault before the code that caused the event continues.
-pub type Executor = Arc<dyn Fn(Strike) + Send + Sync>;
+/// Receives the rules that fire.
+pub(crate) type FiringHandler = Arc<dyn Fn(Firing) + Send + Sync>;
 
 /// Looks up the name of a table by its id.
 type TableNames<'a> = &'a dyn Fn(u32) -> Option<String>;
@@ -60,7 +61,7 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    pub(super) fn new(plan: &FullPlan) -> Rules {
+    pub(super) fn new(plan: &Plan) -> Rules {
         let armed = plan.rules.iter().map(|rule| Armed { rule: rule.clone(), met: BTreeMap::new(), struck: 0 });
         let waits = plan.awaited().into_iter().map(|condition| (condition.clone(), 0));
         let names = plan.workloads.iter().map(|workload| workload.name.clone());
@@ -113,7 +114,7 @@ impl State {
     }
 
     /// Gives an event to the journal of fills, and fires the rules whose `progress` it completes.
-    pub(super) fn follow_fills(&mut self, node: NodeId, event: &Event, table: TableNames) -> Vec<Strike> {
+    pub(super) fn follow_fills(&mut self, node: NodeId, event: &Event, table: TableNames) -> Vec<Firing> {
         let Some(mut journal) = self.journal.take() else { return Vec::new() };
         let mut strikes = Vec::new();
         // The leaders that these strikes kill. A further fault waits for their successors.
@@ -149,7 +150,7 @@ impl State {
         strikes
     }
 
-    pub(super) fn step(&mut self, node: NodeId, seen: &Seen) -> Vec<Strike> {
+    pub(super) fn step(&mut self, node: NodeId, seen: &Seen) -> Vec<Firing> {
         let region = seen.replica.and_then(|replica| self.places.replicas.get(&replica)).map(|(region, _)| *region);
         self.meet(node, region, |trigger, table| match trigger {
             Trigger::Durable(durable) => durable.matches(node, seen, region, table),
@@ -157,7 +158,7 @@ impl State {
         })
     }
 
-    pub(super) fn sending(&mut self, frame: &Frame) -> Vec<Strike> {
+    pub(super) fn sending(&mut self, frame: &Frame) -> Vec<Firing> {
         self.meet(frame.from, None, |trigger, _| match trigger {
             Trigger::Sending(sending) => sending.matches(frame),
             _ => false,
@@ -170,10 +171,10 @@ impl State {
         node: NodeId,
         region: Option<RegionId>,
         is_met: impl Fn(&Trigger, TableNames) -> bool,
-    ) -> Vec<Strike> {
+    ) -> Vec<Firing> {
         let table = |id: u32| self.places.tables.get(&id).cloned();
         let met = self.rules.armed.iter_mut().filter(|armed| is_met(&armed.rule.on, &table));
-        let mut strikes: Vec<Strike> = met.filter_map(|armed| armed.count(node, region, &table)).collect();
+        let mut strikes: Vec<Firing> = met.filter_map(|armed| armed.count(node, region, &table)).collect();
         for strike in &mut strikes {
             strike.seen = self.hit(strike.it);
         }
@@ -205,7 +206,7 @@ impl State {
     }
 
     /// Takes back a firing whose victim was already dead. The rule's next event counts instead.
-    pub fn missed(&mut self, strike: &Strike) {
+    pub(crate) fn take_back(&mut self, strike: &Firing) {
         if let (Some(journal), Some(source)) = (&mut self.journal, strike.it.region) {
             journal.missed(source, &strike.rule);
         }
@@ -242,7 +243,7 @@ impl State {
 }
 
 impl Armed {
-    pub(super) fn hear(&mut self, node: NodeId, event: &dyn AnyEvent, table: TableNames) -> Option<Strike> {
+    pub(super) fn hear(&mut self, node: NodeId, event: &dyn AnyEvent, table: TableNames) -> Option<Firing> {
         match &self.rule.on {
             Trigger::Event(condition) if condition.matches_any(node, event, table, None) => {
                 self.count(node, event.region(), table)
@@ -252,7 +253,7 @@ impl Armed {
     }
 
     /// Counts one occurrence of the rule's trigger.
-    fn count(&mut self, node: NodeId, region: Option<RegionId>, table: TableNames) -> Option<Strike> {
+    fn count(&mut self, node: NodeId, region: Option<RegionId>, table: TableNames) -> Option<Firing> {
         let it = It { node: Some(node), region };
         let by = match &self.rule.each {
             None => It::default(),
@@ -272,6 +273,6 @@ impl Armed {
         self.struck += 1;
         let after = self.rule.after.map_or(Duration::ZERO, |after| after.duration());
         let Rule { name, at_once, fault, .. } = &self.rule;
-        Some(Strike { rule: name.clone(), after, at_once: *at_once, fault: fault.clone(), it, by, seen: None })
+        Some(Firing { rule: name.clone(), after, at_once: *at_once, fault: fault.clone(), it, by, seen: None })
     }
 }

@@ -8,7 +8,7 @@ use engine::catalog::TableDef;
 use super::State;
 use crate::oracle::{Violation, meaning};
 use crate::outcome::report::{Exempted, Failure};
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::scenario::fault::Profile;
 
 pub(super) struct Verdict {
@@ -22,7 +22,7 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
-    pub(super) fn new(plan: &FullPlan) -> Verdict {
+    pub(super) fn new(plan: &Plan) -> Verdict {
         let excused = |reason: &str| Exempted { reason: reason.to_string(), ..Exempted::default() };
         let exempted = plan.expect.exempt.iter().map(|one| (one.oracle.clone(), excused(&one.reason))).collect();
         Verdict { failure: None, exempted, beyond_repair: plan.profile == Profile::Unbounded, positions: None }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Injector;
 use crate::disk::{RuleId, SimDisk};
 use crate::outcome::report::Effect as Did;
-use crate::plan::PlannedFault;
-use crate::scenario::fault::Fault;
+use crate::plan::model::PlannedFault;
+use crate::scenario::fault::model::Fault;
 use crate::text::counted;
 
 /// All injections of one step, one rule, or one kind of a storm's faults.

@@ -5,7 +5,8 @@ use engine::types::NodeId;
 use super::{Injection, Injector, It, Reach, Source};
 use crate::oracle::LIVENESS;
 use crate::run::cluster::Still;
-use crate::scenario::fault::{Direction, Fault};
+use crate::scenario::fault::Direction;
+use crate::scenario::fault::model::Fault;
 
 /// How a node of a minority is broken.
 #[derive(Clone, Copy, Debug)]

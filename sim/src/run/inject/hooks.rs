@@ -17,9 +17,10 @@ use super::{History, Injection, Injector, rule_label};
 use crate::disk::{Class, Fate, Moment, Op, Site};
 use crate::net::{Frame, FrameFate};
 use crate::run::cluster::{CLIENTS, is_client};
-use crate::run::hub::{Hub, It, Strike};
+use crate::run::hub::{Firing, Hub, It};
 use crate::scenario::durable::Seen;
-use crate::scenario::fault::{Death, Fault};
+use crate::scenario::fault::Death;
+use crate::scenario::fault::model::Fault;
 
 /// Receives the engine's events, and passes them to the history, the hub and the branches, in this order.
 pub struct Listener {
@@ -52,7 +53,7 @@ pub(super) struct Doomed {
 
 enum Killer {
     Aims(Vec<Aim>),
-    Rule(Box<Strike>),
+    Rule(Box<Firing>),
     /// With the branch's label.
     Branch(String),
 }
@@ -129,7 +130,7 @@ impl Injector {
             if watches_sends { injector.at_send(frame) } else { injector.fate(frame) }
         })));
         let injector = self.clone();
-        self.hub.strike_at_once_by(Some(Arc::new(move |fired| injector.fire_and_halt(fired))));
+        self.hub.set_executor(Some(Arc::new(move |fired| injector.fire_and_halt(fired))));
         if needs_points || self.hub.waits_for_durable_steps() {
             self.cluster.ids().into_iter().for_each(|node| self.watch(node));
         }
@@ -178,7 +179,7 @@ impl Injector {
             Killer::Aims(aims) => aims.into_iter().for_each(|aim| self.aim(node, Aim { met: aim.nth - 1, ..aim })),
             Killer::Rule(fired) => {
                 self.record(|record| record.hit &= record.victims.len() > 1);
-                self.hub.state().missed(&fired);
+                self.hub.state().take_back(&fired);
             }
             Killer::Branch(_) => {}
         }
@@ -215,7 +216,7 @@ impl Injector {
             dead.push(node);
         }
         if let Some(seen) = Seen::of(site) {
-            for fired in self.hub.durable(node, &seen) {
+            for fired in self.hub.fired_by_step(node, &seen) {
                 dead.extend(self.fire(fired));
             }
             let region = seen.replica.and_then(|replica| self.hub.state().region_of(replica));
@@ -227,7 +228,7 @@ impl Injector {
     /// Decides the fate of a frame, and asks to be called again when the frame has left.
     fn at_send(&self, frame: &Frame) -> FrameFate {
         if !is_client(frame.from) {
-            self.hub.sending(frame).into_iter().for_each(|fired| self.fire_and_halt(fired));
+            self.hub.fired_by_frame(frame).into_iter().for_each(|fired| self.fire_and_halt(fired));
             let when = if frame.sent { "after" } else { "before" };
             let side = if frame.answer { "answer" } else { "request" };
             self.pass_point(frame.from, None, format_args!("{when} sending {} {side}", frame.kind.name()));
@@ -242,15 +243,15 @@ impl Injector {
     }
 
     /// Injects a rule's crash or power loss at once and returns the victims. Any other fault goes to the rules' task.
-    fn fire(&self, fired: Strike) -> Vec<NodeId> {
+    fn fire(&self, fired: Firing) -> Vec<NodeId> {
         let (Fault::PowerLoss(death) | Fault::Crash(death), true) = (&fired.fault, fired.after.is_zero()) else {
-            self.hub.carry_out(fired);
+            self.hub.enqueue(fired);
             return Vec::new();
         };
         let killer = || Killer::Rule(Box::new(fired.clone()));
         let Some(nodes) = self.inject_death(&Injection::of_rule(&fired), death, killer) else { return Vec::new() };
         if nodes.is_empty() {
-            self.hub.state().missed(&fired);
+            self.hub.state().take_back(&fired);
         } else {
             self.hub.state().story.fault(&fired.rule, fired.fault.to_string(), fired.seen);
         }
@@ -258,7 +259,7 @@ impl Injector {
     }
 
     /// As [`Injector::fire`]. The victims neither write nor send anything from this moment on.
-    fn fire_and_halt(&self, fired: Strike) {
+    fn fire_and_halt(&self, fired: Firing) {
         let power = fired.fault.properties().cuts_power();
         self.fire(fired).into_iter().for_each(|node| self.cluster.halt(node, power));
     }

@@ -39,13 +39,13 @@ use tokio::sync::mpsc;
 
 use super::branch::Branches;
 use super::clients::Clients;
-use super::hub::{Hub, It, Strike};
+use super::hub::{Firing, Hub, It};
 use super::steps::Failed;
 use crate::outcome::injected::{InjectedFault, Source};
 use crate::outcome::report::Effect as Did;
-use crate::plan::PlannedFault;
+use crate::plan::model::PlannedFault;
 use crate::run::cluster::{Cluster, Still};
-use crate::scenario::fault::Fault;
+use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::properties::{End, Role};
 use accounts::Account;
 use disks::Reach;
@@ -138,7 +138,7 @@ impl Injection {
         Injection::new(Source::Step(line), "step", step_label(line), fault, It::default())
     }
 
-    fn of_rule(fired: &Strike) -> Injection {
+    fn of_rule(fired: &Firing) -> Injection {
         Injection::new(Source::Rule(fired.rule.clone()), &fired.rule, rule_label(&fired.rule), &fired.fault, fired.it)
     }
 
@@ -280,7 +280,7 @@ impl Injector {
         self.cluster.tap().clear();
         self.cluster.cpus().calm();
         self.cluster.kafka().into_iter().for_each(|kafka| kafka.calm());
-        self.hub.strike_at_once_by(None);
+        self.hub.set_executor(None);
     }
 
     /// As [`Injector::calm`], but the nodes in `down` are not started.

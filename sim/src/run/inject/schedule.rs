@@ -6,9 +6,9 @@ use engine::types::NodeId;
 use tokio::sync::mpsc;
 
 use super::{Injected, Injection, Injector};
-use crate::plan::PlannedFault;
-use crate::run::hub::{Strike, now};
-use crate::scenario::fault::Fault;
+use crate::plan::model::PlannedFault;
+use crate::run::hub::{Firing, now};
+use crate::scenario::fault::model::Fault;
 use crate::scenario::target::{Regions, Target};
 
 impl Injector {
@@ -22,13 +22,13 @@ impl Injector {
     }
 
     /// Injects the fault of each rule that fires, in a task of its own.
-    pub async fn serve_rules(self, mut fired: mpsc::UnboundedReceiver<Strike>) {
+    pub async fn serve_rules(self, mut fired: mpsc::UnboundedReceiver<Firing>) {
         while let Some(fired) = fired.recv().await {
             madsim::task::spawn(self.clone().inject_fired(fired));
         }
     }
 
-    async fn inject_fired(self, fired: Strike) {
+    async fn inject_fired(self, fired: Firing) {
         if !fired.after.is_zero() {
             madsim::time::sleep(fired.after).await;
         }
@@ -40,7 +40,7 @@ impl Injector {
         }
         if fired.fault.is_a_death() && !self.has_killed(&injection.label) {
             self.history.take_back_hit(&injection.source);
-            self.hub.state().missed(&fired);
+            self.hub.state().take_back(&fired);
         } else {
             self.hub.state().story.fault(&fired.rule, fired.fault.to_string(), fired.seen);
         }

@@ -7,7 +7,7 @@ use crate::outcome::account::{Demand, Kind, Need, Skip};
 use crate::outcome::cause::Cause;
 use crate::outcome::full::{FailedCheck, FullReport};
 use crate::outcome::report::{Effect, Failure};
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::run::hub::State;
 use crate::run::inject::{rule_label, step_label};
 use crate::run::steps::Failed;
@@ -17,7 +17,7 @@ impl Run {
     /// Gives the report its account and its outcome. `too_late` has the rules that fired after their fill had ended.
     pub(super) fn decide(
         &self,
-        plan: &FullPlan,
+        plan: &Plan,
         mut report: FullReport,
         ended: Ended,
         too_late: Vec<(String, String)>,
@@ -77,7 +77,7 @@ impl Run {
 }
 
 /// An oracle's finding comes first. Next comes a failed expectation, or a timeout that is not exempt.
-fn take_failure(plan: &FullPlan, state: &State, report: &mut FullReport, ended: Ended) {
+fn take_failure(plan: &Plan, state: &State, report: &mut FullReport, ended: Ended) {
     if let Some((failure, signature)) = state.failure() {
         report.outcome = Outcome::Safety;
         report.signature = signature.clone();
@@ -98,7 +98,7 @@ fn take_failure(plan: &FullPlan, state: &State, report: &mut FullReport, ended: 
 }
 
 /// Reports each claim of `happened`. One that is beyond its upper bound fails the run.
-fn settle_claims(plan: &FullPlan, parts: &Parts, state: &mut State, report: FullReport) -> FullReport {
+fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: FullReport) -> FullReport {
     let regions_of = |table: &str| {
         let of_table = state.model.tables().filter(|known| known.name == table).last();
         of_table.map_or(1, |table| table.regions.len() as u32)
@@ -130,7 +130,7 @@ fn settle_claims(plan: &FullPlan, parts: &Parts, state: &mut State, report: Full
 }
 
 /// Each rule must have fired in time, and each fault must have had an effect.
-fn settle_faults(plan: &FullPlan, parts: &Parts, state: &mut State, too_late: Vec<(String, String)>) {
+fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(String, String)>) {
     // The injector counts effects by label.
     let mut labels = Vec::new();
     for rule in &plan.rules {

@@ -5,10 +5,10 @@ use engine::frontend::Output;
 use super::{Client, PATIENCE, unfit, wrong};
 use crate::outcome::account::{Demand, Kind, Skip};
 use crate::outcome::cause::CHECK_FAILED;
-use crate::plan::FullPlannedWorkload;
+use crate::plan::model::PlannedWorkload;
 use crate::run::clients::{Clients, as_text};
 use crate::run::steps::Failed;
-use crate::scenario::FullWorkloadKind;
+use crate::scenario::model::WorkloadKind;
 use crate::scenario::period::Period;
 
 /// Runs the query `ops` times, once its tables and views are ready.
@@ -35,8 +35,8 @@ pub(super) async fn run(client: Client, query: &str, staleness: Option<Period>, 
 }
 
 /// Runs the query of a `check` once more, after its clients have ended. A step may have dropped what it reads.
-pub(in crate::run) async fn ask_again(clients: &Clients, workload: &FullPlannedWorkload) -> Result<(), Failed> {
-    let FullWorkloadKind::Check { query, .. } = &workload.kind else { return Ok(()) };
+pub(in crate::run) async fn ask_again(clients: &Clients, workload: &PlannedWorkload) -> Result<(), Failed> {
+    let WorkloadKind::Check { query, .. } = &workload.kind else { return Ok(()) };
     let demand = Demand::new(Kind::Workload, &workload.name);
     let client = format!("{} again", workload.name);
     let Ok(Output::Rows { batches, .. }) = clients.execute(&client, query, PATIENCE).await else {

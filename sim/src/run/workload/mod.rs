@@ -34,9 +34,10 @@ use crate::oracle::{ClientOracle, Violation};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Kind, Skip};
 use crate::outcome::cause::Cause;
-use crate::plan::FullPlannedWorkload;
+use crate::plan::model::PlannedWorkload;
 use crate::run::steps::{Beside, Failed, failed, has_timed_out};
-use crate::scenario::{FullWorkloadKind, Mix};
+use crate::scenario::Mix;
+use crate::scenario::model::WorkloadKind;
 
 /// A statement that is not answered within this time ends the run.
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -45,7 +46,7 @@ const PATIENCE: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(50);
 
 /// Runs all clients of `workload` to their end. `before` counts the clients of the earlier workloads.
-pub async fn run(clients: Clients, workload: FullPlannedWorkload, before: u64, beside: &Beside) -> Result<(), Failed> {
+pub async fn run(clients: Clients, workload: PlannedWorkload, before: u64, beside: &Beside) -> Result<(), Failed> {
     if workload.kind.script().is_some() {
         beside.until_set_up().await;
     }
@@ -81,11 +82,11 @@ pub async fn run(clients: Clients, workload: FullPlannedWorkload, before: u64, b
 
     match &workload.kind {
         // It has not seen the loaded rows.
-        FullWorkloadKind::Check { .. } if !beside.is_set_up() => {
+        WorkloadKind::Check { .. } if !beside.is_set_up() => {
             beside.until_set_up().await;
             ask_again(&clients, &workload).await
         }
-        FullWorkloadKind::Ddl { table } => ddl::end(&clients, &workload.name, table).await,
+        WorkloadKind::Ddl { table } => ddl::end(&clients, &workload.name, table).await,
         _ => Ok(()),
     }
 }
@@ -123,21 +124,17 @@ struct Client {
 }
 
 impl Client {
-    async fn run(self, kind: FullWorkloadKind, ops: u64) -> Result<(), Failed> {
+    async fn run(self, kind: WorkloadKind, ops: u64) -> Result<(), Failed> {
         match kind {
-            FullWorkloadKind::Mutate { table, mix, staleness } => mutate::run(self, &table, mix, staleness, ops).await,
-            FullWorkloadKind::Increment { table, column, rows } => {
-                increment::run(self, &table, &column, rows, ops).await
-            }
-            FullWorkloadKind::Transfer { table, mix, staleness } => {
-                transfer::run(self, &table, mix, staleness, ops).await
-            }
-            FullWorkloadKind::Produce { table, mix } => produce::run(self, &table, mix, ops).await,
-            FullWorkloadKind::Nexmark => nexmark::run(self, ops).await,
-            FullWorkloadKind::Metrics { table } => metrics::run(self, &table, ops).await,
-            FullWorkloadKind::Ddl { table } => ddl::run(self, &table, ops).await,
-            FullWorkloadKind::Check { query, staleness } => check::run(self, &query, staleness, ops).await,
-            FullWorkloadKind::Script { sql, staleness } => script::run(self, &sql, staleness, ops).await,
+            WorkloadKind::Mutate { table, mix, staleness } => mutate::run(self, &table, mix, staleness, ops).await,
+            WorkloadKind::Increment { table, column, rows } => increment::run(self, &table, &column, rows, ops).await,
+            WorkloadKind::Transfer { table, mix, staleness } => transfer::run(self, &table, mix, staleness, ops).await,
+            WorkloadKind::Produce { table, mix } => produce::run(self, &table, mix, ops).await,
+            WorkloadKind::Nexmark => nexmark::run(self, ops).await,
+            WorkloadKind::Metrics { table } => metrics::run(self, &table, ops).await,
+            WorkloadKind::Ddl { table } => ddl::run(self, &table, ops).await,
+            WorkloadKind::Check { query, staleness } => check::run(self, &query, staleness, ops).await,
+            WorkloadKind::Script { sql, staleness } => script::run(self, &sql, staleness, ops).await,
         }
     }
 

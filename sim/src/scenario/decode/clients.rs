@@ -3,12 +3,13 @@
 use toml::Table;
 
 use super::{Decoder, Node, with};
+use crate::scenario::Mix;
 use crate::scenario::clients::{loads, names};
 use crate::scenario::dry_run::Task;
 use crate::scenario::language::WORKLOADS;
+use crate::scenario::model::{Step, Workload, WorkloadKind};
 use crate::scenario::position::among;
 use crate::scenario::target::Target;
-use crate::scenario::{FullStep, FullWorkload, FullWorkloadKind, Mix};
 
 /// The keys that only some kinds of workload take: the key, whether they need it, and those kinds.
 const OF_KINDS: &[(&str, bool, &[&str])] = &[
@@ -21,7 +22,7 @@ const OF_KINDS: &[(&str, bool, &[&str])] = &[
 ];
 
 impl Decoder<'_> {
-    pub(super) fn workload(&mut self, raw: &Node, number: usize) -> Option<FullWorkload> {
+    pub(super) fn workload(&mut self, raw: &Node, number: usize) -> Option<Workload> {
         let name = self.unique("workload", raw, number);
         let kind: &str = &match (raw.has("kind"), raw.has("sql")) {
             (true, false) => raw.get::<String>("kind")?,
@@ -85,8 +86,8 @@ impl Decoder<'_> {
         self.build(raw, with(fields, "kind", kind))
     }
 
-    pub(super) fn clients(&mut self, clients: &[Node], steps: &[FullStep], workloads: &[FullWorkload]) {
-        use FullWorkloadKind::{Ddl, Metrics, Nexmark, Produce};
+    pub(super) fn clients(&mut self, clients: &[Node], steps: &[Step], workloads: &[Workload]) {
+        use WorkloadKind::{Ddl, Metrics, Nexmark, Produce};
         // A step or a workload with a mistake is missing, and so is its client.
         let names = self.source.is_right().then(|| names(steps, workloads));
         for raw in clients {

@@ -3,8 +3,9 @@
 use toml::{Table, Value};
 
 use super::{Decoder, Node, ONLY_IN_A_RULE, Shape, with};
-use crate::scenario::Storm;
-use crate::scenario::fault::{Fault, StormKind, check_ends, check_spare};
+use crate::scenario::fault::model::{Fault, StormKind};
+use crate::scenario::fault::{check_ends, check_spare};
+use crate::scenario::model::Storm;
 use crate::scenario::period::Period;
 use crate::scenario::target::{Region, Regions};
 

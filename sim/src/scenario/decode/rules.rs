@@ -5,12 +5,14 @@ use toml::Value;
 use super::{Decoder, Node};
 use crate::scenario::condition::{Condition, Test};
 use crate::scenario::durable::Durable;
-use crate::scenario::fault::{Fault, verb_names};
+use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::verb_names;
+use crate::scenario::model::{Action, DrawnRule, Rule};
 use crate::scenario::period::Period;
 use crate::scenario::position::among;
 use crate::scenario::sending::Sending;
 use crate::scenario::target::Target;
-use crate::scenario::{DrawnRule, Each, FullAction, Rule, Trigger};
+use crate::scenario::{Each, Trigger};
 
 impl Decoder<'_> {
     pub(super) fn rule(&mut self, raw: &Node, number: usize) -> Option<DrawnRule> {
@@ -53,8 +55,8 @@ impl Decoder<'_> {
         let action = self.action(step);
         self.in_rule = false;
         match action? {
-            FullAction::Fault(fault) => Some(fault),
-            FullAction::Sql(statement) => Some(Fault::Sql(statement.sql)),
+            Action::Fault(fault) => Some(fault),
+            Action::Sql(statement) => Some(Fault::Sql(statement.sql)),
             _ => {
                 let verbs = verb_names().join(", ");
                 self.refuse(step.span(), format!("expected `sql` or a fault ({verbs}): a rule cannot have other steps"))

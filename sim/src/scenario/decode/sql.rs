@@ -5,9 +5,10 @@ use std::ops::Range;
 use super::{Decoder, Node, copy, relative};
 use crate::scenario::dry_run::Task;
 use crate::scenario::folders::data_file;
+use crate::scenario::model::{Action, Step};
 use crate::scenario::position::{beside, opening};
 use crate::scenario::script::{Parameter, Script};
-use crate::scenario::{FullAction, FullStep, SCENARIO_BYTES_MAX, Statement, data, read_text, sql_text};
+use crate::scenario::{SCENARIO_BYTES_MAX, Statement, data, read_text, sql_text};
 use crate::statement::{Kind, kind, parse};
 use crate::text::near;
 
@@ -29,7 +30,7 @@ impl Sql {
 
 impl Decoder<'_> {
     /// A step for each statement of the scenario's `sql`.
-    pub(super) fn sql_steps(&mut self, parts: &[Node]) -> Vec<FullStep> {
+    pub(super) fn sql_steps(&mut self, parts: &[Node]) -> Vec<Step> {
         let mut steps = Vec::new();
         for part in parts {
             let found = self.steps_of(part, None);
@@ -46,14 +47,14 @@ impl Decoder<'_> {
     }
 
     /// A step for each statement in the `sql` of `step`.
-    pub(super) fn many_statements(&mut self, step: &Node, sql: &Node) -> Option<Vec<FullStep>> {
+    pub(super) fn many_statements(&mut self, step: &Node, sql: &Node) -> Option<Vec<Step>> {
         self.verb(step)?;
         if step.has("start") {
             return self.refuse(step.at("start"), "`start` needs one statement that is written in its step");
         }
         let steps = self.steps_of(sql, Some(step));
         self.has_wrong_sql |= steps.is_none();
-        let is_one = matches!(steps.as_deref()?, [FullStep { action: FullAction::Sql(_), .. }]);
+        let is_one = matches!(steps.as_deref()?, [Step { action: Action::Sql(_), .. }]);
         match ["rows", "returns", "error", "one_of"].into_iter().find(|key| step.has(key) && !is_one) {
             Some(key) => self.refuse(step.at(key), format!("`{key}` needs one statement; give that one its own step")),
             None => steps,
@@ -61,7 +62,7 @@ impl Decoder<'_> {
     }
 
     /// The keys of `step` apply to each statement.
-    fn steps_of(&mut self, part: &Node, step: Option<&Node>) -> Option<Vec<FullStep>> {
+    fn steps_of(&mut self, part: &Node, step: Option<&Node>) -> Option<Vec<Step>> {
         let sql = self.sql(part)?;
         if is_dump(&sql.text) {
             let message = "this is output of pg_dump, and dumps are not read. \"From a PostgreSQL dump\" in engine/docs/sql.md lists the edits";
@@ -74,7 +75,7 @@ impl Decoder<'_> {
         };
         let of_span = |span: Range<usize>| {
             let statement = part.excerpt(sql.at(span.start), &sql.text[span]);
-            Some(FullStep {
+            Some(Step {
                 line: self.source.place(statement.span().start, &self.sql_files),
                 action: self.action_of(&statement, step)?,
             })
@@ -82,15 +83,15 @@ impl Decoder<'_> {
         Some(statements.into_iter().filter_map(of_span).collect())
     }
 
-    fn action_of(&mut self, sql: &Node, step: Option<&Node>) -> Option<FullAction> {
+    fn action_of(&mut self, sql: &Node, step: Option<&Node>) -> Option<Action> {
         if !copy::is_copy(sql.text()) {
             if let Some(step) = step {
-                return self.statement(step, sql).map(FullAction::Sql);
+                return self.statement(step, sql).map(Action::Sql);
             }
             self.parse_sql(sql, &[]);
             let statement = Statement { sql: sql.text().to_string(), unknown: self.unknown, ..Statement::default() };
             self.tasks.push((sql.span(), Task::Sql(statement.clone())));
-            return Some(FullAction::Sql(statement));
+            return Some(Action::Sql(statement));
         }
 
         let unknown = step.filter(|step| step.has("unknown")).and_then(|step| step.get("unknown"));
@@ -103,7 +104,7 @@ impl Decoder<'_> {
         let file = relative(&load.file).and_then(|file| data::inspect(self.directory, file, load.dialect.format));
         self.source.take(sql.span(), file)?;
         self.tasks.push((sql.span(), Task::Load(load.clone())));
-        Some(FullAction::Load(load))
+        Some(Action::Load(load))
     }
 
     /// Checks the script of a workload, and returns its text.

@@ -6,23 +6,25 @@ use super::{Decoder, Node, with};
 use crate::scenario::answer::Answer;
 use crate::scenario::dry_run::Task;
 use crate::scenario::language::step::verbs_with;
+use crate::scenario::model::{Action, Step};
 use crate::scenario::position::{among, one_of};
 use crate::scenario::synonyms::meant;
-use crate::scenario::{FullAction, FullStep, Statement, Unknown, Until, Wait, rule_sql};
+use crate::scenario::{Statement, Unknown, Until, Wait, rule_sql};
 
 /// Up to so many tasks, a dry run replays the steps of a `repeat` twice. Nested ones would double without end.
 const REPLAYED_TWICE_MAX: usize = 10_000;
 
 impl Decoder<'_> {
     /// The steps must join what they start, and nothing else. `hint` ends the error for a missing join.
-    pub(super) fn steps(&mut self, raw: &[Node], hint: &str) -> Vec<FullStep> {
+    pub(super) fn steps(&mut self, raw: &[Node], hint: &str) -> Vec<Step> {
         let before = std::mem::take(&mut self.started);
         let mut steps = Vec::new();
         for step in raw {
             match step.child("sql").filter(|sql| self.is_many(step, sql)) {
                 Some(sql) => steps.extend(self.many_statements(step, sql).into_iter().flatten()),
-                None => steps
-                    .extend(self.action(step).map(|action| FullStep::at(self.source.line(step.span().start), action))),
+                None => {
+                    steps.extend(self.action(step).map(|action| Step::at(self.source.line(step.span().start), action)))
+                }
             }
         }
         for (name, span) in std::mem::replace(&mut self.started, before) {
@@ -40,7 +42,7 @@ impl Decoder<'_> {
         name.to_string()
     }
 
-    pub(super) fn action(&mut self, step: &Node) -> Option<FullAction> {
+    pub(super) fn action(&mut self, step: &Node) -> Option<Action> {
         let verb = self.verb(step)?;
         if let Some(name) = step.child("start").filter(|_| verb.key.modifiers.contains(&"start"))
             && self.started.insert(name.text().to_string(), name.span()).is_some()
@@ -48,24 +50,24 @@ impl Decoder<'_> {
             self.source.wrong(name.span(), format!("\"{}\" is already running; join it first", name.text()));
         }
         match verb.key.name {
-            "sql" => self.statement(step, verb).map(FullAction::Sql),
-            "load" => self.load(step, verb).map(FullAction::Load),
-            "produce" => self.produce(verb).map(FullAction::Produce),
-            "join" => Some(FullAction::Join(self.join(verb))),
-            "wait" => self.wait(verb).map(FullAction::Wait),
+            "sql" => self.statement(step, verb).map(Action::Sql),
+            "load" => self.load(step, verb).map(Action::Load),
+            "produce" => self.produce(verb).map(Action::Produce),
+            "join" => Some(Action::Join(self.join(verb))),
+            "wait" => self.wait(verb).map(Action::Wait),
             "check" => {
                 self.query(verb);
-                self.decoded(verb).map(FullAction::Check)
+                self.decoded(verb).map(Action::Check)
             }
-            "sleep" => self.decoded(verb).map(FullAction::Sleep),
-            "measure" => Some(FullAction::Measure(self.phase(verb))),
-            "ending" => self.decoded(verb).map(FullAction::Ending),
+            "sleep" => self.decoded(verb).map(Action::Sleep),
+            "measure" => Some(Action::Measure(self.phase(verb))),
+            "ending" => self.decoded(verb).map(Action::Ending),
             "corrupt" | "crowd" | "slow_cpu" => {
-                self.build(verb, with(Table::new(), verb.key.name, verb.value()?)).map(FullAction::Wear)
+                self.build(verb, with(Table::new(), verb.key.name, verb.value()?)).map(Action::Wear)
             }
-            "producers" => self.producers(verb).map(FullAction::Producers),
+            "producers" => self.producers(verb).map(Action::Producers),
             "repeat" => self.repeat(step),
-            _ => self.fault(step, verb).map(FullAction::Fault),
+            _ => self.fault(step, verb).map(Action::Fault),
         }
     }
 
@@ -159,14 +161,14 @@ impl Decoder<'_> {
         name.text().to_string()
     }
 
-    fn repeat(&mut self, step: &Node) -> Option<FullAction> {
+    fn repeat(&mut self, step: &Node) -> Option<Action> {
         let times = step.get("repeat")?;
         if !step.has("steps") {
             return self.refuse(step.at("repeat"), "expected `steps = [{ .. }, ..]`: the steps to repeat");
         }
         let first_task = self.tasks.len();
         let steps = self.steps(step.items("steps"), " in the same `repeat`");
-        if steps.iter().any(|step| matches!(step.action, FullAction::Ending(_))) {
+        if steps.iter().any(|step| matches!(step.action, Action::Ending(_))) {
             return self
                 .refuse(step.at("repeat"), "an `ending` cannot be inside `repeat`: it runs after all other steps");
         }
@@ -176,7 +178,7 @@ impl Decoder<'_> {
         if times > 1 && self.tasks.len() <= REPLAYED_TWICE_MAX {
             self.tasks.extend_from_within(first_task..);
         }
-        Some(FullAction::Repeat { times, steps })
+        Some(Action::Repeat { times, steps })
     }
 
     fn wait(&mut self, raw: &Node) -> Option<Wait> {

@@ -15,7 +15,8 @@ use engine::Error;
 use engine::sql::{self, Planner};
 
 use super::answer::{Answer, check_types};
-use super::{FullCluster, Load, Statement, Unknown, data, job};
+use super::model::Cluster;
+use super::{Load, Statement, Unknown, data, job};
 use crate::statement::{on_storage, parse_on_storage};
 use catalog::{Catalog, Effect, Limits};
 
@@ -54,7 +55,7 @@ impl DryRun {
         DryRun { directory: directory.to_path_buf(), checked: Vec::new() }
     }
 
-    pub(super) fn check(&mut self, tasks: Vec<Task>, cluster: &FullCluster) -> Findings {
+    pub(super) fn check(&mut self, tasks: Vec<Task>, cluster: &Cluster) -> Findings {
         // A step may raise a small limit later.
         let query_memory_bytes = cluster.options.query_memory_bytes.max(super::default_options().query_memory_bytes);
         let limits = Limits { regions: cluster.options.table_regions, replicas: cluster.nodes, query_memory_bytes };

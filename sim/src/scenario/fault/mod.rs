@@ -4,22 +4,20 @@ mod disk;
 mod environment;
 mod hold;
 pub(crate) mod lasting;
+pub(crate) mod model;
 mod network;
 mod process;
 pub(crate) mod properties;
 
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use super::kafka::BrokerFault;
-use super::period::{Offset, Period, as_text};
+use super::period::as_text;
 use super::position::one_of;
 use super::raw::Key;
-use super::target::{Region, Regions, Target};
-use properties::{End, Loss, Outage, Role};
 
+#[allow(clippy::disallowed_types, reason = "a released path")]
+pub use crate::compat::fault::{Fault, StormKind};
 pub use disk::{DiskEffect, DiskFault, DiskOp, FileClass};
 pub use hold::{Activity, Hold};
 pub(super) use network::check_ends;
@@ -34,152 +32,6 @@ pub(super) fn verbs() -> impl Iterator<Item = Key> {
 
 pub(crate) fn verb_names() -> Vec<&'static str> {
     verbs().map(|verb| verb.name).collect()
-}
-
-/// One fault, or its end. Its targets are resolved when it is injected.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Fault {
-    /// The machine loses power: what was not synced may be gone, peers hear nothing.
-    PowerLoss(Death),
-    /// The process dies, the machine stays: the page cache stays, peers see closed connections.
-    Crash(Death),
-    /// Starts nodes that are down; kills those that run first (a crash).
-    Restart(Target),
-    /// Stops nodes where they are, without killing them.
-    Pause(Stay),
-    /// Lets paused nodes go on.
-    Resume(Target),
-    /// Makes nodes slow: they stand still for a part of the time, in short pieces.
-    Slow {
-        /// The nodes.
-        target: Target,
-        /// The share of the time that they are paused.
-        percent: u64,
-        /// For how long; none: until the calm at the end.
-        #[serde(rename = "for")]
-        lasts: Option<Period>,
-    },
-    /// Kills processes again and again, each time soon after they were started.
-    CrashLoop {
-        /// The nodes.
-        target: Target,
-        /// The number of crashes.
-        times: u64,
-        /// The time from each start to the next crash.
-        every: Period,
-    },
-    /// Machines lose power and their disks. With `restart_after` they get new disks and rejoin the cluster.
-    /// Otherwise they are gone for good, and stop if they are started.
-    Wipe(Death),
-    /// Machines lose power and the files of one replica: of the target's region, or else of a random one.
-    WipeReplica(Death),
-    /// Machines lose power and their log.
-    WipeLog(Death),
-    /// Machines lose power and acknowledged entries at the end of their log, as far as a correct engine survives that.
-    LoseLogEnd(Death),
-    /// Asks a leader to hand over.
-    TransferLeader {
-        /// Of this region; of several, one that is drawn.
-        region: Regions,
-        /// To the replica on this node; none: a follower, drawn.
-        to: Option<Target>,
-        /// Leadership is asked to come back so long after.
-        back_after: Option<Period>,
-    },
-    /// Cuts nodes off from all others.
-    Isolate(Cutoff),
-    /// Cuts nodes off until they need a snapshot: until the log of a leader begins behind what they have.
-    Starve(Stay),
-    /// Cuts two groups of nodes off from each other.
-    Partition {
-        /// One side.
-        from: Vec<Target>,
-        /// The other side.
-        to: Vec<Target>,
-        /// `out`: only what `from` sends is held; `in`: only what it should get.
-        direction: Direction,
-        /// It ends after this time, but not before it has held a message. None: at `heal` or at the calm.
-        #[serde(rename = "for")]
-        lasts: Option<Period>,
-    },
-    /// Makes links slow, narrow or lossy.
-    Link(SlowLink),
-    /// Holds what is sent between nodes, and lets all of it through at once in the end.
-    Clog {
-        /// One end of the links.
-        target: Target,
-        /// The other end. None: all nodes and clients.
-        to: Option<Target>,
-        /// What is held, as the target sees it.
-        direction: Direction,
-        /// For how long, and until it has held something; none: until `heal` or the calm at the end.
-        #[serde(rename = "for")]
-        lasts: Option<Period>,
-    },
-    /// Resets connections: both ends see the reset, and the bytes in flight are lost.
-    Reset {
-        /// The nodes.
-        target: Target,
-        /// The other end. None: all nodes and clients.
-        to: Option<Target>,
-    },
-    /// Lets nodes forget their connections: the other ends are not told, and what they send is not answered.
-    HalfOpen {
-        /// The nodes that forget.
-        target: Target,
-        /// The other end. None: all nodes and clients.
-        to: Option<Target>,
-    },
-    /// Ends all partitions and clogs, and makes all links what they usually are.
-    Heal,
-    /// Loses frames of a kind: the connection dies instead.
-    Cut {
-        /// Which requests.
-        kind: FrameKind,
-        /// The request, or its answer.
-        side: Side,
-        /// The first match that is affected, from 1.
-        nth: u64,
-        /// The number of affected messages.
-        times: u64,
-        /// They are not lost, but arrive this much later, after the sender has moved to another connection.
-        late: Option<Period>,
-        /// Only requests that come from here.
-        from: Option<Target>,
-        /// Only requests that go here.
-        to: Option<Target>,
-    },
-    /// Loses, delays or repeats messages of any kinds.
-    Messages(MessageFault),
-    /// Makes a disk fail or wait.
-    Disk(DiskFault),
-    /// Sets a node's wall clock wrong.
-    Clock {
-        /// The nodes.
-        node: Target,
-        /// The jump.
-        offset: Offset,
-        /// The drift, in parts per million.
-        drift_ppm: i64,
-        /// It stands still for so long, and goes on from there.
-        freeze: Option<Period>,
-        /// It is set right after this; none: by the calm at the end.
-        #[serde(rename = "for")]
-        lasts: Option<Period>,
-    },
-    /// Options that nodes get at their next start.
-    Option(BTreeMap<String, toml::Value>),
-    /// A rule's statement. It is resent until it is answered, and must succeed.
-    Sql(String),
-    /// A fault of the Kafka cluster.
-    Broker(BrokerFault),
-    /// Holds an activity of the engine open.
-    Hold(Hold),
-    /// A machine that has been outside the cluster joins it.
-    AddNode(Target),
-    /// Sends `ADMIN REMOVE NODE` for these nodes.
-    RemoveNode(Target),
 }
 
 /// A word out of a closed set, read and printed by name.
@@ -217,74 +69,9 @@ macro_rules! words {
     )*};
 }
 
-pub(super) use words;
+pub(crate) use words;
 
 words! {
-    /// Faults that a storm can consist of.
-    StormKind("a kind of random fault") {
-        /// See [`Fault::PowerLoss`].
-        PowerLoss = "power_loss",
-        /// See [`Fault::Crash`].
-        Crash = "crash",
-        /// See [`Fault::CrashLoop`].
-        CrashLoop = "crash_loop",
-        /// See [`Fault::Pause`].
-        Pause = "pause",
-        /// See [`Fault::Slow`].
-        SlowNode = "slow_node",
-        /// See [`Fault::Wipe`]. Once in a storm.
-        Wipe = "wipe",
-        /// See [`Fault::WipeReplica`].
-        WipeReplica = "wipe_replica",
-        /// See [`Fault::WipeLog`].
-        WipeLog = "wipe_log",
-        /// See [`Fault::TransferLeader`].
-        TransferLeader = "transfer_leader",
-        /// A leader hands over, and soon gets its region back: see [`Fault::TransferLeader`].
-        TransferAndBack = "transfer_and_back",
-        /// See [`Fault::Starve`].
-        Starve = "starve",
-        /// See [`Fault::Isolate`].
-        Isolate = "isolate",
-        /// See [`Fault::Partition`].
-        Partition = "partition",
-        /// Links with more latency and less bandwidth: see [`Fault::Link`].
-        SlowLink = "slow_link",
-        /// Links that lose packets: see [`Fault::Link`].
-        LossyLink = "lossy_link",
-        /// See [`Fault::Clog`].
-        Clog = "clog",
-        /// See [`Fault::Reset`].
-        Reset = "reset",
-        /// See [`Fault::HalfOpen`].
-        HalfOpen = "half_open",
-        /// Requests and answers that are lost: see [`Fault::Cut`].
-        Cut = "cut",
-        /// Requests that arrive late: see [`Fault::Cut`].
-        LateRequests = "late_requests",
-        /// Slow syncs.
-        SlowDisk = "slow_disk",
-        /// Writes that fail.
-        FailingDisk = "failing_disk",
-        /// A disk without space.
-        FullDisk = "full_disk",
-        /// A disk that does not answer for a while.
-        StalledDisk = "stalled_disk",
-        /// The node dies just before or after an operation of its disk: see [`DiskEffect::is_deadly`].
-        DyingDisk = "dying_disk",
-        /// See [`DiskEffect::BadSector`].
-        BadSector = "bad_sector",
-        /// See [`DiskEffect::Rot`].
-        Rot = "rot",
-        /// See [`DiskEffect::Misdirect`].
-        MisdirectedWrite = "misdirected_write",
-        /// See [`DiskEffect::Lie`]. Nothing, unless the profile is `lying`.
-        LyingDisk = "lying_disk",
-        /// See [`Fault::Clock`].
-        Clock = "clock",
-        /// A clock that stands still for a while.
-        FrozenClock = "frozen_clock",
-    }
     /// How far the random faults of storms may go.
     #[derive(Default)]
     Profile("a profile") {
@@ -297,122 +84,4 @@ words! {
         /// As the default, and disks may say that they have synced what they have not. Acknowledged rows can be lost then.
         Lying = "lying",
     }
-}
-
-impl Fault {
-    /// The word that scenarios use for it.
-    pub fn verb(&self) -> &'static str {
-        self.properties().verb
-    }
-
-    /// The targets that it names.
-    pub fn targets(&self) -> Vec<&Target> {
-        self.properties().targets
-    }
-
-    /// Whether it only ends other faults. A `restart` may also kill.
-    pub fn is_an_end(&self) -> bool {
-        matches!(self.properties().role, Role::Ends(end) if end != End::Restart)
-    }
-
-    /// Whether it only kills nodes. It can then take effect within an event.
-    pub fn is_a_death(&self) -> bool {
-        let properties = self.properties();
-        matches!(properties.outage, Outage::Down(_)) && properties.destroys != Loss::Durable
-    }
-
-    /// Whether it means something only inside a rule.
-    pub fn needs_event(&self) -> bool {
-        let region_is_it = matches!(self.properties().outage, Outage::Handover(Regions::One(Region::It), _));
-        region_is_it || self.targets().into_iter().any(Target::needs_event)
-    }
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let with = |to| clause(" with ", to, "");
-        let back = |after| clause(", back after ", after, "");
-        let (what, lasts) = match self {
-            Fault::PowerLoss(death) => (format!("power loss of {}{}", death.target, back(&death.restart_after)), None),
-            Fault::Crash(death) => (format!("crash of {}{}", death.target, back(&death.restart_after)), None),
-            Fault::Restart(target) => (format!("restart of {target}"), None),
-            Fault::AddNode(target) => (format!("addition of {target}"), None),
-            Fault::RemoveNode(target) => (format!("removal of {target}"), None),
-            Fault::Pause(stay) => (format!("pause of {}", stay.target), stay.lasts),
-            Fault::Resume(target) => (format!("{target} goes on"), None),
-            Fault::Slow { target, percent, lasts } => {
-                (format!("{target} stands still {percent} % of the time"), *lasts)
-            }
-            Fault::CrashLoop { target, times, every } => {
-                (format!("{times} crashes of {target}, one every {every}"), None)
-            }
-            Fault::Wipe(death) => {
-                let back = clause(", back with another one after ", &death.restart_after, "");
-                (format!("loss of {} with its disk{back}", death.target), None)
-            }
-            Fault::WipeReplica(of) => {
-                (format!("loss of {} with a replica{}", of.target, back(&of.restart_after)), None)
-            }
-            Fault::WipeLog(of) => (format!("loss of {} with its log{}", of.target, back(&of.restart_after)), None),
-            Fault::LoseLogEnd(of) => {
-                (format!("power loss of {} with the end of its log{}", of.target, back(&of.restart_after)), None)
-            }
-            Fault::TransferLeader { region, to, back_after } => {
-                (format!("leader of {region} hands over{}{}", clause(" to ", to, ""), back(back_after)), None)
-            }
-
-            Fault::Isolate(cutoff) => (format!("{} cut off ({})", cutoff.target, cutoff.direction), cutoff.lasts),
-            Fault::Starve(stay) => (format!("{} cut off until it needs a snapshot", stay.target), stay.lasts),
-            Fault::Partition { from, to, direction, lasts } => {
-                (format!("{} cut off from {} ({direction})", listed(from), listed(to)), *lasts)
-            }
-            Fault::Link(SlowLink { node, to, direction, latency, bytes_per_second, loss_percent, lasts }) => {
-                let speed = clause(", ", latency, " more") + &clause(", ", bytes_per_second, " bytes a second");
-                let loss = clause(", ", &(*loss_percent > 0).then_some(loss_percent), " % lost");
-                (format!("slow link of {node}{} ({direction}){speed}{loss}", with(to)), *lasts)
-            }
-            Fault::Clog { target, to, direction, lasts } => {
-                (format!("clogged link of {target}{} ({direction})", with(to)), *lasts)
-            }
-            Fault::Reset { target, to } => (format!("connections of {target}{} reset", with(to)), None),
-            Fault::HalfOpen { target, to } => (format!("connections of {target}{} forgotten", with(to)), None),
-            Fault::Heal => ("partitions healed".to_string(), None),
-            Fault::Cut { kind, side, nth, times, late, .. } => {
-                let what = late.map_or("lost".to_string(), |late| format!("late by {late}"));
-                (format!("{side} of {kind} {what}, from #{nth}, {times} times"), None)
-            }
-            Fault::Messages(MessageFault { effect, kinds, percent, times, delay, lasts }) => {
-                let kinds = if kinds.is_empty() { "every kind".to_string() } else { listed(kinds) };
-                let delay = clause(" by ", delay, "");
-                (format!("messages ({kinds}): {effect}{delay}, {percent} %, up to {times} of a kind"), *lasts)
-            }
-
-            Fault::Disk(of) => {
-                (format!("disk of {}: {} of {} files: {}", of.node, of.op, of.files, of.effect), of.lasts)
-            }
-            Fault::Clock { node, offset, drift_ppm, freeze, lasts } => {
-                let frozen = clause(", frozen for ", freeze, "");
-                (format!("clock of {node} off by {offset}, drift {drift_ppm} ppm{frozen}"), *lasts)
-            }
-            Fault::Broker(fault) => (fault.to_string(), None),
-            Fault::Hold(Hold { activity, command, node, nth, lasts, .. }) => {
-                let command = clause(" of ", &command.map(|kind| kind.name()), "");
-                (format!("{activity}{command}{} held at #{nth}", clause(" on ", node, "")), Some(*lasts))
-            }
-            Fault::Sql(sql) => (sql.clone(), None),
-            Fault::Option(options) => {
-                (options.iter().fold("options".to_string(), |all, (name, to)| format!("{all} {name} = {to}")), None)
-            }
-        };
-        write!(f, "{what}{}", clause(" for ", &lasts, ""))
-    }
-}
-
-/// Empty without a value.
-fn clause(before: &str, value: &Option<impl fmt::Display>, after: &str) -> String {
-    value.as_ref().map_or(String::new(), |value| format!("{before}{value}{after}"))
-}
-
-fn listed(items: &[impl ToString]) -> String {
-    items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::scenario::FullCluster;
 use crate::scenario::keys::*;
+use crate::scenario::model::Cluster;
 use crate::scenario::period::Period;
 use crate::scenario::raw::{Key, Shape};
 use crate::scenario::target::{Regions, Target};
@@ -31,7 +31,7 @@ pub struct Stay {
 }
 
 /// Checks the target of `add_node`.
-pub(crate) fn check_spare(cluster: &FullCluster, target: &Target) -> Result<(), &'static str> {
+pub(crate) fn check_spare(cluster: &Cluster, target: &Target) -> Result<(), &'static str> {
     match target {
         _ if cluster.store.is_some() => Err("`add_node` does not go with `store`: each node starts from its store"),
         Target::Node(2..) => Ok(()),

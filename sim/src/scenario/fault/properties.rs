@@ -2,7 +2,8 @@
 //!
 //! The matches are exhaustive, so a new fault or disk effect does not compile until it has its properties.
 
-use super::{Death, Direction, DiskEffect, DiskFault, DiskOp, Fault, StormKind};
+use super::model::{Fault, StormKind};
+use super::{Death, Direction, DiskEffect, DiskFault, DiskOp};
 use crate::scenario::period::Period;
 use crate::scenario::target::{Regions, Target};
 

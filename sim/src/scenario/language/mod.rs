@@ -9,18 +9,20 @@ use std::sync::LazyLock;
 use seedbed_world::image::SECTOR_BYTES_MAX;
 use serde_json::json;
 
+use super::Each;
 use super::clients::Protocol;
 use super::condition::Condition;
 use super::durable::{FileKind, StepKind, When};
-use super::fault::{FrameKind, Side, StormKind};
+use super::fault::model::StormKind;
+use super::fault::{FrameKind, Side};
 use super::happened::Happened;
 use super::kafka::{BROKERS_MAX, PARTITIONS_MAX};
 use super::keys::*;
+use super::model::Scenario;
 use super::position::among;
 use super::progress::FillDetail;
 use super::raw::{Key, Shape};
 use super::target::{Target, table_name};
-use super::{Each, FullScenario};
 use crate::oracle::NAMES;
 
 /// The largest seed that is exact in JSON and in spreadsheets.
@@ -49,7 +51,7 @@ pub(super) static SCENARIO: LazyLock<Key> = LazyLock::new(|| {
         list("seeds", "Pinned seeds. They run every time, and each may have a story snapshot.", seed)
             .with("uniqueItems", true),
         time("budget", "The virtual time after which the run fails with `liveness`.")
-            .or(FullScenario::USUAL_BUDGET.to_string()),
+            .or(Scenario::USUAL_BUDGET.to_string()),
         cluster(),
         step::steps("step", "The steps, in order. Each has one action and waits for the step before it."),
         list("on", "Rules. Each injects a fault or sends a statement when its trigger occurs.", rule()),
@@ -62,7 +64,7 @@ pub(super) static SCENARIO: LazyLock<Key> = LazyLock::new(|| {
 #[rustfmt::skip]
 fn cluster() -> Key {
     table("cluster", "The nodes and their disks.", vec![
-        count("nodes", 1, 99, "The number of nodes, at most 99.").or(FullScenario::USUAL_NODES),
+        count("nodes", 1, 99, "The number of nodes, at most 99.").or(Scenario::USUAL_NODES),
         flag("server_defaults", "Starts from the real server's timers and sizes, and not from the simulator's smaller ones."),
         table("options", "The engine's options, for every node.", Vec::new()).open(),
         table("disks", "The size and the speed of each node's disk.", vec![

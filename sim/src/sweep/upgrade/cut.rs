@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::plan::{FullPlan, exempt_for_lack_of_history};
+use crate::plan::exempt_for_lack_of_history;
+use crate::plan::model::Plan;
 use crate::report::timeline::recorded::Recorded;
-use crate::scenario::fault::Fault;
+use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::properties::Role;
+use crate::scenario::model::{Action, Step};
 use crate::scenario::period::Period;
 use crate::scenario::progress::FillDetail;
 use crate::scenario::steps::{all_steps, retain_steps};
-use crate::scenario::{FullAction, FullStep, Store, Trigger, Until};
+use crate::scenario::{Store, Trigger, Until};
 use crate::statement::{Kind, kind};
 
 /// Why a run has no cut.
@@ -26,7 +28,7 @@ pub(super) struct Cut {
 }
 
 /// The cuts of a run of `plan`, from the text of its file `events`.
-pub(super) fn all(plan: &FullPlan, events: &str) -> Vec<Cut> {
+pub(super) fn all(plan: &Plan, events: &str) -> Vec<Cut> {
     let lines: Vec<Recorded> = events.lines().filter_map(Recorded::parse).collect();
     let (mut statements, mut finished) = (BTreeSet::new(), BTreeSet::new());
     let (mut cuts, mut step) = (Vec::new(), 0);
@@ -61,7 +63,7 @@ pub(super) fn all(plan: &FullPlan, events: &str) -> Vec<Cut> {
 
 impl Cut {
     /// The plan that finishes the run from the stores in `archive`.
-    pub(super) fn rest(self, whole: &FullPlan, archive: &Path, has_history: bool) -> FullPlan {
+    pub(super) fn rest(self, whole: &Plan, archive: &Path, has_history: bool) -> Plan {
         let mut plan = whole.clone();
         plan.cluster.store = Some(Store { file: archive.display().to_string(), folder: String::new() });
         plan.expect.fills.get_or_insert(FillDetail::Bounds);
@@ -77,14 +79,14 @@ impl Cut {
 
         let (done, open) = whole.steps.split_at(self.step);
         let started = Vec::from_iter(all_steps(open).into_iter().filter_map(|step| match &step.action {
-            FullAction::Sql(statement) => statement.start.as_ref(),
-            FullAction::Load(load) => load.start.as_ref(),
+            Action::Sql(statement) => statement.start.as_ref(),
+            Action::Load(load) => load.start.as_ref(),
             _ => None,
         }));
         plan.steps = done.iter().filter(|step| is_setting(step)).chain(open).cloned().collect();
         retain_steps(&mut plan.steps, &|step| match &step.action {
-            FullAction::Join(name) => started.contains(&name),
-            FullAction::Wait(wait) => match &wait.until {
+            Action::Join(name) => started.contains(&name),
+            Action::Wait(wait) => match &wait.until {
                 Until::Fired(name) => plan.rules.iter().any(|rule| rule.name == *name),
                 Until::Event(_) => has_history,
                 _ => true,
@@ -96,26 +98,26 @@ impl Cut {
     }
 }
 
-fn only_waits(step: &FullStep) -> bool {
+fn only_waits(step: &Step) -> bool {
     match &step.action {
-        FullAction::Sql(statement) => kind(&statement.sql).is_some_and(Kind::is_wait),
+        Action::Sql(statement) => kind(&statement.sql).is_some_and(Kind::is_wait),
         other => {
-            matches!(other, FullAction::Wait(_) | FullAction::Sleep(_) | FullAction::Measure(_) | FullAction::Ending(_))
+            matches!(other, Action::Wait(_) | Action::Sleep(_) | Action::Measure(_) | Action::Ending(_))
         }
     }
 }
 
 /// Whether its effect is on no disk, so that the second half must repeat it.
-fn is_setting(step: &FullStep) -> bool {
+fn is_setting(step: &Step) -> bool {
     match &step.action {
-        FullAction::Sql(statement) => kind(&statement.sql) == Some(Kind::Setting),
-        other => matches!(other, FullAction::Fault(Fault::Option(_))),
+        Action::Sql(statement) => kind(&statement.sql) == Some(Kind::Setting),
+        other => matches!(other, Action::Fault(Fault::Option(_))),
     }
 }
 
 /// An event has only the start of a statement, in one line. So a text that cannot be parsed is that of the `running` step.
-fn is_wait(recorded: &str, running: Option<&FullStep>) -> bool {
-    let is_its_start = |step: &FullStep| matches!(&step.action, FullAction::Sql(one) if one.sql.split_whitespace().next() == recorded.split_whitespace().next());
+fn is_wait(recorded: &str, running: Option<&Step>) -> bool {
+    let is_its_start = |step: &Step| matches!(&step.action, Action::Sql(one) if one.sql.split_whitespace().next() == recorded.split_whitespace().next());
     kind(recorded).map_or(running.is_some_and(|step| only_waits(step) && is_its_start(step)), Kind::is_wait)
 }
 
@@ -125,6 +127,6 @@ fn fill_of<'a>(event: &Recorded<'a>) -> [Option<&'a str>; 3] {
 }
 
 /// Whether the text of a `step` event says that `step` is done. Earlier releases print its number.
-fn ends(step: &FullStep, text: &str) -> bool {
+fn ends(step: &Step, text: &str) -> bool {
     text == format!("step of {} done", step.line) || text == format!("step of line {} done", step.id())
 }

@@ -10,22 +10,23 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 pub(crate) use self::old::OldSim;
-use super::batch::{FullSweep, Recording, Snapshots};
-use super::case::{FullCase, Keeper};
+use super::batch::{Recording, Snapshots};
+use super::case::Keeper;
 use super::failed::Failed;
 use super::judge::judge_only;
 use super::mode::Mode;
+use super::model::{Case, Sweep};
 use super::project::absolute;
 use crate::draw::Draws;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::report::snapshot::Kind;
 use crate::report::summary::Done;
 
 /// The parts of a plan that cannot be handed over to another release.
-pub(super) fn obstacles(plan: &FullPlan) -> Vec<&'static str> {
+pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {
     let parts = [
         (!plan.has_fill(), "no fill"),
         (!plan.workloads.is_empty(), "a workload"),
@@ -38,17 +39,17 @@ pub(super) fn obstacles(plan: &FullPlan) -> Vec<&'static str> {
     parts.into_iter().filter_map(|(has, name)| has.then_some(name)).collect()
 }
 
-impl FullSweep<'_> {
+impl Sweep<'_> {
     /// Runs both halves of a seed. The error says that the files of a failure could not be written.
     pub(super) fn run_upgrade(
         &self,
-        case: FullCase<'_>,
+        case: Case<'_>,
         old: &OldSim,
         keeper: &Keeper,
         stop: &AtomicBool,
     ) -> (Done<FullReport>, Result<(), String>) {
         let replay = Mode::Upgrade(old.clone()).command(self.project.selector(&case.scenario), case.plan.seed);
-        let mut case = FullCase { variant: Some("upgrade".to_string()), snapshots: Snapshots::Ignore, ..case };
+        let mut case = Case { variant: Some("upgrade".to_string()), snapshots: Snapshots::Ignore, ..case };
         let scratch = tempfile::tempdir_in(absolute(&self.directory.path));
         let begun = scratch.as_ref().map_err(ToString::to_string);
         let report = match begun.and_then(|scratch| self.first_half(&case, old, scratch.path(), stop)) {
@@ -71,23 +72,23 @@ impl FullSweep<'_> {
     /// Returns the plan of the second half, whose archive is in `scratch`. None: the run has no point for an upgrade.
     fn first_half(
         &self,
-        case: &FullCase<'_>,
+        case: &Case<'_>,
         old: &OldSim,
         scratch: &Path,
         stop: &AtomicBool,
-    ) -> Result<Option<FullPlan>, String> {
+    ) -> Result<Option<Plan>, String> {
         let cell = case.scenario.of_seed(case.plan.seed).0;
         let long_form = old.refuses(cell).then(|| crate::scenario::write::long_form(cell, scratch)).transpose()?;
         let scenario = long_form.as_ref().unwrap_or(cell);
         let run = old::Replay { old, sweep: self, case, scenario, scratch, stop };
-        let cuts = cut::all(&FullPlan::resolve(scenario, case.plan.seed), &run.events()?);
+        let cuts = cut::all(&Plan::resolve(scenario, case.plan.seed), &run.events()?);
         let Some(cut) = Draws::new(case.plan.seed).pick("upgrade", &cuts).copied() else { return Ok(None) };
         Ok(Some(cut.rest(&case.plan, &run.hand_over(cut.at)?, old.has_history)))
     }
 }
 
 /// The upgrade is one more interruption, so only the totals of the fill snapshot apply.
-fn check(case: &FullCase<'_>, report: FullReport) -> FullReport {
+fn check(case: &Case<'_>, report: FullReport) -> FullReport {
     if case.plan.is_inconclusive(&report) && report.outcome != Outcome::Harness {
         let what = report.failure.as_ref().map_or("", |failure| &failure.what);
         let what = format!("a step relies on timing that the upgrade has changed: {what}");

@@ -11,10 +11,9 @@ use crate::oracle::NEED_HISTORY;
 use crate::outcome::Outcome;
 use crate::report::directory::{DISKS, EVENTS, only_seed};
 use crate::run::handover::Handover;
-use crate::scenario::FullScenario;
+use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
-use crate::sweep::batch::FullSweep;
-use crate::sweep::case::FullCase;
+use crate::sweep::model::{Case, Sweep};
 use crate::sweep::process::run_until;
 use crate::sweep::project::absolute;
 use crate::text::near;
@@ -38,7 +37,7 @@ impl OldSim {
     }
 
     /// Whether its `check` finds a mistake in the file, such as a key of a later release.
-    pub(super) fn refuses(&self, scenario: &FullScenario) -> bool {
+    pub(super) fn refuses(&self, scenario: &Scenario) -> bool {
         let checked = Command::new(&self.program).arg("check").arg(scenario.file()).output();
         checked.is_ok_and(|checked| !checked.status.success())
     }
@@ -57,10 +56,10 @@ impl OldSim {
 /// One seed under the old simulator.
 pub(super) struct Replay<'a> {
     pub old: &'a OldSim,
-    pub sweep: &'a FullSweep<'a>,
-    pub case: &'a FullCase<'a>,
+    pub sweep: &'a Sweep<'a>,
+    pub case: &'a Case<'a>,
     /// The case's scenario, in a file that the old simulator reads.
-    pub scenario: &'a FullScenario,
+    pub scenario: &'a Scenario,
     pub scratch: &'a Path,
     pub stop: &'a AtomicBool,
 }

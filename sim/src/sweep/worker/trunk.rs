@@ -17,12 +17,13 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::waitpid;
 use nix::unistd::{ForkResult, Pid, getpid, getppid};
 
-use super::{FullWork, die_with_parent, keep_panic, send_report, simulation_thread};
+use super::{die_with_parent, keep_panic, send_report, simulation_thread};
 use crate::plan::At;
 use crate::run::Requests;
 use crate::run::fork::{Fork, Resume, Trunk};
 use crate::run::live::Live;
 use crate::run::message::FullMessage;
+use crate::sweep::model::Work;
 use crate::sweep::process::{cpu_ms, cpu_ms_of_children};
 
 /// The first line of a trunk's input.
@@ -37,7 +38,7 @@ struct Server {
 }
 
 /// Runs `work` as a trunk.
-pub(super) fn serve(work: FullWork, messages: File) -> Result<(), String> {
+pub(super) fn serve(work: Work, messages: File) -> Result<(), String> {
     let first = next_fork().ok_or("the first fork cannot be read")?;
     let at = first.at;
     let server = Arc::new(Server { pid: getpid(), messages, waiting: Mutex::new(Some(first)) });

@@ -8,17 +8,19 @@ use std::collections::BTreeSet;
 use super::steps::{Side, change_step, insert, remove_lines, round_periods};
 use super::{Edit, edit, in_chunks, ladder};
 use crate::outcome::injected::{InjectedFault, Source};
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::reduce::shrink::goal::Goal;
 use crate::reduce::shrink::parts::{ends, free_line};
 use crate::reduce::shrink::search::{Found, Seen};
 use crate::scenario::build::{self, named};
 use crate::scenario::condition::Condition;
-use crate::scenario::fault::{Death, Fault, FrameKind, MessageEffect, MessageFault};
+use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::{Death, FrameKind, MessageEffect, MessageFault};
+use crate::scenario::model::{Action, DrawnRule, Rule, Scenario, Storm};
 use crate::scenario::period::Period;
 use crate::scenario::steps::{all_steps, each_step, fault_of, retain_steps};
 use crate::scenario::target::Target;
-use crate::scenario::{DrawnRule, FullAction, FullScenario, Rule, Storm, Trigger, Until, Wait};
+use crate::scenario::{Trigger, Until, Wait};
 
 /// Rules act from the first step on, so a rule's `after` counts from there if its event came earlier, as this one does.
 const START: &str = "NodeStarted";
@@ -34,15 +36,15 @@ enum Origin {
 }
 
 /// The scenario without any fault, and without the steps that wait for one.
-pub fn without_faults(scenario: &FullScenario) -> FullScenario {
-    let mut calm = FullScenario { storms: Vec::new(), ..scenario.clone() };
+pub fn without_faults(scenario: &Scenario) -> Scenario {
+    let mut calm = Scenario { storms: Vec::new(), ..scenario.clone() };
     calm.rules.retain(|drawn| matches!(drawn.rule.fault, Fault::Sql(_)));
     retain_steps(&mut calm.steps, &|step| {
-        !matches!(step.action, FullAction::Fault(_) | FullAction::Wear(_) | FullAction::Producers(_))
+        !matches!(step.action, Action::Fault(_) | Action::Wear(_) | Action::Producers(_))
     });
     if calm != *scenario {
-        let waits = |action: &FullAction| {
-            matches!(action, FullAction::Wait(Wait { until: Until::Event(_) | Until::Fired(_) | Until::Down(_), .. }))
+        let waits = |action: &Action| {
+            matches!(action, Action::Wait(Wait { until: Until::Event(_) | Until::Fired(_) | Until::Down(_), .. }))
         };
         retain_steps(&mut calm.steps, &|step| !waits(&step.action));
     }
@@ -55,7 +57,7 @@ pub(super) fn expand(_: &Found, goal: &Goal, _: usize) -> Vec<Edit> {
     let no_faults = edit(|scenario, _| *scenario = without_faults(scenario));
     let expanded = edit(move |scenario, best| {
         if !scenario.storms.iter().all(is_single) {
-            let plan = FullPlan::resolve_as(scenario, best.seed, profile);
+            let plan = Plan::resolve_as(scenario, best.seed, profile);
             expand_storms(scenario, &plan, &best.seen);
         }
     });
@@ -63,7 +65,7 @@ pub(super) fn expand(_: &Found, goal: &Goal, _: usize) -> Vec<Edit> {
 }
 
 /// Replaces the storms of `scenario` by the faults of storms and branches that a run of `plan` injected.
-pub fn expand_storms(scenario: &mut FullScenario, plan: &FullPlan, seen: &Seen) {
+pub fn expand_storms(scenario: &mut Scenario, plan: &Plan, seen: &Seen) {
     scenario.storms.clear();
     let start_us = seen.script.begun.values().min().copied().unwrap_or_default();
     for injected in seen.faults.iter().filter(|injected| injected.hit) {
@@ -108,7 +110,7 @@ fn injections<'a>(seen: &'a Seen, rule: &'a Rule) -> impl Iterator<Item = &'a In
 }
 
 /// Removes the rules that did nothing before the failure, and the time of storms after it.
-pub(super) fn remove_idle(scenario: &mut FullScenario, seen: &Seen) {
+pub(super) fn remove_idle(scenario: &mut Scenario, seen: &Seen) {
     let ends = ends(scenario);
     scenario
         .rules
@@ -139,20 +141,20 @@ pub(super) fn remove(best: &Found, _: &Goal, round: usize) -> Vec<Edit> {
 }
 
 /// The faults of steps and rules, with their lines.
-fn by_line(scenario: &FullScenario) -> Vec<(u32, &Fault)> {
+fn by_line(scenario: &Scenario) -> Vec<(u32, &Fault)> {
     let steps = all_steps(&scenario.steps).into_iter().filter_map(|step| Some((step.id(), fault_of(step)?)));
     steps.chain(scenario.rules.iter().map(|drawn| (drawn.rule.line, &drawn.rule.fault))).collect()
 }
 
 /// The faults that are not the end of another one, with their verbs.
-fn origins(scenario: &FullScenario) -> Vec<(&'static str, Origin)> {
+fn origins(scenario: &Scenario) -> Vec<(&'static str, Origin)> {
     let ends = ends(scenario);
     let faults = by_line(scenario).into_iter().filter(|(line, _)| !ends.contains(line));
     let storms = scenario.storms.iter().map(|storm| ("storm", Origin::Storm(storm.name.clone())));
     faults.map(|(line, fault)| (fault.verb(), Origin::Line(line))).chain(storms).collect()
 }
 
-fn remove_origins(scenario: &mut FullScenario, gone: &[Origin]) {
+fn remove_origins(scenario: &mut Scenario, gone: &[Origin]) {
     for origin in gone {
         match origin {
             Origin::Line(line) => remove_lines(scenario, &[*line]),
@@ -185,9 +187,9 @@ pub(super) fn narrow(best: &Found, _: &Goal, round: usize) -> Vec<Edit> {
     edits
 }
 
-fn change_messages(scenario: &mut FullScenario, line: u32, change: &dyn Fn(&mut MessageFault)) {
+fn change_messages(scenario: &mut Scenario, line: u32, change: &dyn Fn(&mut MessageFault)) {
     each_step(&mut scenario.steps, &mut |step| match &mut step.action {
-        FullAction::Fault(Fault::Messages(fault)) if step.line.number() == line => change(fault),
+        Action::Fault(Fault::Messages(fault)) if step.line.number() == line => change(fault),
         _ => {}
     });
     for drawn in scenario.rules.iter_mut().filter(|drawn| drawn.rule.line == line) {
@@ -214,14 +216,14 @@ pub(super) fn anchor(best: &Found, _: &Goal, _: usize) -> Vec<Edit> {
     edits
 }
 
-fn into_steps(scenario: &mut FullScenario, seen: &Seen, lines: &[u32], side: Side) {
+fn into_steps(scenario: &mut Scenario, seen: &Seen, lines: &[u32], side: Side) {
     let rules = scenario.rules.iter().map(|drawn| &drawn.rule);
     let rules =
         rules.filter(|rule| lines.contains(&rule.line) && is_timed(rule) && !matches!(rule.fault, Fault::Sql(_)));
     let moved = rules.filter_map(|rule| {
-        Some((rule.line, (injections(seen, rule).next()?.at_us, FullAction::Fault(rule.fault.clone()))))
+        Some((rule.line, (injections(seen, rule).next()?.at_us, Action::Fault(rule.fault.clone()))))
     });
-    let (gone, new): (Vec<u32>, Vec<(u64, FullAction)>) = moved.unzip();
+    let (gone, new): (Vec<u32>, Vec<(u64, Action)>) = moved.unzip();
     if !new.is_empty() {
         insert(scenario, seen, new, side, 1);
         remove_lines(scenario, &gone);
@@ -264,7 +266,7 @@ pub(super) fn simplify(best: &Found, _: &Goal, round: usize) -> Vec<Edit> {
     for step in all_steps(&best.scenario.steps).into_iter().filter(|step| fault_of(step).is_some()) {
         edits.extend(MILDER.map(|milder| {
             change_step(step.id(), move |action| {
-                if let FullAction::Fault(fault) = action {
+                if let Action::Fault(fault) = action {
                     milder(fault);
                 }
             })

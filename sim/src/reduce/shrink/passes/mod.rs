@@ -14,10 +14,10 @@ use seedbed_world::sweep::chunk_sizes;
 
 use super::goal::Goal;
 use super::search::Found;
-use crate::scenario::FullScenario;
+use crate::scenario::model::Scenario;
 
 /// Changes a copy of the best scenario. It may look at how that one failed.
-pub type Edit = Box<dyn Fn(&mut FullScenario, &Found)>;
+pub type Edit = Box<dyn Fn(&mut Scenario, &Found)>;
 
 /// The first round in which every pass runs and takes its smallest bites.
 pub const LAST_ROUND: usize = 2;
@@ -64,13 +64,13 @@ pub const ALL: &[Pass] = &[
     pass("tidying", LAST_ROUND, false, steps::tidy),
 ];
 
-fn edit(change: impl Fn(&mut FullScenario, &Found) + 'static) -> Edit {
+fn edit(change: impl Fn(&mut Scenario, &Found) + 'static) -> Edit {
     Box::new(change)
 }
 
 /// Delta debugging: an edit that removes all `items`, then one for each half, quarter and so on, the last ones first.
 /// Early rounds stop before the chunks get small.
-fn in_chunks<T: Clone + 'static>(items: &[T], round: usize, remove: fn(&mut FullScenario, &[T])) -> Vec<Edit> {
+fn in_chunks<T: Clone + 'static>(items: &[T], round: usize, remove: fn(&mut Scenario, &[T])) -> Vec<Edit> {
     const FEW: usize = 5;
     let most = if round < LAST_ROUND { 4 << (2 * round) } else { usize::MAX };
     let sizes = chunk_sizes(items.len()).filter(|size| match items.len() {

@@ -10,9 +10,10 @@ use crate::reduce::shrink::goal::Goal;
 use crate::reduce::shrink::parts::{made_by, rename, words, workload_words};
 use crate::reduce::shrink::search::Found;
 use crate::reduce::shrink::sql::{self, Sql};
+use crate::scenario::model::{Action, Scenario, Step};
 use crate::scenario::steps::{all_steps, each_step};
 use crate::scenario::target::Target;
-use crate::scenario::{Disks, FullAction, FullScenario, FullStep, default_options};
+use crate::scenario::{Disks, default_options};
 
 /// Options of a table that decide which rows it has.
 const SEMANTIC: &[&str] = &["ttl", "merge_mode", "append_mode"];
@@ -39,14 +40,14 @@ pub(super) fn thin(best: &Found, _: &Goal, _: usize) -> Vec<Edit> {
     edits
 }
 
-fn with_nodes(scenario: &mut FullScenario, nodes: u32) {
+fn with_nodes(scenario: &mut Scenario, nodes: u32) {
     if nodes >= scenario.cluster.nodes || !Goal::may_thin(scenario) {
         return;
     }
     scenario.cluster.nodes = nodes;
     rename(scenario, &|word| Some(format!("n{}", (word.parse::<Target>().ok()?.node()? - 1) % nodes + 1)));
     each_step(&mut scenario.steps, &mut |step| {
-        if let FullAction::Sql(one) = &mut step.action {
+        if let Action::Sql(one) = &mut step.action {
             sql::edit(&mut one.sql, |sql| sql.remove_options(&["replicas".to_string()]));
         }
     });
@@ -117,7 +118,7 @@ pub(super) fn remove_columns(best: &Found, _: &Goal, round: usize) -> Vec<Edit> 
 }
 
 /// Removes those of the columns `gone` that only the table's definition and its INSERTs name. One column stays.
-fn drop_columns(scenario: &mut FullScenario, line: u32, mut gone: Vec<String>) {
+fn drop_columns(scenario: &mut Scenario, line: u32, mut gone: Vec<String>) {
     let statements = statements(scenario);
     let Some((step, create)) = statements.iter().find(|(step, _)| step.id() == line) else { return };
     let (Some(table), columns) = (made_by(step), create.columns()) else { return };
@@ -141,18 +142,18 @@ fn table(options: &FullOptions) -> Table {
     Table::try_from(options).unwrap_or_default()
 }
 
-fn statements(scenario: &FullScenario) -> Vec<(&FullStep, Sql)> {
+fn statements(scenario: &Scenario) -> Vec<(&Step, Sql)> {
     let steps = all_steps(&scenario.steps).into_iter();
     let parsed = steps.filter_map(|step| match &step.action {
-        FullAction::Sql(one) => Some((step, Sql::parse(&one.sql)?)),
+        Action::Sql(one) => Some((step, Sql::parse(&one.sql)?)),
         _ => None,
     });
     parsed.collect()
 }
 
-fn edit_sql(scenario: &mut FullScenario, line: u32, change: impl Fn(&mut Sql)) {
+fn edit_sql(scenario: &mut Scenario, line: u32, change: impl Fn(&mut Sql)) {
     each_step(&mut scenario.steps, &mut |step| match &mut step.action {
-        FullAction::Sql(one) if step.line.number() == line => sql::edit(&mut one.sql, &change),
+        Action::Sql(one) if step.line.number() == line => sql::edit(&mut one.sql, &change),
         _ => {}
     });
 }
@@ -160,7 +161,7 @@ fn edit_sql(scenario: &mut FullScenario, line: u32, change: impl Fn(&mut Sql)) {
 /// An edit of the statement in one line.
 pub(super) fn change_sql(line: u32, change: impl Fn(&mut Sql) + 'static) -> Edit {
     change_step(line, move |action| {
-        if let FullAction::Sql(one) = action {
+        if let Action::Sql(one) = action {
             sql::edit(&mut one.sql, &change);
         }
     })

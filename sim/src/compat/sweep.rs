@@ -7,13 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::batch::{FullSweep, Recording, SelfTests, Snapshots};
-use super::case::{FullCase, Keeper};
-use super::judge::{judge_full, judge_kinds};
-use super::mode::Mode;
-use super::process::{Keep, Workers};
-use super::project::Project;
-use super::worker::{FullJob, FullWork};
+use super::working;
 use crate::fuzz::Generator;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
@@ -21,9 +15,16 @@ use crate::report::directory::RunDirectory;
 use crate::report::snapshot::Kind;
 use crate::report::summary::Done;
 use crate::run::{Requests, SelfTest, Setup};
+use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::position::Problems;
-use crate::scenario::{FullScenario, Scenario};
+use crate::sweep::batch::{Recording, SelfTests, Snapshots};
+use crate::sweep::case::Keeper;
+use crate::sweep::judge::{judge_kinds, judge_seed};
+use crate::sweep::mode::Mode;
+use crate::sweep::process::{Keep, Workers};
+use crate::sweep::project::Project;
+use crate::sweep::update::{Destination, Disagreement, Produced};
 
 /// The settings that all seeds of a sweep share.
 #[derive(Debug)]
@@ -98,13 +99,13 @@ pub enum Work {
 
 impl<'a> Sweep<'a> {
     /// The successor, with all scenarios.
-    pub(crate) fn full(&self) -> FullSweep<'a> {
-        FullSweep { scenarios: self.scenarios.iter().map(with_sql_files).collect(), ..self.settings() }
+    pub(super) fn full(&self) -> working::Sweep<'a> {
+        working::Sweep { scenarios: self.scenarios.iter().map(with_sql_files).collect(), ..self.settings() }
     }
 
     /// The successor, for a call that needs no list of scenarios.
-    pub(crate) fn settings(&self) -> FullSweep<'a> {
-        FullSweep {
+    pub(super) fn settings(&self) -> working::Sweep<'a> {
+        working::Sweep {
             scenarios: Cow::Borrowed(&[]),
             project: self.project,
             generated: self.generated,
@@ -144,7 +145,7 @@ impl<'a> Sweep<'a> {
 
     /// The same sweep with another limit on the real time of a run.
     pub fn with_wall(&self, wall: Duration) -> Sweep<'_> {
-        let FullSweep { workers, self_tests, build, commit, .. } = self.settings();
+        let working::Sweep { workers, self_tests, build, commit, .. } = self.settings();
         Sweep { workers: Workers { wall, ..workers }, self_tests, build, commit, ..*self }
     }
 
@@ -214,18 +215,18 @@ impl<'a> Sweep<'a> {
 }
 
 /// A run directory keeps a scenario's SQL files. A [`Scenario`] has only their statements, so its file is read again.
-fn with_sql_files(scenario: &Scenario) -> FullScenario {
-    let mut full = FullScenario::from(scenario);
-    if let Ok(read) = FullScenario::read_quickly(&full.file(), "") {
+fn with_sql_files(scenario: &Scenario) -> working::Scenario {
+    let mut full = working::Scenario::from(scenario);
+    if let Ok(read) = working::Scenario::read_quickly(&full.file(), "") {
         full.sql_files = read.seeds_of_cells().flat_map(|seed| read.of_seed(seed).0.sql_files.clone()).collect();
     }
     full
 }
 
-impl From<&Case<'_>> for FullCase<'_> {
+impl From<&Case<'_>> for working::Case<'_> {
     fn from(case: &Case<'_>) -> Self {
         let Case { scenario, generator, plan, variant, snapshots } = case.clone();
-        FullCase {
+        working::Case {
             scenario: Cow::Owned(with_sql_files(&scenario)),
             generator,
             plan: (&plan).into(),
@@ -235,8 +236,8 @@ impl From<&Case<'_>> for FullCase<'_> {
     }
 }
 
-impl From<FullCase<'_>> for Case<'_> {
-    fn from(FullCase { scenario, generator, plan, variant, snapshots }: FullCase<'_>) -> Self {
+impl From<working::Case<'_>> for Case<'_> {
+    fn from(working::Case { scenario, generator, plan, variant, snapshots }: working::Case<'_>) -> Self {
         Case { scenario: Cow::Owned((&*scenario).into()), generator, plan: (&plan).into(), variant, snapshots }
     }
 }
@@ -246,22 +247,22 @@ impl Workers {
     pub fn run(&self, job: &Job, keep: &Keep<'_>, stop: &AtomicBool) -> SeedReport {
         let Job { work, memory_mb, wall_ms, record, trace } = job.clone();
         let work = match work {
-            Work::Run(setup) => FullWork::Run(Box::new((*setup).into())),
-            Work::SelfTest { test, seed } => FullWork::SelfTest { test, seed },
+            Work::Run(setup) => working::Work::Run(Box::new((*setup).into())),
+            Work::SelfTest { test, seed } => working::Work::SelfTest { test, seed },
         };
-        self.run_full(&FullJob { work, memory_mb, wall_ms, record, trace }, &Requests::default(), keep, stop).into()
+        self.run_job(&working::Job { work, memory_mb, wall_ms, record, trace }, &Requests::default(), keep, stop).into()
     }
 }
 
 impl Project {
     /// The project whose snapshots the scenario is compared with: see [`Project::of_file`].
     pub fn of(scenario: &Scenario) -> Option<Project> {
-        FullScenario::from(scenario).project()
+        working::Scenario::from(scenario).project()
     }
 
     /// Reads scenario files. The error has the problems of all of them.
     pub fn read(&self, files: &[PathBuf]) -> Result<Vec<Scenario>, Problems> {
-        self.read_full(files)?.iter().map(|full| full.released(&self.shown(&full.file()))).collect()
+        self.read_scenarios(files)?.iter().map(|full| full.released(&self.shown(&full.file()))).collect()
     }
 
     /// Whether the scenario's file is in this project.
@@ -277,14 +278,14 @@ impl Project {
 
 /// The scenario's file, as an absolute path.
 pub fn file_of(scenario: &Scenario) -> PathBuf {
-    FullScenario::from(scenario).file()
+    working::Scenario::from(scenario).file()
 }
 
 /// [`judge`] with the snapshots of the scenario's own project.
 ///
 /// Nothing is compared if it has no project, or under the unbounded profile, where a run need not reach its end.
 pub fn judge_own(report: SeedReport, scenario: &Scenario, seed: u64, profile: Profile) -> SeedReport {
-    judge_full(report.into(), &scenario.into(), seed, profile).into()
+    judge_seed(report.into(), &scenario.into(), seed, profile).into()
 }
 
 /// Checks a worker's report. A scenario that must fail passes if it failed as declared. A snapshot that differs from its
@@ -301,4 +302,18 @@ pub fn result_file(snapshots: &Path, scenario: &Scenario) -> Option<PathBuf> {
 /// The file of the story snapshot. Only a pinned seed of a scenario without storms has one.
 pub fn story_file(snapshots: &Path, scenario: &Scenario, seed: u64) -> Option<PathBuf> {
     Kind::Story.file(snapshots, scenario, seed)
+}
+
+impl<'a> Produced<'a> {
+    /// An empty collection.
+    pub fn new(scenario: &'a Scenario) -> Produced<'a> {
+        Produced::bound_for(scenario, Cow::Owned(scenario.into()), Destination::Pending)
+    }
+}
+
+impl<'a, S> Produced<'a, S> {
+    /// Adds the snapshots of a seed, if its run passed every other check.
+    pub fn add(&mut self, seed: u64, report: &SeedReport) -> Option<Disagreement> {
+        self.add_report(seed, &report.clone().into())
+    }
 }

@@ -1,11 +1,15 @@
-//! The released form of a plan. It is frozen, so the simulator converts it to [`FullPlan`] here.
+//! The released form of a plan. It is frozen, so the simulator converts it to [`working::Plan`] here.
 
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Branch, FullPlan, FullPlannedWorkload, Mute, PlannedFault, is_default, is_zero};
+use super::fault::Fault;
+use super::working;
+use crate::outcome::injected::Source;
 use crate::outcome::report::SeedReport;
+use crate::plan::model::{is_default, is_zero};
+use crate::plan::{At, Mute};
 use crate::scenario::condition::Condition;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
@@ -80,6 +84,60 @@ pub struct PlannedWorkload {
     pub kind: WorkloadKind,
 }
 
+/// A fault with its moment.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PlannedFault {
+    /// What reports call it.
+    pub name: String,
+    /// Virtual time since the first step.
+    pub at: Period,
+    /// Is injected only when the target has pending writes: at `at` or at the first such moment after it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub writes_pending: bool,
+    /// Damages only what replicas can repair; it waits until there is such a thing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub repairable: bool,
+    /// What it does.
+    #[serde(rename = "do")]
+    pub fault: Fault,
+}
+
+impl PlannedFault {
+    /// What it is one of: its storm and kind, whatever its number.
+    pub fn label(&self) -> &str {
+        self.name.rsplit_once('/').map_or(&self.name, |(label, _)| label)
+    }
+
+    /// Its storm.
+    pub fn storm(&self) -> &str {
+        self.label().rsplit_once('/').map_or(self.label(), |(storm, _)| storm)
+    }
+}
+
+/// A place where the run leaves its usual course.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Branch {
+    /// The place.
+    pub at: At,
+    /// A salt for all later random choices: delays, torn writes, the order of tasks and election timeouts.
+    pub reseed: Option<u64>,
+    /// Mutes each later fault of a step, rule or storm. Faults that were injected before run their course.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub mute_later: bool,
+    /// A fault to inject. It needs [`At::Point`], and `it` is the point's node and region.
+    #[serde(rename = "do")]
+    pub fault: Option<Fault>,
+}
+
+impl Branch {
+    /// A branch that changes nothing yet.
+    pub fn at(at: At) -> Branch {
+        Branch { at, reseed: None, mute_later: false, fault: None }
+    }
+}
+
 impl Plan {
     /// Makes every choice of `scenario` for `seed`, within what replicas can repair.
     pub fn resolve(scenario: &Scenario, seed: u64) -> Plan {
@@ -88,17 +146,17 @@ impl Plan {
 
     /// Makes every choice of `scenario` for `seed`; storms go as far as `profile` says.
     pub fn resolve_as(scenario: &Scenario, seed: u64, profile: Profile) -> Plan {
-        Plan::from(&FullPlan::resolve_as(&scenario.into(), seed, profile))
+        Plan::from(&working::Plan::resolve_as(&scenario.into(), seed, profile))
     }
 
     /// The plan as text that [`Plan::read`] reads again.
     pub fn to_toml(&self) -> Result<String, String> {
-        FullPlan::from(self).to_toml()
+        working::Plan::from(self).to_toml()
     }
 
     /// Reads what [`Plan::to_toml`] printed, maybe edited since.
     pub fn read(text: &str, shown: &str) -> Result<Plan, Problems> {
-        FullPlan::read(text, shown)?.released(shown)
+        working::Plan::read(text, shown)?.released(shown)
     }
 
     /// The data files that it reads, relative to the scenario, with the lines of the steps.
@@ -119,6 +177,11 @@ impl Plan {
         events.collect()
     }
 
+    /// Every step, rule, storm fault and branch that asks for a fault.
+    pub fn sources(&self) -> Vec<Source> {
+        working::Plan::from(self).sources()
+    }
+
     /// Whether it has random faults: such a plan has no reviewed story.
     pub fn has_storm(&self) -> bool {
         !self.faults.is_empty()
@@ -135,51 +198,43 @@ fn flat(steps: &[Step]) -> Vec<&Step> {
 
 /// Reads the plan at `path`.
 pub fn read(path: &Path) -> Result<Plan, Problems> {
-    FullPlan::open(path)?.released(&path.display().to_string())
+    working::Plan::open(path)?.released(&path.display().to_string())
 }
 
 /// Whether the plan destroys durable data.
 pub fn damages_disks(plan: &Plan) -> bool {
-    FullPlan::from(plan).damages_disks()
+    working::Plan::from(plan).damages_disks()
 }
 
 /// Whether a step of the plan starts a fill.
 pub fn has_fill(plan: &Plan) -> bool {
-    FullPlan::from(plan).has_fill()
+    working::Plan::from(plan).has_fill()
 }
 
 /// Makes the steps patient, and removes the claims that another fault may legally break.
 pub fn relax(plan: &mut Plan) {
-    let mut full = FullPlan::from(&*plan);
+    let mut full = working::Plan::from(&*plan);
     full.relax();
     *plan = Plan::from(&full);
 }
 
 /// Whether a run of a relaxed plan ended at something that another fault may legally break.
 pub fn is_inconclusive(plan: &Plan, report: &SeedReport) -> bool {
-    FullPlan::from(plan).is_inconclusive(report)
+    working::Plan::from(plan).is_inconclusive(report)
 }
 
-impl FullPlan {
+impl working::Plan {
     /// The released form, unless that would run differently.
-    pub(crate) fn released(&self, shown: &str) -> Result<Plan, Problems> {
+    pub(super) fn released(&self, shown: &str) -> Result<Plan, Problems> {
         let released = Plan::from(self);
-        let again = FullPlan::from(&released);
-        let is_kept = self.cluster == again.cluster
-            && self.workloads == again.workloads
-            && crate::scenario::steps::wear_of(&self.steps).is_empty();
+        let is_kept = super::is_same(&working::Plan::from(&released), &self.unlabelled());
         if is_kept { Ok(released) } else { Err(Problems::too_new(shown)) }
     }
-
-    /// Whether `stored` is this plan, as this or an earlier release writes it.
-    pub(crate) fn is_stored_as(&self, stored: &FullPlan) -> bool {
-        self == stored || self.released("").is_ok_and(|released| FullPlan::from(&released) == *stored)
-    }
 }
 
-impl From<&Plan> for FullPlan {
-    fn from(old: &Plan) -> FullPlan {
-        let workload = |PlannedWorkload { name, ops, load_percent, sleep, clients, kind }| FullPlannedWorkload {
+impl From<&Plan> for working::Plan {
+    fn from(old: &Plan) -> working::Plan {
+        let workload = |PlannedWorkload { name, ops, load_percent, sleep, clients, kind }| working::PlannedWorkload {
             name,
             ops,
             load_percent,
@@ -188,7 +243,21 @@ impl From<&Plan> for FullPlan {
             kind: kind.into(),
             forbid: Vec::new(),
         };
-        FullPlan {
+        let fault = |PlannedFault { name, at, writes_pending, repairable, fault }| working::PlannedFault {
+            name,
+            at,
+            writes_pending,
+            repairable,
+            fault: fault.into(),
+        };
+        let branch = |Branch { at, reseed, mute_later, fault }| working::Branch {
+            at,
+            reseed,
+            mute_later,
+            fault: fault.map(Into::into),
+        };
+
+        working::Plan {
             cluster: (&old.cluster).into(),
             steps: old.steps.iter().map(Into::into).collect(),
             workloads: old.workloads.iter().cloned().map(workload).collect(),
@@ -201,25 +270,30 @@ impl From<&Plan> for FullPlan {
             expect: old.expect.clone(),
             cell: old.cell.clone(),
             list_points: old.list_points,
-            rules: old.rules.clone(),
-            faults: old.faults.clone(),
+            rules: old.rules.iter().map(Into::into).collect(),
+            faults: old.faults.iter().cloned().map(fault).collect(),
             mutes: old.mutes.clone(),
             dropped: Vec::new(),
-            branches: old.branches.clone(),
+            branches: old.branches.iter().cloned().map(branch).collect(),
         }
     }
 }
 
-impl From<&FullPlan> for Plan {
-    fn from(full: &FullPlan) -> Plan {
-        let workload = |FullPlannedWorkload { name, ops, load_percent, sleep, clients, kind, .. }| PlannedWorkload {
-            name,
-            ops,
-            load_percent,
-            sleep,
-            clients,
-            kind: kind.into(),
+impl From<&working::Plan> for Plan {
+    fn from(full: &working::Plan) -> Plan {
+        let workload = |working::PlannedWorkload { name, ops, load_percent, sleep, clients, kind, .. }| {
+            PlannedWorkload { name, ops, load_percent, sleep, clients, kind: kind.into() }
         };
+        let fault = |working::PlannedFault { name, at, writes_pending, repairable, fault }| {
+            Some(PlannedFault { name, at, writes_pending, repairable, fault: fault.released()? })
+        };
+        let branch = |working::Branch { at, reseed, mute_later, fault }| Branch {
+            at,
+            reseed,
+            mute_later,
+            fault: fault.and_then(working::Fault::released),
+        };
+
         Plan {
             cluster: (&full.cluster).into(),
             steps: full.steps.iter().map(Into::into).collect(),
@@ -233,10 +307,10 @@ impl From<&FullPlan> for Plan {
             expect: full.expect.clone(),
             cell: full.cell.clone(),
             list_points: full.list_points,
-            rules: full.rules.clone(),
-            faults: full.faults.clone(),
+            rules: full.rules.iter().filter_map(working::Rule::released).collect(),
+            faults: full.faults.iter().cloned().filter_map(fault).collect(),
             mutes: full.mutes.clone(),
-            branches: full.branches.clone(),
+            branches: full.branches.iter().cloned().map(branch).collect(),
         }
     }
 }

@@ -4,17 +4,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use engine::options::Options;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
-use super::fault::Fault;
-use super::period::Period;
-use super::position::{Problem, Problems};
-use super::script::Script;
-use super::steps::wear_of;
-use super::{
-    Disks, DrawnRule, Expect, FullAction, FullCluster, FullScenario, FullStep, FullWorkload, FullWorkloadKind, Load,
-    Mix, Statement, Store, Storm, Wait, clients, ending, kafka,
-};
+use super::fault::{Fault, StormKind};
+use super::working;
+use crate::scenario::period::Period;
+use crate::scenario::position::{Problem, Problems};
+use crate::scenario::steps::unlabelled;
+use crate::scenario::target::Target;
+use crate::scenario::write::to_toml;
+use crate::scenario::{Disks, Each, Expect, Load, Mix, Statement, Store, Trigger, Wait, clients, ending, kafka};
 
 /// One scenario as its file says it.
 #[derive(Clone, Debug, PartialEq)]
@@ -192,24 +191,82 @@ pub enum WorkloadKind {
     },
 }
 
+/// A rule of which the seed draws at which event it strikes.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DrawnRule {
+    /// The rule; its `nth` is the least.
+    pub rule: Rule,
+    /// The most.
+    pub nth_most: u64,
+}
+
+/// What is done at an event, armed from the start.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Rule {
+    /// For reports and `wait = { fired = ".." }`.
+    pub name: String,
+    /// Line of the scenario, for reports.
+    pub line: u32,
+    /// Which events count.
+    pub on: Trigger,
+    /// It strikes at the n-th of them.
+    pub nth: u64,
+    /// It strikes so often at most, at consecutive events.
+    pub times: u64,
+    /// It strikes so long after the event.
+    pub after: Option<Period>,
+    /// Who dies of it neither writes nor sends anything after the event. (So it always is at a sending; at a durable
+    /// step its disk takes nothing more.)
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub at_once: bool,
+    /// It counts and strikes once for each of these; none: once.
+    pub each: Option<Each>,
+    /// What is done.
+    #[serde(rename = "do")]
+    pub fault: Fault,
+}
+
+/// Random faults, drawn per seed before the run.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Storm {
+    /// For the names of its draws and faults.
+    pub name: String,
+    /// Which faults.
+    pub kinds: Vec<StormKind>,
+    /// From this moment after the start of the steps.
+    pub from: Period,
+    /// Until this moment.
+    pub until: Period,
+    /// How far two faults of one kind are apart, on average.
+    pub every: Period,
+    /// Whom they hit, one drawn each time.
+    pub targets: Vec<Target>,
+}
+
+/// The text of `scenario`. Of a matrix it is the first cell.
+pub fn text(scenario: &Scenario) -> Result<String, String> {
+    to_toml(&scenario.into())
+}
+
 /// Reads the scenario at `path`, and checks its SQL and its data files as [`dry_run`] does. Messages name the file `shown`.
 pub fn read(path: &Path, shown: &str) -> Result<Scenario, Problems> {
-    FullScenario::read(path, shown)?.released(shown)
+    working::Scenario::read(path, shown)?.released(shown)
 }
 
 /// Reads the scenario at `path` as [`parse`] does, which is enough to list it.
 pub fn read_quickly(path: &Path, shown: &str) -> Result<Scenario, Problems> {
-    FullScenario::read_quickly(path, shown)?.released(shown)
+    working::Scenario::read_quickly(path, shown)?.released(shown)
 }
 
 /// Makes a scenario of `text`, or says what is wrong with it. Its SQL is only parsed. Looks for the data files in `directory`.
 pub fn parse(text: &str, shown: &str, name: &str, directory: &Path) -> Result<Scenario, Problems> {
-    FullScenario::parse(text, shown, name, directory)?.released(shown)
+    working::Scenario::parse(text, shown, name, directory)?.released(shown)
 }
 
 /// As [`parse`], and also refuses the statements that the engine is certain to refuse, and data that does not fit its table.
 pub fn dry_run(text: &str, shown: &str, name: &str, directory: &Path) -> Result<Scenario, Problems> {
-    FullScenario::dry_run(text, shown, name, directory)?.released(shown)
+    working::Scenario::dry_run(text, shown, name, directory)?.released(shown)
 }
 
 impl Scenario {
@@ -220,34 +277,47 @@ impl Scenario {
     }
 }
 
-impl FullScenario {
+impl working::Scenario {
     /// The released form, unless that would run differently.
-    pub(crate) fn released(&self, shown: &str) -> Result<Scenario, Problems> {
+    pub(super) fn released(&self, shown: &str) -> Result<Scenario, Problems> {
         let released = Scenario::from(self);
-        let again = FullScenario::from(&released);
-        let is_kept = |seed| {
-            let (cell, again) = (self.of_seed(seed).0, again.of_seed(seed).0);
-            cell.cluster == again.cluster && cell.workloads == again.workloads && wear_of(&cell.steps).is_empty()
-        };
-        if self.seeds_of_cells().all(is_kept) { Ok(released) } else { Err(Problems::too_new(shown)) }
+        let is_kept = super::is_same(&working::Scenario::from(&released), &self.unlabelled());
+        if is_kept { Ok(released) } else { Err(Problems::too_new(shown)) }
+    }
+
+    /// The scenario without what only reports use.
+    fn unlabelled(&self) -> working::Scenario {
+        working::Scenario {
+            steps: unlabelled(&self.steps),
+            cells: self.cells.iter().map(|(name, cell)| (name.clone(), cell.unlabelled())).collect(),
+            picked: Default::default(),
+            sql_files: Vec::new(),
+            ..self.clone()
+        }
     }
 }
 
 impl Problems {
     /// A released type has no place for a part of the file.
-    pub(crate) fn too_new(shown: &str) -> Problems {
-        let message = "the file has a key of the cluster, of a step or of a workload that this function cannot return; use `sweep::written`";
+    pub(super) fn too_new(shown: &str) -> Problems {
+        let message = "the file has a key or a fault that this function cannot return; use `sweep::written`";
         Problems(vec![Problem::of_file(shown, message.to_string())])
     }
 }
 
-impl From<&Scenario> for FullScenario {
-    fn from(old: &Scenario) -> FullScenario {
-        let Scenario { name, directory, goal, title, seeds, budget, rules, storms, expect, .. } = old.clone();
-        FullScenario {
+impl From<&Scenario> for working::Scenario {
+    fn from(old: &Scenario) -> working::Scenario {
+        let Scenario { name, directory, goal, title, seeds, budget, expect, .. } = old.clone();
+        working::Scenario {
             cluster: (&old.cluster).into(),
             steps: old.steps.iter().map(Into::into).collect(),
             workloads: old.workloads.iter().map(Into::into).collect(),
+            rules: old
+                .rules
+                .iter()
+                .map(|it| working::DrawnRule { rule: (&it.rule).into(), nth_most: it.nth_most })
+                .collect(),
+            storms: old.storms.iter().map(Into::into).collect(),
             cells: old.cells.iter().map(|(name, cell)| (name.clone(), cell.into())).collect(),
             name,
             directory,
@@ -255,17 +325,15 @@ impl From<&Scenario> for FullScenario {
             title,
             seeds,
             budget,
-            rules,
-            storms,
             expect,
-            ..FullScenario::blank(1)
+            ..working::Scenario::blank(1)
         }
     }
 }
 
-impl From<&FullScenario> for Scenario {
-    fn from(full: &FullScenario) -> Scenario {
-        let FullScenario { name, directory, goal, title, seeds, budget, rules, storms, expect, .. } = full.clone();
+impl From<&working::Scenario> for Scenario {
+    fn from(full: &working::Scenario) -> Scenario {
+        let working::Scenario { name, directory, goal, title, seeds, budget, expect, .. } = full.clone();
         Scenario {
             name,
             directory,
@@ -273,27 +341,39 @@ impl From<&FullScenario> for Scenario {
             title,
             seeds,
             budget,
-            rules,
-            storms,
             expect,
             cluster: (&full.cluster).into(),
             steps: full.steps.iter().map(Into::into).collect(),
             workloads: full.workloads.iter().map(Into::into).collect(),
+            rules: full
+                .rules
+                .iter()
+                .filter_map(|it| Some(DrawnRule { rule: it.rule.released()?, nth_most: it.nth_most }))
+                .collect(),
+            storms: full.storms.iter().filter_map(working::Storm::released).collect(),
             cells: full.cells.iter().map(|(name, cell)| (name.clone(), cell.into())).collect(),
         }
     }
 }
 
-impl From<&Cluster> for FullCluster {
-    fn from(old: &Cluster) -> FullCluster {
+impl From<&Cluster> for working::Cluster {
+    fn from(old: &Cluster) -> working::Cluster {
         let Cluster { nodes, options, disks, store, clients, kafka } = old.clone();
-        FullCluster { nodes, options: options.into(), disks, store, clients, kafka, environment: Default::default() }
+        working::Cluster {
+            nodes,
+            options: options.into(),
+            disks,
+            store,
+            clients,
+            kafka,
+            environment: Default::default(),
+        }
     }
 }
 
-impl From<&FullCluster> for Cluster {
-    fn from(full: &FullCluster) -> Cluster {
-        let FullCluster { nodes, options, disks, store, clients, kafka, environment: _ } = full.clone();
+impl From<&working::Cluster> for Cluster {
+    fn from(full: &working::Cluster) -> Cluster {
+        let working::Cluster { nodes, options, disks, store, clients, kafka, environment: _ } = full.clone();
         Cluster { nodes, options: options.base, disks, store, clients, kafka }
     }
 }
@@ -308,7 +388,6 @@ macro_rules! convert_action {
             $from::Wait(it) => $to::Wait(it),
             $from::Check(it) => $to::Check(it),
             $from::Sleep(it) => $to::Sleep(it),
-            $from::Fault(it) => $to::Fault(it),
             $from::Produce(it) => $to::Produce(it),
             $from::Ending(it) => $to::Ending(it),
             $from::Repeat { times, steps } => $to::Repeat { times, steps: steps.iter().map(Into::into).collect() },
@@ -317,31 +396,37 @@ macro_rules! convert_action {
     };
 }
 
-impl From<&Step> for FullStep {
-    fn from(old: &Step) -> FullStep {
-        FullStep::at(old.line, convert_action!(old.action.clone(), Action => FullAction,))
+impl From<&Step> for working::Step {
+    fn from(old: &Step) -> working::Step {
+        use working::Action as Working;
+        working::Step::at(
+            old.line,
+            convert_action!(old.action.clone(), Action => Working, Action::Fault(fault) => Working::Fault(fault.into()),),
+        )
     }
 }
 
-impl From<&FullStep> for Step {
-    fn from(full: &FullStep) -> Step {
-        let action = convert_action!(full.action.clone(), FullAction => Action,
-            FullAction::Measure(_) | FullAction::Wear(_) | FullAction::Producers(_) => Action::Sleep(Period::ms(1)),
+impl From<&working::Step> for Step {
+    fn from(full: &working::Step) -> Step {
+        use working::Action as Working;
+        let action = convert_action!(full.action.clone(), Working => Action,
+            Working::Fault(fault) => fault.released().map_or(Action::Sleep(Period::ms(1)), Action::Fault),
+            Working::Measure(_) | Working::Wear(_) | Working::Producers(_) => Action::Sleep(Period::ms(1)),
         );
         Step { line: full.id(), action }
     }
 }
 
-impl From<&Workload> for FullWorkload {
-    fn from(old: &Workload) -> FullWorkload {
+impl From<&Workload> for working::Workload {
+    fn from(old: &Workload) -> working::Workload {
         let Workload { name, kind, clients, ops, load_percent, sleep, data } = old.clone();
-        FullWorkload { name, kind: kind.into(), forbid: Vec::new(), clients, ops, load_percent, sleep, data }
+        working::Workload { name, kind: kind.into(), forbid: Vec::new(), clients, ops, load_percent, sleep, data }
     }
 }
 
-impl From<&FullWorkload> for Workload {
-    fn from(full: &FullWorkload) -> Workload {
-        let FullWorkload { name, kind, clients, ops, load_percent, sleep, data, .. } = full.clone();
+impl From<&working::Workload> for Workload {
+    fn from(full: &working::Workload) -> Workload {
+        let working::Workload { name, kind, clients, ops, load_percent, sleep, data, .. } = full.clone();
         Workload { name, kind: kind.into(), clients, ops, load_percent, sleep, data }
     }
 }
@@ -363,35 +448,48 @@ macro_rules! convert_kind {
     };
 }
 
-impl From<WorkloadKind> for FullWorkloadKind {
-    fn from(old: WorkloadKind) -> FullWorkloadKind {
-        convert_kind!(old, WorkloadKind => FullWorkloadKind,).told_apart()
+impl From<WorkloadKind> for working::WorkloadKind {
+    fn from(old: WorkloadKind) -> working::WorkloadKind {
+        use working::WorkloadKind as Working;
+        convert_kind!(old, WorkloadKind => Working,).told_apart()
     }
 }
 
-impl From<FullWorkloadKind> for WorkloadKind {
-    fn from(full: FullWorkloadKind) -> WorkloadKind {
-        convert_kind!(full, FullWorkloadKind => WorkloadKind,
-            FullWorkloadKind::Script { sql, staleness } => WorkloadKind::Check { query: sql, staleness },
+impl From<working::WorkloadKind> for WorkloadKind {
+    fn from(full: working::WorkloadKind) -> WorkloadKind {
+        use working::WorkloadKind as Working;
+        convert_kind!(full, Working => WorkloadKind,
+            Working::Script { sql, staleness } => WorkloadKind::Check { query: sql, staleness },
         )
     }
 }
 
-impl FullWorkloadKind {
-    /// Reads the kind from a file of any release.
-    pub(crate) fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<FullWorkloadKind, D::Error> {
-        FullWorkloadKind::deserialize(deserializer).map(FullWorkloadKind::told_apart)
+impl From<&Rule> for working::Rule {
+    fn from(old: &Rule) -> working::Rule {
+        let Rule { name, line, on, nth, times, after, at_once, each, fault } = old.clone();
+        working::Rule { name, line, on, nth, times, after, at_once, each, fault: fault.into() }
     }
+}
 
-    /// A released `check` is a script, unless it is one query without parameters.
-    fn told_apart(self) -> FullWorkloadKind {
-        match self {
-            FullWorkloadKind::Check { query, staleness }
-                if Script::parse(&query).is_ok_and(|it| !it.is_fixed_query()) =>
-            {
-                FullWorkloadKind::Script { sql: query, staleness }
-            }
-            other => other,
-        }
+impl working::Rule {
+    pub(super) fn released(&self) -> Option<Rule> {
+        let working::Rule { name, line, on, nth, times, after, at_once, each, fault } = self.clone();
+        Some(Rule { name, line, on, nth, times, after, at_once, each, fault: fault.released()? })
+    }
+}
+
+impl From<&Storm> for working::Storm {
+    fn from(old: &Storm) -> working::Storm {
+        let Storm { name, kinds, from, until, every, targets } = old.clone();
+        working::Storm { name, kinds: kinds.into_iter().map(Into::into).collect(), from, until, every, targets }
+    }
+}
+
+impl working::Storm {
+    /// The storm of its released kinds, if it has any.
+    fn released(&self) -> Option<Storm> {
+        let working::Storm { name, kinds, from, until, every, targets } = self.clone();
+        let kinds: Vec<StormKind> = kinds.iter().filter_map(|kind| kind.to_string().parse().ok()).collect();
+        (!kinds.is_empty()).then_some(Storm { name, kinds, from, until, every, targets })
     }
 }

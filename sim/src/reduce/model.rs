@@ -2,32 +2,31 @@
 
 use std::path::{Path, PathBuf};
 
-pub use super::released::Kept;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::FullPlan;
+use crate::plan::model::Plan;
 use crate::report::directory::{PLAN, Repro, only_seed, read_repro};
-use crate::run::FullSetup;
+use crate::run::model::Setup;
 use crate::scenario::period::Period;
 use crate::sweep::inputs;
 use crate::sweep::project::Project;
 
 /// A seed that ended as `safety`, `liveness` or `panic`, and what is needed to run it again.
 #[derive(Clone, Debug)]
-pub(crate) struct FullKept {
+pub(crate) struct Kept {
     /// Its run directory.
     pub directory: PathBuf,
     /// How it ended.
     pub repro: Repro,
     /// What it ran.
-    pub plan: FullPlan,
+    pub plan: Plan,
     /// The absolute path of the folder that the plan's data files are relative to.
     pub data: PathBuf,
 }
 
-impl FullKept {
+impl Kept {
     /// Reads the seed at `path`: its run directory, its plan in there, or a sweep's directory with one kept seed.
-    pub fn open(project: &Project, path: &Path) -> Result<FullKept, String> {
+    pub fn open(project: &Project, path: &Path) -> Result<Kept, String> {
         let folder = match path.parent() {
             _ if path.is_dir() => path,
             Some(parent) if path.is_file() && path.file_name().is_some_and(|name| name == PLAN) => parent,
@@ -41,9 +40,9 @@ impl FullKept {
         if let Some(reason) = unsuitable(repro.report.outcome) {
             return Err(format!("{} with seed {} {reason}", repro.scenario, repro.seed));
         }
-        let plan = FullPlan::open(&directory.join(PLAN)).map_err(|problems| problems.to_string())?;
+        let plan = Plan::open(&directory.join(PLAN)).map_err(|problems| problems.to_string())?;
         let data = inputs::find(project, &directory, &repro, &plan)?.data;
-        Ok(FullKept { directory, repro, plan, data })
+        Ok(Kept { directory, repro, plan, data })
     }
 
     /// The signature of the failure.
@@ -52,8 +51,8 @@ impl FullKept {
     }
 
     /// A run of `plan` with this seed's data files.
-    pub fn setup(&self, plan: FullPlan, until: Option<Period>) -> FullSetup {
-        FullSetup { plan, directory: self.data.clone(), until, disks: None }
+    pub fn setup(&self, plan: Plan, until: Option<Period>) -> Setup {
+        Setup { plan, directory: self.data.clone(), until, disks: None }
     }
 
     /// Checks that the plan, run `again` by this build, failed as it did before.

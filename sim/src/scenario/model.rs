@@ -1,0 +1,330 @@
+//! The working types of a scenario. They may grow, unlike their released twins in `compat`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use engine::options::FullOptions;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::fault::model::{Fault, StormKind};
+use super::period::Period;
+use super::script::Script;
+use super::target::Target;
+use super::{
+    Disks, Each, Expect, Load, Mix, Statement, Store, Trigger, Wait, batch_size, clients, ending, environment, kafka,
+    producers, wear,
+};
+use crate::outcome::line::Line;
+
+/// One scenario as its file says it.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Scenario {
+    /// The file's stem.
+    pub name: String,
+    /// Where the file is: paths of data are relative to it.
+    pub directory: PathBuf,
+    /// The first comment: goal and method.
+    pub goal: String,
+    /// One line.
+    pub title: String,
+    /// Pinned seeds: run in every `cargo test`, with a reviewed story.
+    pub seeds: Vec<u64>,
+    /// Virtual time after which the run has failed.
+    pub budget: Period,
+    /// The nodes.
+    pub cluster: Cluster,
+    /// What is done, in order; each step waits for the one before.
+    pub steps: Vec<Step>,
+    /// What is done at events.
+    pub rules: Vec<DrawnRule>,
+    /// Clients beside the steps.
+    pub workloads: Vec<Workload>,
+    /// Random faults.
+    pub storms: Vec<Storm>,
+    /// What must be true.
+    pub expect: Expect,
+    /// With a matrix: the scenario of each cell, with the name of the cell; what is said above is the first one's.
+    pub cells: Vec<(String, Scenario)>,
+    /// The options that the simulator picked, for the scenario or for its cells.
+    pub picked: BTreeSet<batch_size::Picked>,
+    /// The SQL files that it includes, as it names them.
+    pub sql_files: Vec<String>,
+}
+
+impl Scenario {
+    /// The budget of a scenario that names none.
+    pub(crate) const USUAL_BUDGET: Period = Period::ms(600_000);
+    pub(super) const USUAL_NODES: u32 = 3;
+
+    /// A line for each choice of options.
+    pub fn picked_options(&self) -> Vec<String> {
+        self.picked.iter().map(|picked| format!("{}: {picked}", self.name)).collect()
+    }
+
+    /// Whether it has a `measure` step, and so a cost snapshot.
+    pub fn is_measured(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step.action, Action::Measure(_)))
+    }
+
+    /// One seed for each cell, or one seed if there is no matrix.
+    pub fn seeds_of_cells(&self) -> std::ops::Range<u64> {
+        0..self.cells.len().max(1) as u64
+    }
+
+    /// What a seed runs: this scenario, or one of its cells, with the cell's name. Cells take turns.
+    pub fn of_seed(&self, seed: u64) -> (&Scenario, Option<&str>) {
+        let turn = seed % (self.cells.len() as u64).max(1);
+        match self.cells.get(turn as usize) {
+            Some((name, cell)) => (cell, Some(name)),
+            None => (self, None),
+        }
+    }
+}
+
+/// The nodes of a scenario.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Cluster {
+    /// How many.
+    pub nodes: u32,
+    /// Their options: the scenario's over the simulation's over the product's.
+    #[serde(deserialize_with = "FullOptions::read")]
+    pub options: FullOptions,
+    /// How good their disks are.
+    #[serde(default, skip_serializing_if = "Disks::are_usual")]
+    pub disks: Disks,
+    /// The stores that they start from; none: a new cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store: Option<Store>,
+    /// The clients that do not use the shared frontend.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub clients: clients::Clients,
+    /// The Kafka cluster that sources read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kafka: Option<kafka::Kafka>,
+    /// What their links and disks are like for the whole run.
+    #[serde(default, skip_serializing_if = "environment::Environment::is_usual")]
+    pub environment: environment::Environment,
+}
+
+/// One step, with the line of the file that it stands on.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Step {
+    /// Where it is written.
+    #[serde(deserialize_with = "Line::read")]
+    pub line: Line,
+    /// What is done.
+    #[serde(rename = "do")]
+    pub action: Action,
+}
+
+impl Step {
+    /// A step on a line of the scenario's own file. Line 0 is none.
+    pub fn at(line: u32, action: Action) -> Step {
+        Step { line: Line::of(line), action }
+    }
+
+    /// The number that identifies it in signatures, scripts and lists of faults.
+    pub fn id(&self) -> u32 {
+        self.line.number()
+    }
+}
+
+/// What a step does.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Action {
+    /// A statement.
+    Sql(Statement),
+    /// Rows of a file, inserted.
+    Load(Load),
+    /// Waits for the statement that was started under this name, and checks its outcome.
+    Join(String),
+    /// Waits for a state of the cluster.
+    Wait(Wait),
+    /// A query that must return no row, now.
+    Check(String),
+    /// Lets virtual time pass.
+    Sleep(Period),
+    /// The same steps several times.
+    Repeat {
+        /// How often.
+        times: u32,
+        /// What.
+        steps: Vec<Step>,
+    },
+    /// A fault, on purpose.
+    Fault(Fault),
+    /// Messages for a topic.
+    Produce(kafka::Produce),
+    /// A step of the ending, which runs after all other steps and the checks of the scenario.
+    Ending(ending::Ending),
+    /// Starts the phase with this name in the cost snapshot.
+    Measure(String),
+    /// A change of what a disk holds.
+    Wear(wear::Wear),
+    Producers(producers::ProducerFault),
+}
+
+/// A rule of which the seed draws at which event it strikes.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct DrawnRule {
+    /// The rule; its `nth` is the least.
+    pub rule: Rule,
+    /// The most.
+    pub nth_most: u64,
+}
+
+/// What is done at an event, armed from the start.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Rule {
+    /// For reports and `wait = { fired = ".." }`.
+    pub name: String,
+    /// Line of the scenario, for reports.
+    pub line: u32,
+    /// Which events count.
+    pub on: Trigger,
+    /// It strikes at the n-th of them.
+    pub nth: u64,
+    /// It strikes so often at most, at consecutive events.
+    pub times: u64,
+    /// It strikes so long after the event.
+    pub after: Option<Period>,
+    /// Who dies of it neither writes nor sends anything after the event. (So it always is at a sending; at a durable
+    /// step its disk takes nothing more.)
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub at_once: bool,
+    /// It counts and strikes once for each of these; none: once.
+    pub each: Option<Each>,
+    /// What is done.
+    #[serde(rename = "do")]
+    pub fault: Fault,
+}
+
+/// Random faults, drawn per seed before the run.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Storm {
+    /// For the names of its draws and faults.
+    pub name: String,
+    /// Which faults.
+    pub kinds: Vec<StormKind>,
+    /// From this moment after the start of the steps.
+    pub from: Period,
+    /// Until this moment.
+    pub until: Period,
+    /// How far two faults of one kind are apart, on average.
+    pub every: Period,
+    /// Whom they hit, one drawn each time.
+    pub targets: Vec<Target>,
+}
+
+/// Clients that do something of a kind beside the steps; ends by count, never by time.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Workload {
+    /// For reports and the names of its draws.
+    pub name: String,
+    /// What they do.
+    #[serde(deserialize_with = "WorkloadKind::read")]
+    pub kind: WorkloadKind,
+    /// The errors that fail the run after a client's first answer. Otherwise the client retries them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forbid: Vec<String>,
+    /// How many clients.
+    pub clients: u32,
+    /// Statements of all clients together.
+    pub ops: u64,
+    /// How fast they come, in percent of what the cluster is measured to take; none: as fast as they are answered.
+    pub load_percent: Option<u64>,
+    /// How long a client waits before each statement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sleep: Option<Period>,
+    /// The name that its statements are drawn by. None: the scenario's name, so renaming the file changes them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<String>,
+}
+
+/// What the clients of a workload do. Each client owns its keys, so that the end does not depend on the seed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum WorkloadKind {
+    /// Statements in these proportions on rows of a table.
+    Mutate {
+        /// The table.
+        table: String,
+        /// The proportions.
+        mix: Mix,
+        /// How old reads may be; none: not at all.
+        staleness: Option<Period>,
+    },
+    /// `UPDATE .. SET column = column + 1`, exactly once each.
+    Increment {
+        /// The table.
+        table: String,
+        /// The column.
+        column: String,
+        /// It begins when the table has so many rows: which ones it takes depends on what is there.
+        rows: u64,
+    },
+    /// Transfers between accounts, as rows of a ledger whose sum is 0 at every moment.
+    Transfer {
+        /// The ledger: `transfer STRING, account BIGINT, amount BIGINT, PRIMARY KEY (transfer, account)`.
+        table: String,
+        /// Proportions of transfers that are made, corrected and cancelled, and of reads of the whole ledger.
+        mix: Mix,
+        /// How old reads may be; none: not at all.
+        staleness: Option<Period>,
+    },
+    /// The auction of Nexmark: rows of the tables `person`, `auction` and `bid`.
+    Nexmark,
+    /// What hosts say of their processors every ten seconds, some of it late and some of it twice.
+    Metrics {
+        /// The table: `hostname STRING, ts TIMESTAMP(3)`, and any of the fields.
+        table: String,
+    },
+    /// The user's own statements.
+    Script {
+        /// The [script](Script), as the user wrote it.
+        sql: String,
+        /// How old its reads may be; none: not at all.
+        staleness: Option<Period>,
+    },
+    /// A query that must never return a row.
+    Check {
+        /// The query.
+        query: String,
+        /// How old what it reads may be; none: not at all.
+        staleness: Option<Period>,
+    },
+    /// Tables, views and indexes are made, changed and dropped without a pause.
+    Ddl {
+        /// What their names begin with.
+        table: String,
+    },
+    /// Messages that put and delete rows of a source.
+    Produce {
+        /// The source.
+        table: String,
+        /// The proportions of new rows, replaced rows and deletions.
+        mix: Mix,
+    },
+}
+
+impl WorkloadKind {
+    /// Reads the kind from a file of any release.
+    pub(crate) fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<WorkloadKind, D::Error> {
+        WorkloadKind::deserialize(deserializer).map(WorkloadKind::told_apart)
+    }
+
+    /// A released `check` is a script, unless it is one query without parameters.
+    pub(crate) fn told_apart(self) -> WorkloadKind {
+        match self {
+            WorkloadKind::Check { query, staleness } if Script::parse(&query).is_ok_and(|it| !it.is_fixed_query()) => {
+                WorkloadKind::Script { sql: query, staleness }
+            }
+            other => other,
+        }
+    }
+}
