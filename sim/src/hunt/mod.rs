@@ -47,7 +47,6 @@ use crate::outcome::full::FullReport;
 use crate::report::known::{self, Entry};
 use crate::report::reach::Reach;
 use crate::report::search::Hunted;
-use crate::report::summary::Done;
 use crate::run::blocks;
 use crate::sweep::case::Keeper;
 use crate::sweep::model::Sweep;

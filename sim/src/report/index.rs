@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::directory::RunFile;
 use super::faults;
 use super::full::FullSummary;
-use super::summary::{Done, Summary};
+use super::summary::Done;
 use super::timeline::{TIMELINE, in_a_page};
 pub use crate::compat::report::write;
 

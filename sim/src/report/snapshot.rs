@@ -25,7 +25,6 @@ use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::account::{self, Demand};
 use crate::outcome::full::FullReport;
-use crate::outcome::report::SeedReport;
 use crate::scenario::Trigger;
 use crate::scenario::folders::{SCENARIOS, is_flat};
 use crate::scenario::model::Scenario;

@@ -14,7 +14,7 @@ use super::model;
 use super::model::{Case, Job, Work};
 use super::pool;
 use super::process::{Keep, Workers};
-use super::project::{self, Project};
+use super::project;
 #[allow(clippy::disallowed_types, reason = "a released path")]
 pub use crate::compat::sweep::Sweep;
 use crate::fuzz::Generator;
@@ -22,7 +22,7 @@ use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::plan::model::Plan;
-use crate::report::directory::{COMPILER, DISKS, EVENTS, LOG, PLAN, Repro, RunDirectory, TARGET, write_seed_files};
+use crate::report::directory::{COMPILER, DISKS, EVENTS, LOG, PLAN, Repro, TARGET, write_seed_files};
 use crate::report::summary::Done;
 use crate::report::text::seconds;
 use crate::run::model::Setup;

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
 use seedbed_world::sweep::process::die_with_parent;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::model;
 #[allow(clippy::disallowed_types, reason = "a released path")]
@@ -28,8 +28,7 @@ use crate::outcome::report::SeedReport;
 use crate::run::live::Live;
 use crate::run::message::FullMessage;
 pub use crate::run::message::Message;
-use crate::run::model::Setup;
-use crate::run::{Requests, SelfTest, simulate_plan, simulate_self_test};
+use crate::run::{Requests, simulate_plan, simulate_self_test};
 use crate::run::{escapes, log};
 pub use crate::text::without_numbers;
 

@@ -43,7 +43,7 @@ pub(crate) struct Servers {
 
 /// The processes of one run.
 #[derive(Debug)]
-pub(super) struct Real {
+pub(crate) struct Real {
     servers: Servers,
     running: Mutex<BTreeMap<NodeId, (Process, Option<SocketAddr>)>>,
     /// The most by which the run fell behind real time.
