@@ -12,6 +12,8 @@ pub mod trace;
 // These start processes, and need no runtime either.
 #[cfg(unix)]
 pub mod crash;
+#[cfg(target_os = "linux")]
+mod kernel;
 #[cfg(unix)]
 mod runner;
 #[cfg(unix)]

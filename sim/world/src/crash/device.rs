@@ -16,6 +16,15 @@ pub(super) enum Class {
     Read,
     Change,
     Sync,
+    /// A sync that no fault hits.
+    ReliableSync,
+}
+
+/// What the file system promises beyond POSIX.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Promises {
+    pub journaled_names: bool,
+    pub reliable_folder_syncs: bool,
 }
 
 /// The disk as a process that dies at some point leaves it.
@@ -28,6 +37,7 @@ pub(super) struct Moment {
 
 pub(super) struct Device {
     pub image: Image,
+    promises: Promises,
     case: Case,
     phase: Phase,
 }
@@ -37,7 +47,7 @@ pub(super) struct Phase {
     luck: Draws,
     /// The operation that fails, counted from 1 in its class.
     failing: Option<(Class, u64)>,
-    counts: [u64; 3],
+    counts: [u64; 4],
     /// The description of the operation that has failed.
     pub failed: Option<String>,
     pub before_syncs: Vec<Moment>,
@@ -49,7 +59,7 @@ impl Phase {
         Phase {
             luck: luck.clone(),
             failing,
-            counts: [0; 3],
+            counts: [0; 4],
             failed: None,
             before_syncs: Vec::new(),
             before_a_change: None,
@@ -67,8 +77,8 @@ impl Phase {
 }
 
 impl Device {
-    pub fn new(image: Image, case: &Case, phase: Phase) -> Device {
-        Device { image, case: case.clone(), phase }
+    pub fn new(image: Image, promises: Promises, case: &Case, phase: Phase) -> Device {
+        Device { image, promises, case: case.clone(), phase }
     }
 
     pub fn begin_phase(&mut self, phase: Phase) {
@@ -97,7 +107,10 @@ impl Device {
             self.case.event(format_args!("    {what}"));
         }
         match class {
-            Class::Sync => self.phase.before_syncs.push(self.moment(format_args!("before sync {nth} ({what})"))),
+            Class::Sync | Class::ReliableSync => {
+                let nth = self.phase.before_syncs.len() + 1;
+                self.phase.before_syncs.push(self.moment(format_args!("before sync {nth} ({what})")));
+            }
             // Reservoir sampling: in the end, each change is equally likely to be the kept one.
             Class::Change if self.phase.luck.range(format_args!("change/{nth}"), 0..nth) == 0 => {
                 self.phase.before_a_change = Some(self.moment(format_args!("before change {nth} ({what})")));
@@ -136,6 +149,38 @@ impl Device {
             Ok(()) => self.image.0.sync(file, mark),
             Err(_) => self.image.0.fail_sync_drawn(file, mark, &self.phase.luck, "reached"),
         }
-        result
+        result.map(|()| self.commit_journal())
+    }
+
+    pub fn sync_dir(&mut self, path: &str) -> io::Result<()> {
+        let class = if self.promises.reliable_folder_syncs { Class::ReliableSync } else { Class::Sync };
+        self.begin(class, format_args!("sync the folder /{path}")).inspect_err(|_| {
+            *self.phase.failed.get_or_insert_default() += "\n  `reliable_folder_syncs()` leaves this fault out";
+        })?;
+        self.image.sync_dir(path).map(|()| self.commit_journal())
+    }
+
+    #[cfg(target_os = "linux")]
+    pub fn sync_range(&mut self, file: Id, path: &str, range: &std::ops::Range<u64>) -> io::Result<()> {
+        let result = self.begin(Class::Sync, format_args!("sync bytes {range:?} of {path}"));
+        match result {
+            Ok(()) => self.image.0.sync_range(file, range),
+            Err(_) => self.image.0.fail_sync_range(file, range, &self.phase.luck, "reached"),
+        }
+        result.map(|()| self.commit_journal())
+    }
+
+    #[cfg(target_os = "linux")]
+    pub fn sync_all(&mut self, class: Class) -> io::Result<()> {
+        self.begin(class, format_args!("sync the file system"))?;
+        self.image.0.sync_names();
+        self.image.files().iter().try_for_each(|file| self.image.sync(&file.path))
+    }
+
+    /// Follows each sync that has succeeded.
+    fn commit_journal(&mut self) {
+        if self.promises.journaled_names {
+            self.image.0.sync_names();
+        }
     }
 }

@@ -50,7 +50,7 @@ impl Folder {
 
     /// Creates a file that does not exist. Its name is not durable before [`Folder::sync_dir`].
     pub fn create_new(&self, path: impl AsRef<Path>) -> io::Result<File> {
-        self.change(Class::Change, "create", path.as_ref(), Image::create)?;
+        self.change("create", path.as_ref(), Image::create)?;
         self.open(path)
     }
 
@@ -87,43 +87,37 @@ impl Folder {
     /// Renames a file or folder atomically, replacing any file at `to`.
     pub fn rename(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
         let from = normalized(from.as_ref())?;
-        self.change(Class::Change, &format!("rename /{from} to"), to.as_ref(), |image, to| image.rename(&from, to))
+        self.change(&format!("rename /{from} to"), to.as_ref(), |image, to| image.rename(&from, to))
     }
 
     /// Removes a file.
     pub fn remove_file(&self, path: impl AsRef<Path>) -> io::Result<()> {
-        self.change(Class::Change, "remove", path.as_ref(), Image::remove_file)
+        self.change("remove", path.as_ref(), Image::remove_file)
     }
 
     /// Creates a folder and its missing parents.
     pub fn create_dir_all(&self, path: impl AsRef<Path>) -> io::Result<()> {
-        self.change(Class::Change, "create the folder", path.as_ref(), Image::create_dir)
+        self.change("create the folder", path.as_ref(), Image::create_dir)
     }
 
     /// Removes an empty folder.
     pub fn remove_dir(&self, path: impl AsRef<Path>) -> io::Result<()> {
-        self.change(Class::Change, "remove the folder", path.as_ref(), Image::remove_dir)
+        self.change("remove the folder", path.as_ref(), Image::remove_dir)
     }
 
     /// Makes the names in a folder durable.
     pub fn sync_dir(&self, path: impl AsRef<Path>) -> io::Result<()> {
-        self.change(Class::Sync, "sync the folder", path.as_ref(), Image::sync_dir)
+        self.device().sync_dir(&normalized(path.as_ref())?)
     }
 
     pub(super) fn device(&self) -> MutexGuard<'_, Device> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(
-        &self,
-        class: Class,
-        verb: &str,
-        path: &Path,
-        act: impl FnOnce(&mut Image, &str) -> io::Result<()>,
-    ) -> io::Result<()> {
+    fn change(&self, verb: &str, path: &Path, act: impl FnOnce(&mut Image, &str) -> io::Result<()>) -> io::Result<()> {
         let path = normalized(path)?;
         let mut device = self.device();
-        device.begin(class, format_args!("{verb} /{path}"))?;
+        device.begin(Class::Change, format_args!("{verb} /{path}"))?;
         act(&mut device.image, &path)
     }
 }
@@ -184,7 +178,18 @@ impl File {
         self.sync_data()
     }
 
-    fn read_up_to(&self, len: usize, offset: u64) -> io::Result<Vec<u8>> {
+    #[cfg(target_os = "linux")]
+    pub(super) fn sync_range(&self, range: std::ops::Range<u64>) -> io::Result<()> {
+        let Handle { folder, id, path } = &*self.handle;
+        folder.device().sync_range(*id, path, &range)
+    }
+
+    #[cfg(target_os = "linux")]
+    pub(super) fn extents(&self) -> Vec<std::ops::Range<u64>> {
+        self.handle.folder.device().image.0.extents(self.handle.id)
+    }
+
+    pub(super) fn read_up_to(&self, len: usize, offset: u64) -> io::Result<Vec<u8>> {
         let Handle { folder, id, path } = &*self.handle;
         let mut device = folder.device();
         device.begin(Class::Read, format_args!("read {len} bytes at {offset} of {path}"))?;

@@ -10,12 +10,18 @@ mod device;
 mod files;
 mod open;
 mod oracle;
+#[cfg_attr(not(target_os = "linux"), path = "unsupported.rs")]
+mod real;
 mod run;
 mod text;
 
 use std::fmt::Debug;
+use std::path::Path;
 
+use self::device::Promises;
 pub use self::files::{File, Folder};
+#[cfg(target_os = "linux")]
+pub(crate) use self::real::Mirrors;
 use crate::draw::Draws;
 use crate::runner::Case;
 
@@ -44,13 +50,21 @@ pub enum Fault {
 
 const DEFAULT_FAULTS: &[Fault] =
     &[Fault::PowerLoss, Fault::Kill, Fault::Restart, Fault::FailedRead, Fault::FailedWrite, Fault::FailedSyncAndReboot];
+const DEFAULT_PATH_FAULTS: &[Fault] = &[Fault::PowerLoss, Fault::Kill, Fault::Restart, Fault::FailedSyncAndReboot];
 
 /// The name of the file of [`CrashTest::file`].
 const ONLY_FILE: &str = "db";
 
+type OpenPath<'a, S> = dyn Fn(&Path) -> Outcome<S> + Sync + 'a;
 type Apply<'a, S, C> = dyn Fn(&mut S, &C) -> Outcome<()> + Sync + 'a;
 type Read<'a, S, V> = dyn Fn(&mut S) -> Outcome<V> + Sync + 'a;
 type IsBetween<'a, V> = dyn Fn(&V, &V, &V) -> bool + Sync + 'a;
+
+/// How the store gets its disk.
+enum Opener<'a, S> {
+    Simulated(Box<dyn Fn(Folder) -> Outcome<S> + Sync + 'a>),
+    Real(Box<OpenPath<'a, S>>),
+}
 
 /// A crash test of the store `S`, which takes commands `C` and has the content `V`.
 ///
@@ -58,7 +72,7 @@ type IsBetween<'a, V> = dyn Fn(&V, &V, &V) -> bool + Sync + 'a;
 #[must_use]
 #[non_exhaustive]
 pub struct CrashTest<'a, S, C, V> {
-    open: Box<dyn Fn(Folder) -> Outcome<S> + Sync + 'a>,
+    open: Opener<'a, S>,
     draw: Box<dyn Fn(&Draws) -> C + Sync + 'a>,
     apply: Box<Apply<'a, S, C>>,
     read: Box<Read<'a, S, V>>,
@@ -68,6 +82,7 @@ pub struct CrashTest<'a, S, C, V> {
     /// `None` stands for the defaults, which need not all apply to a store.
     faults: Option<Vec<Fault>>,
     sector_bytes: Option<u64>,
+    promises: Promises,
     crashes_creation: bool,
     retries: bool,
 }
@@ -85,16 +100,39 @@ impl<'a, S, C: Debug, V: Debug + PartialEq> CrashTest<'a, S, C, V> {
         apply: impl Fn(&mut S, &C) -> Outcome<()> + Sync + 'a,
         read: impl Fn(&mut S) -> Outcome<V> + Sync + 'a,
     ) -> Self {
+        CrashTest::new(Opener::Simulated(Box::new(open)), Box::new(draw), Box::new(apply), Box::new(read))
+    }
+
+    /// Like [`CrashTest::folder`], for a store that uses real files. It may use threads, `mmap` and C code.
+    ///
+    /// Each opening gets the path of a new real folder. The crate's documentation lists [what is modelled](crate#real-files).
+    /// The test fails on a system other than Linux, and with [`Fault::FailedRead`] or [`Fault::FailedWrite`].
+    pub fn path(
+        open: impl Fn(&Path) -> Outcome<S> + Sync + 'a,
+        draw: impl Fn(&Draws) -> C + Sync + 'a,
+        apply: impl Fn(&mut S, &C) -> Outcome<()> + Sync + 'a,
+        read: impl Fn(&mut S) -> Outcome<V> + Sync + 'a,
+    ) -> Self {
+        CrashTest::new(Opener::Real(Box::new(open)), Box::new(draw), Box::new(apply), Box::new(read))
+    }
+
+    fn new(
+        open: Opener<'a, S>,
+        draw: Box<dyn Fn(&Draws) -> C + Sync + 'a>,
+        apply: Box<Apply<'a, S, C>>,
+        read: Box<Read<'a, S, V>>,
+    ) -> Self {
         CrashTest {
-            open: Box::new(open),
-            draw: Box::new(draw),
-            apply: Box::new(apply),
-            read: Box::new(read),
+            open,
+            draw,
+            apply,
+            read,
             is_durable: Box::new(|_| true),
             is_between: Box::new(|_, _, _| false),
             has_one_file: false,
             faults: None,
             sector_bytes: None,
+            promises: Promises::default(),
             crashes_creation: false,
             retries: false,
         }
@@ -113,7 +151,7 @@ impl<'a, S, C: Debug, V: Debug + PartialEq> CrashTest<'a, S, C, V> {
 
     /// The faults that end steps. Each one that is drawn must take effect in some run.
     ///
-    /// The default is all but [`Fault::FailedSync`]. Copies of the disk lose their power in any case.
+    /// The default is all that the form offers, but [`Fault::FailedSync`]. Copies of the disk lose their power in any case.
     pub fn faults(self, faults: &[Fault]) -> Self {
         CrashTest { faults: Some(faults.to_vec()), ..self }
     }
@@ -121,6 +159,20 @@ impl<'a, S, C: Debug, V: Debug + PartialEq> CrashTest<'a, S, C, V> {
     /// The unit that a power loss keeps or loses as a whole. By default each seed draws 16, 512 or 4096.
     pub fn sector_bytes(self, bytes: u64) -> Self {
         CrashTest { sector_bytes: Some(bytes), ..self }
+    }
+
+    /// Each sync also makes all earlier creates, renames and removes durable, much as a journaling file system does.
+    ///
+    /// By default only a sync of its folder makes a name durable, which is all that POSIX promises.
+    pub fn journaled_names(mut self) -> Self {
+        self.promises.journaled_names = true;
+        self
+    }
+
+    /// No sync of a folder fails. Syncs of files still do. Some stores ignore the former error on purpose.
+    pub fn reliable_folder_syncs(mut self) -> Self {
+        self.promises.reliable_folder_syncs = true;
+        self
     }
 
     /// Only these commands make the store durable. A crash may return it to any content since the last of them.
@@ -134,6 +186,9 @@ impl<'a, S, C: Debug, V: Debug + PartialEq> CrashTest<'a, S, C, V> {
     }
 
     /// Also cuts the power while the store is created. Many stores refuse a half-created file on purpose.
+    ///
+    /// Without this option, a store may fail to open after a crash until its creation is complete. It is complete if the first
+    /// `open` has written data and synced everything, or else when a step has changed the content durably.
     pub fn crash_creation(self) -> Self {
         CrashTest { crashes_creation: true, ..self }
     }
@@ -150,5 +205,11 @@ impl<'a, S, C: Debug, V: Debug + PartialEq> CrashTest<'a, S, C, V> {
     /// If the store shows a wrong content, panics, or fails without an I/O error.
     pub fn run(&self, case: &Case, steps: u64) {
         run::run(self, case, steps);
+    }
+}
+
+impl<S, C, V> CrashTest<'_, S, C, V> {
+    fn has_real_files(&self) -> bool {
+        matches!(self.open, Opener::Real(_))
     }
 }

@@ -8,8 +8,8 @@ use super::open::Open;
 use super::text::contrast;
 use crate::draw::Draws;
 use crate::image::Image;
-use crate::image::store::{SECTOR, Style};
-use crate::panics::raise;
+use crate::image::store::{Naming, SECTOR, Style};
+use crate::panics::{caught, raise};
 use crate::runner::Case;
 
 pub(super) const LOSES_DATA: &str = "a power loss discards an unsynced change";
@@ -19,6 +19,8 @@ pub(super) struct Oracle<'a, S, C, V> {
     pub case: &'a Case,
     /// The contents since the last durable one. The last is the current one.
     pub allowed: Vec<V>,
+    /// Whether the creation is complete. From then on, the store must open after any crash.
+    pub is_created: bool,
 }
 
 /// A disk after a fault.
@@ -28,13 +30,15 @@ pub(super) struct Wreck {
     /// What has happened to it, as whole lines.
     pub story: String,
     pub luck: Draws,
+    /// Whether the store has closed without any fault.
+    pub is_intact: bool,
 }
 
 impl Wreck {
     /// The disk at `moment`. `cause` continues the `earlier` story.
     pub fn at(moment: &Moment, earlier: &str, cause: &str, luck: &Draws) -> Wreck {
         let story = format!("{earlier}{cause} {}\n", moment.name);
-        Wreck { image: moment.image.clone(), story, luck: luck.clone() }
+        Wreck { image: moment.image.clone(), story, luck: luck.clone(), is_intact: false }
     }
 }
 
@@ -45,6 +49,7 @@ impl<'a, S, C, V: Debug + PartialEq> Oracle<'a, S, C, V> {
 
     /// From now on, no crash may lose the current content.
     pub fn make_durable(&mut self) {
+        self.is_created |= self.allowed[0] != *self.current();
         self.allowed.drain(..self.allowed.len() - 1);
     }
 
@@ -58,13 +63,29 @@ impl<'a, S, C, V: Debug + PartialEq> Oracle<'a, S, C, V> {
         }
     }
 
-    /// Opens the store, which must show an allowed content.
-    pub fn recover(&self, wreck: &Wreck) -> (Open<'a, S, C, V>, V) {
+    /// Opens the store, which must show an allowed content. `None` if it is half created, and does not open.
+    pub fn recover(&self, wreck: &Wreck) -> Option<(Open<'a, S, C, V>, V)> {
         self.case.context(wreck.story.trim_end());
-        let (open, found) = Open::on(self.test, self.case, wreck.image.clone(), Phase::new(&wreck.luck, None));
-        let found = found.unwrap_or_else(|failure| raise(failure));
-        self.verify(&found);
-        (open, found)
+        let must_open = self.is_created || wreck.is_intact;
+        let opened = caught(|| Open::on(self.test, self.case, wreck.image.clone(), Phase::new(&wreck.luck, None)));
+        match opened {
+            Ok((open, Ok(found))) => {
+                self.verify(&found);
+                Some((open, found))
+            }
+            Ok((_, Err(failure))) | Err(failure) if must_open || self.case.pending_failure().is_some() => {
+                raise(failure)
+            }
+            _ => {
+                self.case.warn("a half-created store did not open; `crash_creation()` makes that a failure");
+                None
+            }
+        }
+    }
+
+    /// Like [`Oracle::recover`], but closes the store and returns the operations of its recovery.
+    pub fn recovery(&self, wreck: &Wreck) -> Option<Phase> {
+        self.recover(wreck).map(|(open, _)| open.end_phase())
     }
 
     /// Cuts the power at each moment of a phase.
@@ -86,7 +107,7 @@ impl<'a, S, C, V: Debug + PartialEq> Oracle<'a, S, C, V> {
 
             // Torn writes need the most repair, so their recovery is interrupted at every moment.
             let wreck = self.power_loss(moment, Some(Style::Sectors), "", &luck.split(format_args!("torn/{position}")));
-            let recovery = self.recover(&wreck).0.end_phase();
+            let Some(recovery) = self.recovery(&wreck) else { continue };
             self.crash_during(&recovery, &in_recovery(&wreck), &wreck.luck);
         }
     }
@@ -103,9 +124,17 @@ impl<'a, S, C, V: Debug + PartialEq> Oracle<'a, S, C, V> {
     pub fn power_loss(&self, moment: &Moment, style: Option<Style>, story: &str, luck: &Draws) -> Wreck {
         let mut wreck = Wreck::at(moment, story, "the power fails", &luck.split("recovery"));
         let draws = luck.split("loss");
-        let loss = wreck.image.0.lose_in_style(style, &draws, "");
+        let (loss, lost_names) = wreck.image.0.lose_in_style(style, &draws, "");
         for decision in draws.decisions() {
             wreck.story += &format!("  {}: {}\n", decision.name.trim_start_matches('/'), decision.value);
+        }
+
+        if !lost_names.is_empty() {
+            wreck.story += &format!("  lost: {}\n", Vec::from_iter(lost_names.iter().map(Naming::text)).join(", "));
+            if !self.test.promises.journaled_names {
+                wreck.story +=
+                    "  a name needs a sync of its folder; with `journaled_names()`, any later sync is enough\n";
+            }
         }
 
         let sector_bytes = wreck.image.0.sector_bytes;
@@ -122,7 +151,7 @@ impl<'a, S, C, V: Debug + PartialEq> Oracle<'a, S, C, V> {
 
     fn crash_twice(&self, moment: &Moment, style: Option<Style>, story: &str, luck: &Draws) {
         let wreck = self.power_loss(moment, style, story, luck);
-        let recovery = self.recover(&wreck).0.end_phase();
+        let Some(recovery) = self.recovery(&wreck) else { return };
         if let Some(moment) = luck.pick("second moment", &recovery.moments()) {
             self.recover(&self.power_loss(moment, None, &in_recovery(&wreck), &wreck.luck));
         }

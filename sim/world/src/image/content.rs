@@ -38,6 +38,21 @@ impl Content {
         bytes
     }
 
+    /// The sorted ranges outside of which all bytes are zero.
+    #[cfg(target_os = "linux")]
+    pub(super) fn extents(&self) -> Vec<std::ops::Range<u64>> {
+        let mut extents: Vec<std::ops::Range<u64>> = Vec::new();
+        for (number, chunk) in &self.chunks {
+            let start = number * CHUNK;
+            let end = start + chunk.len() as u64;
+            match extents.last_mut() {
+                Some(last) if last.end == start => last.end = end,
+                _ => extents.push(start..end),
+            }
+        }
+        extents
+    }
+
     /// Writes `bytes` at `offset`. The content grows as needed.
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) {
         let mut at = offset;

@@ -6,6 +6,8 @@ mod data;
 mod durable;
 mod loss;
 mod names;
+#[cfg(target_os = "linux")]
+mod ranges;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -91,9 +93,16 @@ struct Folder {
 #[derive(Clone, Debug)]
 struct NameChange {
     number: u64,
-    /// A description, used in the names of draws and in reports.
-    what: String,
+    what: Naming,
     steps: Vec<Step>,
+}
+
+/// What a [`NameChange`] does, with its paths.
+#[derive(Clone, Debug)]
+pub(crate) enum Naming {
+    Create(String),
+    Rename(String, String),
+    Remove(String),
 }
 
 /// Sets `name` in `folder` to `entry`.
@@ -192,6 +201,11 @@ impl Store {
     /// The pending bytes of all files, and the number of pending name changes.
     pub(crate) fn unsynced(&self) -> (u64, u64) {
         (self.files.values().map(FileData::unsynced).sum(), self.changes.len() as u64)
+    }
+
+    /// Whether a power loss would change nothing.
+    pub(crate) fn is_durable(&self) -> bool {
+        self.changes.is_empty() && self.files.values().all(|file| file.pending.is_empty() && file.unwritten.is_empty())
     }
 
     // Handles.
@@ -315,6 +329,25 @@ impl FileData {
     fn wait(&mut self, change: Change) {
         self.pending.push_back(Pending { number: self.changed, change });
         self.changed += 1;
+    }
+}
+
+impl Naming {
+    /// Its name in draws and decisions. Another wording would change the run of each seed.
+    fn key(&self) -> String {
+        match self {
+            Naming::Create(path) => format!("create {path}"),
+            Naming::Rename(from, to) => format!("rename {from} {to}"),
+            Naming::Remove(path) => format!("remove {path}"),
+        }
+    }
+
+    /// Its description in a report.
+    pub(crate) fn text(&self) -> String {
+        match self {
+            Naming::Rename(from, to) => format!("rename {from} to {to}"),
+            Naming::Create(_) | Naming::Remove(_) => self.key(),
+        }
     }
 }
 

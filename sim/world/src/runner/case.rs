@@ -1,11 +1,14 @@
 //! One run, as the test sees it.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Display};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use super::message::Kind;
 use super::recipe::Recipe;
+#[cfg(target_os = "linux")]
+use crate::crash::Mirrors;
 use crate::draw::Draws;
 use crate::hash::Hash128;
 use crate::trace::Fingerprint;
@@ -28,6 +31,10 @@ struct Shared {
     /// The number of steps that the test has asked for.
     steps: AtomicU64,
     fingerprint: Mutex<Hash128>,
+    warnings: Mutex<BTreeSet<String>>,
+    pending_failure: OnceLock<String>,
+    #[cfg(target_os = "linux")]
+    mirrors: OnceLock<Arc<Mirrors>>,
 }
 
 /// The reader of a run's output.
@@ -41,7 +48,16 @@ pub(super) enum Audience {
 
 impl Case {
     pub(super) fn new(recipe: Recipe, audience: Audience) -> Case {
-        Case(Arc::new(Shared { recipe, audience, steps: AtomicU64::new(0), fingerprint: Mutex::default() }))
+        Case(Arc::new(Shared {
+            recipe,
+            audience,
+            steps: AtomicU64::new(0),
+            fingerprint: Mutex::default(),
+            warnings: Mutex::default(),
+            pending_failure: OnceLock::new(),
+            #[cfg(target_os = "linux")]
+            mirrors: OnceLock::new(),
+        }))
     }
 
     /// The draws for settings, which shrinking leaves alone. One name always gives the same value.
@@ -142,6 +158,29 @@ impl Case {
     /// Counts an injected fault.
     pub(crate) fn count_fault(&self, kind: impl Display, took_effect: bool) {
         self.tell(if took_effect { Kind::TookEffect } else { Kind::Injected }, kind);
+    }
+
+    /// Adds a warning to the report, once.
+    pub(crate) fn warn(&self, text: impl Display) {
+        let is_new = self.0.warnings.lock().unwrap_or_else(PoisonError::into_inner).insert(text.to_string());
+        if is_new {
+            self.tell(Kind::Warning, text);
+        }
+    }
+
+    /// Fails the run from any thread, whatever the test catches. The first such failure counts.
+    pub(crate) fn fail_later(&self, failure: String) {
+        self.0.pending_failure.get_or_init(|| failure);
+    }
+
+    pub(crate) fn pending_failure(&self) -> Option<String> {
+        self.0.pending_failure.get().cloned()
+    }
+
+    /// The real folders. They are set if the system calls of this run are watched.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn mirrors(&self) -> &OnceLock<Arc<Mirrors>> {
+        &self.0.mirrors
     }
 
     pub(super) fn fingerprint(&self) -> Fingerprint {

@@ -1,5 +1,6 @@
 //! Runs one recipe in a worker process, and collects its messages.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{BufRead, BufReader, Read};
 use std::process::{ExitStatus, Stdio};
@@ -8,6 +9,7 @@ use std::time::{Duration, Instant};
 use super::message::Kind;
 use super::program::Program;
 use super::recipe::Recipe;
+use super::scratch::Scratch;
 use super::worker;
 use crate::sweep::{process, without_numbers};
 
@@ -70,8 +72,9 @@ pub(super) struct Tail {
 impl Launcher<'_> {
     /// An error means that the test did not run.
     pub fn run(&self, recipe: Recipe) -> Result<Ended, String> {
+        let scratch = Scratch::new();
         let mut command = self.program.command();
-        command.env(worker::RECIPE, recipe.to_string()).env("RUST_BACKTRACE", "0");
+        command.env(worker::RECIPE, recipe.to_string()).env(worker::SCRATCH, scratch.path()).env("RUST_BACKTRACE", "0");
         if self.records_events {
             command.env(worker::EVENTS, "1");
         }
@@ -83,10 +86,19 @@ impl Launcher<'_> {
         let (stdout, stderr) = child.stdout.take().zip(child.stderr.take()).expect("both are pipes");
 
         let started = Instant::now();
+        let pid = child.id();
+        let used = Cell::new(None);
+        let is_overdue = || {
+            let is_overdue = started.elapsed() >= self.timeout;
+            if is_overdue {
+                used.set(cpu_time(pid));
+            }
+            is_overdue
+        };
         let (status, mut told, errors) = std::thread::scope(|scope| {
             let told = scope.spawn(|| Told::read(stdout));
             let errors = scope.spawn(|| process::tail_of(stderr, |_| {}));
-            let status = process::wait_or_kill(&mut child, POLL_INTERVAL, || started.elapsed() >= self.timeout);
+            let status = process::wait_or_kill(&mut child, POLL_INTERVAL, is_overdue);
             // A process that the test has started would keep the pipes open.
             process::kill(&child);
             (status, told.join().expect("reading does not panic"), errors.join().unwrap_or_default())
@@ -94,10 +106,7 @@ impl Launcher<'_> {
         let status = status.map_err(|err| format!("waiting for seed {} failed: {err}", recipe.seed))?;
 
         match status {
-            None => {
-                let advice = "It may loop forever. SEEDBED_TIMEOUT raises the limit.";
-                told.failure = Some(format!("the run did not end within {:?} of real time\n{advice}", self.timeout));
-            }
+            None => told.failure = Some(told.endless(self.timeout, used.get())),
             // libtest also exits with 0 if no test has the name.
             Some(status) if !told.has_greeted => {
                 let advice = "call it on the test's own thread, each time that the test runs";
@@ -163,10 +172,26 @@ impl Told {
         }
     }
 
+    /// Describes a worker that was killed at its timeout.
+    fn endless(&self, timeout: Duration, cpu_time: Option<Duration>) -> String {
+        let mut lines = vec![format!("the run did not end within {timeout:?} of real time")];
+        if let Some(used) = cpu_time {
+            let meaning = "A loop uses all of its time, a deadlock nearly none, and a busy machine a part.";
+            lines.push(format!("It used {:.2} CPU seconds. {meaning}", used.as_secs_f64()));
+        }
+        lines.push("It may loop forever. SEEDBED_TIMEOUT raises the limit.".to_string());
+        lines.extend(self.panic_lines());
+        lines.join("\n")
+    }
+
+    fn panic_lines(&self) -> impl Iterator<Item = String> {
+        self.panics.lines.iter().map(|panic| format!("panic at {}", panic.replacen('\n', ": ", 1)))
+    }
+
     /// Describes a worker that ended in the middle of its run. `errors` is the end of its standard error.
     fn death(&self, status: ExitStatus, errors: &str) -> String {
         let mut lines = vec![format!("the process died ({status})")];
-        lines.extend(self.panics.lines.iter().map(|panic| format!("panic at {}", panic.replacen('\n', ": ", 1))));
+        lines.extend(self.panic_lines());
         let errors: Vec<&str> = errors.trim().lines().collect();
         lines.extend(errors[errors.len().saturating_sub(LINES_MAX)..].iter().map(ToString::to_string));
         lines.join("\n")
@@ -198,4 +223,12 @@ impl Tail {
             self.dropped += 1;
         }
     }
+}
+
+/// The CPU time of a running process. It needs the `/proc` of Linux.
+fn cpu_time(pid: u32) -> Option<Duration> {
+    // Fields 14 and 15 count hundredths of a second. Field 2 is the program's name, in parentheses.
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
+    fields.map(|ticks| Some(Duration::from_millis(10) * ticks.parse().ok()?)).sum()
 }

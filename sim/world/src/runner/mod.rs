@@ -3,17 +3,22 @@
 //! 1. [`Check::try_run`] reads the `settings`, and gives each seed to `launch`.
 //! 2. `launch` starts the test program again for one `recipe`. So statics are fresh, and an abort ends only that run.
 //! 3. There the same call of `try_run` becomes a `worker`. It runs the test on a [`Case`], which streams each `message` out.
+//!    Meanwhile `watch` answers the test's system calls.
 //! 4. `survey` groups the failures. It has `shrink` reduce one of each group, and `report` describe it.
 
 mod case;
+mod escape;
 mod launch;
 mod message;
 mod program;
 mod recipe;
 mod report;
+mod scratch;
 mod settings;
 mod shrink;
 mod survey;
+#[cfg(target_os = "linux")]
+mod watch;
 mod worker;
 
 use std::cell::Cell;
@@ -84,6 +89,14 @@ impl Check {
     /// Lets the sweep pass although its faults had no effect, or a goal of [`Case::sometimes`] was missed.
     pub fn allow_vacuous(mut self) -> Check {
         self.settings.allows_vacuous = true;
+        self
+    }
+
+    /// Lets the sweep pass although its runs do not repeat, as with threads or random file names.
+    ///
+    /// Each run is checked as before. The report of a failure says in how many replays it came back.
+    pub fn allow_unrepeatable(mut self) -> Check {
+        self.settings.allows_unrepeatable = true;
         self
     }
 

@@ -68,6 +68,7 @@ pub(super) fn failure(program: &Program, ended: &Ended, account: &str, seeds: &[
     let mut lines = vec![format!("seed {} fails: {}", ended.recipe.seed, told.failure.as_deref().unwrap_or_default())];
     lines.extend(ended.place().map(|place| format!("at {place}")));
     lines.extend(told.context.lines().map(String::from));
+    lines.extend(warnings(ended));
 
     lines.push(account.to_string());
     lines.extend(indented(&told.notes));
@@ -94,14 +95,17 @@ pub(super) fn difference(program: &Program, one: &Ended, other: &Ended) -> Strin
             format!("the test passes with fingerprint {}", run.told.fingerprint.as_deref().unwrap_or_default())
         }
     };
-    section(&[
+    let mut lines = vec![
         format!("seed {} does not repeat", one.recipe.seed),
         format!("in one run, {}", next(one)),
         format!("in another, {}", next(other)),
-        "The usual causes are the order of a hash map, the real time, and threads.".to_string(),
-        "`Case::world` seeds the maps of `std` and simulates the time. It needs `--cfg madsim`.".to_string(),
-        program.replay(&one.recipe),
-    ])
+        "The usual causes are threads, the real time, /dev/urandom, and hash maps with seeds from addresses."
+            .to_string(),
+        "`Case::world` simulates tasks and the time. `Check::allow_unrepeatable` accepts such runs.".to_string(),
+    ];
+    lines.extend(warnings(one));
+    lines.push(program.replay(&one.recipe));
+    section(&lines)
 }
 
 /// The goals that no run has reached, if there are any.
@@ -117,6 +121,10 @@ pub(super) fn missed_goals(tally: &Tally, runs: u64) -> Option<String> {
         missed.join("\n"),
         advice.to_string(),
     ]))
+}
+
+fn warnings(ended: &Ended) -> impl Iterator<Item = String> {
+    ended.told.tally.warnings.iter().map(|warning| format!("warning: {warning}"))
 }
 
 fn indented(tail: &Tail) -> impl Iterator<Item = String> {

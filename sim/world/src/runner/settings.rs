@@ -21,6 +21,7 @@ pub(super) struct Settings {
     pub shrink_runs: u64,
     pub allowed_escapes: Vec<String>,
     pub allows_vacuous: bool,
+    pub allows_unrepeatable: bool,
 }
 
 impl Default for Settings {
@@ -34,6 +35,7 @@ impl Default for Settings {
             shrink_runs: 300,
             allowed_escapes: Vec::new(),
             allows_vacuous: false,
+            allows_unrepeatable: false,
         }
     }
 }

@@ -17,6 +17,8 @@ const REPEAT_EVERY: usize = 50;
 const FAILURES_MAX: u64 = 3;
 /// Further kinds of failures are reported as they were found.
 const SHRUNK_KINDS_MAX: usize = 5;
+/// The replays of a failure, if runs need not repeat.
+const REPLAYS: usize = 5;
 
 #[derive(Default)]
 struct Survey {
@@ -67,7 +69,8 @@ impl Survey {
             if ended.timed_out {
                 must_stop.store(true, Ordering::Relaxed);
             }
-            let is_repeated = position.is_multiple_of(REPEAT_EVERY) && ended.told.failure.is_none();
+            let is_repeated =
+                !settings.allows_unrepeatable && position.is_multiple_of(REPEAT_EVERY) && ended.told.failure.is_none();
             let difference = if is_repeated { repeat(launcher, &ended)? } else { None };
             Ok((ended, difference))
         };
@@ -92,9 +95,9 @@ impl Survey {
         error.map_or(Ok(survey), Err)
     }
 
-    fn add(&mut self, mut ended: Ended, difference: Option<String>, settings: &Settings) {
+    fn add(&mut self, ended: Ended, difference: Option<String>, settings: &Settings) {
         self.runs += 1;
-        self.tally.add(std::mem::take(&mut ended.told.tally));
+        self.tally.add(ended.told.tally.clone());
         self.unrepeatable = self.unrepeatable.take().or(difference);
 
         self.failures += u64::from(ended.told.failure.is_some() && !ended.is_snapshot_difference());
@@ -123,7 +126,7 @@ impl Survey {
 
         let mut sections = Vec::new();
         for (position, Group { seeds, shortest }) in groups.into_iter().enumerate() {
-            let (ended, account) = if shortest.timed_out {
+            let (ended, mut account) = if shortest.timed_out {
                 (shortest, "an endless run is not shrunk".to_string())
             } else if shortest.is_snapshot_difference() {
                 (shortest, "a snapshot difference is not shrunk".to_string())
@@ -132,8 +135,11 @@ impl Survey {
             } else {
                 shrink(launcher, shortest, settings.shrink_runs)?
             };
+            if settings.allows_unrepeatable {
+                account += &recurrence(launcher, &ended)?;
+            }
             sections.push(report::failure(launcher.program, &ended, &account, &seeds, self.runs));
-            if !ended.timed_out {
+            if !ended.timed_out && !settings.allows_unrepeatable {
                 sections.extend(repeat(launcher, &ended)?);
             }
         }
@@ -145,6 +151,22 @@ impl Survey {
         }
         if sections.is_empty() { Ok(Passed::of_sweep(self.runs, self.tally)) } else { Err(sections.join("\n\n")) }
     }
+}
+
+/// A further line for the report, which says how often a failure comes back.
+fn recurrence(launcher: Launcher<'_>, failed: &Ended) -> Result<String, String> {
+    let mut replays = 0;
+    let mut same = 0;
+    while replays < REPLAYS {
+        let replay = launcher.run(failed.recipe.clone())?;
+        replays += 1;
+        same += usize::from(replay.signature() == failed.signature());
+        // Each further endless run would take the whole timeout.
+        if replay.timed_out {
+            break;
+        }
+    }
+    Ok(format!("\nthe failure came back in {same} of {replays} replays"))
 }
 
 /// Runs a recipe again. Describes the difference, if there is one.

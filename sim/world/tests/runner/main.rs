@@ -1,9 +1,13 @@
 //! The runner, as a user's test calls it.
 #![cfg(unix)]
 
+#[cfg(target_os = "linux")]
+mod adopter;
 #[cfg(madsim)]
 mod cluster;
 mod crash;
+#[cfg(target_os = "linux")]
+mod path;
 mod sweep;
 
 use std::time::Duration;

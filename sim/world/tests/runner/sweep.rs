@@ -113,6 +113,8 @@ fn an_endless_run_names_its_seed_and_stops_the_sweep() {
         }
     });
     assert_has(&report, &["seed 1 fails: the run did not end", "1 of 1 seeds", "The sweep stopped"]);
+    #[cfg(target_os = "linux")]
+    assert_has(&report, &["It used 0.", "CPU seconds"]);
 }
 
 #[test]

@@ -99,8 +99,7 @@ impl Store {
 
     /// A failed sync in which the draws under `name` select the sectors that reach the disk.
     pub(crate) fn fail_sync_drawn(&mut self, id: Id, mark: u64, draws: &Draws, name: &str) {
-        let share = *draws.pick(name, &[0.0, 0.0, 0.5, 0.9, 1.0]).expect("the list is not empty");
-        self.fail_sync(id, mark, |sector| draws.chance(format_args!("{name}/{sector}"), share));
+        self.fail_sync(id, mark, drawn_sectors(draws, name));
     }
 
     // Damage.
@@ -168,4 +167,10 @@ impl Store {
             self.files.get_mut(&id).expect("an open file is there").rotten = false;
         }
     }
+}
+
+/// Whether each sector of a failed sync reaches the disk.
+pub(super) fn drawn_sectors(draws: &Draws, name: &str) -> impl Fn(u64) -> bool {
+    let share = *draws.pick(name, &[0.0, 0.0, 0.5, 0.9, 1.0]).expect("the list is not empty");
+    move |sector| draws.chance(format_args!("{name}/{sector}"), share)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
-use super::{Change, Content, FileData, Id, Pending, Store};
+use super::{Change, Content, FileData, Id, Naming, Pending, Store};
 use crate::draw::{Draws, below, uniform};
 
 /// Which unsynced changes a power loss keeps.
@@ -46,13 +46,13 @@ impl Store {
             Keep::Everything => Some(Style::Everything),
             Keep::Drawn => None,
         };
-        self.lose_in_style(forced, draws, name)
+        self.lose_in_style(forced, draws, name).0
     }
 
-    /// As [`Store::lose`]. Without a `forced` style, each file draws its own.
-    pub(crate) fn lose_in_style(&mut self, forced: Option<Style>, draws: &Draws, name: &str) -> Loss {
-        let mut loss = Loss::default();
-        self.lose_names(forced, draws, name, &mut loss);
+    /// As [`Store::lose`]. Without a `forced` style, each file draws its own. Also returns the lost changes of names.
+    pub(crate) fn lose_in_style(&mut self, forced: Option<Style>, draws: &Draws, name: &str) -> (Loss, Vec<Naming>) {
+        let lost_names = self.lose_names(forced, draws, name);
+        let mut loss = Loss { entries: lost_names.len() as u64, ..Loss::default() };
         for file in self.files.values_mut() {
             file.lose(forced, self.sector_bytes, draws, name, &mut loss);
             file.opens = 0;
@@ -61,38 +61,40 @@ impl Store {
             folder.names = folder.durable.clone();
         }
         self.relink();
-        loss
+        (loss, lost_names)
     }
 
-    fn lose_names(&mut self, forced: Option<Style>, draws: &Draws, name: &str, loss: &mut Loss) {
+    fn lose_names(&mut self, forced: Option<Style>, draws: &Draws, name: &str) -> Vec<Naming> {
         let changes = std::mem::take(&mut self.changes);
         if changes.is_empty() {
-            return;
+            return Vec::new();
         }
         let style = Style::draw(forced, draws, format_args!("{name}/names"));
         let cut = draws.range(format_args!("{name}/names/cut"), 0..changes.len() as u64 + 1) as usize;
         let total = changes.len();
         let mut lost_keys: BTreeSet<(Id, String)> = BTreeSet::new();
         let mut kept = Vec::new();
+        let mut lost = Vec::new();
         for (at, change) in changes.into_iter().enumerate() {
             let survives = match style {
                 Style::Nothing => false,
                 Style::Everything => true,
                 Style::Prefix => at < cut,
-                Style::Subset | Style::Sectors => draws.chance(format_args!("{name}/names/{}", change.what), 0.5),
+                Style::Subset | Style::Sectors => draws.chance(format_args!("{name}/names/{}", change.what.key()), 0.5),
             };
             let broken = change.steps.iter().any(|step| lost_keys.contains(&(step.folder, step.name.clone())));
             if survives && !broken {
                 kept.push(change);
             } else {
                 lost_keys.extend(change.steps.into_iter().map(|step| (step.folder, step.name)));
+                lost.push(change.what);
             }
         }
-        loss.entries += (total - kept.len()) as u64;
-        let list: Vec<&str> = kept.iter().map(|change| change.what.as_str()).collect();
+        let list: Vec<String> = kept.iter().map(|change| change.what.key()).collect();
         draws
             .decide(format_args!("{name}/names"), format_args!("kept {} of {total} [{}]", list.len(), list.join(", ")));
         self.make_durable(kept);
+        lost
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::{Entry, FileData, Folder, Id, NameChange, ROOT, Step, Store, os_error};
+use super::{Entry, FileData, Folder, Id, NameChange, Naming, ROOT, Step, Store, os_error};
 
 impl Store {
     pub(crate) fn create(&mut self, path: &str) -> io::Result<Id> {
@@ -13,7 +13,10 @@ impl Store {
         }
         let id = self.new_id();
         self.files.insert(id, FileData::new(path));
-        self.change(format!("create {path}"), vec![Step { folder, name: name.into(), entry: Some(Entry::File(id)) }]);
+        self.change(
+            Naming::Create(path.into()),
+            vec![Step { folder, name: name.into(), entry: Some(Entry::File(id)) }],
+        );
         Ok(id)
     }
 
@@ -43,7 +46,7 @@ impl Store {
                     self.folders.insert(id, Folder::default());
                     let made = &path[..path.len() - rest.len() + name.len()];
                     let step = Step { folder: at, name: name.into(), entry: Some(Entry::Folder(id)) };
-                    self.change(format!("create {made}"), vec![step]);
+                    self.change(Naming::Create(made.into()), vec![step]);
                     id
                 }
             };
@@ -73,7 +76,7 @@ impl Store {
             Step { folder: from_folder, name: from_name.into(), entry: None },
             Step { folder: to_folder, name: to_name.into(), entry: Some(moved) },
         ];
-        self.change(format!("rename {from} {to}"), steps);
+        self.change(Naming::Rename(from.into(), to.into()), steps);
         match moved {
             Entry::File(id) => self.files.get_mut(&id).expect("it has a name").path = to.to_string(),
             Entry::Folder(id) => {
@@ -115,7 +118,7 @@ impl Store {
 
     fn remove(&mut self, path: &str) -> io::Result<()> {
         let (folder, name) = self.place(path)?;
-        self.change(format!("remove {path}"), vec![Step { folder, name: name.into(), entry: None }]);
+        self.change(Naming::Remove(path.into()), vec![Step { folder, name: name.into(), entry: None }]);
         Ok(())
     }
 
@@ -146,6 +149,13 @@ impl Store {
         }
     }
 
+    /// Makes the names in all folders durable.
+    pub(crate) fn sync_names(&mut self) {
+        let changes = std::mem::take(&mut self.changes);
+        self.make_durable(changes);
+        self.collect();
+    }
+
     pub(super) fn make_durable(&mut self, changes: Vec<NameChange>) {
         for step in changes.into_iter().flat_map(|change| change.steps) {
             // The folder may be gone from both views.
@@ -155,7 +165,7 @@ impl Store {
         }
     }
 
-    fn change(&mut self, what: String, steps: Vec<Step>) {
+    fn change(&mut self, what: Naming, steps: Vec<Step>) {
         for step in &steps {
             let folder = self.folders.get_mut(&step.folder).expect("it was just looked up");
             if let Some(Entry::File(id)) = put(&mut folder.names, step.name.clone(), step.entry) {

@@ -4,12 +4,15 @@
 //! second thread (`seccomp`), and then carries it out as usual. This is a diagnosis, not a sandbox.
 
 #[cfg(target_os = "linux")]
-mod seccomp;
+mod calls;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+#[cfg(target_os = "linux")]
+use crate::kernel::{Answer, Call, seccomp};
 
 /// The distinct calls so far, in order.
 static FOUND: Mutex<Vec<String>> = Mutex::new(Vec::new());
@@ -38,42 +41,33 @@ impl Escape {
             Escape::Sleep => std::thread::sleep(Duration::from_millis(1)),
             Escape::Random => {
                 #[cfg(target_os = "linux")]
-                seccomp::draw_from_kernel();
+                calls::draw_from_kernel();
             }
         }
     }
 }
 
-/// The calls that are recorded.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Scope {
-    All,
-    Writes,
-}
-
 /// Records the calls of this thread from now on.
 pub fn watch() -> io::Result<()> {
-    record(Scope::All)
-}
-
-/// Like [`watch`], but only for the calls that open a file for writing, or that bind or connect a socket.
-pub(crate) fn watch_writes() -> io::Result<()> {
-    record(Scope::Writes)
-}
-
-#[cfg(target_os = "linux")]
-fn record(scope: Scope) -> io::Result<()> {
-    seccomp::watch(scope, |call| {
-        let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
-        if !IS_ALLOWED.load(Ordering::SeqCst) && !found.contains(&call) {
-            found.push(call);
-        }
-    })
-}
-
-#[cfg(not(target_os = "linux"))]
-fn record(_: Scope) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    return seccomp::listen(calls::filter(), |call| {
+        record(call);
+        Answer::Continue
+    });
+    #[cfg(not(target_os = "linux"))]
     Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Returns the description of a call, if it is a new escape.
+#[cfg(target_os = "linux")]
+pub(crate) fn record(call: &Call) -> Option<String> {
+    let call = calls::describe(call)?;
+    let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
+    if IS_ALLOWED.load(Ordering::SeqCst) || found.contains(&call) {
+        return None;
+    }
+    found.push(call.clone());
+    Some(call)
 }
 
 /// Runs I/O of the harness itself, such as reading a scenario's data.

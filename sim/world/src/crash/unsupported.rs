@@ -1,0 +1,26 @@
+//! Takes the place of `real` on systems without seccomp.
+
+use std::path::Path;
+
+use super::Folder;
+use crate::runner::Case;
+
+pub(super) enum RealFolder {}
+
+impl RealFolder {
+    pub fn of(_: &Folder, _: &Case) -> Result<RealFolder, String> {
+        Err("it needs Linux".to_string())
+    }
+
+    pub fn path(&self) -> &Path {
+        match *self {}
+    }
+
+    pub fn enter(&self) {
+        match *self {}
+    }
+
+    pub fn compare(&self) {
+        match *self {}
+    }
+}
