@@ -10,11 +10,13 @@ use engine::error::{Error, Result};
 
 /// Creates the folder and its missing parents, durably. A new folder is closed to other users.
 pub fn make_private_folder(path: &Path) -> Result<()> {
-    if path.is_dir() {
-        return Ok(());
-    }
+    // The name of a folder that exists may not be durable yet.
+    let is_new = !path.is_dir();
     engine::disk::create_folder_durably(path).map_err(at(path))?;
-    fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(at(path))
+    if is_new {
+        fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(at(path))?;
+    }
+    Ok(())
 }
 
 /// The names in a folder, sorted. The `lost+found` of a new file system does not count.

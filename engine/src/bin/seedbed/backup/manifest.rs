@@ -72,7 +72,10 @@ pub struct Index {
 
 impl Manifest {
     pub fn write(&self, folder: &Path) -> Result<()> {
-        files::write(&folder.join(FILE), &(serde_json::to_string_pretty(self).expect("plain data has JSON") + "\n"))
+        // The names of the other files must be durable before the manifest's is.
+        let path = folder.join(FILE);
+        files::sync_parent(&path)?;
+        files::write(&path, &(serde_json::to_string_pretty(self).expect("plain data has JSON") + "\n"))
     }
 
     pub fn read(folder: &Path) -> Result<Manifest> {

@@ -75,8 +75,6 @@ pub async fn save(client: &Client, folder: &Path, within: Duration) -> Result<()
         }
     };
     manifest.users = users;
-    // The names of the other files must be durable before the manifest's is.
-    files::open(folder)?.sync_all().map_err(files::at(folder))?;
     manifest.write(folder)?;
     console::print(format!("saved {} in {}\n", manifest.summary(), folder.display()))
 }
