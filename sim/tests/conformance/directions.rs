@@ -11,8 +11,8 @@ type Layers = &'static [&'static [&'static str]];
 
 const WORLD: Layers = &[
     // These need no runtime.
-    &["hash", "panics", "sweep"],
-    &["draw", "trace"],
+    &["hash", "kernel", "panics"],
+    &["draw", "sweep", "trace"],
     &["image"],
     // These run on madsim.
     &["clock", "determinism", "disk", "net"],

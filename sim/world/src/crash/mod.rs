@@ -20,8 +20,6 @@ use std::path::Path;
 
 use self::device::Promises;
 pub use self::files::{File, Folder};
-#[cfg(target_os = "linux")]
-pub(crate) use self::real::Mirrors;
 use crate::draw::Draws;
 use crate::runner::Case;
 

@@ -1,11 +1,12 @@
 //! Takes the place of `real` on systems without seccomp.
 
+use std::convert::Infallible;
 use std::path::Path;
 
 use super::Folder;
 use crate::runner::Case;
 
-pub(super) enum RealFolder {}
+pub(super) struct RealFolder(Infallible);
 
 impl RealFolder {
     pub fn of(_: &Folder, _: &Case) -> Result<RealFolder, String> {
@@ -13,14 +14,14 @@ impl RealFolder {
     }
 
     pub fn path(&self) -> &Path {
-        match *self {}
+        match self.0 {}
     }
 
     pub fn enter(&self) {
-        match *self {}
+        match self.0 {}
     }
 
     pub fn compare(&self) {
-        match *self {}
+        match self.0 {}
     }
 }

@@ -6,4 +6,12 @@ mod call;
 pub(crate) mod request;
 pub(crate) mod seccomp;
 
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+
 pub(crate) use self::call::{Answer, Call};
+
+/// The ids of the threads of this process.
+pub(crate) fn threads() -> BTreeSet<OsString> {
+    std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten().map(|entry| entry.file_name()).collect()
+}

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use super::message::Kind;
 use super::recipe::Recipe;
 #[cfg(target_os = "linux")]
-use crate::crash::Mirrors;
+use super::watch::Watched;
 use crate::draw::Draws;
 use crate::hash::Hash128;
 use crate::trace::Fingerprint;
@@ -34,7 +34,7 @@ struct Shared {
     warnings: Mutex<BTreeSet<String>>,
     pending_failure: OnceLock<String>,
     #[cfg(target_os = "linux")]
-    mirrors: OnceLock<Arc<Mirrors>>,
+    watched: OnceLock<Watched>,
 }
 
 /// The reader of a run's output.
@@ -56,7 +56,7 @@ impl Case {
             warnings: Mutex::default(),
             pending_failure: OnceLock::new(),
             #[cfg(target_os = "linux")]
-            mirrors: OnceLock::new(),
+            watched: OnceLock::new(),
         }))
     }
 
@@ -177,10 +177,10 @@ impl Case {
         self.0.pending_failure.get().cloned()
     }
 
-    /// The real folders. They are set if the system calls of this run are watched.
+    /// It is set if the system calls of this run are watched.
     #[cfg(target_os = "linux")]
-    pub(crate) fn mirrors(&self) -> &OnceLock<Arc<Mirrors>> {
-        &self.0.mirrors
+    pub(crate) fn watched(&self) -> &OnceLock<Watched> {
+        &self.0.watched
     }
 
     pub(super) fn fingerprint(&self) -> Fingerprint {

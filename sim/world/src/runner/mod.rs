@@ -18,7 +18,7 @@ mod settings;
 mod shrink;
 mod survey;
 #[cfg(target_os = "linux")]
-mod watch;
+pub(crate) mod watch;
 mod worker;
 
 use std::cell::Cell;

@@ -1,28 +1,45 @@
 //! Answers the system calls of a run. It seeds the kernel's random bytes, serves the real folders, and records escapes.
 
+use std::any::Any;
+use std::fmt::Debug;
 use std::io;
+use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, OnceLock};
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
 use super::case::Case;
 use super::escape::Escape;
-use crate::crash::Mirrors;
 use crate::draw::Draws;
 use crate::kernel::request::{Request, Target};
 use crate::kernel::seccomp::{self, When};
-use crate::kernel::{Answer, Call};
+use crate::kernel::{Answer, Call, threads};
 use crate::sweep::escapes;
 
 /// The most bytes that one `getrandom` returns, as its manual page allows.
 const RANDOM_BYTES_MAX: u64 = (32 << 20) - 1;
 
+/// Takes over the calls on the files in a run's temporary folder.
+pub(crate) trait FileHandler: Any + Debug + Send + Sync + RefUnwindSafe {
+    /// `None` if the call concerns none of its files.
+    fn answer(&self, case: &Case, call: &Call, request: &Request) -> Option<Answer>;
+}
+
+/// What a watched run offers to a test on real files.
+#[derive(Debug)]
+pub(crate) struct Watched {
+    /// The run's temporary folder, which may not exist yet.
+    pub scratch: PathBuf,
+    /// Whether a thread other than the test's and the main one has started before the filter.
+    pub has_older_thread: bool,
+    pub handler: OnceLock<Arc<dyn FileHandler>>,
+}
+
 struct Watch {
     case: Case,
-    mirrors: Arc<Mirrors>,
     escapes: Sender<Escape>,
     test_thread: libc::pid_t,
     /// The test's thread has its own stream, so the timing of other threads does not change its bytes.
@@ -36,12 +53,14 @@ pub(super) fn start(case: &Case, scratch: &Path) -> io::Result<Receiver<Escape>>
     let test_thread = nix::unistd::gettid().as_raw();
     std::fs::metadata(format!("/proc/self/task/{test_thread}/fd"))?;
 
-    let mirrors = Arc::new(Mirrors::new(scratch.into()));
+    let own_threads = if test_thread == nix::unistd::getpid().as_raw() { 1 } else { 2 };
+    let has_older_thread = threads().len() > own_threads;
+    let watched = Watched { scratch: scratch.into(), has_older_thread, handler: OnceLock::new() };
+
     let (escapes, found) = channel();
     let draws = Draws::new(case.schedule());
     let mut watch = Watch {
         case: case.clone(),
-        mirrors: mirrors.clone(),
         escapes,
         test_thread,
         test_random: draws.rng("getrandom/test"),
@@ -50,14 +69,15 @@ pub(super) fn start(case: &Case, scratch: &Path) -> io::Result<Receiver<Escape>>
 
     let own = [libc::SYS_getrandom, libc::SYS_bind, libc::SYS_connect].map(|number| (number, When::Always));
     seccomp::listen(seccomp::filter(Request::rules().chain(own)), move |call| watch.answer(call))?;
-    case.mirrors().set(mirrors).expect("a run is watched once");
+    case.watched().set(watched).expect("a run is watched once");
     Ok(found)
 }
 
 impl Watch {
     fn answer(&mut self, call: &Call) -> Answer {
         let request = Request::of(call);
-        if let Some(answer) = request.as_ref().and_then(|request| self.mirrors.answer(&self.case, call, request)) {
+        let handler = self.case.watched().get().and_then(|watched| watched.handler.get());
+        if let Some(answer) = request.as_ref().and_then(|request| handler?.answer(&self.case, call, request)) {
             return answer;
         }
 

@@ -10,6 +10,7 @@ use crate::crash::device::Class;
 use crate::kernel::request::{Request, Target, mapped_files};
 use crate::kernel::{Answer, Call};
 use crate::runner::Case;
+use crate::runner::watch::FileHandler;
 
 /// `None` if the call concerns no mirror. An error means that the simulated folder cannot follow the real one.
 type Routed = io::Result<Option<Answer>>;
@@ -20,9 +21,8 @@ struct Router<'a> {
     call: &'a Call,
 }
 
-impl Mirrors {
-    /// `None` if the call concerns no mirror.
-    pub fn answer(&self, case: &Case, call: &Call, request: &Request) -> Option<Answer> {
+impl FileHandler for Mirrors {
+    fn answer(&self, case: &Case, call: &Call, request: &Request) -> Option<Answer> {
         let router = Router { mirrors: self, case, call };
         let routed = if call.is_from_child() { router.route_child(request) } else { router.route(request) };
         routed.unwrap_or_else(|err| {

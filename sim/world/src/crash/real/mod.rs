@@ -11,6 +11,7 @@ mod answer;
 mod content;
 mod mirror;
 
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::os::unix::fs::DirBuilderExt;
@@ -19,22 +20,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fmt, fs, io};
 
-use nix::unistd::{getpid, gettid};
-
 use self::mirror::Mirror;
 use super::Folder;
-use crate::kernel::request;
+use crate::kernel::{request, threads};
 use crate::runner::Case;
+use crate::runner::watch::Watched;
 
 /// The folders of this many closed stores are kept, because a shared pool of threads may still work in them.
 const CLOSED_KEPT: usize = 8;
 
 /// The real folders of one run. Each is named after its number.
-pub(crate) struct Mirrors {
+struct Mirrors {
     /// Their parent, which the runner removes.
     scratch: PathBuf,
-    /// Whether a thread other than the test's and the main one has started before the filter.
-    has_unwatched_thread: bool,
     count: AtomicU64,
     state: Mutex<State>,
 }
@@ -64,14 +62,11 @@ struct Place {
 }
 
 impl Mirrors {
-    pub fn new(scratch: PathBuf) -> Mirrors {
-        let expected = if gettid() == getpid() { 1 } else { 2 };
-        Mirrors {
-            scratch,
-            has_unwatched_thread: threads().len() > expected,
-            count: AtomicU64::new(0),
-            state: Mutex::default(),
-        }
+    /// The first opening of a run creates them.
+    fn of(watched: &Watched) -> Arc<Mirrors> {
+        let new = || Mirrors { scratch: watched.scratch.clone(), count: AtomicU64::new(0), state: Mutex::default() };
+        let handler: Arc<dyn Any + Send + Sync> = watched.handler.get_or_init(|| Arc::new(new())).clone();
+        handler.downcast().expect("there is no other handler")
     }
 
     fn place(&self, path: &Path) -> Option<Place> {
@@ -96,12 +91,13 @@ impl RealFolder {
         if !request::IS_COMPLETE {
             return Err("it needs x86-64 or AArch64".to_string());
         }
-        let mirrors = case.mirrors().get().ok_or("it needs Linux 5.5 with /proc, and the permission to use seccomp")?;
-        if mirrors.has_unwatched_thread {
+        let watched = case.watched().get().ok_or("it needs Linux 5.5 with /proc, and the permission to use seccomp")?;
+        if watched.has_older_thread {
             case.warn("a thread is older than `check`, so its syncs are not seen; start the store's threads in `open`");
         }
 
         // All paths have one length, in case that a store writes its path into a file.
+        let mirrors = Mirrors::of(watched);
         let number = mirrors.count.fetch_add(1, Ordering::Relaxed);
         let path = mirrors.scratch.join(format!("{number:06}"));
         let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
@@ -109,7 +105,7 @@ impl RealFolder {
         let mirror = mirror.map_err(|err| format!("{} cannot be written: {err}", path.display()))?;
 
         mirrors.state().open.insert(number, mirror);
-        Ok(RealFolder { mirrors: mirrors.clone(), case: case.clone(), number, path, earlier_threads: threads() })
+        Ok(RealFolder { mirrors, case: case.clone(), number, path, earlier_threads: threads() })
     }
 
     pub fn path(&self) -> &Path {
@@ -147,10 +143,6 @@ impl Drop for RealFolder {
             _ = fs::remove_dir_all(path);
         }
     }
-}
-
-fn threads() -> BTreeSet<OsString> {
-    fs::read_dir("/proc/self/task").into_iter().flatten().flatten().map(|entry| entry.file_name()).collect()
 }
 
 fn unmodelled(what: impl fmt::Display) -> io::Error {
