@@ -10,7 +10,7 @@ use serde_json::json;
 use super::search::{Deny, Reporter, outcome};
 use super::shrink::AfterSweep;
 use super::{Ended, Failure, Work, here, note, project_for, report_file, stop_on_signals};
-use crate::explore::trial::{Explorer, FullKind, Kind, Settings};
+use crate::explore::trial::{Explorer, Kind, Settings, TrialFault};
 use crate::explore::{Exploration, cost, list_points, tolerance};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
@@ -41,7 +41,7 @@ pub(super) struct Explore {
     depth: u8,
     /// The faults that each point gets, separated by commas [default: power_loss,crash,transfer_leader].
     #[arg(long, value_enum, value_name = "FAULT", value_delimiter = ',')]
-    faults: Vec<FullKind>,
+    faults: Vec<TrialFault>,
     /// How long a node stays down [default: 300ms or two election timeouts, drawn for each run].
     #[arg(long, value_name = "TIME")]
     restart_after: Option<Period>,
@@ -83,14 +83,18 @@ impl ValueEnum for Kind {
     }
 }
 
-impl ValueEnum for FullKind {
-    fn value_variants<'a>() -> &'a [FullKind] {
-        &FullKind::ALL
+impl ValueEnum for TrialFault {
+    fn value_variants<'a>() -> &'a [TrialFault] {
+        TrialFault::all()
     }
 
     fn to_possible_value(&self) -> Option<PossibleValue> {
         match self {
-            FullKind::Base(kind) => kind.to_possible_value(),
+            TrialFault::Base(kind) => kind.to_possible_value(),
+            // A verb with several kinds means the first.
+            TrialFault::Drawn(kind) if TrialFault::all().iter().all(|it| it.verb() != kind.sample().verb()) => {
+                Some(PossibleValue::new(self.verb()).alias(kind.sample().verb()))
+            }
             _ => Some(PossibleValue::new(self.verb())),
         }
     }
@@ -118,6 +122,11 @@ impl Explore {
             None => sweep.case(&scenarios[0], seed, Snapshots::Ignore),
         };
         let name = base.scenario.name.clone();
+        for fault in &self.faults {
+            if let TrialFault::Drawn(kind) = fault {
+                kind.check(&base.plan.cluster).map_err(|why| Failure::usage(format!("--faults: {why}")))?;
+            }
+        }
         if base.generator.is_none() {
             tolerance::dropped_checks(&base.scenario).iter().for_each(|check| note(format!("note: {check}")));
         }

@@ -312,6 +312,7 @@ macro_rules! shared_variants {
             pub(super) fn released(self) -> Option<Fault> {
                 Some(match self {
                     $(Self::$name $(($value))? $({ $($field),* })? => Fault::$name $(($value))? $({ $($field),* })?,)*
+                    _ => return None,
                 })
             }
         }

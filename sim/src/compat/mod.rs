@@ -23,7 +23,8 @@ mod working {
     pub(super) use crate::plan::model::{Branch, Plan, PlannedFault, PlannedWorkload};
     pub(super) use crate::reduce::model::Kept;
     pub(super) use crate::run::model::Setup;
-    pub(super) use crate::scenario::fault::model::{Fault, StormKind};
+    pub(super) use crate::scenario::fault::model::Fault;
+    pub(super) use crate::scenario::fault::storm::StormKind;
     pub(super) use crate::scenario::model::{
         Action, Cluster, DrawnRule, Rule, Scenario, Step, Storm, Workload, WorkloadKind,
     };

@@ -254,6 +254,7 @@ impl From<&Plan> for working::Plan {
             at,
             reseed,
             mute_later,
+            repairable: false,
             fault: fault.map(Into::into),
         };
 
@@ -287,7 +288,7 @@ impl From<&working::Plan> for Plan {
         let fault = |working::PlannedFault { name, at, writes_pending, repairable, fault }| {
             Some(PlannedFault { name, at, writes_pending, repairable, fault: fault.released()? })
         };
-        let branch = |working::Branch { at, reseed, mute_later, fault }| Branch {
+        let branch = |working::Branch { at, reseed, mute_later, fault, .. }| Branch {
             at,
             reseed,
             mute_later,

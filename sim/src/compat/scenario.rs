@@ -411,7 +411,7 @@ impl From<&working::Step> for Step {
         use working::Action as Working;
         let action = convert_action!(full.action.clone(), Working => Action,
             Working::Fault(fault) => fault.released().map_or(Action::Sleep(Period::ms(1)), Action::Fault),
-            Working::Measure(_) | Working::Wear(_) | Working::Producers(_) => Action::Sleep(Period::ms(1)),
+            Working::Measure(_) => Action::Sleep(Period::ms(1)),
         );
         Step { line: full.id(), action }
     }

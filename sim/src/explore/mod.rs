@@ -1,4 +1,4 @@
-//! Exploration: a run is repeated with a crash, a power loss or a leader transfer at each point of its fills.
+//! Exploration: a run is repeated with one more fault at each point of its fills.
 //!
 //! 1. [`tolerance`] removes the scenario's expectations that another fault may legally break.
 //! 2. A run of that plan lists its points. `points` prunes the equivalent ones.
@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use self::queue::{Queue, Taken};
-use self::trial::{Explorer, Found, FullKind, Trial, Verdict};
+use self::trial::{Explorer, Found, Trial, TrialFault, Verdict};
 pub use crate::compat::explore::run_listing;
 use crate::draw::Draws;
 use crate::outcome::Outcome;
@@ -73,7 +73,7 @@ struct Agenda {
 #[derive(Debug, Default)]
 struct Level {
     queue: Queue<Trial>,
-    tried: BTreeSet<(Option<(u64, FullKind)>, u64)>,
+    tried: BTreeSet<(Option<(u64, TrialFault)>, u64)>,
     totals: Explored,
 }
 
@@ -169,7 +169,10 @@ impl<'a> Exploration<'a> {
         if report.outcome == Outcome::Interrupted {
             return None;
         }
-        let verdict = self.explorer.assess(Some(trial), &mut report);
+        let verdict = match self.explorer.assess(Some(trial), &mut report) {
+            Verdict::Checked if self.explorer.was_idle(trial, &report) => Verdict::WithoutEffect,
+            verdict => verdict,
+        };
         let report = sweep.first_wrong_state(&mut case, report, stop);
         let (done, kept) = sweep.conclude(&case, report, keeper, stop);
         let mut agenda = self.agenda();

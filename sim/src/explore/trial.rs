@@ -1,12 +1,14 @@
 //! The trials of one seed: its plan with one or two more faults, each at a point.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use super::points;
 use crate::draw::Draws;
 use crate::outcome::Outcome;
+use crate::outcome::account::{self, Demand};
 use crate::outcome::cause::Cause;
+use crate::outcome::full::FullReport;
 use crate::outcome::injected::{Point, Source};
 use crate::outcome::report::SeedReport;
 use crate::plan::At;
@@ -14,7 +16,8 @@ use crate::plan::model::Branch;
 use crate::run::fork::Fork;
 use crate::scenario::build;
 use crate::scenario::fault::model::Fault;
-use crate::scenario::fault::{Death, Direction, DiskEffect, DiskFault, DiskOp, FileClass, SlowLink};
+use crate::scenario::fault::storm::{FaultDraw, StormKind};
+use crate::scenario::fault::{Death, Direction, DiskEffect, DiskFault, DiskOp, FileClass, Profile, SlowLink};
 use crate::scenario::period::Period;
 use crate::scenario::target::{Regions, Target};
 use crate::sweep::batch::Snapshots;
@@ -35,9 +38,9 @@ pub enum Kind {
     TransferLeader,
 }
 
-/// The successor of [`Kind`], whose variants are frozen. Its further faults stay to the end of the run.
+/// The successor of [`Kind`], whose variants are frozen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum FullKind {
+pub(crate) enum TrialFault {
     Base(Kind),
     /// Every call to the node's disk hangs.
     HungDisk,
@@ -45,6 +48,8 @@ pub(crate) enum FullKind {
     SlowLink,
     /// The link to one other node is cut.
     CutLink,
+    /// A fault of this kind on the node, drawn as in a storm.
+    Drawn(StormKind),
 }
 
 /// What is explored.
@@ -69,7 +74,7 @@ pub struct Trial {
 
 #[derive(Clone, Debug)]
 struct Injection {
-    kind: FullKind,
+    kind: TrialFault,
     place: Arc<Place>,
 }
 
@@ -110,7 +115,7 @@ pub enum Verdict {
 pub struct Explorer<'a> {
     base: Case<'a>,
     settings: Settings,
-    kinds: Vec<FullKind>,
+    kinds: Vec<TrialFault>,
 }
 
 impl Kind {
@@ -127,23 +132,35 @@ impl Kind {
     }
 }
 
-impl FullKind {
-    pub const ALL: [FullKind; 6] = {
-        use FullKind::*;
-        [Base(Kind::PowerLoss), Base(Kind::Crash), Base(Kind::TransferLeader), HungDisk, SlowLink, CutLink]
-    };
+impl TrialFault {
+    /// The faults with a draw of their own, and then every other kind of storm. A disk that lies may lose any row.
+    pub fn all() -> &'static [TrialFault] {
+        static ALL: LazyLock<Vec<TrialFault>> = LazyLock::new(|| {
+            use TrialFault::*;
+            let own = [Kind::ALL.map(Base), [HungDisk, SlowLink, CutLink]].concat();
+            let drawn = StormKind::ALL.iter().copied().filter(|kind| *kind != StormKind::LyingDisk).map(Drawn);
+            own.iter().copied().chain(drawn.filter(|kind| own.iter().all(|it| it.verb() != kind.verb()))).collect()
+        });
+        &ALL
+    }
 
     pub fn verb(self) -> &'static str {
         match self {
-            FullKind::Base(kind) => kind.verb(),
-            FullKind::HungDisk => "hung_disk",
-            FullKind::SlowLink => "slow_link",
-            FullKind::CutLink => "cut_link",
+            TrialFault::Base(kind) => kind.verb(),
+            TrialFault::HungDisk => "hung_disk",
+            TrialFault::SlowLink => "slow_link",
+            TrialFault::CutLink => "cut_link",
+            TrialFault::Drawn(kind) => StormKind::WORDS[kind as usize],
         }
     }
 
+    /// Whether it lasts to the end of the run.
+    fn stays(self) -> bool {
+        matches!(self, TrialFault::HungDisk | TrialFault::SlowLink | TrialFault::CutLink)
+    }
+
     fn base(self) -> Option<Kind> {
-        if let FullKind::Base(kind) = self { Some(kind) } else { None }
+        if let TrialFault::Base(kind) = self { Some(kind) } else { None }
     }
 }
 
@@ -165,7 +182,7 @@ impl Trial {
         (first.and_then(|(number, kind)| Some((number, kind.base()?))), last)
     }
 
-    pub(crate) fn last_point(&self) -> (Option<(u64, FullKind)>, u64) {
+    pub(crate) fn last_point(&self) -> (Option<(u64, TrialFault)>, u64) {
         (self.first.as_ref().map(|first| (first.place.number, first.kind)), self.last.place.number)
     }
 
@@ -195,13 +212,13 @@ impl<'a> Explorer<'a> {
             base.variant = Some("base".to_string());
         }
         base.snapshots = Snapshots::Ignore;
-        Explorer { base, kinds: settings.kinds.iter().copied().map(FullKind::Base).collect(), settings }
+        Explorer { base, kinds: settings.kinds.iter().copied().map(TrialFault::Base).collect(), settings }
     }
 
     /// Replaces the kinds of its settings, unless `kinds` is empty.
-    pub(crate) fn with_kinds(mut self, kinds: &[FullKind]) -> Explorer<'a> {
+    pub(crate) fn with_kinds(mut self, kinds: &[TrialFault]) -> Explorer<'a> {
         if !kinds.is_empty() {
-            self.kinds = FullKind::ALL.into_iter().filter(|kind| kinds.contains(kind)).collect();
+            self.kinds = TrialFault::all().iter().copied().filter(|kind| kinds.contains(kind)).collect();
         }
         self
     }
@@ -246,7 +263,7 @@ impl<'a> Explorer<'a> {
     /// Makes the report of a run that is vacuous or inconclusive a pass, and names the points in that of a failure.
     pub fn assess(&self, trial: Option<&Trial>, report: &mut SeedReport) -> Verdict {
         // A step may need the sick node. The oracle `availability` has checked the step, and the work that does not.
-        let is_sick = trial.is_some_and(|trial| trial.injections().any(|one| one.kind.base().is_none()));
+        let is_sick = trial.is_some_and(|trial| trial.injections().any(|one| one.kind.stays()));
         let is_late = report.outcome == Outcome::Liveness
             && !matches!(Cause::of(&report.signature), Cause::Oracle(..) | Cause::Convergence(_));
         let is_inconclusive = self.is_inconclusive(report) || is_sick && is_late;
@@ -266,6 +283,12 @@ impl<'a> Explorer<'a> {
         if has_hit { Verdict::Checked } else { Verdict::WithoutEffect }
     }
 
+    /// Whether the last fault of a passed trial met no work. The account lists a branch's fault only then.
+    pub(super) fn was_idle(&self, trial: &Trial, report: &FullReport) -> bool {
+        let source = Source::Branch(self.base.plan.branches.len() + trial.depth());
+        report.outcome == Outcome::Pass && report.observed.checks.has(&Demand::new(account::Kind::Fault, source))
+    }
+
     fn is_inconclusive(&self, report: &SeedReport) -> bool {
         self.base.generator.is_none() && self.base.plan.is_inconclusive(report)
     }
@@ -282,13 +305,13 @@ impl<'a> Explorer<'a> {
                 in_turn.filter(|_| is_distinct).find(|region| moved.insert((point.at_us / 1000, region.as_str())));
             let region: Option<Regions> = region.and_then(|region| region.parse().ok());
             // Two faults that stay could take the majority.
-            let is_sick = first.is_some_and(|first| first.kind.base().is_none());
-            let applies = |kind: &FullKind| {
+            let is_sick = first.is_some_and(|first| first.kind.stays());
+            let applies = |kind: &TrialFault| {
                 is_distinct
-                    && (kind.base().is_some() || !is_sick)
+                    && (!kind.stays() || !is_sick)
                     && (kind.base() != Some(Kind::TransferLeader) || region.is_some())
             };
-            let kinds: Vec<FullKind> = self.kinds.iter().copied().filter(applies).collect();
+            let kinds: Vec<TrialFault> = self.kinds.iter().copied().filter(applies).collect();
             // Pruned points are dealt out to the shards too, so that their counts add up.
             let turn = &mut turns[usize::from(kinds.is_empty())];
             *turn += 1;
@@ -319,26 +342,34 @@ impl<'a> Explorer<'a> {
         let restart_after = Some(self.settings.restart_after.unwrap_or(drawn));
         let death = Death { target: Target::Node(place.node as u32), restart_after };
         let fault = match kind {
-            FullKind::HungDisk => {
+            TrialFault::HungDisk => {
                 let stall = build::disk(death.target, FileClass::Any, DiskOp::Any, DiskEffect::Stall);
                 Some(Fault::Disk(DiskFault { times: None, ..stall }))
             }
-            FullKind::SlowLink => {
+            TrialFault::SlowLink => {
                 let latency = build::millis(plan.cluster.options.election_min_ms * 2 / 5);
                 Some(Fault::Link(SlowLink { latency, ..build::link(death.target, Direction::Both, None) }))
             }
-            FullKind::CutLink => {
+            TrialFault::CutLink => {
                 let others: Vec<u32> = (1..=plan.cluster.nodes).filter(|node| u64::from(*node) != place.node).collect();
                 let other = Draws::new(plan.seed).pick(format_args!("explore/cut/{}", place.number), &others);
                 let (from, direction) = (vec![death.target], Direction::Both);
                 other.map(|other| Fault::Partition { from, to: vec![Target::Node(*other)], direction, lasts: None })
             }
-            FullKind::Base(Kind::PowerLoss) => Some(Fault::PowerLoss(death)),
-            FullKind::Base(Kind::Crash) => Some(Fault::Crash(death)),
-            FullKind::Base(Kind::TransferLeader) => {
+            // A node that never returns would make a later fault take the majority.
+            TrialFault::Drawn(StormKind::Wipe) => Some(Fault::Wipe(death)),
+            TrialFault::Drawn(kind) => {
+                let (name, draws) = (&format!("explore/{kind}/{}", place.number), &Draws::new(plan.seed));
+                FaultDraw { name, target: death.target, nodes: plan.cluster.nodes, profile: Profile::Default, draws }
+                    .fault(*kind)
+            }
+            TrialFault::Base(Kind::PowerLoss) => Some(Fault::PowerLoss(death)),
+            TrialFault::Base(Kind::Crash) => Some(Fault::Crash(death)),
+            TrialFault::Base(Kind::TransferLeader) => {
                 place.region.clone().map(|region| Fault::TransferLeader { region, to: None, back_after: None })
             }
         };
-        Branch { fault, ..Branch::at(At::Point(place.number)) }
+        let repairable = matches!(kind, TrialFault::Drawn(kind) if kind.is_damage());
+        Branch { fault, repairable, ..Branch::at(At::Point(place.number)) }
     }
 }

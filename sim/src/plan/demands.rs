@@ -52,8 +52,6 @@ impl Step {
             Action::Sql(one) if one.answers().iter().any(expects) => of_statement(Kind::Reply, &one.sql),
             Action::Check(sql) => of_statement(Kind::Reply, sql),
             Action::Fault(fault) => Demand::new(Kind::Fault, fault),
-            Action::Wear(wear) => Demand::new(Kind::Fault, wear),
-            Action::Producers(fault) => Demand::new(Kind::Fault, fault),
             Action::Ending(part) => Demand::new(Kind::Ending, part),
             Action::Sql(_)
             | Action::Load(_)

@@ -14,6 +14,7 @@ use crate::outcome::line::Line;
 use crate::scenario::PLAN_BYTES_MAX;
 use crate::scenario::condition::Condition;
 use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::wear::ROOM_BYTES_MAX;
 use crate::scenario::fault::{Profile, check_spare};
 use crate::scenario::model::{Action, Cluster, DrawnRule, Rule, Scenario, Step, WorkloadKind};
 use crate::scenario::period::Period;
@@ -139,6 +140,9 @@ pub(crate) struct Branch {
     /// Mutes each later fault of a step, rule or storm. Faults that were injected before run their course.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mute_later: bool,
+    /// The fault damages only what replicas can repair.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub repairable: bool,
     /// A fault to inject. It needs [`At::Point`], and `it` is the point's node and region.
     #[serde(rename = "do")]
     pub fault: Option<Fault>,
@@ -147,7 +151,7 @@ pub(crate) struct Branch {
 impl Branch {
     /// A branch that changes nothing yet.
     pub fn at(at: At) -> Branch {
-        Branch { at, reseed: None, mute_later: false, fault: None }
+        Branch { at, reseed: None, mute_later: false, repairable: false, fault: None }
     }
 }
 
@@ -326,7 +330,6 @@ impl Plan {
             let name = format!("the step of {}", step.line);
             match &step.action {
                 Action::Fault(fault) => self.check_fault(&name, fault)?,
-                Action::Wear(wear) => self.check_targets(&name, &[wear.node()], false)?,
                 Action::Sql(statement) => {
                     self.check_targets(&name, &statement.node.iter().collect::<Vec<_>>(), false)?;
                 }
@@ -376,12 +379,16 @@ pub(crate) fn exempt_for_lack_of_history(expect: &mut Expect) {
     }
 }
 
-/// That a slow node does something, and not all the time.
+/// Checks the values that an edit of the plan may have put out of range.
 pub(super) fn check_share(name: &str, fault: &Fault) -> Result<(), String> {
     match fault {
         Fault::Slow { percent, .. } if !(1..100).contains(percent) => {
             Err(format!("{name}: percent = {percent}: expected 1 to 99"))
         }
+        Fault::Crowd(crowd) if crowd.room > ROOM_BYTES_MAX => {
+            Err(format!("{name}: room = {}: expected at most {ROOM_BYTES_MAX}", crowd.room))
+        }
+        Fault::Producers(fault) => fault.check().map_err(|message| format!("{name}: {message}")),
         Fault::Messages(fault) if fault.effect.needs_delay() != fault.delay.is_some() => {
             Err(format!("{name}: expected `delay` with \"late\" and \"repeat\", and with no other effect"))
         }
@@ -395,8 +402,8 @@ mod tests {
 
     use super::*;
     use crate::scenario::fault::FileClass;
-    use crate::scenario::fault::model::StormKind;
     use crate::scenario::fault::properties::Loss;
+    use crate::scenario::fault::storm::StormKind;
 
     const STORM: &str = r#"# A storm.
 title = "storm"
@@ -425,6 +432,8 @@ mix = { insert = 1, read = 2 }
 kinds = [KINDS]
 from = "1s"
 until = "20s"
+[cluster]
+kafka.topics = { t = 1 }
 [expect]
 result = ["SELECT * FROM t"]
 happened = ["unsynced bytes were lost", "NodeStarted on n2 at least 2 times"]
@@ -497,7 +506,8 @@ exempt = [{ oracle = "liveness", reason = "a storm" }]
         assert!(usual.faults.iter().all(|fault| lying.faults.contains(fault)));
         let damage = |plan: &Plan| -> Vec<(bool, Option<FileClass>)> {
             let damage = plan.faults.iter().filter(|planned| planned.fault.properties().destroys == Loss::Durable);
-            let damage = damage.filter(|planned| !planned.name.contains("/bad_sector/"));
+            let damage = damage
+                .filter(|planned| !["/bad_sector/", "/lose_log_end/"].iter().any(|kind| planned.name.contains(kind)));
             let files = |fault: &Fault| match fault {
                 Fault::Disk(fault) => Some(fault.files),
                 _ => None,
@@ -547,6 +557,20 @@ exempt = [{ oracle = "liveness", reason = "a storm" }]
             let message = read(more).unwrap_err();
             assert!(message.contains(hint), "{more}: {message}");
         }
+    }
+
+    #[test]
+    fn the_former_spellings_of_faults_in_steps_are_read() {
+        let steps = "[[step]]\ncrowd = { node = \"n1\", room = 5 }\n[[step]]\nproducers.effect = \"forget\"\n";
+        let plan = plan(&format!("{STORM}{steps}"), 7);
+        let mut text = plan.to_toml().unwrap();
+        for (now, former) in
+            [("steps.do.fault.crowd", "steps.do.wear.crowd"), ("steps.do.fault.producers", "steps.do.producers")]
+        {
+            assert!(text.contains(now), "{text}");
+            text = text.replace(now, former);
+        }
+        assert_eq!(Plan::read(&text, "plan.toml").unwrap(), plan);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use crate::scenario::fault::properties::{Loss, Role};
 use crate::scenario::happened::Happened;
 use crate::scenario::model::{Action, Scenario, Step};
 use crate::scenario::period::Period;
-use crate::scenario::steps::{all_steps, each_step, wear_of};
+use crate::scenario::steps::{all_steps, each_step};
 use crate::scenario::{Statement, Unknown, Until};
 use crate::statement::{Kind, facts, kind, parse_on_storage, without_timeout};
 
@@ -36,7 +36,6 @@ impl Plan {
     /// Whether the plan destroys durable data. The replicas may just be able to repair that, but not after one more fault.
     pub fn damages_disks(&self) -> bool {
         self.all_faults().any(|fault| fault.properties().destroys == Loss::Durable)
-            || wear_of(&self.steps).iter().any(|wear| wear.is_damage())
     }
 
     /// Whether a step of the plan starts a fill.

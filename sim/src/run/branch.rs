@@ -168,6 +168,11 @@ impl Branches {
         self.has_taken(|fault| matches!(fault, Fault::Sql(_)))
     }
 
+    /// Whether the fault of this branch may damage only what replicas can repair.
+    pub fn is_repairable(&self, number: usize) -> bool {
+        self.state().branches[number - 1].repairable
+    }
+
     fn has_taken(&self, is_meant: fn(&Fault) -> bool) -> bool {
         let state = self.state();
         state.taken.iter().filter_map(|number| state.branches[number - 1].fault.as_ref()).any(is_meant)

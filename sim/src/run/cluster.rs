@@ -32,6 +32,7 @@ use madsim::runtime::{Handle, NodeHandle};
 
 use self::members::Store;
 use self::restore::restore;
+use super::exposure::Exposure;
 use crate::clock::SimClock;
 use crate::disk::{DiskOptions, Keep, SimDisk};
 use crate::draw::Draws;
@@ -93,6 +94,7 @@ struct Shared {
     kafka: Option<Kafka>,
     environment: Environment,
     cpus: Cpus,
+    exposure: Exposure,
     /// The network of each host of clients, without the tap.
     client_nets: BTreeMap<NodeId, Arc<dyn Net>>,
     client_options: FullOptions,
@@ -199,7 +201,10 @@ impl Cluster {
             connect(&client_name, client_net, &client_addresses, &client_options, events)
         });
         let (peers, clients) = made.await.map_err(|_| Error::Stopped)?;
-        let kafka = kafka.as_ref().map(|wanted| Kafka::start(wanted, net.clone(), hub.clone(), draws.clone()));
+        let exposure = Exposure::default();
+        let kafka = kafka
+            .as_ref()
+            .map(|wanted| Kafka::start(wanted, net.clone(), hub.clone(), draws.clone(), exposure.clone()));
         let direct =
             |real| Peers::new(&name, CLIENTS, real, addresses.clone(), shared_options.clone(), Events::of(CLIENTS));
         let real = real.map(|real| (real.clone(), direct(real as Arc<dyn Net>)));
@@ -217,7 +222,8 @@ impl Cluster {
             tap,
             kafka,
             environment: *environment,
-            cpus: Cpus::new(environment.row_time()),
+            cpus: Cpus::new(environment.row_time(), exposure.clone()),
+            exposure,
             client_nets,
             client_options: options.clone(),
             has_postgres: own.values().any(|client| client.protocol.is_some()),
@@ -265,6 +271,10 @@ impl Cluster {
 
     pub(in crate::run) fn environment(&self) -> Environment {
         self.0.environment
+    }
+
+    pub(super) fn exposure(&self) -> &Exposure {
+        &self.0.exposure
     }
 
     pub(super) fn cpus(&self) -> &Cpus {
@@ -399,7 +409,7 @@ impl Cluster {
                 Some(_) => self.0.hub.watch_process(node, &machine.disk, self.0.tap.on(net)),
                 None => self.0.hub.watch(node, &machine.disk, self.0.tap.on(net)),
             },
-            clock: Arc::new(machine.clock.clone()),
+            clock: self.0.exposure.clock(node, machine.clock.clone()),
             events: Events::heard_by(node, self.0.listener.clone()),
         };
         let cluster = self.clone();

@@ -1,4 +1,4 @@
-//! Slow CPUs. Computing takes no virtual time, unless an environment or the step `slow_cpu` gives each row a price.
+//! Slow CPUs. Computing takes no virtual time, unless an environment or the fault `slow_cpu` gives each row a price.
 //!
 //! A node's events tell how many rows it has read, written, flushed or compacted. The node has one core for that work,
 //! and the task that did it is held until the core has finished. Other tasks continue, as on a server's other threads.
@@ -13,7 +13,9 @@ use madsim::time::timeout;
 use seedbed_world::io::compute::occupy;
 use tokio::sync::watch;
 
+use super::exposure::{Exposure, Spot};
 use super::hub::now;
+use crate::scenario::fault::properties::Meets;
 
 /// The CPUs of all nodes.
 pub(super) struct Cpus {
@@ -22,6 +24,7 @@ pub(super) struct Cpus {
     cores: Mutex<BTreeMap<NodeId, Core>>,
     /// Releases the held tasks when the faults are lifted.
     lifted: watch::Sender<()>,
+    exposure: Exposure,
 }
 
 #[derive(Default)]
@@ -44,8 +47,8 @@ impl Core {
 }
 
 impl Cpus {
-    pub fn new(usual: Duration) -> Cpus {
-        Cpus { usual, cores: Mutex::default(), lifted: watch::Sender::new(()) }
+    pub fn new(usual: Duration, exposure: Exposure) -> Cpus {
+        Cpus { usual, exposure, cores: Mutex::default(), lifted: watch::Sender::new(()) }
     }
 
     pub fn slow_down(&self, node: NodeId, per_row: Duration, lasts: Option<Duration>) {
@@ -88,6 +91,7 @@ impl Cpus {
     fn compute(&self, node: NodeId, rows: u64) {
         let done = self.cores().entry(node).or_default().queue(now(), rows.try_into().unwrap_or(u32::MAX), self.usual);
         if rows > 0 && done > now() {
+            self.exposure.report(Meets::Row, || Spot::Node(node));
             let mut lifted = self.lifted.subscribe();
             occupy(Box::pin(async move {
                 if done > now() {

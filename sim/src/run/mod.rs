@@ -9,7 +9,7 @@
 //! | Group | Job | Modules |
 //! |---|---|---|
 //! | Cluster | Runs the system under test | [`cluster`], [`kafka`], `cpu`, `real`, `handover` |
-//! | Actors | Send statements, inject faults and check answers | `steps`, `workload`, `clients`, `answers`, `refusal`, `inject`, `branch`, `calm`, `ending` |
+//! | Actors | Send statements, inject faults and check answers | `steps`, `workload`, `clients`, `answers`, `refusal`, `inject`, `exposure`, `branch`, `calm`, `ending` |
 //! | Hub | Gives events, disks and replicas to the oracles | [`hub`], [`probes`], `scans`, `scrub`, `work` |
 //! | Fills | Follow each fill, for its snapshot and the timeline | `fills`, `curves` |
 //! | Records | Collect the rest of the report | `story`, [`script`], `logbook`, [`log`], `cells`, [`marks`], `meter`, `magnitudes`, `states`, `blocks` |
@@ -26,6 +26,7 @@ pub mod cluster;
 mod cpu;
 mod curves;
 mod ending;
+mod exposure;
 mod fills;
 pub(crate) mod fork;
 pub(crate) mod handover;

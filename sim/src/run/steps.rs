@@ -167,20 +167,6 @@ impl Steps {
                     }
                 }
             }
-            Action::Wear(wear) => {
-                let has_hit = self.injector.wear(wear);
-                let checked = if has_hit { Ok(()) } else { Err(Skip::NoEffect) };
-                step.demand().iter().for_each(|demand| self.hub.account(demand, checked));
-                self.hub.state().story.step(step.id(), wear.to_string());
-            }
-            Action::Producers(fault) => {
-                let kafka = self.clients.kafka().map_err(|what| at_line(wrong(what)))?;
-                let (hub, demand) = (self.hub.clone(), step.demand());
-                let credit = move || demand.iter().for_each(|demand| hub.account(demand, Ok(())));
-                kafka.disturb_producers(fault, std::sync::Arc::new(credit));
-                self.hub.note("fault", &format!("fault step: {fault}"));
-                self.hub.state().story.step(step.id(), fault.to_string());
-            }
             Action::Fault(fault) => {
                 let told = self.injector.inject_step(step.id(), fault).await;
                 // The verdict takes this back if the fault has no effect by the end.

@@ -5,7 +5,8 @@ use std::str::FromStr;
 
 use super::clients::Clients;
 use super::durable::{Durable, FileKind, StepKind, When};
-use super::fault::model::{Fault, StormKind};
+use super::fault::model::Fault;
+use super::fault::storm::StormKind;
 use super::fault::{
     Activity, Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, FileClass, Hold, MessageEffect, MessageFault,
     Side, SlowLink, Stay,

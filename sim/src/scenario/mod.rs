@@ -29,7 +29,6 @@ pub(crate) mod model;
 pub(crate) mod overlap;
 pub mod period;
 pub mod position;
-pub(crate) mod producers;
 pub mod progress;
 mod raw;
 pub(crate) mod rule_sql;
@@ -42,7 +41,6 @@ pub(crate) mod steps;
 mod synonyms;
 pub mod target;
 pub(crate) mod warnings;
-pub(crate) mod wear;
 pub mod write;
 
 use std::collections::BTreeMap;

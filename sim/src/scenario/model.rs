@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use engine::options::FullOptions;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::fault::model::{Fault, StormKind};
+use super::fault::model::Fault;
+use super::fault::storm::StormKind;
 use super::period::Period;
 use super::script::Script;
 use super::target::Target;
 use super::{
     Disks, Each, Expect, Load, Mix, Statement, Store, Trigger, Wait, batch_size, clients, ending, environment, kafka,
-    producers, wear,
 };
 use crate::outcome::line::Line;
 
@@ -155,6 +155,7 @@ pub(crate) enum Action {
         steps: Vec<Step>,
     },
     /// A fault, on purpose.
+    #[serde(alias = "wear", alias = "producers", deserialize_with = "Fault::read")]
     Fault(Fault),
     /// Messages for a topic.
     Produce(kafka::Produce),
@@ -162,9 +163,6 @@ pub(crate) enum Action {
     Ending(ending::Ending),
     /// Starts the phase with this name in the cost snapshot.
     Measure(String),
-    /// A change of what a disk holds.
-    Wear(wear::Wear),
-    Producers(producers::ProducerFault),
 }
 
 /// A rule of which the seed draws at which event it strikes.

@@ -81,8 +81,21 @@ pub(crate) const ACTIONS: &[Intrusion] = &[
     defining("drop source", &[Kind::DropSource], Object::Source),
 ];
 
-/// The verbs that end or prepare other faults, or that change the nodes which later steps name.
-const NO_INTRUSIONS: &[&str] = &["add_node", "heal", "hold", "option", "remove_node", "restart", "resume"];
+/// The verbs that end or prepare other faults, or that change the nodes which later steps name. Also those that
+/// the generator cannot place at a hold. A test aims at every other verb.
+const NO_INTRUSIONS: &[&str] = &[
+    "add_node",
+    "heal",
+    "hold",
+    "option",
+    "remove_node",
+    "restart",
+    "resume",
+    "corrupt",
+    "crowd",
+    "producers",
+    "isolate_from_brokers",
+];
 
 /// The actions, and then the faults.
 static INTRUSIONS: LazyLock<Vec<Intrusion>> = LazyLock::new(|| {

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::fault::model::Fault;
 use super::model::{Action, Step};
 use super::period::Period;
-use super::wear::Wear;
 use crate::outcome::line::Line;
 use crate::statement::{Kind, facts, kind};
 
@@ -47,15 +46,6 @@ pub(crate) fn fault_of(step: &Step) -> Option<&Fault> {
         Action::Fault(fault) => Some(fault),
         _ => None,
     }
-}
-
-/// The steps that change what a disk holds.
-pub(crate) fn wear_of(steps: &[Step]) -> Vec<&Wear> {
-    let wear = all_steps(steps).into_iter().filter_map(|step| match &step.action {
-        Action::Wear(wear) => Some(wear),
-        _ => None,
-    });
-    wear.collect()
 }
 
 /// The number of leading steps that create and load the tables. Scripts begin after them.

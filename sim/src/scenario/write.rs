@@ -86,7 +86,6 @@ fn action(action: &Action) -> Result<Entries, String> {
     match action {
         Action::Fault(one) => fault(one),
         Action::Sql(one) => statement(one),
-        Action::Wear(one) => variant(one).map(|(verb, body)| step(&verb, body)),
         Action::Repeat { times, steps } => {
             let steps = steps.iter().map(|step| Ok(format!("    {},\n", inline(&self::action(&step.action)?))));
             let steps = steps.collect::<Result<String, String>>()?;

@@ -19,9 +19,10 @@ use crate::report::summary::Done;
 use crate::run::Requests;
 use crate::run::real::Servers;
 use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::properties::Part;
 use crate::scenario::happened::Claim;
 use crate::scenario::model::Action;
-use crate::scenario::steps::{retain_steps, wear_of};
+use crate::scenario::steps::retain_steps;
 use crate::scenario::{Disks, Trigger};
 
 /// The folder of a run directory with the servers' files.
@@ -32,15 +33,11 @@ pub(super) const CAVEAT: &str = "on real processes, `power_loss` is SIGKILL and 
 
 /// The parts of a plan that need a simulated disk, broker or node.
 pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {
-    use Fault::{Broker, Disk, Hold, LoseLogEnd, WipeLog, WipeReplica};
-    let faults = plan
-        .all_faults()
-        .filter(|fault| matches!(fault, Broker(_) | Disk(_) | Hold(_) | LoseLogEnd(_) | WipeLog(_) | WipeReplica(_)));
+    let faults = plan.all_faults().filter(|fault| fault.properties().meets.part() != Part::Node);
     let parts = [
         (plan.cluster.kafka.is_some(), "kafka"),
         (plan.cluster.disks != Disks::default(), "settings for disks"),
         (plan.cluster.environment.fsync.is_some(), "slow fsyncs"),
-        (!wear_of(&plan.steps).is_empty(), "a step that changes what a disk holds, or slows a CPU"),
         (plan.cluster.environment.cpu_per_row.is_some(), "slow CPUs"),
         (plan.cluster.clients.values().any(|client| client.protocol.is_some()), "a PostgreSQL client"),
         (plan.rules.iter().any(|rule| matches!(rule.on, Trigger::Durable(_))), "a rule on a durable step"),

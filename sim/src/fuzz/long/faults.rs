@@ -6,7 +6,8 @@ use crate::scenario::Trigger;
 use crate::scenario::build::{self, named};
 use crate::scenario::durable::{FileKind, StepKind, When};
 use crate::scenario::fault::Side;
-use crate::scenario::fault::model::{Fault, StormKind};
+use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::storm::StormKind;
 use crate::scenario::model::{Action, Rule, Scenario};
 use crate::scenario::target::{Region, Target};
 
@@ -88,13 +89,18 @@ pub(super) fn wiping(dice: &Dice, nodes: u64) -> Option<u64> {
     (1..=STORMS).find(|number| fits && dice.has(&format!("storm {number}"), StormKind::Wipe))
 }
 
+/// A long scenario has no brokers. Its storms destroy data, so the peers may lack the lost end of a log.
+pub(super) fn storm_kinds() -> Vec<StormKind> {
+    StormKind::ALL.iter().copied().filter(|kind| !kind.needs_kafka() && *kind != StormKind::LoseLogEnd).collect()
+}
+
 pub(super) fn add_storms(dice: &Dice, scenario: &mut Scenario) {
     let nodes = scenario.cluster.nodes;
     let targets = [&[][..], &[], &[Target::RandomNode, Target::EveryNode], &[build::leader("t1"), Target::Node(1)]];
     for number in 1..=STORMS {
         let name = format!("storm {number}");
         let range = |what: &str, least, most| dice.range(format_args!("{name}/{what}"), least, most);
-        let mut kinds = StormKind::ALL.to_vec();
+        let mut kinds = storm_kinds();
         kinds.retain(|kind| dice.has(&name, kind) && kind.least_nodes() <= nodes);
         kinds.retain(|kind| *kind != StormKind::Wipe || wiping(dice, nodes.into()) == Some(number));
         if !kinds.is_empty() {

@@ -102,7 +102,6 @@ mod tests {
     use crate::fuzz::text;
     use crate::plan::model::Plan;
     use crate::scenario::default_options;
-    use crate::scenario::fault::model::StormKind;
 
     const SEEDS: u64 = 400;
 
@@ -139,7 +138,7 @@ mod tests {
 
     #[test]
     fn every_feature_is_in_some_scenarios_and_not_in_others() {
-        let texts: Vec<String> = (0..SEEDS).map(text).collect();
+        let texts: Vec<String> = (0..SEEDS).map(|seed| crate::fuzz::Generator::Long.file_text(seed)).collect();
         let options = toml::Table::try_from(default_options()).unwrap();
         let of_nodes = |text: &&String, name: &str| {
             text.lines().any(|line| line.starts_with("options = ") && line.contains(&format!(" {name} = ")))
@@ -149,7 +148,7 @@ mod tests {
             assert!(count > 0 && count < texts.len(), "option {name} is in {count} of {} scenarios", texts.len());
         }
         let mut features: Vec<String> = Vec::new();
-        features.extend(StormKind::WORDS.iter().map(|kind| format!("\"{kind}\"")));
+        features.extend(faults::storm_kinds().iter().map(|kind| format!("\"{kind}\"")));
         // Only short scenarios have sources.
         let workloads = crate::scenario::WORKLOADS.iter().filter(|kind| **kind != "produce");
         features.extend(workloads.map(|kind| format!("kind = \"{kind}\"")));

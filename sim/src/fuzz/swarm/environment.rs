@@ -9,10 +9,11 @@ use super::sizes::LARGE;
 use super::walk::Walk;
 use crate::scenario::Statement;
 use crate::scenario::environment::Environment;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::wear::SlowCpu;
 use crate::scenario::model::Action;
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
-use crate::scenario::wear::Wear;
 use crate::statement::{Kind, kind};
 
 pub(super) const DEEP_VIEW: &str = "deep view";
@@ -87,7 +88,7 @@ impl Walk {
             let timeout = self.settings.least("rpc_timeout_ms");
             let per_row = Period::ms(timeout.div_ceil(dice.pick(&[2, 8, 32])));
             let lasts = Some(Period::ms((timeout * dice.range(2, 8)).min(20_000)));
-            self.steps.insert(at, Action::Wear(Wear::SlowCpu { node, per_row, lasts }));
+            self.steps.insert(at, Action::Fault(Fault::SlowCpu(SlowCpu { node, per_row, lasts })));
             self.note("fault", "slow_cpu");
         }
     }

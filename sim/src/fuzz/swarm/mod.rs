@@ -71,6 +71,7 @@ use std::collections::BTreeSet;
 pub use crate::compat::fuzz::swarm::{scenario, text};
 use crate::scenario::build::{self, millis, named};
 use crate::scenario::fault::Activity;
+use crate::scenario::fault::model::Fault;
 use crate::scenario::model::{Action, Scenario};
 use crate::scenario::overlap;
 use walk::Walk;
@@ -96,7 +97,7 @@ pub(super) fn draw(seed: u64) -> Scenario {
 fn finish(walk: Walk) -> Scenario {
     let is_large = walk.is_large();
     let Walk { mut scenario, steps, dice, focus, settings, features, .. } = walk;
-    let has_latent_damage = steps.iter().any(|step| matches!(step, Action::Wear(wear) if wear.is_damage()));
+    let has_latent_damage = steps.iter().any(|step| matches!(step, Action::Fault(Fault::Corrupt(_))));
     scenario.steps = build::steps(steps);
     scenario.cluster.options.base = settings.first.clone().try_into().expect("each range fits the type of its option");
 

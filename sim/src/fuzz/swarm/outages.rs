@@ -9,10 +9,10 @@ use crate::scenario::Statement;
 use crate::scenario::build;
 use crate::scenario::fault::lasting;
 use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::wear::StoredFile::{self, Catalog, Small};
+use crate::scenario::fault::wear::{Corrupt, Crowd};
 use crate::scenario::model::Action;
 use crate::scenario::target::Target;
-use crate::scenario::wear::StoredFile::{self, Catalog, Small};
-use crate::scenario::wear::Wear;
 
 pub(super) const OUTAGE: &str = "outage";
 pub(super) const CORRUPT: &str = "corrupt";
@@ -84,7 +84,7 @@ impl Walk {
         let weight = |file: &StoredFile| if matches!(file, Catalog | Small) { 1 } else { 3 };
         let files = Vec::from_iter(StoredFile::ALL.iter().map(|file| (*file, weight(file))));
         let (node, file) = (self.node() as u32, self.dice.weighted(&files));
-        self.steps.push(Action::Wear(Wear::Corrupt { node: Target::Node(node), file }));
+        self.inject(Fault::Corrupt(Corrupt { node: Target::Node(node), file }));
         self.note("corrupted", &file.to_string());
         // The node stops at its next start.
         if file == Small {
@@ -127,7 +127,7 @@ impl Walk {
         let insert = Statement::new(format!("INSERT INTO {table} {rows}")).or(FORGOTTEN);
         self.repeat(12, insert.clone());
         let room = self.dice.pick(&[0, 20_000, 60_000, 150_000]);
-        self.steps.push(Action::Wear(Wear::Crowd { node: Target::EveryNode, room }));
+        self.inject(Fault::Crowd(Crowd { node: Target::EveryNode, room, lasts: None }));
         self.note("environment", "crowded disks");
 
         match self.dice.range(0, if self.nodes > 3 { 4 } else { 0 }) {

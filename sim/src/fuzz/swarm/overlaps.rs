@@ -167,7 +167,7 @@ impl Walk {
             "delete" => self.take_named(self.dice.pick(&["delete", "tombstones", "delete and insert"])),
             "broker" => self.disturb_brokers(),
             name if overlap::ACTIONS.contains(&intrusion) => self.take_named(name),
-            verb => self.inject_verb(Some(verb), recipe(activity).topic, table),
+            verb => self.inject_verb(Some(verb), recipe(activity).topic, table) || self.inject_drawn(verb, table),
         }
     }
 

@@ -3,14 +3,17 @@
 use engine::event::Event;
 
 use super::catalog::Relation;
+use super::dice::Dice;
 use super::faults::{Cause, Class, Drawn, Place};
 use super::topics;
 use super::walk::Walk;
+use crate::draw::Draws;
 use crate::scenario::Trigger;
 use crate::scenario::build::{self, millis, named};
 use crate::scenario::durable::{FileKind, When};
-use crate::scenario::fault::Side;
-use crate::scenario::fault::model::{Fault, StormKind};
+use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::storm::{FaultDraw, StormKind};
+use crate::scenario::fault::{Profile, Side};
 use crate::scenario::model::{Rule, WorkloadKind};
 use crate::scenario::target::{Region, Regions, Target};
 
@@ -224,6 +227,69 @@ impl Walk {
         self.expect_recovery(drawn.recovery, &cause.relation);
     }
 
+    /// May add a fault of a machine or of Kafka to a finished walk, mostly as a rule. The draws have their own stream.
+    pub(super) fn add_drawn_fault(&mut self, seed: u64) {
+        let dice = Dice::new(seed ^ (5 << 60));
+        let has_kafka = self.scenario.cluster.kafka.is_some();
+        if !self.faults.are_injected() || self.faults.only_intrude || !dice.percent(if has_kafka { 50 } else { 20 }) {
+            return;
+        }
+
+        let weight = |kind: StormKind| match kind {
+            _ if !self.survives(kind) => 0,
+            StormKind::Corrupt if self.faults.may_damage() => 6,
+            StormKind::Crowd | StormKind::SlowCpu => 1,
+            _ => 2 * u64::from(kind.needs_kafka()),
+        };
+        let kind = dice.weighted(&Vec::from_iter(StormKind::ALL.iter().map(|kind| (*kind, weight(*kind)))));
+        if kind.needs_kafka() && dice.percent(25) {
+            self.note_kind("storm", kind);
+            return self.scenario.add_storm(vec![kind], dice.range(50, 400), dice.spread(100, 5_000), 1, Vec::new());
+        }
+
+        let Some(fault) = self.draw_kind(kind, Target::It, seed) else { return };
+        let events: &[&str] = match kind.needs_kafka() {
+            true => &["SinkSending", "DeliveryStored"],
+            false => &["BatchSent", "BatchAbsorbed", "IndexBackfilled", "FlushStarted"],
+        };
+        let rule = match dice.any(self.catalog.jobs.iter().filter(|job| job.name.starts_with('v'))) {
+            Some(job) if dice.percent(60) => build::rule_in_fill(&job.name, dice.pick(PROGRESS), false, fault),
+            _ => build::rule(named(dice.pick(events)), dice.spread(1, 4), fault),
+        };
+        self.scenario.add_rule(rule);
+        self.note_kind("rule", kind);
+    }
+
+    /// Injects a fault with this verb at the table's leader, drawn as in a storm. False: no harmless kind has the verb.
+    pub(super) fn inject_drawn(&mut self, verb: &str, table: &str) -> bool {
+        let fits = |kind: &&StormKind| {
+            kind.sample().verb() == verb && !kind.sample().properties().needs_replicas() && kind.least_nodes() == 1
+        };
+        let Some(kind) = StormKind::ALL.iter().find(fits).filter(|kind| self.survives(**kind)) else { return false };
+        let Some(fault) = self.draw_kind(*kind, build::leader(table), self.dice.range(0, 1 << 32)) else {
+            return false;
+        };
+        self.inject(fault);
+        true
+    }
+
+    fn draw_kind(&self, kind: StormKind, target: Target, seed: u64) -> Option<Fault> {
+        let (nodes, draws) = (self.nodes as u32, &Draws::new(seed));
+        FaultDraw { name: "generated", target, nodes, profile: Profile::Default, draws }.fault(kind)
+    }
+
+    /// Whether a correct engine survives the kind beside the run's other faults.
+    fn survives(&self, kind: StormKind) -> bool {
+        let has_brokers = self.scenario.cluster.kafka.is_some() || !kind.needs_kafka();
+        let is_second_loss = kind == StormKind::LoseLogEnd && self.faults.destroy_data();
+        u64::from(kind.least_nodes()) <= self.nodes && has_brokers && !is_second_loss
+    }
+
+    fn note_kind(&mut self, family: &'static str, kind: StormKind) {
+        self.note(family, &kind.to_string());
+        self.note("fault", kind.sample().verb());
+    }
+
     /// In some runs, one or two faults at times that have nothing to do with the steps.
     pub(super) fn add_storm(&mut self) {
         let damages = self.faults.destroy_data() && self.faults.storm_damages;
@@ -232,11 +298,11 @@ impl Walk {
         }
         let fits = |kind: &StormKind| {
             let destroys = kind.is_damage() || *kind == StormKind::BadSector;
-            u64::from(kind.least_nodes()) <= self.nodes && destroys == damages
+            self.survives(*kind) && destroys == damages
         };
         let mut kinds = self.dice.shuffled(StormKind::ALL.iter().copied().filter(fits).collect());
         kinds.truncate(self.dice.range(1, 2) as usize);
-        kinds.iter().for_each(|kind| self.note("storm", &kind.to_string()));
+        kinds.iter().for_each(|kind| self.note_kind("storm", *kind));
         self.scenario.add_storm(kinds, self.dice.range(50, 400), self.dice.spread(100, 5_000), 1, Vec::new());
     }
 }

@@ -11,9 +11,8 @@ use crate::scenario::Statement;
 use crate::scenario::build::{self, millis, named};
 use crate::scenario::fault::MessageEffect;
 use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::producers::{ProducerEffect, ProducerFault};
 use crate::scenario::kafka::{BrokerEffect, Kafka};
-use crate::scenario::model::Action;
-use crate::scenario::producers::{ProducerEffect, ProducerFault};
 use crate::scenario::target::{Region, Regions, Target};
 
 /// The percentage of runs with a sink.
@@ -153,7 +152,7 @@ impl Walk {
         let bytes = (effect == ProducerEffect::Limit).then(|| self.dice.spread(80, 1_000));
         let lasts = millis(ms).filter(|_| matches!(effect, ProducerEffect::Delay | ProducerEffect::Limit));
         self.note("producers", &effect.to_string());
-        self.steps.push(Action::Producers(ProducerFault { effect, bytes, lasts }));
+        self.inject(Fault::Producers(ProducerFault { effect, bytes, lasts }));
     }
 
     fn disturb_topic(&mut self, sink: &mut Sink) {

@@ -12,7 +12,8 @@ use super::*;
 use crate::fuzz::Generator;
 use crate::plan::model::Plan;
 use crate::scenario::clients::Protocol;
-use crate::scenario::fault::model::{Fault, StormKind};
+use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::storm::StormKind;
 use crate::scenario::fault::{DiskEffect, MessageEffect};
 use crate::scenario::job;
 use crate::scenario::kafka::BrokerEffect;
@@ -91,15 +92,17 @@ fn every_option_message_type_and_fault_is_generated() {
     wanted.extend(StormKind::WORDS.iter().map(|kind| format!("storm:{kind}")));
     wanted.extend(MessageEffect::WORDS.iter().map(|effect| format!("message:every kind {effect}")));
     wanted.extend(BrokerEffect::WORDS.iter().map(|effect| format!("broker:{effect}")));
-    wanted.extend(crate::scenario::producers::ProducerEffect::WORDS.iter().map(|effect| format!("producers:{effect}")));
+    wanted.extend(
+        crate::scenario::fault::producers::ProducerEffect::WORDS.iter().map(|effect| format!("producers:{effect}")),
+    );
     wanted.extend(["wait", "pause", "refill", "drop", "late batch"].map(|action| format!("sink:{action}")));
     wanted.extend(Protocol::WORDS.map(|protocol| format!("client:{protocol}")));
     wanted.extend(["definition", "replica", "partition"].map(|novelty| format!("used at once:{novelty}")));
     wanted.extend(
         ["sites", "loss", "slow disks", "crowded disks", "slow CPUs"].map(|part| format!("environment:{part}")),
     );
-    wanted.extend(["fault:slow_cpu".to_string()]);
-    wanted.extend(crate::scenario::wear::StoredFile::WORDS.iter().map(|file| format!("corrupted:{file}")));
+    wanted.extend(["corrupt", "crowd", "slow_cpu", "producers", "isolate_from_brokers"].map(|it| format!("rule:{it}")));
+    wanted.extend(crate::scenario::fault::wear::StoredFile::WORDS.iter().map(|file| format!("corrupted:{file}")));
     wanted.extend(["option", "SET"].map(|how| format!("view_reads:{how}")));
     wanted.extend(["hold", "drain", "verify", "release"].map(|step| format!("trigger:cut {step}")));
     wanted.retain(|feature| !found.contains(feature));

@@ -138,6 +138,7 @@ impl Walk {
             walk.bound_pieces();
             walk.add_consistent_reads(seed);
             walk.add_slow_cpus(seed);
+            walk.add_drawn_fault(seed);
             return Some(walk);
         }
         None

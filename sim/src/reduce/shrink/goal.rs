@@ -13,7 +13,7 @@ use crate::scenario::build::statement;
 use crate::scenario::fault::Profile;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::{Action, Scenario, Step, WorkloadKind};
-use crate::scenario::steps::{all_steps, fault_of, retain_steps, wear_of};
+use crate::scenario::steps::{all_steps, fault_of, retain_steps};
 use crate::scenario::{Statement, Until};
 use crate::statement::{Kind, facts, kind};
 use crate::text::without_numbers;
@@ -96,11 +96,7 @@ impl Goal {
     /// Whether the cluster may lose nodes and replicas: no fault relies on the other replicas.
     pub fn may_thin(scenario: &Scenario) -> bool {
         let relies = |fault: &&Fault| fault.properties().needs_replicas() || fault.properties().awaits.is_some();
-        let is_damaged = wear_of(&scenario.steps).iter().any(|wear| wear.is_damage());
-        scenario.storms.is_empty()
-            && scenario.cluster.store.is_none()
-            && !is_damaged
-            && !faults(scenario).iter().any(relies)
+        scenario.storms.is_empty() && scenario.cluster.store.is_none() && !faults(scenario).iter().any(relies)
     }
 
     /// What the expectation depends on. Nothing if there is none, or if the control run checks it.
@@ -166,7 +162,7 @@ impl Goal {
             Action::Wait(_) | Action::Sleep(_) | Action::Measure(_) => {
                 repairs(at) || grounds.needs_faults || grounds.may_lag()
             }
-            Action::Fault(_) | Action::Wear(_) | Action::Producers(_) => grounds.needs_faults,
+            Action::Fault(_) => grounds.needs_faults,
             Action::Load(load) => !grounds.is_monotone && grounds.relations.contains(&load.table),
             Action::Sql(one) => {
                 grounds.is_changed_by(&one.sql) || repairs(at) && kind(&one.sql).is_some_and(Kind::is_wait)

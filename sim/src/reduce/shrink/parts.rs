@@ -58,7 +58,6 @@ impl Size {
                 Action::Sql(_) | Action::Check(_) | Action::Produce(_) | Action::Ending(_) => size.statements += 1,
                 Action::Load(load) => size.statements += load.rows.map_or(1, |rows| rows.div_ceil(load.batch.max(1))),
                 Action::Fault(fault) => size.add(fault, 1),
-                Action::Wear(_) | Action::Producers(_) => size.faults += 1,
                 Action::Repeat { times, steps } => {
                     let once = Size::of_steps(steps);
                     size.faults += once.faults * u64::from(*times);
@@ -167,7 +166,6 @@ pub fn workload_words(workload: &Workload) -> BTreeSet<String> {
 pub fn rename(scenario: &mut Scenario, new: &impl Fn(&str) -> Option<String>) {
     each_step(&mut scenario.steps, &mut |step| match &mut step.action {
         Action::Fault(fault) => reword(fault, new),
-        Action::Wear(wear) => reword(wear, new),
         Action::Wait(wait) => reword(wait, new),
         Action::Sql(statement) => reword(&mut statement.node, new),
         _ => {}

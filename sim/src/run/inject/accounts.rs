@@ -1,30 +1,36 @@
 //! Counts the effects of each declared fault. A fault without effect tested nothing, and makes the run vacuous.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use super::Injector;
-use crate::disk::{RuleId, SimDisk};
+use super::{Injection, Injector};
+use crate::outcome::injected::Source;
 use crate::outcome::report::Effect as Did;
 use crate::plan::model::PlannedFault;
-use crate::scenario::fault::model::Fault;
+use crate::run::exposure::{Spot, Window};
+use crate::run::hub::now;
+use crate::scenario::fault::properties::Meets;
+use crate::scenario::period::Period;
 use crate::text::counted;
+
+/// A paused node shows its delayed work within this time after it continues.
+const CATCH_UP: Duration = Duration::from_millis(10);
 
 /// All injections of one step, one rule, or one kind of a storm's faults.
 #[derive(Default)]
 pub(super) struct Account {
-    /// The first injection, in words.
+    /// The label and the first injection, in words.
     fault: String,
     injections: u64,
     did: u64,
-    /// The disk rules that it armed. They count their own effects.
-    pub(super) armed: Vec<(SimDisk, RuleId)>,
-    /// The number of starts with changed options before it set options.
-    pub(super) reconfigured: Option<u64>,
+    meets: Meets,
+    /// Read the effects that another part counts.
+    gauges: Vec<Box<dyn Fn() -> u64 + Send>>,
 }
 
 impl Injector {
-    /// Counts an injection on the account of `label`. The end of a fault has no account.
-    pub(super) fn open_account(&self, label: &str, fault: &Fault) {
+    /// Counts an injection on its account. The end of a fault has no account.
+    pub(super) fn open_account(&self, Injection { source, label, fault, .. }: &Injection) {
         if fault.is_an_end() {
             return;
         }
@@ -32,7 +38,9 @@ impl Injector {
         let account = shared.accounts.entry(label.to_string()).or_default();
         account.injections += 1;
         if account.fault.is_empty() {
-            account.fault = fault.to_string();
+            account.fault =
+                if matches!(source, Source::Step(_)) { label.clone() } else { format!("{label} ({fault})") };
+            account.meets = fault.properties().meets;
         }
     }
 
@@ -65,25 +73,25 @@ impl Injector {
     pub fn idle(&self, planned: &[PlannedFault], met: &[String]) -> Vec<(String, String)> {
         let placed: Vec<u64> = self.shared().obstacles.keys().copied().collect();
         placed.into_iter().for_each(|number| self.lift(number));
-        let reconfigured = self.cluster.reconfigured();
         let shared = self.shared();
-        let did = |account: &Account| {
-            let fired: u64 = account.armed.iter().map(|(disk, id)| disk.fired(*id)).sum();
-            account.did + fired + account.reconfigured.map_or(0, |before| reconfigured - before)
-        };
         let storms: BTreeMap<&str, &str> = planned.iter().map(|fault| (fault.label(), fault.storm())).collect();
-        let has_done = |label: &&str| shared.accounts.get(*label).is_some_and(|account| did(account) > 0);
+        let has_done = |label: &&str| shared.accounts.get(*label).is_some_and(|account| self.has_met(label, account));
         let effective: BTreeSet<&str> =
             storms.iter().filter(|(label, _)| has_done(label)).map(|(_, storm)| *storm).collect();
         let is_excused = |label: &str| {
             shared.muted.contains(label) || storms.get(label).is_some_and(|storm| effective.contains(storm))
         };
-        let idle = shared.accounts.iter().filter(|(label, account)| did(account) == 0 && !is_excused(label));
+        let idle =
+            shared.accounts.iter().filter(|(label, account)| !self.has_met(label, account) && !is_excused(label));
         let mut idle: Vec<(String, String)> = idle
-            .map(|(label, Account { fault, injections, .. })| {
+            .map(|(label, Account { fault, injections, meets, .. })| {
                 (
                     label.clone(),
-                    format!("{label} ({fault}) was injected {} without effect", counted(*injections, "time")),
+                    format!(
+                        "{fault} was injected {} without effect: it needs {}",
+                        counted(*injections, "time"),
+                        meets.words()
+                    ),
                 )
             })
             .collect();
@@ -94,6 +102,36 @@ impl Injector {
             (label.to_string(), format!("{label} was never injected: the steps and workloads ended first"))
         }));
         idle
+    }
+
+    fn has_met(&self, label: &str, account: &Account) -> bool {
+        account.did > 0 || account.gauges.iter().any(|read| read() > 0) || self.cluster.exposure().has_met(label)
+    }
+
+    /// The fault counts if its work comes to `spot` within `lasts`, and before the calm.
+    pub(super) fn expose(&self, injection: &Injection, spot: Spot, lasts: Option<Period>) {
+        let meets = injection.fault.properties().meets;
+        let mut until = lasts.map_or(Duration::MAX, |lasts| now() + lasts.duration());
+        let mut timer = None;
+        if meets == Meets::Task && until > now() {
+            until = until.saturating_add(CATCH_UP);
+            timer = Some(now() + Duration::from_millis(self.cluster.full_options().heartbeat_ms));
+        }
+        self.cluster.exposure().open(Window { label: injection.label.clone(), meets, spot, until: Some(until), timer });
+    }
+
+    /// As [`Injector::expose`], for a change that the calm does not undo.
+    pub(super) fn expose_for_good(&self, injection: &Injection, spot: Spot) {
+        let (label, meets) = (injection.label.clone(), injection.fault.properties().meets);
+        self.cluster.exposure().open(Window { label, meets, spot, until: None, timer: None });
+    }
+
+    /// The fault counts if `counter` grows from now on.
+    pub(super) fn gauge(&self, label: &str, counter: impl Fn() -> u64 + Send + 'static) {
+        let before = counter();
+        if let Some(account) = self.shared().accounts.get_mut(label) {
+            account.gauges.push(Box::new(move || counter() - before));
+        }
     }
 
     /// Counts an effect, and credits it to the account of `label`.

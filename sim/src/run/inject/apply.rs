@@ -11,8 +11,12 @@ use crate::outcome::cause::Cause;
 use crate::outcome::injected::Source;
 use crate::outcome::report::Effect as Did;
 use crate::run::cluster::Still;
+use crate::run::exposure::Spot;
+use crate::run::hub::now;
+use crate::run::kafka::{Credit, Kafka};
 use crate::run::steps::{Failed, PATIENCE, failed};
 use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::properties::Meets;
 use crate::scenario::fault::{Death, Side, Stay};
 use crate::scenario::period::Period;
 use crate::scenario::rule_sql;
@@ -31,10 +35,12 @@ impl Injector {
             Fault::RemoveNode(target) => self.remove_nodes(injection, target).await,
             Fault::Pause(stay) => self.pause_nodes(injection, stay),
             Fault::Resume(target) => on_each(self.nodes(name, target, it), |node| {
+                self.cluster.exposure().close(now(), |it| it.meets == Meets::Task && it.spot == Spot::Node(node));
                 self.did(label, Did::Resumes, u64::from(self.cluster.resume(node, Still::Paused)))
             }),
             Fault::Slow { target, percent, lasts } => on_each(self.running(name, target, it), |node| {
-                madsim::task::spawn(self.clone().slow(label.to_string(), node, *percent, lasts.map(Period::duration)));
+                self.expose(injection, Spot::Node(node), *lasts);
+                madsim::task::spawn(self.clone().slow(node, *percent, lasts.map(Period::duration)));
             }),
             Fault::CrashLoop { target, times, every } => on_each(self.nodes(name, target, it), |node| {
                 madsim::task::spawn(self.clone().crash_loop(label.to_string(), node, *times, every.duration()));
@@ -111,10 +117,18 @@ impl Injector {
                 true
             }
             Fault::Broker(fault) => {
-                let Some(kafka) = self.cluster.kafka() else { return false };
-                let (injector, label) = (self.clone(), label.to_string());
-                kafka.inject(fault, Arc::new(move || injector.credit(&label, 1)));
-                true
+                self.disturb_kafka(injection, fault.lasts, |kafka, credit| kafka.inject(fault, credit))
+            }
+            Fault::Producers(fault) => {
+                self.disturb_kafka(injection, fault.lasts, |kafka, credit| kafka.disturb_producers(fault, credit))
+            }
+            Fault::IsolateFromBrokers(stay) => self.isolate_from_brokers(injection, stay),
+            Fault::Corrupt(fault) => self.corrupt(injection, fault),
+            Fault::Crowd(fault) => {
+                on_each(self.nodes(name, &fault.node, it), |node| self.crowd(injection, node, fault))
+            }
+            Fault::SlowCpu(fault) => {
+                on_each(self.nodes(name, &fault.node, it), |node| self.slow_cpu(injection, node, fault))
             }
             Fault::Disk(fault) => self.fail_disk(reach, name, label, fault, it),
             Fault::Hold(hold) => self.hold(injection, hold).await,
@@ -123,9 +137,9 @@ impl Injector {
             }
             Fault::Option(changes) => {
                 let set = self.set_options(changes);
-                let before = self.cluster.reconfigured();
-                if let Some(account) = self.shared().accounts.get_mut(label).filter(|_| set) {
-                    account.reconfigured.get_or_insert(before);
+                if set {
+                    let cluster = self.cluster.clone();
+                    self.gauge(label, move || cluster.reconfigured());
                 }
                 set
             }
@@ -147,6 +161,32 @@ impl Injector {
                 true
             }
         }
+    }
+
+    fn disturb_kafka(
+        &self,
+        injection: &Injection,
+        lasts: Option<Period>,
+        disturb: impl FnOnce(&Kafka, Credit) -> Vec<Spot>,
+    ) -> bool {
+        let Some(kafka) = self.cluster.kafka() else { return false };
+        let (injector, label) = (self.clone(), injection.label.clone());
+        for spot in disturb(kafka, Arc::new(move || injector.credit(&label, 1))) {
+            match spot {
+                Spot::Topic(_) => self.expose_for_good(injection, spot),
+                _ => self.expose(injection, spot, lasts),
+            }
+        }
+        true
+    }
+
+    fn isolate_from_brokers(&self, injection: &Injection, stay: &Stay) -> bool {
+        let nodes = self.nodes(&injection.name, &stay.target, injection.it);
+        let (Some(kafka), false) = (self.cluster.kafka(), nodes.is_empty()) else { return false };
+        let obstacle = self.cluster.net().partition(&nodes, &kafka.hosts());
+        let numbers = self.place(&injection.label, vec![obstacle], stay.lasts.map(Period::duration));
+        self.shared().broker_obstacles.extend(numbers);
+        true
     }
 
     async fn kill_nodes(&self, injection: &Injection, death: &Death) -> bool {
@@ -192,10 +232,13 @@ impl Injector {
     }
 
     fn pause_nodes(&self, injection: &Injection, stay: &Stay) -> bool {
-        let Injection { name, label, it, .. } = injection;
+        let Injection { name, it, .. } = injection;
         let nodes = self.running(name, &stay.target, *it);
         for node in &nodes {
-            self.did(label, Did::Pauses, u64::from(self.cluster.pause(*node, Still::Paused)));
+            if self.cluster.pause(*node, Still::Paused) {
+                self.count(Did::Pauses, 1);
+                self.expose(injection, Spot::Node(*node), stay.lasts);
+            }
         }
         if let Some(lasts) = stay.lasts {
             self.later(lasts.duration(), nodes.clone(), |injector, node| {
@@ -214,7 +257,7 @@ impl Injector {
         freeze: Option<Period>,
         lasts: Option<Period>,
     ) -> bool {
-        let Injection { name, label, it, .. } = injection;
+        let Injection { name, it, .. } = injection;
         let nodes = self.nodes(name, node, *it);
         for node in &nodes {
             let clock = self.cluster.clock(*node);
@@ -222,7 +265,10 @@ impl Injector {
             clock.step(offset_ms);
             clock.set_drift(drift_ppm);
             let is_off = clock.ahead_ms() != before || drift_ppm != 0 || freeze.is_some();
-            self.did(label, Did::ClocksChanged, u64::from(is_off));
+            if is_off {
+                self.count(Did::ClocksChanged, 1);
+                self.expose(injection, Spot::Node(*node), lasts);
+            }
             if freeze.is_some() {
                 clock.freeze();
             }

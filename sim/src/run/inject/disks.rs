@@ -87,9 +87,8 @@ impl Injector {
                 None => disk.arm(rule),
                 Some(guard) => disk.arm_guarded(rule, guard),
             };
-            if let Some(account) = self.shared().accounts.get_mut(label) {
-                account.armed.push((disk.clone(), armed));
-            }
+            let counter = disk.clone();
+            self.gauge(label, move || counter.fired(armed));
             if let Some(lasts) = fault.lasts {
                 let injector = self.clone();
                 madsim::task::spawn(async move {
@@ -111,7 +110,7 @@ impl Injector {
     }
 
     /// The filter for the files that may be damaged on the node's disk. `None` allows all.
-    fn guard(&self, reach: Reach, node: NodeId) -> Option<Guard> {
+    pub(super) fn guard(&self, reach: Reach, node: NodeId) -> Option<Guard> {
         let injector = self.clone();
         match reach {
             Reach::Everything => None,

@@ -13,14 +13,16 @@ use engine::types::{NodeId, RegionId};
 use tokio::sync::mpsc;
 
 use super::images::DiskCopy;
-use super::{History, Injection, Injector, rule_label};
+use super::{History, Injection, Injector, Reach, rule_label};
 use crate::disk::{Class, Fate, Moment, Op, Site};
 use crate::net::{Frame, FrameFate};
 use crate::run::cluster::{CLIENTS, is_client};
+use crate::run::exposure::Spot;
 use crate::run::hub::{Firing, Hub, It};
 use crate::scenario::durable::Seen;
 use crate::scenario::fault::Death;
 use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::properties::Meets;
 
 /// Receives the engine's events, and passes them to the history, the hub and the branches, in this order.
 pub struct Listener {
@@ -107,6 +109,7 @@ impl Listen for Listener {
         self.history.on_event(node, event);
         self.hub.on_event(node, event);
         if let Some(injector) = self.injector.get().filter(|_| node != CLIENTS) {
+            injector.cluster.exposure().report(Meets::Task, || Spot::Node(node));
             injector.cluster.cpus().on_event(node, event);
             injector.pass_point(node, event.region(), format_args!("at {}", event.name()));
             if let Event::BecameLeader { region, term, .. } = *event
@@ -126,6 +129,9 @@ impl Injector {
         self.cluster.net().on_frame(Some(Arc::new(move |frame| {
             if let Some(meter) = injector.hub.meter() {
                 meter.on_frame(frame);
+            }
+            for node in [frame.from, frame.to] {
+                injector.cluster.exposure().report(Meets::Task, || Spot::Node(node));
             }
             if watches_sends { injector.at_send(frame) } else { injector.fate(frame) }
         })));
@@ -197,8 +203,29 @@ impl Injector {
         self.cluster.disk(node).on_op(Arc::new(move |site| injector.at_operation(node, site)));
     }
 
+    /// The calm removes a disk's hook, but a flipped bit may still wait for a read.
+    pub(super) fn watch_reads(&self, node: NodeId) {
+        if self.cluster.exposure().waits_for(Meets::FileRead) {
+            let injector = self.clone();
+            self.cluster.disk(node).on_op(Arc::new(move |site| {
+                injector.report_operation(node, site);
+                Fate::Live
+            }));
+        }
+    }
+
+    fn report_operation(&self, node: NodeId, site: &Site<'_>) {
+        let exposure = self.cluster.exposure();
+        match site.op {
+            Op::Read => exposure.report(Meets::FileRead, || Spot::File(node, site.path.to_string())),
+            Op::Write => exposure.report(Meets::DiskWrite, || Spot::Node(node)),
+            _ => {}
+        }
+    }
+
     /// Decides whether the node dies at this operation of its disk.
     fn at_operation(&self, node: NodeId, site: &Site<'_>) -> Fate {
+        self.report_operation(node, site);
         self.sample_disk(node, site);
         let hit: Vec<Aim> = {
             let mut shared = self.shared();
@@ -271,7 +298,10 @@ impl Injector {
             return halted;
         }
         for (number, fault) in self.branches.pass_point(node, what, || self.scene(node, region)) {
-            let injection = Injection::of_branch(number, &fault, It { node: Some(node), region });
+            let mut injection = Injection::of_branch(number, &fault, It { node: Some(node), region });
+            if self.branches.is_repairable(number) {
+                injection.reach = Reach::Repairable;
+            }
             let (Fault::PowerLoss(death) | Fault::Crash(death)) = &fault else {
                 self.defer(Deferred::Inject(Box::new(injection)));
                 continue;

@@ -172,10 +172,10 @@ impl Injector {
     }
 
     /// As [`Injector::keep`]. With `lasts`, lifts them when that time is over and they have held something.
-    pub(super) fn place(&self, label: &str, obstacles: Vec<Obstacle>, lasts: Option<Duration>) {
-        let numbers = self.keep(label, obstacles);
-        let Some(lasts) = lasts else { return };
-        let injector = self.clone();
+    pub(super) fn place(&self, label: &str, obstacles: Vec<Obstacle>, lasts: Option<Duration>) -> Vec<u64> {
+        let placed = self.keep(label, obstacles);
+        let Some(lasts) = lasts else { return placed };
+        let (injector, numbers) = (self.clone(), placed.clone());
         madsim::task::spawn(async move {
             madsim::time::sleep(lasts).await;
             // An obstacle that has held nothing has had no effect yet, so it stays.
@@ -184,6 +184,7 @@ impl Injector {
             }
             numbers.into_iter().for_each(|number| injector.lift(number));
         });
+        placed
     }
 
     /// Whether the obstacles have held anything; none if they are all lifted.

@@ -39,14 +39,14 @@ use tokio::sync::mpsc;
 
 use super::branch::Branches;
 use super::clients::Clients;
-use super::hub::{Firing, Hub, It};
+use super::hub::{Firing, Hub, It, now};
 use super::steps::Failed;
 use crate::outcome::injected::{InjectedFault, Source};
 use crate::outcome::report::Effect as Did;
 use crate::plan::model::PlannedFault;
 use crate::run::cluster::{Cluster, Still};
 use crate::scenario::fault::model::Fault;
-use crate::scenario::fault::properties::{End, Role};
+use crate::scenario::fault::properties::{End, Meets, Role};
 use accounts::Account;
 use disks::Reach;
 pub(super) use disks::replica_of;
@@ -77,6 +77,9 @@ struct Shared {
     old_leaders: BTreeMap<String, NodeId>,
     obstacles: BTreeMap<u64, Placed>,
     last_obstacle: u64,
+    /// The obstacles between nodes and brokers.
+    broker_obstacles: Vec<u64>,
+    crowdings: BTreeMap<NodeId, Vec<wear::Crowding>>,
     cuts: Vec<Cut>,
     holds: Vec<holds::Holding>,
     aims: BTreeMap<NodeId, Vec<Aim>>,
@@ -135,7 +138,7 @@ impl Injection {
     }
 
     fn of_step(line: u32, fault: &Fault) -> Injection {
-        Injection::new(Source::Step(line), "step", step_label(line), fault, It::default())
+        Injection::new(Source::Step(line), "step", step_label(line, fault), fault, It::default())
     }
 
     fn of_rule(fired: &Firing) -> Injection {
@@ -204,7 +207,7 @@ impl Injector {
             injector.mute(injection);
             return Err(Injected::Muted);
         }
-        self.open_account(&injection.label, &injection.fault);
+        self.open_account(injection);
         Ok(injector)
     }
 
@@ -232,6 +235,9 @@ impl Injector {
             }
             _ => fault.targets().into_iter().flat_map(|target| self.nodes(name, target, *it)).collect(),
         };
+        if matches!(fault, Fault::Corrupt(_)) {
+            victims.iter().for_each(|node| _ = self.draw(name, wear::FILE_DRAW, &[node]));
+        }
         for node in victims.into_iter().filter(|node| self.cluster.is_up(*node)) {
             if fault.properties().cuts_power() {
                 self.name_power_loss(node);
@@ -281,6 +287,10 @@ impl Injector {
         self.cluster.cpus().calm();
         self.cluster.kafka().into_iter().for_each(|kafka| kafka.calm());
         self.hub.set_executor(None);
+
+        let obstacles = std::mem::take(&mut self.shared().broker_obstacles);
+        obstacles.into_iter().for_each(|number| self.lift(number));
+        self.cluster.exposure().close(now(), |it| matches!(it.meets, Meets::Row | Meets::BrokerRequest));
     }
 
     /// As [`Injector::calm`], but the nodes in `down` are not started.
@@ -289,9 +299,12 @@ impl Injector {
         placed.into_iter().for_each(|number| self.lift(number));
         self.cluster.net().calm();
         self.freeze();
+        self.cluster.exposure().close(now(), |_| true);
         self.restore_small_files();
         for node in self.cluster.ids() {
             self.cluster.disk(node).calm();
+            self.watch_reads(node);
+            self.uncrowd(node, |_| true);
             self.cluster.clock(node).correct();
             self.cluster.resume(node, Still::Paused);
             self.cluster.resume(node, Still::Slow);
@@ -306,7 +319,7 @@ impl Injector {
     }
 }
 
-/// The name under which the faults of the steps on this line are counted.
-pub(super) fn step_label(line: u32) -> String {
-    format!("the step of line {line}")
+/// The name of the account of a step's fault. One line may have several steps.
+pub(super) fn step_label(line: u32, fault: &Fault) -> String {
+    format!("the step of line {line} ({fault})")
 }

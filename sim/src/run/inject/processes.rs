@@ -100,12 +100,12 @@ impl Injector {
     }
 
     /// Stops the node for `percent` of the time, as long as it lasts.
-    pub(super) async fn slow(self, label: String, node: NodeId, percent: u64, lasts: Option<Duration>) {
+    pub(super) async fn slow(self, node: NodeId, percent: u64, lasts: Option<Duration>) {
         let until = lasts.map(|lasts| now() + lasts);
         let stands = Duration::from_millis(CYCLE_MS * percent / 100);
         while until.is_none_or(|until| now() < until) && !self.shared().calm {
             let stopped = self.cluster.pause(node, Still::Slow);
-            self.did(&label, Did::Pauses, u64::from(stopped));
+            self.count(Did::Pauses, u64::from(stopped));
             madsim::time::sleep(stands).await;
             // Another fault may have paused the node. That fault resumes it.
             if stopped {

@@ -1,56 +1,114 @@
 //! Flips a bit of a stored file, or lets other programs take disk space or CPU time.
 
-use engine::types::NodeId;
+use engine::types::{NodeId, RegionId};
 
-use super::Injector;
+use super::{Injection, Injector, replica_of};
 use crate::disk::{Class, SimDisk};
 use crate::oracle::owed::reserve_of;
-use crate::run::hub::It;
-use crate::scenario::wear::{StoredFile, Wear};
+use crate::run::exposure::Spot;
+use crate::run::hub::now;
+use crate::scenario::fault::properties::Meets;
+use crate::scenario::fault::wear::{Corrupt, Crowd, SlowCpu, StoredFile};
+use crate::scenario::period::Period;
 
 /// A crowded disk is at least this large, so that its reserve has room for votes and flushes.
 const CROWDED_BYTES_MIN: u64 = 1 << 20;
 
+/// The name of the draw that picks the file to corrupt.
+pub(super) const FILE_DRAW: &str = "corrupted file";
+
 /// The bytes of a log record without its payload.
 const RECORD_HEADER: usize = 48;
 
+/// The size of a disk under one `crowd`, or before the first.
+pub(super) struct Crowding {
+    /// The injection whose timer ends it. None: it stays.
+    ended_by: Option<usize>,
+    total: u64,
+    capacity: u64,
+}
+
+impl Crowding {
+    fn of(disk: &SimDisk, ended_by: Option<usize>) -> Crowding {
+        Crowding { ended_by, total: disk.total_bytes(), capacity: disk.options().capacity }
+    }
+}
+
 impl Injector {
-    /// Returns whether it changed a machine.
-    pub(in crate::run) fn wear(&self, wear: &Wear) -> bool {
-        let mut has_hit = false;
-        for node in self.resolve("step", wear.node(), It::default()) {
-            match wear {
-                Wear::Corrupt { file, .. } => has_hit |= self.corrupt(node, *file).is_some(),
-                Wear::SlowCpu { per_row, lasts, .. } => {
-                    self.cluster.cpus().slow_down(node, per_row.duration(), lasts.map(|lasts| lasts.duration()));
-                    self.hub.note("fault", &format!("fault step: {node} needs {per_row} for each row"));
-                    has_hit |= per_row.ms > 0;
-                }
-                Wear::Crowd { room, .. } => {
-                    let disk = self.cluster.disk(node);
-                    let total = CROWDED_BYTES_MIN.max(2 * (disk.used() + room));
-                    disk.crowd(total, reserve_of(total) + room);
-                    self.hub.note("fault", &format!("fault step: {node} has {room} bytes above its reserve"));
-                    has_hit = true;
-                }
-            }
+    pub(super) fn slow_cpu(&self, injection: &Injection, node: NodeId, fault: &SlowCpu) {
+        // It replaces the node's earlier fault.
+        self.cluster.exposure().close(now(), |it| it.meets == Meets::Row && it.spot == Spot::Node(node));
+        self.cluster.cpus().slow_down(node, fault.per_row.duration(), fault.lasts.map(Period::duration));
+        if fault.per_row.duration() > self.cluster.environment().row_time() {
+            self.expose(injection, Spot::Node(node), fault.lasts);
         }
-        has_hit
     }
 
-    fn corrupt(&self, node: NodeId, kind: StoredFile) -> Option<()> {
+    pub(super) fn crowd(&self, injection: &Injection, node: NodeId, fault: &Crowd) {
         let disk = self.cluster.disk(node);
-        let rotten = disk.rotten();
-        let mut files = settled_files(disk, kind);
-        files.retain(|(path, len)| *len > 0 && !rotten.contains(path));
+        let before = Crowding::of(disk, None);
+        let total = CROWDED_BYTES_MIN.max(2 * (disk.used() + fault.room));
+        disk.crowd(total, reserve_of(total) + fault.room);
 
-        let (path, len) = self.draw("step", "corrupted file", &Vec::from_iter(&files))?;
-        let offset = self.hub.draws().range(format_args!("strike/step/corrupted byte/{node}/{path}"), 0..*len);
-        disk.corrupt(path, offset).then_some(())?;
-        if kind == StoredFile::Small {
-            self.shared().corrupted_small_files.push((node, path.clone(), offset));
+        let crowding = Crowding::of(disk, fault.lasts.and(self.current));
+        self.shared().crowdings.entry(node).or_insert_with(|| vec![before]).push(crowding);
+        if let Some(lasts) = fault.lasts {
+            self.later(lasts.duration(), vec![node], |injector, node| {
+                injector.uncrowd(node, |injection| Some(injection) == injector.current)
+            });
         }
-        self.hub.note("fault", &format!("fault step: a bit flips in byte {offset} of {path} on {node}"));
+
+        // A node refuses a statement before it writes anything.
+        let clients = self.clients.clone();
+        self.gauge(&injection.label, move || clients.refused_as_full());
+        self.expose(injection, Spot::Node(node), fault.lasts);
+        self.watch(node);
+    }
+
+    /// Ends the node's timed crowdings whose injection `is_over`. The latest of the others applies again.
+    pub(super) fn uncrowd(&self, node: NodeId, is_over: impl Fn(usize) -> bool) {
+        let mut shared = self.shared();
+        let Some(crowdings) = shared.crowdings.get_mut(&node) else { return };
+        if crowdings.extract_if(.., |one| one.ended_by.is_some_and(&is_over)).count() > 0 {
+            let Crowding { total, capacity, .. } = crowdings.last().expect("the first size stays");
+            let disk = self.cluster.disk(node);
+            disk.crowd(*total, capacity.saturating_sub(disk.used()));
+        }
+    }
+
+    /// Returns whether a node had such a file.
+    pub(super) fn corrupt(&self, injection: &Injection, fault: &Corrupt) -> bool {
+        let nodes = self.nodes(&injection.name, &fault.node, injection.it);
+        nodes.into_iter().filter_map(|node| self.flip_bit(injection, node, fault)).count() > 0
+    }
+
+    fn flip_bit(&self, injection: &Injection, node: NodeId, fault: &Corrupt) -> Option<()> {
+        let Injection { name, reach, it, .. } = injection;
+        let disk = self.cluster.disk(node);
+        let (rotten, guard) = (disk.rotten(), self.guard(*reach, node));
+        let mut files = settled_files(disk, fault.file);
+        files.retain(|(path, len)| *len > 0 && !rotten.contains(path) && guard.as_ref().is_none_or(|may| may(path)));
+
+        // A rule that names `it` means the files of its trigger's region.
+        let is_of_a_table = matches!(fault.file, StoredFile::Sst | StoredFile::Manifest);
+        if is_of_a_table && fault.node.needs_event() && it.region.is_some_and(|region| region != RegionId::META) {
+            let state = self.hub.state();
+            files.retain(|(path, _)| replica_of(path).and_then(|replica| state.region_of(replica)) == it.region);
+        }
+
+        let (path, len) = self.draw(name, FILE_DRAW, &Vec::from_iter(&files))?;
+        let offset = self.hub.draws().range(format_args!("strike/{name}/corrupted byte/{node}/{path}"), 0..*len);
+        disk.corrupt(path, offset).then_some(())?;
+        self.hub.note("fault", &format!("fault {name}: a bit flips in byte {offset} of {path} on {node}"));
+
+        let spot = Spot::File(node, path.clone());
+        if fault.file == StoredFile::Small {
+            self.shared().corrupted_small_files.push((node, path.clone(), offset));
+            self.expose(injection, spot, None);
+        } else {
+            self.expose_for_good(injection, spot);
+        }
+        self.watch(node);
         Some(())
     }
 

@@ -1,12 +1,18 @@
 //! What each effect of the `broker` fault does.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
+use engine::net::{Listener, Net, Stream};
+
 use super::log::Log;
-use super::{Kafka, Partition, State, host};
+use super::{Kafka, Partition, State, address, host};
 use crate::oracle::SourceOracle;
+use crate::run::exposure::{Exposure, Spot};
 use crate::run::hub::now;
+use crate::scenario::fault::properties::Meets;
 use crate::scenario::kafka::{BrokerEffect, BrokerFault, Transaction};
 
 const USUAL_THROTTLE: Duration = Duration::from_secs(1);
@@ -22,33 +28,39 @@ pub(super) struct Spoiler {
 }
 
 impl Kafka {
-    /// Injects `fault`.
-    pub(in crate::run) fn inject(&self, fault: &BrokerFault, credit: Credit) {
+    /// Injects `fault`. Returns the brokers or topics that it has changed, which a request has yet to meet.
+    pub(in crate::run) fn inject(&self, fault: &BrokerFault, credit: Credit) -> Vec<Spot> {
         let BrokerFault { effect, lasts, .. } = *fault;
         let lasts = lasts.map(|lasts| lasts.duration());
         let is_meant = |name: &&String| fault.topic.as_ref().is_none_or(|topic| topic == *name);
         let topics: Vec<String> = self.state().topics.keys().filter(is_meant).cloned().collect();
-        let mut has_effect = false;
+        let mut changed = Vec::new();
         match effect {
             BrokerEffect::LoseAnswers | BrokerEffect::CutAnswers => {
                 let left = fault.times.unwrap_or(1).max(1);
-                return self.state().spoilers.push_back(Spoiler { effect, left, credit });
+                self.state().spoilers.push_back(Spoiler { effect, left, credit });
+                return changed;
             }
             BrokerEffect::Throttle => {
                 self.state().throttle = Some((lasts.unwrap_or(USUAL_THROTTLE), credit));
-                return;
+                return changed;
             }
             BrokerEffect::Down | BrokerEffect::Silent | BrokerEffect::Stale => {
                 for broker in (1..=self.0.brokers).filter(|broker| fault.number.is_none_or(|one| one == *broker)) {
-                    has_effect |= self.impair(broker, effect, lasts);
+                    if !self.impair(broker, effect, lasts) {
+                        continue;
+                    }
+                    changed.push(Spot::Broker(broker));
+                    let is_busy = self.state().in_flight.get(&broker).is_some_and(|count| *count > 0);
+                    if effect == BrokerEffect::Down && is_busy {
+                        credit();
+                    }
                 }
             }
-            _ => topics.iter().for_each(|topic| has_effect |= self.change(topic, fault)),
+            _ => changed.extend(topics.into_iter().filter(|topic| self.change(topic, fault)).map(Spot::Topic)),
         }
         self.0.changed.send_replace(());
-        if has_effect {
-            credit();
-        }
+        changed
     }
 
     /// Ends all faults that last.
@@ -202,5 +214,27 @@ impl Kafka {
             hub.sinks().record_end(name, number, partition.log.end());
         }
         has_changed
+    }
+}
+
+/// A node's way to the brokers. It reports each attempt to connect, which a stopped broker cannot see.
+#[derive(Debug)]
+pub(super) struct ReportingNet {
+    pub net: Arc<dyn Net>,
+    pub brokers: u32,
+    pub exposure: Exposure,
+}
+
+#[async_trait]
+impl Net for ReportingNet {
+    async fn listen(&self, addr: &str) -> io::Result<Box<dyn Listener>> {
+        self.net.listen(addr).await
+    }
+
+    async fn connect(&self, addr: &str) -> io::Result<Box<dyn Stream>> {
+        if let Some(broker) = (1..=self.brokers).find(|broker| address(*broker) == addr) {
+            self.exposure.report(Meets::BrokerRequest, || Spot::Broker(broker));
+        }
+        self.net.connect(addr).await
     }
 }

@@ -32,13 +32,15 @@ use engine::net::Net;
 use engine::types::{NodeId, Op, Value};
 use tokio::sync::watch;
 
-use self::faults::{Credit, Spoiler};
+pub(super) use self::faults::Credit;
+use self::faults::{ReportingNet, Spoiler};
 use self::log::Log;
+use super::exposure::Exposure;
 use super::hub::Hub;
 use crate::draw::Draws;
 use crate::net::SimNet;
+use crate::scenario::fault::producers::ProducerFault;
 use crate::scenario::kafka::{self, BROKER, Message, Produce};
-use crate::scenario::producers::ProducerFault;
 
 /// The host of broker 1 has the next number.
 pub(super) const HOSTS: NodeId = NodeId(2_000);
@@ -83,6 +85,9 @@ struct State {
     size_limit: Option<produce::SizeLimit>,
     /// The number of ids that producers have got.
     producer_ids: i64,
+    /// The number of requests that each broker has not answered yet.
+    in_flight: BTreeMap<u32, u64>,
+    exposure: Exposure,
 }
 
 #[derive(Clone)]
@@ -103,8 +108,9 @@ struct Partition {
 
 impl Kafka {
     /// Creates the topics and starts the brokers.
-    pub(super) fn start(wanted: &kafka::Kafka, net: SimNet, hub: Hub, draws: Draws) -> Kafka {
-        let (state, changed, calms) = (Mutex::default(), watch::Sender::new(()), watch::Sender::new(()));
+    pub(super) fn start(wanted: &kafka::Kafka, net: SimNet, hub: Hub, draws: Draws, exposure: Exposure) -> Kafka {
+        let state = Mutex::new(State { exposure, ..State::default() });
+        let (changed, calms) = (watch::Sender::new(()), watch::Sender::new(()));
         let kafka = Kafka(Arc::new(Shared { brokers: wanted.brokers, net, hub, draws, state, changed, calms }));
         for (id, (name, partitions)) in (1..).zip(&wanted.topics) {
             let topic = Topic { id, keyed_partitions: *partitions, partitions: Vec::new() };
@@ -120,7 +126,12 @@ impl Kafka {
     /// The configuration of a node that reaches the brokers over `net`.
     pub(super) fn brokers(&self, net: Arc<dyn Net>) -> Brokers {
         let addresses = (1..=self.0.brokers).map(address).collect();
+        let net = Arc::new(ReportingNet { net, brokers: self.0.brokers, exposure: self.state().exposure.clone() });
         [(BROKER.to_string(), Broker { net, addresses, tls: None, sasl: None })].into()
+    }
+
+    pub(super) fn hosts(&self) -> Vec<NodeId> {
+        (1..=self.0.brokers).map(host).collect()
     }
 
     /// Appends the messages. The error names a topic or a partition that does not exist.

@@ -1,4 +1,4 @@
-//! A broker's side of InitProducerId and Produce, and the faults of the step `producers`.
+//! A broker's side of InitProducerId and Produce, and the fault `producers`.
 
 use std::time::Duration;
 
@@ -12,8 +12,10 @@ use kafka_protocol::records::{Record, RecordBatchDecoder};
 use super::faults::Credit;
 use super::{Kafka, State};
 use crate::oracle::sinks::{Arrival, Stamp};
+use crate::run::exposure::Spot;
 use crate::run::hub::now;
-use crate::scenario::producers::{ProducerEffect, ProducerFault};
+use crate::scenario::fault::producers::{ProducerEffect, ProducerFault};
+use crate::scenario::fault::properties::Meets;
 
 /// The transactions of scenarios have lower ids.
 const FIRST_PRODUCER_ID: i64 = 1_000_000;
@@ -29,7 +31,9 @@ pub(super) struct SizeLimit {
 }
 
 impl Kafka {
-    pub(in crate::run) fn disturb_producers(&self, fault: &ProducerFault, credit: Credit) {
+    /// Returns the topics that it has changed, which a batch has yet to meet.
+    pub(in crate::run) fn disturb_producers(&self, fault: &ProducerFault, credit: Credit) -> Vec<Spot> {
+        let mut changed = Vec::new();
         let mut state = self.state();
         match fault.effect {
             ProducerEffect::LoseAck | ProducerEffect::Delay => state.mishaps.push_back((fault.clone(), credit)),
@@ -38,12 +42,15 @@ impl Kafka {
                 state.size_limit = Some(SizeLimit { bytes, until: end_of(fault), credit });
             }
             ProducerEffect::Forget => {
-                let partitions = state.topics.values_mut().flat_map(|topic| &mut topic.partitions);
-                if partitions.fold(false, |knew_one, one| one.log.producers.truncate(0) | knew_one) {
-                    credit();
+                for (name, topic) in &mut state.topics {
+                    if topic.partitions.iter_mut().fold(false, |knew_one, one| one.log.producers.truncate(0) | knew_one)
+                    {
+                        changed.push(Spot::Topic(name.clone()));
+                    }
                 }
             }
         }
+        changed
     }
 
     /// None: the client gets no answer.
@@ -62,6 +69,7 @@ impl Kafka {
         }
         let (answer, arrivals) = state.store_batches(broker, request);
         for arrival in arrivals {
+            state.exposure.report(Meets::SinkBatch, || Spot::Topic(arrival.topic.clone()));
             self.0.hub.check_batch(&arrival);
             if arrival.is_stored {
                 let stable = state.topics[&arrival.topic].partitions[arrival.partition as usize].log.stable();

@@ -25,7 +25,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::log::Log;
 use super::{Kafka, PORT, Partition, State, Topic, address, host};
+use crate::run::exposure::Spot;
 use crate::run::hub::now;
+use crate::scenario::fault::properties::Meets;
 use crate::scenario::kafka::BrokerEffect;
 
 /// The timestamp that asks ListOffsets for the start of a log.
@@ -53,7 +55,13 @@ impl Kafka {
         loop {
             let mut request = vec![0; stream.read_u32().await? as usize];
             stream.read_exact(&mut request).await?;
-            let Some((answer, muted)) = self.answer(broker, request.into()).await else { continue };
+
+            *self.state().in_flight.entry(broker).or_default() += 1;
+            let answer = self.answer(broker, request.into()).await;
+            *self.state().in_flight.entry(broker).or_default() -= 1;
+            self.state().exposure.report(Meets::BrokerRequest, || Spot::Broker(broker));
+
+            let Some((answer, muted)) = answer else { continue };
             if self.state().silent.contains(&broker) {
                 continue;
             }
@@ -141,6 +149,7 @@ impl State {
                     described.with_leader_id(leader).with_replica_nodes(vec![leader]).with_isr_nodes(vec![leader])
                 }
                 None => {
+                    self.exposure.report(Meets::BrokerRequest, || Spot::Broker(partition.leader));
                     described.with_leader_id(BrokerId(-1)).with_error_code(ResponseError::LeaderNotAvailable.code())
                 }
             }
@@ -224,6 +233,7 @@ impl State {
 
     /// A topic as `broker` knows it.
     fn topic(&self, broker: u32, name: &str) -> Option<&Topic> {
+        self.exposure.report(Meets::BrokerRequest, || Spot::Topic(name.to_string()));
         self.stale.get(&broker).unwrap_or(&self.topics).get(name)
     }
 

@@ -144,8 +144,9 @@ fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(S
         state.account.entry(&demand).checked = 1;
         labels.push((fault.label().to_string(), demand));
     }
-    for step in all_steps(&plan.steps).into_iter().filter(|step| fault_of(step).is_some()) {
-        labels.extend(step.demand().map(|demand| (step_label(step.id()), demand)));
+    for step in all_steps(&plan.steps) {
+        let Some(fault) = fault_of(step) else { continue };
+        labels.extend(step.demand().map(|demand| (step_label(step.id(), fault), demand)));
     }
 
     for (label, why) in parts.injector.idle(&plan.faults, &fired) {

@@ -3,7 +3,9 @@
 use toml::{Table, Value};
 
 use super::{Decoder, Node, ONLY_IN_A_RULE, Shape, with};
-use crate::scenario::fault::model::{Fault, StormKind};
+use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::properties::Part;
+use crate::scenario::fault::storm::StormKind;
 use crate::scenario::fault::{check_ends, check_spare};
 use crate::scenario::model::Storm;
 use crate::scenario::period::Period;
@@ -41,7 +43,15 @@ impl Decoder<'_> {
                 with(modifiers, "target", target).into()
             }
         };
-        self.build(verb, with(Table::new(), verb.key.name, fields))
+
+        let fault: Fault = self.build(verb, with(Table::new(), verb.key.name, fields))?;
+        if fault.properties().meets.part() == Part::Kafka {
+            self.check_kafka(verb);
+        }
+        if let Fault::Producers(fault) = &fault {
+            self.source.take(verb.span(), fault.check())?;
+        }
+        Some(fault)
     }
 
     pub(super) fn storm(&mut self, raw: &Node, number: usize) -> Option<Storm> {
@@ -51,10 +61,8 @@ impl Decoder<'_> {
             let Ok(kind) = item.text().parse::<StormKind>() else { continue };
             if kinds.contains(&kind) {
                 self.source.wrong(item.span(), format!("{kind} is listed twice"));
-            } else if self.cluster.nodes < kind.least_nodes() {
-                let least = if kind.least_nodes() == 2 { "two" } else { "three" };
-                let are = if self.cluster.nodes == 1 { "is one" } else { "are two" };
-                self.source.wrong(item.span(), format!("{kind} needs {least} nodes, and there {are}"));
+            } else {
+                self.source.take(item.span(), kind.check(&self.cluster));
             }
             kinds.push(kind);
         }

@@ -7,7 +7,6 @@ use engine::sql::{FullStatement, SinkStatement, SinkVerb, Statement};
 use super::{Decoder, Node};
 use crate::scenario::kafka::{BROKER, Kafka, Produce};
 use crate::scenario::position::{among, one_of};
-use crate::scenario::producers::ProducerFault;
 use crate::scenario::raw::in_range;
 
 const NO_KAFKA: &str = "expected a Kafka cluster, like `kafka = { topics = { orders = 3 } }` in [cluster]";
@@ -28,16 +27,14 @@ impl Decoder<'_> {
         self.decoded(raw)
     }
 
-    pub(super) fn producers(&mut self, raw: &Node) -> Option<ProducerFault> {
+    pub(super) fn check_kafka(&mut self, raw: &Node) {
         if self.cluster.kafka.is_none() {
             self.source.wrong(raw.span(), NO_KAFKA);
         }
-        let fault: ProducerFault = self.decoded(raw)?;
-        self.source.take(raw.span(), fault.check().map(|()| fault))
     }
 
     pub(super) fn check_broker(&mut self, raw: &Node) {
-        let Some(kafka) = &self.cluster.kafka else { return self.source.wrong(raw.span(), NO_KAFKA) };
+        let Some(kafka) = &self.cluster.kafka else { return };
         self.source.take(raw.at("number"), in_range(raw.get("number").unwrap_or(1), 1, kafka.brokers.into()));
         raw.child("topic").into_iter().for_each(|topic| self.check_topic(topic.span(), topic.text()));
     }

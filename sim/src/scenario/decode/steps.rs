@@ -1,8 +1,6 @@
 //! Steps: their verbs, statements and waits.
 
-use toml::Table;
-
-use super::{Decoder, Node, with};
+use super::{Decoder, Node};
 use crate::scenario::answer::Answer;
 use crate::scenario::dry_run::Task;
 use crate::scenario::language::step::verbs_with;
@@ -62,10 +60,6 @@ impl Decoder<'_> {
             "sleep" => self.decoded(verb).map(Action::Sleep),
             "measure" => Some(Action::Measure(self.phase(verb))),
             "ending" => self.decoded(verb).map(Action::Ending),
-            "corrupt" | "crowd" | "slow_cpu" => {
-                self.build(verb, with(Table::new(), verb.key.name, verb.value()?)).map(Action::Wear)
-            }
-            "producers" => self.producers(verb).map(Action::Producers),
             "repeat" => self.repeat(step),
             _ => self.fault(step, verb).map(Action::Fault),
         }

@@ -31,6 +31,8 @@ pub(super) fn verbs() -> Vec<Key> {
             time("for", "For `down`, `silent` and `stale`: how long it lasts; default: until the end. For \
                 `move_leaders`: the time without a leader; default: none. For `throttle`: the delay; default: 1s."),
         ]).checked(check_broker),
+        target("isolate_from_brokers", "Cuts these nodes off from all Kafka brokers. They still reach their peers and \
+            clients.").beside(&["for"]),
         any("option", json!({ "type": "object" }), "Sets options of the engine. Each node gets them at its next \
             start.").open(),
     ]

@@ -7,7 +7,10 @@ pub(crate) mod lasting;
 pub(crate) mod model;
 mod network;
 mod process;
+pub(crate) mod producers;
 pub(crate) mod properties;
+pub(crate) mod storm;
+pub(crate) mod wear;
 
 use std::fmt;
 use std::str::FromStr;
@@ -27,7 +30,16 @@ pub use process::{Death, Stay};
 
 /// The verbs of all faults. Serde's names of a variant and its fields are the verb and its keys.
 pub(super) fn verbs() -> impl Iterator<Item = Key> {
-    [process::verbs(), network::verbs(), vec![disk::verb(), hold::verb()], environment::verbs()].into_iter().flatten()
+    [
+        process::verbs(),
+        network::verbs(),
+        vec![disk::verb(), hold::verb()],
+        environment::verbs(),
+        wear::verbs(),
+        vec![producers::verb()],
+    ]
+    .into_iter()
+    .flatten()
 }
 
 pub(crate) fn verb_names() -> Vec<&'static str> {

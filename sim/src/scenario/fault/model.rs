@@ -1,16 +1,16 @@
-//! The working `Fault`, with every verb and its wording, and the kinds of storm.
+//! The working `Fault`, with every verb and its properties and wording.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::str::FromStr;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
-use super::properties::{End, Loss, Outage, Role};
-use super::{Cutoff, Death, Direction, DiskFault, FrameKind, Hold, MessageFault, Side, SlowLink, Stay, words};
+use super::producers::ProducerFault;
+use super::properties::{End, Kill, Loss, Meets, Outage, Properties, Role, dies, erases, hits};
+use super::wear::{Corrupt, Crowd, SlowCpu};
+use super::{Cutoff, Death, Direction, DiskFault, FrameKind, Hold, MessageFault, Side, SlowLink, Stay};
 use crate::scenario::kafka::BrokerFault;
-use crate::scenario::period::{Offset, Period, as_text};
-use crate::scenario::position::one_of;
+use crate::scenario::period::{Offset, Period};
 use crate::scenario::target::{Region, Regions, Target};
 
 /// One fault, or its end. Its targets are resolved when it is injected.
@@ -157,78 +157,114 @@ pub(crate) enum Fault {
     AddNode(Target),
     /// Sends `ADMIN REMOVE NODE` for these nodes.
     RemoveNode(Target),
-}
-
-words! {
-    /// Faults that a storm can consist of.
-    #[non_exhaustive]
-    StormKind("a kind of random fault") {
-        /// See [`Fault::PowerLoss`].
-        PowerLoss = "power_loss",
-        /// See [`Fault::Crash`].
-        Crash = "crash",
-        /// See [`Fault::CrashLoop`].
-        CrashLoop = "crash_loop",
-        /// See [`Fault::Pause`].
-        Pause = "pause",
-        /// See [`Fault::Slow`].
-        SlowNode = "slow_node",
-        /// See [`Fault::Wipe`]. Once in a storm.
-        Wipe = "wipe",
-        /// See [`Fault::WipeReplica`].
-        WipeReplica = "wipe_replica",
-        /// See [`Fault::WipeLog`].
-        WipeLog = "wipe_log",
-        /// See [`Fault::TransferLeader`].
-        TransferLeader = "transfer_leader",
-        /// A leader hands over, and soon gets its region back: see [`Fault::TransferLeader`].
-        TransferAndBack = "transfer_and_back",
-        /// See [`Fault::Starve`].
-        Starve = "starve",
-        /// See [`Fault::Isolate`].
-        Isolate = "isolate",
-        /// See [`Fault::Partition`].
-        Partition = "partition",
-        /// Links with more latency and less bandwidth: see [`Fault::Link`].
-        SlowLink = "slow_link",
-        /// Links that lose packets: see [`Fault::Link`].
-        LossyLink = "lossy_link",
-        /// See [`Fault::Clog`].
-        Clog = "clog",
-        /// See [`Fault::Reset`].
-        Reset = "reset",
-        /// See [`Fault::HalfOpen`].
-        HalfOpen = "half_open",
-        /// Requests and answers that are lost: see [`Fault::Cut`].
-        Cut = "cut",
-        /// Requests that arrive late: see [`Fault::Cut`].
-        LateRequests = "late_requests",
-        /// Slow syncs.
-        SlowDisk = "slow_disk",
-        /// Writes that fail.
-        FailingDisk = "failing_disk",
-        /// A disk without space.
-        FullDisk = "full_disk",
-        /// A disk that does not answer for a while.
-        StalledDisk = "stalled_disk",
-        /// The node dies just before or after an operation of its disk: see `DiskEffect::is_deadly`.
-        DyingDisk = "dying_disk",
-        /// See `DiskEffect::BadSector`.
-        BadSector = "bad_sector",
-        /// See `DiskEffect::Rot`.
-        Rot = "rot",
-        /// See `DiskEffect::Misdirect`.
-        MisdirectedWrite = "misdirected_write",
-        /// See `DiskEffect::Lie`. Nothing, unless the profile is `lying`.
-        LyingDisk = "lying_disk",
-        /// See [`Fault::Clock`].
-        Clock = "clock",
-        /// A clock that stands still for a while.
-        FrozenClock = "frozen_clock",
-    }
+    /// Flips one bit of a stored file. Nothing notices before it reads that byte.
+    Corrupt(Corrupt),
+    /// Other programs fill a disk.
+    Crowd(Crowd),
+    /// Each row that a node handles takes time.
+    SlowCpu(SlowCpu),
+    /// Disturbs the writes of sinks to the brokers.
+    Producers(ProducerFault),
+    /// Cuts nodes off from all brokers, and from nothing else.
+    IsolateFromBrokers(Stay),
 }
 
 impl Fault {
+    pub(crate) fn properties(&self) -> Properties<'_> {
+        use End::{Calm, Heal, Restart, Resume};
+        use Outage::{Handover, Interrupted, Uncertain, Unreachable};
+        match self {
+            Fault::PowerLoss(death) => dies("power_loss", "power loss of", death, Kill::Power, Loss::Unsynced),
+            Fault::Crash(death) => dies("crash", "crash of", death, Kill::Process, Loss::Nothing),
+            Fault::Wipe(death) => Properties { meets: Meets::Process, ..erases("wipe", "loss of the disk of", death) },
+            Fault::WipeReplica(death) => {
+                Properties { outage: Interrupted, ..erases("wipe_replica", "loss of the replica's files on", death) }
+            }
+            Fault::WipeLog(death) => {
+                Properties { outage: Interrupted, ..erases("wipe_log", "loss of the log of", death) }
+            }
+            Fault::LoseLogEnd(death) => erases("lose_log_end", "loss of the end of the log of", death),
+            Fault::Restart(target) => Properties {
+                role: Role::Ends(Restart),
+                kills: Some(Kill::Process),
+                ..hits("restart", Meets::Process, [target])
+            }
+            .causing("restart of", Interrupted),
+            Fault::CrashLoop { target, .. } => {
+                Properties { kills: Some(Kill::Process), ..hits("crash_loop", Meets::Process, [target]) }
+            }
+            Fault::Pause(stay) => hits("pause", Meets::Task, [&stay.target])
+                .causing("pause of", Unreachable(stay.lasts))
+                .until(stay.lasts, Resume),
+            Fault::Resume(target) => {
+                Properties { role: Role::Ends(Resume), ..hits("resume", Meets::Nothing, [target]) }
+            }
+            Fault::Slow { target, .. } => hits("slow", Meets::Task, [target]),
+            Fault::TransferLeader { region, to, back_after } => {
+                Properties { outage: Handover(region, *back_after), ..hits("transfer_leader", Meets::Leader, to) }
+            }
+
+            Fault::Isolate(cutoff) => {
+                let outage = if cutoff.direction == Direction::Both { Unreachable(cutoff.lasts) } else { Uncertain };
+                hits("isolate", Meets::Traffic, [&cutoff.target])
+                    .causing("isolation of", outage)
+                    .until(cutoff.lasts, Heal)
+            }
+            Fault::Starve(stay) => hits("starve", Meets::Traffic, [&stay.target]).until(stay.lasts, Heal),
+            Fault::Partition { from, to, lasts, .. } => {
+                hits("partition", Meets::Traffic, from.iter().chain(to)).until(*lasts, Heal)
+            }
+            Fault::Link(link) => {
+                hits("link", Meets::Traffic, [&link.node].into_iter().chain(&link.to)).until(link.lasts, Heal)
+            }
+            Fault::Clog { target, to, lasts, .. } => {
+                hits("clog", Meets::Traffic, [target].into_iter().chain(to)).until(*lasts, Heal)
+            }
+            Fault::Reset { target, to } => hits("reset", Meets::Connection, [target].into_iter().chain(to)),
+            Fault::HalfOpen { target, to } => hits("half_open", Meets::Connection, [target].into_iter().chain(to)),
+            Fault::Heal => Properties { role: Role::Ends(Heal), ..hits("heal", Meets::Nothing, []) },
+            Fault::Cut { from, to, .. } => hits("cut", Meets::Message, from.iter().chain(to)),
+            Fault::Messages(_) => hits("messages", Meets::Message, []),
+
+            Fault::Disk(disk) => disk.properties(),
+            Fault::Corrupt(it) => {
+                Properties { destroys: Loss::Durable, ..hits("corrupt", Meets::FileRead, [&it.node]) }
+                    .causing("flipped bit on", Uncertain)
+            }
+            Fault::Crowd(it) => hits("crowd", Meets::DiskWrite, [&it.node]).causing("crowded disk of", Uncertain),
+            Fault::SlowCpu(it) => hits("slow_cpu", Meets::Row, [&it.node]).causing("slow CPU of", Uncertain),
+            Fault::Hold(hold) => hits("hold", Meets::Activity, &hold.node),
+            Fault::Clock { node, .. } => hits("clock", Meets::ClockRead, [node]),
+            // An effect on single brokers is an outage. The other effects happen once.
+            Fault::Broker(fault) if fault.effect.keys().contains(&"number") => {
+                hits("broker", Meets::BrokerRequest, []).until(fault.lasts, Calm)
+            }
+            Fault::Broker(_) => hits("broker", Meets::BrokerRequest, []),
+            Fault::Producers(_) => hits("producers", Meets::SinkBatch, []),
+            Fault::IsolateFromBrokers(stay) => hits("isolate_from_brokers", Meets::BrokerRequest, [&stay.target])
+                .causing("loss of the brokers on", Uncertain)
+                .until(stay.lasts, Heal),
+
+            Fault::AddNode(target) => Properties { role: Role::Statement, ..hits("add_node", Meets::Answer, [target]) },
+            Fault::RemoveNode(target) => {
+                Properties { role: Role::Statement, ..hits("remove_node", Meets::Answer, [target]) }
+                    .causing("removal of", Uncertain)
+            }
+            Fault::Option(_) => Properties { role: Role::Setting, ..hits("option", Meets::Start, []) },
+            Fault::Sql(_) => Properties { role: Role::Statement, ..hits("sql", Meets::Answer, []) },
+        }
+    }
+
+    /// Reads the fault of a step in a plan of any release. A `producers` step used to hold only the fault's keys.
+    pub fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Fault, D::Error> {
+        let value = serde_json::Value::deserialize(deserializer)?;
+        let fault = match value.get("effect") {
+            Some(_) => serde_json::from_value(value).map(Fault::Producers),
+            None => serde_json::from_value(value),
+        };
+        fault.map_err(serde::de::Error::custom)
+    }
+
     /// The word that scenarios use for it.
     pub fn verb(&self) -> &'static str {
         self.properties().verb
@@ -323,7 +359,15 @@ impl fmt::Display for Fault {
                 let frozen = clause(", frozen for ", freeze, "");
                 (format!("clock of {node} off by {offset}, drift {drift_ppm} ppm{frozen}"), *lasts)
             }
+            Fault::Corrupt(Corrupt { node, file }) => (format!("disk of {node}: a bit flips in one {file} file"), None),
+            Fault::Crowd(Crowd { node, room, lasts }) => {
+                (format!("disk of {node}: {room} bytes are left above its reserve"), *lasts)
+            }
+            Fault::SlowCpu(SlowCpu { node, per_row, lasts }) => (format!("CPU of {node}: {per_row} a row"), *lasts),
+
             Fault::Broker(fault) => (fault.to_string(), None),
+            Fault::Producers(fault) => (fault.to_string(), None),
+            Fault::IsolateFromBrokers(stay) => (format!("links of {} to the brokers cut", stay.target), stay.lasts),
             Fault::Hold(Hold { activity, command, node, nth, lasts, .. }) => {
                 let command = clause(" of ", &command.map(|kind| kind.name()), "");
                 (format!("{activity}{command}{} held at #{nth}", clause(" on ", node, "")), Some(*lasts))

@@ -13,7 +13,7 @@ use super::Each;
 use super::clients::Protocol;
 use super::condition::Condition;
 use super::durable::{FileKind, StepKind, When};
-use super::fault::model::StormKind;
+use super::fault::storm::StormKind;
 use super::fault::{FrameKind, Side};
 use super::happened::Happened;
 use super::kafka::{BROKERS_MAX, PARTITIONS_MAX};

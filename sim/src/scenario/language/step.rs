@@ -21,8 +21,7 @@ const UNKNOWN: &[&str] = &["fail", "retry", "ignore"];
 pub(in crate::scenario) const USUAL_BATCH: u32 = 500;
 
 pub(in crate::scenario) static STEP: LazyLock<Key> = LazyLock::new(|| {
-    let mut keys: Vec<Key> = verbs().into_iter().chain(fault::verbs()).chain(crate::scenario::wear::verbs()).collect();
-    keys.push(crate::scenario::producers::verb());
+    let mut keys: Vec<Key> = verbs().into_iter().chain(fault::verbs()).collect();
     let one_verb: Vec<_> = keys.iter().map(|verb| json!({ "required": [verb.name] })).collect();
     for modifier in answer().into_iter().chain(modifiers()) {
         let verbs = verbs_with(&keys, modifier.name).join("`, `");

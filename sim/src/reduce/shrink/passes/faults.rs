@@ -39,9 +39,7 @@ enum Origin {
 pub fn without_faults(scenario: &Scenario) -> Scenario {
     let mut calm = Scenario { storms: Vec::new(), ..scenario.clone() };
     calm.rules.retain(|drawn| matches!(drawn.rule.fault, Fault::Sql(_)));
-    retain_steps(&mut calm.steps, &|step| {
-        !matches!(step.action, Action::Fault(_) | Action::Wear(_) | Action::Producers(_))
-    });
+    retain_steps(&mut calm.steps, &|step| !matches!(step.action, Action::Fault(_)));
     if calm != *scenario {
         let waits = |action: &Action| {
             matches!(action, Action::Wait(Wait { until: Until::Event(_) | Until::Fired(_) | Until::Down(_), .. }))

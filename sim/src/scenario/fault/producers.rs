@@ -1,15 +1,15 @@
-//! The step `producers`: the faults that only the clients that write to a topic meet.
+//! The faults that only the writers of a topic meet.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::fault::words;
-use super::keys::*;
-use super::period::{Period, as_text};
-use super::position::one_of;
-use super::raw::Key;
+use super::words;
+use crate::scenario::keys::*;
+use crate::scenario::period::{Period, as_text};
+use crate::scenario::position::one_of;
+use crate::scenario::raw::Key;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -58,7 +58,7 @@ impl fmt::Display for ProducerFault {
 
 #[rustfmt::skip]
 pub(super) fn verb() -> Key {
-    table("producers", "Disturbs the writes of sinks to the simulated brokers. Not in a rule.", vec![
+    table("producers", "Disturbs the writes of sinks to the simulated brokers.", vec![
         word("effect", is::<ProducerEffect>, ProducerEffect::WORDS, "`lose_ack` stores the next request without an \
             answer, and `delay` makes it late. `forget` removes all producer epochs. `limit` refuses large batches.")
             .required(&ProducerEffect::WORDS.join(", ")),

@@ -1,0 +1,107 @@
+//! Finds out whether a fault that only changes a state has met work.
+//!
+//! A lost message or a failed write counts itself. A slow CPU, a wrong clock or a stopped broker does not. Such a fault
+//! opens a window at a spot, and the cluster reports the work at each spot. Nothing here affects the run.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use engine::clock::Clock;
+use engine::types::{NodeId, Timestamp};
+
+use super::hub::now;
+use crate::clock::SimClock;
+use crate::scenario::fault::properties::Meets;
+
+/// Where work happens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Spot {
+    Node(NodeId),
+    File(NodeId, String),
+    Broker(u32),
+    Topic(String),
+}
+
+/// The time in which a fault waits for work.
+#[derive(Clone, Debug)]
+pub(super) struct Window {
+    /// The fault's account.
+    pub label: String,
+    pub meets: Meets,
+    pub spot: Spot,
+    /// None: the change stays, even after the calm.
+    pub until: Option<Duration>,
+    /// A timer is due by this time, so a window that is still open then has met work.
+    pub timer: Option<Duration>,
+}
+
+/// The windows of a run. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Exposure(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The windows that no work has been reported for.
+    waiting: Vec<Window>,
+    met: BTreeSet<String>,
+}
+
+impl Window {
+    fn is_open_at(&self, time: Duration) -> bool {
+        self.until.is_none_or(|until| time < until)
+    }
+}
+
+impl Exposure {
+    pub fn open(&self, window: Window) {
+        self.state().waiting.push(window);
+    }
+
+    /// Ends the chosen windows at `end` or earlier, unless their change stays.
+    pub fn close(&self, end: Duration, is_chosen: impl Fn(&Window) -> bool) {
+        for window in self.state().waiting.iter_mut().filter(|window| is_chosen(window)) {
+            window.until = window.until.map(|until| until.min(end));
+        }
+    }
+
+    /// Reports work. `spot` is called only while a fault waits for that kind of work.
+    pub fn report(&self, work: Meets, spot: impl Fn() -> Spot) {
+        let State { waiting, met } = &mut *self.state();
+        let is_met = |window: &mut Window| window.meets == work && window.is_open_at(now()) && window.spot == spot();
+        met.extend(waiting.extract_if(.., is_met).map(|window| window.label));
+    }
+
+    pub fn waits_for(&self, work: Meets) -> bool {
+        self.state().waiting.iter().any(|window| window.meets == work)
+    }
+
+    pub fn has_met(&self, label: &str) -> bool {
+        let state = self.state();
+        let has_met_timer = |window: &Window| window.timer.is_some_and(|due| due <= now() && window.is_open_at(due));
+        state.met.contains(label) || state.waiting.iter().any(|window| window.label == label && has_met_timer(window))
+    }
+
+    /// The node's clock, which reports each read.
+    pub fn clock(&self, node: NodeId, clock: SimClock) -> Arc<dyn Clock> {
+        Arc::new(ReportingClock { node, clock, exposure: self.clone() })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[derive(Debug)]
+struct ReportingClock {
+    node: NodeId,
+    clock: SimClock,
+    exposure: Exposure,
+}
+
+impl Clock for ReportingClock {
+    fn now(&self) -> Timestamp {
+        self.exposure.report(Meets::ClockRead, || Spot::Node(self.node));
+        self.clock.now()
+    }
+}

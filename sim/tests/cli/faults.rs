@@ -1,0 +1,197 @@
+//! Every fault verb works in a step, a rule, a mute and an exploration, and counts only when it meets work.
+
+use std::collections::BTreeSet;
+
+use sim::outcome::injected::{InjectedFault, Source};
+use sim::report::directory::{only_seed, read_repro};
+
+use super::command::{Project, all};
+
+/// The verbs of steps that are not faults.
+const OTHER_VERBS: &[&str] =
+    &["sql", "load", "produce", "join", "wait", "check", "sleep", "measure", "ending", "repeat"];
+
+/// How a case keeps its fault from meeting work.
+#[derive(Clone, Copy)]
+enum Idle {
+    /// The run ends right after the fault.
+    Last,
+    /// Its target resolves to no node.
+    NoTarget,
+    /// These steps replace the fault and the work.
+    Steps(&'static str),
+    /// It only ends other faults.
+    Never,
+}
+
+#[derive(Clone, Copy)]
+struct Case {
+    fault: &'static str,
+    idle: Idle,
+    cluster: &'static str,
+    before: &'static str,
+    after: &'static str,
+}
+
+const fn case(fault: &'static str, idle: Idle) -> Case {
+    Case { fault, idle, cluster: "", before: "", after: "" }
+}
+
+const fn with_sink(fault: &'static str, idle: Idle) -> Case {
+    let before = r#"{ sql = "CREATE SINK s FROM t WITH (broker = 'kafka', topic = 't'); WAIT FOR SINK s" },"#;
+    Case { cluster: "kafka.topics = { t = 1 }", before, ..case(fault, idle) }
+}
+
+#[rustfmt::skip]
+const CASES: &[Case] = {
+    use Idle::*;
+    &[
+        case("power_loss = 'n2', restart_after = '100ms'", NoTarget),
+        case("crash = 'n2', restart_after = '100ms'", NoTarget),
+        case("restart = 'n2'", NoTarget),
+        case("crash_loop = 'n2', times = 2, every = '100ms'", NoTarget),
+        case("wipe = 'n2', restart_after = '100ms'", NoTarget),
+        case("wipe_replica = 'n2', restart_after = '100ms'", NoTarget),
+        case("wipe_log = 'n2', restart_after = '100ms'", NoTarget),
+        case("lose_log_end = 'n2', restart_after = '100ms'", NoTarget),
+        case("pause = 'n2', for = '1s'", Last),
+        Case { before: "{ pause = 'follower of t/0' }, { sleep = '1s' },", ..case("resume = 'every node'", Never) },
+        case("slow = 'n2', percent = 50", Last),
+        Case { cluster: "nodes = 4", ..case("add_node = 'n4'", Steps("{ add_node = 'n4' },\n{ add_node = 'n4' }")) },
+        Case { cluster: "nodes = 4", ..case("remove_node = 'n2'", NoTarget) },
+        case("transfer_leader = 't/0'", Steps("{ transfer_leader = 't/0', to = 'old leader' }")),
+        case("isolate = 'n2', for = '1s'", Last),
+        case("starve = 'n2', for = '1s'", Last),
+        case("partition = [['n2'], ['n1', 'n3']], for = '1s'", Last),
+        case("link = { node = 'n2', latency = '10ms' }", Last),
+        case("clog = 'n2', for = '1s'", Last),
+        case("reset = 'n2'", NoTarget),
+        case("half_open = 'n2'", NoTarget),
+        Case { before: "{ link = { node = 'n2', latency = '1ms' } },", ..case("heal = true", Never) },
+        case("cut = { kind = 'write', side = 'answer' }", Last),
+        case("messages = { effect = 'lose', kinds = ['write'], percent = 100, times = 1 }", Last),
+        case("disk = { node = 'n2', op = 'fsync', effect = 'slow', delay = '5ms' }", Last),
+        case("hold = { activity = 'replication', for = '10ms', within = '3s' }", Steps("{ hold.activity = 'repair' }")),
+        case("clock = { node = 'every node', offset = '1s' }", Last),
+        Case { after: "{ restart = 'n2' },", ..case("option = { memtable_rows = 7 }", Last) },
+        case("corrupt = { node = 'n2', file = 'sst' }", Steps("{ corrupt = { node = 'n2', file = 'log' } }")),
+        case("crowd = { node = 'n2', room = 0, for = '1s' }", Last),
+        // The fault of another step on its line does not count for it.
+        case("slow_cpu = { node = 'n2', per_row = '5ms' }",
+            Steps("{ slow_cpu = { node = 'n2', per_row = '5ms' } }, { reset = 'n3' }, { sleep = '1s' }")),
+        with_sink("broker = { effect = 'down', for = '1s' }", Last),
+        with_sink("broker.effect = 'move_leaders'", Last),
+        with_sink("producers.effect = 'forget'", Last),
+        with_sink("isolate_from_brokers = 'every node', for = '1s'", Last),
+    ]
+};
+
+impl Case {
+    fn verb(&self) -> String {
+        let table: toml::Table = format!("do = {{ {} }}", self.fault).parse().unwrap();
+        let verbs = fault_verbs();
+        table["do"].as_table().unwrap().keys().find(|key| verbs.contains(*key)).unwrap().clone()
+    }
+
+    /// The scenario in which `steps` follow a flush and a second write.
+    fn scenario(&self, steps: &str, rule: &str) -> String {
+        let Case { cluster, before, .. } = self;
+        format!(
+            "# One fault.
+            unknown = 'retry'
+            cluster = {{ {cluster} }}
+            expect.holds = ['SELECT k FROM t WHERE k < 0']
+            on = [{rule}]
+            step = [
+                {{ sql = 'CREATE TABLE t (k INT PRIMARY KEY); INSERT INTO t VALUES (1); ADMIN FLUSH TABLE t' }},
+                {before}
+                {{ sql = 'INSERT INTO t VALUES (2), (3)' }}, {{ sleep = '350ms' }},
+                {steps}
+            ]"
+        )
+    }
+}
+
+fn fault_verbs() -> BTreeSet<String> {
+    let schema = sim::scenario::schema::schema();
+    let verbs =
+        schema["$defs"]["step"]["oneOf"].as_array().unwrap().iter().map(|one| one["required"][0].as_str().unwrap());
+    verbs.filter(|verb| !OTHER_VERBS.contains(verb)).map(String::from).collect()
+}
+
+struct Replayed {
+    code: i32,
+    output: String,
+    faults: Vec<InjectedFault>,
+    plan: String,
+}
+
+fn replay(file: &str, text: &str, flags: &str) -> Replayed {
+    let project = Project::new();
+    project.write(file, text);
+    let ended = project.command(&format!("replay {file} {flags} --out out")).output().unwrap();
+    let output = format!("{text}\n{}", all(&ended));
+
+    let directory = only_seed(&project.path("out")).expect(&output);
+    let plan = std::fs::read_to_string(directory.join("plan.toml")).unwrap();
+    Replayed { code: ended.status.code().unwrap(), output, faults: read_repro(&directory).unwrap().report.faults, plan }
+}
+
+fn check(case: &Case) {
+    let (verb, fault) = (case.verb(), case.fault);
+    let run = |steps: &str, rule: &str| replay("scenarios/x.toml", &case.scenario(steps, rule), "--seed 1");
+    let listed = |run: &Replayed| run.faults.iter().find(|fault| fault.verb == verb).expect(&run.output).clone();
+    let work = format!("{{ sql = 'INSERT INTO t VALUES (4)' }}, {{ sleep = '2s' }}, {}", case.after);
+
+    let step = run(&format!("{{ {fault} }},\n{work}"), "");
+    let injected = listed(&step);
+    assert!(step.code == 0 && injected.hit && matches!(injected.source, Source::Step(_)), "{}", step.output);
+
+    let rule = run(&work, &format!("{{ event = 'WriteAnswered', nth = 2, after = '300ms', do = {{ {fault} }} }}"));
+    assert!(rule.code == 0 && listed(&rule).hit && matches!(listed(&rule).source, Source::Rule(_)), "{}", rule.output);
+
+    let muted = replay("plan.toml", &format!("{}[[mute]]\nsource = '{}'\n", step.plan, injected.source), "");
+    assert!(muted.code == 0 && listed(&muted).muted && !listed(&muted).hit, "{}", muted.output);
+
+    // An exploration has a fault only if a kind of storm draws it.
+    if injected.disrupts && verb != "restart" {
+        sim::cli::grammar().try_get_matches_from(["sim", "explore", "x", "--faults", &verb]).unwrap();
+    }
+
+    let idle = match case.idle {
+        Idle::Last => run(&format!("{{ {fault} }}"), ""),
+        Idle::NoTarget => run(&format!("{{ {} }}", fault.replace("n2", "old leader")), ""),
+        Idle::Steps(steps) => run(steps, ""),
+        Idle::Never => return assert!(!injected.disrupts),
+    };
+    assert!(idle.code == 14 && idle.output.contains("without effect"), "{}", idle.output);
+}
+
+#[test]
+fn every_verb_works_in_a_step_a_rule_and_a_mute_and_is_vacuous_without_work() {
+    assert_eq!(BTreeSet::from_iter(CASES.iter().map(Case::verb)), fault_verbs(), "each verb needs a case");
+    let failed = CASES.iter().filter(|case| std::panic::catch_unwind(|| check(case)).is_err());
+    assert_eq!(Vec::from_iter(failed.map(|case| case.fault)), [""; 0]);
+}
+
+#[test]
+fn the_released_reader_refuses_each_newer_fault() {
+    let newer = ["corrupt", "crowd", "slow_cpu", "producers", "isolate_from_brokers"];
+    for case in CASES.iter().filter(|case| newer.contains(&case.verb().as_str())) {
+        let parse = |text: String| sim::scenario::parse(&text, "x", "x", ".".as_ref());
+        let plan = sim::plan::Plan::resolve(&parse(case.scenario("{ crash = 'n1' }", "")).unwrap(), 1);
+        assert_eq!(plan.sources(), [Source::Step(10)]);
+
+        for text in [
+            case.scenario(&format!("{{ {} }}", case.fault), ""),
+            case.scenario("", &format!("{{ event = 'Applied', do = {{ {} }} }}", case.fault)),
+            format!(
+                "{}\nstorm = [{{ kinds = ['crash', '{}'], from = '1s', until = '2s' }}]",
+                case.scenario("", ""),
+                case.verb()
+            ),
+        ] {
+            assert!(parse(text).unwrap_err().to_string().contains("this function cannot return"));
+        }
+    }
+}
