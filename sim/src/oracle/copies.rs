@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use engine::event::Event;
+use engine::event::{Event, LaterEvent};
 use engine::meta::MetaState;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 
 use super::availability::NAME;
 use super::owed::reserve_of;
-use super::{Notice, Oracle, Violation, fail};
+use super::{Context, Notice, Oracle, Violation, fail};
 use crate::disk::SimDisk;
 
 /// Something that a region at rest does not do.
@@ -130,6 +130,13 @@ impl Oracle for Copies {
                 self.voters.insert(replica, (log_id, voters.clone()));
             }
             _ => {}
+        }
+        Ok(())
+    }
+
+    fn observe_later(&mut self, _: &Context<'_>, _: &MetaState, event: &LaterEvent) -> Result<(), Violation> {
+        if let LaterEvent::LogRestored { replica, .. } = event {
+            self.broken.remove(replica);
         }
         Ok(())
     }

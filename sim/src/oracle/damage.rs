@@ -25,8 +25,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use engine::event::Event;
+use engine::event::{Event, LaterEvent};
 use engine::meta::Command;
+use engine::meta::MetaState;
 use engine::types::{NodeId, ReplicaId};
 
 use super::images::{DiskImageOracle, NAME, Suspect};
@@ -61,7 +62,7 @@ pub struct Damage {
 
 impl Damage {
     /// Checks a file that the node has replaced from its memory. A read error may have made it look damaged.
-    pub(crate) fn check_rewritten(&self, node: NodeId, file: &str) -> Result<(), Violation> {
+    fn check_rewritten(&self, node: NodeId, file: &str) -> Result<(), Violation> {
         let Some(disk) = self.disks.get(&node) else { return Ok(()) };
         let (report, harms, effects) = (Report::Damaged(file), disk.harms(), disk.effects());
         let explains = |(path, harm): &(String, Harm)| *harm != Harm::Failed && report.follows(path, Harm::Changed);
@@ -120,6 +121,11 @@ impl Oracle for Damage {
             self.suspects.insert((node, file.to_string()), suspect);
         }
         Ok(())
+    }
+
+    fn observe_later(&mut self, context: &Context<'_>, _: &MetaState, event: &LaterEvent) -> Result<(), Violation> {
+        let LaterEvent::FileRewritten { file, .. } = event else { return Ok(()) };
+        self.check_rewritten(context.node, file)
     }
 
     fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {

@@ -2,8 +2,9 @@
 //!
 //! # Invariants
 //!
-//! * Every checker implements [`Oracle`] and is registered in `run/hub/oracles.rs`.
-//! * It receives each [`Event`] and each [`Notice`] synchronously and in order.
+//! * Every checker of events implements [`Oracle`] and is registered in `run/hub/oracles.rs`. The checks that wait
+//!   are in `run/scrub.rs` and `run/ending/judge.rs`.
+//! * It receives each [`Event`], each [`LaterEvent`] and each [`Notice`] synchronously and in order.
 //! * It never awaits, draws or calls the cluster. The run's probes and clients bring it what they read.
 //! * Expected rows come from the [`model`], never from the engine's storage or view code.
 //! * An oracle that applies to a run and checks nothing makes the run vacuous.
@@ -44,7 +45,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use engine::catalog::ClusterChange;
-use engine::event::Event;
+use engine::event::{Event, LaterEvent};
 use engine::meta::{Command, MetaState, Outcome};
 use engine::protocol::region::WriteAnswer;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
@@ -227,6 +228,16 @@ pub trait Oracle: Any + Send {
     /// [`Oracle::on_event`].
     fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
         self.on_event(context.at, context.node, event)
+    }
+
+    /// As [`Oracle::observe`], for a [`LaterEvent`]. `meta` is the current catalog.
+    fn observe_later(
+        &mut self,
+        _context: &Context<'_>,
+        _meta: &MetaState,
+        _event: &LaterEvent,
+    ) -> Result<(), Violation> {
+        Ok(())
     }
 
     /// The node lost its process, and with `power` also what its disk had not synced.

@@ -22,6 +22,7 @@ use std::time::Duration;
 use engine::catalog::TableDef;
 use engine::event::{Event, LaterEvent};
 use engine::kafka::Message;
+use engine::meta::MetaState;
 use engine::sql::{SinkStatement, SinkVerb};
 use engine::types::{RegionId, TableId};
 
@@ -77,31 +78,6 @@ impl Sinks {
     /// After a fault, the partition has no message from `end` on.
     pub fn record_end(&mut self, topic: &str, partition: u32, end: u64) {
         self.sinks.values_mut().filter(|sink| sink.def.topic == topic).for_each(|sink| sink.truncate(partition, end));
-    }
-
-    pub fn check_event(&mut self, at: Duration, model: &Model, event: &LaterEvent) -> Result<(), Violation> {
-        match event {
-            LaterEvent::CutTaken { sequences, .. } => {
-                for (region, sequence) in sequences {
-                    self.sink(model, *region).into_iter().for_each(|sink| sink.record_cut(at, *sequence));
-                }
-            }
-            LaterEvent::SinkResumed { region, producer, epoch, sequence, .. } => {
-                if let Some(sink) = self.sink(model, *region) {
-                    sink.epochs.insert((*producer as i64, *epoch as i16), *sequence);
-                }
-            }
-            LaterEvent::SinkStopped { region, .. } => {
-                let Some(sink) = self.sink(model, *region) else { return Ok(()) };
-                sink.is_stopped = true;
-                let topic = sink.def.topic.clone();
-                if self.topics.get(&topic) < Some(&2) {
-                    return fail(NAME, "a sink stops without a cause", [format!("topic {topic} has its first id")]);
-                }
-            }
-            _ => {}
-        }
-        Ok(())
     }
 
     pub fn check_batch(&mut self, arrival: &Arrival) -> Result<(), Violation> {
@@ -181,6 +157,36 @@ impl Oracle for Sinks {
         let Event::ViewWritten { region, sequence, .. } = event else { return Ok(()) };
         let found = self.sink(context.model, *region).zip(context.model.region(*region));
         found.map_or(Ok(()), |(sink, rows)| sink.check_entry(rows, *sequence))
+    }
+
+    fn observe_later(
+        &mut self,
+        &Context { at, model, .. }: &Context<'_>,
+        _: &MetaState,
+        event: &LaterEvent,
+    ) -> Result<(), Violation> {
+        match event {
+            LaterEvent::CutTaken { sequences, .. } => {
+                for (region, sequence) in sequences {
+                    self.sink(model, *region).into_iter().for_each(|sink| sink.record_cut(at, *sequence));
+                }
+            }
+            LaterEvent::SinkResumed { region, producer, epoch, sequence, .. } => {
+                if let Some(sink) = self.sink(model, *region) {
+                    sink.epochs.insert((*producer as i64, *epoch as i16), *sequence);
+                }
+            }
+            LaterEvent::SinkStopped { region, .. } => {
+                let Some(sink) = self.sink(model, *region) else { return Ok(()) };
+                sink.is_stopped = true;
+                let topic = sink.def.topic.clone();
+                if self.topics.get(&topic) < Some(&2) {
+                    return fail(NAME, "a sink stops without a cause", [format!("topic {topic} has its first id")]);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {

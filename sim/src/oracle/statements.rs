@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::Error;
-use engine::event::Event;
+use engine::event::{Event, LaterEvent};
 use engine::frontend::Output;
 use engine::meta::{self, Answer, MetaState, Outcome, StatementId};
 use engine::protocol::cluster::ClusterChange;
@@ -226,6 +226,13 @@ impl Oracle for Statements {
             return Err(record.violation("a write was applied again", format!("it changed the row {key} twice")));
         }
         record.check()
+    }
+
+    fn observe_later(&mut self, context: &Context<'_>, _: &MetaState, event: &LaterEvent) -> Result<(), Violation> {
+        if let LaterEvent::CutTaken { sequences, .. } = event {
+            self.consistency.record_cut(context.at, sequences.iter().copied().collect());
+        }
+        Ok(())
     }
 
     fn on_notice(&mut self, at: Duration, notice: Notice<'_>) -> Result<(), Violation> {

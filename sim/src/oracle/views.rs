@@ -42,7 +42,7 @@ use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::cast;
 use bytes::Bytes;
 use engine::catalog::{LegDef, TableDef, columns};
-use engine::event::Event;
+use engine::event::{Event, LaterEvent};
 use engine::frontend::split;
 use engine::meta::MetaState;
 use engine::protocol::region::ViewChange;
@@ -147,6 +147,23 @@ impl super::Oracle for ViewOracle {
             _ => {}
         }
         self.on_event(context.model, fills, event)
+    }
+
+    fn observe_later(
+        &mut self,
+        context: &super::Context<'_>,
+        meta: &MetaState,
+        event: &LaterEvent,
+    ) -> Result<(), Violation> {
+        match *event {
+            LaterEvent::CutTaken { ref sequences, .. } => {
+                self.check_cut(context.model, &sequences.iter().copied().collect())
+            }
+            LaterEvent::ViewGated { region, log_id, is_closed, .. } => {
+                self.check_gate(context, meta, region, log_id.index, is_closed)
+            }
+            _ => Ok(()),
+        }
     }
 
     fn on_notice(&mut self, _: std::time::Duration, notice: super::Notice<'_>) -> Result<(), Violation> {

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use engine::event::Event;
+use engine::event::{Event, LaterEvent};
 use engine::protocol::{Request, Response};
 use engine::types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -37,6 +37,10 @@ pub(super) enum Heard {
     Event {
         node: NodeId,
         event: Event,
+    },
+    LaterEvent {
+        node: NodeId,
+        event: LaterEvent,
     },
     Killed {
         node: NodeId,

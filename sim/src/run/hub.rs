@@ -6,6 +6,7 @@
 
 mod account;
 mod endings;
+mod events;
 mod explain;
 mod history;
 mod jobs;
@@ -27,7 +28,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use engine::catalog::{RegionDef, TableDef};
-use engine::event::{AnyEvent, Event, LaterEvent, Listen, Metadata};
 use engine::meta::{Command, Entry, MetaState, Outcome};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 use tokio::sync::{mpsc, watch};
@@ -45,7 +45,7 @@ use super::curves::Curves;
 use super::fills::Journal;
 use super::handover::Heard;
 use super::logbook::Logbook;
-use super::marks::{Mark, Marks, Scene};
+use super::marks::Marks;
 use super::states::States;
 use super::story::Story;
 #[allow(clippy::disallowed_types, reason = "a released path")]
@@ -275,27 +275,6 @@ impl Hub {
         checked.map_err(|violation| self.fail(violation)).is_ok()
     }
 
-    /// Returns the rules that the event fires.
-    fn receive(&self, node: NodeId, event: &Event) -> Vec<Firing> {
-        let at = now();
-        let payload = postcard::to_allocvec(event).expect("every event has an encoding");
-        let text = self.state().recorded_text(event);
-        self.0.trace.event(at, node.0, event.name(), &payload, format_args!("{text}"));
-        let mut state = self.state();
-        state.history.record(|| Heard::Event { node, event: event.clone() });
-        state.hear(at, node, event)
-    }
-
-    fn inject(&self, strikes: Vec<Firing>) {
-        for strike in strikes {
-            let executor = self.0.executor.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            match executor.filter(|_| strike.at_once) {
-                Some(executor) => executor(strike),
-                None => self.enqueue(strike),
-            }
-        }
-    }
-
     fn notify(&self, notice: Notice<'_>) {
         let violations = self.state().check_notice(now(), notice);
         violations.into_iter().for_each(|violation| self.fail(violation));
@@ -383,147 +362,7 @@ impl Hub {
     }
 }
 
-impl Listen for Hub {
-    fn on_metadata(&self, node: NodeId, metadata: &Metadata<'_>) {
-        self.check(|state| if state.knows_history { state.images.check_metadata(node, metadata) } else { Ok(()) });
-    }
-
-    fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
-        let payload = postcard::to_allocvec(event).expect("every event has an encoding");
-        let text = match self.0.trace.is_heard() {
-            true => self.state().logbook.names.named(&(event as &dyn AnyEvent).to_string()),
-            false => String::new(),
-        };
-        self.0.trace.event(now(), node.0, event.name(), &payload, format_args!("{text}"));
-
-        if let Some(meter) = self.meter() {
-            meter.on_later_event(event);
-        }
-        self.state().journal.iter_mut().for_each(|journal| journal.record_later(node, event));
-        if matches!(event, LaterEvent::ViewGated { .. }) && self.state().knows_history {
-            self.check(|state| state.views.on_later_event(event, &state.meta, &state.model, &state.fills));
-        }
-        if self.state().knows_history {
-            self.check(|state| state.checkers.sinks.check_event(now(), &state.model, event));
-        }
-
-        match event {
-            LaterEvent::RegionRecovered { region, replica, .. } => {
-                self.state().accept_loss(now(), node, *region, *replica)
-            }
-            LaterEvent::FileRewritten { file, .. } => {
-                _ = self.check(|state| state.checkers.damage.check_rewritten(node, file))
-            }
-            LaterEvent::BatchRepeated { .. } => self.state().progress.marks.reached(Mark::BatchSentAgain, true),
-            LaterEvent::CutTaken { sequences, .. } => self.check_cut(sequences.iter().copied().collect()),
-            LaterEvent::LogRestored { replica, .. } => _ = self.state().checkers.copies.broken.remove(replica),
-            LaterEvent::ScrubFinished { took_ms, .. } => {
-                self.state().progress.scrubs.insert(node, now().saturating_sub(Duration::from_millis(*took_ms)));
-            }
-            _ => {}
-        }
-
-        let (strikes, is_awaited) = self.state().hear_later(node, event);
-        if is_awaited || !strikes.is_empty() {
-            self.inject(strikes);
-            self.0.pulse.send_modify(|count| *count += 1);
-        }
-    }
-
-    fn on_event(&self, node: NodeId, event: &Event) {
-        if let Some(meter) = self.meter() {
-            meter.on_event(event);
-        }
-        if super::work::is_progress(event) {
-            self.record_progress();
-        } else if super::work::is_of_a_client(event) {
-            self.record_answer();
-        }
-        self.inject(self.receive(node, event));
-        if let Event::VersionSwapped { region, .. } = event {
-            let _ = self.0.swaps.send((node, *region));
-        }
-        self.0.pulse.send_modify(|count| *count += 1);
-    }
-}
-
 impl State {
-    fn hear(&mut self, at: Duration, node: NodeId, event: &Event) -> Vec<Firing> {
-        let waits = |region: RegionId| self.unanswered(region) > 0;
-        let region = event.region();
-        let scene = Scene {
-            unanswered: region.is_some_and(waits),
-            procedure: self.meta.procedures().next().is_some(),
-            is_read: region.is_some_and(|region| self.fills.is_read(region)),
-            is_filled: region.is_some_and(|region| self.fills.is_filled(region)),
-        };
-        self.progress.marks.hear(node, event, scene);
-
-        // Update what is known, then check the event against it.
-        self.places.on_event(node, event);
-        match event {
-            Event::ReplicaDropping { replica, .. } if self.is_lost(node, *replica) => {
-                self.checkers.raft.release(node, *replica)
-            }
-            Event::Applied { region, log_id, command, sequence, .. }
-                if self.progress.applied.get(region) < Some(&log_id.index) =>
-            {
-                self.progress.applied.insert(*region, log_id.index);
-                if *region == RegionId::META {
-                    self.follow_meta(at, command);
-                } else if self.knows_history {
-                    let before = self.model.region(*region).map_or(0, |model| model.sequence().0);
-                    self.progress.rows += sequence.0.saturating_sub(before);
-                }
-            }
-            _ => {}
-        }
-        if self.knows_history {
-            self.model.on_event(event);
-            self.losses.record(at, event);
-        }
-        self.progress.states.on_event(node, event, &self.model, &self.meta);
-        self.keep(at, node, event);
-        self.check_event(at, node, event);
-
-        // Count it for the claims, the story, the waits and the rules.
-        let tables = std::mem::take(&mut self.places.tables);
-        let table = |id: u32| tables.get(&id).cloned();
-        self.tally.event(node, event, &table);
-        self.story.hear(node, event, &table);
-        let mut strikes = self.count_for_rules(node, event, &table);
-        strikes.extend(self.follow_fills(node, event, &table));
-        self.places.tables = tables;
-        for strike in &mut strikes {
-            strike.seen = self.hit(strike.it);
-        }
-        strikes
-    }
-
-    /// Returns the rules that the event fires, and whether a step waits for its kind.
-    fn hear_later(&mut self, node: NodeId, event: &LaterEvent) -> (Vec<Firing>, bool) {
-        let tables = std::mem::take(&mut self.places.tables);
-        let table = |id: u32| tables.get(&id).cloned();
-        self.tally.count(node, event, false, &table);
-        let mut strikes = self.count_for_rules(node, event, &table);
-        self.places.tables = tables;
-        strikes.iter_mut().for_each(|strike| strike.seen = self.hit(strike.it));
-        (strikes, self.rules.waits.iter().any(|(condition, _)| condition.event == event.name()))
-    }
-
-    /// Counts an event for the waits and the rules, and returns the rules that it fires.
-    fn count_for_rules(
-        &mut self,
-        node: NodeId,
-        event: &dyn AnyEvent,
-        table: &dyn Fn(u32) -> Option<String>,
-    ) -> Vec<Firing> {
-        for (condition, count) in &mut self.rules.waits {
-            *count += u64::from(condition.matches_any(node, event, table, None));
-        }
-        self.rules.armed.iter_mut().filter_map(|armed| armed.hear(node, event, table)).collect()
-    }
-
     fn learn(&mut self, table: &TableDef) {
         // The catalog is newer than a delayed answer.
         let known = self.meta.tables().find(|known| known.id == table.id).cloned();
@@ -618,6 +457,8 @@ pub fn now() -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use engine::event::Listen;
+
     use super::*;
     use crate::oracle::testing::{BY, PLACE, applied, done};
     use crate::oracle::{LIVENESS, NAMES};
@@ -629,7 +470,7 @@ mod tests {
         Plan::resolve(&scenario, 1)
     }
 
-    fn hub(expect: &str) -> Hub {
+    pub(super) fn hub(expect: &str) -> Hub {
         Hub::of(&plan(expect), Trace::new()).0
     }
 

@@ -23,7 +23,7 @@ pub(super) struct Cuts {
 }
 
 impl ViewOracle {
-    pub(crate) fn check_cut(&mut self, model: &Model, cut: &Cut) -> Result<(), Violation> {
+    pub(super) fn check_cut(&mut self, model: &Model, cut: &Cut) -> Result<(), Violation> {
         let is_in_cut = |view: &&TableDef| view.regions.iter().any(|region| cut.contains_key(&region.id));
         for view in model.tables().filter(|table| table.view.is_some() && !table.is_hidden()).filter(is_in_cut) {
             let scans = view.view.iter().flat_map(|def| def.scans());

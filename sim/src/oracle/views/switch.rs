@@ -9,7 +9,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::catalog::TableDef;
-use engine::event::LaterEvent;
 use engine::meta::MetaState;
 use engine::types::{RegionId, TableId};
 
@@ -17,7 +16,7 @@ use super::flush::Flush;
 use super::{NAME, ViewOracle};
 use crate::oracle::fills::FillOracle;
 use crate::oracle::model::Model;
-use crate::oracle::{Violation, fail};
+use crate::oracle::{Context, Violation, fail};
 
 #[derive(Default)]
 pub(super) struct Switches {
@@ -41,24 +40,26 @@ struct Debt {
 }
 
 impl ViewOracle {
-    pub(crate) fn on_later_event(
+    /// The entry at `index` has closed or reopened the region.
+    pub(super) fn check_gate(
         &mut self,
-        event: &LaterEvent,
+        context: &Context<'_>,
         meta: &MetaState,
-        model: &Model,
-        fills: &FillOracle,
+        region: RegionId,
+        index: u64,
+        is_closed: bool,
     ) -> Result<(), Violation> {
-        let LaterEvent::ViewGated { region, log_id, is_closed, .. } = *event else { return Ok(()) };
         if self.is_doomed(region.table()) {
             return Ok(());
         }
         let gate = self.switches.gates.entry(region).or_default();
-        if log_id.index <= gate.0 {
+        if index <= gate.0 {
             return Ok(());
         }
-        let (_, was_closed) = std::mem::replace(gate, (log_id.index, is_closed));
+        let (_, was_closed) = std::mem::replace(gate, (index, is_closed));
         if is_closed && !was_closed {
-            let writes = Flush::of_committed(meta, model, fills);
+            let fills = context.earlier().expect("the oracle of fills is registered before that of views");
+            let writes = Flush::of_committed(meta, context.model, fills);
             self.switches.owe(region.table(), &writes, &format!("region {region} closed"), meta);
         }
         self.switches.check(meta)

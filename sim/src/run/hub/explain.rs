@@ -170,8 +170,11 @@ impl State {
     fn last_place(&self, end: Duration) -> Option<String> {
         let last = [self.logbook.entries().last(), self.logbook.log_events().next_back()];
         let last = last.into_iter().flatten().max_by_key(|entry| entry.last)?;
-        let What::Event(event) = &last.what else { return None };
-        let region = self.logbook.region_of(event).map(|region| region.to_string()).unwrap_or_default();
+        let region = match &last.what {
+            What::Event(event) => self.logbook.region_of(event),
+            other => other.event()?.region(),
+        };
+        let region = region.map(|region| region.to_string()).unwrap_or_default();
         (last.last + Duration::from_millis(2) >= end).then(|| format!("{} {region}", NodeId(last.node)))
     }
 

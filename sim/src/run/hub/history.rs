@@ -41,6 +41,7 @@ impl Hub {
                     drop(self.receive(node, &event));
                     self.state().fills.forget_leaders();
                 }
+                Heard::LaterEvent { node, event } => drop(self.receive_later(node, &event)),
                 Heard::Killed { node, power } => self.lost(node, power),
                 Heard::Learned { table } => {
                     let known = self.state().meta.tables().find(|known| known.id.0 == table).cloned();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::TableDef;
-use engine::event::Event;
+use engine::event::{Event, LaterEvent};
 use engine::meta::MetaState;
 use engine::meta::view::{View, ViewState};
 use engine::protocol::region::LegStatus;
@@ -44,8 +44,10 @@ pub(super) struct Checkers {
     leaks: Leaks,
     order: Order,
     availability: Availability,
-    pub(super) copies: Copies,
+    copies: Copies,
     pub(super) sinks: Sinks,
+    #[cfg(test)]
+    pub(super) witness: super::events::tests::Witness,
     /// What the ending did and skipped.
     ending_features: BTreeSet<String>,
     /// The time of the first check that views are up to date, and the sequences that their feeders had then.
@@ -62,18 +64,18 @@ impl Checkers {
 }
 
 macro_rules! register {
-    ($($($field:ident).+),*) => {
+    ($($(#[$only:meta])? $($field:ident).+),*) => {
         impl State {
             /// The first checker of each name.
             fn oracles(&self) -> impl Iterator<Item = &dyn Oracle> {
                 let mut names = BTreeSet::new();
-                [$(&self.$($field).+ as &dyn Oracle),*].into_iter().filter(move |oracle| names.insert(oracle.name()))
+                [$($(#[$only])? (&self.$($field).+ as &dyn Oracle)),*].into_iter().filter(move |oracle| names.insert(oracle.name()))
             }
 
             /// All checkers that apply to this run.
-            fn oracles_mut(&mut self) -> (&Model, impl Iterator<Item = &mut dyn Oracle>) {
-                let all = [$(&mut self.$($field).+ as &mut dyn Oracle),*].into_iter();
-                (&self.model, all.filter(|oracle| self.knows_history || !oracle.needs_history()))
+            fn oracles_mut(&mut self) -> (&Model, &MetaState, impl Iterator<Item = &mut dyn Oracle>) {
+                let all = [$($(#[$only])? (&mut self.$($field).+ as &mut dyn Oracle)),*].into_iter();
+                (&self.model, &self.meta, all.filter(|oracle| self.knows_history || !oracle.needs_history()))
             }
         }
     };
@@ -83,7 +85,7 @@ macro_rules! register {
 register! {
     images, checkers.raft, checkers.replicas, sources, indexes, fills, views, clients, scans, checkers.liveness,
     checkers.placement, checkers.damage, checkers.promises, checkers.statements, checkers.leaks, checkers.availability,
-    checkers.order, checkers.copies, checkers.sinks
+    checkers.order, checkers.copies, checkers.sinks, #[cfg(test)] checkers.witness
 }
 
 impl State {
@@ -92,27 +94,42 @@ impl State {
         if self.knows_history {
             self.images.record(&self.model, event);
         }
-        let (model, oracles) = self.oracles_mut();
-        let mut earlier: Vec<&dyn Oracle> = Vec::with_capacity(oracles.size_hint().1.unwrap_or_default());
-        let mut violations = Vec::new();
-        for oracle in oracles {
-            violations.extend(oracle.observe(&Context { at, node, model, earlier: &earlier }, event).err());
-            earlier.push(oracle);
-        }
+        let violations = self.ask_oracles(at, node, |oracle, context, _| oracle.observe(context, event));
         for (region, at_position) in self.fills.take_resumed() {
             self.story.resumed(region, at_position);
         }
         violations.into_iter().for_each(|violation| self.fail(at, violation));
     }
 
+    /// Gives a later event to every oracle, and returns their violations.
+    pub(super) fn check_later_event(&mut self, at: Duration, node: NodeId, event: &LaterEvent) -> Vec<Violation> {
+        self.ask_oracles(at, node, |oracle, context, meta| oracle.observe_later(context, meta, event))
+    }
+
+    fn ask_oracles(
+        &mut self,
+        at: Duration,
+        node: NodeId,
+        ask: impl Fn(&mut dyn Oracle, &Context<'_>, &MetaState) -> Result<(), Violation>,
+    ) -> Vec<Violation> {
+        let (model, meta, oracles) = self.oracles_mut();
+        let mut earlier: Vec<&dyn Oracle> = Vec::with_capacity(oracles.size_hint().1.unwrap_or_default());
+        let mut violations = Vec::new();
+        for oracle in oracles {
+            violations.extend(ask(oracle, &Context { at, node, model, earlier: &earlier }, meta).err());
+            earlier.push(oracle);
+        }
+        violations
+    }
+
     /// Gives a notice to every oracle, and returns their violations.
     pub(super) fn check_notice(&mut self, at: Duration, notice: Notice<'_>) -> Vec<Violation> {
-        self.oracles_mut().1.filter_map(|oracle| oracle.on_notice(at, notice).err()).collect()
+        self.oracles_mut().2.filter_map(|oracle| oracle.on_notice(at, notice).err()).collect()
     }
 
     /// Tells every oracle that a node lost its process.
     pub(super) fn tell_crash(&mut self, node: NodeId, power: bool) {
-        self.oracles_mut().1.for_each(|oracle| oracle.on_crash(node, power));
+        self.oracles_mut().2.for_each(|oracle| oracle.on_crash(node, power));
     }
 
     /// The number of checks that each oracle made.

@@ -196,7 +196,7 @@ fn grouped(troubles: impl Iterator<Item = (impl Display, String)>) -> Vec<String
 fn event_of(entry: &Entry) -> Option<&Event> {
     match &entry.what {
         What::Event(event) => Some(event),
-        What::Note(..) => None,
+        What::Later(_) | What::Note(..) => None,
     }
 }
 

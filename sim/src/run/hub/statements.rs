@@ -8,7 +8,6 @@ use engine::frontend::{Output, Session};
 use engine::types::{NodeId, TableId, ViewReads};
 
 use super::{Hub, now};
-use crate::oracle::Cut;
 use crate::oracle::statements::{Scene, Ticket};
 
 /// A statement that a client has begun. Without an answer its outcome is unknown.
@@ -36,14 +35,6 @@ impl Hub {
         let ticket =
             state.knows_history.then(|| state.checkers.statements.begin_load(now(), client, table, rows, is_file));
         Followed { hub: self.clone(), ticket }
-    }
-
-    /// Checks a cut that meta's leader has taken, and keeps it for the statements that read at it.
-    pub(super) fn check_cut(&self, cut: Cut) {
-        if self.state().knows_history {
-            self.check(|state| state.views.check_cut(&state.model, &cut));
-            self.state().checkers.statements.consistency.record_cut(now(), cut);
-        }
     }
 
     /// The nodes get this `view_reads` at their next start.

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use engine::catalog::TableDef;
-use engine::event::Event;
+use engine::event::{Event, LaterEvent};
 use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 
 use super::{Entry, Logbook, What, view_of};
@@ -79,13 +79,12 @@ impl Focus {
     /// Whether the entry belongs on the failure's screen.
     pub fn concerns(&self, logbook: &Logbook, entry: &Entry) -> bool {
         let event = match &entry.what {
-            What::Event(event) => event,
             // The answer to a step's statement says more than the end of the step.
             What::Note(kind, _) => return *kind != "step",
+            _ if self.regions.is_empty() => return self.nodes.is_empty() || self.nodes.contains(&NodeId(entry.node)),
+            What::Later(event) => return self.concerns_later(event),
+            What::Event(event) => event,
         };
-        if self.regions.is_empty() {
-            return self.nodes.is_empty() || self.nodes.contains(&NodeId(entry.node));
-        }
         let is_view = |name: &str| self.views.iter().any(|(_, view)| view == name);
         if view_of(event).is_some_and(|view| !self.views.is_empty() && !is_view(view)) {
             return false;
@@ -99,6 +98,15 @@ impl Focus {
             }
             Event::ProcedureStep { .. } => self.regions.contains(&RegionId::META),
             event => logbook.region_of(event).is_none_or(|region| self.regions.contains(&region)),
+        }
+    }
+
+    fn concerns_later(&self, event: &LaterEvent) -> bool {
+        match event {
+            LaterEvent::BatchResent { source, destination: region, .. }
+            | LaterEvent::BatchRepeated { source, region, .. } => self.concerns_batch(source.feeder, *region),
+            LaterEvent::CutTaken { sequences, .. } => sequences.iter().any(|(region, _)| self.regions.contains(region)),
+            event => event.region().is_none_or(|region| self.regions.contains(&region)),
         }
     }
 

@@ -13,7 +13,7 @@ pub mod wording;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use engine::event::Event;
+use engine::event::{AnyEvent, Event, LaterEvent};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
 
 pub use focus::{Focus, mentions};
@@ -37,6 +37,8 @@ pub struct Logbook {
     /// The length after the last folding.
     folded: usize,
     log_events: VecDeque<Entry>,
+    /// The last event of each kind that is too frequent or too large to keep.
+    latest: BTreeMap<&'static str, Entry>,
     regions: BTreeMap<RegionId, Log>,
     replicas: BTreeMap<ReplicaId, Replica>,
     /// The open statements, and those that have just failed.
@@ -69,8 +71,21 @@ pub struct Entry {
 pub enum What {
     /// An event of the engine.
     Event(Event),
+    /// One that is newer than [`Event`].
+    Later(LaterEvent),
     /// Something that the harness did or saw, with its kind.
     Note(&'static str, String),
+}
+
+impl What {
+    /// None for a note.
+    pub fn event(&self) -> Option<&dyn AnyEvent> {
+        match self {
+            What::Event(event) => Some(event),
+            What::Later(event) => Some(event),
+            What::Note(..) => None,
+        }
+    }
 }
 
 /// A log entry that gave rows their sequences.
@@ -142,13 +157,24 @@ impl Logbook {
                 }
                 self.log_events.push_back(entry());
             }
-            Event::VersionSwapped { .. } | Event::PageRead { .. } | Event::ViewWritten { .. } => {}
-            // The evidence has these entries, as values.
-            Event::IndexDiffers { .. } => {}
+            Event::VersionSwapped { .. }
+            | Event::PageRead { .. }
+            | Event::ViewWritten { .. }
+            | Event::IndexDiffers { .. } => _ = self.latest.insert(event.name(), entry()),
             _ if self.is_echo(event) => {}
             _ => self.push(entry()),
         }
         is_new_entry
+    }
+
+    /// Records a later event.
+    pub fn hear_later(&mut self, at: Duration, node: NodeId, event: &LaterEvent) {
+        let entry = Entry::new(at, node.0, What::Later(event.clone()));
+        match event {
+            _ if self.is_closed => {}
+            LaterEvent::FillPageRead { .. } => _ = self.latest.insert(event.name(), entry),
+            _ => self.push(entry),
+        }
     }
 
     /// Records something that the harness did or saw. Faults and their targets are left to the report's list of faults.
@@ -191,9 +217,9 @@ impl Logbook {
         &self.entries
     }
 
-    /// The latest events about single log entries and manifest edits, oldest first.
+    /// The last event of each frequent kind. The latest ones about single log entries and manifest edits follow, oldest first.
     pub fn log_events(&self) -> impl DoubleEndedIterator<Item = &Entry> {
-        self.log_events.iter()
+        self.latest.values().chain(&self.log_events)
     }
 
     /// The statements that are open at `at`, or have failed within the millisecond before it. The oldest is first.
@@ -315,6 +341,16 @@ impl Entry {
     fn kind(&self) -> Kind {
         let event = match &self.what {
             What::Note(kind, text) => return (self.node, kind, None, 0, text.clone()),
+            What::Later(event) => {
+                let other = match event {
+                    LaterEvent::BatchResent { destination, .. } => destination.0,
+                    LaterEvent::BatchRepeated { source, .. } => source.feeder.0,
+                    LaterEvent::ViewGated { is_closed, .. } => u64::from(*is_closed),
+                    _ => 0,
+                };
+                let text = event.field("step").or_else(|| event.field("file")).unwrap_or_default();
+                return (self.node, event.name(), event.region(), other, text);
+            }
             What::Event(event) => event,
         };
         let other = match event {

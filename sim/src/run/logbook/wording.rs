@@ -2,7 +2,7 @@
 //!
 //! The engine puts a position into an event as text with the key in hexadecimal, because only the catalog knows the key's types.
 
-use engine::event::{Event, Fields};
+use engine::event::{AnyEvent, Event, Fields, LaterEvent};
 use engine::types::{FillPosition, Key, Position, RegionId, Sequence};
 
 use super::Logbook;
@@ -49,8 +49,22 @@ pub fn brief(event: &Event, logbook: &Logbook, model: &Model) -> String {
         }
         _ => {}
     }
-    let fields = fields(event, model);
-    let region = logbook.region_of(event).map(|region| region.to_string());
+    shortened(logbook.region_of(event), &fields(event, model))
+}
+
+/// As [`brief`].
+pub fn brief_later(event: &LaterEvent, model: &Model) -> String {
+    match event {
+        LaterEvent::BatchResent { source, destination, to, .. } => {
+            format!("{} -> {destination}, up to {}", source.feeder, position_text(schema_of(model, source.feeder), to))
+        }
+        LaterEvent::BatchRepeated { region, source, .. } => format!("{} -> {region}", source.feeder),
+        _ => shortened(event.region(), &(event as &dyn AnyEvent).to_string()),
+    }
+}
+
+fn shortened(region: Option<RegionId>, fields: &str) -> String {
+    let region = region.map(|region| region.to_string());
     let is_kept = |word: &&str| !word.starts_with("region=") && !word.starts_with("took_ms=") && *word != "leg=0";
     let words = fields.split(' ').filter(is_kept).map(|word| word.strip_prefix("replica=").unwrap_or(word));
     region.as_deref().into_iter().chain(words).collect::<Vec<_>>().join(" ")
