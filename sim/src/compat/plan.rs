@@ -268,6 +268,7 @@ impl From<&Plan> for working::Plan {
             stir: old.stir,
             profile: old.profile,
             budget: old.budget,
+            wait_for_faults: false,
             expect: old.expect.clone(),
             cell: old.cell.clone(),
             list_points: old.list_points,

@@ -130,7 +130,7 @@ impl Recipe {
         }
         // An added statement may meet a dropped table, and it may change what a step reads.
         let is_explained = |branch: &Branch| match (&branch.fault, Cause::of(&report.signature)) {
-            (Some(Fault::Sql(sql)), Cause::Step(_) | Cause::Rule(_)) => {
+            (Some(Fault::Sql(sql)), Cause::Step(_) | Cause::Query { .. } | Cause::Rule(_)) => {
                 report.outcome != Outcome::Liveness || may_block_a_step(sql)
             }
             (Some(Fault::Sql(_)), Cause::Branch) => true,

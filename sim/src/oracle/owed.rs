@@ -28,7 +28,7 @@ use crate::outcome::account::Skip;
 pub(crate) const COMMITS_OF_A_COPY: u32 = 100;
 
 /// A link that loses more is not usable.
-const MILD_LOSS: f64 = 0.05;
+pub(crate) const MILD_LOSS: f64 = 0.05;
 
 /// A lost packet arrives up to this much later.
 const RETRANSMISSION: Duration = Duration::from_secs(1);
@@ -147,6 +147,16 @@ pub(crate) fn reserve_of(total_bytes: u64) -> u64 {
     (total_bytes / 16).min(256 << 20)
 }
 
+/// The longest fsync of a usable node. `timeout` is [`Timers::shortest_timeout`].
+pub(crate) fn fsync_max(timeout: Duration) -> Duration {
+    timeout / 3
+}
+
+/// The longest round trip of a usable link. A vote also needs the `fsyncs` of both ends.
+pub(crate) fn round_trip_max(timeout: Duration, fsyncs: Duration) -> Duration {
+    (timeout / 2).min(timeout.saturating_sub(fsyncs))
+}
+
 pub(crate) fn owed(world: &World) -> Owed {
     let core = world.core();
     let bound = 10 * world.timers.attempt + COMMITS_OF_A_COPY * world.commit_time();
@@ -172,7 +182,7 @@ pub(crate) fn owed(world: &World) -> Owed {
 impl World {
     /// Whether the node works, and stores an entry well within the timeouts.
     pub fn is_usable(&self, node: NodeId) -> bool {
-        let is_fast = |machine: &Machine| 3 * machine.fsync <= self.timers.shortest_timeout;
+        let is_fast = |machine: &Machine| machine.fsync <= fsync_max(self.timers.shortest_timeout);
         self.nodes.get(&node).is_some_and(|machine| machine.health == Health::Works && is_fast(machine))
     }
 
@@ -196,9 +206,9 @@ impl World {
     fn connects(&self, a: NodeId, b: NodeId) -> bool {
         let timeout = self.timers.shortest_timeout;
         let is_usable = |link: &Link| {
-            let vote = link.round_trip + self.nodes[&a].fsync + self.nodes[&b].fsync;
+            let fsyncs = self.nodes[&a].fsync + self.nodes[&b].fsync;
             let is_wide = link.bytes_per_second >= 100_000;
-            link.loss <= MILD_LOSS && is_wide && vote <= timeout && 2 * link.round_trip <= timeout
+            link.loss <= MILD_LOSS && is_wide && link.round_trip <= round_trip_max(timeout, fsyncs)
         };
         self.is_usable(a) && self.is_usable(b) && (a == b || self.link(a, b).is_some_and(is_usable))
     }

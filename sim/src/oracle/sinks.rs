@@ -29,7 +29,7 @@ use engine::types::{RegionId, TableId};
 use self::sink::Sink;
 use super::model::Model;
 use super::statements::Ticket;
-use super::{Contents, Context, Notice, Oracle, Violation, fail};
+use super::{Contents, Context, Notice, Oracle, SourceOracle, Violation, fail};
 use crate::statement::parse_sink;
 
 pub(crate) const NAME: &str = "sinks";
@@ -128,8 +128,17 @@ impl Sinks {
     }
 
     /// Whether the last value of each key in the topic is the sink's row.
-    pub fn is_topic_current(&self, sink: TableId) -> bool {
-        self.sinks.get(&sink).is_none_or(Sink::is_topic_current)
+    pub fn is_topic_current(&self, sink: TableId, topics: &SourceOracle) -> bool {
+        self.sinks.get(&sink).is_none_or(|sink| sink.is_topic_current(&topics.last_messages(&sink.def.topic)))
+    }
+
+    /// Whether a broker has stored a message of the sink.
+    pub fn has_sent(&self, sink: TableId) -> bool {
+        self.sinks.get(&sink).is_some_and(Sink::has_sent)
+    }
+
+    pub fn is_stopped(&self, sink: TableId) -> bool {
+        self.sinks.get(&sink).is_some_and(|sink| sink.is_stopped)
     }
 
     /// The number of stored messages that have the value of the message before them.

@@ -65,6 +65,7 @@ struct Source {
     positions: BTreeMap<(u32, u32), Position>,
     /// `resumes` of the last stop.
     stopped: Option<u64>,
+    stop_reason: String,
 }
 
 /// How far a region is with a partition.
@@ -95,6 +96,12 @@ impl SourceOracle {
         let positions = &self.sources.get(&table.id)?.positions;
         let next = |region: RegionId| positions.get(&(region.number(), partition)).map(|stored| stored.next);
         table.regions.iter().map(|region| next(region.id)).min().flatten()
+    }
+
+    /// The error that has stopped the source, unless a statement has resumed it since.
+    pub(crate) fn stop_of(&self, table: &TableDef) -> Option<&str> {
+        let source = self.sources.get(&table.id)?;
+        (source.stopped >= Some(table.schema.source()?.resumes)).then_some(&source.stop_reason)
     }
 
     /// Why `table` is behind its topic, or should have stopped. None: neither, or it is not a running source.

@@ -42,7 +42,8 @@ use super::evidence::{key_text, schema_of};
 use super::model::Model;
 use super::reference::{Reference, Skip, Tally};
 use super::{Context, Notice, Oracle, Rewind, Violation, fail, violation};
-use crate::statement::facts;
+use crate::outcome::account::Entry;
+use crate::statement::{Facts, facts};
 use crate::text::counted;
 
 /// The codes of errors after which a statement may have been applied, from `engine/docs/errors.md`.
@@ -53,6 +54,9 @@ const FINAL_READER: &str = "oracle";
 
 /// Evidence shows this many characters of a statement.
 const SHOWN: usize = 600;
+
+/// The account shows this many.
+const REMARKED: usize = 100;
 
 /// Identifies a statement of the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,6 +97,8 @@ pub struct Statements {
     pub consistency: Consistency,
     history: History,
     tally: Tally,
+    /// The first of the scenario's own statements whose result was not compared.
+    first_skipped: Option<String>,
 }
 
 /// What a statement changes.
@@ -257,6 +263,12 @@ impl Statements {
     /// How many results were compared, and why others were not.
     pub fn counts(&self) -> impl Iterator<Item = (String, u64)> {
         self.tally.counts()
+    }
+
+    /// The entry of results in the account of checks.
+    pub fn checked_results(&self) -> Entry {
+        let remark = self.first_skipped.as_ref().map(|sql| format!("not compared, for example: {sql}"));
+        Entry { remark, ..self.tally.entry() }
     }
 
     /// The counts, for another comparison with the reference.
@@ -496,6 +508,18 @@ impl Statements {
             false => comparison.check(&statement, &record.text, answer.ok(), &mut self.tally),
         };
 
+        // The model has no system tables, and no edit of the scenario changes that.
+        let is_own = !LATEST_READERS.contains(&record.client.as_str());
+        if is_own
+            && verdict.is_err()
+            && self.first_skipped.is_none()
+            && !Facts::of(&statement).reads.iter().any(|name| is_system_table(name))
+        {
+            let line = Vec::from_iter(record.text.split_whitespace()).join(" ");
+            self.first_skipped =
+                Some(line.char_indices().nth(REMARKED).map_or(line.clone(), |(end, _)| format!("{} ..", &line[..end])));
+        }
+
         let Some(difference) = self.tally.note(verdict) else { return Ok(()) };
         let signature = match (&statement, difference.is_of_planner) {
             (_, true) => "the planner changes the result of a statement",
@@ -511,6 +535,10 @@ impl Statements {
     fn record(&mut self, ticket: Ticket) -> &mut Record {
         self.records.get_mut(&ticket).expect("a statement that may have an effect is kept")
     }
+}
+
+fn is_system_table(name: &str) -> bool {
+    matches!(name.split_once('.'), Some(("sys" | "information_schema" | "pg_catalog", _)))
 }
 
 impl Record {

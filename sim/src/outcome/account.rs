@@ -1,6 +1,7 @@
 //! The account of a run's checks. Pure.
 //!
-//! Every demand is listed before the run. It ends as checked, failed or skipped, and the verdict comes from that.
+//! A demand ends as checked, failed or skipped, and the verdict comes from that. Sources and sinks are listed from the
+//! catalog at the end, and the other demands before the run.
 //!
 //! # Invariants
 //!
@@ -47,6 +48,9 @@ worded! {
         Reply = "expected reply",
         Workload = "workload",
         Query = "query",
+        Source = "source",
+        Sink = "sink",
+        Environment = "environment",
         Ending = "ending",
         Snapshot = "snapshot",
         Cell = "cell",
@@ -78,7 +82,13 @@ worded! {
         ViewNotReady = "the client got view_not_ready after its first answer",
         UnknownTable = "the client got unknown_table after its first answer",
 
+        // Sources and sinks.
+        Halted = "it has stopped, or cannot go on after an error",
+        Unmoved = "it has moved no row",
+
         // Endings.
+        NoLastingFault = "no fault of a node, a link or a disk is left to outlast",
+        HarshEnvironment = "the environment exceeds the limits of a usable link or disk",
         NoRoom = "the disks have too little room",
         NoTable = "there is no table",
         NoSpareNode = "the cluster cannot do without a node",
@@ -94,6 +104,9 @@ worded! {
         StillResponds = "the node of its unusable replica still responds",
         LatentDamage = "no read has met its damage",
         RepairIsLate = "node_dead_ms is 0 or above five minutes",
+
+        // The scrub.
+        ScrubIsLate = "scrub_period_ms is 0 or above ten minutes",
 
         // The oracles' own queries.
         Volatile = "it depends on time or chance",
@@ -146,6 +159,9 @@ pub(crate) struct Entry {
     /// A sentence that explains a skip with the run's own numbers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
+    /// How the run did less than the file asks, with the remedy. It fails nothing, and the sweep prints it once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remark: Option<String>,
 }
 
 /// All demands of one run. In JSON it is a list.
@@ -180,7 +196,9 @@ impl fmt::Display for Demand {
         match (self.kind, self.name.as_str()) {
             (Kind::Cell, "") => write!(f, "the whole scenario")?,
             (kind, "") => write!(f, "any {kind}")?,
-            (kind @ (Kind::Oracle | Kind::Ending | Kind::Snapshot), name) => write!(f, "{kind} {name}")?,
+            (kind @ (Kind::Oracle | Kind::Environment | Kind::Ending | Kind::Snapshot), name) => {
+                write!(f, "{kind} {name}")?
+            }
             (kind, name) => write!(f, "{kind} \"{name}\"")?,
         }
         self.place.iter().try_for_each(|place| write!(f, " ({place})"))
@@ -215,7 +233,11 @@ impl Entry {
         let mut parts = vec![format!("checked {}", counted(self.checked, "time"))];
         parts.extend((self.failed > 0).then(|| format!("failed {}", counted(self.failed, "time"))));
         parts.extend(self.skipped.iter().map(|(skip, times)| format!("skipped {}: {skip}", counted(*times, "time"))));
-        parts.join(", ")
+        let counts = parts.join(", ");
+        match &self.remark {
+            Some(remark) => format!("{counts}; {remark}"),
+            None => counts,
+        }
     }
 }
 
@@ -255,6 +277,14 @@ impl Account {
     pub fn close(&mut self, skip: Skip) {
         let unreported = self.0.values_mut().filter(|entry| entry.is_zero() && entry.skipped.is_empty());
         unreported.for_each(|entry| entry.skip(skip, 1));
+    }
+
+    /// Replaces the reason `old` in all demands.
+    pub fn replace_skip(&mut self, old: Skip, new: Skip) {
+        for entry in self.0.values_mut() {
+            let times = entry.skipped.remove(&old).unwrap_or(0);
+            entry.skip(new, times);
+        }
     }
 
     /// Makes all demands optional, for a run that need not reach its end.

@@ -15,6 +15,8 @@ pub(crate) enum Cause {
     Oracle(String, String),
     /// The step or `holds` query on this line.
     Step(u32),
+    /// A checked statement that is not the first one on its line. `nth` counts from 1.
+    Query { line: u32, nth: usize },
     /// The statement of the rule with this name.
     Rule(String),
     /// The statement that a branch has added.
@@ -35,11 +37,25 @@ pub(crate) enum Part {
 }
 
 impl Cause {
+    /// The `nth` checked statement on a line, from 1.
+    pub(crate) fn on_line(line: u32, nth: usize) -> Cause {
+        if nth > 1 { Cause::Query { line, nth } } else { Cause::Step(line) }
+    }
+
+    /// The line of the step or the query, if it is one.
+    pub(crate) fn line(&self) -> Option<u32> {
+        match self {
+            Cause::Step(line) | Cause::Query { line, .. } => Some(*line),
+            _ => None,
+        }
+    }
+
     /// Failures with one signature are reported as one.
     pub(crate) fn signature(&self, outcome: Outcome, scenario: &str) -> String {
         let words = match self {
             Cause::Oracle(oracle, finding) => return format!("{oracle}: {finding}"),
             Cause::Step(line) => return format!("{outcome}: {} of {scenario}", Line::of(*line)),
+            Cause::Query { line, nth } => return format!("{outcome}: {} (query {nth}) of {scenario}", Line::of(*line)),
             Cause::Rule(name) => &format!("the rule \"{name}\""),
             Cause::Branch => "branch #",
             Cause::Budget(time) => &format!("the budget of {time} of virtual time is used up"),
@@ -56,9 +72,12 @@ impl Cause {
         let (finder, words) = signature.split_once(": ").unwrap_or((signature, ""));
         let Ok(outcome) = finder.parse() else { return Cause::Oracle(finder.to_string(), words.to_string()) };
         let between = |start: &str, end: char| words.strip_prefix(start)?.split(end).next().map(str::to_string);
+        let nth = words
+            .split_once(" of ")
+            .and_then(|(place, _)| place.split_once(" (query ")?.1.strip_suffix(')')?.parse().ok());
         let parts = [Part::Catalog, Part::Replicas, Part::Tables].map(Cause::Convergence);
         (parts.into_iter().chain([Cause::Branch]).find(|cause| cause.signature(outcome, "") == signature))
-            .or_else(|| Line::at_start_of(words).map(|line| Cause::Step(line.number())))
+            .or_else(|| Line::at_start_of(words).map(|line| Cause::on_line(line.number(), nth.unwrap_or(1))))
             .or_else(|| between("the rule \"", '"').map(Cause::Rule))
             .or_else(|| between("the budget of ", ' ').map(Cause::Budget))
             .unwrap_or_else(|| Cause::Other(words.to_string()))
@@ -103,6 +122,7 @@ mod tests {
         for (cause, signature) in [
             (Cause::Oracle("raft".into(), "line 3".into()), "raft: line 3"),
             (Cause::Step(12), "liveness: line 12 of x"),
+            (Cause::on_line(12, 2), "liveness: line 12 (query 2) of x"),
             (Cause::Step(20_000_003), "liveness: line 3 in SQL file 2 of x"),
             (Cause::Step(990_000_007), "liveness: line 7 (implied wait) of x"),
             (Cause::Rule("after the faults".into()), "liveness: the rule \"after the faults\""),

@@ -1,11 +1,14 @@
 //! Lists what a plan demands, before it runs. Pure.
 
+use std::collections::BTreeSet;
+
 use super::model::Plan;
 use crate::oracle::{NAMES, PARTS};
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::line::Line;
 use crate::scenario::Held;
 use crate::scenario::answer::Answer;
+use crate::scenario::ending::Ending;
 use crate::scenario::model::{Action, Step};
 use crate::scenario::steps::all_steps;
 
@@ -13,11 +16,31 @@ use crate::scenario::steps::all_steps;
 const NAME_MAX: usize = 200;
 
 impl Plan {
+    /// The need of a fault, and of anything else that `may_idle` lets miss.
+    pub(crate) fn need_of_effects(&self) -> Need {
+        if self.expect.may_idle { Need::Optional } else { Need::EachRun }
+    }
+
+    /// The label of each kind of fault in each storm.
+    pub(crate) fn storm_kinds(&self) -> BTreeSet<&str> {
+        self.faults.iter().filter(|fault| fault.label() != fault.storm()).map(|fault| fault.label()).collect()
+    }
+
+    /// The checked statements, each with the number of its line.
+    pub(crate) fn queries(&self) -> Vec<(u32, String)> {
+        let of_steps = all_steps(&self.steps).into_iter().filter_map(|step| match &step.action {
+            Action::Sql(one) if step.demand().is_some() => Some((step.id(), one.sql.clone())),
+            Action::Check(sql) => Some((step.id(), sql.clone())),
+            _ => None,
+        });
+        of_steps.chain(self.expect.holds.iter().map(|held| (held.line, held.sql.clone()))).collect()
+    }
+
     /// The account of a run that has not begun. The sweep adds the snapshots and the cell.
     pub(crate) fn demands(&self) -> Account {
         // Under `may_idle`, faults may miss, and may keep a run from some of its checks.
-        let (of_faults, of_checks) =
-            if self.expect.may_idle { (Need::Optional, Need::SomeRun) } else { (Need::EachRun, Need::EachRun) };
+        let of_faults = self.need_of_effects();
+        let of_checks = of_faults.max(Need::SomeRun);
         let mut account = Account::default();
         for demand in &self.dropped {
             account.list(demand.clone(), Need::Optional).skip(Skip::Relaxed, 1);
@@ -25,11 +48,15 @@ impl Plan {
         let mut list = |demand, need| _ = account.list(demand, need);
 
         for demand in all_steps(&self.steps).into_iter().filter_map(Step::demand) {
-            let need = if demand.kind == Kind::Fault { of_faults } else { of_checks };
+            let needs_fault = demand.kind == Kind::Ending && demand.name == Ending::Outlast.to_string();
+            let need = if demand.kind == Kind::Fault || needs_fault { of_faults } else { of_checks };
             list(demand, need);
         }
         self.rules.iter().for_each(|rule| list(Demand::new(Kind::Rule, &rule.name), of_faults));
         self.faults.iter().for_each(|fault| list(Demand::new(Kind::Fault, fault.storm()), of_faults));
+        // One effect is enough for a storm. The sweep names each of its kinds that never has one.
+        self.storm_kinds().into_iter().for_each(|label| list(Demand::new(Kind::Fault, label), Need::Optional));
+        self.cluster.environment.keys().for_each(|key| list(Demand::new(Kind::Environment, key), of_faults));
         self.workloads.iter().for_each(|workload| list(Demand::new(Kind::Workload, &workload.name), of_checks));
         (1..=self.branches.len()).for_each(|number| list(Demand::new(Kind::Branch, number), Need::EachRun));
 
@@ -47,9 +74,8 @@ impl Plan {
 impl Step {
     /// What the step demands, beyond its own end.
     pub(crate) fn demand(&self) -> Option<Demand> {
-        let expects = |answer: &Answer| answer.error.is_some() || answer.rows.is_some() || answer.returns.is_some();
         let demand = match &self.action {
-            Action::Sql(one) if one.answers().iter().any(expects) => of_statement(Kind::Reply, &one.sql),
+            Action::Sql(one) if one.answers().iter().any(Answer::is_expectation) => of_statement(Kind::Reply, &one.sql),
             Action::Check(sql) => of_statement(Kind::Reply, sql),
             Action::Fault(fault) => Demand::new(Kind::Fault, fault),
             Action::Ending(part) => Demand::new(Kind::Ending, part),

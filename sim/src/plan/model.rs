@@ -42,6 +42,9 @@ pub(crate) struct Plan {
     pub profile: Profile,
     /// Virtual time after which the run has failed.
     pub budget: Period,
+    /// The calm waits for the written ends of the faults.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub wait_for_faults: bool,
     /// The nodes.
     pub cluster: Cluster,
     /// What must be true.
@@ -211,6 +214,7 @@ impl Plan {
             stir: 0,
             profile,
             budget: scenario.budget,
+            wait_for_faults: scenario.wait_for_faults,
             cluster: scenario.cluster.clone(),
             expect,
             steps: scenario.steps.clone(),

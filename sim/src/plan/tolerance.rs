@@ -14,7 +14,7 @@ use crate::outcome::cause::Cause;
 use crate::outcome::report::SeedReport;
 use crate::plan::model::Plan;
 use crate::scenario::answer::{DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
-use crate::scenario::clients::STEPS;
+use crate::scenario::clients::{STEPS, of_checks};
 use crate::scenario::fault::properties::{Loss, Role};
 use crate::scenario::happened::Happened;
 use crate::scenario::model::{Action, Scenario, Step};
@@ -62,7 +62,7 @@ impl Plan {
         let mut of_rules = self.rules.iter().map(|rule| rule.fault.properties());
         let has_timed_rule = of_rules.any(|fault| fault.role == Role::Statement || fault.awaits.is_some());
         let line = match Cause::of(&report.signature) {
-            Cause::Step(line) => line,
+            Cause::Step(line) | Cause::Query { line, .. } => line,
             Cause::Rule(_) => return has_timed_rule,
             Cause::Branch | Cause::Budget(_) | Cause::Other(_) => {
                 return has_timed_rule && report.outcome == Outcome::Liveness;
@@ -135,7 +135,8 @@ fn relax_and_tell(plan: &mut Plan) -> Vec<String> {
     plan.expect.happened = failures.filter_map(without_count).collect();
     plan.expect.may_idle = true;
     plan.budget.ms = plan.budget.ms.saturating_add(RUN_EXTRA_MS);
-    each_step(&mut plan.steps, &mut |step| relax_step(step, &can_retry));
+    let checker = of_checks(&plan.steps);
+    each_step(&mut plan.steps, &mut |step| relax_step(step, checker, &can_retry));
     dropped
 }
 
@@ -150,7 +151,7 @@ fn expects_rows(step: &Step) -> bool {
     }
 }
 
-fn relax_step(step: &mut Step, can_retry: &impl Fn(&Statement) -> bool) {
+fn relax_step(step: &mut Step, checker: &str, can_retry: &impl Fn(&Statement) -> bool) {
     match &mut step.action {
         Action::Sql(statement) => relax_statement(statement, can_retry),
         Action::Load(load) if load.unknown != Unknown::Ignore => {
@@ -158,7 +159,7 @@ fn relax_step(step: &mut Step, can_retry: &impl Fn(&Statement) -> bool) {
         }
         Action::Check(sql) => {
             let mut statement =
-                Statement { sql: sql.clone(), client: Some("check".to_string()), ..Statement::default() };
+                Statement { sql: sql.clone(), client: Some(checker.to_string()), ..Statement::default() };
             relax_statement(&mut statement, can_retry);
             step.action = Action::Sql(statement);
         }

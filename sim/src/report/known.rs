@@ -56,7 +56,7 @@ impl Entry {
         // An edit above the statement moves its line.
         let moved = match (Cause::of(&self.signature), Cause::of(&failed.signature), failed.signature.split_once(": "))
         {
-            (own @ Cause::Step(_), Cause::Step(_), Some((outcome, _))) => {
+            (own, found, Some((outcome, _))) if own.line().is_some() && found.line().is_some() => {
                 outcome.parse().ok().map(|it| own.signature(it, scenario))
             }
             _ => None,

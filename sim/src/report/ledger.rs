@@ -124,8 +124,8 @@ impl Ledger {
 
     /// A line for each demand of a written scenario that was checked less than it could be.
     pub fn notes(&self) -> Vec<String> {
-        let is_notable = |totals: &Totals| totals.sum.skipped.keys().any(|skip| NOTABLE.contains(skip));
-        let notable = self.0.iter().filter(|(key, totals)| key.scenario.is_some() && is_notable(totals));
+        let notable =
+            self.0.iter().filter(|(key, totals)| key.scenario.is_some() && is_notable(key.demand.kind, &totals.sum));
         notable.map(line).collect()
     }
 
@@ -176,7 +176,7 @@ impl Ledger {
             json!({
                 "scenario": scenario, "cell": cell, "kind": demand.kind, "name": demand.name, "place": demand.place,
                 "need": sum.need, "checked": sum.checked, "failed": sum.failed, "skipped": sum.skipped,
-                "runs": totals.runs, "runs_skipped": totals.runs_skipped,
+                "runs": totals.runs, "runs_skipped": totals.runs_skipped, "remark": sum.remark,
             })
         };
         self.0.iter().map(object).collect()
@@ -208,6 +208,14 @@ impl Totals {
     }
 }
 
+fn is_notable(kind: Kind, sum: &Entry) -> bool {
+    // A single run may miss such a demand. If all runs do, the file tests less than it says.
+    let is_idle = sum.need == Need::Optional && sum.is_zero() && !sum.skipped.keys().all(|skip| skip.is_excuse());
+    let is_written =
+        matches!(kind, Kind::Rule | Kind::Fault | Kind::Source | Kind::Sink | Kind::Environment | Kind::Ending);
+    is_idle && is_written || sum.remark.is_some() || sum.skipped.keys().any(|skip| NOTABLE.contains(skip))
+}
+
 fn line((key, totals): (&Key, &Totals)) -> String {
     printable_line(&format!("  {}: {}: {}", key.subject(), key.demand, totals.entry().text()))
 }
@@ -219,4 +227,5 @@ fn add(sum: &mut Entry, part: &Entry) {
     part.skipped.iter().for_each(|(skip, times)| sum.skip(*skip, *times));
     // The order in which runs end must not select the example.
     sum.detail = sum.detail.take().max(part.detail.clone());
+    sum.remark = sum.remark.take().max(part.remark.clone());
 }

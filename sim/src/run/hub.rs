@@ -5,6 +5,7 @@
 //! injector.
 
 mod account;
+mod connectors;
 mod endings;
 mod events;
 mod explain;
@@ -29,7 +30,7 @@ use std::time::Duration;
 
 use engine::catalog::{RegionDef, TableDef};
 use engine::meta::{Command, Entry, MetaState, Outcome};
-use engine::types::{LogId, NodeId, RegionId, ReplicaId};
+use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId};
 use tokio::sync::{mpsc, watch};
 
 pub(super) use self::endings::Ending;
@@ -57,7 +58,7 @@ use crate::oracle::{
     ClientOracle, DiskImageOracle, FillOracle, IndexOracle, Notice, ScanOracle, SourceOracle, ViewOracle, Violation,
     recovered_by,
 };
-use crate::outcome::account::Account;
+use crate::outcome::account::{Account, Skip};
 use crate::outcome::full::FailedCheck;
 use crate::plan::model::Plan;
 use crate::scenario::Trigger;
@@ -119,6 +120,10 @@ pub struct State {
     /// The failed checks of the scenario's own statements, in order.
     pub(super) failed_checks: Vec<FailedCheck>,
     scenario: String,
+    /// The checked statements, each with the number of its line.
+    queries: Vec<(u32, String)>,
+    /// The troubles of sources and sinks that a checked statement has shown.
+    shown_troubles: BTreeSet<(TableId, Skip)>,
     /// The catalog, built from the same entries as on the nodes.
     meta: MetaState,
     /// The run began with empty disks, or was given their history. Otherwise the model stays empty, and the oracles
@@ -184,6 +189,8 @@ impl Hub {
             account: plan.demands(),
             failed_checks: Vec::new(),
             scenario: plan.scenario.clone(),
+            queries: plan.queries(),
+            shown_troubles: BTreeSet::new(),
             meta: MetaState::new(),
             history: History::default(),
             losses: Losses::default(),
@@ -442,6 +449,11 @@ impl State {
 
     pub(in crate::run) fn last_scrub(&self, node: NodeId) -> Option<Duration> {
         self.progress.scrubs.get(&node).copied()
+    }
+
+    /// The index of the last entry that any replica of the region has applied.
+    pub(in crate::run) fn last_applied(&self, region: RegionId) -> u64 {
+        self.progress.applied.get(&region).copied().unwrap_or(0)
     }
 
     /// Rows committed.

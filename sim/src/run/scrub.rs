@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use engine::options::FullOptions;
 use engine::types::NodeId;
 
 use super::calm::recovery_time;
@@ -17,6 +18,7 @@ use super::inject::{Injector, replica_of};
 use crate::disk::Class;
 use crate::oracle::{SCRUB, Violation, images};
 use crate::outcome::account::{Demand, Skip};
+use crate::scenario::period::Period;
 
 /// A run does not wait for a longer period.
 const PERIOD_MAX: Duration = Duration::from_secs(600);
@@ -28,8 +30,11 @@ pub(super) async fn check(cluster: &Cluster, hub: &Hub, injector: &Injector) {
     let period = Duration::from_millis(options.scrub_period_ms);
     let mut nodes = cluster.members();
     nodes.retain(|node| cluster.is_up(*node) && !cluster.disk(*node).rotten().is_empty());
-    if period.is_zero() || period > PERIOD_MAX || nodes.is_empty() || cluster.real().is_some() {
+    if cluster.real().is_some() {
         return;
+    }
+    if nodes.is_empty() || period.is_zero() || period > PERIOD_MAX {
+        return report_skip(cluster, hub, !nodes.is_empty());
     }
     if cluster.ids().into_iter().any(|node| cluster.disk(node).effects().lies > 0) {
         return hub.account(&Demand::oracle(SCRUB), Err(Skip::BeyondRepair));
@@ -62,6 +67,22 @@ pub(super) async fn check(cluster: &Cluster, hub: &Hub, injector: &Injector) {
                 Err(_) => madsim::time::sleep(4 * POLL).await,
             }
         }
+    }
+}
+
+/// The calm waits for no pass. A scenario that sets the period gets a remark, unless a pass has ended and left no damage.
+fn report_skip(cluster: &Cluster, hub: &Hub, has_damage: bool) {
+    let period_ms = cluster.full_options().scrub_period_ms;
+    let is_written = period_ms != 0 && period_ms != FullOptions::default().scrub_period_ms;
+    let has_run = cluster.ids().into_iter().any(|node| hub.state().last_scrub(node).is_some());
+
+    let mut state = hub.state();
+    let entry = state.account.entry(&Demand::oracle(SCRUB));
+    entry.skip(Skip::ScrubIsLate, u64::from(has_damage));
+    if is_written && (has_damage || !has_run) {
+        let missing = if has_damage { "damage is left at the calm" } else { "no scrub has run" };
+        entry.remark =
+            Some(format!("{missing}: lower scrub_period_ms, or sleep for more than {}", Period::ms(period_ms)));
     }
 }
 

@@ -174,6 +174,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         stir: 0,
         profile: Profile::Default,
         budget: Period::ms(120_000),
+        wait_for_faults: false,
         cluster: Cluster {
             nodes: 1,
             options: default_options().into(),

@@ -279,8 +279,8 @@ impl Run {
         // Run the steps and the workloads, until all finish or one fails.
         let (beside, mut failures) = Beside::new();
         let workloads = spawn_workloads(plan, &hub, &clients, &beside);
-        let mut steps = Steps::new(cluster.clone(), hub.clone(), clients.clone(), injector.clone(), beside);
-        let mut actors = pin!(run_actors(plan, &hub, &mut steps, workloads));
+        let mut steps = Steps::new(cluster.clone(), hub.clone(), clients.clone(), injector.clone(), beside.clone());
+        let mut actors = pin!(run_actors(plan, &hub, &injector, &mut steps, workloads));
         let mut out_of_work = pin!(work::until_used_up(plan, &hub, &injector));
         let finale = Finale::new(cluster.clone(), clients.clone(), injector.clone());
         let endings = ending::of(&plan.steps);
@@ -302,6 +302,7 @@ impl Run {
                 },
             }
         };
+        beside.end();
         if let Some(meter) = hub.meter() {
             meter.end_phase(&cluster);
         }
@@ -318,7 +319,7 @@ impl Run {
         let is_whole = match ended {
             Err(_) if is_late && outlasts && finale.has_outage() => false,
             // An added statement may explain why a step fails. It explains nothing that the calm finds.
-            Err(failed) if self.records.branches.has_sent_statement() && matches!(failed.cause, Cause::Step(_)) => {
+            Err(failed) if self.records.branches.has_sent_statement() && failed.cause.line().is_some() => {
                 self.calm_and_check(plan, false).await?;
                 finale.after_blocked_steps().await?;
                 return Err(failed);
@@ -567,7 +568,13 @@ fn spawn_workloads(plan: &Plan, hub: &Hub, clients: &Clients, beside: &Beside) -
 }
 
 /// Runs the steps, then waits for the workloads. Returns whether all of them finished.
-async fn run_actors(plan: &Plan, hub: &Hub, steps: &mut Steps, mut workloads: Vec<Workload>) -> Result<bool, Failed> {
+async fn run_actors(
+    plan: &Plan,
+    hub: &Hub,
+    injector: &Injector,
+    steps: &mut Steps,
+    mut workloads: Vec<Workload>,
+) -> Result<bool, Failed> {
     let mut is_whole = excuse_timeout(hub, steps.run(&plan.steps).await)?;
 
     // A workload whose rule has not fired by the end of all others never starts.
@@ -575,6 +582,10 @@ async fn run_actors(plan: &Plan, hub: &Hub, steps: &mut Steps, mut workloads: Ve
         let (_, task) = workloads.remove(at);
         let ended = task.await.map_err(|err| Failed::new(Outcome::Harness, err.to_string()))?;
         is_whole &= excuse_timeout(hub, ended)?;
+    }
+
+    if plan.wait_for_faults {
+        injector.until_faults_end().await;
     }
     Ok(is_whole)
 }
@@ -666,6 +677,7 @@ async fn rows_of(clients: &Clients, query: &str) -> Result<(ResultRows, ResultRo
     let before = Before::now(clients);
     let output = clients.execute("result", query, Duration::from_secs(60)).await;
     let output = output.map_err(|err| before.failure(clients, query, &err, format!("{query}: {err}")))?;
+    clients.hub().note_expected(query, Ok(&output));
     let engine::frontend::Output::Rows { schema, batches } = output else { return Err(wrong("is not a query".into())) };
     let columns = schema.fields().iter().map(|field| field.name().clone()).collect();
     let rows = as_text(&batches).map_err(|err| wrong(err.to_string()))?;

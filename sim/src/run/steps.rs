@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use engine::frontend::Output;
@@ -21,7 +23,8 @@ use crate::outcome::account::{Demand, Skip};
 pub(super) use crate::outcome::cause::Failed;
 use crate::outcome::line::Line;
 use crate::run::cluster::Cluster;
-use crate::scenario::clients::STEPS;
+use crate::scenario::answer::Answer;
+use crate::scenario::clients::{CHECK, STEPS, of_checks};
 use crate::scenario::model::{Action, Step};
 use crate::scenario::overlap::intrusion_of;
 use crate::scenario::period::Period;
@@ -42,17 +45,28 @@ pub struct Beside {
     failures: mpsc::UnboundedSender<Failed>,
     /// True once the first steps have created and loaded the tables.
     is_set_up: watch::Sender<bool>,
+    /// True once the steps have ended, and all workloads have used up their `ops`.
+    is_over: Arc<AtomicBool>,
 }
 
 impl Beside {
     /// The receiver gets each task's failure.
     pub fn new() -> (Beside, mpsc::UnboundedReceiver<Failed>) {
         let (failures, failed) = mpsc::unbounded_channel();
-        (Beside { failures, is_set_up: watch::Sender::new(false) }, failed)
+        (Beside { failures, is_set_up: watch::Sender::new(false), is_over: Arc::default() }, failed)
     }
 
     pub(super) fn is_set_up(&self) -> bool {
         *self.is_set_up.borrow()
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over.load(Ordering::Relaxed)
+    }
+
+    /// Ends the readers that have gone on after their `ops`.
+    pub(super) fn end(&self) {
+        self.is_over.store(true, Ordering::Relaxed);
     }
 
     /// Waits for the [setup](setup_len) at the start of the scenario.
@@ -87,16 +101,28 @@ pub struct Steps {
     started: BTreeMap<String, JoinHandle<Result<(), Failed>>>,
     /// How many events of each condition earlier waits have used up.
     waited: BTreeMap<usize, u64>,
+    /// The client of the `check` steps.
+    checker: &'static str,
 }
 
 impl Steps {
     /// A runner before its first step.
     pub fn new(cluster: Cluster, hub: Hub, clients: Clients, injector: Injector, beside: Beside) -> Steps {
-        Steps { cluster, hub, clients, injector, beside, started: BTreeMap::new(), waited: BTreeMap::new() }
+        Steps {
+            cluster,
+            hub,
+            clients,
+            injector,
+            beside,
+            started: BTreeMap::new(),
+            waited: BTreeMap::new(),
+            checker: CHECK,
+        }
     }
 
     /// Runs the steps, then waits for the background steps that no step has joined.
     pub async fn run(&mut self, steps: &[Step]) -> Result<(), Failed> {
+        self.checker = of_checks(steps);
         let (setup, rest) = steps.split_at(setup_len(steps));
         let set_up = self.in_order(setup).await;
         self.beside.is_set_up.send_replace(true);
@@ -150,7 +176,7 @@ impl Steps {
             }
             Action::Wait(wait) => self.wait(wait).await.map_err(at_line)?,
             Action::Check(sql) => {
-                let checked = check(&self.clients, sql).await.map_err(at_line);
+                let checked = check_as(&self.clients, self.checker, sql).await.map_err(at_line);
                 account_for(&self.hub, step.demand(), sql, checked.map(Ok))?;
             }
             Action::Measure(name) => {
@@ -355,7 +381,7 @@ pub(super) fn account_for(
             Err(_) => hub.conclude(&demand, false),
         }
     }
-    checked.map(drop).inspect_err(|failed| hub.blame(failed, sql))
+    checked.map(drop).map_err(|failed| hub.blame(failed, sql))
 }
 
 /// The inner error says why no answer was compared.
@@ -385,6 +411,10 @@ async fn run_statement(
     let accepted = statement.answers();
     let mismatches: Option<Vec<String>> =
         accepted.iter().map(|one| answers::mismatch(one, &statement.sql, &answer)).collect();
+    if mismatches.is_none() && accepted.iter().any(Answer::is_expectation) {
+        hub.note_expected(&statement.sql, answer.as_ref());
+    }
+
     // A story must not depend on the schedule, and the schedule may choose among several answers.
     let is_one_of = accepted.len() > 1 && mismatches.is_none();
     let told =
@@ -453,14 +483,23 @@ async fn run_load(clients: Clients, hub: Hub, line: u32, load: Load) -> Result<(
 
 /// A query that must return nothing.
 pub async fn check(clients: &Clients, sql: &str) -> Result<(), Failed> {
+    check_as(clients, CHECK, sql).await
+}
+
+async fn check_as(clients: &Clients, client: &str, sql: &str) -> Result<(), Failed> {
     let before = Before::now(clients);
-    match clients.execute("check", sql, WITHIN).await {
-        Ok(Output::Rows { batches, .. }) => {
+    let answer = match client == STEPS && clients.uses_postgres(client) {
+        true => clients.execute_by_postgres(client, None, sql, WITHIN).await,
+        false => clients.execute(client, sql, WITHIN).await,
+    };
+    match answer {
+        Ok(ref output @ Output::Rows { ref batches, .. }) => {
             let count: usize = batches.iter().map(|batch| batch.num_rows()).sum();
             if count == 0 {
+                clients.hub().note_expected(sql, Ok(output));
                 return Ok(());
             }
-            let rows = answers::first_rows(&batches);
+            let rows = answers::first_rows(batches);
             let count = counted(count as u64, "row");
             Err(wrong(format!("a query that must return no row returns {count}\n{}\n{rows}", one_line(sql))))
         }

@@ -54,6 +54,13 @@ pub struct Answer {
     pub returns: Option<Rows>,
 }
 
+impl Answer {
+    /// Whether it demands more than success.
+    pub(crate) fn is_expectation(&self) -> bool {
+        self.error.is_some() || self.rows.is_some() || self.returns.is_some()
+    }
+}
+
 /// Refuses rows that a query with these columns can never return.
 pub(super) fn check_types(expected: &Rows, schema: &Schema) -> Result<(), String> {
     for (number, row) in (1..).zip(expected) {

@@ -30,6 +30,7 @@ impl Scenario {
             title: String::new(),
             seeds: Vec::new(),
             budget: Scenario::USUAL_BUDGET,
+            wait_for_faults: false,
             cluster: Cluster {
                 nodes,
                 options,

@@ -10,9 +10,24 @@ use super::period::Period;
 use super::position::one_of;
 use super::steps::all_steps;
 use super::target::Target;
+use crate::statement::{Kind, kind};
 
 /// The client of the steps that name none.
 pub const STEPS: &str = "steps";
+
+/// The client of the queries that must return no row.
+pub(crate) const CHECK: &str = "check";
+
+/// The client of the `check` steps. They share the session of the steps if a `SET` changes it.
+pub(crate) fn of_checks(steps: &[Step]) -> &'static str {
+    let sets = |step: &Step| {
+        let Action::Sql(one) = &step.action else { return false };
+        one.client.as_deref().unwrap_or(STEPS) == STEPS && kind(&one.sql) == Some(Kind::Setting)
+    };
+    let steps = all_steps(steps);
+    let has_check = steps.iter().any(|step| matches!(step.action, Action::Check(_)));
+    if has_check && steps.into_iter().any(sets) { STEPS } else { CHECK }
+}
 
 /// The settings by the name of a step's client or of a workload.
 pub type Clients = BTreeMap<String, Client>;

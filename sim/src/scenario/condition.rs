@@ -3,6 +3,8 @@
 //! Kinds and fields are those of [`engine::event::SCHEMA`], so the language cannot drift from the product. Not here: counting
 //! (a rule's `nth`, a claim's `at least`).
 
+pub(crate) mod domain;
+
 use std::fmt;
 use std::str::FromStr;
 
@@ -140,6 +142,14 @@ impl Test {
 }
 
 impl Regions {
+    /// The table that it names, if any.
+    pub(crate) fn table_name(&self) -> Option<&str> {
+        match self {
+            Regions::OfTable(table) | Regions::One(Region::Of(table, _)) => Some(table),
+            Regions::All | Regions::One(Region::Meta | Region::It) => None,
+        }
+    }
+
     /// Whether the region that events show as `shown` (`7/0`, `meta`) is among these.
     pub fn contain(&self, shown: &str, table: &dyn Fn(u32) -> Option<String>, it: Option<RegionId>) -> bool {
         let parts = shown.split_once('/').and_then(|(id, number)| {

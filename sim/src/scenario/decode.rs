@@ -139,6 +139,7 @@ impl Decoder<'_> {
             goal,
             seeds,
             budget: raw.get("budget")?,
+            wait_for_faults: raw.get("wait_for_faults")?,
             cluster: self.cluster.clone(),
             steps,
             rules,
@@ -257,7 +258,7 @@ impl Decoder<'_> {
                 if accepted.is_empty() {
                     self.check_topic_options(sql.span(), &statement);
                 }
-                return crate::statement::on_storage(statement).iter().for_each(|statement| self.makes(statement));
+                return self.makes(statement);
             }
             Err(err) => err,
         };

@@ -72,6 +72,11 @@ pub(crate) fn draw(seed: u64) -> Vec<Ending> {
 }
 
 impl Ending {
+    /// Whether it checks what regions are [owed](crate::oracle::owed).
+    pub(crate) fn demands_progress(self) -> bool {
+        self.is_before_calm() || matches!(self, Ending::Settle | Ending::LoseMinority | Ending::SickMinority)
+    }
+
     pub(crate) fn is_before_calm(self) -> bool {
         matches!(self, Ending::FaultsStay | Ending::Outlast)
     }

@@ -1,15 +1,19 @@
 //! The conditions that hold from a run's first step to its last: sites, loss and the speed of disks and CPUs. The calm keeps them.
 
+use std::fmt;
 use std::time::Duration;
 
 use engine::types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::keys::*;
+use super::model::Cluster;
 use super::period::Period;
 use super::position::Source;
 use super::raw::{Key, Node};
+use crate::disk::DiskOptions;
 use crate::net::Profile;
+use crate::oracle::owed::{MILD_LOSS, fsync_max, round_trip_max};
 
 /// With more loss, a link is a fault.
 const LOSS_PERCENT_MAX: u64 = 20;
@@ -30,9 +34,40 @@ pub(crate) struct Environment {
     pub cpu_per_row: Option<Period>,
 }
 
+/// One key of an environment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hardship {
+    RoundTrip,
+    Loss,
+    Fsync,
+    Cpu,
+}
+
+impl fmt::Display for Hardship {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Hardship::RoundTrip => "round_trip",
+            Hardship::Loss => "loss_percent",
+            Hardship::Fsync => "fsync",
+            Hardship::Cpu => "cpu_per_row",
+        })
+    }
+}
+
 impl Environment {
     pub fn is_usual(&self) -> bool {
         *self == Environment::default()
+    }
+
+    /// The keys that ask for an effect.
+    pub fn keys(&self) -> impl Iterator<Item = Hardship> {
+        let keys = [
+            (Hardship::RoundTrip, !self.round_trip_time().is_zero()),
+            (Hardship::Loss, self.loss_percent > Some(0)),
+            (Hardship::Fsync, !self.fsync_time().is_zero()),
+            (Hardship::Cpu, !self.row_time().is_zero()),
+        ];
+        keys.into_iter().filter_map(|(key, is_set)| is_set.then_some(key))
     }
 
     /// The link between two nodes. None: it is the usual one.
@@ -77,6 +112,45 @@ impl Environment {
             return Err(format!("environment: expected a `loss_percent` up to {LOSS_PERCENT_MAX}"));
         }
         Ok(())
+    }
+}
+
+impl Cluster {
+    /// Why a key of the environment can have no effect in this cluster.
+    pub(crate) fn why_unreached(&self, key: Hardship) -> Option<String> {
+        let needs_link = matches!(key, Hardship::RoundTrip | Hardship::Loss);
+        (needs_link && self.nodes < 2)
+            .then(|| format!("the environment's `{key}` reaches nothing: one node has no link to another site"))
+    }
+
+    /// The key of the environment that makes disks or links [unusable](crate::oracle::owed), and a sentence with its limit.
+    pub(crate) fn excess(&self) -> Option<(Hardship, String)> {
+        let environment = &self.environment;
+        let timeout = Period::ms(self.options.election_min_ms.min(self.options.rpc_timeout_ms));
+        let usual_fsync = DiskOptions::default().sync_max;
+        let fsyncs = 2 * (usual_fsync + environment.fsync_time());
+
+        let beyond = |written: Option<Period>, usual: Duration, most: Duration| {
+            let limit = Period::ms(most.saturating_sub(usual).as_millis() as u64);
+            let remedy = "lower it, or raise `election_min_ms` and `rpc_timeout_ms`";
+            written.filter(|time| *time > limit).map(|time| format!("{time}, and its limit is {limit}; {remedy}"))
+        };
+        environment.keys().filter(|key| self.why_unreached(*key).is_none()).find_map(|key| {
+            let excess = match key {
+                Hardship::RoundTrip => beyond(
+                    environment.round_trip,
+                    2 * Profile::default().latency_max,
+                    round_trip_max(timeout.duration(), fsyncs),
+                )?,
+                Hardship::Fsync => beyond(environment.fsync, usual_fsync, fsync_max(timeout.duration()))?,
+                Hardship::Loss => {
+                    let percent = environment.loss_percent.filter(|percent| *percent as f64 / 100.0 > MILD_LOSS)?;
+                    format!("{percent}, and its limit is {:.0}", 100.0 * MILD_LOSS)
+                }
+                Hardship::Cpu => return None,
+            };
+            Some((key, format!("endings cannot demand progress everywhere: `{key}` is {excess}")))
+        })
     }
 }
 

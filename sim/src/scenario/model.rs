@@ -31,6 +31,8 @@ pub(crate) struct Scenario {
     pub seeds: Vec<u64>,
     /// Virtual time after which the run has failed.
     pub budget: Period,
+    /// The calm waits for the written ends of the faults.
+    pub wait_for_faults: bool,
     /// The nodes.
     pub cluster: Cluster,
     /// What is done, in order; each step waits for the one before.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::ending::{self, Ending};
 use super::model::{Action, Scenario, Step};
 use super::period::Period;
 use super::steps::all_steps;
@@ -15,9 +16,10 @@ const ROWS_PER_MS: u64 = 10;
 pub(crate) fn of(scenario: &Scenario, shown: &str, wall: Period) -> BTreeSet<String> {
     let mut cells = vec![scenario];
     cells.extend(scenario.cells.iter().map(|(_, cell)| cell));
-    cells.dedup_by(|one, other| one.steps == other.steps && one.workloads == other.workloads);
+    let of_environments = cells.iter().flat_map(|cell| of_environment(cell));
+    let mut warnings = BTreeSet::from_iter(of_environments.map(|text| format!("warning: {shown}: {text}")));
 
-    let mut warnings = BTreeSet::new();
+    cells.dedup_by(|one, other| one.steps == other.steps && one.workloads == other.workloads);
     for cell in cells {
         let rows = batch_size::table_rows(cell);
         if rows / ROWS_PER_MS > wall.ms {
@@ -42,6 +44,15 @@ pub(crate) fn of(scenario: &Scenario, shown: &str, wall: Period) -> BTreeSet<Str
                 )
             }));
         }
+    }
+    warnings
+}
+
+fn of_environment(scenario: &Scenario) -> Vec<String> {
+    let cluster = &scenario.cluster;
+    let mut warnings = Vec::from_iter(cluster.environment.keys().filter_map(|key| cluster.why_unreached(key)));
+    if ending::of(&scenario.steps).into_iter().any(Ending::demands_progress) {
+        warnings.extend(cluster.excess().map(|(_, text)| text));
     }
     warnings
 }

@@ -40,6 +40,9 @@ pub(crate) fn to_toml(scenario: &Scenario) -> Result<String, String> {
     if scenario.budget != Scenario::USUAL_BUDGET {
         head.push(entry("budget", &scenario.budget)?);
     }
+    if scenario.wait_for_faults {
+        head.push(entry("wait_for_faults", &true)?);
+    }
     let goal: Vec<String> = scenario.goal.lines().map(|line| format!("# {line}").trim_end().to_string()).collect();
     let mut sections = vec![section(&goal.join("\n"), head), section("[cluster]", cluster(scenario)?)];
     for step in &scenario.steps {

@@ -15,6 +15,9 @@ pub(super) const TABLE: &str =
 pub(super) const VIEW: &str = "CREATE MATERIALIZED VIEW v AS SELECT n, count(*) AS c FROM t GROUP BY n;";
 pub(super) const CRASH: &str = r#"on = [{ fill = "v", progress = "50%", do.crash = "leader of it" }]"#;
 pub(super) const HOLDS: &str = r#"expect.holds = ["SELECT k FROM t WHERE k < 0"]"#;
+pub(super) const KAFKA: &str = "cluster = { nodes = 1, kafka.topics.topic = 1 }";
+pub(super) const SOURCE: &str = "CREATE SOURCE s (k INT PRIMARY KEY) WITH (broker = 'kafka', topic = 'topic')";
+pub(super) const SINK: &str = "CREATE SINK feed FROM t WITH (broker = 'kafka', topic = 'topic')";
 const NEVER: &str = r#"expect.happened = ["CompactionStarted"]"#;
 
 /// A project whose only scenario, x, has this `sql` and these other lines.
@@ -69,6 +72,9 @@ fn no_kind_of_demand_passes_without_its_check() {
             ],
         ),
         ("query", "not_reached", &[late, r#"expect.exempt = [{ oracle = "liveness", reason = "a test" }]"#]),
+        ("source", "unmoved", &[KAFKA, &format!("step = [{{ sql = {SOURCE:?} }}]")]),
+        ("sink", "unmoved", &[KAFKA, &format!("step = [{{ sql = {:?} }}]", SINK.replace(')', ", paused = true)"))]),
+        ("environment", "no_effect", &["cluster = { nodes = 1, environment.loss_percent = 1 }"]),
         ("ending", "no_spare_node", &["cluster.nodes = 2", r#"step = [{ ending = "sick_minority" }]"#]),
         ("snapshot", "vacuous", &[NEVER, r#"step = [{ measure = "all" }]"#]),
         ("cell", "vacuous", &[r#"matrix.event = ["Applied", "CompactionStarted"]"#, r#"expect.happened = ["$event"]"#]),

@@ -12,6 +12,7 @@ mod ci;
 mod command;
 mod doctor;
 mod documented;
+mod effects;
 mod faults;
 mod fills;
 mod forks;

@@ -7,6 +7,7 @@ use super::{FullSummary, Mode, Profile, Project, Run, Scenario, Unchecked, costs
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::report::ledger::{Key, Ledger};
 use crate::report::snapshot;
+use crate::scenario::fault::storm::StormKind;
 use crate::sweep::orphans;
 use crate::text::command;
 
@@ -44,10 +45,23 @@ impl Run {
                 list(None, costs::demand());
             }
         }
+        scenarios.iter().for_each(|scenario| list_unplanned_kinds(scenario, self.work.profile, &mut summary.ledger));
         if has_all_snapshots && !self.update_snapshots {
             list_unused_files(scenarios, &mut summary.ledger);
         }
     }
+}
+
+/// No plan has a storm's lying disks, except under their profile.
+fn list_unplanned_kinds(scenario: &Scenario, profile: Profile, ledger: &mut Ledger) {
+    let kind = StormKind::LyingDisk;
+    let storms = scenario.seeds_of_cells().flat_map(|seed| &scenario.of_seed(seed).0.storms);
+    let mut account = Account::default();
+    for storm in storms.filter(|storm| profile != Profile::Lying && storm.kinds.contains(&kind)) {
+        let entry = account.list(Demand::new(Kind::Fault, format!("{}/{kind}", storm.name)), Need::Optional);
+        entry.remark = Some(format!("it needs `--profile {}`", Profile::Lying));
+    }
+    ledger.add(Some(&scenario.name), None, account.iter());
 }
 
 /// A reviewed file is a demand, also if an edit has made its scenario stop producing it.

@@ -165,8 +165,17 @@ impl Sink {
         self.keys.iter().find(|(_, history)| history.is_marked).map(|(key, _)| self.key_text(key))
     }
 
-    pub fn is_topic_current(&self) -> bool {
-        let is_current = |history: &History| history.has_reached(self.sequence) && !history.is_excused();
+    pub fn has_sent(&self) -> bool {
+        !self.newest.is_empty()
+    }
+
+    /// `kept` has the partition and the offset of each key's last message in the topic.
+    pub fn is_topic_current(&self, kept: &BTreeSet<(u32, u64)>) -> bool {
+        // A deleted row needs no message.
+        let is_kept = |sent: &Sent| sent.row.is_none() || kept.contains(&(sent.partition, sent.offset));
+        let is_current = |history: &History| {
+            history.has_reached(self.sequence) && !history.is_excused() && history.last.as_ref().is_none_or(is_kept)
+        };
         !self.is_lost && self.keys.values().all(is_current)
     }
 

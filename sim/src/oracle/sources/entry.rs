@@ -220,6 +220,7 @@ impl Entry<'_> {
 
     pub fn stop(&mut self, &Stopped { resumes, partition, offset, ref reason }: &Stopped) -> Result<(), Violation> {
         self.source.stopped = Some(resumes);
+        self.source.stop_reason.clone_from(reason);
         // The reader may have had an earlier definition.
         let refuses = |message: &Message| {
             (1..).map_while(|version| self.model.schema(version)).any(|schema| {

@@ -50,7 +50,7 @@ impl Goal {
     /// The failure of `report`.
     pub fn of(report: &SeedReport, profile: Profile) -> Goal {
         let what = report.failure.as_ref().map_or("", |failure| failure.what.as_str());
-        let line = if let Cause::Step(line) = Cause::of(&report.signature) { Some(line) } else { None };
+        let line = Cause::of(&report.signature).line();
         let cause = line.and(what.split_once(": ")).map_or_else(String::new, |(_, message)| cause(message));
         Goal { outcome: report.outcome, signature: report.signature.clone(), line, cause, profile, has_control: false }
     }

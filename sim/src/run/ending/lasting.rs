@@ -7,6 +7,7 @@ use engine::types::NodeId;
 use super::judge::{Watch, any_owed};
 use super::work::Work;
 use super::{Finale, Ran, late};
+use crate::oracle::owed::Replica;
 use crate::outcome::Outcome;
 use crate::outcome::account::Skip;
 use crate::outcome::cause::Cause;
@@ -22,11 +23,28 @@ use crate::statement::{Kind, facts};
 
 impl Finale {
     /// Judges the cluster with its faults as they are. Without `writes`, it changes no row.
-    pub(super) async fn outlast(&self, writes: bool) -> Ran {
+    async fn outlast(&self, writes: bool) -> Ran {
         self.injector.freeze();
         let ran = self.judge(self.write_and_fill(writes)).await;
         self.make_room();
         ran
+    }
+
+    /// The ending `outlast`. It judges the cluster in any case, but counts only beside a fault.
+    pub(super) async fn outlast_own_faults(&self, plan: &Plan, writes: bool) -> Ran {
+        // The engine may have repaired the damage already.
+        let has_fault = plan.damages_disks() || self.has_lasting_fault();
+        let ran = self.outlast(writes).await?;
+        Ok(if has_fault { ran } else { ran.and(Err(Skip::NoLastingFault)) })
+    }
+
+    fn has_lasting_fault(&self) -> bool {
+        let world = self.survey();
+        let mut replicas = world.regions.values().flat_map(|group| group.replicas.values());
+        !world.is_sound()
+            || self.injector.has_lasting_fault()
+            || replicas.any(|replica| *replica != Replica::Intact)
+            || world.nodes.values().any(|machine| machine.room == 0)
     }
 
     /// Demands no repair and no rest. The time for those would show in the scenario's snapshots.
@@ -116,7 +134,7 @@ impl Finale {
         drop(madsim::task::spawn(madsim::time::sleep(Duration::from_secs(2))).await);
         watch.refresh(self);
         let is_asleep = self.hub.state().step.as_ref().is_some_and(|step| matches!(step.action, Action::Sleep(_)));
-        if std::mem::replace(seen, self.position()) != *seen || is_asleep {
+        if std::mem::replace(seen, self.position()) != *seen || is_asleep || now() < self.hub.end_of_sleep() {
             watch.since = now();
         }
     }

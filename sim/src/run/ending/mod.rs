@@ -90,7 +90,7 @@ impl Finale {
             self.begin(step, part);
             let ended = match self.why_nothing_is_owed() {
                 Some(skip) => Ok(Err(skip)),
-                None if part == Ending::Outlast => self.outlast(writes).await,
+                None if part == Ending::Outlast => self.outlast_own_faults(plan, writes).await,
                 None => self.faults_stay(writes).await,
             };
             self.end(step, part, ended)?;
@@ -312,7 +312,8 @@ impl Finale {
             _ => Failed::new(failed.outcome, format!("the ending {part} does not finish: {}", failed.what)),
         })?;
         self.hub.account(&demand, ran);
-        self.note(&if ran.is_ok() { part.to_string() } else { format!("{part} skipped") });
+        let has_run = matches!(ran, Ok(()) | Err(Skip::NoLastingFault));
+        self.note(&if has_run { part.to_string() } else { format!("{part} skipped") });
         script::done(step.id());
         Ok(())
     }

@@ -110,7 +110,7 @@ impl Snapshot {
 
             let end = match subject {
                 Subject::View(leg) if kind == "sink" && ending == Ending::Right => {
-                    match state.sinks().is_topic_current(leg.view) {
+                    match state.is_topic_current(leg.view) {
                         true => "ready, and its topic ends with the feeder's row for each key",
                         false => "ready, and its topic lacks some of the feeder's changes",
                     }

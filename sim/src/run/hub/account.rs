@@ -3,7 +3,7 @@
 use super::{Hub, State};
 use crate::oracle::{CUTS, RESULTS, ViewOracle, sinks};
 use crate::outcome::account::{Account, Demand, Need, Skip};
-use crate::outcome::cause::Failed;
+use crate::outcome::cause::{Cause, Failed};
 use crate::outcome::full::FailedCheck;
 
 impl Hub {
@@ -17,11 +17,16 @@ impl Hub {
         self.state().account.conclude(demand, holds);
     }
 
-    /// Names the statement of a failure, which its signature does not.
-    pub(in crate::run) fn blame(&self, failed: &Failed, statement: &str) {
+    /// Records the statement of a failure. The result's cause tells it from the other queries on its line.
+    pub(in crate::run) fn blame(&self, mut failed: Failed, statement: &str) -> Failed {
         let mut state = self.state();
+        if let Cause::Step(line) = failed.cause {
+            let before = state.queries.iter().filter(|(at, _)| *at == line).position(|(_, sql)| sql == statement);
+            failed.cause = Cause::on_line(line, before.unwrap_or(0) + 1);
+        }
         let signature = failed.cause.signature(failed.outcome, &state.scenario);
         state.failed_checks.push(FailedCheck { signature, statement: Some(statement.to_string()) });
+        failed
     }
 }
 
@@ -30,7 +35,7 @@ impl State {
     /// before the ending, and did not.
     pub(in crate::run) fn account_with_oracles(&mut self, idle: &[String]) -> Account {
         let mut account = self.account.clone();
-        *account.entry(&Demand::oracle(RESULTS)) = self.checkers.statements.tally().entry();
+        *account.entry(&Demand::oracle(RESULTS)) = self.checkers.statements.checked_results();
         *account.entry(&Demand::oracle(CUTS)) = self.views.checked_cuts();
         account.entry(&Demand::oracle(ViewOracle::NAME)).skip(Skip::Uncomputable, self.views.uncomputable);
         account.entry(&Demand::oracle(sinks::NAME)).skip(Skip::LostByBroker, self.sinks().excused());

@@ -16,6 +16,7 @@ use super::{Hub, State, now};
 use crate::run::handover::Heard;
 use crate::run::marks::{Mark, Scene};
 use crate::run::work;
+use crate::scenario::condition::domain::assert_listed;
 
 impl Listen for Hub {
     fn on_metadata(&self, node: NodeId, metadata: &Metadata<'_>) {
@@ -23,6 +24,7 @@ impl Listen for Hub {
     }
 
     fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
+        assert_listed(event);
         if let Some(meter) = self.meter() {
             meter.on_later_event(event);
         }
@@ -37,6 +39,7 @@ impl Listen for Hub {
     }
 
     fn on_event(&self, node: NodeId, event: &Event) {
+        assert_listed(event);
         if let Some(meter) = self.meter() {
             meter.on_event(event);
         }

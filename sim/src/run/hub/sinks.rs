@@ -24,6 +24,11 @@ impl State {
         &mut self.checkers.sinks
     }
 
+    /// Whether the last value of each key in the sink's topic is the sink's row.
+    pub(in crate::run) fn is_topic_current(&self, sink: TableId) -> bool {
+        self.checkers.sinks.is_topic_current(sink, &self.sources)
+    }
+
     /// A sink whose topic is behind, and why. A sink needs a cut, so no view below it may be paused or in error.
     pub(super) fn sink_lag(&self, excused: &BTreeSet<TableId>) -> Option<(Vec<TableId>, String)> {
         let mut blocked = excused.clone();

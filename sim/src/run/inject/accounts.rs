@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Injection, Injector};
+use crate::outcome::account::Skip;
 use crate::outcome::injected::Source;
 use crate::outcome::report::Effect as Did;
 use crate::plan::model::PlannedFault;
@@ -131,6 +132,23 @@ impl Injector {
         let before = counter();
         if let Some(account) = self.shared().accounts.get_mut(label) {
             account.gauges.push(Box::new(move || counter() - before));
+        }
+    }
+
+    /// The number of effects on the account of `label`.
+    pub(super) fn effects_of(&self, label: &str) -> u64 {
+        let count = |account: &Account| account.did + account.gauges.iter().map(|read| read()).sum::<u64>();
+        self.shared().accounts.get(label).map_or(0, count)
+    }
+
+    /// Whether the faults of `label` have met work, or why not.
+    pub(in crate::run) fn verdict_on(&self, label: &str) -> Result<(), Skip> {
+        let shared = self.shared();
+        match shared.accounts.get(label) {
+            Some(account) if self.has_met(label, account) => Ok(()),
+            _ if shared.muted.contains(label) => Err(Skip::Exempt),
+            Some(_) => Err(Skip::NoEffect),
+            None => Err(Skip::NotReached),
         }
     }
 

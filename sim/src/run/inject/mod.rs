@@ -7,13 +7,14 @@
 //! | `reads` | reads at the old and the new leader, right after an election |
 //! | `targets` | which nodes it hits |
 //! | `apply` | what each kind does, with `processes`, `links`, `disks`, `holds`, `members`, `wear` and `wipes` |
-//! | `accounts`, `history` | what it did, for the report |
+//! | `accounts`, `ends`, `history` | what it did, for the report |
 
 mod accounts;
 mod activity;
 mod apply;
 mod disks;
 mod endings;
+mod ends;
 mod history;
 mod holds;
 mod hooks;
@@ -51,6 +52,7 @@ use accounts::Account;
 use disks::Reach;
 pub(super) use disks::replica_of;
 pub(super) use endings::Outage;
+pub(super) use ends::WAIT_FOR_IT;
 pub use history::History;
 pub use hooks::Listener;
 use hooks::{Aim, Deferred};
@@ -103,6 +105,7 @@ struct Shared {
     calm: bool,
     effects: BTreeMap<Did, u64>,
     accounts: BTreeMap<String, Account>,
+    ends: ends::Ends,
     /// The labels of the faults that were muted.
     muted: BTreeSet<String>,
 }
@@ -213,6 +216,9 @@ impl Injector {
 
     fn end(&self, injection: &Injection, hit: bool) {
         let Injection { name, fault, .. } = injection;
+        if hit {
+            self.follow_end(injection);
+        }
         let missed = if hit { "" } else { ": no target" };
         self.hub.note("fault", &format!("fault {name}: {fault}{missed}"));
         let events = self.hub.trace().events();
@@ -277,6 +283,7 @@ impl Injector {
 
     /// Injects no further fault, and lifts those of messages, brokers and CPUs. Nodes, links and disks stay as they are.
     pub(in crate::run) fn freeze(&self) {
+        self.cut_short(|meets| matches!(meets, Meets::Message | Meets::Row | Meets::BrokerRequest | Meets::SinkBatch));
         {
             let mut shared = self.shared();
             shared.calm = true;
@@ -295,6 +302,7 @@ impl Injector {
 
     /// As [`Injector::calm`], but the nodes in `down` are not started.
     fn calm_except(&self, down: &[NodeId]) {
+        self.cut_short(|_| true);
         let placed: Vec<u64> = self.shared().obstacles.keys().copied().collect();
         placed.into_iter().for_each(|number| self.lift(number));
         self.cluster.net().calm();

@@ -117,6 +117,7 @@ impl Injector {
 
     /// Kills and restarts the process repeatedly. Each kill comes `every` after the start.
     pub(super) async fn crash_loop(self, label: String, node: NodeId, times: u64, every: Duration) {
+        let _pending = self.delay_calm();
         for _ in 0..times {
             if self.shared().calm {
                 return;

@@ -29,6 +29,7 @@ impl Injector {
     }
 
     async fn inject_fired(self, fired: Firing) {
+        let _pending = self.delay_calm();
         if !fired.after.is_zero() {
             madsim::time::sleep(fired.after).await;
         }
@@ -49,6 +50,7 @@ impl Injector {
     /// Injects a storm's fault at its time, or at the first moment after it at which it can have an effect: its victim runs,
     /// and has writes pending if the plan asks for that.
     pub async fn inject_planned(self, planned: PlannedFault) {
+        let _pending = self.delay_calm();
         madsim::time::sleep(planned.at.duration()).await;
         // A transfer needs a leader, so it waits for the election.
         let leader = match &planned.fault {

@@ -1,16 +1,20 @@
 //! Closes the account of a run that has ended, and decides its outcome. Snapshots are compared later, in `sweep::judge`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::{Ended, Parts, Run};
 use crate::oracle::{LIVENESS, Oracle, images};
 use crate::outcome::Outcome;
-use crate::outcome::account::{Demand, Kind, Need, Skip};
+use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::cause::Cause;
 use crate::outcome::full::{FailedCheck, FullReport};
+use crate::outcome::injected::{InjectedFault, Source};
 use crate::outcome::report::{Effect, Failure};
 use crate::plan::model::Plan;
 use crate::run::hub::State;
-use crate::run::inject::{rule_label, step_label};
+use crate::run::inject::{WAIT_FOR_IT, rule_label, step_label};
 use crate::run::steps::Failed;
+use crate::scenario::environment::Hardship;
 use crate::scenario::steps::{all_steps, fault_of};
 
 impl Run {
@@ -37,6 +41,9 @@ impl Run {
             (None, Some(parts)) if !state.is_beyond_repair() => {
                 report = settle_claims(plan, parts, state, report);
                 settle_faults(plan, parts, state, too_late);
+                settle_storms(plan, parts, &report.faults, &mut state.account);
+                settle_environment(plan, state);
+                state.settle_connectors(plan);
                 self.records.branches.account(report.events, &mut state.account);
                 self.idle_oracles.get_or_init(|| state.idle_oracles(plan.expect.may_idle));
             }
@@ -45,6 +52,7 @@ impl Run {
 
         let mut account = state.account_with_oracles(self.idle_oracles.get().map_or(&[], Vec::as_slice));
         account.entry(&Demand::oracle(state.scans.name())).skip(Skip::TooLarge, self.hub.skipped_scans());
+        blame_environment(plan, &mut account);
         if self.real.is_some() {
             account.list(Demand::oracle(images::NAME), Need::Optional).skip(Skip::OtherMode, 1);
         }
@@ -135,7 +143,11 @@ fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(S
     let mut labels = Vec::new();
     for rule in &plan.rules {
         let (demand, fired) = (Demand::new(Kind::Rule, &rule.name), state.struck(&rule.name));
-        state.account.entry(&demand).checked = fired;
+        let entry = state.account.entry(&demand);
+        entry.checked = fired;
+        if (1..rule.times).contains(&fired) {
+            entry.remark = Some(format!("it fired {fired} of {} times: add work, or lower `times`", rule.times));
+        }
         labels.extend((fired > 0).then(|| (rule_label(&rule.name), demand)));
     }
     let fired: Vec<String> = labels.iter().map(|(label, _)| label.clone()).collect();
@@ -149,6 +161,13 @@ fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(S
         labels.extend(step.demand().map(|demand| (step_label(step.id(), fault), demand)));
     }
 
+    // The ends of a storm's faults are drawn, and not written.
+    let drawn = plan.storm_kinds();
+    for (label, demand) in labels.iter().filter(|(label, _)| !drawn.contains(label.as_str())) {
+        if let Some(shortfall) = parts.injector.shortfall_of(label) {
+            state.account.entry(demand).remark = Some(shortfall);
+        }
+    }
     for (label, why) in parts.injector.idle(&plan.faults, &fired) {
         let demand = labels.iter().find(|(known, _)| *known == label).map(|(_, demand)| demand.clone());
         let demand = demand.unwrap_or_else(|| {
@@ -161,5 +180,52 @@ fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(S
     }
     for (skip, rules) in [(Skip::DidNotHappen, state.unfired_rules()), (Skip::TooLate, too_late)] {
         rules.into_iter().for_each(|(name, why)| state.account.void(&Demand::new(Kind::Rule, name), skip, why));
+    }
+}
+
+/// Reports each kind of fault in a storm, and each storm that the calm has ended before its last fault.
+fn settle_storms(plan: &Plan, parts: &Parts, injected: &[InjectedFault], account: &mut Account) {
+    for label in plan.storm_kinds() {
+        account.report(&Demand::new(Kind::Fault, label), parts.injector.verdict_on(label));
+    }
+
+    let begun = BTreeSet::from_iter(
+        injected.iter().filter_map(|fault| if let Source::Storm(name) = &fault.source { Some(name) } else { None }),
+    );
+    let mut storms: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+    for fault in &plan.faults {
+        let (done, planned) = storms.entry(fault.storm()).or_default();
+        *done += u64::from(begun.contains(&fault.name));
+        *planned += 1;
+    }
+    for (storm, (done, planned)) in storms.into_iter().filter(|(_, (done, planned))| done < planned) {
+        let remark = format!("the calm came after {done} of its {planned} faults: {WAIT_FOR_IT}");
+        account.entry(&Demand::new(Kind::Fault, storm)).remark = Some(remark);
+    }
+}
+
+/// Each key of the environment must have reached something. Every node syncs, and all nodes exchange messages.
+fn settle_environment(plan: &Plan, state: &mut State) {
+    for key in plan.cluster.environment.keys() {
+        let demand = Demand::new(Kind::Environment, key);
+        let unreached = match key {
+            Hardship::Cpu if state.knows_history() && state.rows() == 0 => {
+                Some(format!("the environment's `{key}` reaches nothing: no row was written"))
+            }
+            _ => plan.cluster.why_unreached(key),
+        };
+        match unreached {
+            Some(why) => state.account.void(&demand, Skip::NoEffect, why),
+            None => state.account.report(&demand, Ok(())),
+        }
+    }
+}
+
+/// An environment beyond its limits leaves regions without a usable majority, although no node is sick. Says so once.
+fn blame_environment(plan: &Plan, account: &mut Account) {
+    let Some((key, excess)) = plan.cluster.excess() else { return };
+    if account.iter().any(|(_, entry)| entry.skipped.contains_key(&Skip::ReliesOnSickNode)) {
+        account.replace_skip(Skip::ReliesOnSickNode, Skip::HarshEnvironment);
+        account.entry(&Demand::new(Kind::Environment, key)).remark = Some(excess);
     }
 }

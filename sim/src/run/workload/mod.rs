@@ -9,6 +9,7 @@ mod increment;
 mod metrics;
 mod mutate;
 mod nexmark;
+mod overtime;
 mod pace;
 mod produce;
 mod rows;
@@ -60,6 +61,7 @@ pub async fn run(clients: Clients, workload: PlannedWorkload, before: u64, besid
         let ops = workload.ops / count + u64::from((number as u64) < workload.ops % count);
         let client = Client {
             clients: clients.clone(),
+            beside: beside.clone(),
             name: format!("{}/{}", workload.name, number + 1),
             number: number as u64 + 1,
             of_all: before + number as u64 + 1,
@@ -103,6 +105,7 @@ enum Verb {
 /// One client of a workload.
 struct Client {
     clients: Clients,
+    beside: Beside,
     name: String,
     /// Its number among those of the workload, from 1.
     number: u64,
@@ -230,23 +233,23 @@ impl Client {
 
     /// Whether `err` only says that a table does not exist or a view is being filled. If so, it waits for the next try.
     async fn retries(&self, op: u64, sql: &str, err: &Error) -> Result<bool, Failed> {
-        let skip = match err {
-            _ if err.code() == Invalid::UnknownTable.code() => Skip::UnknownTable,
-            _ if err.code() == Invalid::ViewNotReady.code() => Skip::ViewNotReady,
-            _ => return Ok(false),
-        };
+        let Some(skip) = retry_reason(err) else { return Ok(false) };
         // The first operation waits for the steps to create what it reads.
         if op > 1 {
-            if self.forbid.iter().any(|code| code == err.code()) {
-                let failed =
-                    self.wrong(op, "a workload got an error that it forbids", vec![sql.to_string(), err.to_string()]);
-                self.clients.hub().blame(&failed, sql);
-                return Err(failed);
-            }
+            self.check_allowed(op, sql, err)?;
             self.clients.hub().account(&self.demand, Err(skip));
         }
         madsim::time::sleep(POLL).await;
         Ok(true)
+    }
+
+    fn check_allowed(&self, op: u64, sql: &str, err: &Error) -> Result<(), Failed> {
+        check_forbidden(&self.clients, &self.demand, &self.forbid, self.place(op), sql, err)
+    }
+
+    /// Names one of its operations in a failure.
+    fn place(&self, op: u64) -> String {
+        format!("client {}, statement {op}", self.name)
     }
 
     /// As [`Client::insert`], within its deadline. False: it gave up.
@@ -279,9 +282,31 @@ impl Client {
 
     /// An answer is wrong, which ends the run now. The signature is the same for every client and seed.
     fn wrong(&self, op: u64, signature: &str, mut evidence: Vec<String>) -> Failed {
-        evidence.insert(0, format!("client {}, statement {op}", self.name));
+        evidence.insert(0, self.place(op));
         wrong(&self.clients, &self.demand, signature, evidence)
     }
+}
+
+/// None: a client does not retry this error.
+fn retry_reason(err: &Error) -> Option<Skip> {
+    let retried = [(Invalid::UnknownTable, Skip::UnknownTable), (Invalid::ViewNotReady, Skip::ViewNotReady)];
+    retried.into_iter().find(|(invalid, _)| invalid.code() == err.code()).map(|(_, skip)| skip)
+}
+
+/// Fails if `forbid` has the code of `err`.
+fn check_forbidden(
+    clients: &Clients,
+    demand: &Demand,
+    forbid: &[String],
+    asker: String,
+    sql: &str,
+    err: &Error,
+) -> Result<(), Failed> {
+    if forbid.iter().all(|code| code != err.code()) {
+        return Ok(());
+    }
+    let evidence = vec![asker, sql.to_string(), err.to_string()];
+    Err(clients.hub().blame(wrong(clients, demand, "a workload got an error that it forbids", evidence), sql))
 }
 
 /// Fails the workload's `demand`, as a finding of the oracle `clients`.

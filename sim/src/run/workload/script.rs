@@ -5,17 +5,19 @@ use std::time::Duration;
 
 use engine::frontend::Output;
 
+use super::overtime::Allowed;
 use super::{Client, unfit};
 use crate::run::refusal::Before;
 use crate::run::script::literal;
 use crate::run::steps::Failed;
 use crate::scenario::period::Period;
 use crate::scenario::script::{Parameter, Script};
+use crate::statement::{Kind, kind};
 
 /// How long a client waits for a column's first value.
 const VALUES_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs the script `ops` times.
+/// Runs the script `ops` times. With `forbid`, the queries of its last run then go on in the background.
 pub(super) async fn run(client: Client, sql: &str, staleness: Option<Period>, ops: u64) -> Result<(), Failed> {
     let script =
         Script::parse(sql).map_err(|(_, message)| unfit(format!("the script of {}: {message}", client.name)))?;
@@ -29,6 +31,7 @@ pub(super) async fn run(client: Client, sql: &str, staleness: Option<Period>, op
         client.reads_within(staleness.duration()).await?;
     }
 
+    let mut statements: Vec<String> = Vec::new();
     for op in 1..=ops {
         client.turn().await;
         // Draws go by name, so all statements of a run get the same value.
@@ -46,9 +49,16 @@ pub(super) async fn run(client: Client, sql: &str, staleness: Option<Period>, op
                 Parameter::Op => ((op - 1) * client.of + client.number).to_string(),
             }
         };
-        for statement in &script.statements {
-            execute(&client, op, &statement.with(value_of)).await?;
+        statements = script.statements.iter().map(|statement| statement.with(value_of)).collect();
+        for sql in &statements {
+            execute(&client, op, sql).await?;
         }
+    }
+
+    if !client.forbid.is_empty() {
+        // Another write would change the result.
+        statements.retain(|sql| kind(sql) == Some(Kind::Query));
+        client.go_on(statements, Allowed::AnyRows, ops);
     }
     Ok(())
 }

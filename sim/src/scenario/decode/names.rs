@@ -1,16 +1,19 @@
 //! The tables and regions that a scenario speaks of must be some that its steps make: a fault on the leader of `flihgts/0` would
 //! wait for ever. Only names are looked at here, not whether the table is there already at that moment.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use engine::sql::{Partition, Statement};
+use engine::sql::{FullStatement, Partition, Statement};
 
+use super::super::condition::domain::TableRole;
 use super::super::condition::{Condition, Test};
 use super::super::happened::{Claim, Happened};
 use super::super::position::one_of;
 use super::super::target::{Region, Regions, Target};
 use super::Decoder;
+
+const META: &str = "meta";
 
 /// See the module.
 #[derive(Default)]
@@ -25,19 +28,49 @@ pub(super) struct Names {
     fills: Vec<(Range<usize>, String)>,
     /// The tables, views and indexes that steps wait for, with their places.
     pub(super) awaited: Vec<(Range<usize>, String)>,
+    /// The tables that have each role.
+    roles: BTreeMap<TableRole, BTreeSet<String>>,
+    /// The tables in the filters of events, each with the role that its field needs.
+    filters: Vec<(Range<usize>, String, TableRole)>,
     /// The workloads that rules start, with their places.
     pub(super) workloads: Vec<(Range<usize>, String)>,
 }
 
+impl Names {
+    fn add_role(&mut self, role: TableRole, table: &str) {
+        self.roles.entry(role).or_default().insert(table.to_string());
+    }
+}
+
 impl Decoder<'_> {
     /// Notes what a statement makes.
-    pub(super) fn makes(&mut self, statement: &Statement) {
+    pub(super) fn makes(&mut self, statement: FullStatement) {
+        if let FullStatement::Sink(sink) = &statement {
+            self.names.add_role(TableRole::Sink, &sink.name);
+        }
+        if let Some(statement) = crate::statement::on_storage(statement) {
+            self.stores(&statement);
+        }
+    }
+
+    fn stores(&mut self, statement: &Statement) {
         match statement {
-            Statement::CreateView(view) => self.names.filled.push(view.name.clone()),
-            Statement::ChangeCluster(engine::catalog::ClusterChange::ReplaceView { view, .. }) => {
-                view.parse().into_iter().for_each(|view| self.makes(&Statement::CreateView(Box::new(view))))
+            Statement::CreateView(view) => {
+                self.names.filled.push(view.name.clone());
+                self.names.add_role(TableRole::View, &view.name);
+                view.feeders().iter().flatten().for_each(|feeder| self.names.add_role(TableRole::Feeder, feeder));
             }
-            Statement::CreateIndex { name, .. } => self.names.filled.push(name.clone()),
+            Statement::ChangeCluster(engine::catalog::ClusterChange::ReplaceView { view, .. }) => {
+                view.parse().into_iter().for_each(|view| self.stores(&Statement::CreateView(Box::new(view))))
+            }
+            Statement::CreateIndex { name, table, .. } => {
+                self.names.filled.push(name.clone());
+                self.names.add_role(TableRole::Feeder, table);
+                self.names.add_role(TableRole::Indexed, table);
+            }
+            Statement::CreateTable(table) if table.source.is_some() => {
+                self.names.add_role(TableRole::Source, &table.name)
+            }
             _ => {}
         }
         let (name, regions) = match statement {
@@ -77,10 +110,34 @@ impl Decoder<'_> {
         self.speaks_of_regions(span, &target.regions());
     }
 
+    /// Checks that the filter of a claim or a wait can match an event.
     pub(super) fn speaks_of_events(&mut self, span: Range<usize>, condition: &Condition) {
-        for (_, test) in &condition.fields {
-            if let Test::Region(regions) = test {
-                self.speaks_of_regions(span.clone(), regions);
+        if let Some(node) = condition.node.filter(|node| *node > self.cluster.nodes) {
+            self.source.wrong(span.clone(), format!("expected a node up to n{}, found n{node}", self.cluster.nodes));
+        }
+        self.speaks_of_fields(span, condition);
+    }
+
+    /// The same for the fields alone.
+    pub(super) fn speaks_of_fields(&mut self, span: Range<usize>, condition: &Condition) {
+        self.source.take(span.clone(), condition.check_values(self.cluster.nodes));
+        for (field, test) in &condition.fields {
+            match (field.as_str(), test) {
+                (_, Test::Region(Regions::All)) => {}
+                (_, Test::Region(Regions::One(Region::It))) => {
+                    self.source
+                        .wrong(span.clone(), "expected regions by name; \"it\" can be used only in a rule's `do`");
+                }
+                (_, Test::Region(regions)) => {
+                    self.speaks_of_regions(span.clone(), regions);
+                    let table = regions.table_name().unwrap_or(META).to_string();
+                    self.names
+                        .filters
+                        .extend(TableRole::of(&condition.event, field).map(|role| (span.clone(), table, role)));
+                }
+                ("view", Test::Text(name)) if !name.starts_with("__") => self.speaks_of_fill(span.clone(), name),
+                ("view", Test::Text(stage)) => self.speaks_of(span.clone(), stage),
+                _ => {}
             }
         }
     }
@@ -93,36 +150,16 @@ impl Decoder<'_> {
             self.source.wrong(span.clone(), one_of("the name of a rule", rule, &rules));
         }
         match &happened.claim {
-            Claim::Event(condition) => {
-                if happened.at_least == 0 {
-                    self.check_bound(span.clone(), condition);
-                }
-                self.speaks_of_events(span, condition);
-            }
+            Claim::Event(condition) => self.speaks_of_events(span, condition),
             Claim::Lost(_, regions) | Claim::LeaderChanged(regions) => self.speaks_of_regions(span, regions),
             Claim::Effect(_) => {}
         }
     }
 
-    /// An upper bound holds in every run if its filter matches nothing. So the filter must name things that exist.
-    fn check_bound(&mut self, span: Range<usize>, condition: &Condition) {
-        if let Some(node) = condition.node.filter(|node| *node > self.cluster.nodes) {
-            self.source.wrong(span.clone(), format!("expected a node up to n{}, found n{node}", self.cluster.nodes));
-        }
-        for (field, test) in &condition.fields {
-            match (field.as_str(), test) {
-                ("view", Test::Text(name)) if !name.starts_with("__") => self.speaks_of_fill(span.clone(), name),
-                ("view" | "index" | "table" | "source", Test::Text(name)) => {
-                    self.names.awaited.push((span.clone(), name.clone()))
-                }
-                _ => {}
-            }
-        }
-    }
-
     /// When all is read: puts down what no step makes. Where none makes anything, or one cannot be read, nobody knows.
     pub(super) fn check_names(&mut self) {
-        let Names { made, mut spoken, filled, fills, awaited, workloads } = std::mem::take(&mut self.names);
+        let Names { made, mut spoken, filled, fills, awaited, roles, filters, workloads } =
+            std::mem::take(&mut self.names);
         let declared: Vec<&str> = self.taken.iter().filter_map(|name| name.strip_prefix("workload ")).collect();
         for (span, name) in workloads.into_iter().filter(|(_, name)| !declared.contains(&name.as_str())) {
             self.source.wrong(span, one_of("the name of a workload", &name, &declared));
@@ -131,6 +168,18 @@ impl Decoder<'_> {
         if made.is_empty() || self.has_wrong_sql || self.has_store {
             return;
         }
+
+        // An unknown table has its own message below. A hidden stage may have any role.
+        for (span, table, role) in filters.into_iter().filter(|(_, table, _)| table == META || made.contains_key(table))
+        {
+            let tables = Vec::from_iter(roles.get(&role).into_iter().flatten().map(String::as_str));
+            if !tables.contains(&table.as_str()) {
+                let known = if tables.is_empty() { "there is none".to_string() } else { tables.join(", ") };
+                let expected = format!("expected regions of {} ({known}), found {table}", role.noun());
+                self.source.wrong(span, format!("this filter can match nothing: {expected}"));
+            }
+        }
+
         let filled: Vec<&str> = filled.iter().map(String::as_str).collect();
         for (span, name) in fills.into_iter().filter(|(_, name)| !filled.contains(&name.as_str())) {
             self.source.wrong(span, one_of("a view or an index that a step creates", &name, &filled));

@@ -3,7 +3,7 @@
 use toml::Value;
 
 use super::{Decoder, Node};
-use crate::scenario::condition::{Condition, Test};
+use crate::scenario::condition::Condition;
 use crate::scenario::durable::Durable;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::verb_names;
@@ -118,11 +118,10 @@ impl Decoder<'_> {
                 plain @ (Value::Integer(_) | Value::Boolean(_)) => Ok(plain.to_string()),
                 other => Err(format!("expected text or a number, found {}", other.type_str())),
             };
-            match (test.and_then(|test| condition.require(field.name.get_ref(), &test)), condition.fields.last()) {
-                (Err(message), _) => self.source.wrong(field.span(), message),
-                (Ok(()), Some((_, Test::Region(regions)))) => self.speaks_of_regions(field.span(), regions),
-                (Ok(()), _) => {}
-            }
+            let mut part = Condition::of(event).ok()?;
+            self.source.take(field.span(), test.and_then(|test| part.require(field.name.get_ref(), &test)));
+            self.speaks_of_fields(field.span(), &part);
+            condition.fields.extend(part.fields);
         }
         Some(condition)
     }

@@ -1,0 +1,175 @@
+//! Sources and sinks as demands. Each must have moved a row and must still work, unless the scenario expects otherwise.
+//!
+//! A scenario expects a trouble if it names the trouble's event, or if a checked statement shows the trouble.
+
+use engine::Error;
+use engine::catalog::TableDef;
+use engine::frontend::Output;
+use engine::meta::view::ViewState;
+use engine::sql::{Statement, WaitFor};
+
+use super::{Hub, State};
+use crate::outcome::account::{Demand, Kind, Skip};
+use crate::plan::model::Plan;
+use crate::run::logbook::mentions;
+use crate::scenario::Trigger;
+use crate::scenario::condition::{Condition, Test};
+use crate::scenario::happened::Claim;
+use crate::statement::{Facts, parse_on_storage};
+
+/// The columns of `sys.sources` and `sys.sinks` that show a stop.
+const STATUS: [&str; 2] = ["state", "last_error"];
+
+/// Why a source or a sink has not done its work.
+struct Trouble<'a> {
+    skip: Skip,
+    /// The rest of a sentence that begins with its name.
+    what: String,
+    /// Itself, and the views whose errors hold it up.
+    tables: Vec<&'a TableDef>,
+    /// The events that report it. For [`Skip::Unmoved`], the events that it lacks.
+    events: &'static [&'static str],
+}
+
+impl Hub {
+    /// A statement has got the `answer` that the scenario expects.
+    pub(in crate::run) fn note_expected(&self, sql: &str, answer: Result<&Output, &Error>) {
+        let mut state = self.state();
+        let shown = Vec::from_iter(state.connectors().filter_map(|(kind, table)| {
+            let trouble = state.trouble(kind, table)?;
+            trouble.is_shown_by(kind, sql, answer).then_some((table.id, trouble.skip))
+        }));
+        state.shown_troubles.extend(shown);
+    }
+}
+
+impl State {
+    /// Lists and reports each source and sink. Of several with one name, the last one counts.
+    pub(in crate::run) fn settle_connectors(&mut self, plan: &Plan) {
+        let verdicts = Vec::from_iter(self.connectors().map(|(kind, table)| {
+            let unexpected = self.trouble(kind, table).filter(|trouble| {
+                !self.shown_troubles.contains(&(table.id, trouble.skip)) && !trouble.is_named_in(plan)
+            });
+            (Demand::new(kind, &table.name), unexpected.map(|trouble| (trouble.skip, trouble.text(kind))))
+        }));
+
+        for (demand, unexpected) in verdicts {
+            self.account.list(demand.clone(), plan.need_of_effects());
+            match unexpected {
+                Some((skip, text)) => self.account.void(&demand, skip, text),
+                None => self.account.report(&demand, Ok(())),
+            }
+        }
+    }
+
+    /// All sources and sinks, also the dropped ones.
+    fn connectors(&self) -> impl Iterator<Item = (Kind, &TableDef)> {
+        self.model.tables().filter_map(|table| {
+            let kind = table.schema.source().map(|_| Kind::Source).or(table.schema.sink().map(|_| Kind::Sink))?;
+            self.knows_history.then(|| (kind, self.meta.table_by_id(table.id).unwrap_or(table)))
+        })
+    }
+
+    fn trouble<'a>(&'a self, kind: Kind, table: &'a TableDef) -> Option<Trouble<'a>> {
+        let own =
+            |skip, what: &str, events| Some(Trouble { skip, what: what.to_string(), tables: vec![table], events });
+        if let Some(reason) = self.sources.stop_of(table) {
+            return own(Skip::Halted, &format!("has stopped: {reason}"), &["SourceStopped"]);
+        }
+        if self.checkers.sinks.is_stopped(table.id) {
+            return own(Skip::Halted, "has stopped: its topic was created again", &["SinkStopped", "ViewFailed"]);
+        }
+
+        // A scenario may drop it before its first row.
+        self.meta.table_by_id(table.id)?;
+        if kind == Kind::Source {
+            let mut regions = table.regions.iter().filter_map(|region| self.model.region(region.id));
+            let has_stored = regions.any(|region| region.sequence().0 > 0);
+            return if has_stored { None } else { own(Skip::Unmoved, "has stored no row", &["DeliveryStored"]) };
+        }
+
+        let broken = self.broken_views(table);
+        if let Some(cause) = broken.iter().rfind(|view| !view.is_hidden()).or(broken.last()) {
+            let what = format!("cannot send: {}", self.unready(&cause.name).unwrap_or_default());
+            let events: &[&str] =
+                if self.views.is_in_error(cause) { &["ViewErrors", "ViewFailed"] } else { &["ViewFailed"] };
+            return Some(Trouble { skip: Skip::Halted, what, tables: [vec![table], broken].concat(), events });
+        }
+        let has_sent = self.checkers.sinks.has_sent(table.id);
+        if has_sent { None } else { own(Skip::Unmoved, "has sent no message", &["SinkAcknowledged", "SinkSending"]) }
+    }
+
+    /// The views at or below `top` that have failed or have an error, each before its feeders.
+    fn broken_views(&self, top: &TableDef) -> Vec<&TableDef> {
+        // Feeders have lower ids.
+        let mut views = Vec::from_iter(self.meta.views());
+        views.sort_unstable_by_key(|(table, _)| table.id);
+
+        let mut needed = vec![top.id];
+        let mut broken = Vec::new();
+        for (table, view) in views.into_iter().rev() {
+            if needed.contains(&table.id) {
+                needed.extend(table.view.iter().flat_map(|def| &def.legs).map(|leg| leg.feeder));
+                if matches!(view.state, ViewState::Failed(_)) || self.views.is_in_error(table) {
+                    broken.push(table);
+                }
+            }
+        }
+        broken
+    }
+}
+
+impl Trouble<'_> {
+    fn text(&self, kind: Kind) -> String {
+        let name = &self.tables[0].name;
+        let claim = match (self.skip, kind) {
+            (Skip::Unmoved, Kind::Source) => {
+                format!("DeliveryStored with region = {name}/* and rows > 0 exactly 0 times")
+            }
+            (Skip::Unmoved, _) => format!("SinkAcknowledged with region = {name}/* exactly 0 times"),
+            _ => self.events[0].to_string(),
+        };
+        format!("{kind} {name} {}. If that is intended, add \"{claim}\" to `happened`", self.what)
+    }
+
+    fn concerns(&self, name: &str) -> bool {
+        self.tables.iter().any(|table| table.name == name)
+    }
+
+    /// Whether a claim, a wait or a rule expects it.
+    fn is_named_in(&self, plan: &Plan) -> bool {
+        let is_absence = self.skip == Skip::Unmoved;
+        let fits = |(field, test): &(String, Test)| match test {
+            Test::Region(regions) => regions.table_name().is_none_or(|name| self.concerns(name)),
+            // A bound on some of the events, such as those with many rows, does not expect that all are absent.
+            _ => !is_absence || field != "skipped" && test.is_any_amount(),
+        };
+        let is_about = |condition: &Condition| {
+            self.events.contains(&condition.event.as_str()) && condition.fields.iter().all(fits)
+        };
+
+        let mut claims = plan.expect.happened.iter().filter(|claim| (claim.at_most == Some(0)) == is_absence);
+        let is_claimed = claims.any(|claim| matches!(&claim.claim, Claim::Event(condition) if is_about(condition)));
+        let has_rule =
+            plan.rules.iter().any(|rule| matches!(&rule.on, Trigger::Event(condition) if is_about(condition)));
+        is_claimed || !is_absence && (has_rule || plan.awaited().into_iter().any(is_about))
+    }
+
+    /// Whether the statement has failed on one of its tables, or has read its status.
+    fn is_shown_by(&self, kind: Kind, sql: &str, answer: Result<&Output, &Error>) -> bool {
+        let Some(statement) = parse_on_storage(sql) else { return false };
+        let reads = Facts::of(&statement).reads;
+        match (answer, &statement) {
+            (Err(_), Statement::WaitFor { what: WaitFor::Source(name) | WaitFor::View(name), .. }) => {
+                self.concerns(name)
+            }
+            (Err(_), Statement::Query(_)) => self.tables[1..].iter().any(|view| reads.contains(&view.name)),
+            (Ok(Output::Rows { schema, batches }), _) if reads.contains(&format!("sys.{kind}s")) => {
+                let has_rows = batches.iter().any(|batch| batch.num_rows() > 0);
+                let shows = |column: &&str| mentions(sql, column) || has_rows && schema.index_of(column).is_ok();
+                STATUS.iter().any(shows) || has_rows && self.skip == Skip::Unmoved
+            }
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! A run does what its file says, or the sweep says in one line what was missing.
+
+use crate::account::{HOLDS, KAFKA, SINK, SOURCE, TABLE, VIEW, project, read};
+use crate::command::all;
+
+const RUN: &str = "run x --seeds 1..1";
+const READY: &str = "WAIT FOR MATERIALIZED VIEW v";
+const ALONE: &str = "cluster.nodes = 1";
+
+/// Runs one seed of a scenario with the table t and a `holds` query.
+fn run(sql: &[&str], lines: &[&str], code: i32) -> String {
+    project(&[&[TABLE], sql].concat(), &[lines, &[HOLDS]].concat()).sim(RUN, code)
+}
+
+#[track_caller]
+fn assert_lines(output: &str, words: &str, count: usize) {
+    assert_eq!(output.lines().filter(|line| line.contains(words)).count(), count, "{words}\n{output}");
+}
+
+#[test]
+fn a_check_lasts_until_the_steps_and_the_writers_end() {
+    let check = r#"{ kind = "check", ops = 1, query = "SELECT k FROM t WHERE k = 0" }"#;
+    let blip = "INSERT INTO t VALUES (0, 0); SELECT * FROM t; DELETE FROM t WHERE k = 0";
+    let steps = format!(r#"step = [{{ sleep = "1s" }}, {{ sql = "{blip}" }}]"#);
+    run(&[], &[ALONE, &steps, &format!("workload = [{check}]")], 10);
+    run(&[], &[ALONE, &format!(r#"workload = [{check}, {{ ops = 1, sleep = "1s", sql = "{blip}" }}]"#)], 10);
+}
+
+#[test]
+fn forbid_lasts_as_long() {
+    let steps = format!(r#"step = [{{ sleep = "1s" }}, {{ sql = "DROP MATERIALIZED VIEW v; {VIEW} {READY}" }}]"#);
+    let forbid = r#", forbid = ["unknown_table"]"#;
+    for (key, forbid, code) in
+        [("kind = 'check', query", forbid, 10), ("sql", forbid, 10), ("kind = 'check', query", "", 0)]
+    {
+        let workload = format!(r#"workload = [{{ ops = 1, {key} = "SELECT * FROM v WHERE c < 0"{forbid} }}]"#);
+        run(&[VIEW, READY], &[ALONE, &steps, &workload], code);
+    }
+}
+
+#[test]
+fn a_lasting_reader_is_cheap_and_does_not_hold_the_calm_up() {
+    let check = r#"workload = [{ kind = "check", ops = 1, query = "SELECT k FROM t WHERE k = 0" }]"#;
+    let steps = r#"step = [{ sleep = "60s" }, { crash = "n1" }, { sleep = "200s" }, { sleep = "1s" }]"#;
+    let (seeds, _) = project(&[TABLE], &[ALONE, check, steps]).json(RUN, 0);
+    assert!(seeds[0]["ops"].as_u64().unwrap() < 30, "{}", seeds[0]);
+}
+
+#[test]
+fn a_fault_that_is_cut_short_gets_a_line_unless_the_run_waits() {
+    let steps = r#"step = [
+        { isolate = "follower of t/0", for = "9s" }, { sql = "DELETE FROM t WHERE k = 1" },
+        { crash = "n1", restart_after = "8s" }, { crash_loop = "n2", times = 10 }, { sleep = "500ms" },
+    ]"#;
+    let storm = r#"storm = [{ kinds = ["reset"], from = "0s", until = "4s", every = "200ms" }]"#;
+    let output = run(&[], &[steps, storm], 0);
+    for figure in [" of 9s: ", " of 8s: ", " of 10 crashes: ", " of its 20 faults: "] {
+        assert_lines(&output, &format!("{figure}add `wait_for_faults = true`"), 1);
+    }
+
+    let crashes = r#"expect.happened = ["a process crashed exactly 11 times"]"#;
+    assert_lines(&run(&[], &["wait_for_faults = true", steps, storm, crashes], 0), "wait_for_faults", 0);
+}
+
+#[test]
+fn an_unreached_count_gets_a_line_and_a_written_restart_gets_none() {
+    let steps = r#"step = [
+        { crash = "n1", restart_after = "1m" }, { restart = "n1" },
+        { disk = { node = "n1", op = "fsync", effect = "slow", delay = "1ms", times = 900 } },
+        { sql = "DELETE FROM t WHERE k = 1" },
+    ]"#;
+    let output = run(&[], &[ALONE, steps], 0);
+    assert_lines(&output, "it was lifted after", 1);
+    assert_lines(&output, " of 900 hits: add work", 1);
+}
+
+#[test]
+fn a_stopped_source_passes_only_if_the_file_expects_that() {
+    let produce = r#"{ produce = { topic = "topic", messages = [{ value = '{"k": 1}' }, { value = '{"k": 1.5}' }] } }"#;
+    for (step, claims, code) in [
+        ("", "", 14),
+        (r#"{ check = "SELECT * FROM sys.sources WHERE lag < 0" }"#, "", 14),
+        (r#"{ sql = "DROP SOURCE s" }"#, "", 14),
+        (r#"{ sql = "WAIT FOR SOURCE s", error = "source_stopped" }"#, "", 0),
+        (r#"{ sql = "SELECT state FROM sys.sources", returns = [["stopped"]] }"#, "", 0),
+        ("", r#"expect.happened = ["SourceStopped"]"#, 0),
+    ] {
+        let output =
+            run(&[SOURCE], &[KAFKA, &format!(r#"step = [{produce}, {{ sleep = "2s" }}, {step}]"#), claims], code);
+        assert_eq!(output.contains("source s has stopped"), code == 14, "{output}");
+    }
+}
+
+#[test]
+fn a_file_can_expect_that_nothing_moves() {
+    let claims = r#"expect.happened = [
+        "DeliveryStored with region = s/* and rows > 0 exactly 0 times",
+        "SinkAcknowledged with region = feed/* exactly 0 times",
+    ]"#;
+    run(&[SOURCE, &SINK.replace(')', ", paused = true)")], &[KAFKA, claims], 0);
+}
+
+#[test]
+fn a_sink_behind_an_error_passes_only_if_the_file_expects_that() {
+    let sql = [
+        "CREATE MATERIALIZED VIEW v AS SELECT a.k, 1 / (b.n - 2) AS r FROM t a JOIN t b ON a.k = b.k",
+        "CREATE SINK feed FROM v WITH (broker = 'kafka', topic = 'topic', key = 'k'); WAIT FOR SINK feed",
+        "INSERT INTO t VALUES (0, 2)",
+    ];
+    assert_lines(&run(&sql, &[KAFKA], 14), "sink feed cannot send: view v has an error", 1);
+    run(&sql, &[KAFKA, r#"expect.happened = ["ViewErrors"]"#], 0);
+}
+
+#[test]
+fn a_fill_snapshot_tells_what_the_topic_still_has() {
+    for (step, words) in [
+        ("", "topic ends with"),
+        (r#"{ broker = { effect = "expire_all" } }"#, "topic lacks"),
+        (r#"{ produce = { topic = "topic", messages = [{ key = '{"k":1}', value = "{}" }] } }"#, "topic lacks"),
+    ] {
+        let lines = [KAFKA, &format!("step = [{step}]"), r#"expect = { fills = "bounds", may_idle = true }"#];
+        let project = project(&[TABLE, SINK, "WAIT FOR SINK feed"], &lines);
+        project.sim("replay x --seed 1 --out out", 0);
+        assert_lines(&read(&project, "out/x@1/fill.txt"), words, 1);
+    }
+}
+
+#[test]
+fn a_check_step_follows_set_and_its_failure_shows_the_cut() {
+    let sql = [TABLE, VIEW, READY, "SET view_reads = 'consistent'"];
+    let output = project(&sql, &[ALONE, r#"step = [{ check = "SELECT * FROM v" }]"#]).sim("replay x --seed 1", 10);
+    assert_lines(&output, "CutTaken", 1);
+}
+
+#[test]
+fn outlast_needs_a_fault_that_stays() {
+    for (fault, code) in [
+        (r#"slow_cpu = { node = "n1", per_row = "1ms" }"#, 14),
+        (r#"crash = "n1", restart_after = "10ms""#, 14),
+        (r#"disk = { node = "n1", op = "fsync", effect = "slow", delay = "1ms" }"#, 0),
+    ] {
+        let steps =
+            format!(r#"step = [{{ {fault} }}, {{ sql = "DELETE FROM t WHERE k = 1" }}, {{ ending = "outlast" }}]"#);
+        assert_eq!(run(&[], &[ALONE, &steps], code).contains("is left to outlast"), code == 14);
+    }
+}
+
+#[test]
+fn a_sweep_names_what_no_seed_has_done() {
+    let lines = [
+        "cluster.options.scrub_period_ms = 900000",
+        r#"step = [{ sleep = "3s" }, { sql = "SELECT k, random() FROM t" }]"#,
+        r#"storm = [{ kinds = ["crash", "rot", "lying_disk"], from = "0s", until = "1s", every = "1s" }]"#,
+        r#"on = [{ event = "CompactionStarted", do.crash = "it" }]"#,
+        "expect.may_idle = true",
+        "wait_for_faults = true",
+    ];
+    let output = run(&[], &lines, 0);
+    for words in ["storm 1/rot", "storm 1/lying_disk", "rule 1", "no scrub has run", "SELECT k, random() FROM t"] {
+        assert_lines(&output, words, 1);
+    }
+    assert_lines(&output, "storm 1/crash", 0);
+}
+
+#[test]
+fn a_harsh_environment_is_named_with_its_limit() {
+    for (key, value) in [("round_trip", "'600ms'"), ("fsync", "'340ms'"), ("loss_percent", "6")] {
+        let cluster = format!("cluster = {{ server_defaults = true, environment.{key} = {value} }}");
+        let project = project(&[TABLE], &[&cluster, r#"step = [{ ending = "settle" }]"#]);
+        for output in [project.sim("check", 0), project.sim(RUN, 14)] {
+            assert_lines(&output, &format!("`{key}` is {}, and its limit is", value.trim_matches('\'')), 1);
+            assert_lines(&output, "sick node", 0);
+        }
+    }
+}
+
+#[test]
+fn a_filter_that_can_match_nothing_is_refused() {
+    let bound = |filter: &str| format!("expect.happened = [\"{filter} at most 0 times\"]");
+    for (line, hint) in [
+        (bound("CutStep with step = drained"), "did you mean \"drain\""),
+        (bound("ProcedureStep with kind = drop_veiw"), "did you mean \"drop_view\""),
+        (bound("a fill was resumed in v/*"), "that a fill reads (t), found v"),
+        (bound("a view failed in t/0"), "a view (v), found t"),
+        (bound("SinkRetried with region = v/*"), "a sink (there is none)"),
+        (bound("ViewReady with region = meta"), "found meta"),
+        (bound("ViewReady with region = it"), "regions by name"),
+        (bound("FlushFinished with rows < 0"), "can match nothing"),
+        (bound("FlushFinished with rows > 5 and rows <= 5"), "can match nothing"),
+        (bound("CutStep with step = hold and step = drain"), "can match nothing"),
+        (bound("PeerLost with peer = 4"), "can match nothing"),
+        (r#"on = [{ event = "VersionSwapped", why = "flushed", do.crash = "it" }]"#.into(), "\"flush\""),
+        (r#"step = [{ wait = { event = "LegLive with view = w" } }]"#.into(), "that a step creates"),
+    ] {
+        let output = project(&[TABLE, VIEW], &[&line, HOLDS]).command("check").output().unwrap();
+        assert!(output.status.code() == Some(2) && all(&output).contains(hint), "{line}\n{}", all(&output));
+    }
+    let above = "CREATE MATERIALIZED VIEW w AS SELECT * FROM v";
+    project(&[TABLE, VIEW, above], &[&bound("a fill was resumed in v/*")]).sim("check", 0);
+}
+
+#[test]
+fn two_queries_on_one_line_have_different_signatures() {
+    for (line, signature) in [
+        (r#"expect.holds = ["SELECT 1", "SELECT 1 WHERE false"]"#, "safety: line 3 of x"),
+        (r#"expect.holds = ["SELECT 1 WHERE false", "SELECT 1"]"#, "safety: line 3 (query 2) of x"),
+        (r#"step = [{ sql = "SELECT 1", rows = 1 }, { check = "SELECT 2" }]"#, "safety: line 3 (query 2) of x"),
+    ] {
+        assert_eq!(project(&[TABLE], &[line, ALONE]).json(RUN, 10).1["new"][0], signature);
+    }
+}
