@@ -73,7 +73,7 @@ macro_rules! passes {
     ($($name:ident: $set:expr;)*) => {$(
         #[test]
         fn $name() {
-            seeds(1).run(|case| cell($set).faults(&[Fault::FailedSyncAndReboot]).run(case, 8));
+            seeds(4).run(|case| cell($set).faults(&[Fault::FailedSyncAndReboot]).run(case, 8));
         }
     )*};
 }
