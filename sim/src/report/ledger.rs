@@ -213,7 +213,11 @@ fn is_notable(kind: Kind, sum: &Entry) -> bool {
     let is_idle = sum.need == Need::Optional && sum.is_zero() && !sum.skipped.keys().all(|skip| skip.is_excuse());
     let is_written =
         matches!(kind, Kind::Rule | Kind::Fault | Kind::Source | Kind::Sink | Kind::Environment | Kind::Ending);
-    is_idle && is_written || sum.remark.is_some() || sum.skipped.keys().any(|skip| NOTABLE.contains(skip))
+    let lacks_answers = kind == Kind::Workload && sum.skipped.contains_key(&Skip::Refused);
+    is_idle && is_written
+        || lacks_answers
+        || sum.remark.is_some()
+        || sum.skipped.keys().any(|skip| NOTABLE.contains(skip))
 }
 
 fn line((key, totals): (&Key, &Totals)) -> String {

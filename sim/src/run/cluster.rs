@@ -377,6 +377,11 @@ impl Cluster {
         !self.machine(node).state().still.is_empty()
     }
 
+    /// As [`Cluster::is_paused`], for one cause.
+    pub(super) fn is_paused_by(&self, node: NodeId, why: Still) -> bool {
+        self.machine(node).state().still.contains(&why)
+    }
+
     /// Starts the process, unless it runs or its machine is a spare.
     pub fn boot(&self, node: NodeId) -> bool {
         let machine = self.machine(node);

@@ -136,12 +136,15 @@ fn a_check_step_follows_set_and_its_failure_shows_the_cut() {
 fn outlast_needs_a_fault_that_stays() {
     for (fault, code) in [
         (r#"slow_cpu = { node = "n1", per_row = "1ms" }"#, 14),
+        (r#"slow = "n1", percent = 90"#, 14),
         (r#"crash = "n1", restart_after = "10ms""#, 14),
         (r#"disk = { node = "n1", op = "fsync", effect = "slow", delay = "1ms" }"#, 0),
     ] {
         let steps =
             format!(r#"step = [{{ {fault} }}, {{ sql = "DELETE FROM t WHERE k = 1" }}, {{ ending = "outlast" }}]"#);
-        assert_eq!(run(&[], &[ALONE, &steps], code).contains("is left to outlast"), code == 14);
+        let output = run(&[], &[ALONE, &steps], code);
+        assert_eq!(output.contains("is left to outlast"), code == 14, "{output}");
+        assert_lines(&output, "it lifts", usize::from(fault.starts_with("slow")));
     }
 }
 
@@ -206,6 +209,6 @@ fn two_queries_on_one_line_have_different_signatures() {
         (r#"expect.holds = ["SELECT 1 WHERE false", "SELECT 1"]"#, "safety: line 3 (query 2) of x"),
         (r#"step = [{ sql = "SELECT 1", rows = 1 }, { check = "SELECT 2" }]"#, "safety: line 3 (query 2) of x"),
     ] {
-        assert_eq!(project(&[TABLE], &[line, ALONE]).json(RUN, 10).1["new"][0], signature);
+        assert_eq!(project(&[TABLE], &[line, ALONE]).json(RUN, 10).0[0]["signature"], signature);
     }
 }

@@ -18,6 +18,9 @@ use crate::run::inject::Outage;
 use crate::run::steps::Failed;
 use crate::scenario::Until;
 use crate::scenario::clients::STEPS;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::properties::{End, Part};
+use crate::scenario::fault::wear::SlowCpu;
 use crate::scenario::model::{Action, Step};
 use crate::statement::{Kind, facts};
 
@@ -31,7 +34,12 @@ impl Finale {
     }
 
     /// The ending `outlast`. It judges the cluster in any case, but counts only beside a fault.
-    pub(super) async fn outlast_own_faults(&self, plan: &Plan, writes: bool) -> Ran {
+    pub(super) async fn outlast_own_faults(&self, plan: &Plan, step: &Step, writes: bool) -> Ran {
+        if let Some((fault, demand)) = plan.all_faults().find(|fault| cannot_stay(fault)).zip(step.demand()) {
+            let remark = format!("it lifts \"{fault}\": wait for the work in a step before it");
+            self.hub.state().account.entry(&demand).remark = Some(remark);
+        }
+
         // The engine may have repaired the damage already.
         let has_fault = plan.damages_disks() || self.has_lasting_fault();
         let ran = self.outlast(writes).await?;
@@ -41,8 +49,7 @@ impl Finale {
     fn has_lasting_fault(&self) -> bool {
         let world = self.survey();
         let mut replicas = world.regions.values().flat_map(|group| group.replicas.values());
-        !world.is_sound()
-            || self.injector.has_lasting_fault()
+        self.injector.has_lasting_fault()
             || replicas.any(|replica| *replica != Replica::Intact)
             || world.nodes.values().any(|machine| machine.room == 0)
     }
@@ -200,4 +207,11 @@ impl Finale {
         }
         Ok(())
     }
+}
+
+/// Whether the fault has no written end, and `outlast` lifts it nevertheless.
+fn cannot_stay(fault: &Fault) -> bool {
+    let properties = fault.properties();
+    let is_slowness = matches!(fault, Fault::Slow { lasts: None, .. } | Fault::SlowCpu(SlowCpu { lasts: None, .. }));
+    is_slowness || properties.meets.part() == Part::Kafka && properties.awaits == Some(End::Calm)
 }

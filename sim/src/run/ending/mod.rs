@@ -90,7 +90,7 @@ impl Finale {
             self.begin(step, part);
             let ended = match self.why_nothing_is_owed() {
                 Some(skip) => Ok(Err(skip)),
-                None if part == Ending::Outlast => self.outlast_own_faults(plan, writes).await,
+                None if part == Ending::Outlast => self.outlast_own_faults(plan, step, writes).await,
                 None => self.faults_stay(writes).await,
             };
             self.end(step, part, ended)?;

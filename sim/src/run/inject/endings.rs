@@ -39,11 +39,15 @@ impl Injector {
         !is_exempt && !has_lied && is_repairable
     }
 
-    /// Whether a link, a disk or a clock has a fault that [`Injector::freeze`] keeps.
+    /// Whether a node, a link, a disk or a clock has a fault that [`Injector::freeze`] keeps.
     pub(in crate::run) fn has_lasting_fault(&self) -> bool {
-        let is_faulty =
-            |node: NodeId| !self.cluster.disk(node).armed().is_empty() || self.cluster.clock(node).ahead_ms() != 0;
-        let has_faulty_node = self.cluster.ids().into_iter().any(is_faulty);
+        let is_faulty = |node: NodeId| {
+            !self.cluster.is_up(node)
+                || self.cluster.is_paused_by(node, Still::Paused)
+                || !self.cluster.disk(node).armed().is_empty()
+                || self.cluster.clock(node).ahead_ms() != 0
+        };
+        let has_faulty_node = self.cluster.members().into_iter().any(is_faulty);
         let shared = self.shared();
         has_faulty_node
             || shared.obstacles.keys().any(|number| !shared.broker_obstacles.contains(number))
