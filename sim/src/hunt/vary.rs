@@ -236,7 +236,10 @@ fn is_optional(step: &Step) -> bool {
 fn can_be_cut(fault: &Fault) -> bool {
     let properties = fault.properties();
     let changes_topic = matches!(fault, Fault::Broker(fault) if fault.effect.changes_topic());
-    properties.role == Role::Disruption && properties.awaits.is_none() && !changes_topic
+    properties.role == Role::Disruption
+        && properties.awaits.is_none()
+        && !changes_topic
+        && !properties.refuses_statements
 }
 
 #[cfg(test)]

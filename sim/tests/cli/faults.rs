@@ -72,9 +72,9 @@ const CASES: &[Case] = {
         case("messages = { effect = 'lose', kinds = ['write'], percent = 100, times = 1 }", Last),
         case("disk = { node = 'n2', op = 'fsync', effect = 'slow', delay = '5ms' }", Last),
         case("hold = { activity = 'replication', for = '10ms', within = '3s' }", Steps("{ hold.activity = 'repair' }")),
-        case("clock = { node = 'every node', offset = '1s' }", Last),
+        Case { after: "{ sql = 'TRUNCATE TABLE t' },", ..case("clock = { node = 'every node', offset = '1s' }", Last) },
         Case { after: "{ restart = 'n2' },", ..case("option = { memtable_rows = 7 }", Last) },
-        case("corrupt = { node = 'n2', file = 'sst' }", Steps("{ corrupt = { node = 'n2', file = 'log' } }")),
+        case("corrupt = { node = 'n2', file = 'sst' }", Steps("{ corrupt = { node = 'n2', file = 'small' } }")),
         case("crowd = { node = 'n2', room = 0, for = '1s' }", Last),
         // The fault of another step on its line does not count for it.
         case("slow_cpu = { node = 'n2', per_row = '5ms' }",
@@ -164,7 +164,7 @@ fn check(case: &Case) {
         Idle::Steps(steps) => run(steps, ""),
         Idle::Never => return assert!(!injected.disrupts),
     };
-    assert!(idle.code == 14 && idle.output.contains("without effect"), "{}", idle.output);
+    assert!(idle.code == 14 && idle.output.contains("it had no effect"), "{}", idle.output);
 }
 
 #[test]

@@ -89,9 +89,14 @@ pub(super) fn wiping(dice: &Dice, nodes: u64) -> Option<u64> {
     (1..=STORMS).find(|number| fits && dice.has(&format!("storm {number}"), StormKind::Wipe))
 }
 
-/// A long scenario has no brokers. Its storms destroy data, so the peers may lack the lost end of a log.
+/// A long scenario has no brokers, and its statements must succeed. Its storms destroy data,
+/// so the peers may lack the lost end of a log.
 pub(super) fn storm_kinds() -> Vec<StormKind> {
-    StormKind::ALL.iter().copied().filter(|kind| !kind.needs_kafka() && *kind != StormKind::LoseLogEnd).collect()
+    StormKind::ALL
+        .iter()
+        .copied()
+        .filter(|kind| !kind.needs_kafka() && !kind.refuses_statements() && *kind != StormKind::LoseLogEnd)
+        .collect()
 }
 
 pub(super) fn add_storms(dice: &Dice, scenario: &mut Scenario) {

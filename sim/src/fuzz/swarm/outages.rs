@@ -126,6 +126,9 @@ impl Walk {
             "SELECT value % 10, string_agg(CAST(random() AS STRING), '') FROM generate_series(1, 1000) GROUP BY 1";
         let insert = Statement::new(format!("INSERT INTO {table} {rows}")).or(FORGOTTEN);
         self.repeat(12, insert.clone());
+        if self.dice.percent(40) {
+            self.crowd_a_fill(&table, &options);
+        }
         let room = self.dice.pick(&[0, 20_000, 60_000, 150_000]);
         self.inject(Fault::Crowd(Crowd { node: Target::EveryNode, room, lasts: None }));
         self.note("environment", "crowded disks");
@@ -144,6 +147,20 @@ impl Walk {
             _ => self.inject_outage(),
         }
         self.sleep(self.settings.most("node_dead_ms").min(60_000) + 10_000);
+    }
+
+    /// A rule crowds a disk for a while, in a fill that no other statement runs beside.
+    fn crowd_a_fill(&mut self, table: &str, options: &str) {
+        let (view, ms) = (self.name("v"), self.dice.spread(200, 8_000));
+        let node = self.dice.pick(&[Target::It, Target::EveryNode, build::leader(&view)]);
+        let fault = Fault::Crowd(Crowd { node, room: 0, lasts: build::millis(ms) });
+        self.scenario.add_rule(build::rule_in_fill(&view, self.dice.pick(&["first batch", "50%"]), false, fault));
+        self.note("rule", "crowd");
+
+        self.push(Statement::new(format!("CREATE MATERIALIZED VIEW {view} {options} AS SELECT k, s FROM {table}")));
+        self.push(Statement::new(format!("WAIT FOR MATERIALIZED VIEW {view} TIMEOUT '8m'")));
+        self.sleep(ms + 1_000);
+        self.push(Statement::new(format!("DROP MATERIALIZED VIEW {view}")));
     }
 
     fn repeat(&mut self, times: u32, statement: Statement) {

@@ -231,14 +231,17 @@ impl Walk {
     pub(super) fn add_drawn_fault(&mut self, seed: u64) {
         let dice = Dice::new(seed ^ (5 << 60));
         let has_kafka = self.scenario.cluster.kafka.is_some();
-        if !self.faults.are_injected() || self.faults.only_intrude || !dice.percent(if has_kafka { 50 } else { 20 }) {
+        if !self.faults.are_injected()
+            || self.faults.only_intrude
+            || !dice.percent(if has_kafka || self.faults.may_damage() { 50 } else { 12 })
+        {
             return;
         }
 
         let weight = |kind: StormKind| match kind {
             _ if !self.survives(kind) => 0,
             StormKind::Corrupt if self.faults.may_damage() => 6,
-            StormKind::Crowd | StormKind::SlowCpu => 1,
+            StormKind::SlowCpu => 1,
             _ => 2 * u64::from(kind.needs_kafka()),
         };
         let kind = dice.weighted(&Vec::from_iter(StormKind::ALL.iter().map(|kind| (*kind, weight(*kind)))));
@@ -278,11 +281,11 @@ impl Walk {
         FaultDraw { name: "generated", target, nodes, profile: Profile::Default, draws }.fault(kind)
     }
 
-    /// Whether a correct engine survives the kind beside the run's other faults.
+    /// Whether a correct engine passes the run with this kind beside its other faults.
     fn survives(&self, kind: StormKind) -> bool {
         let has_brokers = self.scenario.cluster.kafka.is_some() || !kind.needs_kafka();
         let is_second_loss = kind == StormKind::LoseLogEnd && self.faults.destroy_data();
-        u64::from(kind.least_nodes()) <= self.nodes && has_brokers && !is_second_loss
+        u64::from(kind.least_nodes()) <= self.nodes && has_brokers && !is_second_loss && !kind.refuses_statements()
     }
 
     fn note_kind(&mut self, family: &'static str, kind: StormKind) {

@@ -89,7 +89,7 @@ fn every_option_message_type_and_fault_is_generated() {
     wanted.extend(table_options.map(|name| format!("table option:{name}")));
     wanted.extend(["last_row", "last_non_null", "append", "no key"].map(|mode| format!("mode:{mode}")));
     wanted.extend(crate::scenario::fault::verb_names().iter().map(|verb| format!("fault:{verb}")));
-    wanted.extend(StormKind::WORDS.iter().map(|kind| format!("storm:{kind}")));
+    wanted.extend(StormKind::ALL.iter().filter(|kind| !kind.refuses_statements()).map(|kind| format!("storm:{kind}")));
     wanted.extend(MessageEffect::WORDS.iter().map(|effect| format!("message:every kind {effect}")));
     wanted.extend(BrokerEffect::WORDS.iter().map(|effect| format!("broker:{effect}")));
     wanted.extend(

@@ -30,11 +30,8 @@ pub(super) struct Account {
 }
 
 impl Injector {
-    /// Counts an injection on its account. The end of a fault has no account.
+    /// Counts an injection on its account.
     pub(super) fn open_account(&self, Injection { source, label, fault, .. }: &Injection) {
-        if fault.is_an_end() {
-            return;
-        }
         let mut shared = self.shared();
         let account = shared.accounts.entry(label.to_string()).or_default();
         account.injections += 1;
@@ -106,7 +103,10 @@ impl Injector {
     }
 
     fn has_met(&self, label: &str, account: &Account) -> bool {
-        account.did > 0 || account.gauges.iter().any(|read| read() > 0) || self.cluster.exposure().has_met(label)
+        account.meets == Meets::Nothing
+            || account.did > 0
+            || account.gauges.iter().any(|read| read() > 0)
+            || self.cluster.exposure().has_met(label)
     }
 
     /// The fault counts if its work comes to `spot` within `lasts`, and before the calm.

@@ -231,7 +231,8 @@ impl Fault {
                 Properties { destroys: Loss::Durable, ..hits("corrupt", Meets::FileRead, [&it.node]) }
                     .causing("flipped bit on", Uncertain)
             }
-            Fault::Crowd(it) => hits("crowd", Meets::DiskWrite, [&it.node]).causing("crowded disk of", Uncertain),
+            Fault::Crowd(it) => Properties { refuses_statements: true, ..hits("crowd", Meets::DiskWrite, [&it.node]) }
+                .causing("crowded disk of", Uncertain),
             Fault::SlowCpu(it) => hits("slow_cpu", Meets::Row, [&it.node]).causing("slow CPU of", Uncertain),
             Fault::Hold(hold) => hits("hold", Meets::Activity, &hold.node),
             Fault::Clock { node, .. } => hits("clock", Meets::ClockRead, [node]),

@@ -17,6 +17,8 @@ pub(crate) struct Properties<'a> {
     pub destroys: Loss,
     /// It makes intact data unreadable. The cluster then needs other replicas, but a further fault loses nothing.
     pub fails_reads: bool,
+    /// A correct engine may answer any statement that adds data with an error.
+    pub refuses_statements: bool,
     pub kills: Option<Kill>,
     pub outage: Outage<'a>,
     /// It may block statements until this end. None: it ends by itself, or blocks nothing.

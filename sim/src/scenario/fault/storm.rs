@@ -139,6 +139,10 @@ impl StormKind {
         Ok(())
     }
 
+    pub(crate) fn refuses_statements(self) -> bool {
+        self.sample().properties().refuses_statements
+    }
+
     pub(crate) fn needs_kafka(self) -> bool {
         self.sample().properties().meets.part() == Part::Kafka
     }
