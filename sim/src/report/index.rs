@@ -120,6 +120,7 @@ mod tests {
     use super::*;
     use crate::outcome::Outcome;
     use crate::outcome::report::SeedReport;
+    use crate::report::summary::Summary;
 
     fn run() -> RunFile {
         RunFile {

@@ -369,6 +369,7 @@ pub fn remove(file: &Path) -> Result<(), String> {
 mod tests {
     use super::*;
     use crate::outcome::report::ResultRows;
+    use crate::outcome::report::SeedReport;
 
     fn scenario(rest: &str) -> Scenario {
         let text = format!("# Goal.\ntitle = \"x\"\nseeds = [1]\n{rest}\n[expect]\nresult = [\"SELECT 1\"]\n");
