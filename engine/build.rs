@@ -6,9 +6,9 @@ use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    // Watching HEAD rebuilds the engine after each commit. The simulation's build cannot serve, so it does without.
+    // Watching HEAD rebuilds the engine after each commit. The default build is for daily work, so it does without.
     let origin = match std::env::var_os("CARGO_CFG_MADSIM") {
-        Some(_) => "simulation build".to_string(),
+        Some(_) => "default build".to_string(),
         None => format!("commit {}", commit().unwrap_or_else(|| "unknown".to_string())),
     };
     println!("cargo::rustc-env=SEEDBED_ORIGIN={origin}");

@@ -11,7 +11,7 @@ use engine::log::{Entry, Log};
 use engine::options::Options;
 use engine::types::{LogId, NodeId, ReplicaId};
 use futures::future::join_all;
-use tokio::runtime::Runtime;
+use seedbed_io::runtime::os::runtime::Runtime;
 
 /// Each group appends one entry of `BYTES` bytes and waits until it is durable, all groups at the same time.
 #[divan::bench(args = [1, 16, 64], consts = [128, 4096])]

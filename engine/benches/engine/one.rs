@@ -17,8 +17,8 @@ use engine::protocol::meta::{MetaAnswer, MetaRequest};
 use engine::protocol::{Request, Response};
 use engine::server::{Node, NodeConfig, Seams};
 use engine::types::{NodeId, RegionId};
+use seedbed_io::runtime::os::runtime::Runtime;
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
 
 /// Its number.
 pub const NODE: NodeId = NodeId(1);
@@ -151,7 +151,7 @@ impl One {
                     break;
                 }
                 assert!(status.state == "filling" && begun.elapsed() < WITHIN, "{status:?}");
-                tokio::time::sleep(Duration::from_millis(1)).await;
+                seedbed_io::runtime::sleep(Duration::from_millis(1)).await;
             }
         });
         begun.elapsed()
@@ -175,7 +175,7 @@ impl One {
                         break;
                     }
                     assert!(begun.elapsed() < WITHIN, "region {view} does not get to {newest}: {found:?}");
-                    tokio::time::sleep(Duration::from_millis(1)).await;
+                    seedbed_io::runtime::sleep(Duration::from_millis(1)).await;
                 }
             }
         });
@@ -199,7 +199,7 @@ async fn node(folder: &Path, config: NodeConfig, events: Events) -> Node {
     let seams = Seams { disk, net: Arc::new(OsNet), clock: Arc::new(OsClock), events };
     let (started, node) = tokio::sync::oneshot::channel();
     let members = Node::meta_members(&config);
-    tokio::spawn(Node::run(config, seams, |node| {
+    seedbed_io::runtime::spawn(Node::run(config, seams, |node| {
         let _ = started.send(node);
     }));
     let node: Node = node.await.unwrap();
@@ -210,7 +210,7 @@ async fn node(folder: &Path, config: NodeConfig, events: Events) -> Node {
             .await
             .is_err()
     {
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        seedbed_io::runtime::sleep(Duration::from_millis(10)).await;
     }
     node
 }

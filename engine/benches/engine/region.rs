@@ -16,8 +16,8 @@ use engine::region::{BlockCache, Buffer, Region, ReplicaSpec};
 use engine::types::{
     Column, ColumnId, ColumnType, Incarnation, LogId, RegionId, ReplicaId, Schema, TableId, encode_batch,
 };
+use seedbed_io::runtime::os::runtime::Runtime;
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
 
 use crate::one::{NODE, One};

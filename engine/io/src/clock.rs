@@ -1,5 +1,5 @@
 //! The wall clock. It may be wrong, jump and differ between nodes, so no invariant may depend on it. Timeouts and sleeps
-//! use tokio's timers.
+//! use the timers of [`crate::runtime`].
 
 use std::fmt;
 

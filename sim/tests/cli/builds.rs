@@ -17,7 +17,8 @@ fn crates(arguments: &[&str]) -> BTreeSet<String> {
 #[test]
 fn no_dev_dependency_adds_a_feature_to_a_dependency_of_a_program() {
     let real = ["--config", "target.'cfg(all())'.rustflags=['-Cdebuginfo=0']", "--package", "engine"];
-    for (program, tests) in [(&["--package", "sim"][..], &["--workspace"][..]), (&real, &real)] {
+    let (sim, server, all) = (["--package", "sim"], ["--package", "engine"], ["--workspace"]);
+    for (program, tests) in [(&sim[..], &all[..]), (&server, &all), (&real, &real)] {
         let alone = crates(&[program, &["--edges", "normal,build"]].concat());
         assert!(alone.iter().any(|one| one.starts_with("datafusion v")), "{alone:?}");
         let with_tests = crates(tests);

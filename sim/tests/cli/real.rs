@@ -1,4 +1,4 @@
-//! `sim run --real`. The ignored tests need the server that `cargo real-test` builds.
+//! `sim run --real`. The ignored tests need the server that `cargo test --workspace` builds.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ const CRASH: &str = "resume_after_leader_crash";
 
 fn project(scenarios: &[&str]) -> Project {
     let project = Project::with_resumes(scenarios);
-    let server = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/real/debug/seedbed");
+    let server = Path::new(env!("CARGO_BIN_EXE_sim")).with_file_name("seedbed");
     std::os::unix::fs::symlink(server, project.path("server")).unwrap();
     project
 }

@@ -117,7 +117,7 @@ fn plateau(one: &One, source: &mut Source, feeder: RegionId, views: &[RegionId],
         let mut writing = Vec::new();
         for share in writes.chunks(writes.len().div_ceil(WRITERS)) {
             let (node, share) = (one.node.clone(), share.to_vec());
-            writing.push(tokio::spawn(async move {
+            writing.push(seedbed_io::runtime::spawn(async move {
                 for write in share {
                     send(&node, feeder, write).await;
                 }
@@ -136,11 +136,11 @@ fn at_rate(one: &One, source: &mut Source, rows: f64) -> Vec<(Sequence, Instant)
     let feeder = one.table("fed").regions[0].id;
     one.wait(async {
         let mut writing = Vec::new();
-        let begun = tokio::time::Instant::now();
+        let begun = seedbed_io::runtime::Instant::now();
         for (number, write) in writes.into_iter().enumerate() {
-            tokio::time::sleep_until(begun + apart * number as u32).await;
+            seedbed_io::runtime::sleep_until(begun + apart * number as u32).await;
             let node = one.node.clone();
-            writing.push(tokio::spawn(async move { send(&node, feeder, write).await }));
+            writing.push(seedbed_io::runtime::spawn(async move { send(&node, feeder, write).await }));
         }
         try_join_all(writing).await.unwrap()
     })
@@ -152,7 +152,7 @@ async fn send(node: &engine::server::Node, region: RegionId, write: WriteRequest
         let request = Request::Write { region, write: write.clone() };
         match node.handle(NodeId(0), request, Duration::from_secs(30)).await {
             Ok(Response::Write(written)) => return (written.sequence, Instant::now()),
-            Err(Error::Busy { .. }) => tokio::time::sleep(Duration::from_millis(10)).await,
+            Err(Error::Busy { .. }) => seedbed_io::runtime::sleep(Duration::from_millis(10)).await,
             other => panic!("another answer than to the request: {other:?}"),
         }
     }

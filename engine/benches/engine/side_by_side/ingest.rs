@@ -37,7 +37,7 @@ pub fn run() {
                 let mut writing = Vec::new();
                 for share in batches.chunks(BATCHES / writers) {
                     let (session, share) = (one.session.clone(), share.to_vec());
-                    writing.push(tokio::spawn(async move {
+                    writing.push(seedbed_io::runtime::spawn(async move {
                         for batch in share {
                             session.insert("t", batch).await.unwrap();
                         }

@@ -61,7 +61,7 @@ pub fn measure() {
     one.wait(async {
         let write = |writer: usize| {
             let session = one.session.clone();
-            tokio::spawn(async move {
+            seedbed_io::runtime::spawn(async move {
                 for batch in (writer..batches).step_by(WRITERS) {
                     session.insert("t", rows(batch)).await.unwrap();
                 }

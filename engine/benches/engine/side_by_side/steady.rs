@@ -78,7 +78,7 @@ fn write(one: &One, table: &'static str, rows: &RecordBatch) -> Duration {
             let mine = starts.iter().skip(writer).step_by(WRITERS);
             let mine = mine.map(|start| rows.slice(*start, BATCH.min(rows.num_rows() - start)));
             let (session, mine) = (one.session.clone(), mine.collect::<Vec<_>>());
-            writing.push(tokio::spawn(async move {
+            writing.push(seedbed_io::runtime::spawn(async move {
                 for batch in mine {
                     session.insert(table, batch).await.unwrap();
                 }

@@ -87,6 +87,13 @@ impl Local {
         self.server = Some(self.command(PROGRAM).args(arguments).stdout(out).stderr(err).spawn().unwrap());
     }
 
+    /// The server has logged nothing, except that the default build notes its hash seeds.
+    fn assert_quiet_server(&self) {
+        let log = self.read("server.err");
+        assert!(log.lines().all(|line| line.starts_with("seedbed: this build has fixed hash seeds")), "{log}");
+        assert_eq!(!log.is_empty(), cfg!(madsim), "{log}");
+    }
+
     /// SIGTERM. Returns the exit code.
     fn stop(&mut self) -> Option<i32> {
         let mut server = self.server.take().unwrap();

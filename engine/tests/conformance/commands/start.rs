@@ -21,7 +21,7 @@ fn one_command_creates_a_store_and_reopens_it() {
     drop(squatter);
     assert_eq!(local.csv("SELECT * FROM t"), "k\n7\n");
     assert_eq!(local.stop(), Some(0));
-    assert_eq!(local.read("server.err"), "");
+    local.assert_quiet_server();
 
     // A lost store is not replaced by an empty one.
     fs::remove_dir_all(local.path("seedbed-data/data1")).unwrap();
