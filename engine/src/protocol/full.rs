@@ -69,6 +69,58 @@ pub enum FullRequest {
     Sink { region: RegionId, control: Option<SinkControl> },
 }
 
+/// Declares the kinds from one list, so that a request cannot lack a kind, and a kind cannot lack a name.
+macro_rules! later_kinds {
+    ($($kind:ident $(| $also:ident)* = $name:literal,)*) => {
+        /// The kind of a request that is no [`Request`]. The simulator's faults can aim at it.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        #[non_exhaustive]
+        pub enum LaterKind {
+            $(#[doc = concat!("[`FullRequest::", stringify!($kind), "`]")] $kind,)*
+        }
+
+        impl LaterKind {
+            /// Every kind.
+            pub const ALL: &[LaterKind] = &[$(LaterKind::$kind,)*];
+
+            /// Its name in scenarios, messages and logs. No [`Kind`] has that name.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(LaterKind::$kind => $name,)*
+                }
+            }
+        }
+
+        impl FullRequest {
+            /// Its own kind. None for a released request, whose kind is its class.
+            pub fn later_kind(&self) -> Option<LaterKind> {
+                match self {
+                    FullRequest::Base(_) => None,
+                    $(FullRequest::$kind { .. } $(| FullRequest::$also { .. })* => Some(LaterKind::$kind),)*
+                }
+            }
+        }
+    };
+}
+
+later_kinds! {
+    Verify = "verify",
+    LastEntry = "last_entry",
+    Recover | RecoverMeta = "recover",
+    Inventory = "inventory",
+    PurgeFirstEntry = "purge_first_entry",
+    Gate = "gate",
+    LocalTables = "local_tables",
+    StatusOf = "status_of",
+    Retract = "retract",
+    ClusterHealth = "cluster_health",
+    LogEntry = "log_entry",
+    Cut = "cut",
+    Probe = "probe",
+    Release = "release",
+    Sink = "sink",
+}
+
 /// The successor of [`Response`], whose variants are frozen.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -113,7 +165,7 @@ pub struct Gate {
 }
 
 impl FullRequest {
-    /// Its class in a frame's header. The class selects the lane, and the simulator's faults aim at it.
+    /// Its class in a frame's header. The class selects the lane. A later request shares the class of a released one.
     pub fn kind(&self) -> Kind {
         match self {
             FullRequest::Base(request) => request.kind(),
@@ -138,22 +190,7 @@ impl FullRequest {
     pub fn name(&self) -> &'static str {
         match self {
             FullRequest::Base(Request::Beat { .. }) => "beat",
-            FullRequest::Base(request) => request.kind().name(),
-            FullRequest::Verify { .. } => "verify",
-            FullRequest::LastEntry(_) => "last_entry",
-            FullRequest::Recover(_) | FullRequest::RecoverMeta { .. } => "recover",
-            FullRequest::Inventory => "inventory",
-            FullRequest::PurgeFirstEntry(_) => "purge_first_entry",
-            FullRequest::Gate { .. } => "gate",
-            FullRequest::LocalTables => "local_tables",
-            FullRequest::StatusOf(_) => "status_of",
-            FullRequest::Retract { .. } => "retract",
-            FullRequest::ClusterHealth => "cluster_health",
-            FullRequest::LogEntry { .. } => "log_entry",
-            FullRequest::Cut { .. } => "cut",
-            FullRequest::Probe(_) => "probe",
-            FullRequest::Release { .. } => "release",
-            FullRequest::Sink { .. } => "sink",
+            request => request.later_kind().map_or(request.kind().name(), LaterKind::name),
         }
     }
 

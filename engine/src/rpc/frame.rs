@@ -32,7 +32,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use super::Lane;
 use crate::error::{Error, Invalid, Result};
 use crate::format::STORE_FORMAT;
-use crate::protocol::full::{FullRequest, FullResponse};
+use crate::protocol::full::{FullRequest, FullResponse, LaterKind};
 use crate::protocol::{Kind, Request, Response};
 use crate::types::NodeId;
 
@@ -89,6 +89,14 @@ pub fn peek_request(frame: &[u8]) -> Option<Request> {
 /// As [`peek_request`], for any request.
 pub fn peek_full_request(frame: &[u8]) -> Option<FullRequest> {
     decode_request(frame.get(HEADER_BYTES..)?).ok()
+}
+
+/// The kind of the later request in this whole frame. A released request is not decoded.
+pub fn peek_later_kind(frame: &[u8]) -> Option<LaterKind> {
+    if frame.get(HEADER_BYTES) != Some(&LATER_REQUEST) {
+        return None;
+    }
+    peek_full_request(frame)?.later_kind()
 }
 
 /// The first byte of a request that is no [`Request`]. That enum is frozen with fewer variants.

@@ -41,7 +41,7 @@ use crate::types::NodeId;
 
 pub use client::Peers;
 pub(crate) use departure::{client_left, watch_client};
-pub use frame::{HEADER_BYTES, Peek, peek, peek_full_request, peek_request, peek_response};
+pub use frame::{HEADER_BYTES, Peek, peek, peek_full_request, peek_later_kind, peek_request, peek_response};
 pub(crate) use pace::Pace;
 pub use server::{serve, serve_guarded};
 pub use vitals::Sickness;
