@@ -192,10 +192,24 @@ impl Frontend {
         Ok(ready_view(&self.routes().views(deadline).await?, name)?.is_some())
     }
 
+    /// Whether `name` is a view although `views` lacks it. A REFILL lists no view until it has created the new regions.
+    pub(super) async fn is_unlisted_view(&self, name: &str, views: &[ViewStatus], deadline: Deadline) -> Result<bool> {
+        if views.iter().any(|status| status.view.name == name) {
+            return Ok(false);
+        }
+        match self.routes().meta(MetaRequest::Table { name: name.to_string() }, deadline).await.result {
+            Err(Error::Invalid { code: Invalid::ViewNotReady, .. }) => Ok(true),
+            answer => Ok(matches!(answer?, MetaAnswer::Table(Some(table)) if table.view.is_some())),
+        }
+    }
+
     /// As [`Frontend::is_view_ready`], but also fails while a ready view waits for its data to be corrected.
     /// It is false until a successor has taken over, and fails if that was dropped.
     pub(super) async fn is_view_readable(&self, name: &str, deadline: Deadline) -> Result<bool> {
         let views = self.routes().views(deadline).await?;
+        if self.is_unlisted_view(name, &views, deadline).await? {
+            return Ok(false);
+        }
         let successor = views.iter().filter(|status| status.view.name == name).nth(1);
         if let Some(successor) = successor {
             return self.check_successor(successor, deadline).await.map(|()| false);

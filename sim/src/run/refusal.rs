@@ -56,6 +56,8 @@ impl Before {
             // The harness sends this one by itself too.
             (_, Statement::CheckView { .. }) => false,
             (Invalid::UnknownTable, _) => knows_tables && tables_of(&statement).iter().any(is_missing),
+            // A view that is refilled is not published at first.
+            (Invalid::ViewNotReady, _) if knows_tables && tables_of(&statement).iter().any(is_missing) => true,
             (Invalid::ViewNotReady | Invalid::ViewFailed, _) => tables_of(&statement).iter().any(is_unready),
             (Invalid::DuplicateTable, Statement::CreateTable(table)) => self.tables.contains(&table.name),
             (Invalid::DuplicateTable, Statement::CreateView(view)) => self.tables.contains(&view.name),
