@@ -77,7 +77,7 @@ jobs:
           path: ~/.cargo/bin/sim
           key: ${{ steps.cache.outputs.cache-primary-key }}
       - name: Run the scenarios
-        run: sim run --seeds 20 --pinned --deny unchecked --deny unreviewed --allow vacuous --format github --junit target/report.xml
+        run: sim run --seeds 20 --pinned --cells --deny unchecked --deny unreviewed --allow vacuous --format github --junit target/report.xml
       - uses: actions/cache/restore@v6
         id: corpus
         with:

@@ -51,6 +51,9 @@ pub(super) struct Run {
     /// Run the pinned seeds in addition to --seeds.
     #[arg(long, requires = "seeds")]
     pub(super) pinned: bool,
+    /// Run every cell of a matrix in addition to --seeds. A matrix of n cells gets the seeds 1..n.
+    #[arg(long, requires = "seeds")]
+    cells: bool,
     /// Start no seed after this time. Without --seeds, run fresh seeds until then.
     #[arg(long = "for", value_name = "TIME")]
     pub(super) time: Option<Period>,
@@ -59,7 +62,7 @@ pub(super) struct Run {
     shard: Option<Shard>,
     /// Repeat the failures of a sweep, given by its directory or number [default: the last sweep].
     #[arg(long, value_name = "RUN")]
-    #[arg(conflicts_with_all = ["scenarios", "seeds", "pinned", "shard", "update_snapshots", "profile"])]
+    #[arg(conflicts_with_all = ["scenarios", "seeds", "pinned", "cells", "shard", "update_snapshots", "profile"])]
     failed: Option<Option<String>>,
     /// Start no seed after the first failure.
     #[arg(long, conflicts_with = "update_snapshots")]
@@ -288,6 +291,7 @@ impl Run {
         if run.interrupted {
             summary.base.gaps.push(format!("the rest of {}: it was interrupted", run.command));
         }
+        summary.base.gaps.extend(files.errors.iter().cloned());
         let written = write_junit(junit, &summary, &run);
         self.work.end(&summary, &run, &directory, started.elapsed())?;
         written?;
@@ -323,20 +327,26 @@ impl Run {
         let all = |seeds: Seeds| vec![seeds; scenarios.len()];
         let with_pinned = |fresh: RangeInclusive<u64>| -> Vec<Seeds> {
             // An update runs every cell of a matrix: each has its own fill snapshot, and all must agree on the result.
-            let cells = |one: &Scenario| (1..=one.cells.len() as u64).filter(|_| self.update_snapshots);
-            let pinned = |one: &Scenario| one.seeds.iter().copied().chain(cells(one)).collect::<Vec<_>>();
-            scenarios.iter().map(|one| Seeds::with_pinned(&pinned(one), fresh.clone())).collect()
+            let added = |one: &Scenario| {
+                let mut seeds = if self.pinned || self.seeds.is_none() { one.seeds.clone() } else { Vec::new() };
+                if self.cells || self.update_snapshots {
+                    seeds.extend(1..=one.cells.len() as u64);
+                }
+                seeds
+            };
+            scenarios.iter().map(|one| Seeds::with_pinned(&added(one), fresh.clone())).collect()
         };
         let many = match &self.seeds {
             Some(Wanted::Range(from, to)) => to - from > MANY,
             Some(Wanted::Fresh(count)) => *count > MANY,
             Some(Wanted::Git) | None => false,
         };
-        if self.pinned && many {
-            return Err(Failure::usage(format!("--pinned goes with at most {MANY} other seeds")));
+        if (self.pinned || self.cells) && many {
+            let flag = if self.pinned { "--pinned" } else { "--cells" };
+            return Err(Failure::usage(format!("{flag} goes with at most {MANY} other seeds")));
         }
         let of_range = |from: u64, to: u64| Choice {
-            seeds: if self.pinned { with_pinned(from..=to) } else { all(Seeds::Range(from..=to)) },
+            seeds: if self.pinned || self.cells { with_pinned(from..=to) } else { all(Seeds::Range(from..=to)) },
             option: ("--seeds", format!("{from}..{to}")),
             pinned: self.pinned,
             endless: false,
@@ -378,6 +388,7 @@ impl Run {
         words.extend(self.scenarios.iter().cloned());
         words.extend([choice.option.0.to_string(), choice.option.1.clone()]);
         words.extend(choice.pinned.then(|| "--pinned".to_string()));
+        words.extend(self.cells.then(|| "--cells".to_string()));
         words.extend(self.time.iter().flat_map(|time| ["--for".to_string(), time.to_string()]));
         words.extend(
             self.shard.iter().flat_map(|shard| ["--shard".to_string(), format!("{}/{}", shard.part, shard.of)]),

@@ -13,6 +13,7 @@ use super::summary::Summary;
 use super::text::{columns, story_text};
 use super::timeline;
 pub use crate::compat::report::write_seed;
+use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::plan::model::Plan;
@@ -62,6 +63,8 @@ struct FullSumFile {
     /// The same runs with the known failures apart, if the project lists any.
     #[serde(skip_serializing_if = "Option::is_none")]
     split: Option<FullSummary>,
+    /// What decided the exit code. It also depends on the sweep's flags.
+    outcome: Outcome,
 }
 
 /// What a kept seed was: `repro.json`.
@@ -217,7 +220,7 @@ impl RunDirectory {
 
     pub(crate) fn write_summary(&self, summary: &FullSummary, wall_ms: u64) -> Result<(), String> {
         let base = SumFile { v: 1, wall_ms, summary: summary.all() };
-        write_json(&self.path.join(SUM), &FullSumFile { base, split: Some(summary.clone()) })
+        write_json(&self.path.join(SUM), &FullSumFile { base, split: Some(summary.clone()), outcome: summary.worst() })
     }
 
     /// Where a seed's files go, if any are kept.
@@ -265,6 +268,15 @@ pub(crate) fn read_summary(directory: &Path) -> Result<(FullSummary, u64), Strin
     }
     let Flat { wall_ms, summary, split } = read_sum_as(directory)?;
     Ok((split.unwrap_or_else(|| summary.into()), wall_ms))
+}
+
+/// The outcome of the sweep in `directory`. None if the sweep was killed, or if an earlier release ran it.
+pub(crate) fn read_outcome(directory: &Path) -> Option<Outcome> {
+    #[derive(Deserialize)]
+    struct Verdict {
+        outcome: Outcome,
+    }
+    read_sum_as(directory).ok().map(|verdict: Verdict| verdict.outcome)
 }
 
 fn read_sum_as<T: serde::de::DeserializeOwned>(directory: &Path) -> Result<T, String> {

@@ -164,6 +164,12 @@ impl Ledger {
         self.0.iter().map(line).collect()
     }
 
+    /// A line for each demand that a scenario's file makes.
+    pub fn written_lines(&self) -> Vec<String> {
+        let is_written = |key: &Key| key.scenario.is_some() && !matches!(key.demand.kind, Kind::Oracle | Kind::Cell);
+        self.0.iter().filter(|(key, _)| is_written(key)).map(line).collect()
+    }
+
     /// A line for each demand of one scenario, or of the search.
     pub fn lines_of(&self, scenario: Option<&str>) -> Vec<String> {
         self.0.iter().filter(|(key, _)| key.scenario.as_deref() == scenario).map(line).collect()

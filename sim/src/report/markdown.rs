@@ -1,4 +1,5 @@
 //! The page that GitHub shows of a step: what failed as a table, and the screens folded below it.
+//! The page of a passing sweep is short, and has only what the scenarios demand.
 
 use std::fmt::Write;
 
@@ -7,6 +8,7 @@ use super::full::FullSummary;
 use super::summary::Summary;
 use super::text::{counted, outcomes};
 pub use crate::compat::report::page;
+use crate::outcome::Outcome;
 
 /// Screens on the page.
 const SCREENS: usize = 10;
@@ -15,13 +17,22 @@ const FINDINGS: usize = 50;
 /// No screen is added beyond this: GitHub takes a mebibyte, and refuses what is longer as a whole.
 const ROOM: usize = 512 << 10;
 
+/// Lines of each of the three lists of a passing sweep. The page then has at most 40.
+const LIST_LINES: usize = 9;
+
 /// The page of a sweep that took `wall_ms`.
 pub(crate) fn summary_page(full: &FullSummary, run: &RunFile, wall_ms: u64) -> String {
     let (summary, all) = (&full.base, full.all());
     let headline = full.headline().map(|headline| headline + ". ").unwrap_or_default();
-    let mut page = format!("### {headline}{}: {}\n\n", counted(all.seeds, "seed"), told(&all));
+    let worst = full.worst();
+    let is_evident = worst == Outcome::Pass || all.outcomes.contains_key(&worst);
+    let verdict = if is_evident { String::new() } else { format!(". The sweep failed: {worst}") };
+    let mut page = format!("### {headline}{}: {}{verdict}\n\n", counted(all.seeds, "seed"), told(&all));
     let (command, build) = (code(&run.command), code(&run.build));
     let _ = writeln!(page, "To repeat: {command}, build {build}, Seedbed at {}\n", plain(&full.seedbed));
+    if worst == Outcome::Pass {
+        return page + &passed(full, wall_ms);
+    }
 
     let failures = summary.worst_first();
     if !failures.is_empty() {
@@ -66,6 +77,36 @@ pub(crate) fn summary_page(full: &FullSummary, run: &RunFile, wall_ms: u64) -> S
     page + &folded("counts", &lines.join("\n")) + "\n"
 }
 
+/// The body of the page of a passing sweep.
+fn passed(full: &FullSummary, wall_ms: u64) -> String {
+    let mut body = String::new();
+    let mut warnings = full.stale_entries();
+    warnings.extend([full.findings(), full.known_findings()].concat().into_iter().map(|finding| finding.message));
+    warnings.extend(full.notes());
+    for warning in shortened(warnings) {
+        let _ = writeln!(body, "- **warning:** {}", plain(warning.trim_start()));
+    }
+
+    let all = full.all();
+    let counts = [all.brief_lines(wall_ms), all.by_scenario()].concat();
+    for (title, lines) in [("checks", full.ledger.written_lines()), ("counts", counts)] {
+        if !lines.is_empty() {
+            let _ = write!(body, "\n{}", folded(title, &shortened(lines).join("\n")));
+        }
+    }
+    body + "\n"
+}
+
+/// At most [`LIST_LINES`] lines. The last one counts those that are left out.
+fn shortened(lines: Vec<String>) -> Vec<String> {
+    let mut lines: Vec<String> = lines.iter().map(|line| line.replace(['\n', '\r'], " ")).collect();
+    if lines.len() > LIST_LINES {
+        let rest = lines.split_off(LIST_LINES - 1);
+        lines.push(format!("  {} more are in index.html", rest.len()));
+    }
+    lines
+}
+
 fn told(summary: &Summary) -> String {
     let missing = if summary.gaps.is_empty() { "" } else { ", and parts are missing" };
     match summary.seeds {
@@ -104,7 +145,6 @@ fn html(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outcome::Outcome;
     use crate::report::summary::tests::done;
 
     fn run() -> RunFile {

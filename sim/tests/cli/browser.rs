@@ -161,6 +161,18 @@ fn a_sweep_links_the_timeline_of_its_failure() {
     assert!(dom.contains("class=\"outcome\">safety<"));
 }
 
+#[test]
+#[ignore = "needs a browser"]
+fn a_sweep_that_fails_without_a_failed_seed_is_not_green_and_shows_its_scenarios_first() {
+    let project = Project::new();
+    project.write("scenarios/x.toml", super::ci::MATRIX);
+    project.sim("run x --seeds 1..1 --deny unchecked --out out", 14);
+    let dom = opened(&project.path("out/index.html"));
+    assert!(dom.contains("class=\"badge failed\"") && !dom.contains("class=\"badge pass\""), "{dom}");
+    let (shown, folded) = dom.split_once("<details id=\"engine\">").unwrap();
+    assert!(shown.contains("<h2>Scenarios") && folded.contains("<h2>Marks"), "{dom}");
+}
+
 /// The first lane with a curve: its title, the curve, its turns, and whether the canvas has the curve's colour.
 const FILL: &str = r##"(() => {
   const track = tracks.find(track => track.curves.length), [curve] = track.curves, plot = $("plot");

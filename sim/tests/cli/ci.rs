@@ -93,6 +93,39 @@ fn a_run_and_a_merge_write_what_ci_systems_show() {
     assert_eq!(output.status.code(), Some(2), "{}", all(&output));
 }
 
+/// A scenario with three cells, each of which has four demands.
+pub(super) const MATRIX: &str = r#"# Three cells.
+sql = "CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES ($id)"
+cluster.nodes = 1
+matrix = { id = [1, 2, 3] }
+expect.holds = [
+    "SELECT * FROM t WHERE id = 4",
+    "SELECT * FROM t WHERE id = 5",
+    "SELECT * FROM t WHERE id = 6",
+    "SELECT * FROM t WHERE id = 7",
+]
+"#;
+
+#[test]
+fn a_sweep_that_lacks_cells_is_red_until_it_runs_them_and_then_has_a_short_summary() {
+    let project = Project::new();
+    project.write("scenarios/x.toml", MATRIX);
+    let summary = |flags: &str, code: i32| {
+        let page = project.path(&format!("{code}.md"));
+        let mut sweep = project.command(&format!("run x --seeds 1..1 --deny unchecked --format github {flags}"));
+        let output = sweep.env("GITHUB_STEP_SUMMARY", &page).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{}", all(&output));
+        fs::read_to_string(page).unwrap()
+    };
+    assert_eq!(summary("", 14).lines().next(), Some("### 1 seed: 1 pass. The sweep failed: vacuous"));
+    project.sim("run --failed", 2);
+
+    let page = summary("--cells", 0);
+    assert_eq!(page.lines().next(), Some("### 3 seeds: 3 pass"));
+    assert!(page.lines().count() <= 40 && page.contains(" more are in index.html"), "{page}");
+    project.sim("run --failed", 0);
+}
+
 #[test]
 fn a_full_disk_ends_a_sweep_that_says_what_it_found() {
     let project = Project::new();

@@ -5,6 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::cli::show;
+use crate::outcome::Outcome;
+use crate::report::directory::{read_outcome, read_run};
 use crate::sweep::failed::{self, Failed, Origin};
 use crate::sweep::project::Project;
 use crate::text::near;
@@ -26,6 +28,15 @@ impl Again {
             None => failed::last_sweep(project).ok_or("no sweep has run here yet; name the directory of one")?,
         };
         let all = failed::read(&sweep)?;
+        if all.is_empty()
+            && let Some(outcome) = read_outcome(&sweep).filter(|outcome| *outcome != Outcome::Pass)
+        {
+            let command = read_run(&sweep).map(|run| format!(": {}", run.command)).unwrap_or_default();
+            let sweep = near(&sweep);
+            return Err(format!(
+                "{sweep} failed as a whole ({outcome}), and has no seed to repeat; run it again{command}"
+            ));
+        }
         let failures: Vec<_> = all.iter().filter_map(|one| Some((one.clone(), one.origin(project)?))).collect();
 
         let out = out.and_then(|out| fs::canonicalize(out).ok());

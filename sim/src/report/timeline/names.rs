@@ -37,6 +37,7 @@ pub(super) fn group_title(group: &str) -> String {
         "clients" => "Clients".to_string(),
         "regions" => "Leaders".to_string(),
         "views" => "Fills".to_string(),
+        "sinks" => "Messages of sinks".to_string(),
         node => format!("Node {node}"),
     }
 }

@@ -40,7 +40,7 @@ const groups = run.groups.map(({ name, title, tracks }) => {
   return group;
 });
 // Fills stand right below the faults that hit them.
-const place = group => ({ run: 0, views: 1, regions: 2, clients: 3 })[group.name] ?? 4;
+const place = group => ({ run: 0, views: 1, sinks: 2, regions: 3, clients: 4 })[group.name] ?? 5;
 groups.sort((a, b) => place(a) - place(b));
 const tracks = groups.flatMap(group => group.tracks), curves = tracks.flatMap(track => track.curves);
 

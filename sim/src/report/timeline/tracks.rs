@@ -7,6 +7,7 @@ use super::names::{Names, disk_fault};
 use super::recorded::{Census, Recorded, each};
 use super::{Bar, Group, Kind, Mark, SLICES, Timeline, Tone, Track};
 use crate::run::cluster::is_client;
+use crate::text::counted;
 
 /// So many events of a kind are shown one by one: the last ones, for a run ends where it fails.
 const FEW: u64 = 1_000;
@@ -15,6 +16,7 @@ const FEW: u64 = 1_000;
 const PAIRS: &[(&str, &[&str])] = &[
     ("Started", &["Finished", "Failed"]),
     ("Sent", &["Acknowledged"]),
+    ("Sending", &["Acknowledged"]),
     ("Proposed", &["Answered"]),
     ("Stalled", &["Resumed", "Rejected"]),
     ("Dropping", &["Dropped"]),
@@ -29,6 +31,10 @@ const ELECTION: &str = "BecameLeader";
 /// A batch of a fill begins.
 const BATCH: &str = "BatchSent";
 
+/// A sink begins to send a page of messages. The names of all its events have the same first word.
+const PAGE: &str = "SinkSending";
+const SINK: &str = "Sink";
+
 /// Fields that tell whether a beginning and an end are of the same thing.
 const IDS: &[&str] = &["region", "replica", "view", "leg", "destination", "index"];
 
@@ -39,6 +45,7 @@ enum Owner {
     Clients,
     Regions,
     Views,
+    Sinks,
     Node(u64),
 }
 
@@ -106,6 +113,11 @@ impl<'a> Drawing<'a> {
             ELECTION => self.leads(event),
             "RoundStarted" | "LegLive" | "LegFailed" => self.fills(event, kind),
             "FillResumed" => self.resumes(event),
+            // A sink has one page in flight, and a new epoch fences the pages of earlier ones.
+            PAGE | "SinkResumed" | "SinkStopped" => {
+                let place = self.place(event);
+                self.close(event.at, |one| one.place == place);
+            }
             _ => {}
         }
         let place = self.place(event);
@@ -149,6 +161,11 @@ impl<'a> Drawing<'a> {
         if is_client(engine::types::NodeId(event.node)) {
             return (Owner::Clients, event.field("client").or(family).unwrap_or("frontend").to_string());
         }
+        if let Some(region) = region()
+            && event.kind.starts_with(SINK)
+        {
+            return (Owner::Sinks, region.to_string());
+        }
         // What a machine is in, down or cut off, stands beside the faults that do it.
         match region().or(family) {
             None if event.kind.ends_with(BEGINS) || event.kind.ends_with(ENDS) => {
@@ -178,6 +195,11 @@ impl<'a> Drawing<'a> {
                     }
                 }
             }
+            // It is bad until it is acknowledged.
+            false if event.kind == PAGE => {
+                let keys = event.field("keys").and_then(|keys| keys.parse().ok());
+                (counted(keys.unwrap_or_default(), "message"), Tone::Bad)
+            }
             false => (stem.to_lowercase(), Tone::Plain),
         };
         let bar = Bar { from: event.at, to: event.at, layer: 0, kind, tone, label, text };
@@ -202,7 +224,11 @@ impl<'a> Drawing<'a> {
                 bar.to = event.at;
                 let is_bad =
                     ["Failed", "Rejected"].iter().any(|end| event.kind.ends_with(end)) || text.contains(" error ");
-                bar.tone = if is_bad { Tone::Bad } else { bar.tone };
+                if is_bad {
+                    bar.tone = Tone::Bad;
+                } else if place.0 == Owner::Sinks {
+                    bar.tone = Tone::Plain;
+                }
                 // What was said already is not said again.
                 let news = text.split(' ').filter(|word| !bar.text.split(' ').any(|known| known == *word));
                 let news = news.collect::<Vec<_>>().join(" ");
@@ -363,6 +389,7 @@ impl<'a> Drawing<'a> {
                 Owner::Clients => "clients".to_string(),
                 Owner::Regions => "regions".to_string(),
                 Owner::Views => "views".to_string(),
+                Owner::Sinks => "sinks".to_string(),
                 Owner::Node(node) => format!("n{node}"),
             };
             if groups.last().is_none_or(|last| last.name != group) {
@@ -498,6 +525,20 @@ mod tests {
         let bars = track.bars.iter().map(|bar| format!("{}-{} {}", bar.from / 1000, bar.to / 1000, bar.label));
         let marks = track.marks.iter().map(|mark| format!("{} {}", mark.at / 1000, timeline.kinds[mark.kind].name));
         bars.chain(marks).collect()
+    }
+
+    #[test]
+    fn a_sink_has_a_lane_in_which_a_page_without_an_answer_is_bad() {
+        let timeline = drawn(&[
+            (10, 1, "SinkSending", "region=t7/0 keys=16"),
+            (20, 1, "SinkAcknowledged", "region=t7/0 keys=16"),
+            (30, 1, "SinkSending", "region=t7/0 keys=1"),
+            (50, 2, "SinkResumed", "region=t7/0 producer=1 epoch=2 sequence=9"),
+            (90, 0, "step", ""),
+        ]);
+        assert_eq!(track(&timeline, "sinks", "delays/0"), ["10-20 16 messages", "30-50 1 message", "50 SinkResumed"]);
+        let bars = &timeline.groups[1].tracks[0].bars;
+        assert_eq!((bars[0].tone, bars[1].tone), (Tone::Plain, Tone::Bad));
     }
 
     #[test]
