@@ -3,7 +3,7 @@
 //!
 //! `cargo sim review` or `cargo insta review` shows what changed.
 //!
-//! The ignored tests repeat runs, and `.ci/run` includes them. They show that the files record the product and not the scheduler:
+//! The ignored tests repeat runs, and `REPEATS_SHARD=3/8` selects a part of them. They show that the files record the product and not the scheduler:
 //! every story and fill again under another schedule, one scenario with 20 seeds and three sets of options against its snapshots,
 //! and one of which every answer to every client is the same under nineteen unusual sets of options (a test each).
 #![allow(clippy::disallowed_types, reason = "these tests use the released API")]
@@ -23,6 +23,7 @@ use sim::scenario::Scenario;
 use sim::sweep::judge::judge_alone;
 use sim::sweep::process::Workers;
 use sim::sweep::project::Project;
+use sim::sweep::seeds::Shard;
 use sim::sweep::written::Written;
 use tempfile::TempDir;
 
@@ -33,14 +34,23 @@ fn main() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = Project::find(here).and_then(|project| {
         let scenarios = Written::all(&project)?;
-        Ok((project, scenarios))
+        sharded(tests(&project, scenarios))
     });
     let tests = match read {
-        Ok((project, scenarios)) => tests(&project, scenarios),
+        Ok(tests) => tests,
         // A scenario that cannot be read is a test that fails, with its line and column.
         Err(message) => vec![Trial::test("scenarios_can_be_read", move || Err(message.into()))],
     };
     libtest_mimic::run(&arguments, tests).exit();
+}
+
+/// Leaves out the repeated runs of other shards.
+fn sharded(tests: Vec<Trial>) -> Result<Vec<Trial>, String> {
+    let Ok(shard) = std::env::var("REPEATS_SHARD") else { return Ok(tests) };
+    let shard: Shard = shard.parse().map_err(|err| format!("REPEATS_SHARD: {err}"))?;
+    let (repeats, mut kept): (Vec<Trial>, Vec<Trial>) = tests.into_iter().partition(Trial::has_ignored_flag);
+    kept.extend(repeats.into_iter().skip(shard.part as usize - 1).step_by(shard.of as usize));
+    Ok(kept)
 }
 
 fn tests(project: &Project, scenarios: Vec<Written>) -> Vec<Trial> {

@@ -24,7 +24,7 @@ env:
   CARGO_TERM_COLOR: always
 
 jobs:
-  # Includes clippy, the real build, and the browser tests, which prefer the google-chrome of these machines.
+  # Includes clippy, real servers, and the browser tests, which prefer the google-chrome of these machines.
   check:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
@@ -33,7 +33,7 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: check
-          build: .ci/clippy
+          build: cargo build --workspace --all-targets --locked
       - run: .ci/run
       - uses: actions/upload-artifact@v7
         if: failure()
@@ -115,7 +115,32 @@ jobs:
           rust: "1.94.0"
           build: cargo check --workspace --all-targets --locked
 
-  # The real server against DuckDB, with other seeds every night. The log has the statements of a failed seed.
+  # The optimized server links without madsim and has random hash seeds. `check` tests only the server of the default build.
+  server:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
+        with:
+          cache: real
+          build: cargo real --version
+      - run: RUSTFLAGS=-Cdebuginfo=0 cargo real-test --release --target-dir target/real --locked
+
+  # All snapshots under other schedules and options. `check` runs an eighth of these.
+  repeats:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
+        with:
+          cache: dev
+      - run: cargo test --workspace --locked --test scenarios -- --ignored
+
+  # The optimized server against DuckDB, with other seeds every night. The log has the statements of a failed seed.
   duckdb:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
@@ -125,9 +150,9 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: real
-          build: cargo real-test --locked --no-run
+          build: cargo real --version
       - run: python3 -m venv target/venv && target/venv/bin/pip install --requirement engine/tests/clients/requirements.txt
-      - run: target/venv/bin/python -B engine/tests/clients/differential.py target/real/debug/seedbed --first $((GITHUB_RUN_NUMBER * 300)) --seeds 300
+      - run: target/venv/bin/python -B engine/tests/clients/differential.py target/real/release/seedbed --first $((GITHUB_RUN_NUMBER * 300)) --seeds 300
 
   # Sources and sinks against Apache Kafka, Debezium and PostgreSQL. `check` runs only a part of these tests.
   kafka:
@@ -139,10 +164,10 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: real
-          build: cargo real-test --locked --no-run
+          build: cargo real --version
       - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends default-jre-headless maven postgresql
       - run: python3 -m venv target/venv && target/venv/bin/pip install --requirement engine/tests/clients/requirements.txt
-      - run: target/venv/bin/python -B engine/tests/clients/kafka.py target/real/debug/seedbed --all
+      - run: target/venv/bin/python -B engine/tests/clients/kafka.py target/real/release/seedbed --all
 
   # Known vulnerabilities, licences and sources of all dependencies: .deny.toml.
   dependencies:

@@ -25,7 +25,7 @@ runs:
         echo "CARGO_INCREMENTAL=0" >> "$GITHUB_ENV"
         {
           echo 'paths<<END'
-          printf '%s\n' '~/.cargo/registry/'{index,cache} target/{debug,sweep,real/debug}/{.fingerprint,build,deps}
+          printf '%s\n' '~/.cargo/registry/'{index,cache} target/{debug,sweep,real/release}/{.fingerprint,build,deps}
           echo END
         } >> "$GITHUB_OUTPUT"
     # Not a Rust cache action: those drop path dependencies such as sim/foldhash, and Arrow and DataFusion depend on it.
