@@ -93,7 +93,7 @@ impl Types {
     }
 }
 
-fn is_pub(visibility: &Visibility) -> bool {
+pub(crate) fn is_pub(visibility: &Visibility) -> bool {
     matches!(visibility, Visibility::Public(_))
 }
 
@@ -101,7 +101,7 @@ fn may_grow(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| attribute.path().is_ident("non_exhaustive"))
 }
 
-fn is_for_tests(attributes: &[Attribute]) -> bool {
+pub(crate) fn is_for_tests(attributes: &[Attribute]) -> bool {
     attributes
         .iter()
         .any(|one| one.path().is_ident("cfg") && one.parse_args::<syn::Ident>().is_ok_and(|cfg| cfg == "test"))

@@ -1,6 +1,7 @@
 //! Runs the contract tests of `Disk`, `Net` and the RPC layer on the simulated disk and network, and checks import directions.
 #![allow(clippy::disallowed_types, reason = "these tests use the released API")]
 
+mod api;
 #[cfg(target_os = "linux")]
 mod compiler;
 mod directions;
