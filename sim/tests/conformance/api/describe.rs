@@ -150,6 +150,8 @@ impl Scope<'_> {
     fn function(&self, name: &str, signature: &Signature) -> String {
         let Signature { constness, asyncness, unsafety, generics, inputs, output, .. } = signature;
         let inputs = inputs.iter().map(|input| match input {
+            FnArg::Receiver(syn::Receiver { reference: Some(_), mutability, .. }) => quote!(&#mutability self),
+            FnArg::Receiver(syn::Receiver { colon_token: None, .. }) => quote!(self),
             FnArg::Receiver(syn::Receiver { ty, .. }) => quote!(self: #ty),
             FnArg::Typed(input) => input.ty.to_token_stream(),
         });
