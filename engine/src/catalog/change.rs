@@ -80,6 +80,14 @@ pub enum ClusterChange {
         /// What the regions have reported.
         findings: Box<Findings>,
     },
+    /// As `Reconcile`, unless the findings are outdated. Meta's leader checks that, and logs a `Reconcile`.
+    #[non_exhaustive]
+    ReconcileIf {
+        /// What the regions have reported.
+        findings: Box<Findings>,
+        /// The regions of the findings, as the catalog had them before the survey.
+        placed: Vec<super::RegionDef>,
+    },
 }
 
 impl ClusterChange {

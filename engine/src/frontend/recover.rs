@@ -1,6 +1,7 @@
 //! `ADMIN RECOVER`: gives each region that has lost its majority to its best surviving replica.
 //!
-//! 1. Each node reports its replicas ([`survey`]), because meta may be one of those regions.
+//! 1. Each node reports its replicas ([`survey`]), because meta may be one of those regions. Where several replicas
+//!    survive, they verify their files first.
 //! 2. Meta logs the findings, and makes the catalog agree with them (`meta::state::reconcile`).
 //! 3. Each survivor becomes its region's only voter. With that entry it detaches its views, or fails as a view.
 //! 4. The statement returns when no view can be read that may have lost rows.
@@ -11,6 +12,9 @@ mod preview;
 mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use seedbed_io::runtime::Instant;
 
 use self::survey::Survey;
 use super::deadline::Deadline;
@@ -25,6 +29,9 @@ use crate::protocol::{ProcedureRef, Request, Response};
 use crate::task::join_all;
 use crate::types::{NodeId, ProcedureId, RegionId};
 
+/// The longest wait for a replica that is being opened. It is also at most a quarter of the statement's timeout.
+const OPENING_MAX: Duration = Duration::from_secs(30);
+
 /// The clauses of the statement.
 pub(super) struct Recovery<'a> {
     pub without: &'a BTreeSet<NodeId>,
@@ -37,22 +44,17 @@ impl Session {
         let Recovery { without, accepts_loss, starts_empty } = recovery;
         let routes = self.frontend().routes();
         let nodes = living_nodes(routes, without, deadline).await?;
-        let mut survey = take_survey(routes, &nodes, without, deadline).await?;
-        let Some(meta) = survey.best(RegionId::META).map(|best| best.status.clone()) else {
-            return Err(Error::invalid(Invalid::OutOfRange, "no replica of meta survives: restore a backup"));
-        };
-
-        // A table in the catalog must be older than the survey, or its regions would seem lost.
-        let tables = match survey.has_majority(RegionId::META) {
-            true => routes.tables(deadline).await?,
-            false => local_tables(routes, &meta, deadline).await?,
-        };
-        survey = take_survey(routes, &nodes, without, deadline).await?;
+        let opened_by = Instant::now() + (deadline.left() / 4).min(OPENING_MAX);
+        let settle = || Box::pin(settled_survey(routes, &nodes, without, opened_by, deadline));
+        let (mut survey, mut tables) = settle().await?;
+        if accepts_loss && open_closed(routes, &survey, &tables, deadline).await? {
+            (survey, tables) = settle().await?;
+        }
+        if examine_rivals(routes, &survey, &tables, deadline).await {
+            (survey, tables) = settle().await?;
+        }
         if !accepts_loss {
             return preview::rows(&survey, &survey.findings(&tables, starts_empty), &tables);
-        }
-        if open_closed(routes, &survey, &tables, deadline).await? {
-            survey = take_survey(routes, &nodes, without, deadline).await?;
         }
 
         let findings = survey.findings(&tables, starts_empty);
@@ -74,7 +76,10 @@ impl Session {
         if findings.is_of_meta() {
             recover_meta(routes, survey, &findings, tables, deadline).await?;
         } else if !findings.regions.is_empty() {
-            self.change_cluster(&ClusterChange::Reconcile { findings: Box::new(findings.clone()) }, deadline).await?;
+            let defs = tables.iter().flat_map(|table| &table.regions);
+            let placed = defs.filter(|def| findings.regions.contains_key(&def.id)).cloned().collect();
+            let change = ClusterChange::ReconcileIf { findings: Box::new(findings.clone()), placed };
+            self.change_cluster(&change, deadline).await?;
         }
         let recovered = recover_regions(routes, survey, &findings, deadline).await;
         recovered.and(fail_views(routes, deadline).await)
@@ -113,6 +118,52 @@ async fn living_nodes(routes: &Routes, without: &BTreeSet<NodeId>, deadline: Dea
         }
     }
     Ok(living)
+}
+
+/// Surveys the nodes until two surveys in a row agree. Returns the second, and the catalog from between them.
+///
+/// The nodes answer at different times, so one survey can miss a replica that moves. A region without a majority
+/// cannot change. A replica that is being opened has until `opened_by`.
+async fn settled_survey(
+    routes: &Routes,
+    nodes: &[NodeId],
+    without: &BTreeSet<NodeId>,
+    opened_by: Instant,
+    deadline: Deadline,
+) -> Result<(Survey, Vec<TableDef>)> {
+    let mut backoff = routes.backoff();
+    let mut earlier = take_survey(routes, nodes, without, deadline).await?;
+    loop {
+        let Some(meta) = earlier.best(RegionId::META) else {
+            return Err(Error::invalid(Invalid::OutOfRange, "no replica of meta survives: restore a backup"));
+        };
+        // A table in the catalog must be older than the survey, or its regions would seem lost.
+        let tables = match earlier.has_majority(RegionId::META) {
+            true => routes.tables(deadline).await?,
+            false => local_tables(routes, &meta.status, deadline).await?,
+        };
+        let later = take_survey(routes, nodes, without, deadline).await?;
+
+        let agree = earlier.losses(&tables) == later.losses(&tables) && later.best(RegionId::META).is_some();
+        if agree && (Instant::now() >= opened_by || !later.awaits_opening(&tables)) {
+            return Ok((later, tables));
+        }
+        if !deadline.pause(&mut backoff).await {
+            return Err(Error::Busy { what: "the replicas keep changing, so nothing was recovered".into() });
+        }
+        earlier = later;
+    }
+}
+
+/// Makes the candidates for a survivor read their files, so that the next survey shows their damage. Returns whether
+/// there are any. One that does not finish stays a candidate: meta keeps the others until it is verified.
+async fn examine_rivals(routes: &Routes, survey: &Survey, tables: &[TableDef], deadline: Deadline) -> bool {
+    let soon = Deadline::after(deadline.left() / 3);
+    let mut asked = Vec::new();
+    for ReplicaStatus { region, replica, node, .. } in survey.rivals(tables) {
+        asked.push(routes.replica(*region, *node, FullRequest::Examine(*replica), soon));
+    }
+    !join_all(asked).await.is_empty()
 }
 
 async fn take_survey(
@@ -174,7 +225,8 @@ async fn recover_meta(
     }
 
     let meta = &survey.best(RegionId::META).expect("the findings have its survivor").status;
-    let request = FullRequest::RecoverMeta { replica: meta.replica, findings: Box::new(findings.clone()) };
+    let (surveyed, findings) = (survey.last_entry(RegionId::META), Some(Box::new(findings.clone())));
+    let request = FullRequest::Force { replica: meta.replica, surveyed, findings };
     routes.replica(RegionId::META, meta.node, request, deadline).await
 }
 
@@ -193,7 +245,9 @@ async fn recover_regions(routes: &Routes, survey: &Survey, findings: &Findings, 
                 Fate::Lost | Fate::Intact => None,
             };
             if let Some((replica, node)) = voter {
-                asked.push(routes.replica(def.id, *node, FullRequest::Recover(*replica), deadline));
+                let force =
+                    FullRequest::Force { replica: *replica, surveyed: survey.last_entry(def.id), findings: None };
+                asked.push(routes.replica(def.id, *node, force, deadline));
             }
         }
     }

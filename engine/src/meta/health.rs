@@ -6,8 +6,7 @@
 //! # Invariants
 //!
 //! * A healthy cluster logs nothing. An outage logs its start, its end, and each tenth of `node_dead_ms`.
-//! * The leader counts time only while a majority answers it, because otherwise it may be cut off itself. Silent nodes
-//!   without replicas are left out of that majority, since they may be gone for good.
+//! * The leader counts time only while a majority of meta's nodes answers it, because otherwise it may be cut off itself.
 //! * No wall clock decides anything.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,10 +15,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::fitness::{Fitness, Flaw, RollCall};
 use super::state::MetaState;
+use crate::catalog::RegionDef;
 use crate::options::Options;
 use crate::protocol::cluster::{NodeCondition, Trouble};
-use crate::protocol::region::ReplicaStatus;
 use crate::rpc::Sickness;
 use crate::rpc::vitals::{DiskState, Pulse, Report};
 use crate::types::{NodeId, Purpose, RegionId, ReplicaId, Room, Timestamp};
@@ -54,7 +54,7 @@ pub(super) struct ClusterHealth {
     pub timeouts: Timeouts,
     nodes: BTreeMap<NodeId, NodeHealth>,
     has_majority: bool,
-    survey: Arc<Survey>,
+    pub fitness: Arc<Fitness>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -66,15 +66,6 @@ struct NodeHealth {
     /// Its beats show that it would not answer one.
     is_stuck: bool,
     report: Report,
-}
-
-/// What the nodes have said of their replicas.
-#[derive(Debug, Default)]
-struct Survey {
-    /// The replicas that are closed or damaged, or whose node did not answer.
-    unfit: BTreeSet<ReplicaId>,
-    /// The size of each region's largest replica.
-    bytes: BTreeMap<RegionId, u64>,
 }
 
 impl Timeouts {
@@ -131,21 +122,14 @@ impl ClusterHealth {
         }
     }
 
-    /// Records the `statuses` that the nodes have given, when asked for the replicas `expected`.
-    pub fn record_survey<'a>(
-        &mut self,
-        expected: BTreeSet<ReplicaId>,
-        statuses: impl IntoIterator<Item = &'a ReplicaStatus>,
-    ) {
-        let mut survey = Survey { unfit: expected, bytes: BTreeMap::new() };
-        for status in statuses {
-            if status.damaged.is_none() {
-                survey.unfit.remove(&status.replica);
-            }
-            let bytes = survey.bytes.entry(status.region).or_default();
-            *bytes = (status.sst_bytes + status.memtable_bytes).max(*bytes);
-        }
-        self.survey = Arc::new(survey);
+    /// Records a survey of the `regions`, `elapsed` after the last one.
+    pub fn record_survey(&mut self, regions: &[RegionDef], mut roll: RollCall, elapsed: Duration) {
+        let is_silent = |health: &NodeHealth| match health.trouble {
+            Some(Trouble::SickDisk) => false,
+            trouble => health.has_missed || health.is_stuck && trouble == Some(Trouble::Silent),
+        };
+        roll.silent.extend(self.nodes.iter().filter(|(_, health)| is_silent(health)).map(|(node, _)| *node));
+        self.fitness = Arc::new(self.fitness.after(regions, &roll, elapsed, self.timeouts));
     }
 
     /// A change that the log lacks. `now` is the leader's wall clock.
@@ -181,12 +165,13 @@ impl ClusterHealth {
         NodeCondition { node, trouble, since, free_bytes }
     }
 
-    /// Whether all nodes are usable: in this view, in the log, and in the latest `beats`.
+    /// Whether no replica has failed, and all nodes are usable: in this view, in the log, and in the latest `beats`.
     pub fn is_calm(&self, state: &MetaState, beats: &Sickness) -> bool {
         let is_member = |node: &NodeId| state.nodes().is_some_and(|nodes| nodes.contains(node));
         beats.pulses.iter().all(|(node, pulse)| trouble(pulse, false).is_none() || !is_member(node))
             && self.nodes.values().all(|health| health.trouble.is_none() && !health.has_missed)
             && state.node_records().all(|(_, record)| record.trouble.is_none())
+            && self.fitness.failed().is_empty()
     }
 
     /// Whether a majority answers the leader.
@@ -265,27 +250,31 @@ impl ClusterHealth {
         let answers = |peer: &NodeId| self.nodes.get(peer).is_some_and(|peer| peer.trouble != Some(Trouble::Silent));
         let mut links = self.report(node).into_iter().flat_map(|own| &own.links);
         let is_cut_off = links.any(|(peer, link)| link.is_silent && answers(peer));
-        self.is_usable(node) && !self.is_refusing(node) && !self.is_slow(node, voters) && !is_cut_off
+        // A node that has handed over reads nothing, and its disk seems well.
+        let read_ms = |node: NodeId| self.report(node).map_or(0, |report| report.disk.read_ms);
+        let reads_slower = voters.iter().any(|peer| self.is_usable(*peer) && 2 * read_ms(*peer) < read_ms(node));
+        self.is_usable(node) && !self.is_refusing(node) && !self.is_slow(node, voters) && !is_cut_off && !reads_slower
     }
 
     /// Whether the last survey has found the replica open and undamaged.
     pub fn is_fit(&self, replica: ReplicaId) -> bool {
-        !self.survey.unfit.contains(&replica)
+        matches!(self.fitness.flaw(replica), None | Some(Flaw::Behind))
     }
 
     /// The size of one replica of the region, by the last survey.
     pub fn bytes(&self, region: RegionId) -> u64 {
-        self.survey.bytes.get(&region).copied().unwrap_or(0)
+        self.fitness.bytes(region)
     }
 
     fn report(&self, node: NodeId) -> Option<&Report> {
         self.nodes.get(&node).map(|health| &health.report)
     }
 
+    /// Whether most of the nodes with a replica of meta count.
     fn is_majority(&self, state: &MetaState, counts: impl Fn(&NodeHealth) -> bool) -> bool {
-        let (counted, others): (Vec<_>, Vec<_>) = self.nodes.iter().partition(|(_, health)| counts(health));
-        let has_replicas = |node: NodeId| state.regions().any(|def| def.replica_on(node).is_some());
-        counted.len() > others.iter().filter(|(node, _)| has_replicas(**node)).count()
+        let Some(meta) = state.regions().find(|def| def.id == RegionId::META) else { return false };
+        2 * meta.replicas.values().filter(|node| self.nodes.get(node).is_some_and(&counts)).count()
+            > meta.replicas.len()
     }
 }
 

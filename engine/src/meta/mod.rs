@@ -8,8 +8,9 @@
 //!    [`Command::Advance`], and repeats until the procedure ends.
 //! 4. The entry that publishes the table *decides* the statement, and [`Service`] replies.
 //!
-//! The runner also keeps one view of the nodes' `health`. From it, the `planner` replaces the replicas of dead nodes,
-//! changes replica counts, drains nodes and rebalances replicas, and `balance` spreads the leaders.
+//! The runner also keeps one view of the nodes' `health` and of the replicas' `fitness`. From these, the `planner`
+//! replaces dead and failed replicas, changes replica counts, drains nodes and rebalances replicas.
+//! `balance` spreads the leaders.
 //!
 //! # Invariants
 //!
@@ -22,6 +23,7 @@
 
 mod balance;
 mod command;
+mod fitness;
 mod health;
 mod machine;
 mod place;
@@ -52,6 +54,7 @@ pub(crate) use state::{Phase, SwitchStep};
 pub use watch::Obstacles;
 
 use crate::error::Result;
+use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::{Request, Response};
 use crate::types::NodeId;
 
@@ -78,6 +81,11 @@ pub trait Group: Send + Sync + 'static {
 pub trait Nodes: Send + Sync + 'static {
     /// Sends `request` to `to`, with the timeout `within`.
     async fn call(&self, to: NodeId, request: Request, within: Duration) -> Result<Response>;
+
+    /// As [`Nodes::call`], for any request. By default only the released ones are sent.
+    async fn ask(&self, to: NodeId, request: FullRequest, within: Duration) -> Result<FullResponse> {
+        self.call(to, request.into_base()?, within).await.map(FullResponse::Base)
+    }
 
     /// What this node's beats have found of all nodes. By default nothing is known.
     fn sickness(&self) -> crate::rpc::Sickness {

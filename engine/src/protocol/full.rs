@@ -67,6 +67,13 @@ pub enum FullRequest {
     /// Asks a sink's leader for [`FullResponse::Sink`]. It first logs `control`.
     #[non_exhaustive]
     Sink { region: RegionId, control: Option<SinkControl> },
+    /// The successor of `Recover` and `RecoverMeta`. It names its recovery by `surveyed`, the replica's last entry at
+    /// the survey. So a late or repeated request does nothing. Only meta gets `findings`.
+    #[non_exhaustive]
+    Force { replica: ReplicaId, surveyed: LogId, findings: Option<Box<Findings>> },
+    /// As `Verify`, for a statement.
+    #[non_exhaustive]
+    Examine(ReplicaId),
 }
 
 /// Declares the kinds from one list, so that a request cannot lack a kind, and a kind cannot lack a name.
@@ -104,9 +111,9 @@ macro_rules! later_kinds {
 }
 
 later_kinds! {
-    Verify = "verify",
+    Verify | Examine = "verify",
     LastEntry = "last_entry",
-    Recover | RecoverMeta = "recover",
+    Recover | RecoverMeta | Force = "recover",
     Inventory = "inventory",
     PurgeFirstEntry = "purge_first_entry",
     Gate = "gate",
@@ -169,13 +176,13 @@ impl FullRequest {
     pub fn kind(&self) -> Kind {
         match self {
             FullRequest::Base(request) => request.kind(),
-            FullRequest::Verify { .. } => Kind::Checksum,
+            FullRequest::Verify { .. } | FullRequest::Examine(_) => Kind::Checksum,
             FullRequest::LastEntry(_)
             | FullRequest::LocalTables
             | FullRequest::StatusOf(_)
             | FullRequest::Inventory => Kind::Status,
             FullRequest::PurgeFirstEntry(_) => Kind::Flush,
-            FullRequest::Recover(_) | FullRequest::RecoverMeta { .. } => Kind::InitGroup,
+            FullRequest::Recover(_) | FullRequest::RecoverMeta { .. } | FullRequest::Force { .. } => Kind::InitGroup,
             FullRequest::Gate { .. } | FullRequest::Sink { control: Some(_), .. } => Kind::View,
             FullRequest::Sink { control: None, .. } => Kind::Positions,
             FullRequest::Retract { .. } => Kind::Absorb,

@@ -148,7 +148,7 @@ pub(super) struct Release {
 
 impl Release {
     /// Raise `raft` when a message between replicas changes, as it may with each release of openraft.
-    pub const THIS: Release = Release { format: STORE_FORMAT, raft: 2 };
+    pub const THIS: Release = Release { format: STORE_FORMAT, raft: 3 };
 }
 
 /// The unit that is sent on a connection.

@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::catalog::{Fate, Findings, FoundRegion, RegionDef, TableDef, Traces};
 use crate::protocol::inventory::{Inventory, OpenReplica};
 use crate::protocol::region::ReplicaStatus;
-use crate::types::{NodeId, RegionId, ReplicaId, Sequence, TableId};
+use crate::types::{LogId, NodeId, RegionId, ReplicaId, Sequence, TableId};
 
 pub(super) struct Survey {
     stores: BTreeMap<NodeId, ReplicaId>,
     open: BTreeMap<RegionId, Vec<OpenReplica>>,
     closed: BTreeSet<(NodeId, RegionId)>,
-    /// The replicas that can vote again, although they are not open.
+    /// The replicas that an operator has closed. They can vote again.
     idle: BTreeSet<ReplicaId>,
+    /// The replicas that their nodes are trying to open. They have no vote until then.
+    opening: BTreeSet<ReplicaId>,
     traces: Traces,
 }
 
@@ -24,6 +26,7 @@ impl Survey {
             open: BTreeMap::new(),
             closed: BTreeSet::new(),
             idle: BTreeSet::new(),
+            opening: BTreeSet::new(),
             traces: Traces::default(),
         };
         for (node, inventory) in inventories {
@@ -34,7 +37,8 @@ impl Survey {
             }
             if !without.contains(&node) {
                 survey.closed.extend(inventory.closed.values().map(|region| (node, *region)));
-                survey.idle.extend(inventory.closed.into_keys().chain(inventory.recovering));
+                survey.idle.extend(inventory.closed.into_keys());
+                survey.opening.extend(inventory.recovering);
             }
         }
         survey
@@ -57,8 +61,40 @@ impl Survey {
 
     /// Whether the replica was placed after the survey, on a node that has answered.
     pub fn is_new(&self, replica: ReplicaId, node: NodeId) -> bool {
-        let is_known = self.idle.contains(&replica) || self.traces.lost.contains(&replica);
+        let is_known = [&self.idle, &self.opening, &self.traces.lost].iter().any(|known| known.contains(&replica));
         self.stores.get(&node).is_some_and(|first| *first <= replica) && !is_known
+    }
+
+    /// The fate of each region without a majority.
+    pub fn losses(&self, tables: &[TableDef]) -> BTreeMap<RegionId, Fate> {
+        let defs = regions_of(tables);
+        let mut regions = BTreeSet::from_iter(defs.keys().copied());
+        if !self.has_majority(RegionId::META) {
+            regions.extend(self.open.keys());
+        }
+        let fates = regions.into_iter().map(|region| (region, self.fate(region, defs.get(&region).copied())));
+        fates.filter(|(_, fate)| *fate != Fate::Intact).collect()
+    }
+
+    /// Whether a region without a majority has a replica that may open soon.
+    pub fn awaits_opening(&self, tables: &[TableDef]) -> bool {
+        let defs = regions_of(tables);
+        self.losses(tables).into_keys().any(|region| {
+            let known = self.newest(region).map(|newest| &newest.status.members);
+            let placed = defs.get(&region).map(|def| &def.replicas);
+            known.into_iter().chain(placed).flatten().any(|(replica, _)| self.opening.contains(replica))
+        })
+    }
+
+    /// The replicas among which a region without a majority has to choose.
+    pub fn rivals(&self, tables: &[TableDef]) -> Vec<&ReplicaStatus> {
+        let regions = self.losses(tables).into_keys().filter(|region| self.with_entries(*region).count() > 1);
+        regions.flat_map(|region| self.with_entries(region)).map(|one| &one.status).collect()
+    }
+
+    /// The last entry of the region's survivor. It names the recovery.
+    pub fn last_entry(&self, region: RegionId) -> LogId {
+        self.best(region).and_then(|best| best.last).unwrap_or_default()
     }
 
     /// The closed replicas of the regions that may have lost their majority.
@@ -75,8 +111,12 @@ impl Survey {
     /// `tables` is the catalog. If meta has lost its majority, it may lack the newest changes.
     pub fn findings(&self, tables: &[TableDef], starts_empty: bool) -> Findings {
         let defs = regions_of(tables);
-        let mut findings =
-            Findings { stores: self.stores.clone(), idle: self.idle.clone(), starts_empty, ..Findings::default() };
+        let mut findings = Findings {
+            stores: self.stores.clone(),
+            idle: &self.idle | &self.opening,
+            starts_empty,
+            ..Findings::default()
+        };
         if self.has_majority(RegionId::META) {
             let all = defs.iter().map(|(id, def)| (*id, self.found(*id, Some(def))));
             findings.regions = all.filter(|(_, found)| found.fate != Fate::Intact).collect();
@@ -96,9 +136,11 @@ impl Survey {
     /// `def` is the region in a catalog that has lost nothing.
     pub fn fate(&self, region: RegionId, def: Option<&RegionDef>) -> Fate {
         // A replica that has left its group may still be open, while all members are closed.
+        // A region whose members may still open is not given up either.
+        let may_open = |id: &&ReplicaId| self.idle.contains(id) || self.opening.contains(id);
         let is_idle = |def: &RegionDef| {
             self.with_entries(region).all(|one| !def.replicas.contains_key(&one.status.replica))
-                && 2 * def.replicas.keys().filter(|id| self.idle.contains(id)).count() > def.replicas.len()
+                && 2 * def.replicas.keys().filter(may_open).count() > def.replicas.len()
         };
         match self.best(region) {
             _ if self.has_majority(region) || def.is_some_and(is_idle) => Fate::Intact,
@@ -146,7 +188,6 @@ fn regions_of(tables: &[TableDef]) -> BTreeMap<RegionId, &RegionDef> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::LogId;
 
     const REGION: RegionId = RegionId::META;
 

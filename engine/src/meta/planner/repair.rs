@@ -1,4 +1,4 @@
-//! Rebuilds the replicas that are lost or on dead nodes, and aborts the steps that wait for unusable nodes.
+//! Rebuilds the replicas that are lost, have failed or are on dead nodes, and aborts the steps that wait for unusable nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::{Planner, Wait};
 use crate::catalog::RegionDef;
 use crate::error::{Error, Invalid};
+use crate::meta::fitness::Flaw;
 use crate::meta::health::ClusterHealth;
 use crate::meta::procedure::{Move, Procedure, ProcedureState};
 use crate::meta::state::MetaState;
@@ -16,7 +17,7 @@ use crate::types::{NodeId, RegionId, ReplicaId};
 pub struct Repair {
     /// Its region.
     pub region: RegionId,
-    /// Its node, which is dead or has lost the replica.
+    /// Its node, which is dead, or whose replica is lost or has failed.
     pub from: NodeId,
     /// The candidate nodes for its replacement.
     pub among: BTreeSet<NodeId>,
@@ -25,11 +26,12 @@ pub struct Repair {
 impl Planner<'_> {
     /// The next repair, unless `most` are in flight. Regions whose moves were aborted come last.
     pub(super) fn next_repair(&self, most: u64) -> Option<Repair> {
-        // A repair of a region without a majority must not block the others.
+        // A repair that cannot end must not block the others.
         let is_repair = |procedure: &&Procedure| {
             let of = procedure.state.moves().filter(|_| procedure.request.is_none());
             let def = of.and_then(|of| procedure.subject.regions().iter().find(|def| def.id == of.region));
-            def.is_some_and(|def| self.can_be_repaired(def))
+            def.is_some_and(|def| self.can_be_repaired(def) && self.can_be_copied(def))
+                && !self.setbacks.stalled.contains(&procedure.id)
         };
         if self.changing().filter(is_repair).count() as u64 >= most {
             return None;
@@ -38,15 +40,19 @@ impl Planner<'_> {
         self.repairs().filter_map(|(_, repair)| repair.ok()).min_by_key(failures)
     }
 
-    /// For each replica that is gone: its node, and its repair or what that waits for.
+    /// For each replica that is gone or has failed: its node, and its repair or what that waits for.
     pub(super) fn repairs(&self) -> impl Iterator<Item = (NodeId, Result<Repair, Wait>)> {
         let has_work = self.health.has_majority()
             && (self.state.has_lost()
+                || !self.health.fitness.failed().is_empty()
                 || self.state.nodes().into_iter().flatten().any(|node| self.health.is_dead(*node)));
         let regions = self.state.regions().take_while(move |_| has_work);
         regions.filter(|def| !self.state.is_changing(def.id)).flat_map(move |def| {
-            let gone = def.replicas.iter().filter(|replica| is_gone(self.state, self.health, *replica));
-            gone.map(move |replica| (*replica.1, self.repair(def, replica)))
+            let is_gone = move |replica: &(&ReplicaId, &NodeId)| is_gone(self.state, self.health, *replica);
+            let gone = def.replicas.iter().filter(is_gone).map(move |replica| (*replica.1, self.repair(def, replica)));
+            let failed =
+                def.replicas.iter().filter(move |one| self.health.fitness.failed().contains(one.0) && !is_gone(one));
+            gone.chain(failed.map(move |replica| (*replica.1, self.replacement(def, replica))))
         })
     }
 
@@ -71,6 +77,22 @@ impl Planner<'_> {
         let from = *replica.1;
         let to = self.target(def, self.state.is_lost(replica).then_some(from))?;
         Ok(Repair { region: def.id, from, among: [to].into() })
+    }
+
+    /// A failed replica may still vote, or have files that the others lack. So it moves only to a better place.
+    fn replacement(&self, def: &RegionDef, replica: (&ReplicaId, &NodeId)) -> Result<Repair, Wait> {
+        if !self.can_be_repaired(def) || !self.can_be_copied(def) {
+            return Err(Wait::Majority(def.id));
+        }
+        let is_better = |node: NodeId| def.replica_on(node).is_none() && !self.health.fitness.distrusts(def.id, node);
+        Ok(Repair { region: def.id, from: *replica.1, among: [self.best_target(def, None, &is_better)?].into() })
+    }
+
+    /// Whether the last survey has found a majority running, and one replica without a flaw.
+    fn can_be_copied(&self, def: &RegionDef) -> bool {
+        let mut flaws = def.replicas.keys().map(|replica| self.health.fitness.flaw(*replica));
+        let running = flaws.clone().filter(|flaw| *flaw != Some(Flaw::NotRunning)).count();
+        2 * running > def.replicas.len() && flaws.any(|flaw| flaw.is_none())
     }
 
     fn can_be_repaired(&self, def: &RegionDef) -> bool {

@@ -37,7 +37,9 @@ impl Planner<'_> {
         let can_finish = |procedure: &&Procedure| {
             procedure.state.moves().is_some_and(|of| {
                 let def = procedure.subject.regions().iter().find(|def| def.id == of.region);
-                self.health.responds(of.change.joins.1) && def.is_some_and(|def| self.has_majority(def, None))
+                !self.setbacks.stalled.contains(&procedure.id)
+                    && self.health.responds(of.change.joins.1)
+                    && def.is_some_and(|def| self.has_majority(def, None))
             })
         };
         let has_room = (self.changing().filter(can_finish).count() as u64) < most;

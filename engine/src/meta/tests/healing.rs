@@ -7,6 +7,7 @@ use super::property::answer;
 use super::{bootstrap, table, view};
 use crate::catalog::{CreateTable, RegionDef};
 use crate::error::{Error, IoKind};
+use crate::meta::fitness::RollCall;
 use crate::meta::health::{ClusterHealth, Timeouts};
 use crate::meta::planner::{Planner, Setbacks, abandon};
 use crate::meta::{Action, Command, MetaState, NodeRecord, Outcome, Procedure, Progress, Reshape, Target};
@@ -149,13 +150,14 @@ impl World {
         let status = |(region, (replica, _)): (RegionId, (&ReplicaId, &NodeId))| ReplicaStatus {
             region,
             replica: *replica,
+            is_leader: self.state.regions().any(|def| def.id == region && self.has_majority(def)),
             sst_bytes: self.size(region),
             damaged: self.damaged.contains(replica).then(String::new),
             ..ReplicaStatus::default()
         };
-        let statuses: Vec<_> = replicas().filter(|(_, replica)| self.is_up(*replica)).map(status).collect();
-        let expected = replicas().map(|(_, (replica, _))| *replica).collect();
-        self.health.record_survey(expected, &statuses);
+        let statuses = replicas().filter(|(_, replica)| self.is_up(*replica)).map(status);
+        let roll = RollCall { open: statuses.map(|status| (status.replica, status)).collect(), ..RollCall::default() };
+        self.health.record_survey(&Vec::from_iter(self.state.regions().cloned()), roll, TICK);
     }
 
     fn advance(&mut self, procedure: &Procedure) {

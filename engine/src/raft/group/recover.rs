@@ -7,12 +7,12 @@ use openraft::entry::RaftEntry as _;
 use openraft::raft::AppendEntriesRequest;
 
 use super::{FIRST_ENTRY, Group, raft_error};
-use crate::error::{Error, Result};
+use crate::error::{Error, Invalid, Result};
 use crate::event::LaterEvent;
 use crate::raft::types::{
     Membership, Payload, Proposal, RaftEntry, decode_payload, raft_log_id, raft_membership, raft_vote,
 };
-use crate::types::{LogId, NodeId, ReplicaId, Vote};
+use crate::types::{LogId, NodeId, RegionId, ReplicaId, Vote};
 
 /// The lost replicas may know later terms. The survivor skips this many, so that it refuses them if they return.
 const SKIPPED_TERMS: u64 = 1_000;
@@ -21,16 +21,22 @@ const SKIPPED_TERMS: u64 = 1_000;
 const READ_BYTES: u64 = 4 << 20;
 
 impl Group {
-    /// Appends a membership of this replica alone. The replica then elects itself, and commits its whole log. It is
-    /// idempotent. This breaks raft's guarantees, so only an operator asks for it.
+    /// Appends a membership of this replica alone. The replica then elects itself, and commits its whole log. This breaks
+    /// raft's guarantees, so only an operator asks for it. It does nothing if the region was recovered after `surveyed`.
     ///
     /// The commands `first` are applied before any new proposal. They precede the membership, because a crash may keep a prefix.
-    pub(crate) async fn become_sole_voter(&self, node: NodeId, first: Vec<Bytes>) -> Result<()> {
+    pub(crate) async fn become_sole_voter(&self, node: NodeId, surveyed: LogId, first: Vec<Bytes>) -> Result<()> {
         let (raft, last) = (self.standing(), self.last_entry());
         let alone =
             Membership { log_id: None, voters: vec![[self.replica].into()], replicas: [(self.replica, node)].into() };
-        if raft.membership.voters == alone.voters {
+        let is_recovered =
+            raft.membership.log_id.is_some_and(|id| id.term.saturating_sub(surveyed.term) >= SKIPPED_TERMS);
+        if is_recovered || raft.membership.voters == alone.voters {
             return self.log.append(Vec::new()).await;
+        }
+        // The catalog already names the survivor of any other region, so that recovery can only go forward.
+        if self.region == RegionId::META && raft.applied > Some(surveyed) {
+            return Err(Error::invalid(Invalid::Request, "meta has had a majority since the survey"));
         }
         tracing::warn!(region = %self.region, replica = %self.replica, "an operator recovers the region from this replica");
 

@@ -1,5 +1,8 @@
 //! Handles beats, and the requests that take voters from a group.
+//!
+//! A voter may have the only intact copy. So no move, repair or shrink takes it out before [`Store::check_copy`] succeeds.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -11,30 +14,43 @@ use super::{Store, to_its_end};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::Replacement;
 use crate::protocol::full::{FullRequest, Gate};
-use crate::raft::answer_beat;
+use crate::raft::{Group, answer_beat};
 use crate::region::command::{LaterCommand, decode_outcome};
 use crate::types::{ProcedureId, RegionId, ReplicaId};
 
 type Verdict = Shared<BoxFuture<'static, Result<()>>>;
 
-/// The last check of a replica's files. It outlasts the request that started it.
-pub(super) type Verification = Mutex<Option<(ProcedureId, Verdict)>>;
+/// The checks of a replica's files, by the procedure that has asked. A check outlasts the request that started it.
+pub(super) type Verification = Mutex<BTreeMap<Option<ProcedureId>, Verdict>>;
+
+/// A replica remembers this many checks. After a recovery, one procedure for each other survivor asks.
+const VERDICTS_MAX: usize = 16;
 
 impl Store {
     pub(in crate::server) fn answer_beat(&self, claims: &Bytes) -> Result<Bytes> {
         answer_beat(claims, |id| Some(self.replica(id).ok()?.group.clone()), &self.context)
     }
 
-    /// Checks the replica's files, once for each procedure.
-    pub(in crate::server) async fn verify(self: &Arc<Self>, id: ReplicaId, by: ProcedureId) -> Result<()> {
+    /// Checks the replica's files, once for each procedure. Without one, the verdict is given only once. So is a failure.
+    pub(in crate::server) async fn verify(self: &Arc<Self>, id: ReplicaId, by: Option<ProcedureId>) -> Result<()> {
         let replica = self.replica(id)?;
-        let verdict = {
-            let mut last = replica.verification.lock().unwrap_or_else(PoisonError::into_inner);
-            last.take_if(|(of, _)| *of != by);
-            let start = || to_its_end(self.clone().check_replica(replica.clone())).boxed().shared();
-            last.get_or_insert_with(|| (by, start())).1.clone()
-        };
-        verdict.await
+        if let Some(file) = self.status_of(&replica).damaged {
+            return Err(Error::Damaged { file, message: "it is not repaired yet".into() });
+        }
+        let checks = || replica.verification.lock().unwrap_or_else(PoisonError::into_inner);
+        let start = || to_its_end(self.clone().check_replica(replica.clone())).boxed().shared();
+        // A statement may have given up long ago.
+        checks().retain(|of, check| of.is_some() || check.clone().now_or_never().is_none());
+        let check = checks().entry(by).or_insert_with(start).clone();
+        let verdict = check.await;
+
+        let mut checks = checks();
+        if by.is_none() || verdict.is_err() {
+            checks.remove(&by);
+        } else if checks.len() > VERDICTS_MAX {
+            checks.pop_first();
+        }
+        verdict
     }
 
     pub(in crate::server) async fn gate(&self, region: RegionId, gate: Gate) -> Result<()> {
@@ -42,8 +58,7 @@ impl Store {
         decode_outcome(&group.propose(LaterCommand::Gate(gate).encode()).await?).map(drop)
     }
 
-    /// Removes a voter from a region that is led here. The voter may have the only intact copy, so one of the others
-    /// reads its files first. `Mismatch` makes meta plan again.
+    /// Removes a voter from a region that is led here. `Mismatch` makes meta plan again.
     pub(in crate::server) async fn remove_voter(
         &self,
         region: RegionId,
@@ -53,29 +68,55 @@ impl Store {
         within: Duration,
     ) -> Result<()> {
         let group = self.of_region(region)?.group.clone();
+        let is_intact = self.check_copy(&group, &change.stay, by, within / 2).boxed();
+        group.remove_voter_if(change, by, is_intact, is_current).await
+    }
+
+    /// Gives a voter's place to a learner, in a region that is led here.
+    pub(in crate::server) async fn replace_voter(
+        &self,
+        region: RegionId,
+        change: &Replacement,
+        by: ProcedureId,
+        within: Duration,
+    ) -> Result<()> {
+        let group = self.of_region(region)?.group.clone();
         let is_intact = async {
-            let mut staying = group.standing().membership.replicas;
-            staying.retain(|replica, _| change.stay.contains(replica));
-            let verify =
-                |(replica, node)| self.context.router.call_full(node, FullRequest::Verify { replica, by }, within / 2);
-            let mut verdicts: FuturesUnordered<_> = staying.into_iter().map(verify).collect();
-            let mut refusal = None;
-            while let Some(verdict) = verdicts.next().await {
-                match verdict {
-                    Ok(_) => return Ok(()),
-                    Err(err @ (Error::Damaged { .. } | Error::Io { .. })) => {
-                        refusal.get_or_insert(Error::invalid(
-                            Invalid::Mismatch,
-                            format!("no intact replica would stay: {err}"),
-                        ));
-                    }
-                    Err(err) => {
-                        refusal = Some(Error::Busy { what: format!("a replica has not read its files yet: {err}") })
-                    }
+            // The learner serves nothing yet, so it reads its files first.
+            let Err(err) = self.check_copy(&group, &[change.joins.0].into(), by, within / 3).await else {
+                return Ok(());
+            };
+            // The move waits, because a damaged learner repairs itself.
+            let busy = |_| Error::Busy { what: format!("region {region}: {err}") };
+            self.check_copy(&group, &change.stay, by, within / 3).await.map_err(busy)
+        };
+        group.replace_voter_if(change, is_intact.boxed()).await
+    }
+
+    /// Succeeds if one of `replicas` has the entries from before the change, and has read all its files. Fails with
+    /// `Mismatch` if none can read them.
+    async fn check_copy(
+        &self,
+        group: &Group,
+        replicas: &BTreeSet<ReplicaId>,
+        by: ProcedureId,
+        within: Duration,
+    ) -> Result<()> {
+        let verify = |(replica, node)| self.context.router.call_full(node, FullRequest::Verify { replica, by }, within);
+        let mut verdicts: FuturesUnordered<_> = group.current_among(replicas).into_iter().map(verify).collect();
+        let mut refusal = None;
+        while let Some(verdict) = verdicts.next().await {
+            match verdict {
+                Ok(_) => return Ok(()),
+                Err(err @ (Error::Damaged { .. } | Error::Io { .. })) => {
+                    let message = format!("no intact replica would stay: {err}");
+                    refusal.get_or_insert(Error::invalid(Invalid::Mismatch, message));
+                }
+                Err(err) => {
+                    refusal = Some(Error::Busy { what: format!("a replica has not read its files yet: {err}") })
                 }
             }
-            refusal.map_or(Ok(()), Err)
-        };
-        group.remove_voter_if(change, by, is_intact.boxed(), is_current).await
+        }
+        Err(refusal.unwrap_or(Error::Busy { what: "no replica that stays has caught up".into() }))
     }
 }

@@ -40,24 +40,31 @@ impl Store {
         Ok(self.replica(replica)?.group.last_entry().unwrap_or_default())
     }
 
-    /// Makes a replica of a table or view the only voter of its region.
-    pub(in crate::server) async fn recover(&self, id: ReplicaId) -> Result<()> {
+    /// Makes a replica the only voter of its region, for the recovery that has found `surveyed` as its last entry.
+    pub(in crate::server) async fn recover(
+        &self,
+        id: ReplicaId,
+        surveyed: LogId,
+        findings: Option<Box<Findings>>,
+    ) -> Result<()> {
         let replica = self.replica(id)?;
         let mut traces = Traces::default();
         replica.add_traces(&mut traces).await?;
-        let first = match &replica.state {
-            State::Region(region) => region.first_entries(&traces.feeders.into_keys().collect()),
-            State::Meta(_) => Vec::new(),
+        let first = match (&replica.state, findings) {
+            (State::Region(region), _) => region.first_entries(&traces.feeders.into_keys().collect()),
+            // Meta applies the findings before any statement, which could reuse a lost id.
+            (State::Meta(_), Some(findings)) => {
+                let change = ClusterChange::Reconcile { findings };
+                vec![Command::ChangeCluster { change, request: (SessionId(0), 0) }.at(self.clock.now()).encode()]
+            }
+            (State::Meta(_), None) => Vec::new(),
         };
-        replica.group.become_sole_voter(self.identity.node, first).await
+        replica.group.become_sole_voter(self.identity.node, surveyed, first).await
     }
 
-    /// Makes a replica of meta the only voter. It applies the findings before any statement, which could reuse a lost id.
-    pub(in crate::server) async fn recover_meta(&self, id: ReplicaId, findings: Box<Findings>) -> Result<()> {
-        let command =
-            Command::ChangeCluster { change: ClusterChange::Reconcile { findings }, request: (SessionId(0), 0) };
-        let first = vec![command.at(self.clock.now()).encode()];
-        self.replica(id)?.group.become_sole_voter(self.identity.node, first).await
+    /// As [`Store::recover`], for a frontend of an earlier release, which does not name its recovery.
+    pub(in crate::server) async fn recover_now(&self, id: ReplicaId, findings: Option<Box<Findings>>) -> Result<()> {
+        Box::pin(self.recover(id, self.last_entry(id)?, findings)).await
     }
 
     /// Purges the first entry of a replica that has flushed it. A new peer then gets a snapshot, and replays nothing.
