@@ -1,8 +1,4 @@
-//! No own step of the cluster removes the last intact copy of a region. This is a check of the oracle `availability`.
-//!
-//! The disks tell what is intact. Damage that comes after a change has begun is not held against it.
-//!
-//! It also records what [`owed`](super::owed) and its checks need to know of each replica.
+//! Records what [`owed`](super::owed) and its checks need to know of each replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +9,7 @@ use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 
 use super::availability::NAME;
 use super::owed::reserve_of;
-use super::{Context, Notice, Oracle, Violation, fail};
+use super::{Context, Notice, Oracle, Violation};
 use crate::disk::SimDisk;
 
 /// Something that a region at rest does not do.
@@ -36,10 +32,6 @@ pub(crate) struct Disturbance {
 #[derive(Default)]
 pub(crate) struct Copies {
     disks: BTreeMap<NodeId, SimDisk>,
-    /// The removals that have begun beside only damaged replicas, by the replica that leaves.
-    doubtful: BTreeMap<ReplicaId, (RegionId, NodeId)>,
-    /// The replicas whose removal has begun.
-    leaving: BTreeSet<ReplicaId>,
     pub closed: BTreeSet<ReplicaId>,
     /// The replicas whose damage a read has met, until they are repaired.
     pub broken: BTreeSet<ReplicaId>,
@@ -57,45 +49,6 @@ impl Copies {
     /// Whether clients have written too little to explain why the node has used up its reserve.
     pub(crate) fn is_filled_by_copies(&self, node: NodeId, reserve: u64) -> bool {
         self.written_since_copy.get(&node).is_some_and(|written| *written < reserve / 8)
-    }
-
-    fn is_damaged(&self, (replica, node): (&ReplicaId, &NodeId)) -> bool {
-        let folder = format!("replicas/{}/", replica.0);
-        self.disks.get(node).is_some_and(|disk| disk.rotten().iter().any(|path| path.starts_with(&folder)))
-    }
-
-    fn check(&mut self, meta: &MetaState) -> Result<(), Violation> {
-        for of in meta.procedures().filter_map(|procedure| procedure.state.moves()) {
-            let (replica, node) = of.change.leaves;
-            if of.change.joining().is_some() || !self.leaving.insert(replica) {
-                continue;
-            }
-            let replicas = meta.regions().filter(|def| def.id == of.region).flat_map(|def| &def.replicas);
-            if replicas.filter(|(other, _)| **other != replica).all(|other| self.is_damaged(other)) {
-                self.doubtful.insert(replica, (of.region, node));
-            }
-        }
-
-        for (replica, (region, node)) in &self.doubtful {
-            let Some(def) = meta.regions().find(|def| def.id == *region) else { continue };
-            let has_left = !def.replicas.contains_key(replica);
-            let is_intact = !self.is_damaged((replica, node)) && !meta.is_lost((replica, node));
-            if has_left && is_intact && def.replicas.iter().all(|other| self.is_damaged(other)) {
-                let stays = Vec::from_iter(def.replicas.iter().map(|(replica, node)| format!("{replica} on {node}")));
-                let evidence = [
-                    format!("region {region}: {replica} on {node} has left"),
-                    format!("each replica that stays has a damaged file: {}", stays.join(", ")),
-                ];
-                return fail(NAME, "the last intact copy of a region is removed", evidence);
-            }
-        }
-
-        // An aborted removal may begin again.
-        let open = meta.procedures().filter_map(|procedure| Some(procedure.state.moves()?.change.leaves.0));
-        let open = BTreeSet::from_iter(open);
-        self.leaving.retain(|replica| open.contains(replica));
-        self.doubtful.retain(|replica, _| open.contains(replica));
-        Ok(())
     }
 }
 
@@ -146,7 +99,6 @@ impl Oracle for Copies {
             Notice::ReplicaWiped(node, replica) => _ = self.catalogs.remove(&(node, replica)),
             Notice::DiskWiped(node) => self.catalogs.retain(|(place, _)| *place != node),
             Notice::Started(node, disk) => _ = self.disks.insert(node, disk.clone()),
-            Notice::MetaApplied(.., meta) => return self.check(meta),
             _ => {}
         }
         Ok(())

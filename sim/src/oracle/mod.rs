@@ -18,6 +18,7 @@ pub(crate) mod copies;
 pub(crate) mod damage;
 pub mod evidence;
 mod fills;
+pub(crate) mod harm;
 pub mod images;
 mod indexes;
 pub(crate) mod leaks;

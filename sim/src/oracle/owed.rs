@@ -12,7 +12,7 @@
 //! The [`World`] has what the simulator did to the cluster, and where the catalog puts the replicas. It has nothing of
 //! the engine's opinion on a node. An excuse covers one region.
 //!
-//! Not here: the waits and the probes (`run::ending::judge`), and the harm that is never allowed (`copies`).
+//! Not here: the waits and the probes (`run::ending::judge`), and the harm that is never allowed (`harm`).
 
 #[cfg(test)]
 mod tests;

@@ -14,6 +14,7 @@ use super::{State, now};
 use crate::oracle::availability::Availability;
 use crate::oracle::copies::Copies;
 use crate::oracle::damage::Damage;
+use crate::oracle::harm::Harm;
 use crate::oracle::images::Suspect;
 use crate::oracle::leaks::Leaks;
 use crate::oracle::model::Model;
@@ -45,6 +46,7 @@ pub(super) struct Checkers {
     order: Order,
     availability: Availability,
     copies: Copies,
+    harm: Harm,
     pub(super) sinks: Sinks,
     #[cfg(test)]
     pub(super) witness: super::events::tests::Witness,
@@ -85,7 +87,7 @@ macro_rules! register {
 register! {
     images, checkers.raft, checkers.replicas, sources, indexes, fills, views, clients, scans, checkers.liveness,
     checkers.placement, checkers.damage, checkers.promises, checkers.statements, checkers.leaks, checkers.availability,
-    checkers.order, checkers.copies, checkers.sinks, #[cfg(test)] checkers.witness
+    checkers.order, checkers.copies, checkers.harm, checkers.sinks, #[cfg(test)] checkers.witness
 }
 
 impl State {
