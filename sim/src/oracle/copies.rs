@@ -39,6 +39,8 @@ pub(crate) struct Copies {
     pub catalogs: BTreeSet<(NodeId, ReplicaId)>,
     /// The newest membership of each replica.
     pub voters: BTreeMap<ReplicaId, (LogId, Vec<Vec<ReplicaId>>)>,
+    /// The last entry in each replica's state.
+    pub applied: BTreeMap<ReplicaId, Option<LogId>>,
     /// In the order of their times.
     pub unrest: BTreeMap<RegionId, Vec<Disturbance>>,
     /// For each node that had its reserve when it last got a replica: the bytes that clients have written since.
@@ -76,7 +78,13 @@ impl Oracle for Copies {
             }
             Event::WriteProposed { bytes, .. } => self.written_since_copy.values_mut().for_each(|sum| *sum += bytes),
             Event::ReplicaClosed { replica, .. } => _ = self.closed.insert(replica),
-            Event::ReplicaOpened { replica, .. } => _ = self.closed.remove(&replica),
+            Event::ReplicaOpened { replica, flushed, .. } => {
+                self.closed.remove(&replica);
+                self.applied.insert(replica, flushed);
+            }
+            Event::Applied { replica, log_id, .. } | Event::SnapshotInstalled { replica, last: log_id, .. } => {
+                self.applied.insert(replica, Some(log_id));
+            }
             Event::FileDamaged { replica, .. } | Event::ReplicaLost { replica, .. } => _ = self.broken.insert(replica),
             Event::ReplicaMended { replica, .. } => _ = self.broken.remove(&replica),
             Event::MembershipEffective { replica, log_id, ref voters } => {

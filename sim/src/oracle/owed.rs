@@ -4,8 +4,8 @@
 //! |---|---|
 //! | serves | A majority of intact replicas is on usable nodes that reach each other. |
 //! | works: writes, fills and DDL | That majority is in the *core*, and has room. |
-//! | heals | It serves in the core, and a node there has room for each replica that is gone. |
-//! | rests | It serves. Lossy links get a rate. |
+//! | heals | It serves in the core, and a node there has room for each replica that is gone or behind. |
+//! | rests | It serves, or would without its damage. Lossy links get a rate. |
 //!
 //! The core is one set of usable nodes that all reach each other, with a majority of meta. Work between regions needs it.
 //!
@@ -44,6 +44,8 @@ pub(crate) struct World {
     pub links: BTreeMap<(NodeId, NodeId), Link>,
     pub regions: BTreeMap<RegionId, Group>,
     pub timers: Timers,
+    /// The size of the largest log of a node.
+    pub log_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +82,8 @@ pub(crate) struct Group {
     /// The other sets of voters whose majority counts, during a change of the members.
     pub other_voters: Vec<BTreeSet<NodeId>>,
     pub wanted: usize,
+    /// The replicas that lack an entry from before the wait for healing.
+    pub behind: BTreeSet<NodeId>,
     /// The size of its largest replica.
     pub bytes: u64,
 }
@@ -127,7 +131,7 @@ pub(crate) struct Demands {
     pub rests: Result<Rests, Skip>,
 }
 
-/// The region must have `goal` intact replicas on usable nodes.
+/// The region must have `goal` intact and current replicas on usable nodes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Heals {
     pub has: usize,
@@ -172,7 +176,7 @@ pub(crate) fn owed(world: &World) -> Owed {
             serves,
             works: in_core.and(if group.has_majority_in(&roomy) { Ok(()) } else { Err(Skip::NoRoom) }),
             heals: serves.and_then(|()| world.heals(group, in_core.map(|()| &core), bound)),
-            rests: serves.map(|()| world.rests(group)),
+            rests: world.serves(&group.without_damage()).or(serves).map(|()| world.rests(group)),
         }
     };
     let regions = world.regions.iter().map(|(region, group)| (*region, demands(group))).collect();
@@ -256,6 +260,7 @@ impl World {
     fn heals(&self, group: &Group, core: Result<&BTreeSet<NodeId>, Skip>, bound: Duration) -> Result<Heals, Skip> {
         let is_sound = |(node, replica): &(&NodeId, &Replica)| {
             **replica == Replica::Intact
+                && !group.behind.contains(*node)
                 && self.is_usable(**node)
                 && !core.is_ok_and(|core| self.is_silent(**node, core))
         };
@@ -265,15 +270,21 @@ impl World {
         }
         let core = core?;
 
-        // A replica that may still work need not be replaced.
+        // All regions may want the same node, and a copy has its log and its files at once.
+        let all_bytes: u64 = self.regions.values().map(|group| group.bytes).sum();
+        let needed = all_bytes + all_bytes.min(all_bytes / 8 + self.log_bytes);
+        let has_room = |node: &NodeId| self.nodes[node].room > needed;
+
+        // A replica that does its work need not be replaced. One that cannot heal on its node is given up like a dead one.
         let (mut kept, mut is_dead) = (Vec::new(), false);
         for (node, replica) in group.replicas.iter().filter(|one| !is_sound(one)) {
             match replica {
                 _ if self.is_silent(*node, core) => is_dead = true,
+                Replica::Intact if !core.contains(node) && group.behind.contains(node) => is_dead = true,
                 _ if !core.contains(node) => kept.push(Skip::StillResponds),
                 Replica::Closed => kept.push(Skip::StillResponds),
                 Replica::Latent => kept.push(Skip::LatentDamage),
-                Replica::Broken | Replica::Intact => {}
+                Replica::Broken | Replica::Intact => is_dead |= !has_room(node),
             }
         }
         let missing = group.wanted.saturating_sub(has + kept.len());
@@ -281,11 +292,12 @@ impl World {
             return Err(kept[0]);
         }
 
-        // All regions may want the same node, and a copy has its log and its files at once.
-        let all_bytes: u64 = self.regions.values().map(|group| group.bytes).sum();
-        let is_free = |node: &&NodeId| group.replicas.get(*node).is_none_or(|replica| *replica == Replica::Broken);
+        let is_free = |node: &&NodeId| match group.replicas.get(*node) {
+            None | Some(Replica::Broken) => true,
+            Some(replica) => *replica == Replica::Intact && group.behind.contains(*node),
+        };
         let free = Vec::from_iter(core.iter().filter(is_free).filter(|node| !self.nodes[*node].is_leaving));
-        let roomy = free.iter().filter(|node| self.nodes[**node].room > 2 * all_bytes).count();
+        let roomy = free.iter().filter(|node| has_room(node)).count();
         if roomy == 0 {
             return Err(if free.is_empty() { Skip::NoFreeNode } else { Skip::NoRoom });
         }
@@ -317,6 +329,14 @@ impl World {
 }
 
 impl Group {
+    fn without_damage(&self) -> Group {
+        let mut group = self.clone();
+        for replica in group.replicas.values_mut().filter(|replica| **replica != Replica::Closed) {
+            *replica = Replica::Intact;
+        }
+        group
+    }
+
     /// Whether `nodes` have an intact majority of each set of voters.
     pub fn has_majority_in(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let votes = |node: &&NodeId| {

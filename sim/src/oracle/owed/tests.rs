@@ -17,6 +17,7 @@ fn world(nodes: u64, tables: &[&[u64]]) -> World {
         replicas: nodes.iter().map(|node| (NodeId(*node), Replica::Intact)).collect(),
         other_voters: Vec::new(),
         wanted: nodes.len(),
+        behind: BTreeSet::new(),
         bytes: 1_000,
     };
     let machine = Machine { health: Health::Works, fsync: ms(3), apply: ms(0), room: 1 << 30, is_leaving: false };
@@ -27,6 +28,7 @@ fn world(nodes: u64, tables: &[&[u64]]) -> World {
         nodes: all.iter().map(|node| (NodeId(*node), machine)).collect(),
         links: ends.map(|ends| (ends, link)).collect(),
         regions: of_tables.chain([(RegionId::META, group(&all))]).collect(),
+        log_bytes: 100,
         timers: Timers {
             heartbeat: ms(200),
             election_min: ms(1_000),
@@ -105,6 +107,22 @@ fn damage_must_be_repaired_once_a_read_has_met_it() {
     assert_eq!(world.goal(), Ok((2, 3)));
     world.set(2, Replica::Latent);
     assert_eq!(world.of(1).serves, Err(Skip::BeyondRepair));
+    assert!(world.of(1).rests.is_ok());
+}
+
+#[test]
+fn a_replica_that_stays_behind_catches_up_or_is_replaced() {
+    let mut world = world(4, &[&[1, 2, 3]]);
+    world.regions.get_mut(&table(1)).unwrap().behind.insert(NodeId(3));
+    assert_eq!(world.goal(), Ok((2, 3)));
+    let in_place = world.of(1).heals.unwrap().within;
+
+    world.node(3).room = 0;
+    assert!(world.of(1).heals.unwrap().within >= in_place + ms(60_000));
+    world.node(3).health = Health::Impaired;
+    assert_eq!(world.goal(), Ok((2, 3)));
+    world.node(4).room = 0;
+    assert_eq!(world.goal(), Err(Skip::NoRoom));
 }
 
 #[test]

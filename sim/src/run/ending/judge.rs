@@ -87,7 +87,9 @@ impl Finale {
     ) -> Result<Result<(), Skip>, Failed> {
         let is_beside_faults = !self.survey().is_sound();
         let serves = self.serve(work).await?;
+        self.goals.replace(self.newest_entries());
         let heals = self.until_healed().await?;
+        self.goals.take();
         self.report(HEALS, &heals);
         let rests = self.until_at_rest().await?;
         self.report(RESTS, &rests);
@@ -202,7 +204,9 @@ impl Finale {
                     Ok(heals) if heals.has >= heals.goal => _ = verdicts.insert(region, Ok(())),
                     Ok(heals) if watch.has_waited(heals.within) => {
                         let (has, goal) = (heals.has, heals.goal);
-                        let what = format!("{region} has {has} intact replicas on usable nodes, and can have {goal}");
+                        let what = format!(
+                            "{region} has {has} intact and current replicas on usable nodes, and can have {goal}"
+                        );
                         let claim = "a region does not regain its replicas";
                         return Err(self.broken(claim, &watch, heals.within, late(what)).await);
                     }

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use engine::catalog::TableDef;
 use engine::protocol::Request;
-use engine::types::{NodeId, RegionId, ReplicaId, TableId};
+use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId};
 use futures::future::try_join_all;
 
 use super::clients::{Clients, quoted};
@@ -64,6 +64,8 @@ pub(super) struct Finale {
     bound: Cell<Option<Duration>>,
     /// The tables that need a sick node for a majority, and the views that read them. No work is demanded of those.
     excused: RefCell<BTreeSet<TableId>>,
+    /// The entry that each replica of a region must have, to count as healed.
+    goals: RefCell<BTreeMap<RegionId, LogId>>,
     /// The best verdict on each region so far, by the part of the account that counts it.
     judged: RefCell<BTreeMap<&'static str, judge::Verdicts>>,
 }
@@ -78,6 +80,7 @@ impl Finale {
             turn: Cell::new((Ending::Idle, 0)),
             bound: Cell::new(None),
             excused: RefCell::default(),
+            goals: RefCell::default(),
             judged: RefCell::default(),
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use engine::catalog::RegionDef;
 use engine::options::FullOptions;
 use engine::protocol::cluster::NodeState;
-use engine::types::{NodeId, ReplicaId};
+use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 
 use super::Finale;
 use crate::disk::{Effect, FileInfo, Op, Rule};
@@ -29,7 +29,15 @@ impl Finale {
             links: pairs.filter_map(|(a, b)| Some(((a, b), self.link(a, b)?))).collect(),
             regions: defs.iter().map(|def| (def.id, self.group(def, &files))).collect(),
             timers: self.timers(&members),
+            log_bytes: files.values().map(|files| bytes_in(files, "log/")).max().unwrap_or(0),
         }
+    }
+
+    /// The newest entry that a replica of each region has applied.
+    pub(super) fn newest_entries(&self) -> BTreeMap<RegionId, LogId> {
+        let state = self.hub.state();
+        let newest = |def: &RegionDef| def.replicas.keys().filter_map(|id| *state.copies().applied.get(id)?).max();
+        state.catalog().regions().filter_map(|def| Some((def.id, newest(def)?))).collect()
     }
 
     fn machine(&self, node: NodeId, files: &[FileInfo]) -> Machine {
@@ -80,22 +88,18 @@ impl Finale {
 
     fn group(&self, def: &RegionDef, files: &BTreeMap<NodeId, Vec<FileInfo>>) -> Group {
         let size = |(replica, node): (&ReplicaId, &NodeId)| {
-            let folder = format!("replicas/{}/", replica.0);
-            files
-                .get(node)
-                .into_iter()
-                .flatten()
-                .filter(|file| file.path.starts_with(&folder))
-                .map(|file| file.len)
-                .sum()
+            files.get(node).map_or(0, |files| bytes_in(files, &format!("replicas/{}/", replica.0)))
         };
         let replicas = def.replicas.iter().map(|(replica, node)| (*node, self.replica(*node, *replica))).collect();
 
         let state = self.hub.state();
         let newest = def.replicas.keys().filter_map(|replica| state.copies().voters.get(replica)).max();
         let nodes_of = |voters: &Vec<ReplicaId>| BTreeSet::from_iter(voters.iter().filter_map(|id| state.node_of(*id)));
+        let goal = self.goals.borrow().get(&def.id).copied();
+        let is_behind = |replica: &ReplicaId| state.copies().applied.get(replica).copied().flatten() < goal;
         Group {
             replicas,
+            behind: def.replicas.iter().filter(|(replica, _)| is_behind(replica)).map(|(_, node)| *node).collect(),
             other_voters: newest.into_iter().flat_map(|(_, sets)| sets).map(nodes_of).collect(),
             wanted: state.catalog().wanted_replicas(def),
             bytes: def.replicas.iter().map(size).max().unwrap_or(0),
@@ -138,6 +142,10 @@ impl Finale {
             snapshot_chunk_bytes: least(|it| it.snapshot_chunk_bytes).max(1),
         }
     }
+}
+
+fn bytes_in(files: &[FileInfo], folder: &str) -> u64 {
+    files.iter().filter(|file| file.path.starts_with(folder)).map(|file| file.len).sum()
 }
 
 fn hits_everything(rule: &Rule) -> bool {
