@@ -6,10 +6,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::message::{FrameKind, MessageFault};
 use super::working;
-use crate::scenario::fault::{
-    Cutoff, Death, Direction, DiskFault, FrameKind, Hold, MessageFault, Side, SlowLink, Stay, words,
-};
+use crate::scenario::fault::{Cutoff, Death, Direction, DiskFault, Hold, Side, SlowLink, Stay, words};
 use crate::scenario::kafka::BrokerFault;
 use crate::scenario::period::{Offset, Period};
 use crate::scenario::target::{Regions, Target};
@@ -302,6 +301,10 @@ macro_rules! shared_variants {
         impl From<Fault> for working::Fault {
             fn from(old: Fault) -> working::Fault {
                 match old {
+                    Fault::Messages(it) => Self::Messages(it.into()),
+                    Fault::Cut { kind, side, nth, times, late, from, to } => {
+                        Self::Cut { kind: kind.into(), side, nth, times, late, from, to }
+                    }
                     $(Fault::$name $(($value))? $({ $($field),* })? => Self::$name $(($value))? $({ $($field),* })?,)*
                 }
             }
@@ -312,6 +315,10 @@ macro_rules! shared_variants {
             pub(super) fn released(self) -> Option<Fault> {
                 Some(match self {
                     $(Self::$name $(($value))? $({ $($field),* })? => Fault::$name $(($value))? $({ $($field),* })?,)*
+                    Self::Messages(it) => Fault::Messages(it.released()?),
+                    Self::Cut { kind, side, nth, times, late, from, to } => {
+                        Fault::Cut { kind: kind.released()?, side, nth, times, late, from, to }
+                    }
                     _ => return None,
                 })
             }
@@ -340,8 +347,6 @@ shared_variants! {
     Reset { target, to },
     HalfOpen { target, to },
     Heal,
-    Cut { kind, side, nth, times, late, from, to },
-    Messages(it),
     Disk(it),
     Clock { node, offset, drift_ppm, freeze, lasts },
     Option(it),

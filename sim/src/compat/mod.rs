@@ -9,6 +9,7 @@ pub(crate) mod explore;
 pub(crate) mod fault;
 pub(crate) mod fuzz;
 pub(crate) mod hunt;
+pub(crate) mod message;
 pub(crate) mod plan;
 pub(crate) mod reduce;
 pub(crate) mod report;
@@ -24,10 +25,12 @@ mod working {
     pub(super) use crate::reduce::model::Kept;
     pub(super) use crate::run::model::Setup;
     pub(super) use crate::scenario::fault::model::Fault;
+    pub(super) use crate::scenario::fault::network::{FrameKind, MessageFault};
     pub(super) use crate::scenario::fault::storm::StormKind;
     pub(super) use crate::scenario::model::{
         Action, Cluster, DrawnRule, Rule, Scenario, Step, Storm, Workload, WorkloadKind,
     };
+    pub(super) use crate::scenario::trigger::{Sending, Trigger};
     pub(super) use crate::sweep::model::{Case, Job, Sweep, Work};
 }
 

@@ -123,7 +123,7 @@ impl Hub {
 
     /// As [`Hub::durable`], for a frame that a node is about to send, or has sent.
     pub fn sending(&self, frame: &Frame) -> Vec<Strike> {
-        self.fired_by_frame(frame).into_iter().map(released).collect()
+        self.fired_by_frame(frame, None).into_iter().map(released).collect()
     }
 
     /// Sets the executor of the rules that must act within their event.

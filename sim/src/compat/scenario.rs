@@ -467,14 +467,14 @@ impl From<working::WorkloadKind> for WorkloadKind {
 impl From<&Rule> for working::Rule {
     fn from(old: &Rule) -> working::Rule {
         let Rule { name, line, on, nth, times, after, at_once, each, fault } = old.clone();
-        working::Rule { name, line, on, nth, times, after, at_once, each, fault: fault.into() }
+        working::Rule { name, line, on: on.into(), nth, times, after, at_once, each, fault: fault.into() }
     }
 }
 
 impl working::Rule {
     pub(super) fn released(&self) -> Option<Rule> {
         let working::Rule { name, line, on, nth, times, after, at_once, each, fault } = self.clone();
-        Some(Rule { name, line, on, nth, times, after, at_once, each, fault: fault.released()? })
+        Some(Rule { name, line, on: on.released()?, nth, times, after, at_once, each, fault: fault.released()? })
     }
 }
 

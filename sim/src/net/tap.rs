@@ -14,14 +14,18 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use engine::net::{Listener, Net, Stream};
 use engine::protocol::Kind;
-use engine::rpc::{HEADER_BYTES, Peek, peek};
+use engine::protocol::full::LaterKind;
+use engine::rpc::{HEADER_BYTES, Peek, peek, peek_later_kind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+
+use super::Frame;
 
 /// A request with all that is needed to send it again.
 #[derive(Clone, Debug)]
 pub struct Request {
     /// Its kind.
     pub kind: Kind,
+    pub(crate) later: Option<LaterKind>,
     addr: Arc<str>,
     /// The handshake of its connection, which names the sender.
     hello: Bytes,
@@ -45,7 +49,19 @@ pub type Watcher = Arc<dyn Fn(&Request, Stage) -> bool + Send + Sync>;
 
 /// The watchers of a simulation. Clones are the same tap.
 #[derive(Clone, Default)]
-pub struct Tap(Arc<Mutex<Vec<Watcher>>>);
+pub struct Tap {
+    watchers: Arc<Mutex<Vec<Watcher>>>,
+    later: Arc<Mutex<LaterCalls>>,
+}
+
+/// The kinds of later requests, which only their bodies tell.
+#[derive(Default)]
+struct LaterCalls {
+    /// The request in the current write. The network's frame hook runs inside that write.
+    writing: Option<LaterKind>,
+    /// By connection and id.
+    sent: BTreeMap<(u64, u64), LaterKind>,
+}
 
 impl Tap {
     /// `net`, with this tap on the connections that it opens.
@@ -64,6 +80,19 @@ impl Tap {
         drop(watchers);
     }
 
+    /// The kind of the later request that `frame` is or answers. The frame hook must call this for each frame.
+    pub(crate) fn later_kind(&self, frame: &Frame) -> Option<LaterKind> {
+        let (mut calls, call) = (self.later(), (frame.connection, frame.id));
+        if let Some(kind) = calls.writing {
+            calls.sent.insert(call, kind);
+        }
+        calls.sent.get(&call).copied()
+    }
+
+    fn later(&self) -> MutexGuard<'_, LaterCalls> {
+        self.later.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn pass(&self, request: &Request, stage: Stage) -> io::Result<()> {
         let watchers = self.watchers().clone();
         match watchers.iter().any(|watcher| watcher(request, stage)) {
@@ -73,7 +102,7 @@ impl Tap {
     }
 
     fn watchers(&self) -> MutexGuard<'_, Vec<Watcher>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.watchers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -113,6 +142,7 @@ impl Net for TappedNet {
             addr: addr.into(),
             hello: Bytes::new(),
             unwritten: 0,
+            later: None,
             open: BTreeMap::new(),
             answers: Answers::default(),
         }))
@@ -126,6 +156,8 @@ struct TappedStream {
     hello: Bytes,
     /// The remaining bytes of the frame that is being written.
     unwritten: usize,
+    /// The kind of that frame, if it is a later request.
+    later: Option<LaterKind>,
     /// The watched requests without an answer, by id.
     open: BTreeMap<u64, Request>,
     answers: Answers,
@@ -139,12 +171,19 @@ impl TappedStream {
             return Ok(());
         };
         self.unwritten = len;
+        self.later = kind.and_then(|_| peek_later_kind(&bytes[..len]));
         let frame = || Bytes::copy_from_slice(&bytes[..len]);
         match kind {
             None => self.hello = frame(),
             Some(_) if self.tap.watchers().is_empty() => {}
             Some(kind) => {
-                let request = Request { kind, addr: self.addr.clone(), hello: self.hello.clone(), frame: frame() };
+                let request = Request {
+                    kind,
+                    later: self.later,
+                    addr: self.addr.clone(),
+                    hello: self.hello.clone(),
+                    frame: frame(),
+                };
                 self.tap.pass(&request, Stage::Unsent)?;
                 self.open.insert(id, request);
             }
@@ -158,8 +197,13 @@ impl AsyncWrite for TappedStream {
         if self.unwritten == 0 && !buf.is_empty() {
             self.begin_frame(buf)?;
         }
+
+        self.tap.later().writing = self.later;
+        let polled = Pin::new(&mut self.stream).poll_write(cx, buf);
+        self.tap.later().writing = None;
+
         // The simulated network ends each write at the end of a frame.
-        let written = ready!(Pin::new(&mut self.stream).poll_write(cx, buf))?;
+        let written = ready!(polled)?;
         self.unwritten = self.unwritten.saturating_sub(written);
         Poll::Ready(Ok(written))
     }

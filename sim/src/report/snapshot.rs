@@ -25,9 +25,9 @@ use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::account::{self, Demand};
 use crate::outcome::full::FullReport;
-use crate::scenario::Trigger;
 use crate::scenario::folders::{SCENARIOS, is_flat};
 use crate::scenario::model::Scenario;
+use crate::scenario::trigger::Trigger;
 use crate::text::{near, printable_line, quoted};
 
 /// The end of a pending file's name.

@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use engine::catalog::{RegionDef, TableDef};
 use engine::meta::{Command, Entry, MetaState, Outcome};
+use engine::protocol::full::LaterKind;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId};
 use tokio::sync::{mpsc, watch};
 
@@ -61,10 +62,10 @@ use crate::oracle::{
 use crate::outcome::account::{Account, Skip};
 use crate::outcome::full::FailedCheck;
 use crate::plan::model::Plan;
-use crate::scenario::Trigger;
 use crate::scenario::durable::Seen;
 use crate::scenario::happened::{Role, Tally};
 use crate::scenario::model::Step;
+use crate::scenario::trigger::Trigger;
 use crate::trace::Trace;
 
 /// The receiver of a run's events. Clones share their state.
@@ -303,8 +304,8 @@ impl Hub {
     }
 
     /// As [`Hub::fired_by_step`], for a frame that a node is about to send, or has sent.
-    pub(crate) fn fired_by_frame(&self, frame: &Frame) -> Vec<Firing> {
-        self.state().sending(frame)
+    pub(crate) fn fired_by_frame(&self, frame: &Frame, later: Option<LaterKind>) -> Vec<Firing> {
+        self.state().sending(frame, later)
     }
 
     /// Sets the executor of the rules that must act within their event.

@@ -12,11 +12,12 @@ use datafusion::sql::sqlparser::ast::{
 };
 use engine::sql::{Partition, Source, Statement};
 
+use super::data;
 use super::model::{Action, Rule, Scenario, Step, WorkloadKind};
 use super::progress::Progress;
 use super::steps::all_steps;
 use super::target::Region;
-use super::{Trigger, data};
+use super::trigger::Trigger;
 use crate::outcome::Outcome;
 use crate::statement::parse_on_storage;
 

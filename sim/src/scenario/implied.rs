@@ -8,7 +8,8 @@ use super::fault::model::Fault;
 use super::model::{Action, Scenario, Step};
 use super::period::Period;
 use super::steps::all_steps;
-use super::{Trigger, Until, Wait, rule_sql};
+use super::trigger::Trigger;
+use super::{Until, Wait, rule_sql};
 use crate::outcome::line::Line;
 use crate::statement::{Kind, job, kind, parse_on_storage};
 

@@ -34,12 +34,12 @@ mod raw;
 pub(crate) mod rule_sql;
 pub mod schema;
 pub(crate) mod script;
-pub mod sending;
 mod sql_text;
 pub mod sql_type;
 pub(crate) mod steps;
 mod synonyms;
 pub mod target;
+pub(crate) mod trigger;
 pub(crate) mod warnings;
 pub mod write;
 
@@ -52,14 +52,14 @@ use crate::outcome::Outcome;
 use answer::{Answer, Rows};
 use condition::Condition;
 use data::Dialect;
-use durable::Durable;
 use happened::Happened;
 use period::Period;
-use progress::{FillDetail, FillPlace};
-use sending::Sending;
+use progress::FillDetail;
 use sql_type::SqlType;
 use target::{Regions, Target};
 
+#[allow(clippy::disallowed_types, reason = "a released path")]
+pub use crate::compat::message::Trigger;
 #[allow(clippy::disallowed_types, reason = "a released path")]
 pub use crate::compat::scenario::{
     Action, Cluster, DrawnRule, Rule, Scenario, Step, Storm, Workload, WorkloadKind, dry_run, parse, read, read_quickly,
@@ -68,6 +68,12 @@ pub use file::{PLAN_BYTES_MAX, SCENARIO_BYTES_MAX};
 pub(crate) use file::{read_text, within_limit};
 #[cfg(test)]
 pub(crate) use language::WORKLOADS;
+
+/// The sending of a frame, which a rule can wait for.
+pub mod sending {
+    #[allow(clippy::disallowed_types, reason = "a released path")]
+    pub use crate::compat::message::Sending;
+}
 
 /// The stores of a stopped cluster, in an [archive](crate::archive).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -220,19 +226,6 @@ pub enum Until {
     Fired(String),
 }
 
-/// What a rule waits for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trigger {
-    /// An event of the product.
-    Event(Condition),
-    /// A moment before or after something on a disk comes to last.
-    Durable(Durable),
-    /// A moment before or after a node sends something.
-    Sending(Sending),
-    /// A place in a fill.
-    Fill(FillPlace),
-}
-
 /// What a rule counts by.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Each {
@@ -327,35 +320,6 @@ pub fn default_options() -> Options {
     }
 }
 
-impl std::fmt::Display for Trigger {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Trigger::Event(condition) => condition.fmt(f),
-            Trigger::Durable(durable) => durable.fmt(f),
-            Trigger::Sending(sending) => sending.fmt(f),
-            Trigger::Fill(place) => place.fmt(f),
-        }
-    }
-}
-
-impl std::str::FromStr for Trigger {
-    type Err = String;
-
-    /// Events begin with a capital letter.
-    fn from_str(text: &str) -> Result<Trigger, String> {
-        if !text.starts_with(|c: char| c.is_ascii_lowercase()) {
-            return text.parse().map(Trigger::Event);
-        }
-        if text.starts_with(FillPlace::PREFIX) {
-            return text.parse().map(Trigger::Fill);
-        }
-        if text.contains(" sending ") {
-            return text.parse().map(Trigger::Sending);
-        }
-        text.parse().map(Trigger::Durable)
-    }
-}
-
 impl std::fmt::Display for Each {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -385,5 +349,4 @@ impl std::str::FromStr for Each {
     }
 }
 
-period::as_text!(Trigger);
 period::as_text!(Each);

@@ -11,9 +11,8 @@ use super::fault::storm::StormKind;
 use super::period::Period;
 use super::script::Script;
 use super::target::Target;
-use super::{
-    Disks, Each, Expect, Load, Mix, Statement, Store, Trigger, Wait, batch_size, clients, ending, environment, kafka,
-};
+use super::trigger::Trigger;
+use super::{Disks, Each, Expect, Load, Mix, Statement, Store, Wait, batch_size, clients, ending, environment, kafka};
 use crate::outcome::line::Line;
 
 /// One scenario as its file says it.

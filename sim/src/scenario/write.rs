@@ -15,7 +15,8 @@ use super::language::SCENARIO;
 use super::language::step::STEP;
 use super::model::{Action, DrawnRule, Scenario, Storm, Workload};
 use super::raw::Key;
-use super::{Expect, Statement, Trigger, default_options};
+use super::trigger::Trigger;
+use super::{Expect, Statement, default_options};
 pub use crate::compat::scenario::text;
 
 /// A list that is longer than this has one item a line, unless its items are single words.

@@ -18,12 +18,13 @@ use crate::report::snapshot::Kind;
 use crate::report::summary::Done;
 use crate::run::Requests;
 use crate::run::real::Servers;
+use crate::scenario::Disks;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::properties::Part;
 use crate::scenario::happened::Claim;
 use crate::scenario::model::Action;
 use crate::scenario::steps::retain_steps;
-use crate::scenario::{Disks, Trigger};
+use crate::scenario::trigger::Trigger;
 
 /// The folder of a run directory with the servers' files.
 pub(crate) const NODES: &str = "nodes";

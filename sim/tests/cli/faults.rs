@@ -195,3 +195,22 @@ fn the_released_reader_refuses_each_newer_fault() {
         }
     }
 }
+
+#[test]
+fn a_later_request_is_hit_by_its_own_name_and_its_class_is_spared() {
+    let view = "{ sql = 'CREATE MATERIALIZED VIEW v AS SELECT k FROM t; WAIT FOR MATERIALIZED VIEW v' }";
+    let read = r#"{ sql = "SET view_reads = 'consistent'; SELECT * FROM v" }"#;
+    for (step, rule) in [
+        ("{ messages = { effect = 'lose', kinds = ['cut'] } },", ""),
+        ("{ cut = { kind = 'cut', side = 'answer' } },", ""),
+        ("", "{ sending = { kind = 'cut', side = 'answer', when = 'after' }, do.reset = 'it' }"),
+    ] {
+        // The view's creation sends other requests of the class `meta`.
+        for (last, code) in [(read, 0), ("", 14)] {
+            let text = CASES[0].scenario(&format!("{step} {view}, {last}"), rule);
+            let run = replay("scenarios/x.toml", &text, "--seed 1");
+            assert_eq!(run.code, code, "{}", run.output);
+            assert!(sim::scenario::parse(&text, "x", "x", ".".as_ref()).is_err());
+        }
+    }
+}

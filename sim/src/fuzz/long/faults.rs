@@ -2,7 +2,6 @@
 
 use super::views::{Index, View};
 use super::{Dice, sleep, sql};
-use crate::scenario::Trigger;
 use crate::scenario::build::{self, named};
 use crate::scenario::durable::{FileKind, StepKind, When};
 use crate::scenario::fault::Side;
@@ -10,6 +9,7 @@ use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::storm::StormKind;
 use crate::scenario::model::{Action, Rule, Scenario};
 use crate::scenario::target::{Region, Target};
+use crate::scenario::trigger::Trigger;
 
 /// Storms that a seed has at most.
 const STORMS: u64 = 2;

@@ -1,6 +1,7 @@
 //! Faults that wait for a state: an event, a durable step, a message or a place in a fill. Also the occasional storm.
 
 use engine::event::Event;
+use engine::protocol::full::LaterKind;
 
 use super::catalog::Relation;
 use super::dice::Dice;
@@ -8,14 +9,14 @@ use super::faults::{Cause, Class, Drawn, Place};
 use super::topics;
 use super::walk::Walk;
 use crate::draw::Draws;
-use crate::scenario::Trigger;
 use crate::scenario::build::{self, millis, named};
 use crate::scenario::durable::{FileKind, When};
 use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::storm::{FaultDraw, StormKind};
-use crate::scenario::fault::{Profile, Side};
+use crate::scenario::fault::{MessageEffect, Profile, Side};
 use crate::scenario::model::{Rule, WorkloadKind};
 use crate::scenario::target::{Region, Regions, Target};
+use crate::scenario::trigger::Trigger;
 
 pub(super) const PROGRESS: &[&str] = &[
     "0%",
@@ -261,6 +262,25 @@ impl Walk {
         };
         self.scenario.add_rule(rule);
         self.note_kind("rule", kind);
+    }
+
+    /// May aim at the later kinds of request. They are rare among those of their class, which use up other faults.
+    pub(super) fn aim_at_later_requests(&mut self, seed: u64) {
+        let dice = Dice::new(seed ^ (3 << 60));
+        if !self.faults.classes.contains(&Class::Messages) || self.faults.only_intrude || !dice.percent(40) {
+            return;
+        }
+
+        let mut kinds = dice.shuffled(LaterKind::ALL.iter().map(|kind| kind.name()).collect());
+        kinds.truncate(dice.range(4, kinds.len() as u64) as usize);
+        let effect = dice.pick(MessageEffect::ALL);
+        let delay = effect.needs_delay().then(|| dice.spread(5, 10_000));
+        let fault = build::messages(effect, &kinds, 70, dice.range(1, 3), delay);
+        self.scenario.add_rule(build::rule(named("ProcedureStep"), 1, fault));
+        kinds.iter().for_each(|kind| self.note("message", &format!("{kind} {effect}")));
+
+        let trigger = build::sending(kinds[0], dice.pick(Side::ALL), dice.pick(When::ALL));
+        self.scenario.add_rule(build::rule(trigger, 1, build::kill(Fault::Crash, Target::It, dice.spread(5, 300))));
     }
 
     /// Injects a fault with this verb at the table's leader, drawn as in a storm. False: no harmless kind has the verb.

@@ -3,7 +3,6 @@ use std::path::Path;
 use std::path::Path;
 
 use engine::access::UserChange;
-use engine::protocol::Kind;
 use engine::sql::{AdminVerb, JobVerb, Statement};
 use engine::types::TableOptions;
 
@@ -106,7 +105,7 @@ fn every_option_message_type_and_fault_is_generated() {
     wanted.extend(["option", "SET"].map(|how| format!("view_reads:{how}")));
     wanted.extend(["hold", "drain", "verify", "release"].map(|step| format!("trigger:cut {step}")));
     wanted.retain(|feature| !found.contains(feature));
-    let kinds = Kind::ALL.iter().map(|(_, kind)| format!("message:{kind} "));
+    let kinds = crate::scenario::fault::network::FrameKind::all().map(|kind| format!("message:{kind} "));
     wanted.extend(kinds.filter(|kind| !found.iter().any(|feature| feature.starts_with(kind))));
     // A disk that lies loses acknowledged rows, so only the storm kind has it, under `--profile lying`.
     let mut effects = BTreeSet::from_iter(DiskEffect::ALL.iter().filter(|effect| **effect != DiskEffect::Lie));

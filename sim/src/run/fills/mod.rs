@@ -40,10 +40,10 @@ use super::hub;
 use crate::oracle::model::{Frontier, Model};
 use crate::oracle::{EPOCH_ATTEMPTS, is_shown};
 use crate::plan::model::Plan;
-use crate::scenario::Trigger;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Rule;
 use crate::scenario::target::Region;
+use crate::scenario::trigger::Trigger;
 
 /// One fill from one source region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

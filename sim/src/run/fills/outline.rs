@@ -8,7 +8,8 @@ use crate::plan::model::Plan;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::{Action, Rule, Step, WorkloadKind};
 use crate::scenario::rule_sql::statements;
-use crate::scenario::{Trigger, Unknown, Until};
+use crate::scenario::trigger::Trigger;
+use crate::scenario::{Unknown, Until};
 use crate::statement::{Facts, Kind, parse, parse_on_storage};
 
 pub(super) struct Outline<'a> {

@@ -13,11 +13,11 @@ use crate::oracle::evidence::value_text;
 use crate::oracle::model::Model;
 use crate::oracle::rows_routed_to;
 use crate::plan::model::Plan;
-use crate::scenario::Trigger;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Rule;
 use crate::scenario::progress::Progress;
 use crate::scenario::target::{Region, Regions, Target};
+use crate::scenario::trigger::Trigger;
 use crate::text::{counted, printable_line};
 
 pub(super) struct Record<'a> {

@@ -15,9 +15,9 @@ use crate::outcome::injected::{self, InjectedFault};
 use crate::outcome::observed::Resumed;
 use crate::plan::model::Plan;
 use crate::run::hub::{Ending, State};
-use crate::scenario::Trigger;
 use crate::scenario::model::{Rule, WorkloadKind};
 use crate::scenario::progress::Progress;
+use crate::scenario::trigger::Trigger;
 use crate::text::{counted, printable_line};
 
 /// What the journal says at the end of a run.

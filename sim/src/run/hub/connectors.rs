@@ -12,9 +12,9 @@ use super::{Hub, State};
 use crate::outcome::account::{Demand, Kind, Skip};
 use crate::plan::model::Plan;
 use crate::run::logbook::mentions;
-use crate::scenario::Trigger;
 use crate::scenario::condition::{Condition, Test};
 use crate::scenario::happened::Claim;
+use crate::scenario::trigger::Trigger;
 use crate::statement::{Facts, parse_on_storage};
 
 /// The columns of `sys.sources` and `sys.sinks` that show a stop.

@@ -5,17 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::event::{AnyEvent, Event};
+use engine::protocol::full::LaterKind;
 use engine::types::{NodeId, RegionId};
 
 use super::{Hub, State};
 use crate::net::Frame;
 use crate::plan::model::Plan;
 use crate::run::fills::Moved;
+use crate::scenario::Each;
 use crate::scenario::condition::Condition;
 use crate::scenario::durable::Seen;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Rule;
-use crate::scenario::{Each, Trigger};
+use crate::scenario::trigger::Trigger;
 use crate::text::counted;
 
 /// A rule that has fired, with the fault to inject.
@@ -158,9 +160,9 @@ impl State {
         })
     }
 
-    pub(super) fn sending(&mut self, frame: &Frame) -> Vec<Firing> {
+    pub(super) fn sending(&mut self, frame: &Frame, later: Option<LaterKind>) -> Vec<Firing> {
         self.meet(frame.from, None, |trigger, _| match trigger {
-            Trigger::Sending(sending) => sending.matches(frame),
+            Trigger::Sending(sending) => sending.matches(frame, later),
             _ => false,
         })
     }

@@ -112,7 +112,7 @@ impl Injector {
                     self.hub.state().story.answers_are_lost();
                 }
                 let late = late.map(|late| late.duration());
-                let cut = Cut { label, kind: kind.0, answer, late, from, to, nth: *nth, times: *times, met: 0 };
+                let cut = Cut { label, kind: *kind, answer, late, from, to, nth: *nth, times: *times, met: 0 };
                 self.shared().cuts.push(cut);
                 true
             }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use engine::command_kind::CommandKind;
 use engine::event::{Event, LaterEvent, Listen, Metadata};
+use engine::protocol::full::LaterKind;
 use engine::types::{NodeId, RegionId};
 use tokio::sync::mpsc;
 
@@ -133,7 +134,8 @@ impl Injector {
             for node in [frame.from, frame.to] {
                 injector.cluster.exposure().report(Meets::Task, || Spot::Node(node));
             }
-            if watches_sends { injector.at_send(frame) } else { injector.fate(frame) }
+            let later = injector.cluster.tap().later_kind(frame);
+            if watches_sends { injector.at_send(frame, later) } else { injector.fate(frame, later) }
         })));
         let injector = self.clone();
         self.hub.set_executor(Some(Arc::new(move |fired| injector.fire_and_halt(fired))));
@@ -253,9 +255,9 @@ impl Injector {
     }
 
     /// Decides the fate of a frame, and asks to be called again when the frame has left.
-    fn at_send(&self, frame: &Frame) -> FrameFate {
+    fn at_send(&self, frame: &Frame, later: Option<LaterKind>) -> FrameFate {
         if !is_client(frame.from) {
-            self.hub.fired_by_frame(frame).into_iter().for_each(|fired| self.fire_and_halt(fired));
+            self.hub.fired_by_frame(frame, later).into_iter().for_each(|fired| self.fire_and_halt(fired));
             let when = if frame.sent { "after" } else { "before" };
             let side = if frame.answer { "answer" } else { "request" };
             self.pass_point(frame.from, None, format_args!("{when} sending {} {side}", frame.kind.name()));
@@ -263,7 +265,7 @@ impl Injector {
         if frame.sent {
             return FrameFate::Deliver;
         }
-        match self.fate(frame) {
+        match self.fate(frame, later) {
             FrameFate::Deliver => FrameFate::Tell,
             other => other,
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine::protocol::Kind;
+use engine::protocol::full::LaterKind;
 use engine::types::NodeId;
 
 use super::super::hub::It;
@@ -10,6 +10,7 @@ use super::Injector;
 use crate::net::{Frame, FrameFate, Obstacle, SimNet, Slowness};
 use crate::outcome::report::Effect as Did;
 use crate::run::cluster::CLIENTS;
+use crate::scenario::fault::network::FrameKind;
 use crate::scenario::fault::{Direction, SlowLink};
 use crate::scenario::target::Target;
 
@@ -25,7 +26,7 @@ pub(super) struct Placed {
 /// Frames that are to be lost or late.
 pub(super) struct Cut {
     pub(super) label: String,
-    pub(super) kind: Kind,
+    pub(super) kind: FrameKind,
     pub(super) answer: bool,
     /// The delay of the frames.
     pub(super) late: Option<Duration>,
@@ -114,13 +115,13 @@ impl Injector {
     }
 
     /// Decides whether a frame is delivered, late or lost.
-    pub(super) fn fate(&self, frame: &Frame) -> FrameFate {
+    pub(super) fn fate(&self, frame: &Frame, later: Option<LaterKind>) -> FrameFate {
         // An answer travels the other way; the scenario names the ends of the call.
         let (asker, asked) = if frame.answer { (frame.to, frame.from) } else { (frame.from, frame.to) };
         let hit: Vec<(String, Option<Duration>)> = {
             let mut shared = self.shared();
             let aimed = |cut: &&mut Cut| {
-                cut.kind == frame.kind
+                cut.kind.covers(frame.kind, later)
                     && cut.answer == frame.answer
                     && cut.from.is_none_or(|from| from == asker)
                     && cut.to.is_none_or(|to| to == asked)

@@ -15,7 +15,8 @@ use crate::net::tap::{Request, Stage};
 use crate::outcome::report::Effect as Did;
 use crate::run::hub::now;
 use crate::run::steps::Failed;
-use crate::scenario::fault::{MessageEffect, MessageFault};
+use crate::scenario::fault::MessageEffect;
+use crate::scenario::fault::network::MessageFault;
 
 /// A copy whose receiver is down is sent again after this time, at most [`ATTEMPTS`] times in all.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -51,11 +52,11 @@ impl Injector {
                 MessageEffect::LoseAnswer => stage != Stage::Unsent,
                 MessageEffect::Repeat => stage == Stage::Answered { is_ok: true },
             };
-            if !is_due || !fault.covers(request.kind) || until.is_some_and(|until| now() >= until) {
+            let Some(kind) = fault.kind_of(request.kind, request.later).map(|kind| kind.name()) else { return false };
+            if !is_due || until.is_some_and(|until| now() >= until) {
                 return false;
             }
             {
-                let kind = request.kind.name();
                 let mut tallies = tallies.lock().unwrap_or_else(PoisonError::into_inner);
                 let tally = tallies.entry(kind).or_default();
                 tally.seen += 1;
@@ -65,7 +66,7 @@ impl Injector {
                 }
                 tally.hit += 1;
             }
-            injector.hub.note("message", &format!("{} {}", request.kind.name(), fault.effect.result()));
+            injector.hub.note("message", &format!("{kind} {}", fault.effect.result()));
             match fault.effect {
                 MessageEffect::Lose => injector.did(&label, Did::RequestsLost, 1),
                 MessageEffect::LoseAnswer => injector.did(&label, Did::AnswersLost, 1),

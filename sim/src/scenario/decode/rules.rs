@@ -3,6 +3,7 @@
 use toml::Value;
 
 use super::{Decoder, Node};
+use crate::scenario::Each;
 use crate::scenario::condition::Condition;
 use crate::scenario::durable::Durable;
 use crate::scenario::fault::model::Fault;
@@ -10,9 +11,8 @@ use crate::scenario::fault::verb_names;
 use crate::scenario::model::{Action, DrawnRule, Rule};
 use crate::scenario::period::Period;
 use crate::scenario::position::among;
-use crate::scenario::sending::Sending;
 use crate::scenario::target::Target;
-use crate::scenario::{Each, Trigger};
+use crate::scenario::trigger::{Sending, Trigger};
 
 impl Decoder<'_> {
     pub(super) fn rule(&mut self, raw: &Node, number: usize) -> Option<DrawnRule> {

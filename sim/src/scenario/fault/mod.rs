@@ -5,7 +5,7 @@ mod environment;
 mod hold;
 pub(crate) mod lasting;
 pub(crate) mod model;
-mod network;
+pub(crate) mod network;
 mod process;
 pub(crate) mod producers;
 pub(crate) mod properties;
@@ -21,10 +21,12 @@ use super::raw::Key;
 
 #[allow(clippy::disallowed_types, reason = "a released path")]
 pub use crate::compat::fault::{Fault, StormKind};
+#[allow(clippy::disallowed_types, reason = "a released path")]
+pub use crate::compat::message::{FrameKind, MessageFault};
 pub use disk::{DiskEffect, DiskFault, DiskOp, FileClass};
 pub use hold::{Activity, Hold};
 pub(super) use network::check_ends;
-pub use network::{Cutoff, Direction, FrameKind, MessageEffect, MessageFault, Side, SlowLink};
+pub use network::{Cutoff, Direction, MessageEffect, Side, SlowLink};
 pub(crate) use process::check_spare;
 pub use process::{Death, Stay};
 

@@ -5,10 +5,11 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::network::{FrameKind, MessageFault};
 use super::producers::ProducerFault;
 use super::properties::{End, Kill, Loss, Meets, Outage, Properties, Role, dies, erases, hits};
 use super::wear::{Corrupt, Crowd, SlowCpu};
-use super::{Cutoff, Death, Direction, DiskFault, FrameKind, Hold, MessageFault, Side, SlowLink, Stay};
+use super::{Cutoff, Death, Direction, DiskFault, Hold, Side, SlowLink, Stay};
 use crate::scenario::kafka::BrokerFault;
 use crate::scenario::period::{Offset, Period};
 use crate::scenario::target::{Region, Regions, Target};

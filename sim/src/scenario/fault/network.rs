@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use engine::protocol::Kind;
+use engine::protocol::full::LaterKind;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -51,7 +52,7 @@ pub struct SlowLink {
 /// A fault of messages from any sender.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct MessageFault {
+pub(crate) struct MessageFault {
     /// What happens to them.
     pub effect: MessageEffect,
     /// The kinds of request. Empty means all.
@@ -69,10 +70,17 @@ pub struct MessageFault {
 }
 
 impl MessageFault {
-    /// Whether it may hit messages of this kind.
-    pub fn covers(&self, kind: Kind) -> bool {
-        let is_meant = self.kinds.is_empty() || self.kinds.contains(&FrameKind(kind));
-        is_meant && self.effect.applies_to(kind)
+    /// The kind under which it counts such a request. None: it spares the request.
+    pub fn kind_of(&self, class: Kind, later: Option<LaterKind>) -> Option<FrameKind> {
+        match self.kinds[..] {
+            _ if !self.effect.applies_to(class) => None,
+            [] => Some(FrameKind::Class(class)),
+            _ => later
+                .map(FrameKind::Later)
+                .into_iter()
+                .chain([FrameKind::Class(class)])
+                .find(|it| self.kinds.contains(it)),
+        }
     }
 }
 
@@ -130,11 +138,15 @@ impl MessageEffect {
 
 /// The kind of a frame, by the name that the engine gives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FrameKind(pub Kind);
+pub(crate) enum FrameKind {
+    /// The kind in a frame's header. It includes the later requests that travel under it.
+    Class(Kind),
+    Later(LaterKind),
+}
 
 impl fmt::Display for FrameKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0.name())
+        f.write_str(self.name())
     }
 }
 
@@ -142,8 +154,8 @@ impl FromStr for FrameKind {
     type Err = String;
 
     fn from_str(text: &str) -> Result<FrameKind, String> {
-        let found = Kind::ALL.iter().find(|(_, name)| *name == text);
-        found.map(|(kind, _)| FrameKind(*kind)).ok_or_else(|| one_of("a kind of request", text, &FrameKind::words()))
+        let found = FrameKind::all().find(|kind| kind.name() == text);
+        found.ok_or_else(|| one_of("a kind of request", text, &FrameKind::words()))
     }
 }
 
@@ -151,7 +163,23 @@ as_text!(FrameKind);
 
 impl FrameKind {
     pub(in crate::scenario) fn words() -> Vec<&'static str> {
-        Kind::ALL.iter().map(|(_, name)| *name).collect()
+        FrameKind::all().map(FrameKind::name).collect()
+    }
+
+    pub fn all() -> impl Iterator<Item = FrameKind> {
+        let classes = Kind::ALL.iter().map(|(kind, _)| FrameKind::Class(*kind));
+        classes.chain(LaterKind::ALL.iter().copied().map(FrameKind::Later))
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            FrameKind::Class(kind) => kind.name(),
+            FrameKind::Later(kind) => kind.name(),
+        }
+    }
+
+    pub fn covers(self, class: Kind, later: Option<LaterKind>) -> bool {
+        self == FrameKind::Class(class) || Some(self) == later.map(FrameKind::Later)
     }
 }
 
@@ -247,7 +275,9 @@ fn check_messages(keys: &Node, source: &mut Source) {
         source.wrong(keys.at("kinds"), "expected at least one kind; without `kinds`, all kinds are affected");
     }
     for item in keys.items("kinds") {
-        if let Some(kind) = item.text().parse::<FrameKind>().ok().filter(|kind| !effect.applies_to(kind.0)) {
+        if let Ok(kind @ FrameKind::Class(class)) = item.text().parse()
+            && !effect.applies_to(class)
+        {
             let message = format!("\"{kind}\" cannot be repeated: it has no request id, so it would run twice");
             source.wrong(item.span(), message);
         }

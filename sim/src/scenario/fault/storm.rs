@@ -6,12 +6,13 @@ use std::str::FromStr;
 use engine::protocol::Kind;
 
 use super::model::Fault;
+use super::network::FrameKind;
 use super::producers::{ProducerEffect, ProducerFault};
 use super::properties::Part;
 use super::wear::{Corrupt, Crowd, SlowCpu, StoredFile};
 use super::{
-    Activity, Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, FileClass, FrameKind, Hold, MessageEffect,
-    Profile, Side, SlowLink, Stay, words,
+    Activity, Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, FileClass, Hold, MessageEffect, Profile, Side,
+    SlowLink, Stay, words,
 };
 use crate::draw::Draws;
 use crate::scenario::build;
@@ -318,7 +319,7 @@ impl FaultDraw<'_> {
     /// Of requests that come all the time, whoever sends them.
     fn cut(&self, side: Side, late: Option<Period>) -> Fault {
         let kinds = [Kind::Write, Kind::Append];
-        let kind = FrameKind(if self.nodes == 1 { Kind::Write } else { self.one_of("kind", &kinds) });
+        let kind = FrameKind::Class(if self.nodes == 1 { Kind::Write } else { self.one_of("kind", &kinds) });
         let (nth, times) = (self.number("nth", 1, 5), self.number("times", 1, 3));
         Fault::Cut { kind, side, nth, times, late, from: None, to: None }
     }

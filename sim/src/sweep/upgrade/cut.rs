@@ -12,7 +12,8 @@ use crate::scenario::model::{Action, Step};
 use crate::scenario::period::Period;
 use crate::scenario::progress::FillDetail;
 use crate::scenario::steps::{all_steps, retain_steps};
-use crate::scenario::{Store, Trigger, Until};
+use crate::scenario::trigger::Trigger;
+use crate::scenario::{Store, Until};
 use crate::statement::{Kind, kind};
 
 /// Why a run has no cut.

@@ -15,12 +15,14 @@ use crate::reduce::shrink::search::{Found, Seen};
 use crate::scenario::build::{self, named};
 use crate::scenario::condition::Condition;
 use crate::scenario::fault::model::Fault;
-use crate::scenario::fault::{Death, FrameKind, MessageEffect, MessageFault};
+use crate::scenario::fault::network::{FrameKind, MessageFault};
+use crate::scenario::fault::{Death, MessageEffect};
 use crate::scenario::model::{Action, DrawnRule, Rule, Scenario, Storm};
 use crate::scenario::period::Period;
 use crate::scenario::steps::{all_steps, each_step, fault_of, retain_steps};
 use crate::scenario::target::Target;
-use crate::scenario::{Trigger, Until, Wait};
+use crate::scenario::trigger::Trigger;
+use crate::scenario::{Until, Wait};
 
 /// Rules act from the first step on, so a rule's `after` counts from there if its event came earlier, as this one does.
 const START: &str = "NodeStarted";

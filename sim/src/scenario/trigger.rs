@@ -1,19 +1,65 @@
-//! The sending of a frame: a rule can wait for one and strike exactly before or after it: `before sending append answer on n2`.
+//! What a rule waits for. A sending is written like `before sending append answer on n2`.
 
 use std::fmt;
 use std::str::FromStr;
 
+use engine::protocol::full::LaterKind;
 use engine::types::NodeId;
 
-use super::durable::When;
-use super::fault::{FrameKind, Side};
+use super::condition::Condition;
+use super::durable::{Durable, When};
+use super::fault::Side;
+use super::fault::network::FrameKind;
 use super::period::as_text;
+use super::progress::FillPlace;
 use super::target::Target;
 use crate::net::Frame;
 
+/// What a rule waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Trigger {
+    /// An event of the product.
+    Event(Condition),
+    /// A moment before or after something on a disk comes to last.
+    Durable(Durable),
+    /// A moment before or after a node sends something.
+    Sending(Sending),
+    /// A place in a fill.
+    Fill(FillPlace),
+}
+
+impl fmt::Display for Trigger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Trigger::Event(condition) => condition.fmt(f),
+            Trigger::Durable(durable) => durable.fmt(f),
+            Trigger::Sending(sending) => sending.fmt(f),
+            Trigger::Fill(place) => place.fmt(f),
+        }
+    }
+}
+
+impl FromStr for Trigger {
+    type Err = String;
+
+    /// Events begin with a capital letter.
+    fn from_str(text: &str) -> Result<Trigger, String> {
+        if !text.starts_with(|c: char| c.is_ascii_lowercase()) {
+            return text.parse().map(Trigger::Event);
+        }
+        if text.starts_with(FillPlace::PREFIX) {
+            return text.parse().map(Trigger::Fill);
+        }
+        if text.contains(" sending ") {
+            return text.parse().map(Trigger::Sending);
+        }
+        text.parse().map(Trigger::Durable)
+    }
+}
+
 /// Frames of one kind that nodes send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sending {
+pub(crate) struct Sending {
     /// Before any of it has left, or after all of it has.
     pub when: When,
     /// Of which kind of call.
@@ -26,8 +72,9 @@ pub struct Sending {
 
 impl Sending {
     /// Whether `frame` is one of these, before or after it was sent.
-    pub fn matches(&self, frame: &Frame) -> bool {
-        (self.kind.0, self.side == Side::Answer, self.when == When::After) == (frame.kind, frame.answer, frame.sent)
+    pub fn matches(&self, frame: &Frame, later: Option<LaterKind>) -> bool {
+        self.kind.covers(frame.kind, later)
+            && (self.side == Side::Answer, self.when == When::After) == (frame.answer, frame.sent)
             && self.node.is_none_or(|node| NodeId(u64::from(node)) == frame.from)
     }
 }
@@ -58,7 +105,7 @@ impl FromStr for Sending {
     }
 }
 
-as_text!(Sending);
+as_text!(Trigger);
 
 #[cfg(test)]
 mod tests {
@@ -92,10 +139,10 @@ mod tests {
             Frame { at, connection: 1, from, to, kind, id: 7, answer, len: 9, sent: false }
         };
         let sending: Sending = "before sending append answer on n2".parse().unwrap();
-        assert!(sending.matches(&frame(2, Kind::Append, true)));
-        assert!(!sending.matches(&Frame { sent: true, ..frame(2, Kind::Append, true) }));
-        assert!(!sending.matches(&frame(1, Kind::Append, true)));
-        assert!(!sending.matches(&frame(2, Kind::Append, false)));
-        assert!(!sending.matches(&frame(2, Kind::Vote, true)));
+        assert!(sending.matches(&frame(2, Kind::Append, true), None));
+        assert!(!sending.matches(&Frame { sent: true, ..frame(2, Kind::Append, true) }, None));
+        assert!(!sending.matches(&frame(1, Kind::Append, true), None));
+        assert!(!sending.matches(&frame(2, Kind::Append, false), None));
+        assert!(!sending.matches(&frame(2, Kind::Vote, true), None));
     }
 }
