@@ -72,6 +72,11 @@ impl Call {
         fs::read_link(format!("/proc/{}/{link}", self.thread())).ok()
     }
 
+    /// It also finds a file that has no name any more.
+    pub fn metadata_of(&self, fd: RawFd) -> io::Result<fs::Metadata> {
+        fs::metadata(format!("/proc/{}/fd/{fd}", self.thread()))
+    }
+
     /// Whether a descriptor was opened with `flag`.
     pub fn has_flag(&self, fd: RawFd, flag: c_int) -> bool {
         // SAFETY: the call takes no pointer.

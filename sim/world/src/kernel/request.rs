@@ -38,7 +38,7 @@ pub(crate) enum Request {
     /// `sync_file_range`, which flushes neither the metadata nor the disk's cache.
     WriteBack(RawFd),
     /// A feature that the disk image lacks. Without a target, it may reach any file.
-    Unmodelled(&'static str, Option<Target>),
+    Unmodelled(&'static str, Vec<Target>),
 }
 
 pub(crate) struct Write {
@@ -81,7 +81,7 @@ const CALLS: &[Row] = &[
     #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
     (SYS_renameat, When::Always, |call| rename(at(call, 0), at(call, 2), 0)),
     (SYS_renameat2, When::Always, |call| rename(at(call, 0), at(call, 2), call.argument(4) as c_uint)),
-    (SYS_linkat, When::Always, |call| hard_link(at(call, 2))),
+    (SYS_linkat, When::Always, |call| hard_link(at(call, 0), at(call, 2))),
     // A filter cannot see whether a descriptor has O_SYNC, so it stops all writes.
     (SYS_write, NO_STREAM, |call| write(call, None, 0)),
     (SYS_writev, NO_STREAM, |call| write(call, None, 0)),
@@ -99,9 +99,9 @@ const CALLS: &[Row] = &[
     #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
     (SYS_sync_file_range, When::Always, |call| Some(Request::WriteBack(call.int(0)))),
     (SYS_ioctl, When::Equal(1, FS_IOC_SETFLAGS as u32), set_attributes),
-    (SYS_io_uring_setup, When::Always, |_| Some(Request::Unmodelled("io_uring", None))),
-    (SYS_io_uring_enter, When::Always, |_| Some(Request::Unmodelled("io_uring", None))),
-    (SYS_io_submit, When::Always, |_| Some(Request::Unmodelled("Linux AIO (io_submit)", None))),
+    (SYS_io_uring_setup, When::Always, |_| Some(Request::Unmodelled("io_uring", Vec::new()))),
+    (SYS_io_uring_enter, When::Always, |_| Some(Request::Unmodelled("io_uring", Vec::new()))),
+    (SYS_io_submit, When::Always, |_| Some(Request::Unmodelled("Linux AIO (io_submit)", Vec::new()))),
 ];
 
 #[cfg(target_arch = "x86_64")]
@@ -114,7 +114,7 @@ const OLDER_CALLS: &[Row] = &[
     (SYS_unlink, When::Always, |_| change(path(0))),
     (SYS_symlink, When::Always, |_| change(path(1))),
     (SYS_rename, When::Always, |_| rename(path(0), path(1), 0)),
-    (SYS_link, When::Always, |_| hard_link(path(1))),
+    (SYS_link, When::Always, |_| hard_link(path(0), path(1))),
 ];
 #[cfg(not(target_arch = "x86_64"))]
 const OLDER_CALLS: &[Row] = &[];
@@ -160,8 +160,8 @@ impl Target {
     }
 }
 
-/// The ranges of files that are mapped at `addresses`, and shared.
-pub(crate) fn mapped_files(addresses: &Range<u64>) -> io::Result<Vec<(PathBuf, Range<u64>)>> {
+/// The path, inode and range of each file that is mapped at `addresses`, and shared.
+pub(crate) fn mapped_files(addresses: &Range<u64>) -> io::Result<Vec<(PathBuf, u64, Range<u64>)>> {
     // A line is `start-end rw-s offset device inode   path`.
     let parse = |line: &[u8]| {
         let mut fields = line.splitn(6, |byte| *byte == b' ');
@@ -174,9 +174,11 @@ pub(crate) fn mapped_files(addresses: &Range<u64>) -> io::Result<Vec<(PathBuf, R
 
         let start = hex(start)?;
         let offset = hex(text()?)?;
+        let _device = text()?;
+        let inode = text()?.parse().ok()?;
         let common = addresses.start.max(start)..addresses.end.min(hex(end)?);
-        let path = PathBuf::from(OsStr::from_bytes(fields.nth(2)?.trim_ascii_start()));
-        (!common.is_empty()).then(|| (path, offset + (common.start - start)..offset + (common.end - start)))
+        let path = PathBuf::from(OsStr::from_bytes(fields.next()?.trim_ascii_start()));
+        (!common.is_empty()).then(|| (path, inode, offset + (common.start - start)..offset + (common.end - start)))
     };
     Ok(std::fs::read("/proc/self/maps")?.split(|byte| *byte == b'\n').filter_map(parse).collect())
 }
@@ -198,14 +200,14 @@ fn change(target: Target) -> Option<Request> {
     Some(Request::Change(target))
 }
 
-fn hard_link(target: Target) -> Option<Request> {
-    Some(Request::Unmodelled("a hard link", Some(target)))
+fn hard_link(from: Target, to: Target) -> Option<Request> {
+    Some(Request::Unmodelled("a hard link", vec![from, to]))
 }
 
 fn rename(from: Target, to: Target, flags: c_uint) -> Option<Request> {
     Some(match flags {
         0 | RENAME_NOREPLACE => Request::Rename { from, to },
-        _ => Request::Unmodelled("RENAME_EXCHANGE or RENAME_WHITEOUT", Some(to)),
+        _ => Request::Unmodelled("RENAME_EXCHANGE or RENAME_WHITEOUT", vec![from, to]),
     })
 }
 
@@ -216,7 +218,7 @@ fn write(call: &Call, offset: Option<u64>, flags: c_int) -> Option<Request> {
 /// A copy to the descriptor at `position`. It may wait for a pipe, so the listener cannot perform it.
 fn copy(call: &Call, position: usize, name: &'static str) -> Option<Request> {
     let fd = call.int(position);
-    call.has_flag(fd, O_DSYNC).then_some(Request::Unmodelled(name, Some(Target::Descriptor(fd))))
+    call.has_flag(fd, O_DSYNC).then_some(Request::Unmodelled(name, vec![Target::Descriptor(fd)]))
 }
 
 /// The kernel refuses an address inside a page, and rounds the length up.
@@ -228,5 +230,5 @@ fn sync_memory(call: &Call) -> Option<Request> {
 
 fn set_attributes(call: &Call) -> Option<Request> {
     let syncs = u32::from_ne_bytes(call.bytes(2)?) & SYNC_ATTRIBUTES != 0;
-    syncs.then(|| Request::Unmodelled("FS_SYNC_FL or FS_DIRSYNC_FL", Some(Target::Descriptor(call.int(0)))))
+    syncs.then(|| Request::Unmodelled("FS_SYNC_FL or FS_DIRSYNC_FL", vec![Target::Descriptor(call.int(0))]))
 }

@@ -8,6 +8,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{FallocateFlags, fallocate};
+use nix::sys::resource::{Resource, setrlimit};
 use seedbed_world::crash::{CrashTest, Fault, Outcome};
 
 use crate::{assert_has, report, seeds};
@@ -45,6 +46,15 @@ fn sync(path: &Path) -> io::Result<()> {
 fn written(path: &Path, value: u8) -> io::Result<File> {
     let file = open(path, libc::O_CREAT)?;
     file.write_all_at(&[value], AT).map(|()| file)
+}
+
+/// Replaces the file, and returns the old one. A power loss may bring that back.
+fn replaced(path: &Path, value: u8, flags: i32) -> io::Result<File> {
+    sync(&path.with_file_name(""))?;
+    let old = open(path, flags)?;
+    let next = path.with_extension("next");
+    written(&next, value)?.sync_data()?;
+    fs::rename(next, path).map(|()| old)
 }
 
 fn syscall(number: libc::c_long, file: &File, [a, b, c, d, e]: [usize; 5]) -> io::Result<()> {
@@ -124,6 +134,16 @@ passes! {
         nix::fcntl::renameat(File::open(new)?, "next", &root, "value")?;
         root.sync_all()
     };
+    a_replaced_file_may_be_synced: |path, value| {
+        let old = replaced(path, value, 0)?;
+        old.write_all_at(&[value], AT)?;
+        old.sync_data()
+    };
+    a_replaced_file_may_have_o_dsync: |path, value| replaced(path, value, libc::O_DSYNC)?.write_all_at(&[value], AT);
+    a_replaced_file_may_be_mapped: |path, value| {
+        let old = replaced(path, value, 0)?;
+        mapped(Path::new(&format!("/proc/self/fd/{}", old.as_raw_fd())), value, AT, libc::MS_SYNC)
+    };
 }
 
 fails! {
@@ -142,6 +162,11 @@ fails! {
         syscall(libc::SYS_sync_file_range, &written(path, value)?, [0, 0, 7, 0, 0])
     } => [LOST, "sync_file_range, which is not a sync"];
     a_hard_link_is_refused: |path, _| fs::hard_link(path, path.with_extension("2")).or(Ok(())) => ["a hard link"];
+    a_hard_link_out_of_the_folder_is_refused: |path, _| fs::hard_link(path, path.with_file_name("../x")) => ["a hard link"];
+    syncfs_of_another_file_system_is_no_sync: |path, value| {
+        written(path, value)?;
+        syscall(libc::SYS_syncfs, &File::open("/proc/self")?, [0; 5])
+    } => [LOST];
     a_symbolic_link_is_refused: |path, _| std::os::unix::fs::symlink(path, path.with_extension("2")) => ["symbolic link"];
     linux_aio_is_refused: |path, _| syscall(libc::SYS_io_submit, &open(path, 0)?, [0; 5]) => ["Linux AIO"];
     a_sync_by_a_child_is_refused: |path, _| {
@@ -185,6 +210,18 @@ fn a_large_file_stays_sparse() {
     };
     seeds(1).run(|case| {
         CrashTest::path(create, |step| step.u64("value") as u8, apply, read).journaled_names().run(case, 3)
+    });
+}
+
+#[test]
+fn closed_files_do_not_use_up_the_soft_limit_of_descriptors() {
+    let test = cell(|path, value| {
+        (0..40).try_for_each(|number| fs::write(path.with_extension(number.to_string()), ""))?;
+        written(path, value)?.sync_data()
+    });
+    seeds(1).run(|case| {
+        setrlimit(Resource::RLIMIT_NOFILE, 32, 512).unwrap();
+        test.faults(&[]).run(case, 1)
     });
 }
 

@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::Range;
 use std::os::fd::RawFd;
+use std::os::unix::fs::MetadataExt;
 
 use super::mirror::{Mirror, utf8};
 use super::{Mirrors, Place, refuse, unmodelled};
@@ -52,8 +53,13 @@ impl Router<'_> {
             }
             // The kernel refuses this.
             Request::Sync(fd) if call.has_flag(fd, libc::O_PATH) => Ok(None),
-            Request::Sync(fd) => self.within(self.place_of(fd), |mirror, path| mirror.sync(path, None)),
+            Request::Sync(fd) => {
+                self.within(self.place_of(fd), |mirror, path| mirror.sync(path, call.metadata_of(fd)?.ino(), None))
+            }
             Request::SyncMemory { ref addresses, flags } => self.sync_memory(addresses, flags),
+            Request::SyncAll(Some(fd)) if !self.shares_file_system(fd) => {
+                Ok(Some(self.no_sync("syncfs for another file system")))
+            }
             Request::SyncAll(fd) => {
                 // `sync` cannot report an error.
                 let class = if fd.is_some() { Class::Sync } else { Class::ReliableSync };
@@ -61,8 +67,11 @@ impl Router<'_> {
                 self.within(place, |mirror, _| mirror.sync_all(class))
             }
             Request::WriteBack(fd) => self.within(self.place_of(fd), |_, _| Ok(self.no_sync("sync_file_range"))),
-            Request::Unmodelled(what, target) => {
-                let place = target.map_or_else(|| self.current(), |target| self.place(target));
+            Request::Unmodelled(what, ref targets) => {
+                let place = match targets[..] {
+                    [] => self.current(),
+                    _ => targets.iter().find_map(|target| self.place(*target)),
+                };
                 self.within(place, |_, _| Err(unmodelled(what)))
             }
         }
@@ -73,7 +82,8 @@ impl Router<'_> {
         let place = match request {
             Request::Write(write) => self.place_of(write.fd),
             Request::Sync(fd) => self.place_of(*fd),
-            Request::SyncAll(_) | Request::SyncMemory { .. } | Request::Unmodelled(_, None) => self.current(),
+            Request::SyncAll(_) | Request::SyncMemory { .. } => self.current(),
+            Request::Unmodelled(_, targets) if targets.is_empty() => self.current(),
             _ => None,
         };
         self.within(place, |_, _| Err(unmodelled("a write or a sync by a child process")))
@@ -90,9 +100,9 @@ impl Router<'_> {
 
     fn sync_memory(&self, addresses: &Range<u64>, flags: libc::c_int) -> Routed {
         let mut answer = None;
-        for (path, range) in mapped_files(addresses)? {
+        for (path, inode, range) in mapped_files(addresses)? {
             let synced = self.within(self.mirrors.place(&path), |mirror, path| match flags & !libc::MS_INVALIDATE {
-                libc::MS_SYNC => mirror.sync(path, Some(range)),
+                libc::MS_SYNC => mirror.sync(path, inode, Some(range)),
                 _ => Ok(self.no_sync("msync without MS_SYNC")),
             })?;
             answer = synced.or(answer);
@@ -101,6 +111,11 @@ impl Router<'_> {
             }
         }
         Ok(answer)
+    }
+
+    fn shares_file_system(&self, fd: RawFd) -> bool {
+        let both = self.call.metadata_of(fd).ok().zip(self.mirrors.scratch.metadata().ok());
+        self.place_of(fd).is_some() || both.is_some_and(|(file, scratch)| file.dev() == scratch.dev())
     }
 
     fn no_sync(&self, name: &str) -> Answer {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::{fs, io};
 
@@ -38,6 +38,10 @@ impl RealFile {
             file.set_len(simulated.size()?)?;
         }
         RealFile::open(path)
+    }
+
+    pub fn inode(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.ino())
     }
 
     pub fn len(&self) -> io::Result<u64> {

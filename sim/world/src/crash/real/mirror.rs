@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::content::RealFile;
 use super::unmodelled;
-use crate::crash::Folder;
 use crate::crash::device::Class;
+use crate::crash::{File, Folder};
 use crate::kernel::request::Write;
 use crate::kernel::{Answer, Call};
 
@@ -23,6 +24,8 @@ pub(super) struct Mirror {
     folder: Folder,
     /// They stay open, because closing a file would release the store's POSIX locks on it.
     files: BTreeMap<String, RealFile>,
+    /// The removed and replaced files that a power loss may bring back, by inode. The store may still sync them.
+    nameless: BTreeMap<u64, (RealFile, File)>,
     /// The unit of a comparison: a page, or a sector if that is larger.
     block_bytes: u64,
 }
@@ -42,7 +45,8 @@ impl Mirror {
             let real = RealFile::copy(&folder.open(&file.path)?, &root.join(&file.path))?;
             files.insert(file.path, real);
         }
-        Ok(Mirror { root: root.into(), folder: folder.clone(), files, block_bytes: sector_bytes.max(PAGE_BYTES) })
+        let block_bytes = sector_bytes.max(PAGE_BYTES);
+        Ok(Mirror { root: root.into(), folder: folder.clone(), files, nameless: BTreeMap::new(), block_bytes })
     }
 
     /// Writes the content that differs to the simulated files, unsynced.
@@ -81,7 +85,8 @@ impl Mirror {
         self.compare_file(from)?;
         self.compare_file(to)?;
         let result = call.perform();
-        if result.is_ok() {
+        if result.is_ok() && from != to {
+            self.keep_nameless(to)?;
             self.folder.rename(from, to)?;
             let moved = Vec::from_iter(self.files.extract_if(.., |path, _| Path::new(path).starts_with(from)));
             self.files.extend(moved.into_iter().map(|(path, file)| (format!("{to}{}", &path[from.len()..]), file)));
@@ -94,8 +99,9 @@ impl Mirror {
     }
 
     /// Performs a write that does more than a comparison shows. It syncs, or it may repeat bytes that a failed sync has dropped.
-    pub fn write(&self, call: &Call, path: &str, write: &Write) -> io::Result<Answer> {
-        let Some(real) = self.files.get(path) else { return Ok(Answer::Continue) };
+    pub fn write(&mut self, call: &Call, path: &str, write: &Write) -> io::Result<Answer> {
+        let inode = call.metadata_of(write.fd)?.ino();
+        let Some((real, file)) = self.file(path, inode) else { return Ok(Answer::Continue) };
         let len = match call.perform() {
             Ok(len @ 1..) => len,
             nothing => return Ok(Answer::Return(nothing)),
@@ -107,9 +113,9 @@ impl Mirror {
         };
 
         let range = self.whole_blocks(end.saturating_sub(len)..end);
-        self.folder.open(path)?.write_all_at(&real.read(&range)?, range.start)?;
+        file.write_all_at(&real.read(&range)?, range.start)?;
         if write.is_synced(call)
-            && let failed @ Answer::Return(Err(_)) = self.sync(path, Some(range))?
+            && let failed @ Answer::Return(Err(_)) = self.sync(path, inode, Some(range))?
         {
             return Ok(failed);
         }
@@ -117,21 +123,48 @@ impl Mirror {
     }
 
     /// Syncs a simulated folder, a file, or a range of a file.
-    pub fn sync(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Answer> {
+    pub fn sync(&mut self, path: &str, inode: u64, range: Option<Range<u64>>) -> io::Result<Answer> {
         self.compare()?;
-        let result = match (self.folder.open(path), range) {
-            (Ok(file), Some(range)) => file.sync_range(self.whole_blocks(range)),
-            (Ok(file), None) => file.sync_data(),
-            (Err(_), _) if self.folder.exists(path) => self.folder.sync_dir(path),
-            // The file has no name any more.
-            (Err(_), _) => Ok(()),
+        if let Some((real, file)) = self.nameless.get(&inode) {
+            real.compare(file, self.block_bytes)?;
+        }
+
+        let result = match (self.file(path, inode), range) {
+            (Some((_, file)), Some(range)) => file.sync_range(self.whole_blocks(range)),
+            (Some((_, file)), None) => file.sync_data(),
+            (None, _) if self.folder.exists(path) => self.folder.sync_dir(path),
+            // No power loss brings this file back.
+            (None, _) => Ok(()),
         };
+        self.release_nameless();
         Ok(Answer::Return(result.map(|()| 0)))
     }
 
-    pub fn sync_all(&self, class: Class) -> io::Result<Answer> {
+    pub fn sync_all(&mut self, class: Class) -> io::Result<Answer> {
         self.compare()?;
-        Ok(Answer::Return(self.folder.device().sync_all(class).map(|()| 0)))
+        let result = self.folder.device().sync_all(class);
+        self.release_nameless();
+        Ok(Answer::Return(result.map(|()| 0)))
+    }
+
+    /// Both sides of a file that the store has open.
+    fn file(&self, path: &str, inode: u64) -> Option<(&RealFile, File)> {
+        let named = self.files.get(path).zip(self.folder.open(path).ok());
+        named.or_else(|| self.nameless.get(&inode).map(|(real, file)| (real, file.clone())))
+    }
+
+    /// Call it before the simulated file at `path` loses its name.
+    fn keep_nameless(&mut self, path: &str) -> io::Result<()> {
+        if let Some(real) = self.files.remove(path) {
+            self.nameless.insert(real.inode()?, (real, self.folder.open(path)?));
+        }
+        Ok(())
+    }
+
+    fn release_nameless(&mut self) {
+        if !self.folder.device().image.0.has_unsynced_names() {
+            self.nameless.clear();
+        }
     }
 
     fn compare_file(&self, path: &str) -> io::Result<()> {
@@ -148,10 +181,11 @@ impl Mirror {
         match real {
             _ if real.is_some() == self.folder.exists(path) => Ok(()),
             None if path.is_empty() => Err(unmodelled("removing the given folder, rather than one inside it,")),
-            None => match self.files.remove(path) {
-                Some(_) => self.folder.remove_file(path),
-                None => self.folder.remove_dir(path),
-            },
+            None if self.files.contains_key(path) => {
+                self.keep_nameless(path)?;
+                self.folder.remove_file(path)
+            }
+            None => self.folder.remove_dir(path),
             Some(real) if real.is_dir() => self.folder.create_dir_all(path),
             Some(real) if real.is_file() => {
                 self.files.insert(path.to_string(), RealFile::open(&real_path)?);

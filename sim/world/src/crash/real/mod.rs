@@ -20,6 +20,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fmt, fs, io};
 
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
 use self::mirror::Mirror;
 use super::Folder;
 use crate::kernel::{request, threads};
@@ -95,6 +97,9 @@ impl RealFolder {
         if watched.has_older_thread {
             case.warn("a thread is older than `check`, so its syncs are not seen; start the store's threads in `open`");
         }
+
+        // Each mirror keeps all its files open. If the limit stays too low, the run fails and says so.
+        _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
 
         // All paths have one length, in case that a store writes its path into a file.
         let mirrors = Mirrors::of(watched);

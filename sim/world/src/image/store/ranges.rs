@@ -17,6 +17,11 @@ impl Store {
         self.files.values().any(|file| !file.unwritten.is_empty())
     }
 
+    /// Whether a power loss could undo a create, a rename or a remove.
+    pub(crate) fn has_unsynced_names(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
     /// Makes the sectors of `range` durable, with the length that they need and with each `set_len`.
     pub(crate) fn sync_range(&mut self, id: Id, range: &Range<u64>) {
         assert!(range.start.is_multiple_of(self.sector_bytes) && range.end.is_multiple_of(self.sector_bytes));
