@@ -389,7 +389,15 @@ impl Summary {
         let of_seeds =
             self.outcomes.keys().copied().filter(|outcome| *outcome != Outcome::Vacuous || !self.policy.allow_vacuous);
         let of_scenarios = self.scenarios.values().map(|one| self.policy.outcome(one));
-        Outcome::worst(of_seeds.chain(of_scenarios).chain(gap))
+        let idle = self.is_idle_exploration().then_some(Outcome::Vacuous);
+        Outcome::worst(of_seeds.chain(of_scenarios).chain(gap).chain(idle))
+    }
+
+    /// Whether no added fault has had an effect, in too many runs for chance.
+    fn is_idle_exploration(&self) -> bool {
+        let runs: u64 = self.explored.iter().map(|depth| depth.runs).sum();
+        let idle: u64 = self.explored.iter().map(|depth| depth.without_effect).sum();
+        self.hunted.is_empty() && runs >= super::policy::ALL_VACUOUS_MIN && idle == runs
     }
 
     /// The line of `--format json`.
@@ -528,6 +536,12 @@ impl Summary {
         let mut lines = Vec::new();
         if self.unrun > 0 {
             lines.push(format!("{} did not run", super::text::counted(self.unrun, "seed")));
+        }
+        if self.is_idle_exploration() {
+            lines.push(
+                "vacuous: no added fault met work. Faults end with the last step, so end the file with a WAIT FOR"
+                    .into(),
+            );
         }
         lines.extend(self.gaps.iter().map(|gap| format!("missing: {gap}")));
         lines

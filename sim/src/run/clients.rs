@@ -29,11 +29,13 @@ use engine::{Error, Result};
 
 use self::rest::Rest;
 use self::sessions::Sessions;
+use super::exposure::Spot;
 use super::hub::{Hub, now};
 use crate::oracle::model::{Row, row_at};
 use crate::oracle::{Job, SILENT, Violation, judge_checksums};
 use crate::plan::model::Plan;
 use crate::run::cluster::{CLIENTS, Cluster};
+use crate::scenario::fault::properties::Meets;
 use crate::scenario::{Load, data};
 use crate::statement::{Kind, facts, kind};
 
@@ -154,9 +156,16 @@ impl Clients {
         let text = format_args!("{number} client={word} {told}");
         self.hub.trace().event(now(), CLIENTS.0, "statement.ends", answer.as_bytes(), text);
         self.hub.state().logbook.returned(now(), number, result.is_err());
+        // A node refuses a statement before it writes anything, and the error does not name the node.
+        let is_refused_as_full = result.as_ref().is_err_and(|err| err.code() == "storage_full");
+        if is_refused_as_full {
+            for node in self.cluster.ids() {
+                self.cluster.exposure().report(Meets::DiskWrite, || Spot::Node(node));
+            }
+        }
         let mut shared = self.shared();
         shared.answered += 1;
-        shared.refused_as_full += u64::from(result.as_ref().is_err_and(|err| err.code() == "storage_full"));
+        shared.refused_as_full += u64::from(is_refused_as_full);
         shared.history.entry(client.to_string()).or_default().push(crc32fast::hash(answer.as_bytes()));
     }
 

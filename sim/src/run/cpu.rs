@@ -29,8 +29,8 @@ pub(super) struct Cpus {
 
 #[derive(Default)]
 struct Core {
-    /// The time for a row under a fault, and the fault's end.
-    fault: Option<(Duration, Duration)>,
+    /// The time for a row under each fault, and that fault's end. The slowest one applies.
+    faults: Vec<(Duration, Duration)>,
     /// When the work so far is done.
     free_at: Duration,
     sequences: BTreeMap<ReplicaId, Sequence>,
@@ -41,7 +41,7 @@ impl Core {
     fn queue(&mut self, now: Duration, rows: u32, usual: Duration) -> Duration {
         let start = self.free_at.max(now);
         let after = |per_row: Duration| start.saturating_add(per_row.saturating_mul(rows));
-        self.free_at = after(usual).max(self.fault.map_or(start, |(per_row, end)| after(per_row).min(end)));
+        self.free_at = self.faults.iter().map(|(per_row, end)| after(*per_row).min(*end)).fold(after(usual), Ord::max);
         self.free_at
     }
 }
@@ -54,13 +54,13 @@ impl Cpus {
     pub fn slow_down(&self, node: NodeId, per_row: Duration, lasts: Option<Duration>) {
         /// Longer than any run.
         const YEAR: Duration = Duration::from_secs(365 * 86_400);
-        self.cores().entry(node).or_default().fault = Some((per_row, now() + lasts.unwrap_or(YEAR)));
+        self.cores().entry(node).or_default().faults.push((per_row, now() + lasts.unwrap_or(YEAR)));
     }
 
     /// Lifts all faults. The environment stays.
     pub fn calm(&self) {
-        for core in self.cores().values_mut().filter(|core| core.fault.is_some()) {
-            (core.fault, core.free_at) = (None, Duration::ZERO);
+        for core in self.cores().values_mut().filter(|core| !core.faults.is_empty()) {
+            (core.faults, core.free_at) = (Vec::new(), Duration::ZERO);
             self.lifted.send_replace(());
         }
     }
@@ -103,5 +103,17 @@ impl Cpus {
 
     fn cores(&self) -> MutexGuard<'_, BTreeMap<NodeId, Core>> {
         self.cores.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_fault_does_not_end_a_longer_one() {
+        let ms = Duration::from_millis;
+        let mut core = Core { faults: vec![(ms(5), ms(30_000)), (ms(1), ms(1_000))], ..Core::default() };
+        assert_eq!([0, 2_000, 40_000].map(|at| core.queue(ms(at), 10, ms(0))), [50, 2_050, 40_000].map(ms));
     }
 }

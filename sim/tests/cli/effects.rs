@@ -80,6 +80,8 @@ fn a_stopped_source_passes_only_if_the_file_expects_that() {
     for (step, claims, code) in [
         ("", "", 14),
         (r#"{ check = "SELECT * FROM sys.sources WHERE lag < 0" }"#, "", 14),
+        (r#"{ check = "SELECT * FROM sys.sources WHERE state = 'failed'" }"#, "", 14),
+        ("", r#"expect.happened = ["SourceStopped at most 5 times"]"#, 14),
         (r#"{ sql = "DROP SOURCE s" }"#, "", 14),
         (r#"{ sql = "WAIT FOR SOURCE s", error = "source_stopped" }"#, "", 0),
         (r#"{ sql = "SELECT state FROM sys.sources", returns = [["stopped"]] }"#, "", 0),
@@ -89,6 +91,11 @@ fn a_stopped_source_passes_only_if_the_file_expects_that() {
             run(&[SOURCE], &[KAFKA, &format!(r#"step = [{produce}, {{ sleep = "2s" }}, {step}]"#), claims], code);
         assert_eq!(output.contains("source s has stopped"), code == 14, "{output}");
     }
+}
+
+#[test]
+fn a_health_check_does_not_excuse_a_source_without_rows() {
+    run(&[SOURCE], &[KAFKA, r#"step = [{ check = "SELECT * FROM sys.sources WHERE state = 'stopped'" }]"#], 14);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::outcome::account::{Demand, Kind, Skip};
 use crate::plan::model::Plan;
 use crate::run::logbook::mentions;
 use crate::scenario::condition::{Condition, Test};
-use crate::scenario::happened::Claim;
+use crate::scenario::happened::{Claim, Happened};
 use crate::scenario::trigger::Trigger;
 use crate::statement::{Facts, parse_on_storage};
 
@@ -148,7 +148,8 @@ impl Trouble<'_> {
             self.events.contains(&condition.event.as_str()) && condition.fields.iter().all(fits)
         };
 
-        let mut claims = plan.expect.happened.iter().filter(|claim| (claim.at_most == Some(0)) == is_absence);
+        let demands_it = |claim: &&Happened| if is_absence { claim.at_most == Some(0) } else { claim.at_least > 0 };
+        let mut claims = plan.expect.happened.iter().filter(demands_it);
         let is_claimed = claims.any(|claim| matches!(&claim.claim, Claim::Event(condition) if is_about(condition)));
         let has_rule =
             plan.rules.iter().any(|rule| matches!(&rule.on, Trigger::Event(condition) if is_about(condition)));
@@ -167,7 +168,13 @@ impl Trouble<'_> {
             (Ok(Output::Rows { schema, batches }), _) if reads.contains(&format!("sys.{kind}s")) => {
                 let has_rows = batches.iter().any(|batch| batch.num_rows() > 0);
                 let shows = |column: &&str| mentions(sql, column) || has_rows && schema.index_of(column).is_ok();
-                STATUS.iter().any(shows) || has_rows && self.skip == Skip::Unmoved
+                // A query without rows shows a stop only if it asks for what is not stopped.
+                let halted = if kind == Kind::Source { "stopped" } else { "failed" };
+                let names_the_stop = mentions(sql, halted) || mentions(sql, "last_error");
+                match self.skip {
+                    Skip::Unmoved => has_rows,
+                    _ => STATUS.iter().any(shows) && (has_rows || names_the_stop),
+                }
             }
             _ => false,
         }

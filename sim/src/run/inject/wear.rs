@@ -6,8 +6,6 @@ use super::{Injection, Injector, replica_of};
 use crate::disk::{Class, SimDisk};
 use crate::oracle::owed::reserve_of;
 use crate::run::exposure::Spot;
-use crate::run::hub::now;
-use crate::scenario::fault::properties::Meets;
 use crate::scenario::fault::wear::{Corrupt, Crowd, SlowCpu, StoredFile};
 use crate::scenario::period::Period;
 
@@ -36,8 +34,6 @@ impl Crowding {
 
 impl Injector {
     pub(super) fn slow_cpu(&self, injection: &Injection, node: NodeId, fault: &SlowCpu) {
-        // It replaces the node's earlier fault.
-        self.cluster.exposure().close(now(), |it| it.meets == Meets::Row && it.spot == Spot::Node(node));
         self.cluster.cpus().slow_down(node, fault.per_row.duration(), fault.lasts.map(Period::duration));
         if fault.per_row.duration() > self.cluster.environment().row_time() {
             self.expose(injection, Spot::Node(node), fault.lasts);
@@ -58,9 +54,6 @@ impl Injector {
             });
         }
 
-        // A node refuses a statement before it writes anything.
-        let clients = self.clients.clone();
-        self.gauge(&injection.label, move || clients.refused_as_full());
         self.expose(injection, Spot::Node(node), fault.lasts);
         self.watch(node);
     }
@@ -97,7 +90,8 @@ impl Injector {
         }
 
         let (path, len) = self.draw(name, FILE_DRAW, &Vec::from_iter(&files))?;
-        let offset = self.hub.draws().range(format_args!("strike/{name}/corrupted byte/{node}/{path}"), 0..*len);
+        let drawn = self.hub.draws().range(format_args!("strike/{name}/corrupted byte/{node}/{path}"), 0..*len);
+        let offset = fault.at_percent.map_or(drawn, |percent| len * percent.min(99) / 100);
         disk.corrupt(path, offset).then_some(())?;
         self.hub.note("fault", &format!("fault {name}: a bit flips in byte {offset} of {path} on {node}"));
 

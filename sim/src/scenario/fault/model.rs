@@ -361,7 +361,9 @@ impl fmt::Display for Fault {
                 let frozen = clause(", frozen for ", freeze, "");
                 (format!("clock of {node} off by {offset}, drift {drift_ppm} ppm{frozen}"), *lasts)
             }
-            Fault::Corrupt(Corrupt { node, file }) => (format!("disk of {node}: a bit flips in one {file} file"), None),
+            Fault::Corrupt(Corrupt { node, file, .. }) => {
+                (format!("disk of {node}: a bit flips in one {file} file"), None)
+            }
             Fault::Crowd(Crowd { node, room, lasts }) => {
                 (format!("disk of {node}: {room} bytes are left above its reserve"), *lasts)
             }

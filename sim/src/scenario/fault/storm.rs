@@ -273,6 +273,7 @@ impl FaultDraw<'_> {
                 within: Period::ms(8_000),
             }),
             StormKind::Corrupt => Fault::Corrupt(Corrupt {
+                at_percent: None,
                 node: target,
                 file: self.one_of("file", &[StoredFile::Sst, StoredFile::Manifest]),
             }),

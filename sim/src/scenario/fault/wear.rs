@@ -19,6 +19,8 @@ pub(crate) const ROOM_BYTES_MAX: u64 = 1 << 40;
 pub(crate) struct Corrupt {
     pub node: Target,
     pub file: StoredFile,
+    /// The place of the byte in the file. None: it is drawn.
+    pub at_percent: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -61,10 +63,11 @@ words! {
 #[rustfmt::skip]
 pub(super) fn verbs() -> Vec<Key> {
     vec![
-        table("corrupt", "Flips one bit of a stored file. The seed draws the file and the byte.", vec![
+        table("corrupt", "Flips one bit of a stored file. The seed draws the file.", vec![
             target("node", "The nodes whose disks are affected.").required(""),
             word("file", is::<StoredFile>, StoredFile::WORDS, "The kind of file. `small` is `identity`, `incarnation` \
                 or `dropped`; the calm restores such a file.").required(&StoredFile::WORDS.join(", ")),
+            count("at_percent", 0, 99, "The place of the byte, as a share of the file's length. Default: it is drawn."),
         ]),
         table("crowd", "Fills disks with the files of other programs.", vec![
             target("node", "The nodes whose disks are affected.").required(""),
