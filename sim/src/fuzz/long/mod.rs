@@ -148,7 +148,7 @@ mod tests {
             assert!(count > 0 && count < texts.len(), "option {name} is in {count} of {} scenarios", texts.len());
         }
         let mut features: Vec<String> = Vec::new();
-        features.extend(faults::storm_kinds().iter().map(|kind| format!("\"{kind}\"")));
+        features.extend(super::faults::storm_kinds().iter().map(|kind| format!("\"{kind}\"")));
         // Only short scenarios have sources.
         let workloads = crate::scenario::WORKLOADS.iter().filter(|kind| **kind != "produce");
         features.extend(workloads.map(|kind| format!("kind = \"{kind}\"")));

@@ -1,6 +1,5 @@
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::path::Path;
 
 use engine::access::UserChange;
 use engine::sql::{AdminVerb, JobVerb, Statement};
