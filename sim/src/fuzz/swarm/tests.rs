@@ -79,7 +79,6 @@ fn a_seed_is_one_text() {
 
 #[test]
 fn every_option_message_type_and_fault_is_generated() {
-    let found: BTreeSet<String> = (0..MANY).flat_map(features).collect();
     let mut wanted: Vec<String> = options::usual().keys().map(|name| format!("option:{name}")).collect();
     wanted.extend(Walk::action_names().map(|name| format!("action:{name}")));
     wanted.extend(values::TYPES.iter().map(|of| format!("type:{}", of.sql)));
@@ -103,9 +102,17 @@ fn every_option_message_type_and_fault_is_generated() {
     wanted.extend(crate::scenario::fault::wear::StoredFile::WORDS.iter().map(|file| format!("corrupted:{file}")));
     wanted.extend(["option", "SET"].map(|how| format!("view_reads:{how}")));
     wanted.extend(["hold", "drain", "verify", "release"].map(|step| format!("trigger:cut {step}")));
-    wanted.retain(|feature| !found.contains(feature));
-    let kinds = crate::scenario::fault::network::FrameKind::all().map(|kind| format!("message:{kind} "));
-    wanted.extend(kinds.filter(|kind| !found.iter().any(|feature| feature.starts_with(kind))));
+    let mut kinds =
+        Vec::from_iter(crate::scenario::fault::network::FrameKind::all().map(|kind| format!("message:{kind} ")));
+    for seed in 0..MANY {
+        let found = BTreeSet::from_iter(features(seed));
+        wanted.retain(|feature| !found.contains(feature));
+        kinds.retain(|kind| !found.iter().any(|feature| feature.starts_with(kind)));
+        if wanted.is_empty() && kinds.is_empty() {
+            break;
+        }
+    }
+    wanted.extend(kinds);
     // A disk that lies loses acknowledged rows, so only the storm kind has it, under `--profile lying`.
     let mut effects = BTreeSet::from_iter(DiskEffect::ALL.iter().filter(|effect| **effect != DiskEffect::Lie));
     let mut steps = (0..MANY).flat_map(|seed| Walk::of(seed).steps);
@@ -165,6 +172,9 @@ fn a_flush_may_be_refused_while_a_job_is_paused() {
                 }
                 _ => {}
             }
+        }
+        if flushes >= 10 {
+            break;
         }
     }
     assert!(flushes > 0);
