@@ -35,7 +35,9 @@ fn parts_add_up_to_the_whole_sweep_wherever_they_are_copied() {
     project.sim(replay, 10);
     let parts = "copied/machine-1 copied/machine-3 copied/machine-2 copied/machine-1";
     let text = project.sim(&format!("merge {parts} --html copied/all.html"), 10);
-    let (unchecked, total) = text.split_once('\n').unwrap();
+    let (cut_short, rest) = text.split_once('\n').unwrap();
+    assert!(cut_short.starts_with("  two: fault \"storm 1\""), "{text}");
+    let (unchecked, total) = rest.split_once('\n').unwrap();
     assert_eq!(unchecked, "  one: no seed checked snapshot story (seed 8123): the sweep has no seed for it");
     assert!(total.starts_with("12 seeds in "), "{text}");
     assert!(text.contains("2 failed in this way"), "{text}");

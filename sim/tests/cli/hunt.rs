@@ -180,7 +180,7 @@ fn wrong_arguments_are_refused_with_their_cause() {
         ("explore canary", "only a scenario that passes"),
         ("explore on", "did you mean \"one\""),
         ("explore one --depth 3", "--depth"),
-        ("explore one --faults wipe", "power_loss"),
+        ("explore one --faults flood", "power_loss"),
         ("hunt --shard 1/2", "--seed"),
         ("hunt --seed soon", "\"git\""),
         ("hunt --for 0s", "above zero"),
