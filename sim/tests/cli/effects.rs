@@ -85,6 +85,7 @@ fn a_stopped_source_passes_only_if_the_file_expects_that() {
         (r#"{ sql = "DROP SOURCE s" }"#, "", 14),
         (r#"{ sql = "WAIT FOR SOURCE s", error = "source_stopped" }"#, "", 0),
         (r#"{ sql = "SELECT state FROM sys.sources", returns = [["stopped"]] }"#, "", 0),
+        (r#"{ check = "SELECT * FROM sys.sources WHERE state <> 'stopped'" }"#, "", 0),
         ("", r#"expect.happened = ["SourceStopped"]"#, 0),
     ] {
         let output =

@@ -59,7 +59,8 @@ const WRONG_COUNT: &str =
 const KEPT: &str = "kept/fails@1";
 
 fn scenario(steps: &str) -> String {
-    format!("{START}{steps}[expect]\nholds = [\"SELECT k FROM t WHERE k < 0\"]\n")
+    // Nothing reads the wrong clocks.
+    format!("{START}{steps}[expect]\nmay_idle = true\nholds = [\"SELECT k FROM t WHERE k < 0\"]\n")
 }
 
 /// A project whose scenario has failed, with its run directory in [`KEPT`].

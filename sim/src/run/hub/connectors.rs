@@ -170,7 +170,8 @@ impl Trouble<'_> {
                 let shows = |column: &&str| mentions(sql, column) || has_rows && schema.index_of(column).is_ok();
                 // A query without rows shows a stop only if it asks for what is not stopped.
                 let halted = if kind == Kind::Source { "stopped" } else { "failed" };
-                let names_the_stop = mentions(sql, halted) || mentions(sql, "last_error");
+                let mut literals = sql.split('\'').skip(1).step_by(2);
+                let names_the_stop = literals.any(|literal| literal == halted) || mentions(sql, "last_error");
                 match self.skip {
                     Skip::Unmoved => has_rows,
                     _ => STATUS.iter().any(shows) && (has_rows || names_the_stop),

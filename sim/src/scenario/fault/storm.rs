@@ -19,8 +19,9 @@ use crate::scenario::build;
 use crate::scenario::kafka::{BrokerEffect, BrokerFault};
 use crate::scenario::model::Cluster;
 use crate::scenario::period::Period;
+use crate::scenario::position::one_of;
 use crate::scenario::target::Target;
-use crate::text::{as_text, one_of};
+use crate::text::as_text;
 
 words! {
     /// Faults that a storm can consist of.
