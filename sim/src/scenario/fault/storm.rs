@@ -318,7 +318,7 @@ impl FaultDraw<'_> {
         Fault::Disk(DiskFault { nth, times: Some(1), lasts, ..build::disk(self.target.clone(), files, op, effect) })
     }
 
-    /// Of requests that come all the time, whoever sends them.
+    /// Of requests that are sent continuously, by any node.
     fn cut(&self, side: Side, late: Option<Period>) -> Fault {
         let kinds = [Kind::Write, Kind::Append];
         let kind = FrameKind::Class(if self.nodes == 1 { Kind::Write } else { self.one_of("kind", &kinds) });
