@@ -7,6 +7,7 @@ use engine::types::NodeId;
 
 use super::cluster::Cluster;
 use super::hub::{Hub, now};
+use super::inject::replica_of;
 use super::probes::{self, Versions};
 use super::steps::Failed;
 use crate::oracle::owed::COMMITS_OF_A_COPY;
@@ -25,10 +26,26 @@ pub(super) fn recovery_time(cluster: &Cluster) -> Duration {
     Duration::from_millis(timers + 60_000 + replacing) + COMMITS_OF_A_COPY * commit
 }
 
+/// The time to copy the replicas of the fullest node, with one round trip for each chunk of a snapshot.
+///
+/// Meta aborts a copy that outlasts `move_patience_ms`, and doubles that timeout for its target. So each other node may
+/// first use up twice the time of the copy.
+fn copy_time(cluster: &Cluster) -> Duration {
+    let (options, nodes) = (cluster.options(), cluster.members());
+    let stored = |node: &NodeId| {
+        let files = cluster.disk(*node).files();
+        files.iter().filter(|file| replica_of(&file.path).is_some()).map(|file| file.len).sum::<u64>()
+    };
+    let chunks = nodes.iter().map(stored).max().unwrap_or(0) / options.snapshot_chunk_bytes.max(1);
+    let once = cluster.environment().round_trip_time().saturating_mul(chunks.try_into().unwrap_or(u32::MAX));
+    let is_aborted = once > Duration::from_millis(options.move_patience_ms);
+    once.saturating_mul(if is_aborted { 2 * nodes.len() as u32 } else { 1 })
+}
+
 /// Waits until no procedure runs, the replicas agree, and the views have caught up.
 pub(super) async fn converge(cluster: &Cluster, hub: &Hub) -> Result<(), Failed> {
     let lost = lost(cluster);
-    let bound = recovery_time(cluster);
+    let bound = recovery_time(cluster) + copy_time(cluster);
     let deadline = now() + bound;
     loop {
         hub.state().asks_for_convergence();

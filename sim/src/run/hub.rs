@@ -391,13 +391,13 @@ impl State {
             if let Command::ChangeCluster { change, .. } = &command { recovered_by(change) } else { Vec::new() };
         // The oracles are fields too, so the catalog leaves the state while they read it.
         let meta = std::mem::take(&mut self.meta);
-        let mut violations = self.check_notice(at, Notice::MetaApplied(&command, &outcome, &meta));
-        recovered.iter().for_each(|region| self.views.note_recovery(region.table()));
         // A region without any surviving replica has reported nothing, and gets a new one.
         let is_new = |def: &&RegionDef| def.replicas.keys().all(|replica| self.node_of(*replica).is_none());
-        for def in Vec::from_iter(meta.regions().filter(|def| !recovered.is_empty() && is_new(def))) {
-            self.views.note_recovery(def.id.table());
-        }
+        let replaced =
+            Vec::from_iter(meta.regions().filter(|def| !recovered.is_empty() && is_new(def)).map(|def| def.id));
+        recovered.iter().chain(&replaced).for_each(|region| self.views.forget_gate(*region));
+        let mut violations = self.check_notice(at, Notice::MetaApplied(&command, &outcome, &meta));
+        recovered.iter().chain(&replaced).for_each(|region| self.views.note_recovery(region.table()));
         if recovered.contains(&RegionId::META) {
             self.losses.is_reconciling = false;
         }

@@ -65,6 +65,11 @@ impl ViewOracle {
         self.switches.check(meta)
     }
 
+    /// The region has lost its majority. What goes on in its place may lack the entry that closed it.
+    pub(crate) fn forget_gate(&mut self, region: RegionId) {
+        self.switches.gates.remove(&region);
+    }
+
     /// Whether a successor has taken the place of `view`.
     pub(crate) fn was_replaced(&self, view: TableId) -> bool {
         self.switches.replaced.contains_key(&view)

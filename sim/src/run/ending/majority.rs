@@ -157,6 +157,7 @@ impl Finale {
         let nodes = self.nodes();
         let survives = |node: &NodeId| nodes.contains(node) && !lost.contains(node);
         let kept = self.tables_with_rows_on(&survives);
+        let written = self.written_regions();
         let gone = self.cluster.ids().into_iter().filter(|node| !survives(node));
         let numbers = Vec::from_iter(gone.map(|node| node.0.to_string()));
         let recover = format!("ADMIN RECOVER WITHOUT NODES {}", numbers.join(", "));
@@ -181,7 +182,8 @@ impl Finale {
 
         let losses = self.hub.state().take_losses();
         self.note(if losses.is_empty() { "recovery without a loss" } else { "recovery with a loss" });
-        for loss in &losses {
+        // The preview does not know a table whose creation was in flight. Its empty regions have nothing to lose.
+        for loss in losses.iter().filter(|loss| loss.region == RegionId::META || written.contains(&loss.region)) {
             let is_intact = |holder: &(NodeId, _)| survives(&holder.0) && self.injector.is_whole(holder);
             let holder = loss.holders.iter().copied().find(is_intact).map(|(node, _)| node);
             self.hub.check(|_| check_loss(loss, &preview, holder));
@@ -194,6 +196,13 @@ impl Finale {
         }
         self.check_doomed_views().await;
         Ok(())
+    }
+
+    /// The regions that have had a row.
+    fn written_regions(&self) -> BTreeSet<RegionId> {
+        let model = &self.hub.state().model;
+        let regions = model.tables().flat_map(|table| &table.regions).map(|def| def.id);
+        regions.filter(|region| model.region(*region).is_some_and(|rows| rows.sequence().0 > 0)).collect()
     }
 
     fn tables_with_rows_on(&self, survives: &dyn Fn(&NodeId) -> bool) -> Vec<TableDef> {
