@@ -4,18 +4,20 @@
 //! # Invariants
 //!
 //! * The schema, the rows at a sequence, the changes between two sequences and a filtered scan all equal the model.
+//! * A read of one column has the cells of the model's rows.
 //! * Undamaged data and pinned sequences are readable. At calm, a region has exactly the pins in its log.
 //! * After a truncation no older file is read, unless a sequence was pinned.
 //!
-//! Does not check: reads that skip columns. An empty scan of an empty region does not count as a check.
+//! Does not check: reads that skip columns, except under `scan_percent` and in an ending. An empty scan of an empty
+//! region does not count as a check.
 
 use std::collections::BTreeSet;
 
 use engine::protocol::region::{ReplicaStatus, SstStatus};
-use engine::types::{ColumnId, Key, MergeMode, NodeId, RegionId, ReplicaId, Sequence, Value};
+use engine::types::{Column, ColumnId, Key, MergeMode, NodeId, RegionId, ReplicaId, Sequence, Value};
 
-use super::evidence::{key_text, list, row_text, rows_diff, schema_of};
-use super::model::{Model, Row};
+use super::evidence::{key_text, list, row_text, rows_diff, schema_of, value_text};
+use super::model::{Model, RegionModel, Row};
 use super::{Violation, fail, indexes, violation};
 
 pub(super) const NAME: &str = "replicas_scan";
@@ -73,6 +75,37 @@ impl ScanOracle {
         let Some(mut what) = indexes::differs(model, (column, value), scanned) else { return Ok(()) };
         what.insert(0, format!("a scan with a filter on the column {name}"));
         fail(NAME, "a replica finds other rows of a value than there are", what)
+    }
+
+    /// Checks the `cells` that a replica returned for one column, in any order.
+    pub(crate) fn check_column(
+        &mut self,
+        model: &Model,
+        node: NodeId,
+        status: &ReplicaStatus,
+        column: &Column,
+        mut cells: Vec<Value>,
+    ) -> Result<(), Violation> {
+        let ReplicaStatus { region, replica, sequence, schema_version, .. } = status;
+        // An ALTER during the read may have converted the model's cells.
+        let is_current = |model: &&RegionModel| model.newest().is_some_and(|schema| schema.version == *schema_version);
+        let Some(model) = model.region(*region).filter(is_current) else { return Ok(()) };
+        let cell = |row: Row| row.get(&column.id).cloned().unwrap_or(Value::Null);
+        let mut expected = Vec::from_iter(model.visible(*sequence).map(|(_, _, row)| cell(row)));
+        self.evaluations += u64::from(!expected.is_empty());
+
+        expected.sort();
+        cells.sort();
+        let differs = |at: &usize| expected.get(*at) != cells.get(*at);
+        let Some(at) = (0..expected.len().max(cells.len())).find(differs) else { return Ok(()) };
+        let text = |cells: &[Value]| {
+            let first = cells.get(at).map_or("nothing".to_string(), |cell| value_text(cell, column.column_type));
+            format!("{} cells, with {first} at place {at} in sorted order", cells.len())
+        };
+        let whose =
+            format!("replica {replica} of {region} on {node}, read at {sequence} for the column {}", column.name);
+        let evidence = [whose, format!("expected: {}", text(&expected)), format!("found: {}", text(&cells))];
+        fail(NAME, "a read of one column differs from the replica's rows", evidence)
     }
 
     /// Compares a full scan with the model.

@@ -3,6 +3,7 @@
 //! Every committed write and every entry of meta names its request, and each name belongs to one statement. Until the
 //! run ends:
 //!
+//! - No two statements get the same name, not even after a recovery of meta. A region would take the second for a retry.
 //! - A statement whose error promises "not applied" has no effect.
 //! - An acknowledged statement wrote as many rows as it reports. An acknowledged DDL statement was applied.
 //! - No statement is applied twice, whatever its answer: a DDL statement takes effect once, an INSERT writes no more
@@ -92,7 +93,7 @@ pub struct Statements {
     truncating: BTreeMap<StatementId, (ProcedureId, String)>,
     truncated: BTreeSet<(RegionId, ProcedureId)>,
     staleness: BTreeMap<Reader, Duration>,
-    /// The files that came in pieces.
+    /// The ingested files.
     pub files: files::Files,
     pub consistency: Consistency,
     history: History,
@@ -201,18 +202,17 @@ impl Oracle for Statements {
         let Some(table) = model.table(region.table()).filter(|table| table.view.is_none()) else { return Ok(()) };
         let write = match Command::decode(command) {
             Ok(Command::Write { write, files, .. }) => {
-                write
-                    .file
-                    .iter()
-                    .try_for_each(|file| self.files.written(table.id, file, sequence.0 - before.0, files))?;
+                if let Some(file) = &write.file {
+                    self.files.record_write(Write { at, region: *region, before, after: *sequence }, file, files)?;
+                }
                 write
             }
             Ok(Command::Truncate { by }) if !self.truncated.insert((*region, by)) => {
                 let evidence = vec![format!("procedure {by} emptied region {region} of table {} again", table.name)];
                 return fail(NAME, "a DDL statement was applied twice", evidence);
             }
-            Ok(Command::Truncate { .. }) => {
-                self.files.truncated(table.id);
+            Ok(Command::Truncate { by }) => {
+                self.files.record_truncate(at, *region, *sequence, by);
                 return Ok(());
             }
             _ => return Ok(()),
@@ -329,9 +329,12 @@ impl Statements {
     }
 
     /// The statement sends requests under `name`.
-    pub fn add_name(&mut self, ticket: Ticket, name: StatementId) {
+    pub fn add_name(&mut self, ticket: Ticket, name: StatementId) -> Result<(), Violation> {
         self.record(ticket).is_named = true;
-        self.owners.insert(name, Some(ticket));
+        let Some(earlier) = self.owners.insert(name, Some(ticket)) else { return Ok(()) };
+        let other = earlier.and_then(|earlier| self.records.get(&earlier)).map_or("another client", |one| &one.client);
+        let what = format!("it is statement {} of session {}, and so was one of {other}", name.1, name.0.0);
+        Err(self.record(ticket).violation("the id of a session is given out twice", what))
     }
 
     /// The client has its answer.
@@ -368,7 +371,7 @@ impl Statements {
             .for_each(|record| record.is_blurred = true);
         self.truncating.clear();
         self.history.rewind(at, rewind.region, rewind.sequence);
-        self.files.truncated(rewind.region.table());
+        self.files.rewind(at, rewind.region, rewind.sequence);
         for event in rewind.lost.iter().filter(|_| rewind.region != RegionId::META) {
             if let Event::Applied { command, .. } = event
                 && let Ok(Command::Truncate { by }) = Command::decode(command)

@@ -352,16 +352,8 @@ impl Clients {
         file: Option<&str>,
         within: Duration,
     ) -> Result<u64> {
-        let asked = self.asks(client, &format!("insert {} rows into {}", batch.num_rows(), table.name));
-        let session = self.session(client);
         super::script::sent_rows(client, &table.name, &batch);
-        let followed = self.hub.load(client, &table.name, batch.num_rows() as u64, file.is_some());
-        let inserted = match file {
-            Some(file) => followed.run(&session, session.ingest_within(&table.name, file, batch.clone(), within)).await,
-            None => followed.run(&session, session.insert_within(&table.name, batch.clone(), within)).await,
-        };
-        let answer = inserted.as_ref().map_or_else(|err| err.code().to_string(), |rows| format!("{rows} rows"));
-        self.answered_with(asked, &answer, &inserted);
+        let inserted = self.load(client, table, batch.clone(), file, within).await;
         let told = inserted.as_ref().map(|_| ()).map_err(Clone::clone);
         // A table stores -0.0 as 0.0.
         let stored = batch.columns().iter().map(normalize_float_zero).collect();
@@ -370,7 +362,33 @@ impl Clients {
         for (key, row) in if table.schema.row_id().is_some() { Vec::new() } else { keyed(table, &stored) } {
             self.told(table, &key, Some(&row), &told);
         }
+        inserted
+    }
+
+    /// As [`Clients::insert`], for rows that other statements may have written too. Only their number is checked.
+    pub(super) async fn load(
+        &self,
+        client: &str,
+        table: &TableDef,
+        batch: RecordBatch,
+        file: Option<&str>,
+        within: Duration,
+    ) -> Result<u64> {
+        let (began, rows) = (now(), batch.num_rows() as u64);
+        let asked = self.asks(client, &format!("insert {rows} rows into {}", table.name));
+        let session = self.session(client);
+        let followed = self.hub.load(client, &table.name, rows, file.is_some());
+        let inserted = match file {
+            Some(file) => followed.run(&session, session.ingest_within(&table.name, file, batch, within)).await,
+            None => followed.run(&session, session.insert_within(&table.name, batch, within)).await,
+        };
+
+        let answer = inserted.as_ref().map_or_else(|err| err.code().to_string(), |rows| format!("{rows} rows"));
+        self.answered_with(asked, &answer, &inserted);
         followed.answered(inserted.clone().map(Output::Affected).as_ref());
+        if let Some(file) = file.filter(|_| inserted.is_ok()) {
+            self.hub.ingested_since(began, table.id, file, rows);
+        }
         inserted
     }
 

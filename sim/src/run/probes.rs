@@ -11,8 +11,8 @@ use engine::protocol::region::{ReplicaStatus, ScanRequest};
 use engine::protocol::{Request, Response};
 use engine::storage::changes::SIGN_COLUMN;
 use engine::types::{
-    Column, ColumnType, Condition, IndexId, Key, NodeId, Predicate, RegionId, ReplicaId, Schema, Sequence, Value,
-    decode_batch,
+    Column, ColumnType, Condition, IndexId, Key, NodeId, Predicate, ReadOrder, RegionId, ReplicaId, Schema, Sequence,
+    Value, decode_batch,
 };
 
 use super::hub::{Hub, State};
@@ -105,6 +105,9 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
     compare_at(cluster, hub, node, &table, &status, status.sequence, None).await;
     compare_indexes(cluster, hub, node, &status).await;
     compare_some(cluster, hub, node, &status).await;
+    if versions == Versions::One {
+        compare_column(cluster, hub, node, &status).await;
+    }
     let pins = hub.state().model.region(region).map(|model| model.pins()).unwrap_or_default();
     let mut others: BTreeSet<Sequence> = pins.into_iter().map(|(sequence, _)| sequence).collect();
     if status.oldest > Sequence(0) {
@@ -171,6 +174,41 @@ async fn compare_some(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Repli
     let Some(value) = IndexOracle::value_of(&hub.state().model, region, field.id, sequence) else { return };
     let Some(scanned) = find(cluster, node, status, &schema, (field, &value), None).await else { return };
     hub.check(|state| state.scans.judge_some(&state.model, (&field.name, field.id, &value), &scanned));
+}
+
+/// Compares a read of one column with the model. It reads in slices of time, as an unordered query does. The column
+/// changes from call to call.
+async fn compare_column(cluster: &Cluster, hub: &Hub, node: NodeId, status: &ReplicaStatus) {
+    let region = status.region;
+    let is_newest = |newest: &&Schema| newest.version == status.schema_version;
+    let known = hub.state().model.region(region).and_then(|region| region.newest().filter(is_newest).cloned());
+    let Some(schema) = known else { return };
+    let at = hub.trace().events() as usize % schema.columns().len();
+    let column = &schema.columns()[at];
+    let projected = Arc::new(schema.to_arrow().project(&[at]).expect("the schema has the column"));
+
+    let mut scan = ScanRequest {
+        schema_version: schema.version,
+        columns: vec![column.name.clone()],
+        upto: Some(status.sequence),
+        order: ReadOrder::Slices,
+        ..ScanRequest::default()
+    };
+    let mut cells = Vec::new();
+    loop {
+        let Ok(Response::Scan(page)) = cluster.ask(node, Request::Scan { region, scan: scan.clone() }, LOOK).await
+        else {
+            return;
+        };
+        for batch in page.batches.iter().filter_map(|batch| decode_batch(batch, &projected).ok()) {
+            cells.extend((0..batch.num_rows()).map(|row| Value::of_cell(batch.column(0), row)));
+        }
+        (scan.after, scan.order) = (page.next, page.order);
+        if scan.after.is_none() {
+            break;
+        }
+    }
+    hub.check(|state| state.scans.check_column(&state.model, node, status, column, cells));
 }
 
 /// The rows that the replica finds with `value` in `column`, by an index or without; none: it cannot answer now.

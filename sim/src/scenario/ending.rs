@@ -44,6 +44,9 @@ words! {
         Outlast = "outlast",
         /// Each region must serve, have its replicas, and come to rest.
         Settle = "settle",
+        /// One table is emptied, or loses a column, its indexes, its views or itself. Old and new sessions then use the
+        /// same keys, files, names and topics again.
+        Reuse = "reuse",
     }
 }
 
@@ -67,6 +70,12 @@ pub(crate) fn draw(seed: u64) -> Vec<Ending> {
     let draws = Draws::new(seed);
     let drawn = DRAWN.iter().enumerate().filter(|(at, (_, chance))| draws.chance(format_args!("ending/{at}"), *chance));
     let mut ending: Vec<Ending> = [Ending::Settle].into_iter().chain(drawn.map(|(_, (part, _))| *part)).collect();
+
+    // A recovery may forget which ids and names were used. The steps that remove everything come last.
+    if draws.chance("ending/reuse", if ending.contains(&Ending::LoseMajority) { 0.8 } else { 0.3 }) {
+        let removal = ending.iter().position(|part| matches!(part, Ending::Retract | Ending::Drop));
+        ending.insert(removal.unwrap_or(ending.len()), Ending::Reuse);
+    }
     ending.dedup();
     ending
 }

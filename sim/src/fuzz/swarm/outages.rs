@@ -84,6 +84,9 @@ impl Walk {
         let weight = |file: &StoredFile| if matches!(file, Catalog | Small) { 1 } else { 3 };
         let files = Vec::from_iter(StoredFile::ALL.iter().map(|file| (*file, weight(file))));
         let (node, file) = (self.node() as u32, self.dice.weighted(&files));
+        if file == StoredFile::Index {
+            self.store_an_index();
+        }
         self.inject(Fault::Corrupt(Corrupt { node: Target::Node(node), file, at_percent: None }));
         self.note("corrupted", &file.to_string());
         // The node stops at its next start.

@@ -69,6 +69,7 @@ impl Clients {
         }
         let content =
             parquet(batches).map_err(|err| Error::Unknown { message: format!("cannot encode the rows: {err}") })?;
+        let began = now();
         let asked = self.asks(client, &format!("ingest {name} into {} in pieces", table.name));
         let sender =
             Sender { clients: self, client, deadline: now() + within, was_interrupted: AtomicBool::new(false) };
@@ -82,7 +83,7 @@ impl Clients {
         };
         let told = rows.as_ref().map_or_else(|err| err.code().to_string(), |rows| format!("{rows} rows"));
         self.answered_with(asked, &told, &rows);
-        rows.inspect(|rows| self.hub.ingested(table.id, name, *rows))
+        rows.inspect(|rows| self.hub.ingested_since(began, table.id, name, *rows))
     }
 }
 

@@ -8,6 +8,7 @@ mod judge;
 mod lasting;
 mod leftovers;
 mod majority;
+mod reuse;
 mod sick;
 mod statements;
 mod survey;
@@ -137,7 +138,12 @@ impl Finale {
         for (step, part) in steps {
             self.begin(step, part);
             // These steps destroy the evidence: wrong rows, or what a process has leaked.
-            if !is_checked && matches!(part, Ending::LoseMajority | Ending::Rebuild | Ending::Retract | Ending::Drop) {
+            if !is_checked
+                && matches!(
+                    part,
+                    Ending::LoseMajority | Ending::Rebuild | Ending::Reuse | Ending::Retract | Ending::Drop
+                )
+            {
                 calm::check_replicas(&self.cluster, &self.hub, Versions::One).await;
             }
             if matches!(
@@ -179,6 +185,7 @@ impl Finale {
             }
             Ending::Rebuild => self.rebuild().await?,
             Ending::Lead => self.lead().await.map(Ok)?,
+            Ending::Reuse => self.reuse().await?,
             Ending::Retract => self.retract().await.map(Ok)?,
             Ending::Drop => self.drop_all().await.map(Ok)?,
         };
@@ -302,6 +309,7 @@ impl Finale {
                 | Ending::SickMinority
                 | Ending::LoseMajority
                 | Ending::Lead
+                | Ending::Reuse
                 | Ending::Retract
         ) {
             self.hub.state().views.allow_failures();

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::time::Duration;
 
 use engine::Error;
 use engine::frontend::{Output, Session};
@@ -42,11 +43,22 @@ impl Hub {
         self.state().checkers.statements.consistency.record_option(mode);
     }
 
-    /// A client was told that `table` has all `rows` rows of the file `name`, which came in pieces.
+    /// A client was told that `table` has all `rows` rows of the file `name`.
     pub fn ingested(&self, table: TableId, name: &str, rows: u64) {
-        if self.state().knows_history {
-            self.check(|state| state.checkers.statements.files.check_complete(table, name, rows));
+        self.ingested_since(Duration::ZERO, table, name, rows);
+    }
+
+    /// The same for an ingest that began at `since`. Rows that were removed before then do not count.
+    pub(in crate::run) fn ingested_since(&self, since: Duration, table: TableId, name: &str, rows: u64) {
+        if !self.state().knows_history {
+            return;
         }
+        self.check(|state| {
+            // A client names its table, so the file may have gone to a newer one.
+            let named = state.model.table(table).map(|known| &known.name);
+            let tables = state.model.tables().filter(|one| one.id >= table && Some(&one.name) == named);
+            state.checkers.statements.files.check_complete(&Vec::from_iter(tables.map(|one| one.id)), name, rows, since)
+        });
     }
 }
 
@@ -61,8 +73,9 @@ impl Followed {
             let before = session.last_statement().map_or(0, |(_, number)| number);
             let polled = work.as_mut().poll(cx);
             if let (Some(ticket), Some((id, last))) = (self.ticket, session.last_statement()) {
-                (before + 1..=last)
-                    .for_each(|number| self.hub.state().checkers.statements.add_name(ticket, (id, number)));
+                for number in before + 1..=last {
+                    self.hub.check(|state| state.checkers.statements.add_name(ticket, (id, number)));
+                }
             }
             polled
         })

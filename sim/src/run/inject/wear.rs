@@ -1,6 +1,8 @@
 //! Flips a bit of a stored file, or lets other programs take disk space or CPU time.
 
-use engine::types::{NodeId, RegionId};
+use bytes::Bytes;
+use engine::types::{NodeId, RegionId, index_column};
+use parquet::file::metadata::ParquetMetaDataReader;
 
 use super::{Injection, Injector, replica_of};
 use crate::disk::{Class, SimDisk};
@@ -83,7 +85,7 @@ impl Injector {
         files.retain(|(path, len)| *len > 0 && !rotten.contains(path) && guard.as_ref().is_none_or(|may| may(path)));
 
         // A rule that names `it` means the files of its trigger's region.
-        let is_of_a_table = matches!(fault.file, StoredFile::Sst | StoredFile::Manifest);
+        let is_of_a_table = matches!(fault.file, StoredFile::Sst | StoredFile::Index | StoredFile::Manifest);
         if is_of_a_table && fault.node.needs_event() && it.region.is_some_and(|region| region != RegionId::META) {
             let state = self.hub.state();
             files.retain(|(path, _)| replica_of(path).and_then(|replica| state.region_of(replica)) == it.region);
@@ -118,7 +120,10 @@ impl Injector {
 /// The files of a kind, each with the length of its part in which damage cannot be taken for a torn write.
 fn settled_files(disk: &SimDisk, kind: StoredFile) -> Vec<(String, u64)> {
     let mut files = disk.files();
-    files.retain(|file| kind_of(&file.path) == Some(kind));
+    files.retain(|file| match kind {
+        StoredFile::Index => kind_of(&file.path) == Some(StoredFile::Sst) && is_of_an_index(disk, &file.path),
+        _ => kind_of(&file.path) == Some(kind),
+    });
     let newest_segment = files.iter().map(|file| file.path.clone()).max().filter(|_| kind == StoredFile::Log);
 
     let mut settled = Vec::new();
@@ -142,6 +147,13 @@ fn kind_of(path: &str) -> Option<StoredFile> {
         (["replicas", _, _, _], Class::Sst) => Some(StoredFile::Sst),
         _ => None,
     }
+}
+
+/// Whether the SST is complete, and has the columns of an index.
+fn is_of_an_index(disk: &SimDisk, path: &str) -> bool {
+    let footer = ParquetMetaDataReader::new().parse_and_finish(&Bytes::from(disk.durable_read(path, 0)));
+    let first = index_column(0);
+    footer.is_ok_and(|footer| footer.file_metadata().schema_descr().columns().iter().any(|one| one.name() == first))
 }
 
 /// A record's header has the length of its payload at byte 8, and the number of its batch at byte 16.

@@ -57,6 +57,8 @@ words! {
         Catalog = "catalog",
         /// `identity`, `incarnation` or `dropped`.
         Small = "small",
+        /// An SST of an index.
+        Index = "index",
     }
 }
 
@@ -65,8 +67,8 @@ pub(super) fn verbs() -> Vec<Key> {
     vec![
         table("corrupt", "Flips one bit of a stored file. The seed draws the file.", vec![
             target("node", "The nodes whose disks are affected.").required(""),
-            word("file", is::<StoredFile>, StoredFile::WORDS, "The kind of file. `small` is `identity`, `incarnation` \
-                or `dropped`; the calm restores such a file.").required(&StoredFile::WORDS.join(", ")),
+            word("file", is::<StoredFile>, StoredFile::WORDS, "The kind of file. `index` is an SST of an index. \
+                `small` is `identity`, `incarnation` or `dropped`; the calm restores such a file.").required(&StoredFile::WORDS.join(", ")),
             count("at_percent", 0, 99, "The place of the byte, as a share of the file's length. Default: it is drawn."),
         ]),
         table("crowd", "Fills disks with the files of other programs.", vec![

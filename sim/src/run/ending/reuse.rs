@@ -1,0 +1,303 @@
+//! The ending `reuse`: the same keys, files, names, sessions and topics are used a second time.
+//!
+//! One table is used, loses its rows or a part of its definition, and is used in the same way again. The usual oracles
+//! check each use. This file demands in addition that a name is free once its owner is gone.
+
+use arrow::array::RecordBatch;
+use engine::Error;
+use engine::catalog::TableDef;
+use engine::error::Invalid;
+use engine::frontend::Output;
+use engine::sql::{CreateSink, create_index_statements, create_statement_with_replicas};
+use engine::types::{Column, Sequence, Value};
+
+use super::{Finale, Ran};
+use crate::oracle::model::{Model, Row};
+use crate::oracle::{ClientOracle, Violation};
+use crate::outcome::account::Skip;
+use crate::run::clients::{as_rows, keyed, quoted};
+use crate::run::hub::now;
+use crate::run::steps::Failed;
+
+const CLIENT: &str = "ending";
+
+const PIN: &str = "reused";
+
+/// The most keys of one region that are written again.
+const KEYS: usize = 4;
+
+/// How a table loses what it has. Whatever was dropped is then created again under its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Removal {
+    Delete,
+    Truncate,
+    /// A pin keeps the old rows in the files.
+    TruncatePinned,
+    Column,
+    Indexes,
+    /// The views and sinks that read it.
+    Readers,
+    Table,
+}
+
+/// The same rows, sent in the same way at each use.
+struct Content {
+    rows: RecordBatch,
+    file: String,
+    /// None: the file is ingested whole.
+    piece_rows: Option<u64>,
+}
+
+impl Finale {
+    pub(super) async fn reuse(&self) -> Ran {
+        let tables = self.tables();
+        let Some(table) = tables.get(self.draw(tables.len())) else { return Ok(Err(Skip::Refused)) };
+        let rows = former_rows(&self.hub.state().model, table, self.draw(1 << 16));
+        let content = rows.map(|rows| {
+            let piece_rows = (self.draw(3) == 0).then(|| rows.num_rows().div_ceil(2) as u64);
+            Content { rows, file: format!("reused_{}", self.clients.answered()), piece_rows }
+        });
+
+        self.use_table(&table.name, content.as_ref()).await?;
+        for _ in 0..1 + self.draw(2) {
+            let Some(table) = self.current(&table.name) else { break };
+            let removals = self.removals(&table);
+            let removal = removals[self.draw(removals.len())];
+            self.note(&format!("reuse after {removal:?}"));
+
+            let restorations = self.remove(&table, removal).await?;
+            self.disturb().await?;
+            for sql in restorations {
+                self.create_again(&sql).await?;
+            }
+            self.use_table(&table.name, content.as_ref()).await?;
+        }
+        Ok(Ok(()))
+    }
+
+    /// Ingests the file, writes its rows in an old session or a new one, and reads the table in another.
+    async fn use_table(&self, name: &str, content: Option<&Content>) -> Result<(), Failed> {
+        let Some(table) = self.current(name) else { return Ok(()) };
+        if let Some(Content { rows, file, piece_rows }) = content {
+            // A client's write of the same row may have been refused.
+            for (key, row) in as_rows(&table, rows).iter().flat_map(|rows| keyed(&table, rows)) {
+                self.hub.state().clients.sent(table.regions[0].id, &key, Some(&row));
+            }
+
+            let what = format!("an ingest into {name}");
+            let client = self.draw_client();
+            let ingest = async || match piece_rows {
+                Some(piece_rows) => {
+                    let batches = std::slice::from_ref(rows);
+                    self.clients.ingest_in_pieces(&client, (&table, file), batches, *piece_rows, self.timeout()).await
+                }
+                None => self.clients.load(&client, &table, rows.clone(), Some(file), self.timeout()).await,
+            };
+            self.insist_on(&what, &ingest).await?;
+
+            let client = self.draw_client();
+            let insert = async || self.clients.load(&client, &table, rows.clone(), None, self.timeout()).await;
+            self.insist_on(&format!("a write to {name}"), &insert).await?;
+        }
+
+        let (client, sql) = (self.draw_client(), format!("SELECT count(*) FROM {}", quoted(name)));
+        self.insist_on(&sql, &async || self.clients.execute(&client, &sql, self.timeout()).await).await.map(drop)
+    }
+
+    /// A client that the run has used, whose session and cached routes are old, or a new one.
+    fn draw_client(&self) -> String {
+        let mut known = Vec::from_iter(self.clients.history().into_keys());
+        let new = format!("{CLIENT}_reuse_{}", known.len());
+        known.retain(|client| !self.clients.uses_postgres(client));
+        if known.is_empty() || self.draw(2) == 0 { new } else { known.swap_remove(self.draw(known.len())) }
+    }
+
+    /// The removals that fit the table. A TRUNCATE is the most frequent, because it keeps the regions.
+    fn removals(&self, table: &TableDef) -> Vec<Removal> {
+        let mut removals = vec![Removal::Table];
+        if table.schema.source().is_none() {
+            removals.extend([Removal::Delete, Removal::Truncate, Removal::Truncate, Removal::TruncatePinned]);
+            removals.extend(spare_column(table).map(|_| Removal::Column));
+        }
+        if !table.schema.indexes().is_empty() {
+            removals.push(Removal::Indexes);
+        }
+        if !self.readers(table).is_empty() {
+            removals.push(Removal::Readers);
+        }
+        removals
+    }
+
+    /// Returns the statements that restore what it has dropped.
+    async fn remove(&self, table: &TableDef, removal: Removal) -> Result<Vec<String>, Failed> {
+        let name = quoted(&table.name);
+        let (statements, restorations) = match removal {
+            Removal::Delete => (vec![format!("DELETE FROM {name}")], Vec::new()),
+            Removal::Truncate => (vec![format!("TRUNCATE TABLE {name}")], Vec::new()),
+            Removal::TruncatePinned => (
+                vec![format!("ADMIN PIN TABLE {name} AS {PIN}"), format!("TRUNCATE TABLE {name}")],
+                vec![format!("ADMIN UNPIN TABLE {name} AS {PIN}")],
+            ),
+            Removal::Column => {
+                let column = spare_column(table).expect("the removal fits the table");
+                let (field, of) = (quoted(&column.name), column.column_type);
+                (
+                    vec![format!("ALTER TABLE {name} DROP COLUMN {field}")],
+                    vec![format!("ALTER TABLE {name} ADD COLUMN {field} {of}")],
+                )
+            }
+            Removal::Indexes => {
+                let indexes = table.schema.indexes().iter();
+                let drops = indexes.map(|index| format!("DROP INDEX IF EXISTS {} ON {name}", quoted(&index.name)));
+                (drops.collect(), create_index_statements(table))
+            }
+            Removal::Readers => {
+                let readers = self.readers(table);
+                (readers.iter().rev().map(drop_statement).collect(), self.definitions(&readers).await?)
+            }
+            Removal::Table => {
+                let mut restorations = vec![create_statement_with_replicas(table, Some(self.replicas_of(table)))];
+                restorations.extend(create_index_statements(table));
+                restorations.extend(self.definitions(&self.readers(table)).await?);
+                (vec![drop_statement(table)], restorations)
+            }
+        };
+        for sql in statements {
+            if !self.execute(&sql).await? {
+                return Ok(Vec::new());
+            }
+        }
+        Ok(restorations)
+    }
+
+    /// Sometimes makes the second use meet what is stored, and not what a process remembers.
+    async fn disturb(&self) -> Result<(), Failed> {
+        if self.draw(4) == 0 {
+            self.converge().await?;
+            self.compact().await?;
+        }
+        if self.draw(6) == 0 {
+            self.injector.restart_all(self.draw(2) == 0).await;
+            self.converge().await?;
+        }
+        Ok(())
+    }
+
+    /// The views and sinks that read `table`, also through other views. Each follows those that it reads.
+    fn readers(&self, table: &TableDef) -> Vec<TableDef> {
+        let mut views = self.hub.state().views();
+        views.sort_unstable_by_key(|(view, _)| view.id);
+        let mut read = vec![table.id];
+        for (view, _) in &views {
+            if read.iter().any(|feeder| view.reads(*feeder)) {
+                read.push(view.id);
+            }
+        }
+
+        let mut readers = self.relations();
+        readers.retain(|view| read[1..].contains(&view.id) && !self.hub.state().catalog().is_successor(view.id));
+        readers.sort_unstable_by_key(|view| view.id);
+        readers
+    }
+
+    /// The statements that create `views` again. A sink takes over its former topic.
+    async fn definitions(&self, views: &[TableDef]) -> Result<Vec<String>, Failed> {
+        let mut statements = Vec::new();
+        // A fill at a low rate takes longer than an ending waits.
+        for view in views.iter().filter(|view| view.view.as_ref().is_some_and(|def| def.rate_limit.is_none())) {
+            if let Some(sink) = CreateSink::of(view) {
+                statements.push(sink.with("reuse_topic", true).to_string());
+                continue;
+            }
+            // The stored query may have the former names of columns.
+            let sql = format!("SHOW CREATE MATERIALIZED VIEW {}", quoted(&view.name));
+            let shown =
+                self.insist_on(&sql, &async || self.clients.execute(CLIENT, &sql, self.timeout()).await).await?;
+            if let Some(Output::Rows { batches, .. }) = shown
+                && let Some(column) = batches.first().and_then(|rows| rows.column_by_name("statement"))
+                && let Value::String(statement) = Value::of_cell(column, 0)
+            {
+                statements.push(statement);
+            }
+        }
+        Ok(statements)
+    }
+
+    async fn create_again(&self, sql: &str) -> Result<(), Failed> {
+        self.insist_on(sql, &async || self.clients.execute(CLIENT, sql, self.timeout()).await).await.map(drop)
+    }
+
+    /// Sends a request until its outcome is known. None: it was refused for good.
+    ///
+    /// No request of this ending takes a name that is in use, so only its own earlier attempt can have taken it.
+    async fn insist_on<T>(&self, what: &str, send: &impl AsyncFn() -> engine::Result<T>) -> Result<Option<T>, Failed> {
+        let deadline = now() + self.timeout();
+        let mut may_have_applied = false;
+        loop {
+            let answer = send().await;
+            let error = answer.as_ref().err().cloned();
+            if let Some(err) = error.as_ref().filter(|err| is_taken(err) && !may_have_applied) {
+                let signature = "a name is refused after its owner is gone".to_string();
+                let evidence = vec![format!("{what}: {err}")];
+                self.hub.fail(Violation { oracle: ClientOracle::NAME, signature, evidence });
+            }
+            may_have_applied |= error.as_ref().is_some_and(Error::may_have_applied);
+            if self.settle(what, error, deadline).await?.is_some() {
+                return Ok(answer.ok());
+            }
+        }
+    }
+
+    fn current(&self, name: &str) -> Option<TableDef> {
+        self.hub.state().catalog().table(name).cloned()
+    }
+
+    fn replicas_of(&self, table: &TableDef) -> usize {
+        table.regions[0].replicas.len().min(self.nodes().len())
+    }
+}
+
+fn is_taken(err: &Error) -> bool {
+    use Invalid::{DuplicateColumn, DuplicateFile, DuplicateIndex, DuplicateTable};
+    matches!(err, Error::Invalid { code: DuplicateTable | DuplicateIndex | DuplicateColumn | DuplicateFile, .. })
+}
+
+fn drop_statement(table: &TableDef) -> String {
+    let name = quoted(&table.name);
+    match (&table.view, table.schema.sink(), table.schema.source()) {
+        (_, Some(_), _) => format!("DROP SINK IF EXISTS {name}"),
+        (Some(_), ..) => format!("DROP MATERIALIZED VIEW IF EXISTS {name} CASCADE"),
+        (.., Some(_)) => format!("DROP SOURCE IF EXISTS {name} CASCADE"),
+        _ => format!("DROP TABLE IF EXISTS {name} CASCADE"),
+    }
+}
+
+/// A column that the table can do without for a while. A view or an index may still need it.
+fn spare_column(table: &TableDef) -> Option<&Column> {
+    let is_field = |column: &&Column| table.schema.column(&column.name).is_some_and(|(at, _)| !table.schema.is_key(at));
+    table.schema.visible_columns().filter(is_field).last()
+}
+
+/// The first rows of a few keys that each region has had, also of deleted ones. None: clients have written no row.
+fn former_rows(model: &Model, table: &TableDef, choice: usize) -> Option<RecordBatch> {
+    let mut rows: Vec<&Row> = Vec::new();
+    let regions = table.regions.iter().filter_map(|region| model.region(region.id));
+    for region in regions.filter(|region| region.newest().is_some_and(|schema| schema.version == table.schema.version))
+    {
+        let mut keys = Vec::from_iter(region.written(Sequence(0), region.sequence()));
+        keys.sort_unstable();
+        keys.dedup();
+        let first = choice % keys.len().max(1);
+        keys.rotate_left(first);
+        rows.extend(keys.into_iter().filter_map(|key| region.history(key).find_map(|(_, row)| row)).take(KEYS));
+    }
+    if rows.is_empty() || table.schema.source().is_some() {
+        return None;
+    }
+
+    let array = |column: &Column| {
+        let cells = Vec::from_iter(rows.iter().map(|row| row.get(&column.id).cloned().unwrap_or(Value::Null)));
+        (column.name.clone(), Value::to_array(&cells, column.column_type))
+    };
+    RecordBatch::try_from_iter(table.schema.visible_columns().map(array)).ok()
+}
