@@ -11,6 +11,7 @@ use std::path::Path;
 pub use crate::compat::fuzz::{scenario, text};
 use crate::scenario::model::Scenario;
 use crate::scenario::write;
+pub(crate) use swarm::cost::bound_options;
 pub(crate) use swarm::options::extreme_options;
 pub(crate) use swarm::vary;
 

@@ -204,7 +204,7 @@ impl Hunt<'_> {
         let draws = Draws::new(order.seed);
         Ok(match how {
             How::Replay => Some(Recipe::clone(recipe)),
-            How::Reseed => Some(vary::reseeded(recipe, &recipe.scenario(&self.library)?, &draws)),
+            How::Reseed => Some(vary::reseeded(recipe, &recipe.scenario(&self.library)?, order.rows, &draws)),
             How::Branch(trail) => {
                 let aim = order.watch.first().map(|feature| &**feature);
                 vary::branched(trail, &trail.recipe.scenario(&self.library)?, aim, &draws)

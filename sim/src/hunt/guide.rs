@@ -59,6 +59,8 @@ pub struct Order {
     pub how: How,
     /// The first of these features that has code is watched.
     pub watch: Vec<Arc<str>>,
+    /// See [`Corpus::rows`].
+    pub rows: u64,
     /// The choices of a variation follow from it.
     pub seed: u64,
 }
@@ -266,7 +268,8 @@ impl Guide {
         let drawn = [(); 3].map(|()| self.draw(weights.clone()));
         let watch =
             target.iter().chain(drawn.iter().flatten()).map(|it| self.corpus.features.names[*it].clone()).collect();
-        Order { entry, recipe: self.corpus.entries()[entry].recipe.clone(), how, watch, seed: self.number() }
+        let (recipe, rows) = (self.corpus.entries()[entry].recipe.clone(), self.corpus.rows(entry));
+        Order { entry, recipe, how, watch, rows, seed: self.number() }
     }
 
     fn usable(&self) -> impl Iterator<Item = (usize, &Entry, &Use)> {

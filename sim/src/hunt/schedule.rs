@@ -86,11 +86,11 @@ impl Source {
         }
     }
 
-    /// Its least weight in the division of the time.
+    /// Its least weight in the division of the time. The corpus has passed before, so new runs get more than half.
     fn floor(self) -> f64 {
         match self {
-            Source::Diff => 380.0,
-            Source::Corpus => 150.0,
+            Source::Diff => 200.0,
+            Source::Corpus => 36.0,
             Source::Swarm => 30.0,
             Source::Vary => 25.0,
             Source::Shrink => 20.0,
@@ -205,6 +205,21 @@ mod tests {
     #[test]
     fn the_source_that_finds_new_coverage_gets_all_time_above_the_floors() {
         assert_eq!(percents(3_600_000, |source, _| (500, u64::from(source == Source::Explore))), [60, 16, 20, 4]);
+    }
+
+    #[test]
+    fn new_runs_get_half_of_the_time_even_if_only_the_corpus_finds_coverage() {
+        let is_old = |source| matches!(source, Source::Corpus | Source::Shrink);
+        let mut sources = Source::EVERY.to_vec();
+        sources.retain(|source| !matches!(source, Source::Diff | Source::Scenarios));
+        let mut scheduler = Scheduler::new(&sources);
+        let mut old = 0;
+        for _ in 0..1_000 {
+            let ticket = scheduler.start(u64::MAX).unwrap();
+            scheduler.finish(ticket, 500, is_old(ticket.source).into());
+            old += u32::from(is_old(ticket.source));
+        }
+        assert!((400..=500).contains(&old), "{old}");
     }
 
     #[test]

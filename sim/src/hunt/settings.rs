@@ -26,7 +26,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    pub fn draw(plan: &Plan, draws: &Draws) -> Settings {
+    /// For a run whose largest write, batch or file has about so many `rows`.
+    pub fn draw(plan: &Plan, rows: u64, draws: &Draws) -> Settings {
         let mut settings = Settings::default();
         // These workloads track their rows by the mode that the scenario gave.
         let needs_mode = plan
@@ -45,6 +46,7 @@ impl Settings {
             }
             _ => settings.options = crate::fuzz::extreme_options(&plan.cluster.options, draws.u64("options")),
         }
+        crate::fuzz::bound_options(&mut settings.options, rows);
         settings
     }
 
@@ -93,6 +95,16 @@ impl Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_option_cuts_a_large_table_into_single_rows() {
+        let plan = Plan::resolve(&crate::scenario::model::Scenario::blank(1), 1);
+        let least = |rows| {
+            let drawn = (0..400).map(|seed| Settings::draw(&plan, rows, &Draws::new(seed)).options);
+            drawn.filter_map(|options| options.get("scan_batch_rows")?.as_integer()).min()
+        };
+        assert_eq!([least(0), least(16_384)], [Some(1), Some(512)]);
+    }
 
     #[test]
     fn a_table_keeps_its_other_options() {

@@ -42,8 +42,9 @@ pub struct Trail {
     pub proposals: Vec<(CommandKind, Point)>,
 }
 
-/// The same scenario under another seed, and perhaps with other settings, actions or another ending.
-pub fn reseeded(recipe: &Recipe, scenario: &Scenario, draws: &Draws) -> Recipe {
+/// The same scenario under another seed, and perhaps with other settings, actions or another ending. `rows` is the
+/// size of its largest write, batch or file.
+pub fn reseeded(recipe: &Recipe, scenario: &Scenario, rows: u64, draws: &Draws) -> Recipe {
     // The seed also selects the cell of a matrix.
     let cells = if draws.chance("same cell", 0.6) { scenario.cells.len().max(1) as u64 } else { 1 };
     let seed = draws.range("seed", 1_000..1_000_000_000) * cells + recipe.seed % cells;
@@ -67,7 +68,7 @@ pub fn reseeded(recipe: &Recipe, scenario: &Scenario, draws: &Draws) -> Recipe {
     if !is_open || varied.text.is_none() && !varied.relaxed {
         varied.settings = Settings::default();
     } else if draws.chance("settings", 0.6) {
-        varied.settings = Settings::draw(&plan, draws);
+        varied.settings = Settings::draw(&plan, rows, draws);
     }
     varied
 }

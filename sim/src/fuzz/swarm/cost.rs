@@ -1,7 +1,8 @@
 //! Keeps most short runs cheap. Tiny limits find bugs, but with many rows they only repeat the same work.
 
-use toml::Value;
+use toml::{Table, Value};
 
+use super::catalog::{Merge, Relation};
 use super::walk::Walk;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Action;
@@ -15,6 +16,12 @@ const BUDGET: u64 = 110;
 /// About how many row groups, batches or flushes the rows of a run make at most, on all replicas together.
 const PIECES: u64 = 32;
 
+/// The same for the pieces of [`CHEAP_LIMITS`].
+const CHEAP_PIECES: u64 = 128;
+
+/// A join of up to this many rows needs no bound of its own.
+const FEW_PAIRS: u64 = 1_500;
+
 /// The options that cut rows into pieces, each with about how much of it a row takes.
 const LIMITS: &[(&str, u64)] = &[
     ("sst_row_group_rows", 1),
@@ -22,6 +29,16 @@ const LIMITS: &[(&str, u64)] = &[
     ("write_batch_rows", 1),
     ("memtable_rows", 1),
     ("compaction_output_bytes", 100),
+];
+
+/// The options whose pieces are cheap. Only hundreds of rows make them costly.
+const CHEAP_LIMITS: &[(&str, u64)] = &[
+    ("memtable_bytes", 100),
+    ("fill_chunk_rows", 1),
+    ("fill_chunk_bytes", 100),
+    ("fill_live_rows", 1),
+    ("snapshot_chunk_bytes", 20),
+    ("source_fetch_bytes", 100),
 ];
 
 impl Walk {
@@ -34,26 +51,60 @@ impl Walk {
 
     /// Raises the limits that would cut the rows of the finished walk into too many pieces.
     pub(super) fn bound_pieces(&mut self) {
+        // A join multiplies the rows, which even a heavy run cannot afford.
+        let pairs = self.catalog.relations.iter().map(|view| self.pairs(&view.query)).max().unwrap_or(0);
+        self.raise_everywhere(LIMITS, pairs / PIECES);
+        self.raise_everywhere(CHEAP_LIMITS, pairs / CHEAP_PIECES);
         if self.is_heavy {
             return self.note("cost", "heavy");
         }
         let replicas = self.catalog.relations.iter().map(|relation| relation.replicas).max().unwrap_or(1);
-        let least_rows = self.steps.iter().map(rows_of).sum::<usize>() as u64 * replicas / PIECES;
-        let raise = |(name, value): (&String, &mut Value)| {
-            if let (Some((_, per_row)), Value::Integer(value)) = (LIMITS.iter().find(|one| one.0 == name), value) {
-                *value = (*value).max((least_rows * per_row) as i64);
-            }
-        };
+        self.raise_everywhere(LIMITS, self.listed_rows() * replicas / PIECES);
+    }
 
-        self.settings.first.iter_mut().for_each(raise);
+    /// The least `fill_chunk_rows` of a view of `query`.
+    pub(super) fn least_chunk_rows(&self, query: &str) -> u64 {
+        self.pairs(query) / CHEAP_PIECES
+    }
+
+    /// About how many rows the joins of `query` may have. 0: they have few.
+    fn pairs(&self, query: &str) -> u64 {
+        let keeps_all_rows = |table: &Relation| table.is_keyless || table.merge == Merge::Append;
+        let may_grow = query.contains(" JOIN ") && self.catalog.relations.iter().any(keeps_all_rows);
+        let pairs = self.listed_rows().pow(2) / 2;
+        if may_grow && pairs > FEW_PAIRS { pairs } else { 0 }
+    }
+
+    fn listed_rows(&self) -> u64 {
+        self.steps.iter().map(rows_of).sum::<usize>() as u64
+    }
+
+    /// Raises the first options, and those that steps and rules set.
+    fn raise_everywhere(&mut self, limits: &[(&str, u64)], rows: u64) {
+        raise(self.settings.first.iter_mut(), limits, rows);
         let of_steps = self.steps.iter_mut().filter_map(|step| match step {
             Action::Fault(fault) => Some(fault),
             _ => None,
         });
         for fault in of_steps.chain(self.scenario.rules.iter_mut().map(|drawn| &mut drawn.rule.fault)) {
             if let Fault::Option(options) = fault {
-                options.iter_mut().for_each(raise);
+                raise(options.iter_mut(), limits, rows);
             }
+        }
+    }
+}
+
+/// Raises the `options` that would cut a table of so many rows into too many pieces.
+pub(crate) fn bound_options(options: &mut Table, rows: u64) {
+    raise(options.iter_mut(), LIMITS, rows / PIECES);
+    raise(options.iter_mut(), CHEAP_LIMITS, rows / CHEAP_PIECES);
+}
+
+/// Gives each of the `options` that is among the `limits` room for `rows` rows.
+fn raise<'a>(options: impl Iterator<Item = (&'a String, &'a mut Value)>, limits: &[(&str, u64)], rows: u64) {
+    for (name, value) in options {
+        if let (Some((_, per_row)), Value::Integer(value)) = (limits.iter().find(|one| one.0 == name), value) {
+            *value = (*value).max((rows * per_row) as i64);
         }
     }
 }

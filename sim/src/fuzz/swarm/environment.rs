@@ -4,7 +4,7 @@ use super::dice::Dice;
 use super::drills::Deal;
 use super::options::Settings;
 use super::outages::OUTAGE;
-use super::script::VIEW_FAILED;
+use super::script::{FORGOTTEN, VIEW_FAILED};
 use super::sizes::LARGE;
 use super::walk::Walk;
 use crate::scenario::Statement;
@@ -99,7 +99,8 @@ impl Walk {
         let options = format!("WITH (replicas = {})", self.replicas());
         self.define(Statement::new(format!("CREATE TABLE {table} (k INT PRIMARY KEY, n INT) {options}")));
         let insert = Statement::new(format!("INSERT INTO {table} VALUES (1, 0), (2, 1), (3, 0), (4, 1)"));
-        self.send_write(&table, insert);
+        // Without these rows the view would have nothing to check, so no client may give the statement up.
+        self.push(insert.or_if(self.settings.forget_writes(), FORGOTTEN));
 
         let join = |level: u64| format!(" JOIN {table} AS t{level} ON t{}.n + 1 = t{level}.k", level - 1);
         let joins: String = (1..=self.dice.range(3, 7)).map(join).collect();

@@ -106,7 +106,8 @@ impl Walk {
             None => options.push(format!("regions = {regions}")),
         }
         if !self.is_large() && self.dice.percent(25) {
-            options.push(format!("fill_chunk_rows = {}", self.dice.spread(1, 8)));
+            let rows = self.dice.spread(1, 8).max(self.least_chunk_rows(&query.sql));
+            options.push(format!("fill_chunk_rows = {rows}"));
         }
         options.extend(rate.map(|rate| format!("fill_rate_limit = {rate}")));
         if may_fail && self.dice.percent(50) {
@@ -176,6 +177,20 @@ impl Walk {
         }
         self.create_index_on(name, &table);
         true
+    }
+
+    /// Puts the entries of an index into files. It creates the index if there is none.
+    pub(super) fn store_an_index(&mut self) {
+        let index = |walk: &Walk| walk.dice.any(walk.catalog.jobs.iter().filter(|job| job.index.is_some())).cloned();
+        if index(self).is_none() {
+            self.create_index();
+        }
+        let Some(job) = index(self) else { return };
+        self.wait_for(&job);
+        if let Some(table) = self.catalog.get(job.relation()).cloned() {
+            self.flush_of(&table);
+        }
+        self.join_all();
     }
 
     fn create_index_on(&mut self, name: String, table: &Relation) {

@@ -29,7 +29,7 @@ mod admin;
 mod catalog;
 mod clients;
 mod cluster;
-mod cost;
+pub(super) mod cost;
 mod cuts;
 mod dice;
 mod drills;

@@ -12,6 +12,7 @@ use crate::scenario::fault::Activity;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::{Action, Scenario, Step};
 use crate::scenario::overlap::intrusion_of;
+use crate::scenario::steps::all_steps;
 use crate::scenario::target::Region;
 use crate::scenario::{Statement, build};
 
@@ -100,7 +101,8 @@ fn intrusion(dice: &Dice, scenario: &Scenario, before: &[Step], relation: &str) 
     });
     // A query in `holds` may depend on the rows.
     if let Some(write) = write.filter(|_| scenario.expect.holds.is_empty() && dice.percent(30)) {
-        return Action::Sql(Statement { start: None, ..write }.or(RACED));
+        let write = Statement { start: None, ..write }.or(RACED);
+        return Action::Sql(write.or_if(may_lack_room(scenario), &["storage_full"]));
     }
     match dice.range(0, 4) {
         0 if scenario.cluster.nodes > 1 => Action::Fault(build::transfer(Region::Of(relation.to_string(), 0), None)),
@@ -112,5 +114,50 @@ fn intrusion(dice: &Dice, scenario: &Scenario, before: &[Step], relation: &str) 
             let admin = Statement::new(format!("ADMIN {} TABLE {relation}", dice.pick(&["FLUSH", "COMPACT"])));
             Action::Sql(admin.within(NODE_WITHIN_MS).or(REPLICA_FAILED).or(VIEW_FAILED).or(RACED))
         }
+    }
+}
+
+/// Whether a fault may leave a disk without room for a write.
+fn may_lack_room(scenario: &Scenario) -> bool {
+    let of_steps = all_steps(&scenario.steps).into_iter().filter_map(|step| match &step.action {
+        Action::Fault(fault) => Some(fault),
+        _ => None,
+    });
+    of_steps
+        .chain(scenario.rules.iter().map(|drawn| &drawn.rule.fault))
+        .any(|fault| fault.properties().refuses_statements)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn a_write_that_is_repeated_on_a_crowded_disk_may_be_refused() {
+        let text = r#"# Goal.
+title = "x"
+step = [
+    { sql = "CREATE TABLE t (k INT)" },
+    { sql = "INSERT INTO t VALUES (1)" },
+    { crowd = { node = "every node", room = 0 } },
+]
+expect = { happened = ["Applied"] }
+"#;
+        let scenario = Scenario::parse(text, "x.toml", "x", Path::new(".")).unwrap();
+        let mut repeated = 0;
+        for varied in (0..40).filter_map(|seed| varied(&scenario, seed)) {
+            let actions = varied.steps.into_iter().map(|step| step.action);
+            for action in actions.skip_while(|action| !matches!(action, Action::Fault(Fault::Crowd(_)))) {
+                if let Action::Sql(write) = action
+                    && write.is_write()
+                {
+                    assert!(write.one_of.iter().any(|answer| answer.error.as_deref() == Some("storage_full")));
+                    repeated += 1;
+                }
+            }
+        }
+        assert!(repeated > 0);
     }
 }

@@ -31,6 +31,8 @@ pub struct Features {
     pub conditions: Vec<(usize, f32)>,
     /// The lines that count under each condition: those of the engine that are not shallow.
     pub lines: Bits,
+    /// The features that say that a number of rows was exceeded, each with that number.
+    pub sizes: Vec<(usize, u64)>,
     numbers: HashMap<Arc<str>, usize>,
 }
 
@@ -40,6 +42,7 @@ impl Features {
         *self.numbers.entry(name.into()).or_insert_with_key(|shared| {
             let number = self.names.len();
             self.conditions.extend(name.strip_prefix(CONDITION).map(|condition| (number, weight_under(condition))));
+            self.sizes.extend(exceeded_rows(name).map(|rows| (number, rows)));
             if !name.contains(':') && weight(name) == LINE {
                 self.lines.insert(number);
             }
@@ -69,6 +72,11 @@ impl Features {
         names.iter().for_each(|name| reached.insert(self.number(name)));
         reached
     }
+}
+
+/// The number in `magnitude:EVENT over 64 rows`.
+fn exceeded_rows(name: &str) -> Option<u64> {
+    name.strip_prefix("magnitude:")?.strip_suffix(" rows")?.rsplit(' ').next()?.parse().ok()
 }
 
 /// Pairs, cells and edges are many, and most runs have some of their own. Heavier ones would outweigh rare lines.

@@ -78,6 +78,12 @@ impl Corpus {
         self.holders.get(feature).map_or(0, |holders| holders.count)
     }
 
+    /// The size of an entry's largest write, batch or file, rounded down to a power of two. 0: a few dozen rows at most.
+    pub fn rows(&self, entry: usize) -> u64 {
+        let reached = self.features.sizes.iter().filter(|(feature, _)| self.entries[entry].reached.contains(*feature));
+        reached.map(|(_, rows)| *rows).max().unwrap_or(0)
+    }
+
     pub fn gain(&self, reached: &Bits, cpu_ms: u64) -> Gain {
         let is_worth_keeping = self.combinations.gain(&self.features, reached) > 0.0;
         let mut gain = Gain { is_worth_keeping, ..Gain::default() };
@@ -233,6 +239,13 @@ pub(super) mod tests {
 
         corpus.update(0, new, 100);
         assert!(corpus.gain(&old, 500).is_worth_keeping, "the cheap entry no longer reaches it");
+    }
+
+    #[test]
+    fn an_entry_has_the_rows_of_its_largest_magnitude() {
+        let large = ["magnitude:A over 64 rows", "magnitude:B over 128 rows", "magnitude:A over 512 KiB"];
+        let corpus = corpus(&[(100, &["a"]), (100, &large)]);
+        assert_eq!([0, 1].map(|entry| corpus.rows(entry)), [0, 128]);
     }
 
     #[test]
