@@ -324,7 +324,7 @@ fn report(news: News, hunt: &hunt::Hunt<'_>, reporter: &mut Reporter<'_>) {
             reporter.add(*done, json!({ "source": source.name(), "faults": faults }));
         }
         News::CutOff { after, replay } => {
-            reporter.note(&format!("note: a run was cut off after {} s; to run it whole: {replay}", after.as_secs()));
+            reporter.note(&format!("note: a run was stopped after {} s; to run it whole: {replay}", after.as_secs()));
         }
     }
 }

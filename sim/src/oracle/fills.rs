@@ -397,7 +397,7 @@ impl FillOracle {
             let legs: Vec<_> = model.stages(view).iter().flat_map(|stage| legs_of(model, stage)).collect();
             let live = legs.iter().filter(|leg| self.leg_at(**leg).is_none_or(|leg| leg.is_live)).count() as u64;
             if job.regions_done > live {
-                let truth = format!("{live} of {} source regions are live", legs.len());
+                let truth = format!("{live} of {} feeder regions are live", legs.len());
                 return fail(NAME, "a fill is said to be further than it is", evidence(truth));
             }
             // After round 1 a leg reports its feeder's row count, which may shrink.
@@ -406,7 +406,7 @@ impl FillOracle {
             }
             let read: u64 = legs.iter().map(|(leg, feeder)| self.rows_read(model, *leg, *feeder)).sum();
             if job.rows_done > read {
-                let truth = format!("the view has stored {}", counted(read, "source row"));
+                let truth = format!("the view has stored {}", counted(read, "feeder row"));
                 return fail(NAME, "a fill is said to be further than it is", evidence(truth));
             }
         }
@@ -624,11 +624,11 @@ impl FillOracle {
         // The batch must belong to the current round, unless the leg is live or detached.
         let is_due = leg.as_ref().is_none_or(|leg| leg.is_live || leg.upto == Some(upto));
         if upto > given || !is_due {
-            let state = format!("the source is at {given}; its fill: {}", super::or_nothing(leg));
+            let state = format!("the feeder is at {given}; its fill: {}", super::or_nothing(leg));
             return wrong("a batch is of a window that was not begun", vec![state]);
         }
         if !is_end {
-            let end = format!("no write to the source ended at {upto}");
+            let end = format!("no write to the feeder ended at {upto}");
             return wrong("a batch is of a window that ends in the middle of a write", vec![end]);
         }
         Ok(())
@@ -667,7 +667,7 @@ impl FillOracle {
                     super::or_nothing(there)
                 );
                 let required = match needed {
-                    None => "the source is a view that was never READY".to_string(),
+                    None => "the feeder is a view that was never READY".to_string(),
                     Some(Sequence(0)) => "the fill had to be live".to_string(),
                     Some(needed) => format!("the fill had to be live and finished up to {needed}"),
                 };
@@ -728,7 +728,7 @@ impl Region {
         // The leg moves only forward, by whole rounds.
         let newest = self.sequence;
         let moved =
-            || vec![format!("before: {before}"), format!("after:  {now}"), format!("the source is at {newest}")];
+            || vec![format!("before: {before}"), format!("after:  {now}"), format!("the feeder is at {newest}")];
         let goes_back = now.epoch < before.epoch
             || now.round < before.round
             || now.done < before.done
@@ -797,7 +797,7 @@ impl Region {
             format!("{at} advances {}", at.sequences(legs.iter().map(|(leg, (_, done))| (*leg, *done)))),
             format!("expected answer: {}", listed(&expected)),
             format!("actual answer:   {}", listed(told)),
-            format!("the source is at {}", self.sequence),
+            format!("the feeder is at {}", self.sequence),
         ];
         fail(NAME, signature, evidence)
     }

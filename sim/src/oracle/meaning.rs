@@ -56,13 +56,13 @@ const MEANINGS: &[(&str, &str)] = &[
     ("two leaders read for a leg under one epoch", "two leaders ran a fill with the same epoch, so neither is fenced"),
     (
         "a region of a view is not what its query gives",
-        "a view's rows differ from its query over the source rows that it has received",
+        "a view's rows differ from its query over the feeder rows that it has received",
     ),
     ("a view is not what its query gives", "a view's rows differ from its query"),
     ("SELECT returns other rows of a view than are in it", "SELECT returns other rows than the view has stored"),
     (
         "the query of a view cannot be run over what it has",
-        "a view's query fails on the source rows that the view has received",
+        "a view's query fails on the feeder rows that the view has received",
     ),
     (
         "an index has other entries than its table has rows",

@@ -571,7 +571,7 @@ fn place(
             return format!("it has received nothing from {name}");
         }
         let position = position_text(schema_of(model, source.feeder), &position);
-        format!("it has received {name} up to {position}; the source is at {newest}")
+        format!("it has received {name} up to {position}; the feeder is at {newest}")
     };
     let what =
         feeder.map_or("all rows".to_string(), |feeder| format!("the rows that the last batch from {feeder} changes"));

@@ -10,11 +10,12 @@
 //!
 //! Not here: which demands a plan has (`plan::demands`), and the sum over a sweep (`report::ledger`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::help::linked;
 use crate::text::counted;
 
 /// Declares an enum whose variants have words for people, and their names in JSON.
@@ -292,13 +293,19 @@ impl Account {
         self.0.values_mut().for_each(|entry| entry.need = Need::Optional);
     }
 
-    /// A sentence for each demand that makes the run vacuous.
-    pub fn unmet(&self) -> Vec<String> {
-        let unmet = self.iter().filter(|(_, entry)| entry.need == Need::EachRun && entry.is_zero());
-        let sentence = |(demand, entry): (&Demand, &Entry)| {
+    /// A sentence for each demand that makes the run vacuous, and the links to their edits. None if all are met.
+    pub fn why_vacuous(&self) -> Option<String> {
+        let unmet = Vec::from_iter(self.iter().filter(|(_, entry)| entry.need == Need::EachRun && entry.is_zero()));
+        if unmet.is_empty() {
+            return None;
+        }
+
+        let sentence = |(demand, entry): &(&Demand, &Entry)| {
             entry.detail.clone().unwrap_or_else(|| format!("{demand} was not checked: {}", entry.reasons()))
         };
-        unmet.map(sentence).collect()
+        let sentences = Vec::from_iter(unmet.iter().map(sentence));
+        let links = BTreeSet::from_iter(unmet.iter().map(|(demand, _)| demand.kind.help()));
+        Some(linked(&sentences.join("; "), &Vec::from_iter(links).join(" and ")))
     }
 
     pub fn has(&self, demand: &Demand) -> bool {

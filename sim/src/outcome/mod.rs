@@ -5,6 +5,7 @@ pub(crate) mod cause;
 pub(crate) mod costs;
 pub mod curve;
 pub(crate) mod full;
+pub(crate) mod help;
 pub mod injected;
 pub(crate) mod line;
 pub(crate) mod observed;

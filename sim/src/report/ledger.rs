@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::oracle::{REGIONS, REGIONS_BESIDE_FAULTS};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Entry, Kind, Need, Skip};
+use crate::outcome::help::linked;
 use crate::text::{counted, printable_line};
 
 /// The skips that the terminal names although other checks of their demand ran. An edit of the scenario can end them.
@@ -117,6 +118,7 @@ impl Ledger {
             };
             let outcome = if sum.skipped.contains_key(&Skip::Unused) { Outcome::Snapshot } else { Outcome::Vacuous };
             let message = printable_line(&format!("{}: no seed checked {}: {reasons}", key.subject(), key.demand));
+            let message = linked(&message, key.demand.kind.help());
             zeros.push(Zero { scenario, why, outcome, message });
         }
         zeros
@@ -124,8 +126,10 @@ impl Ledger {
 
     /// A line for each demand of a written scenario that was checked less than it could be.
     pub fn notes(&self) -> Vec<String> {
-        let notable =
-            self.0.iter().filter(|(key, totals)| key.scenario.is_some() && is_notable(key.demand.kind, &totals.sum));
+        // These two only add up the other parts of their oracle, for a search.
+        let sums = [REGIONS, REGIONS_BESIDE_FAULTS].map(Demand::oracle);
+        let written = self.0.iter().filter(|(key, _)| key.scenario.is_some() && !sums.contains(&key.demand));
+        let notable = written.filter(|(key, totals)| is_notable(key.demand.kind, &totals.sum));
         notable.map(line).collect()
     }
 

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::summary::OfScenario;
 use crate::outcome::Outcome;
+use crate::outcome::help::SOME_SEEDS;
 use crate::text::{counted, in_repository};
 
 /// A scenario that is vacuous at every seed fails from this many seeds on.
@@ -60,7 +61,7 @@ impl Policy {
                 None if one.is_too_vacuous() => (format!("all {} seeds", one.seeds()), example),
                 None => (format!("{} of {}", one.vacuous(), counted(one.seeds(), "seed")), example),
             };
-            let message = format!("{name} is vacuous at {seeds}; to see why: {}", example.replay);
+            let message = format!("{name} is vacuous at {seeds} (see {SOME_SEEDS}); to see why: {}", example.replay);
             findings.push(finding(one.is_too_vacuous(), Outcome::Vacuous, message));
         }
         findings

@@ -92,7 +92,7 @@ pub fn lines(explored: &[Explored], hunted: &BTreeMap<String, Hunted>) -> Vec<St
             counted(one.runs, "run"),
             one.cpu_ms as f64 / 1000.0,
             counted(one.new_coverage, "item"),
-            some(&[(one.failed, "failed"), (one.vacuous, "vacuous"), (one.cut_off, "more cut off")]),
+            some(&[(one.failed, "failed"), (one.vacuous, "vacuous"), (one.cut_off, "more stopped early")]),
         ));
     }
     lines

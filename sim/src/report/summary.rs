@@ -11,11 +11,11 @@ use super::policy::{Finding, Policy};
 use super::search::{self, Explored, Hunted};
 use super::text::FailureScreen;
 use crate::fuzz;
-use crate::outcome::Outcome;
 use crate::outcome::account::Account;
 use crate::outcome::full::FullReport;
 use crate::outcome::observed::Resumed;
 use crate::outcome::report::SeedReport;
+use crate::outcome::{Outcome, help};
 use crate::scenario::model::Scenario;
 
 /// One seed that is over.
@@ -538,10 +538,9 @@ impl Summary {
             lines.push(format!("{} did not run", super::text::counted(self.unrun, "seed")));
         }
         if self.is_idle_exploration() {
-            lines.push(
-                "vacuous: no added fault met work. Faults end with the last step, so end the file with a WAIT FOR"
-                    .into(),
-            );
+            let why =
+                "vacuous: no added fault met work. Faults end with the last step, so end the file with a WAIT FOR";
+            lines.push(help::linked(why, help::OTHER_RUNS));
         }
         lines.extend(self.gaps.iter().map(|gap| format!("missing: {gap}")));
         lines

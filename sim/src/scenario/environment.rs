@@ -156,7 +156,7 @@ impl Cluster {
 
 #[rustfmt::skip]
 pub(super) fn key() -> Key {
-    table("environment", "Conditions that hold for the whole run. The calm does not lift them.", vec![
+    table("environment", "Conditions that last for the whole run. The calm does not lift them.", vec![
         count("sites", 2, 99, "The number of sites. The nodes are dealt to them in turn, so with two sites n1 and n3 \
             share one. Default: each node has its own. Clients are close to every node."),
         time("round_trip", "The extra round trip between two sites."),

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 pub use crate::compat::sweep::{judge, judge_own, result_file, story_file};
-use crate::outcome::Outcome;
 use crate::outcome::account::{Need, Skip};
 use crate::outcome::full::{FailedCheck, FullReport};
 use crate::outcome::report::SeedReport;
+use crate::outcome::{Outcome, help};
 use crate::report::diff::{bounded, diff, is_same};
 use crate::report::snapshot::{self, Kind, Snapshot, Stored};
 use crate::scenario::fault::Profile;
@@ -106,7 +106,7 @@ fn canary(report: SeedReport, expected: Outcome) -> SeedReport {
         }
         Outcome::Pass => {
             let what = format!("the scenario must fail with {expected}, but it passed: no oracle saw the failure");
-            report.turned(Outcome::Vacuous, "vacuous: the canary lives", what)
+            report.turned(Outcome::Vacuous, "vacuous: the canary lives", help::linked(&what, help::OTHER_RUNS))
         }
         _ => report,
     }

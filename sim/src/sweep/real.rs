@@ -10,9 +10,9 @@ use super::judge::judge_only;
 use super::mode::Mode;
 use super::model::{Case, Sweep};
 use super::project::absolute;
-use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::Effect;
+use crate::outcome::{Outcome, help};
 use crate::plan::model::Plan;
 use crate::report::snapshot::Kind;
 use crate::report::summary::Done;
@@ -81,6 +81,7 @@ impl Sweep<'_> {
         if report.outcome == Outcome::Snapshot && is_result_right && stall_ms >= plan.cluster.options.election_min_ms {
             let what =
                 format!("the fill differs, but the machine stalled for {stall_ms} ms, which can cause an election");
+            let what = help::linked(&what, help::OTHER_RUNS);
             report.base = report.base.turned(Outcome::Vacuous, "vacuous: the machine stalled", what);
         }
 

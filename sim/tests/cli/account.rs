@@ -113,6 +113,7 @@ fn shards_add_up_and_every_report_names_a_zero() {
     }
     let output = project.sim("merge part-1 part-2 --allow vacuous --junit all.xml --html all.html", 14);
     assert!(output.contains("error: x: no seed checked ending sick_minority (line 4): the cluster cannot"), "{output}");
+    assert!(output.contains("See sim/docs/vacuous.md#an-ending-was-skipped"), "{output}");
     for file in ["all.xml", "all.html"] {
         assert!(
             read(&project, file).contains("ending sick_minority (line 4): checked 0 times, skipped 2 times"),

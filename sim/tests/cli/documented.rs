@@ -160,12 +160,15 @@ fn documents(folder: &Path) -> Vec<PathBuf> {
 fn every_command_in_the_workflows_scripts_and_docs_is_accepted() {
     let mut refused = Vec::new();
     let mut with_commands = Vec::new();
+    let tutorial = fs::read_to_string(root().join("sim/docs/tutorial.md")).unwrap();
     for path in documents(root()) {
         let name = path.strip_prefix(root()).unwrap().display().to_string();
         let text = fs::read_to_string(&path).unwrap();
         for mut written in commands(&text, name.ends_with(".md")) {
-            // The tutorial's reader writes its scenario, so it is not in this project.
-            let is_quoted = |word: &&mut String| text.contains(&format!("project file: scenarios/{word}.toml"));
+            // The reader saves these scenarios, so they are not in this project.
+            let is_quoted = |word: &&mut String| {
+                [&text, &tutorial].iter().any(|page| page.contains(&format!("project file: scenarios/{word}.toml")))
+            };
             written.words.iter_mut().filter(is_quoted).for_each(|word| word.push_str(".toml"));
             let refusal = refusal(&written, &root().join("scenarios"));
             refused.extend(refusal.map(|why| format!("{name}:{}: {}: {why}", written.line, written.words.join(" "))));

@@ -75,7 +75,12 @@ fn the_events_page_is_current() {
     };
     let rows = engine::event::SCHEMA.iter().map(|(event, fields)| {
         let of_event = meaning(event);
-        let fields: Vec<String> = fields.iter().map(|(field, _)| format!("`{field}`: {}", meaning(field))).collect();
+        let described = |field: &str| match meaning(field) {
+            // A description that only repeats the field's name is left out.
+            text if text == format!("The {field}.") => format!("`{field}`"),
+            text => format!("`{field}`: {text}"),
+        };
+        let fields: Vec<String> = fields.iter().map(|(field, _)| *field).map(described).collect();
         [format!("`{event}`"), of_event, fields.join("<br>")]
     });
     Page::read("engine/docs/events.md").assert_generated(&table(["Event", "Meaning", "Fields"], rows));

@@ -1,9 +1,9 @@
-//! Relative links resolve, and the README lists every page.
+//! The links of pages and of messages resolve, and an index lists every page.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::page::{Page, root};
+use crate::page::{Page, files, root};
 
 /// The targets of the page's relative links and images, with their lines.
 fn links(page: &Page) -> Vec<(usize, String)> {
@@ -64,9 +64,27 @@ fn unlisted(index: &str, folder: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_page_is_in_the_index() {
+fn every_page_is_in_an_index() {
     for folder in ["engine/docs", "sim/docs", "sim/world"] {
-        let unlisted = unlisted("README.md", folder);
-        assert!(unlisted.is_empty(), "no table of README.md lists {unlisted:?}");
+        let not_of_server = unlisted("engine/README.md", folder);
+        let mut unlisted = unlisted("README.md", folder);
+        unlisted.retain(|page| not_of_server.contains(page));
+        assert!(unlisted.is_empty(), "no table of README.md or engine/README.md lists {unlisted:?}");
     }
+}
+
+#[test]
+fn every_page_that_the_simulators_code_names_exists_with_its_section() {
+    let mut text = String::new();
+    for path in files("sim/src/**/*.rs") {
+        let code = std::fs::read_to_string(path).unwrap();
+        let words = code.split(|c: char| !c.is_ascii_alphanumeric() && !"/.#-_".contains(c));
+        for link in words.filter(|word| word.contains("/docs/") && word.contains(".md")) {
+            text += &format!("[]({})\n", link.trim_end_matches('.'));
+        }
+    }
+    assert!(text.contains("vacuous.md#"), "no link was found");
+
+    let broken = broken_links(&Page { name: "code".to_string(), text });
+    assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
 }

@@ -6,4 +6,5 @@ mod engine_tables;
 mod examples;
 mod links;
 mod page;
+mod projects;
 mod scenario_tables;

@@ -22,6 +22,21 @@ pub struct Block<'a> {
     pub text: String,
 }
 
+impl<'a> Block<'a> {
+    /// The parts of `<!-- LABEL: PATH -->` above the block.
+    pub fn label(&self) -> Option<(&'a str, &'a str)> {
+        self.above.strip_prefix("<!-- ")?.strip_suffix(" -->")?.split_once(": ")
+    }
+
+    pub fn is_project_file(&self) -> bool {
+        self.label().is_some_and(|(label, _)| label.ends_with("project file"))
+    }
+}
+
+pub fn without_snapshot_header(text: &str) -> &str {
+    text.strip_prefix("---\n").and_then(|rest| rest.split_once("\n---\n")).map_or(text, |(_, body)| body)
+}
+
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
@@ -44,7 +59,15 @@ impl Page {
 
     /// The READMEs of the repository and its crates, and everything in the `docs` folders.
     pub fn all() -> Vec<Page> {
-        let patterns = ["*.md", "engine/*.md", "sim/*.md", "sim/world/*.md", "engine/docs/**/*.md", "sim/docs/**/*.md"];
+        let patterns = [
+            "*.md",
+            "engine/*.md",
+            "scenarios/*.md",
+            "sim/*.md",
+            "sim/world/*.md",
+            "engine/docs/**/*.md",
+            "sim/docs/**/*.md",
+        ];
         let paths = patterns.into_iter().flat_map(files);
         paths.map(|path| Page::read(path.strip_prefix(root()).unwrap().to_str().unwrap())).collect()
     }

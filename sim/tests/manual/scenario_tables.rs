@@ -29,7 +29,7 @@ fn requests() -> Vec<String> {
 fn values(schema: &Value) -> String {
     if let Some(reference) = schema["$ref"].as_str() {
         return match reference.trim_start_matches("#/$defs/") {
-            "time" => "[duration](scenarios.md#durations)".to_string(),
+            "time" => "[duration](language.md#durations)".to_string(),
             name @ ("target" | "regions") => format!("[{name}](faults.md#targets)"),
             name => name.to_string(),
         };

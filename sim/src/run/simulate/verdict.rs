@@ -73,10 +73,8 @@ impl Run {
         } else {
             // Nothing failed. The run passes if it has checked what it demands.
             account.close(Skip::NotReached);
-            let unmet = account.unmet();
-            if !unmet.is_empty() {
-                report.base =
-                    report.base.turned(Outcome::Vacuous, format!("vacuous: {}", plan.scenario), unmet.join("; "));
+            if let Some(why) = account.why_vacuous() {
+                report.base = report.base.turned(Outcome::Vacuous, format!("vacuous: {}", plan.scenario), why);
             }
         }
         report.observed.checks = account;

@@ -103,8 +103,8 @@ pub(super) fn verb() -> Key {
         count("times", 1, MANY, "The number of operations that are affected. Default: all, until the fault ends."),
         word("effect", is::<DiskEffect>, DiskEffect::WORDS, "What happens to an affected operation.").required(""),
         time("delay", "The extra time that each operation takes with the effect `slow`."),
-        time("for", "The fault ends after this time, but not before it has affected an operation. Default: at the \
-            end."),
+        time("for", "The fault ends after this time and its first affected operation, or at an earlier calm. Default: \
+            at the calm."),
     ]).checked(check)
 }
 

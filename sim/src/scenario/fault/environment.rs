@@ -19,7 +19,7 @@ pub(super) fn verbs() -> Vec<Key> {
                 the number is negative.")
                 .with("maximum", 500_000).implied(0),
             time("freeze", "The clock stops for this long, and then continues from where it stopped."),
-            time("for", "The clock is corrected after this time. Default: at the end."),
+            time("for", "The clock is corrected after this time, or at an earlier calm. Default: at the calm."),
         ]).checked(check_clock),
         table("broker", "Injects a fault into the Kafka cluster.", vec![
             word("effect", is::<BrokerEffect>, BrokerEffect::WORDS, "What happens. The page on simulated Kafka \
@@ -28,10 +28,10 @@ pub(super) fn verbs() -> Vec<Key> {
             count("number", 1, i64::MAX, "For `down`, `silent` and `stale`: the broker. Default: all."),
             count("times", 1, MANY, "For `lose_answers` and `cut_answers`: the number of answers. For \
                 `unclean_election`: the number of lost batches. Default: 1."),
-            time("for", "For `down`, `silent` and `stale`: how long it lasts; default: until the end. For \
+            time("for", "For `down`, `silent` and `stale`: its longest time; default: until the calm. For \
                 `move_leaders`: the time without a leader; default: none. For `throttle`: the delay; default: 1s."),
         ]).checked(check_broker),
-        target("isolate_from_brokers", "Cuts these nodes off from all Kafka brokers. They still reach their peers and \
+        target("isolate_from_brokers", "Isolates these nodes from all Kafka brokers. They still reach their peers and \
             clients.").beside(&["for"]),
         any("option", json!({ "type": "object" }), "Sets options of the engine. Each node gets them at its next \
             start.").open(),

@@ -28,7 +28,7 @@ pub struct Hold {
     pub node: Option<Target>,
     /// The operation or message that is held, from 1. Each replica and each link counts its own.
     pub nth: u64,
-    /// How long it is held.
+    /// It is held for this time, or until an earlier calm.
     #[serde(rename = "for")]
     pub lasts: Period,
     /// How long the injection waits for the activity.
@@ -107,7 +107,7 @@ pub(super) fn verb() -> Key {
         word("command", is_command, &commands(), "Holds only while such a command is proposed and not yet applied."),
         target("node", "Only the disks of these nodes and the requests to them count. Default: all."),
         count("nth", 1, MANY, "The disk operation or message of the activity that is held.").or(1),
-        time("for", "How long it is held.").or("500ms"),
+        time("for", "It is held for this time, or until an earlier calm.").or("500ms"),
         time("within", "How long the step waits for the activity. After that the fault has no effect.").or("5s"),
     ])
 }

@@ -187,9 +187,9 @@ impl FrameKind {
 pub(super) fn verbs() -> Vec<Key> {
     let kind = |name, help| word(name, is::<FrameKind>, &FrameKind::words(), help);
     vec![
-        target("isolate", "Cuts these nodes off from all others.").beside(&["for", "direction"]),
-        target("starve", "Cuts these nodes off until they can catch up only by a snapshot.").beside(&["for"]),
-        list("partition", "Cuts two groups of nodes off from each other, like [[\"n1\"], [\"n2\", \
+        target("isolate", "Isolates these nodes from all others.").beside(&["for", "direction"]),
+        target("starve", "Isolates these nodes until they can catch up only by a snapshot.").beside(&["for"]),
+        list("partition", "Separates two groups of nodes, like [[\"n1\"], [\"n2\", \
             \"n3\"]].", list("", "", target("", "")))
             .with("minItems", 2).with("maxItems", 2).beside(&["for", "direction"]).checked(check_partition),
         table("link", "Makes network links slow, narrow or lossy.", vec![
@@ -200,10 +200,10 @@ pub(super) fn verbs() -> Vec<Key> {
             time("latency", "The extra latency."),
             count("bytes_per_second", 1_000, i64::MAX, "The bandwidth, shared by all connections of a link."),
             percent("loss_percent", 100, "The share of packets that are lost and retransmitted.").implied(0),
-            time("for", "The fault ends after this time, but not before it has slowed something. Default: at `heal` or \
-                at the end."),
+            time("for", "The fault ends after this time and its first slowed packet, or at an earlier calm. Default: at \
+                `heal` or the calm."),
         ]).checked(check_link),
-        target("clog", "Holds the traffic of these nodes, then delivers all of it at once.")
+        target("clog", "Queues the traffic of these nodes, then delivers all of it at once.")
             .beside(&["for", "to", "direction"]),
         target("reset", "Resets the connections of these nodes. Both ends are notified.").beside(&["to"]),
         target("half_open", "Makes these nodes forget their connections. The other ends are not \
@@ -231,7 +231,7 @@ pub(super) fn verbs() -> Vec<Key> {
             count("times", 1, MANY, "The most messages of each kind that are affected.").or(1),
             time("delay", "For `late` and `repeat`: the request arrives after this time, or when the faults are \
                 lifted."),
-            time("for", "No message is affected after this time. Default: the end."),
+            time("for", "No message is affected after this time, or after the calm."),
         ]).checked(check_messages),
     ]
 }

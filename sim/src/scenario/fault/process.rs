@@ -43,17 +43,17 @@ pub(crate) fn check_spare(cluster: &Cluster, target: &Target) -> Result<(), &'st
 pub(super) fn verbs() -> Vec<Key> {
     let death = |name, help| target(name, help).beside(&["restart_after"]);
     vec![
-        death("power_loss", "Cuts the power of these nodes. Unsynced writes may be lost, and peers are not notified."),
+        death("power_loss", "Powers these nodes off. Unsynced writes may be lost, and peers are not notified."),
         death("crash", "Kills the process on these nodes. The page cache survives, and peers see closed connections."),
         target("restart", "Starts these nodes. A running node is crashed first."),
         target("crash_loop", "Kills the process on these nodes repeatedly, each time soon after it starts.")
             .beside(&["times", "every"]),
-        death("wipe", "Cuts the power of these nodes and erases their disks. Without `restart_after` they never \
+        death("wipe", "Powers these nodes off and erases their disks. Without `restart_after` they never \
             return."),
-        death("wipe_replica", "Cuts the power of these nodes and erases one replica: of the named region, or a random \
+        death("wipe_replica", "Powers these nodes off and erases one replica: of the named region, or a random \
             one."),
-        death("wipe_log", "Cuts the power of these nodes and erases their write-ahead log."),
-        death("lose_log_end", "Cuts the power of these nodes and removes acknowledged entries from the end of their \
+        death("wipe_log", "Powers these nodes off and erases their write-ahead log."),
+        death("lose_log_end", "Powers these nodes off and removes acknowledged entries from the end of their \
             log. It removes only entries that a node holds as a follower and that all other replicas, at least two, \
             have durably."),
         target("pause", "Suspends these nodes without killing them.").beside(&["for"]),

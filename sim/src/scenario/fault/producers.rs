@@ -63,6 +63,6 @@ pub(super) fn verb() -> Key {
             answer, and `delay` makes it late. `forget` removes all producer epochs. `limit` refuses large batches.")
             .required(&ProducerEffect::WORDS.join(", ")),
         count("bytes", 1, 1 << 30, "For `limit`: the size of the largest batch."),
-        time("for", "How long a `delay` or a `limit` lasts. Default: until the last step has ended."),
+        time("for", "A `delay` or a `limit` ends after this time, or at an earlier calm. Default: at the calm."),
     ])
 }

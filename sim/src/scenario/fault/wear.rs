@@ -75,12 +75,12 @@ pub(super) fn verbs() -> Vec<Key> {
             target("node", "The nodes whose disks are affected.").required(""),
             count("room", 0, ROOM_BYTES_MAX as i64, "The bytes that stay free above the node's reserve.")
                 .required("the bytes that stay free above the node's reserve"),
-            time("for", "The files are removed after this time, or at the calm. Default: they stay, even then."),
+            time("for", "The files are removed after this time, or at an earlier calm. Default: they stay, even then."),
         ]),
         table("slow_cpu", "Makes the work on rows take time: applies, pages of fills, flushes and compactions.", vec![
             target("node", "The nodes whose CPUs are affected.").required(""),
             time("per_row", "The time for each row.").required("the time for each row"),
-            time("for", "How long it lasts. Default: until the last step has ended."),
+            time("for", "The fault ends after this time, or at an earlier calm. Default: at the calm."),
         ]),
     ]
 }

@@ -89,15 +89,16 @@ fn cluster() -> Key {
             table("", "One client, or each client of one workload.", vec![
                 key("beside", Shape::Target(is::<Target>), json!({ "type": "string" }),
                     "The client is on this node's side of every partition and isolation. `every node` spreads a \
-                    workload's clients over the nodes. Default: a partition does not cut the client off."),
+                    workload's clients over the nodes. Default: no partition affects it."),
                 time("within", "The timeout of the client's statements. A client of a workload gives the statement up \
                     and continues. A step follows its `unknown`."),
                 count("session_statements", 1, MANY, "The client opens a new session after this many statements. \
                     Default: never."),
                 word("protocol", is::<Protocol>, &Protocol::WORDS, "The client sends its statements to a node's \
                     PostgreSQL port. Default: it has a frontend of its own."),
-                text("user", "The user that a client with a `protocol` logs in as. A step must create it."),
-                text("password", "That user's password."),
+                text("user", "The user that a client with a `protocol` logs in as. A step must create it. \
+                    Required with `protocol`."),
+                text("password", "That user's password. Required with `protocol`."),
             ])),
         table("kafka", "A simulated Kafka cluster. A source names it with `broker = 'kafka'`.", vec![
             count("brokers", 1, BROKERS_MAX.into(), "The number of brokers, at most 9.").or(2),
@@ -132,7 +133,7 @@ fn rule() -> Key {
             when("when", "Whether the rule fires before or after the message is sent."),
         ]),
         text("fill", "The view or index in whose fill the rule fires. It goes with `progress`."),
-        any("progress", json!({ "type": ["string", "integer"] }), "How much of a source region is durably stored when \
+        any("progress", json!({ "type": ["string", "integer"] }), "How much of a feeder region is durably stored when \
             the rule fires: a share (\"50%\"), a number of rows (128), \"first batch\", each optionally \"of round \
             2\"; or \"end of round 1\", or \"going live\". The region is the one that `region` names, each one with \
             `each`, or else the first one that has rows."),
@@ -172,7 +173,7 @@ fn workload() -> Key {
         time("sleep", "How long a client waits before each statement, or before each run of a script. Default: none."),
         text("data", "A text that seeds the workload's statements, together with the workload's `name`. Default: the \
             scenario's name."),
-        table("mix", "For `mutate`, `transfer` and `produce`: the weight of each kind of statement.", weights.into()),
+        table("mix", "The weight of each kind of statement. Required for `mutate`, `transfer` and `produce`.", weights.into()),
         list("forbid", "For `check` and `sql`: errors that fail the run after a client's first answer. Otherwise the client \
             retries them, and the summary counts them.", word("", is_retried, RETRIED, "")),
         time("staleness", "For `mutate`, `transfer`, `check` and `sql`: reads may be this old, and may go to any replica. \
@@ -189,8 +190,8 @@ fn storm() -> Key {
         time("from", "When the storm begins, counted from the first step.").required("when the storm begins"),
         time("until", "When the storm ends, counted from the first step.").required("when the storm ends"),
         time("every", "The mean time between two faults of one kind.").or("5s"),
-        list("targets", "The targets that each fault draws from. Default: any node, and meta's leader. Partitions and \
-            cuts ignore this key. A leader transfer moves the region that the target names, or any \
+        list("targets", "The targets that each fault draws from. Default: any node, and meta's leader. `partition` and \
+            `cut` ignore this key. A leader transfer moves the region that the target names, or any \
             region.", target("", "")),
     ])
 }

@@ -68,7 +68,7 @@ fn verbs() -> Vec<Key> {
                 this way. `open` lasts until the effect `commit_open` or `abort_open`. Default: none."),
         ]),
         text("join", "Waits for the step that was given this name with `start`, and checks its answer."),
-        table("wait", "Waits until one condition holds. A timeout fails the run with `liveness`.", vec![
+        table("wait", "Waits until one condition is true. A timeout fails the run with `liveness`.", vec![
             parsed("ready", |name| table_name(name).map(drop), "This table exists, or this view or index is filled."),
             regions("leader", "Each of these regions has a leader that responds."),
             regions("converged", "All replicas of these regions have the same content."),
@@ -156,11 +156,11 @@ fn modifiers() -> Vec<Key> {
             ignore it. Default: the file's `unknown`.").implied("fail"),
         text("start", "Runs the step in the background under this name, until a `join`."),
         steps("steps", "The steps to repeat."),
-        time("restart_after", "The nodes start again after this time. Default: at `restart` or at the end."),
+        time("restart_after", "The nodes start again after this time, or at an earlier calm. Default: at `restart` or the calm."),
         count("times", 1, 1_000, "The number of crashes.").or(5),
         time("every", "The time from each start to the next crash.").or("300ms"),
         percent("percent", 99, "The share of the time that the nodes are paused.").or(75),
-        time("for", "The fault ends after this time. Default: at `heal` or `resume`, or at the end."),
+        time("for", "The fault ends after this time, or at an earlier calm. Default: at `heal`, `resume` or the calm."),
         target("to", "The new leader (default: a random follower), or the other end of the links (default: all nodes \
             and clients)."),
         time("back_after", "Asks for the leadership back after this time."),

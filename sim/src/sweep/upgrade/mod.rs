@@ -18,9 +18,9 @@ use super::mode::Mode;
 use super::model::{Case, Sweep};
 use super::project::absolute;
 use crate::draw::Draws;
-use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
+use crate::outcome::{Outcome, help};
 use crate::plan::model::Plan;
 use crate::report::snapshot::Kind;
 use crate::report::summary::Done;
@@ -62,7 +62,10 @@ impl Sweep<'_> {
                 let (done, kept) = self.conclude(&case, report, keeper, stop);
                 return (if done.directory.is_some() { done } else { Done { replay, ..done } }, kept);
             }
-            Ok(None) => SeedReport::failed(Outcome::Vacuous, "vacuous: no point for an upgrade", cut::NONE),
+            Ok(None) => {
+                let what = help::linked(cut::NONE, help::OTHER_RUNS);
+                SeedReport::failed(Outcome::Vacuous, "vacuous: no point for an upgrade", what)
+            }
             Err(what) => SeedReport::failed(Outcome::Harness, "harness: the old simulator fails", what),
         };
         let listed = self.list(&Failed::of(self.project, &case, report.outcome, None));
@@ -91,7 +94,8 @@ impl Sweep<'_> {
 fn check(case: &Case<'_>, report: FullReport) -> FullReport {
     if case.plan.is_inconclusive(&report) && report.outcome != Outcome::Harness {
         let what = report.failure.as_ref().map_or("", |failure| &failure.what);
-        let what = format!("a step relies on timing that the upgrade has changed: {what}");
+        let what =
+            help::linked(&format!("a step relies on timing that the upgrade has changed: {what}"), help::OTHER_RUNS);
         return report.map(|report| report.turned(Outcome::Vacuous, format!("vacuous: {}", case.plan.scenario), what));
     }
     if report.outcome == Outcome::Pass && report.observed.misapplied_rows.is_some() {

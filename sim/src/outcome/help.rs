@@ -1,0 +1,32 @@
+//! The links from messages about vacuous runs to the manual. Each section there has the causes and the edits. Pure.
+//!
+//! The links are written out in full, so that the test `manual` finds and follows each one.
+
+use super::account::Kind;
+
+/// For seeds that are vacuous by chance.
+pub(crate) const SOME_SEEDS: &str = "sim/docs/vacuous.md#only-some-seeds-are-vacuous";
+
+/// For an exploration, an upgrade, real processes, and a scenario that must fail.
+pub(crate) const OTHER_RUNS: &str = "sim/docs/vacuous.md#another-kind-of-run-is-vacuous";
+
+impl Kind {
+    /// The section about a demand of this kind that was not checked.
+    pub(crate) fn help(self) -> &'static str {
+        match self {
+            Kind::Rule => "sim/docs/vacuous.md#a-rule-missed",
+            Kind::Fault | Kind::Environment => "sim/docs/vacuous.md#a-fault-had-no-effect",
+            Kind::Claim => "sim/docs/vacuous.md#a-claim-did-not-happen",
+            Kind::Reply | Kind::Workload | Kind::Query | Kind::Oracle => "sim/docs/vacuous.md#a-check-did-not-run",
+            Kind::Source | Kind::Sink => "sim/docs/vacuous.md#a-source-or-a-sink-did-no-work",
+            Kind::Ending => "sim/docs/vacuous.md#an-ending-was-skipped",
+            Kind::Snapshot | Kind::Cell => "sim/docs/vacuous.md#no-seed-checked-a-cell-or-a-snapshot",
+            Kind::Branch => OTHER_RUNS,
+        }
+    }
+}
+
+/// The message, followed by its link.
+pub(crate) fn linked(message: &str, link: &str) -> String {
+    format!("{message}. See {link}")
+}
