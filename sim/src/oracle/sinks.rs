@@ -1,38 +1,53 @@
-//! Checks each sink's topic against the sink's rows. The oracle `views` checks those rows against the feeder.
+//! Checks each topic against the rows of its sinks. The oracle `views` checks those rows against the feeders.
+//!
+//! A topic has one history. A refill gives a sink a new table, a *fill*. The fills from CREATE to DROP are a *line*.
 //!
 //! # Invariants
 //!
 //! * Each message that reaches a broker has its key's value at a cut. That cut lies within the message's producer epoch.
-//! * A key stays in one partition, and never goes back to the value of an earlier cut.
-//! * For each key without a mark, the topic's last value is the sink's row.
-//! * When `WAIT FOR SINK` returns, the topic has reached a cut that was taken after its start.
-//! * A sink stops only if its topic has got another id. At calm, a sink that can send has no mark.
+//! * Within a line, a key stays in one partition, and never goes back to an older value.
+//! * A sink that shares its topic deletes only keys that its line has sent.
+//! * For each key without a mark, the last message of the fill is the sink's row.
+//! * When `WAIT FOR SINK` returns, a new reader gets the rows of a cut that was taken after its start, or later ones.
+//!   The same holds if `sys.sinks` shows a running sink without an unsent key or an error.
+//! * At calm, a new reader gets exactly the rows of each sink that can send.
+//! * A sink stops only if its topic has got another id, and `sys.sinks` shows no failure without a cause.
+//! * In a run without faults, a sink keeps sending under steady writes.
 //!
-//! A key is excused until its next message if a broker has lost its last one, or has forgotten its producer and then
-//! stored an old batch. The account counts those as skipped.
+//! # Excuses
 //!
-//! Does not check: what other producers write to the topic. A dropped or refilled sink is another producer.
+//! A lost message is excused only until a broker can report the loss. Retention, another producer, and a late batch at
+//! a broker that has forgotten the fence excuse a key until its next message or the next refill. The account counts the
+//! excused keys as skipped.
 
 mod decode;
 mod sink;
+mod topic;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use arrow::array::RecordBatch;
 use engine::catalog::TableDef;
 use engine::event::{Event, LaterEvent};
+use engine::frontend::Output;
 use engine::kafka::Message;
 use engine::meta::MetaState;
+use engine::meta::view::ViewState;
 use engine::sql::{SinkStatement, SinkVerb};
-use engine::types::{RegionId, TableId};
+use engine::types::{RegionId, TableId, Value};
 
 use self::sink::Sink;
-use super::model::Model;
+use self::topic::{Excuses, Topic};
 use super::statements::Ticket;
-use super::{Contents, Context, Notice, Oracle, SourceOracle, Violation, fail};
+use super::{Contents, Context, Notice, Oracle, Violation, fail};
 use crate::statement::parse_sink;
 
 pub(crate) const NAME: &str = "sinks";
+
+/// The columns of `sys.sinks`. A result with exactly these is checked.
+const STATUS: [&str; 8] =
+    ["sink_name", "feeder", "broker", "topic", "state", "unsent_keys", "duplicate_rows", "last_error"];
 
 /// The producer of a batch, and the number of its first message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,86 +70,136 @@ pub(crate) struct Arrival {
 /// See the module.
 #[derive(Default)]
 pub(crate) struct Sinks {
+    /// All fills, also the dropped ones.
     sinks: BTreeMap<TableId, Sink>,
-    /// The number of ids that each topic has had.
-    topics: BTreeMap<String, u32>,
-    written_topics: BTreeSet<String>,
+    topics: BTreeMap<String, Topic>,
+    /// The line that has each name.
+    lines: BTreeMap<String, TableId>,
     /// The statements without an answer, each with its start.
-    running: BTreeMap<Ticket, (SinkStatement, Duration)>,
+    running: BTreeMap<Ticket, (Option<SinkStatement>, Duration)>,
     /// By name: when the last statement ended that may have paused the sink.
     paused: BTreeMap<String, Duration>,
+    /// The number of injected faults that can keep a sink from sending.
+    faults: i64,
+    /// `sink_interval_ms`
+    interval: Duration,
 }
 
 impl Sinks {
+    pub fn new(interval: Duration) -> Sinks {
+        Sinks { interval, ..Sinks::default() }
+    }
+
     /// The topic exists, with a new id.
     pub fn record_topic(&mut self, topic: &str) {
-        *self.topics.entry(topic.to_string()).or_default() += 1;
+        self.topics.entry(topic.to_string()).or_default().ids += 1;
     }
 
-    pub fn record_write(&mut self, topic: &str) {
-        self.written_topics.insert(topic.to_string());
+    /// A producer of the scenario has appended these messages.
+    pub fn record_write(&mut self, at: Duration, topic: &str, partition: u32, messages: Vec<Message>) {
+        self.topics.entry(topic.to_string()).or_default().record_foreign(at, partition, messages);
     }
 
-    /// After a fault, the partition has no message from `end` on.
-    pub fn record_end(&mut self, topic: &str, partition: u32, end: u64) {
+    /// After a fault, the partition has only these offsets. `is_hidden`: a deposed broker still serves its old log.
+    pub fn record_bounds(&mut self, at: Duration, topic: &str, partition: u32, bounds: [u64; 2], is_hidden: bool) {
+        let [start, end] = bounds;
         self.sinks.values_mut().filter(|sink| sink.def.topic == topic).for_each(|sink| sink.truncate(partition, end));
+        self.topics.entry(topic.to_string()).or_default().record_bounds(at, partition, start, end, is_hidden);
     }
 
-    pub fn check_batch(&mut self, arrival: &Arrival) -> Result<(), Violation> {
-        if arrival.is_stored {
-            self.record_write(&arrival.topic);
-        }
+    /// The brokers have forgotten all producers.
+    pub fn record_forgetting(&mut self, at: Duration) {
+        self.topics.values_mut().for_each(|topic| topic.record_forgetting(at));
+    }
+
+    /// The last fault only slows the nodes down.
+    pub fn discount_fault(&mut self) {
+        self.faults -= 1;
+    }
+
+    pub fn check_batch(&mut self, at: Duration, arrival: &Arrival) -> Result<(), Violation> {
         let Stamp { producer, epoch, .. } = arrival.stamp;
-        let is_sender =
-            |sink: &&mut Sink| sink.def.topic == arrival.topic && sink.epochs.contains_key(&(producer, epoch));
-        let Some(sink) = self.sinks.values_mut().find(is_sender) else {
+        let is_sender = |sink: &&Sink| sink.def.topic == arrival.topic && sink.epochs.contains_key(&(producer, epoch));
+        let Some((id, line)) = self.sinks.values().rfind(is_sender).map(|sink| (sink.table.id, sink.line)) else {
             let batch = format!("topic {} gets a batch of producer {producer}, epoch {epoch}", arrival.topic);
             return fail(NAME, "a batch has an epoch that no sink has logged", [batch]);
         };
-        sink.check_batch(arrival)
+        let newest = self.sinks.values().rfind(|sink| sink.line == line).map_or(id, |sink| sink.table.id);
+
+        let sink = self.sinks.get_mut(&id).expect("it was just found");
+        sink.silence = None;
+        sink.excused += if sink.is_lost { arrival.messages.len() as u64 } else { 0 };
+        self.topics.entry(arrival.topic.clone()).or_default().check_batch(at, sink, newest, arrival)
     }
 
     pub fn begin_statement(&mut self, ticket: Ticket, at: Duration, sql: &str) {
         if !self.topics.is_empty() {
-            self.running.extend(parse_sink(sql).map(|statement| (ticket, (statement, at))));
+            self.running.insert(ticket, (parse_sink(sql), at));
         }
     }
 
-    pub fn end_statement(&mut self, ticket: Ticket, at: Duration, is_ok: bool) -> Result<(), Violation> {
-        let Some((SinkStatement { name, verb, .. }, since)) = self.running.remove(&ticket) else { return Ok(()) };
+    /// `output` is None after an error.
+    pub fn end_statement(&mut self, ticket: Ticket, at: Duration, output: Option<&Output>) -> Result<(), Violation> {
+        let Some((statement, since)) = self.running.remove(&ticket) else { return Ok(()) };
+        if let Some(Output::Rows { schema, batches }) = output
+            && schema.fields().iter().map(|field| field.name()).eq(STATUS)
+        {
+            return batches.iter().try_for_each(|rows| self.check_status(rows, since));
+        }
+
+        let Some(SinkStatement { name, verb, .. }) = statement else { return Ok(()) };
         match verb {
             _ if pauses(&verb) => _ = self.paused.insert(name, at),
-            SinkVerb::Resume if is_ok => self.paused.retain(|sink, paused_at| *sink != name || *paused_at > since),
-            SinkVerb::Wait { .. } if is_ok => {
-                // A REFILL may have given the name to another sink meanwhile.
-                let named = self.sinks.values().filter(|sink| sink.table.name == name);
-                return named.map(|sink| sink.check_wait(since)).reduce(Result::or).unwrap_or(Ok(()));
+            _ if output.is_none() => {}
+            SinkVerb::Resume => self.paused.retain(|sink, paused_at| *sink != name || *paused_at > since),
+            SinkVerb::Wait { .. } => {
+                let early = "WAIT FOR SINK returns before the topic has a write";
+                return self.check_claim(&name, since, Excuses::Unreported(since), early);
             }
             _ => {}
         }
         Ok(())
     }
 
-    /// Why the topic of a ready sink is behind. None: it is not, or the sink need not send.
+    /// Why the topic of a ready sink differs from its rows. None: it does not, or the sink need not send.
     pub fn lag(&self, table: &TableDef) -> Option<String> {
-        let sink = self.sinks.get(&table.id)?;
-        let topic = &sink.def.topic;
-        let is_paused = self.paused.contains_key(&table.name)
-            || self.running.values().any(|(statement, _)| statement.name == table.name && pauses(&statement.verb));
-        let may_refuse_topic = sink.epochs.is_empty() && !sink.def.reuses_topic && self.written_topics.contains(topic);
-        let must_send =
-            !(is_paused || may_refuse_topic || sink.is_stopped || sink.is_lost) && self.topics.contains_key(topic);
-        sink.first_marked().filter(|_| must_send).map(|key| format!("{key} is not acknowledged"))
+        let sink = self.sinks.get(&table.id).filter(|sink| self.must_send(sink))?;
+        if let Some(key) = sink.first_marked() {
+            return Some(format!("{key} is not acknowledged"));
+        }
+        let topic = self.topics.get(&sink.def.topic).filter(|_| !sink.is_forgotten)?;
+        topic.compare(sink, sink.sequence(), Excuses::Lasting).err()
     }
 
-    /// Whether the last value of each key in the topic is the sink's row.
-    pub fn is_topic_current(&self, sink: TableId, topics: &SourceOracle) -> bool {
-        self.sinks.get(&sink).is_none_or(|sink| sink.is_topic_current(&topics.last_messages(&sink.def.topic)))
+    /// Checks that the `serving` sinks advance. The others cannot get a cut.
+    pub fn check_advance(&mut self, at: Duration, serving: &[TableId]) -> Result<(), Violation> {
+        for id in Vec::from_iter(self.sinks.keys().copied()) {
+            let must_send = self.faults == 0 && serving.contains(&id) && self.must_send(&self.sinks[&id]);
+            let sink = self.sinks.get_mut(&id).expect("it was just listed");
+            if must_send {
+                sink.check_advance(at, self.interval)?;
+            } else {
+                sink.silence = None;
+            }
+        }
+        Ok(())
     }
 
-    /// Whether a broker has stored a message of the sink.
+    pub fn is_empty(&self) -> bool {
+        self.sinks.is_empty()
+    }
+
+    /// Whether a new reader of the topic gets exactly the sink's rows.
+    pub fn is_topic_current(&self, sink: TableId) -> bool {
+        let Some(sink) = self.sinks.get(&sink) else { return true };
+        let topic = self.topics.get(&sink.def.topic).filter(|_| !sink.is_lost);
+        topic.is_some_and(|topic| topic.compare(sink, sink.sequence(), Excuses::None).is_ok())
+    }
+
+    /// Whether a broker has stored a message of the sink's line.
     pub fn has_sent(&self, sink: TableId) -> bool {
-        self.sinks.get(&sink).is_some_and(Sink::has_sent)
+        let Some(sink) = self.sinks.get(&sink) else { return false };
+        self.topics.get(&sink.def.topic).is_some_and(|topic| topic.writers.contains(&Some(sink.line)))
     }
 
     pub fn is_stopped(&self, sink: TableId) -> bool {
@@ -150,10 +215,91 @@ impl Sinks {
         self.sinks.values().map(|sink| sink.excused).sum()
     }
 
-    fn sink(&mut self, model: &Model, region: RegionId) -> Option<&mut Sink> {
-        let table = model.table(region.table())?;
-        let def = table.schema.sink()?;
-        Some(self.sinks.entry(table.id).or_insert_with(|| Sink::new(table.clone(), def.clone())))
+    fn must_send(&self, sink: &Sink) -> bool {
+        let Some(topic) = self.topics.get(&sink.def.topic) else { return false };
+        let name = &sink.table.name;
+        let mut running = self.running.values().filter_map(|(statement, _)| statement.as_ref());
+        let is_paused = self.paused.contains_key(name) || running.any(|one| one.name == *name && pauses(&one.verb));
+
+        // A sink refuses a topic that is new to it and has the messages of others.
+        let has_started = self.sinks.values().any(|other| other.line == sink.line && other.topic_ids == topic.ids);
+        let is_used = topic.writers.iter().any(|writer| *writer != Some(sink.line));
+        let may_refuse =
+            sink.epochs.is_empty() && !sink.def.reuses_topic && (sink.is_forgotten || is_used && !has_started);
+        !(is_paused || may_refuse || sink.is_stopped || sink.is_lost)
+    }
+
+    /// Checks the answer that the topic of the sink `name` has every write from before `since`.
+    fn check_claim(&mut self, name: &str, since: Duration, excuses: Excuses, signature: &str) -> Result<(), Violation> {
+        // A refill may have given the name to another fill meanwhile.
+        let mut finding = format!("sink {name} was in no cut during the statement");
+        for sink in self.sinks.values_mut().filter(|sink| sink.table.name == name) {
+            let Some(cut) = sink.cut_since(since) else { continue };
+            sink.checked += 1;
+            let compared = match self.topics.get(&sink.def.topic) {
+                _ if sink.is_lost || sink.is_forgotten => Ok(1),
+                Some(topic) => topic.compare(sink, cut, excuses),
+                None => Err(format!("there is no topic {}", sink.def.topic)),
+            };
+            match compared {
+                Ok(excused) => {
+                    sink.excused += excused;
+                    return Ok(());
+                }
+                Err(difference) => finding = format!("{difference}; the statement's cut is at {cut}"),
+            }
+        }
+        fail(NAME, signature, [finding])
+    }
+
+    /// Checks rows of `sys.sinks`, from a statement that began at `since`.
+    fn check_status(&mut self, rows: &RecordBatch, since: Duration) -> Result<(), Violation> {
+        for row in 0..rows.num_rows() {
+            let [name, state, unsent, error] = [0, 4, 5, 7].map(|column| Value::of_cell(rows.column(column), row));
+            let (Value::String(name), Value::String(state)) = (name, state) else { continue };
+            let mut named = self.sinks.values().filter(|sink| sink.table.name == name);
+            match state.as_str() {
+                "running" if unsent == Value::UInt(0) && error.is_null() => {
+                    self.check_claim(&name, since, Excuses::Unasked, "sys.sinks hides that a topic lacks a write")?;
+                }
+                "failed" if !named.any(|sink| sink.is_stopped || sink.has_failed || sink.is_lost) => {
+                    return fail(NAME, "sys.sinks shows a failure without a cause", [format!("sink {name}: {error}")]);
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Learns the new fills, and which line each continues.
+    fn follow_catalog(&mut self, at: Duration, meta: &MetaState) {
+        let mut live = Vec::new();
+        for (table, view) in meta.views() {
+            let Some(def) = table.schema.sink() else { continue };
+            if !self.sinks.contains_key(&table.id) {
+                let line = *self.lines.entry(table.name.clone()).or_insert(table.id);
+                let mut sink = Sink::new(table.clone(), def.clone(), line, at);
+                let earlier = Vec::from_iter(self.sinks.values().filter(|other| other.line == line));
+                sink.neighbours.extend(earlier.iter().flat_map(|other| &other.neighbours));
+                sink.is_forgotten = earlier.iter().any(|other| other.is_forgotten);
+                sink.must_clear_topic = earlier.iter().any(|other| !other.epochs.is_empty())
+                    && !def.reuses_topic
+                    && earlier.iter().all(|other| !other.def.reuses_topic);
+                self.sinks.insert(table.id, sink);
+            }
+            let sink = self.sinks.get_mut(&table.id).expect("it was just added");
+            sink.has_failed |= matches!(view.state, ViewState::Failed(_));
+            live.push((table.id, sink.line, &def.topic));
+        }
+
+        for (id, line, topic) in &live {
+            let sink = self.sinks.get_mut(id).expect("it is in the catalog");
+            sink.neighbours.extend(live.iter().filter(|other| other.2 == *topic && other.1 != *line).map(|one| one.1));
+            sink.must_clear_topic &= sink.neighbours.is_empty();
+        }
+        // A name may have no table while its next fill is being created.
+        let is_coming = |name: &str| meta.procedures().any(|one| one.state.is_creating() && one.subject.name() == name);
+        self.lines.retain(|name, _| meta.table(name).is_some() || is_coming(name));
     }
 }
 
@@ -164,32 +310,29 @@ impl Oracle for Sinks {
 
     fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
         let Event::ViewWritten { region, sequence, .. } = event else { return Ok(()) };
-        let found = self.sink(context.model, *region).zip(context.model.region(*region));
+        let found = self.sinks.get_mut(&region.table()).zip(context.model.region(*region));
         found.map_or(Ok(()), |(sink, rows)| sink.check_entry(rows, *sequence))
     }
 
-    fn observe_later(
-        &mut self,
-        &Context { at, model, .. }: &Context<'_>,
-        _: &MetaState,
-        event: &LaterEvent,
-    ) -> Result<(), Violation> {
+    fn observe_later(&mut self, context: &Context<'_>, _: &MetaState, event: &LaterEvent) -> Result<(), Violation> {
         match event {
             LaterEvent::CutTaken { sequences, .. } => {
                 for (region, sequence) in sequences {
-                    self.sink(model, *region).into_iter().for_each(|sink| sink.record_cut(at, *sequence));
+                    self.sinks.entry(region.table()).and_modify(|sink| sink.record_cut(context.at, *sequence));
                 }
             }
             LaterEvent::SinkResumed { region, producer, epoch, sequence, .. } => {
-                if let Some(sink) = self.sink(model, *region) {
-                    sink.epochs.insert((*producer as i64, *epoch as i16), *sequence);
+                let Some(sink) = self.sinks.get_mut(&region.table()) else { return Ok(()) };
+                if sink.epochs.is_empty() {
+                    sink.topic_ids = self.topics.get(&sink.def.topic).map_or(0, |topic| topic.ids);
                 }
+                sink.epochs.insert((*producer as i64, *epoch as i16), *sequence);
             }
             LaterEvent::SinkStopped { region, .. } => {
-                let Some(sink) = self.sink(model, *region) else { return Ok(()) };
+                let Some(sink) = self.sinks.get_mut(&region.table()) else { return Ok(()) };
                 sink.is_stopped = true;
-                let topic = sink.def.topic.clone();
-                if self.topics.get(&topic) < Some(&2) {
+                let topic = &sink.def.topic;
+                if self.topics.get(topic).is_none_or(|topic| topic.ids < 2) {
                     return fail(NAME, "a sink stops without a cause", [format!("topic {topic} has its first id")]);
                 }
             }
@@ -198,9 +341,17 @@ impl Oracle for Sinks {
         Ok(())
     }
 
-    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
-        if let Notice::EntriesLost(rewind) = notice {
-            self.sinks.entry(rewind.region.table()).and_modify(|sink| sink.is_lost = true);
+    fn on_notice(&mut self, at: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+        match notice {
+            Notice::MetaApplied(.., meta) => self.follow_catalog(at, meta),
+            Notice::EntriesLost(rewind) if rewind.region == RegionId::META => {
+                self.sinks.values_mut().for_each(|sink| sink.is_forgotten = true);
+            }
+            Notice::EntriesLost(rewind) => {
+                self.sinks.entry(rewind.region.table()).and_modify(|sink| sink.is_lost = true);
+            }
+            Notice::Fault => self.faults += 1,
+            _ => {}
         }
         Ok(())
     }

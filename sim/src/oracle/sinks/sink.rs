@@ -1,4 +1,4 @@
-//! The history of one sink's keys, in its region and in its topic.
+//! One fill of a sink: the history of its rows, and of the messages that it has sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use engine::catalog::{TableDef, columns};
 use engine::kafka::Message;
-use engine::types::{Sequence, SinkDef, Value, decode_key, encode_key};
+use engine::types::{Sequence, SinkDef, TableId, Value, decode_key, encode_key};
 
 use super::decode::{as_sent, cells};
 use super::{Arrival, NAME, Stamp};
@@ -14,13 +14,28 @@ use crate::oracle::model::{RegionModel, key_types};
 use crate::oracle::{Violation, fail, violation};
 
 /// The cells of a message's key.
-type Key = Vec<Value>;
+pub(super) type Key = Vec<Value>;
 /// The cells of a row. None: the key has none.
-type Row = Option<Vec<Value>>;
+pub(super) type Row = Option<Vec<Value>>;
 
 pub(super) struct Sink {
     pub table: TableDef,
     pub def: SinkDef,
+    /// The first fill since CREATE SINK. The fills that share it are a *line*.
+    pub line: TableId,
+    /// When it entered the catalog.
+    pub born: Duration,
+    /// The lines that have had the same topic at the same time as this one.
+    pub neighbours: BTreeSet<TableId>,
+    /// It refills a topic that only its line may use, so it must also delete the keys of other producers.
+    pub must_clear_topic: bool,
+    /// The number of ids that the topic had had at its first epoch.
+    pub topic_ids: u32,
+    /// A recovery has lost entries of meta, which may have held what its line had sent.
+    pub is_forgotten: bool,
+    pub has_failed: bool,
+    /// It has had marks, and sent nothing, for this long.
+    pub silence: Option<Silence>,
     /// The sequence at which each epoch of a producer was logged.
     pub epochs: BTreeMap<(i64, i16), Sequence>,
     pub is_stopped: bool,
@@ -34,8 +49,14 @@ pub(super) struct Sink {
     keys: BTreeMap<Key, History>,
     /// `keys` has the region's rows up to here.
     sequence: Sequence,
-    /// The newest batch that each partition has stored of each producer.
-    newest: BTreeMap<(u32, i64), Stamp>,
+}
+
+/// A time in which a sink had keys to send, and sent none.
+pub(super) struct Silence {
+    since: Duration,
+    /// The sink's sequence at the last statement, and the number of statements at which it had moved.
+    sequence: Sequence,
+    moves: u32,
 }
 
 #[derive(Default)]
@@ -53,14 +74,23 @@ struct Sent {
     offset: u64,
     /// The earliest cut that it can be of, after the messages before it.
     cut: Sequence,
-    is_excused: bool,
+    /// The broker has lost it, or has stored it out of order. The topic's history decides what must follow.
+    is_gone: bool,
 }
 
 impl Sink {
-    pub fn new(table: TableDef, def: SinkDef) -> Sink {
+    pub fn new(table: TableDef, def: SinkDef, line: TableId, born: Duration) -> Sink {
         Sink {
             table,
             def,
+            line,
+            born,
+            neighbours: BTreeSet::new(),
+            must_clear_topic: false,
+            topic_ids: 0,
+            is_forgotten: false,
+            has_failed: false,
+            silence: None,
             epochs: BTreeMap::new(),
             is_stopped: false,
             is_lost: false,
@@ -70,8 +100,11 @@ impl Sink {
             cuts: BTreeMap::new(),
             keys: BTreeMap::new(),
             sequence: Sequence(0),
-            newest: BTreeMap::new(),
         }
+    }
+
+    pub fn sequence(&self) -> Sequence {
+        self.sequence
     }
 
     pub fn record_cut(&mut self, at: Duration, sequence: Sequence) {
@@ -80,10 +113,7 @@ impl Sink {
 
     pub fn truncate(&mut self, partition: u32, end: u64) {
         for sent in self.keys.values_mut().filter_map(|history| history.last.as_mut()) {
-            if sent.partition == partition && sent.offset >= end && !sent.is_excused {
-                sent.is_excused = true;
-                self.excused += 1;
-            }
+            sent.is_gone |= sent.partition == partition && sent.offset >= end;
         }
     }
 
@@ -118,77 +148,95 @@ impl Sink {
         Ok(())
     }
 
-    pub fn check_batch(&mut self, arrival: &Arrival) -> Result<(), Violation> {
+    /// Checks one message of a batch, and returns its cells. `is_unfenced`: the broker has forgotten a newer batch.
+    pub fn check_message(
+        &mut self,
+        arrival: &Arrival,
+        message: &Message,
+        is_unfenced: bool,
+    ) -> Result<(Key, Row), Violation> {
         let Arrival { stamp, partition, .. } = *arrival;
-        if self.is_lost {
-            self.excused += arrival.messages.len() as u64;
-            return Ok(());
-        }
-        let mut starts = self.epochs.range((stamp.producer, stamp.epoch)..).map(|(_, start)| *start);
-        let first = starts.next().expect("the sink has logged the epoch");
-        let epoch = first..=starts.next().unwrap_or(Sequence(u64::MAX)).max(first);
+        let decoded = message.key.as_ref().and_then(|key| self.decode(key, message.value.as_deref()));
+        let (key, row) = decoded.ok_or_else(|| {
+            let sent = format!("sink {} sends the key {:?} with {:?}", self.table.name, message.key, message.value);
+            violation(NAME, "a message does not fit the columns of its sink", [sent])
+        })?;
+        self.keys.entry(key.clone()).or_default();
+        self.checked += 1;
 
-        // Only a broker that has forgotten the producer stores an older batch of it.
-        let is_excused = self.newest.get(&(partition, stamp.producer)).is_some_and(|newest| stamp < *newest);
-        if arrival.is_stored && !is_excused {
-            self.newest.insert((partition, stamp.producer), stamp);
+        let epoch = self.epoch_of(stamp);
+        let Some(cut) = self.cuts_with(&key, &row, &epoch).next() else {
+            let sent = format!("epoch {} began at {}, and sends {}", stamp.epoch, epoch.start(), text(&row));
+            return self.fail("a sink sends a value of no cut in its epoch", &key, sent).map(|()| (key, row));
+        };
+        if arrival.is_stored {
+            let sent = Sent { row: row.clone(), partition, offset: message.offset, cut, is_gone: is_unfenced };
+            self.check_stored(&key, sent, &epoch)?;
         }
-
-        for message in &arrival.messages {
-            let (key, row) = self.decode(message)?;
-            self.keys.entry(key.clone()).or_default();
-            self.checked += 1;
-            let Some(cut) = self.cuts_with(&key, &row, &epoch).next() else {
-                let sent = format!("epoch {} began at {first}, and sends {}", stamp.epoch, text(&row));
-                return self.fail("a sink sends a value of no cut in its epoch", &key, sent);
-            };
-            if arrival.is_stored {
-                self.check_stored(&key, Sent { row, partition, offset: message.offset, cut, is_excused }, &epoch)?;
-            }
-        }
-        Ok(())
+        Ok((key, row))
     }
 
-    /// Checks a `WAIT FOR SINK` that began at `since`, and has returned.
-    pub fn check_wait(&self, since: Duration) -> Result<(), Violation> {
-        const EARLY: &str = "WAIT FOR SINK returns before the topic has a write";
-        let Some((cut, _)) = self.cuts.iter().find(|(_, at)| **at >= since) else {
-            return fail(NAME, EARLY, [format!("sink {} was in no cut during the statement", self.table.name)]);
-        };
-        match self.keys.iter().find(|(_, history)| !self.is_lost && !history.has_reached(*cut)) {
-            Some((key, _)) => self.fail(EARLY, key, format!("the statement's cut is at {cut}")),
-            None => Ok(()),
-        }
+    /// Whether the key has `row` at a cut in the epoch of `stamp`.
+    pub fn may_send(&self, key: &Key, row: &Row, stamp: Stamp) -> bool {
+        if self.knows(key) { self.cuts_with(key, row, &self.epoch_of(stamp)).next().is_some() } else { row.is_none() }
+    }
+
+    pub fn knows(&self, key: &Key) -> bool {
+        self.keys.contains_key(key)
+    }
+
+    /// Whether the key has `row` at `sequence` or later.
+    pub fn has_had(&self, key: &Key, row: &Row, sequence: Sequence) -> bool {
+        self.keys.get(key).map_or(row.is_none(), |history| history.has_had(row, sequence))
+    }
+
+    /// The keys that have had a row ever since `sequence`.
+    pub fn lasting_keys(&self, sequence: Sequence) -> impl Iterator<Item = &Key> {
+        self.keys.iter().filter(move |(_, history)| !history.has_had(&None, sequence)).map(|(key, _)| key)
+    }
+
+    /// The first cut that was taken at `time` or later. It has every write from before then.
+    pub fn cut_since(&self, time: Duration) -> Option<Sequence> {
+        self.cuts.iter().find(|(_, at)| **at >= time).map(|(cut, _)| *cut)
     }
 
     pub fn first_marked(&self) -> Option<String> {
         self.keys.iter().find(|(_, history)| history.is_marked).map(|(key, _)| self.key_text(key))
     }
 
-    pub fn has_sent(&self) -> bool {
-        !self.newest.is_empty()
+    /// Checks that a sink that can send does so, although its rows keep changing. It may rest for `interval`.
+    pub fn check_advance(&mut self, now: Duration, interval: Duration) -> Result<(), Violation> {
+        let Some(key) = self.first_marked() else {
+            self.silence = None;
+            return Ok(());
+        };
+        let silence = self.silence.get_or_insert(Silence { since: now, sequence: self.sequence, moves: 0 });
+        silence.moves += u32::from(std::mem::replace(&mut silence.sequence, self.sequence) != self.sequence);
+        self.checked += 1;
+
+        // A cut may be slow. But the sink must use one that is there, and must get one in the end.
+        let lasted = (now - silence.since).saturating_sub(interval);
+        let cuts = self.cuts.values().filter(|at| **at > silence.since).count();
+        if cuts >= 3 && lasted > Duration::from_secs(60) || silence.moves >= 10 && lasted > Duration::from_secs(900) {
+            let waited = format!("{key} has waited for {lasted:?}, and the sink was in {cuts} cuts meanwhile");
+            return fail(NAME, "a sink sends nothing under steady writes", [waited]);
+        }
+        Ok(())
     }
 
-    /// `kept` has the partition and the offset of each key's last message in the topic.
-    pub fn is_topic_current(&self, kept: &BTreeSet<(u32, u64)>) -> bool {
-        // A deleted row needs no message.
-        let is_kept = |sent: &Sent| sent.row.is_none() || kept.contains(&(sent.partition, sent.offset));
-        let is_current = |history: &History| {
-            history.has_reached(self.sequence) && !history.is_excused() && history.last.as_ref().is_none_or(is_kept)
-        };
-        !self.is_lost && self.keys.values().all(is_current)
+    /// The sequences between the start of an epoch and that of the next one.
+    fn epoch_of(&self, stamp: Stamp) -> RangeInclusive<Sequence> {
+        let mut starts = self.epochs.range((stamp.producer, stamp.epoch)..).map(|(_, start)| *start);
+        let first = starts.next().expect("the sink has logged the epoch");
+        first..=starts.next().unwrap_or(Sequence(u64::MAX)).max(first)
     }
 
     fn check_stored(&mut self, key: &Key, mut sent: Sent, epoch: &RangeInclusive<Sequence>) -> Result<(), Violation> {
-        self.excused += u64::from(sent.is_excused);
-        if let Some(last) = self.keys[key].last.as_ref().filter(|last| !last.is_excused && !sent.is_excused) {
-            let stored =
-                || format!("partition {} stores {} at offset {}", sent.partition, text(&sent.row), sent.offset);
-            if sent.partition != last.partition {
-                return self.fail("a key moves to another partition", key, stored());
-            }
+        if let Some(last) = self.keys[key].last.as_ref().filter(|last| !last.is_gone && !sent.is_gone) {
             let Some(cut) = self.cuts_with(key, &sent.row, epoch).find(|cut| *cut >= last.cut) else {
-                return self.fail("a key goes back to an older value", key, stored());
+                let stored =
+                    format!("partition {} stores {} at offset {}", sent.partition, text(&sent.row), sent.offset);
+                return self.fail("a key goes back to an older value", key, stored);
             };
             sent.cut = cut;
             self.repeated += u64::from(sent.row == last.row);
@@ -216,19 +264,20 @@ impl Sink {
         self.cuts.range(epoch.clone()).map(|(cut, _)| *cut).filter(move |cut| history.row_at(*cut) == row)
     }
 
-    fn decode(&self, message: &Message) -> Result<(Key, Row), Violation> {
-        let schema = &self.table.schema;
-        let misfit = || {
-            let sent = format!("sink {} sends the key {:?} with {:?}", self.table.name, message.key, message.value);
-            violation(NAME, "a message does not fit the columns of its sink", [sent])
+    /// None: the message does not fit the sink's columns.
+    pub fn decode(&self, key: &[u8], value: Option<&[u8]>) -> Option<(Key, Row)> {
+        let row = match value {
+            Some(json) => Some(cells(json, self.table.schema.visible_columns())?),
+            None => None,
         };
-        let key_columns = self.def.key.iter().filter_map(|name| Some(schema.column(name)?.1));
-        let key = message.key.as_ref().and_then(|json| cells(json, key_columns)).ok_or_else(misfit)?;
-        let row = message.value.as_ref().map(|json| cells(json, schema.visible_columns()).ok_or_else(misfit));
-        Ok((key, row.transpose()?))
+        Some((self.decode_key(key)?, row))
     }
 
-    fn key_text(&self, key: &Key) -> String {
+    pub fn decode_key(&self, key: &[u8]) -> Option<Key> {
+        cells(key, self.def.key.iter().filter_map(|name| Some(self.table.schema.column(name)?.1)))
+    }
+
+    pub fn key_text(&self, key: &Key) -> String {
         format!("key {} of sink {}", text(&Some(key.clone())), self.table.name)
     }
 
@@ -253,14 +302,16 @@ impl History {
         self.rows.range(..=sequence).next_back().map_or(&None, |(_, row)| row)
     }
 
-    fn is_excused(&self) -> bool {
-        self.last.as_ref().is_some_and(|last| last.is_excused)
+    fn has_had(&self, row: &Row, sequence: Sequence) -> bool {
+        row == self.row_at(sequence) || self.rows.range(sequence..).any(|(_, later)| later == row)
     }
 
-    /// Whether the topic has the row of `sequence`, or a later one.
+    /// Whether the last message has the row of `sequence`, or a later one.
     fn has_reached(&self, sequence: Sequence) -> bool {
-        let sent = self.last.as_ref().map_or(&None, |last| &last.row);
-        self.is_excused() || sent == self.row_at(sequence) || self.rows.range(sequence..).any(|(_, row)| row == sent)
+        match &self.last {
+            Some(last) => last.is_gone || self.has_had(&last.row, sequence),
+            None => self.has_had(&None, sequence),
+        }
     }
 }
 

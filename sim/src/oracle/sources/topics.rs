@@ -74,17 +74,6 @@ impl SourceOracle {
         self.partition(topic, partition).start = start;
     }
 
-    /// The partition and the offset of each key's last message, among those that a reader can still get.
-    pub(crate) fn last_messages(&self, topic: &str) -> BTreeSet<(u32, u64)> {
-        let mut last = BTreeMap::new();
-        for (number, partition) in (0..).zip(self.topics.get(topic).into_iter().flat_map(|topic| &topic.now.partitions))
-        {
-            let kept = partition.messages.range(partition.start..);
-            last.extend(kept.map(|(offset, message)| ((number, &message.key), (number, *offset))));
-        }
-        last.into_values().collect()
-    }
-
     /// The topic has another id.
     pub fn id_changed(&mut self, topic: &str) {
         let id = self.topics.get(topic).map_or(0, |topic| topic.now.id);

@@ -61,7 +61,9 @@ impl Checkers {
         // A built-in workload checks its own results. The reference checks those of a script.
         let built_in = plan.workloads.iter().filter(|workload| workload.kind.script().is_none());
         let workloads = built_in.map(|workload| workload.name.clone()).collect();
-        Checkers { statements: Statements::new(workloads, plan.cluster.options.view_reads), ..Checkers::default() }
+        let statements = Statements::new(workloads, plan.cluster.options.view_reads);
+        let sinks = Sinks::new(Duration::from_millis(plan.cluster.options.sink_interval_ms));
+        Checkers { statements, sinks, ..Checkers::default() }
     }
 }
 

@@ -2,17 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use engine::catalog::TableDef;
 use engine::meta::view::ViewState;
 use engine::types::TableId;
 
-use super::{Hub, State};
+use super::{Hub, State, now};
+use crate::oracle::Violation;
 use crate::oracle::sinks::{Arrival, Sinks};
 
 impl Hub {
     pub(in crate::run) fn check_batch(&self, arrival: &Arrival) {
         let repeated = || self.state().sinks().repeated();
         let before = repeated();
-        self.check(|state| if state.knows_history { state.sinks().check_batch(arrival) } else { Ok(()) });
+        self.check(|state| if state.knows_history { state.sinks().check_batch(now(), arrival) } else { Ok(()) });
         if let Some(meter) = self.meter().filter(|_| arrival.is_stored) {
             meter.on_messages(arrival.messages.len() as u64, repeated() - before);
         }
@@ -24,14 +26,31 @@ impl State {
         &mut self.checkers.sinks
     }
 
-    /// Whether the last value of each key in the sink's topic is the sink's row.
+    /// Whether a new reader of the sink's topic gets exactly the sink's rows.
     pub(in crate::run) fn is_topic_current(&self, sink: TableId) -> bool {
-        self.checkers.sinks.is_topic_current(sink, &self.sources)
+        self.checkers.sinks.is_topic_current(sink)
     }
 
-    /// A sink whose topic is behind, and why. A sink needs a cut, so no view below it may be paused or in error.
+    /// A sink whose topic is behind, and why.
     pub(super) fn sink_lag(&self, excused: &BTreeSet<TableId>) -> Option<(Vec<TableId>, String)> {
+        self.serving_views(excused)
+            .into_iter()
+            .find_map(|table| Some((vec![table.id], self.checkers.sinks.lag(table)?)))
+    }
+
+    /// Checks that the sinks keep sending while statements run.
+    pub(super) fn check_sinks_advance(&mut self) -> Result<(), Violation> {
+        if self.checkers.sinks.is_empty() {
+            return Ok(());
+        }
+        let serving = Vec::from_iter(self.serving_views(&BTreeSet::new()).iter().map(|table| table.id));
+        self.checkers.sinks.check_advance(now(), &serving)
+    }
+
+    /// The views that can be in a cut: neither they nor a view below them is paused, in error or `excused`.
+    fn serving_views(&self, excused: &BTreeSet<TableId>) -> Vec<&TableDef> {
         let mut blocked = excused.clone();
+        let mut serving = Vec::new();
         let mut views = Vec::from_iter(self.meta.views());
         // Feeders have lower ids.
         views.sort_unstable_by_key(|(table, _)| table.id);
@@ -40,10 +59,10 @@ impl State {
             let serves = view.state == ViewState::Ready && !view.is_paused && !self.may_have_error(table);
             if !serves || needed.any(|table| blocked.contains(&table)) {
                 blocked.insert(table.id);
-            } else if let Some(lag) = self.checkers.sinks.lag(table) {
-                return Some((vec![table.id], lag));
+            } else {
+                serving.push(table);
             }
         }
-        None
+        serving
     }
 }

@@ -221,6 +221,9 @@ impl Injector {
         }
         let missed = if hit { "" } else { ": no target" };
         self.hub.note("fault", &format!("fault {name}: {fault}{missed}"));
+        if matches!(fault, Fault::SlowCpu(_)) {
+            self.hub.state().sinks().discount_fault();
+        }
         let events = self.hub.trace().events();
         self.record(|record| {
             record.hit = hit && !record.muted;

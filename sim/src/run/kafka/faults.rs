@@ -211,7 +211,13 @@ impl Kafka {
                 }
                 _ => effect == BrokerEffect::ChangeId,
             };
-            hub.sinks().record_end(name, number, partition.log.end());
+            hub.sinks().record_bounds(
+                now(),
+                name,
+                number,
+                [partition.log.start, partition.log.end()],
+                !stale.is_empty(),
+            );
         }
         has_changed
     }

@@ -9,6 +9,7 @@ use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::records::{Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType};
 
 use super::producers::Producers;
+use crate::oracle::sinks::Stamp;
 use crate::scenario::kafka::{Message, Transaction};
 
 /// A transaction takes the first idle producer from this one on. So only markers tell its transactions apart.
@@ -44,6 +45,8 @@ struct Batch {
     epoch: i32,
     /// None: it is in no transaction.
     producer: Option<i64>,
+    /// That of an idempotent producer. The log keeps it, also through compaction.
+    stamp: Option<Stamp>,
     is_marker: bool,
     /// A fetch reads from one segment only.
     ends_segment: bool,
@@ -112,8 +115,14 @@ impl Log {
     }
 
     /// Appends a batch that a client has sent.
-    pub fn append_batch(&mut self, messages: Vec<engine::kafka::Message>) {
-        self.push(Batch { messages, ..Batch::default() });
+    pub fn append_batch(&mut self, stamp: Stamp, messages: Vec<engine::kafka::Message>) {
+        self.push(Batch { messages, stamp: Some(stamp), ..Batch::default() });
+    }
+
+    /// The messages of the batches from `offset` on, whether they are committed or not.
+    pub fn messages_from(&self, offset: u64) -> Vec<engine::kafka::Message> {
+        let batches = &self.batches[self.batches.partition_point(|batch| batch.end() <= offset)..];
+        batches.iter().filter(|batch| !batch.is_marker).flat_map(Batch::kept).cloned().collect()
     }
 
     /// Gives the batches after `offset` to the open transactions that `draw` picks, by an offset and their number.
@@ -298,11 +307,13 @@ fn record(message: &engine::kafka::Message, batch: &Batch) -> Record {
         control: batch.is_marker,
         delete_horizon: false,
         partition_leader_epoch: batch.epoch,
-        producer_id: batch.producer.unwrap_or(-1),
-        producer_epoch: 0,
+        producer_id: batch.producer.or(batch.stamp.map(|stamp| stamp.producer)).unwrap_or(-1),
+        producer_epoch: batch.stamp.map_or(0, |stamp| stamp.epoch),
         timestamp_type: TimestampType::Creation,
         offset: message.offset as i64,
-        sequence: message.offset as i32,
+        sequence: batch
+            .stamp
+            .map_or(message.offset as i32, |stamp| stamp.sequence + (message.offset - batch.first()) as i32),
         timestamp: message.timestamp.unwrap_or(-1),
         key: message.key.clone(),
         value: message.value.clone(),

@@ -36,7 +36,7 @@ pub(super) use self::faults::Credit;
 use self::faults::{ReportingNet, Spoiler};
 use self::log::Log;
 use super::exposure::Exposure;
-use super::hub::Hub;
+use super::hub::{Hub, now};
 use crate::draw::Draws;
 use crate::net::SimNet;
 use crate::scenario::fault::producers::ProducerFault;
@@ -75,7 +75,7 @@ struct State {
     silent: BTreeSet<u32>,
     /// The brokers that are cut off from the controller, with the topics as they last saw them.
     stale: BTreeMap<u32, BTreeMap<String, Topic>>,
-    /// The delay of the next fetch's connection.
+    /// The delay of the connection of the next Fetch or Produce.
     throttle: Option<(Duration, Credit)>,
     /// What happens to the next answers.
     spoilers: VecDeque<Spoiler>,
@@ -163,7 +163,7 @@ impl Kafka {
                 });
             }
             self.0.hub.state().sources.produced(name, number, appended, log.stable());
-            self.0.hub.state().sinks().record_write(name);
+            self.0.hub.state().sinks().record_write(now(), name, number, log.messages_from(first));
         }
         self.0.changed.send_replace(());
         Ok(())

@@ -42,6 +42,7 @@ impl Kafka {
                 state.size_limit = Some(SizeLimit { bytes, until: end_of(fault), credit });
             }
             ProducerEffect::Forget => {
+                self.0.hub.state().sinks().record_forgetting(now());
                 for (name, topic) in &mut state.topics {
                     if topic.partitions.iter_mut().fold(false, |knew_one, one| one.log.producers.truncate(0) | knew_one)
                     {
@@ -139,7 +140,7 @@ impl State {
         if offset == end {
             arrival.is_stored = true;
             arrival.messages.iter_mut().for_each(|message| message.offset += end);
-            log.append_batch(arrival.messages.clone());
+            log.append_batch(arrival.stamp, arrival.messages.clone());
         }
         Ok(offset)
     }

@@ -79,19 +79,27 @@ impl Kafka {
     /// The answer, and how long the connection is ignored after it. None: there is no answer.
     async fn answer(&self, broker: u32, mut request: Bytes) -> Option<(Bytes, Option<Duration>)> {
         let header = decode_request_header_from_buffer(&mut request).expect("the client sends a valid header");
-        let throttle = self.state().throttle.take_if(|_| header.request_api_key == ApiKey::Fetch as i16);
-        if let Some((muted, credit)) = throttle {
+        let api = ApiKey::try_from(header.request_api_key);
+        let throttle = self.state().throttle.take_if(|_| matches!(api, Ok(ApiKey::Fetch | ApiKey::Produce)));
+        let muted = throttle.map(|(muted, credit)| {
             credit();
-            let empty =
-                FetchResponse::default().with_throttle_time_ms(muted.as_millis().try_into().unwrap_or(i32::MAX));
-            return Some((framed(&header, &empty), Some(muted)));
-        }
-        let answer = match ApiKey::try_from(header.request_api_key) {
+            muted
+        });
+
+        // Over its quota, a consumer gets no messages. A producer's batch is stored all the same.
+        let throttle_ms = muted.unwrap_or_default().as_millis().try_into().unwrap_or(i32::MAX);
+        let answer = match api {
+            Ok(ApiKey::Fetch) if muted.is_some() => {
+                framed(&header, &FetchResponse::default().with_throttle_time_ms(throttle_ms))
+            }
             Ok(ApiKey::Fetch) => framed(&header, &self.fetch(broker, &decoded(&header, request)).await),
-            Ok(ApiKey::Produce) => framed(&header, &self.receive_batches(broker, &decoded(&header, request)).await?),
+            Ok(ApiKey::Produce) => {
+                let answer = self.receive_batches(broker, &decoded(&header, request)).await?;
+                framed(&header, &answer.with_throttle_time_ms(throttle_ms))
+            }
             _ => self.state().answer(broker, &header, request),
         };
-        Some((answer, None))
+        Some((answer, muted))
     }
 
     /// Waits until there is a message or an error, or until the request's time is over.
