@@ -6,6 +6,7 @@
 
 mod admin;
 mod depth;
+mod dialect;
 mod kept;
 mod placement;
 mod sink;
@@ -34,6 +35,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::sql::visit::visit;
 use crate::types::SourceControl;
 use depth::NESTING;
+use dialect::OwnDialect;
 pub(super) use kept::{expression, query as query_of_text, text_of_expression, text_of_query};
 pub(super) use sink::column_list;
 pub use user::redact;
@@ -84,8 +86,7 @@ pub(crate) fn parse_prepared(tokens: Vec<TokenWithSpan>) -> Result<FullStatement
     }
     refuse_torn(&tokens)?;
     depth::limit(&tokens)?;
-    let dialect = GenericDialect {};
-    let mut parser = Parser::new(&dialect).with_recursion_limit(NESTING).with_tokens_with_locations(tokens);
+    let mut parser = Parser::new(&OwnDialect).with_recursion_limit(NESTING).with_tokens_with_locations(tokens);
     let statement = match sink::statement(&mut parser)? {
         Some(statement) => FullStatement::Sink(statement),
         None if parser.parse_keyword(Keyword::SET) => set(&mut parser)?,

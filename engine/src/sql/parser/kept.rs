@@ -5,10 +5,9 @@ use std::fmt::Display;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{self, Value, ValueWithSpan, VisitMut, VisitorMut};
-use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::parser::Parser;
 
-use super::{NESTING, syntax};
+use super::{NESTING, OwnDialect, syntax};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::visit::visit_mut;
 
@@ -33,8 +32,7 @@ pub(in crate::sql) fn query(text: &str) -> Result<Box<ast::Query>> {
 }
 
 fn read<T>(text: &str, parse: impl Fn(&mut Parser) -> Result<T>) -> Result<T> {
-    let dialect = GenericDialect {};
-    parse(&mut Parser::new(&dialect).with_recursion_limit(NESTING).try_with_sql(text).map_err(syntax)?)
+    parse(&mut Parser::new(&OwnDialect).with_recursion_limit(NESTING).try_with_sql(text).map_err(syntax)?)
 }
 
 fn text<T: Clone + Display + PartialEq + VisitMut>(
