@@ -11,7 +11,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::change::{ClusterChange, WrittenView};
+pub(crate) use self::change::SinkStep;
+pub use self::change::{ClusterChange, SinkChange, WrittenView};
 pub use self::findings::Findings;
 pub(crate) use self::findings::{Fate, FoundRegion, Traces};
 pub use self::stack::successors;

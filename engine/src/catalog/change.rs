@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{CreateTable, Findings};
-use crate::types::{NodeId, RegionId, ReplicaId, TableId};
+use crate::types::{Lineage, NodeId, RegionId, ReplicaId, TableId};
 
 /// A new goal for the cluster. Meta logs it, and then works toward it in the background.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,6 +88,26 @@ pub enum ClusterChange {
         /// The regions of the findings, as the catalog had them before the survey.
         placed: Vec<super::RegionDef>,
     },
+    /// What meta's leader logs by itself about sinks. It refuses this from anyone else.
+    #[non_exhaustive]
+    Sinks(SinkChange),
+}
+
+/// See [`ClusterChange::Sinks`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SinkChange(pub(crate) SinkStep);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum SinkStep {
+    /// From now on, sinks have lineages and follow their feeders.
+    Track,
+    /// Replaces the lineage of `sink`, if that is still `was`.
+    Lineage { sink: TableId, was: Lineage, is: Lineage },
+    /// Refills the view `of` with a new definition, if it is still outdated.
+    Renew { of: TableId, table: Box<CreateTable> },
+    /// An outdated view cannot be planned over its feeders, whose greatest id is `newest_feeder`.
+    Abandon { view: TableId, newest_feeder: TableId, reason: String },
 }
 
 impl ClusterChange {

@@ -1,15 +1,18 @@
-//! The statements that give a view a successor, and the requests by which meta's leader switches to it.
+//! The statements that give a view a successor, and the requests by which meta's leader switches to it. Also the new
+//! definition of a view whose feeder has been replaced.
 
 use std::time::Duration;
+
+use futures::future::BoxFuture;
 
 use super::deadline::Deadline;
 use super::route::mismatch;
 use super::{Frontend, Output, Session};
 use crate::catalog::{ClusterChange, CreateTable, TableDef, WrittenView};
-use crate::error::{Error, Result};
+use crate::error::{Error, Invalid, Result};
 use crate::protocol::full::FullRequest;
-use crate::protocol::meta::{MetaAnswer, MetaRequest};
-use crate::sql::redefine_view;
+use crate::protocol::meta::{MetaAnswer, MetaRequest, ViewStatus};
+use crate::sql::{self, Statement, create_statement, redefine_view, restated};
 use crate::task::try_join_all;
 use crate::types::{RegionId, TableId};
 
@@ -26,7 +29,7 @@ impl Session {
         deadline: Deadline,
     ) -> Result<Output> {
         let view = self.frontend().routes().table_now(name, deadline).await?;
-        let mut table = redefine_view(&view)?;
+        let mut table = self.frontend().redefinition(&view, deadline).await?;
         if let Some(regions) = regions {
             table = table.with_regions(regions)?;
         }
@@ -44,6 +47,34 @@ impl Session {
 }
 
 impl Frontend {
+    /// The definition with which an outdated sink or view follows its feeders.
+    pub(crate) fn plan_renewal<'a>(&'a self, view: &'a TableDef) -> BoxFuture<'a, Result<CreateTable>> {
+        let deadline = self.usual_deadline();
+        match view.schema.sink() {
+            Some(_) => Box::pin(self.plan_following(&view.name, deadline)),
+            None => Box::pin(self.plan_again(view, deadline)),
+        }
+    }
+
+    /// What a REFILL creates in the place of `view`.
+    pub(super) async fn redefinition(&self, view: &TableDef, deadline: Deadline) -> Result<CreateTable> {
+        let reads_views = view.view.iter().flat_map(|def| def.scans()).any(|leg| leg.reads_view());
+        if reads_views && view.schema.sink().is_none() && lacks_feeder(view, &self.routes().views(deadline).await?) {
+            return Box::pin(self.plan_again(view, deadline)).await;
+        }
+        redefine_view(view)
+    }
+
+    /// Plans the statement of `view` over the views that have its feeders' names now.
+    async fn plan_again(&self, view: &TableDef, deadline: Deadline) -> Result<CreateTable> {
+        let view = restated(view, &self.routes().tables(deadline).await?)?;
+        let Statement::CreateView(statement) = sql::parse(&create_statement(&view))? else {
+            return Err(Error::invalid(Invalid::UnknownTable, format!("{} is not a materialized view", view.name)));
+        };
+        statement.feeders()?.iter().for_each(|name| self.routes().forget(name));
+        self.resolve_view(&statement, deadline).await
+    }
+
     /// Waits until `view` has every write that was committed before the call. Fails if it cannot be read then.
     pub(crate) async fn until_current(&self, view: &TableDef, within: Duration) -> Result<()> {
         let deadline = Deadline::after(within);
@@ -65,4 +96,10 @@ impl Frontend {
         };
         try_join_all((0..table.regions.len()).map(ask)).await.map(drop)
     }
+}
+
+/// Whether `view` reads a view that has been refilled or replaced since.
+pub(super) fn lacks_feeder(view: &TableDef, views: &[ViewStatus]) -> bool {
+    let mut scans = view.view.iter().flat_map(|def| def.scans());
+    scans.any(|leg| leg.reads_view() && views.iter().all(|status| status.view.id != leg.feeder))
 }

@@ -12,6 +12,7 @@ use futures::future::join;
 
 use super::deadline::Deadline;
 use super::jobs::Job;
+use super::replace::lacks_feeder;
 use super::route::mismatch;
 use super::system::{batch, texts};
 use super::{Frontend, Output, Session};
@@ -20,7 +21,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::protocol::Request;
 use crate::protocol::meta::{Control, MetaAnswer, MetaRequest, ViewStatus};
 use crate::protocol::region::{LegStatus, PositionStatus};
-use crate::sql::{CreateView, JobVerb, redefine_view, restated};
+use crate::sql::{CreateView, JobVerb, restated};
 use crate::task::join_all;
 use crate::types::{ProcedureId, RegionId, TableId};
 
@@ -35,9 +36,12 @@ impl Session {
         let views = self.frontend().routes().serving_views(deadline).await?;
         let is_older =
             |table: &TableDef| table.view.as_ref().is_some_and(|view| view.plan_version() < PlanVersion::CURRENT);
-        let older = views.into_iter().map(|status| status.view).find(|view| view.name == name && is_older(view));
+        let needs_plan = |view: &&TableDef| view.name == name && (is_older(view) || lacks_feeder(view, &views));
         // Meta cannot plan: all its replicas must decide alike, also when a later release replays the log.
-        let redefined = older.map(|view| redefine_view(&view).map(|table| (view.id, table))).transpose()?;
+        let redefined = match views.iter().map(|status| &status.view).find(needs_plan) {
+            Some(view) => Some((view.id, self.frontend().redefinition(view, deadline).await?)),
+            None => None,
+        };
         let request = |request| match redefined.clone() {
             Some((of, table)) => MetaRequest::RedefineView { of, table, request },
             None => MetaRequest::RefillView { name: name.into(), request },
@@ -52,7 +56,7 @@ impl Session {
 
     pub(super) async fn repartition_view(&self, name: &str, regions: u32, deadline: Deadline) -> Result<Output> {
         let view = self.frontend().routes().table_now(name, deadline).await?;
-        let table = redefine_view(&view)?.with_regions(regions)?;
+        let table = self.frontend().redefinition(&view, deadline).await?.with_regions(regions)?;
         let request = |request| MetaRequest::RepartitionView { of: view.id, table: table.clone(), request };
         self.change_table(request, deadline).await.inspect_err(|_| self.frontend().routes().forget(name))
     }

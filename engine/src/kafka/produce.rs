@@ -44,23 +44,22 @@ impl Connection {
         let verdict = |Batch { partition, .. }: &Batch| {
             let mut all = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
             match all.find(|found| found.index == *partition as i32) {
-                Some(found) => self.verdict(*partition, found.error_code),
+                Some(found) => self.verdict(*partition, found.error_code, found.base_offset),
                 None => Verdict::Unknown(self.error(format_args!("its answer omits partition {partition}"))),
             }
         };
         Ok(batches.iter().map(verdict).collect())
     }
 
-    fn verdict(&self, partition: u32, code: i16) -> Verdict {
+    fn verdict(&self, partition: u32, code: i16, offset: i64) -> Verdict {
         use ResponseError::*;
         let Err(err) = self.check(code, format_args!("a write to partition {partition}")) else {
-            return Verdict::Stored;
+            return Verdict::Stored(offset.try_into().ok());
         };
         match ResponseError::try_from_code(code) {
             Some(MessageTooLarge | RecordListTooLarge) => Verdict::TooLarge(err),
-            Some(OutOfOrderSequenceNumber | DuplicateSequenceNumber | InvalidProducerEpoch | UnknownProducerId) => {
-                Verdict::OutOfStep(err)
-            }
+            Some(OutOfOrderSequenceNumber) => Verdict::Gap(err),
+            Some(DuplicateSequenceNumber | InvalidProducerEpoch | UnknownProducerId) => Verdict::OutOfStep(err),
             _ => Verdict::Unknown(err),
         }
     }

@@ -31,9 +31,12 @@ pub(crate) struct Batch {
 /// What became of a batch.
 #[derive(Clone, Debug)]
 pub(crate) enum Verdict {
-    Stored,
+    /// With the offset of its first message, if the broker reports that.
+    Stored(Option<u64>),
     TooLarge(Error),
-    /// The broker expects another epoch or sequence number.
+    /// The broker lacks the batch before it, so it may have lost messages.
+    Gap(Error),
+    /// The broker expects another epoch, or does not know the producer.
     OutOfStep(Error),
     /// It may be stored, now or later.
     Unknown(Error),
@@ -43,6 +46,8 @@ pub(crate) enum Verdict {
 pub(crate) struct Producer {
     id: i64,
     epoch: i16,
+    /// The number of partitions that keys are spread over.
+    partitions: u32,
     /// By partition.
     queues: Vec<Queue>,
     /// Half of the smallest batch of several messages that was too large.
@@ -52,7 +57,7 @@ pub(crate) struct Producer {
     is_out_of_step: bool,
 }
 
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Queue {
     /// The number of its first message.
     sequence: i32,
@@ -69,14 +74,28 @@ impl Outgoing {
 
 impl Producer {
     pub fn new(id: i64, epoch: i16, partitions: u32) -> Producer {
-        let queues = vec![Queue::default(); partitions.max(1) as usize];
-        Producer { id, epoch, queues, batch_bytes_max: usize::MAX, oversized: Vec::new(), is_out_of_step: false }
+        let (partitions, queues, oversized) = (partitions.max(1), Vec::new(), Vec::new());
+        Producer { id, epoch, partitions, queues, batch_bytes_max: usize::MAX, oversized, is_out_of_step: false }
     }
 
-    /// Queues the message for the partition that Kafka's own producer would choose.
+    /// The partition that Kafka's own producer would choose.
+    pub fn partition_of(&self, key: &[u8]) -> u32 {
+        (murmur2(key) & 0x7fff_ffff) % self.partitions
+    }
+
+    /// Queues the message for the partition of its key.
     pub fn push(&mut self, message: Outgoing) {
-        let partition = (murmur2(&message.key) & 0x7fff_ffff) as usize % self.queues.len();
-        self.queues[partition].messages.push_back(message);
+        self.push_to(self.partition_of(&message.key), message);
+    }
+
+    pub fn push_to(&mut self, partition: u32, message: Outgoing) {
+        self.queues.resize_with(self.queues.len().max(partition as usize + 1), Queue::default);
+        self.queues[partition as usize].messages.push_back(message);
+    }
+
+    /// Whether every message is stored, or was taken as oversized.
+    pub fn is_idle(&self) -> bool {
+        self.oversized.is_empty() && self.queues.iter().all(|queue| queue.messages.is_empty())
     }
 
     /// The next batch of each partition that has messages. Each needs a [verdict](Producer::record) before the next call.
@@ -94,7 +113,7 @@ impl Producer {
         let queue = &mut self.queues[batch.partition as usize];
         let count = batch.messages.len();
         match verdict {
-            Verdict::Stored => {
+            Verdict::Stored(_) => {
                 queue.messages.drain(..count);
                 queue.sequence += count as i32;
                 queue.in_doubt = 0;
@@ -106,7 +125,7 @@ impl Producer {
                 let bytes: usize = batch.messages.iter().map(Outgoing::bytes).sum();
                 self.batch_bytes_max = self.batch_bytes_max.min(bytes / 2);
             }
-            Verdict::TooLarge(err) | Verdict::OutOfStep(err) => {
+            Verdict::TooLarge(err) | Verdict::Gap(err) | Verdict::OutOfStep(err) => {
                 self.is_out_of_step = true;
                 return Err(err);
             }
@@ -177,7 +196,9 @@ mod tests {
         while let Some(batch) = producer.batches().pop() {
             let fits = batch.messages.iter().map(Outgoing::bytes).sum::<usize>() <= 4;
             stored.extend(fits.then_some((batch.sequence, batch.messages.len())));
-            producer.record(&batch, if fits { Verdict::Stored } else { Verdict::TooLarge(Error::Stopped) }).unwrap();
+            producer
+                .record(&batch, if fits { Verdict::Stored(None) } else { Verdict::TooLarge(Error::Stopped) })
+                .unwrap();
         }
         assert_eq!(stored, [(0, 2), (2, 1)]);
         assert_eq!(producer.take_oversized()[0].0.key, "too large");

@@ -253,6 +253,27 @@ impl Connection {
         from: &[(Led, u64)],
         options: &Options,
     ) -> Result<Vec<Fetched>> {
+        self.fetch_isolated(topic, from, READ_COMMITTED, options).await
+    }
+
+    /// As [`Connection::fetch_led`], up to the high watermark. It includes open and aborted transactions.
+    pub(crate) async fn fetch_written(
+        &mut self,
+        topic: &str,
+        led: Led,
+        from: u64,
+        options: &Options,
+    ) -> Result<Fetched> {
+        Ok(self.fetch_isolated(topic, &[(led, from)], READ_UNCOMMITTED, options).await?.remove(0))
+    }
+
+    async fn fetch_isolated(
+        &mut self,
+        topic: &str,
+        from: &[(Led, u64)],
+        isolation: i8,
+        options: &Options,
+    ) -> Result<Vec<Fetched>> {
         let narrow = |number: u64| i32::try_from(number).unwrap_or(i32::MAX);
         let bytes = narrow(options.source_fetch_bytes);
         let one = |(led, offset): &(Led, u64)| {
@@ -268,7 +289,7 @@ impl Connection {
             .with_max_wait_ms(narrow(options.source_poll_ms))
             .with_min_bytes(1)
             .with_max_bytes(bytes)
-            .with_isolation_level(READ_COMMITTED)
+            .with_isolation_level(isolation)
             .with_topics(vec![asked]);
         let answer = self.call(&request, &shape::FETCH).await?;
         self.check(answer.error_code, "a fetch")?;

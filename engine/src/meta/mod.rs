@@ -50,7 +50,7 @@ pub use procedure::{Action, Move, Next, Procedure, ProcedureState, Subject, Targ
 pub use runner::Runner;
 pub use service::Service;
 pub use state::{Answer, MetaState};
-pub(crate) use state::{Phase, SwitchStep};
+pub(crate) use state::{Phase, Renewal, SwitchStep};
 pub use watch::Obstacles;
 
 use crate::error::Result;

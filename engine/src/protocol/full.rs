@@ -12,7 +12,7 @@ use super::sink::{SinkControl, SinkStatus};
 use super::{Kind, Request, Response};
 use crate::catalog::Findings;
 use crate::error::{Error, Invalid, Result};
-use crate::types::{LogId, NodeId, ProcedureId, RegionId, ReplicaId, TableId};
+use crate::types::{Lineage, LogId, NodeId, ProcedureId, RegionId, ReplicaId, TableId};
 
 /// The successor of [`Request`], whose variants are frozen.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -74,6 +74,16 @@ pub enum FullRequest {
     /// As `Verify`, for a statement.
     #[non_exhaustive]
     Examine(ReplicaId),
+    /// As `Sink`. The brokers must also confirm the topic, in reports that are at most this old.
+    #[non_exhaustive]
+    ConfirmSink { region: RegionId, age_ms_max: u64 },
+    /// Asks any replica of a sink whether it could log `bytes` and reach the brokers. The answer is `Done` if so.
+    #[non_exhaustive]
+    SinkFitness { region: RegionId, bytes: u64 },
+    /// Asks meta's leader for [`FullResponse::Lineage`]. It first replaces the lineage by the second one of `change`, if
+    /// it equals the first one.
+    #[non_exhaustive]
+    Lineage { sink: TableId, change: Option<Box<[Lineage; 2]>> },
 }
 
 /// Declares the kinds from one list, so that a request cannot lack a kind, and a kind cannot lack a name.
@@ -125,7 +135,7 @@ later_kinds! {
     Cut = "cut",
     Probe = "probe",
     Release = "release",
-    Sink = "sink",
+    Sink | ConfirmSink | SinkFitness | Lineage = "sink",
 }
 
 /// The successor of [`Response`], whose variants are frozen.
@@ -150,6 +160,9 @@ pub enum FullResponse {
     /// The state of a sink.
     #[non_exhaustive]
     Sink(SinkStatus),
+    /// What a sink keeps across refills.
+    #[non_exhaustive]
+    Lineage(Lineage),
 }
 
 impl FullResponse {
@@ -184,9 +197,11 @@ impl FullRequest {
             FullRequest::PurgeFirstEntry(_) => Kind::Flush,
             FullRequest::Recover(_) | FullRequest::RecoverMeta { .. } | FullRequest::Force { .. } => Kind::InitGroup,
             FullRequest::Gate { .. } | FullRequest::Sink { control: Some(_), .. } => Kind::View,
-            FullRequest::Sink { control: None, .. } => Kind::Positions,
+            FullRequest::Sink { control: None, .. }
+            | FullRequest::ConfirmSink { .. }
+            | FullRequest::SinkFitness { .. } => Kind::Positions,
             FullRequest::Retract { .. } => Kind::Absorb,
-            FullRequest::ClusterHealth | FullRequest::Cut { .. } => Kind::Meta,
+            FullRequest::ClusterHealth | FullRequest::Cut { .. } | FullRequest::Lineage { .. } => Kind::Meta,
             FullRequest::Probe(Probe { goal: Goal::Newest, .. }) => Kind::Positions,
             FullRequest::Probe(_) | FullRequest::Release { .. } => Kind::Legs,
             FullRequest::LogEntry { .. } => Kind::LentPiece,

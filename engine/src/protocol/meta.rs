@@ -193,6 +193,13 @@ impl ViewStatus {
     /// The step of a view whose successor is about to take over.
     pub(crate) const SWITCHING: &str = "switching";
 
+    /// The step of a failed view that meta will refill, because its feeder has changed. Its state is `filling`.
+    pub(crate) const FOLLOWING: &str = "following";
+
+    pub(crate) fn is_following(&self) -> bool {
+        self.step.as_deref() == Some(ViewStatus::FOLLOWING)
+    }
+
     pub(crate) fn is_switching(&self) -> bool {
         self.step.as_deref() == Some(ViewStatus::SWITCHING)
     }

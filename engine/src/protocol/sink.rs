@@ -1,8 +1,13 @@
 //! The replicated state of a sink, the entries that change it, and its status. `sink` describes the protocol.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Key, Sequence, SinkDef};
+use super::source::{Epoch, Progress, Seek};
+use crate::error::Result;
+use crate::types::{Attempt, Key, Sequence, SinkDef};
 
 /// What a sink's region stores beside its rows and marks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,15 +28,34 @@ pub(crate) struct Shipping {
     pub is_stopped: bool,
 }
 
-/// One leader's right to produce. No two attempts of a sink are equal.
+/// What a sink's region knows of the partitions of its topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ledger {
+    /// Of each partition that it has written to or audited.
+    pub tails: BTreeMap<u32, Tail>,
+    /// The partitions that may differ from its rows.
+    pub due: BTreeMap<u32, Due>,
+}
+
+/// The end of what a sink relies on in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Attempt {
-    pub producer: i64,
-    pub epoch: i16,
-    /// 0: no broker has reported one.
-    pub topic_id: u128,
-    /// The partitions that the first attempt found. Later ones are not used, because keys would move.
-    pub partitions: u32,
+pub(crate) struct Tail {
+    pub end: u64,
+    /// The leader epoch in whose log `end` is valid. None: the broker reports none.
+    pub epoch: Option<Epoch>,
+    /// Whether the partition refuses the late batches of earlier regions.
+    pub is_fenced: bool,
+}
+
+/// Why a partition needs an audit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Due {
+    /// The messages from this offset on may include a late batch.
+    After(u64),
+    /// It has lost messages.
+    Loss,
+    /// It has the messages of an earlier region.
+    Refill,
 }
 
 /// An entry of a sink's region.
@@ -42,7 +66,7 @@ pub(crate) enum Ship {
         after: Option<Attempt>,
         attempt: Attempt,
     },
-    /// Removes the `marks` that were not written again after the sequence `read_at`. The last page of a pass has `done`.
+    /// In logs of format 12: as `Sent`, without news.
     Clear {
         marks: Vec<Key>,
         read_at: Sequence,
@@ -51,6 +75,19 @@ pub(crate) enum Ship {
     Control(SinkControl),
     /// The topic was deleted and created again.
     Stop,
+    /// Removes the `marks` that were not written again after the sequence `read_at`, and adds `news` to the ledger. The
+    /// last page of a pass has `done`.
+    Sent {
+        marks: Vec<Key>,
+        read_at: Sequence,
+        done: Option<Sequence>,
+        news: Ledger,
+    },
+    /// Settles the entries of the ledger that are still as in `audited`, and adds `news`.
+    Note {
+        audited: BTreeMap<u32, Due>,
+        news: Ledger,
+    },
 }
 
 /// PAUSE SINK or RESUME SINK.
@@ -69,15 +106,81 @@ pub struct SinkStatus {
     pub(crate) shipping: Shipping,
     /// The error that it is retrying.
     pub(crate) error: Option<String>,
+    /// See [`Ledger::due`].
+    pub(crate) due: BTreeMap<u32, Due>,
+    /// Whether the brokers have confirmed the topic. None: the request did not ask for that.
+    pub(crate) confirmation: Option<Result<()>>,
 }
 
 impl Shipping {
     pub fn is_paused(&self, sink: &SinkDef) -> bool {
         self.is_paused.unwrap_or(sink.starts_paused)
     }
+}
 
-    /// Whether the topic has every change up to `sequence`, which the region has reached.
-    pub fn has_shipped(&self, sequence: Sequence) -> bool {
-        self.attempt.is_some() && (self.unsent_keys == 0 || self.done >= sequence)
+impl SinkStatus {
+    /// Whether the brokers have acknowledged every change up to `sequence`, which the region has reached.
+    pub(crate) fn has_shipped(&self, sequence: Sequence) -> bool {
+        let Shipping { attempt, unsent_keys, done, .. } = self.shipping;
+        attempt.is_some() && self.due.is_empty() && (unsent_keys == 0 || done >= sequence)
+    }
+}
+
+impl Ship {
+    pub fn note(news: Ledger) -> Ship {
+        Ship::Note { audited: BTreeMap::new(), news }
+    }
+}
+
+impl Ledger {
+    pub fn doubt(&mut self, partition: u32, due: Due) {
+        self.due.entry(partition).and_modify(|known| *known = known.widest(due)).or_insert(due);
+    }
+
+    /// Whether it has these doubts already.
+    pub fn knows(&self, doubts: &BTreeMap<u32, Due>) -> bool {
+        doubts.iter().all(|(partition, due)| self.due.get(partition).is_some_and(|known| known.widest(*due) == *known))
+    }
+
+    /// A leader of `epoch` has stored a batch of the sink at these offsets.
+    pub fn extend(&mut self, partition: u32, offsets: Range<u64>, epoch: Option<u32>) {
+        let epoch = epoch.map(|number| Epoch { number, since: offsets.start });
+        match self.tails.insert(partition, Tail { end: offsets.end, epoch, is_fenced: true }) {
+            Some(old) if offsets.start < old.end => self.doubt(partition, Due::Loss),
+            Some(old) if offsets.start > old.end && !old.is_fenced => self.doubt(partition, Due::After(old.end)),
+            _ => {}
+        }
+    }
+
+    /// Its doubts, and the tails that `stored` lacks.
+    pub fn news_for(&self, stored: &Ledger) -> Ledger {
+        let mut news = self.clone();
+        news.tails.retain(|partition, tail| stored.tails.get(partition) != Some(tail));
+        news
+    }
+
+    pub fn add(&mut self, news: Ledger) {
+        self.tails.extend(news.tails);
+        news.due.into_iter().for_each(|(partition, due)| self.doubt(partition, due));
+    }
+
+    /// The tails as the positions of a reader, so that a loss is found as for a source.
+    pub fn progress(&self) -> Progress {
+        let mut progress = Progress::default();
+        for (&partition, tail) in &self.tails {
+            progress.seek(Seek { partition, restarts: 0, to: tail.end, epoch: tail.epoch });
+        }
+        progress
+    }
+}
+
+impl Due {
+    /// The audit that settles both.
+    pub fn widest(self, other: Due) -> Due {
+        match (self, other) {
+            (Due::After(one), Due::After(other)) => Due::After(one.min(other)),
+            (Due::Refill, _) | (_, Due::Refill) => Due::Refill,
+            _ => Due::Loss,
+        }
     }
 }

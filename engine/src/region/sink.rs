@@ -1,4 +1,4 @@
-//! The region of a sink: reads the marked keys with their rows, and applies the entries of the sink's leader.
+//! The region of a sink: reads its marks and its rows, and applies the entries of the sink's leader.
 //!
 //! Not here: how a batch marks keys (`view::keyed`), and how they are sent (`sink`).
 
@@ -11,11 +11,12 @@ use bytes::Bytes;
 
 use super::Region;
 use super::command::encode_outcome;
+use super::side::Sections;
 use crate::catalog::columns;
 use crate::error::{Error, Result};
 use crate::format;
 use crate::protocol::region::WriteAnswer;
-use crate::protocol::sink::{Ship, Shipping};
+use crate::protocol::sink::{Ledger, Ship, Shipping};
 use crate::storage::merge::Merge;
 use crate::storage::scan::Scan;
 use crate::storage::version::Version;
@@ -44,40 +45,96 @@ pub(crate) struct Marks {
     marks: Merge,
 }
 
+/// The row that a sink sends for its key.
+pub(crate) struct Shown {
+    pub row_key: Key,
+    /// The cells of the sink's key columns.
+    pub key: Vec<Value>,
+    /// The cells of the visible columns.
+    pub row: Vec<Value>,
+}
+
+/// Reads the shown rows of one sequence, in key order.
+pub(crate) struct ShownRows {
+    version: Arc<Version>,
+    rows: Merge,
+}
+
 impl Region {
     pub(crate) fn shipping(&self) -> Shipping {
         self.state.lock().expect("no panic holds the lock").sections.shipping
     }
 
+    pub(crate) fn ledger(&self) -> Ledger {
+        self.shipping_with_ledger().1
+    }
+
+    /// Both as of one entry.
+    pub(crate) fn shipping_with_ledger(&self) -> (Shipping, Ledger) {
+        let state = self.state.lock().expect("no panic holds the lock");
+        (state.sections.shipping, state.sections.ledger.clone())
+    }
+
+    pub(crate) fn has_due_audit(&self) -> bool {
+        !self.state.lock().expect("no panic holds the lock").sections.ledger.due.is_empty()
+    }
+
+    /// Whether its fill has begun. The catalog has the view by then.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.state.lock().expect("no panic holds the lock").side.filled.is_some()
+    }
+
+    /// The rows that follow the row key `after`, as of the sequence `at`. This replica must have reached it.
+    pub(crate) fn shown_rows(&self, at: Sequence, after: Option<&Key>) -> Result<ShownRows> {
+        let part = |part| Key(Bytes::copy_from_slice(&Key::of_byte(part)));
+        let start = after.map_or_else(|| part(0), |after| Key([&after.0[..], &[0]].concat().into()));
+        ShownRows::new(self.version_at(at)?, at, vec![start..part(1)])
+    }
+
     /// The marks that follow `after`, as of the sequence `at`. This replica must have reached it.
     pub(crate) fn marks(&self, at: Sequence, after: Option<&Key>) -> Result<Marks> {
-        assert!(at <= self.visible(), "the marks are read ahead of the replica");
-        let version = self.version();
-        if at < version.readable() {
-            return Err(Error::TooOld { region: self.id, oldest: version.readable() });
-        }
+        let version = self.version_at(at)?;
         let key = after.cloned().unwrap_or_else(|| Key(Bytes::copy_from_slice(&Key::of_byte(columns::MARKS))));
         let scan = Scan { upto: at, after: Some(Position { key, sequence: Sequence(0) }), ..Scan::default() };
         let marks = version.scan_since(self.shipping().done, &scan, BATCH_KEYS)?;
         Ok(Marks { version, at, marks })
     }
 
+    fn version_at(&self, at: Sequence) -> Result<Arc<Version>> {
+        assert!(at <= self.visible(), "a sink reads ahead of its replica");
+        let version = self.version();
+        if at < version.readable() {
+            return Err(Error::TooOld { region: self.id, oldest: version.readable() });
+        }
+        Ok(version)
+    }
+
     pub(super) async fn apply_ship(&self, id: LogId, command: Bytes, ship: Ship) -> Result<Bytes> {
+        let ship = match ship {
+            Ship::Clear { marks, read_at, done } => Ship::Sent { marks, read_at, done, news: Ledger::default() },
+            ship => ship,
+        };
         let removal = match &ship {
-            Ship::Clear { marks, read_at, .. } => self.removal(marks, *read_at).await?,
+            Ship::Sent { marks, read_at, .. } => self.removal(marks, *read_at).await?,
             _ => None,
         };
         let rows = removal.as_ref().map_or(0, |removal| removal.ops.len() as u64);
 
         let mut written = Vec::new();
         let outcome = self.finish(id, command, |state| {
-            let shipping = &mut state.sections.shipping;
+            let Sections { shipping, ledger, .. } = &mut state.sections;
             match ship {
                 Ship::Start { after, attempt } if after == shipping.attempt => shipping.attempt = Some(attempt),
                 Ship::Start { .. } => {
                     return encode_outcome(&Err(Error::Conflict { region: self.id, rows: Vec::new() }));
                 }
-                Ship::Clear { marks, done, .. } => {
+                Ship::Clear { .. } => unreachable!("it was converted above"),
+                Ship::Note { audited, news } => {
+                    ledger.due.retain(|partition, due| audited.get(partition) != Some(due));
+                    ledger.add(news);
+                }
+                Ship::Sent { marks, done, news, .. } => {
+                    ledger.add(news);
                     shipping.unsent_keys = shipping.unsent_keys.saturating_sub(rows);
                     shipping.done = shipping.done.max(done.unwrap_or_default());
                     shipping.has_sent |= !marks.is_empty();
@@ -121,18 +178,38 @@ impl Marks {
         let types = key_types(schema);
         let keys = marks.keys.iter().map(|mark| group_of(mark, &types)).collect::<Result<Vec<_>>>()?;
 
-        let columns = schema.visible_columns().map(|column| column.name.clone()).collect();
-        let scan = Scan { columns, upto: self.at, ..Scan::default() };
         let ranges = keys.iter().map(|key| winner_range(key, &types)).collect();
-        let mut winners = self.version.scan_ranges(&scan, ranges, BATCH_KEYS)?;
+        let mut winners = ShownRows::new(self.version.clone(), self.at, ranges)?;
         let mut rows = BTreeMap::new();
-        while let Some(found) = winners.next().await? {
-            for (at, row_key) in found.keys.iter().enumerate() {
-                let cells = found.batch.columns().iter().map(|column| Value::of_cell(column, at));
-                rows.insert(group_of(row_key, &types)?, cells.collect());
-            }
+        while let batch = winners.next_batch().await?
+            && !batch.is_empty()
+        {
+            rows.extend(batch.into_iter().map(|shown| (shown.key, shown.row)));
         }
         Ok(marks.keys.into_iter().zip(keys).map(|(mark, key)| Marked { mark, row: rows.remove(&key), key }).collect())
+    }
+}
+
+impl ShownRows {
+    fn new(version: Arc<Version>, at: Sequence, ranges: Vec<Range<Key>>) -> Result<ShownRows> {
+        let columns = version.schema().visible_columns().map(|column| column.name.clone()).collect();
+        let rows = version.scan_ranges(&Scan { columns, upto: at, ..Scan::default() }, ranges, BATCH_KEYS)?;
+        Ok(ShownRows { version, rows })
+    }
+
+    /// The next rows. Empty at the end.
+    pub async fn next_batch(&mut self) -> Result<Vec<Shown>> {
+        let types = key_types(self.version.schema());
+        let mut shown = Vec::new();
+        while shown.is_empty()
+            && let Some(found) = self.rows.next().await?
+        {
+            for (at, row_key) in found.keys.iter().enumerate() {
+                let row = found.batch.columns().iter().map(|column| Value::of_cell(column, at)).collect();
+                shown.push(Shown { row_key: row_key.clone(), key: group_of(row_key, &types)?, row });
+            }
+        }
+        Ok(shown)
     }
 }
 

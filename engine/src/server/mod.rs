@@ -21,6 +21,7 @@ mod membership;
 mod meta_replica;
 mod node;
 mod rejoin;
+mod renew;
 mod repair;
 #[cfg(test)]
 mod scripts;

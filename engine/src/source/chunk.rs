@@ -15,13 +15,17 @@ use crate::frontend::split;
 use crate::options::Options;
 use crate::protocol::region::WriteRequest;
 use crate::protocol::source::{Delivery, Epoch, Offsets, Span};
-use crate::types::{Op, RegionId, Schema, Value, encode_batch};
+use crate::types::{Format, Op, RegionId, Schema, Value, encode_batch};
 
 /// The rows of consecutive messages of some partitions, one partition after the other.
 pub(super) struct Chunk {
     columns: Vec<Vec<Value>>,
     bytes: u64,
     covered: Covered,
+    /// The positions of the key columns, if a later message may need an earlier row.
+    key: Option<Vec<usize>>,
+    /// The position of each key's last row.
+    last: BTreeMap<Vec<Value>, usize>,
 }
 
 /// Which messages a chunk holds.
@@ -50,14 +54,26 @@ pub(super) struct Rows {
 
 impl Chunk {
     pub fn new(schema: &Schema) -> Chunk {
-        Chunk { columns: vec![Vec::new(); schema.columns().len()], bytes: 0, covered: Covered::default() }
+        let columns = vec![Vec::new(); schema.columns().len()];
+        let key = (schema.source_reading().format == Format::Debezium).then(|| schema.key());
+        Chunk { columns, bytes: 0, covered: Covered::default(), key, last: BTreeMap::new() }
     }
 
     /// Adds a row of a message.
     pub fn push(&mut self, partition: u32, offset: u64, row: Decoded) {
+        if let Some(key) = &self.key {
+            self.last.insert(key.iter().map(|at| row.cells[*at].clone()).collect(), self.covered.rows.len());
+        }
         self.bytes += row.bytes();
         self.covered.rows.push((partition, offset, row.op));
         self.columns.iter_mut().zip(row.cells).for_each(|(column, cell)| column.push(cell));
+    }
+
+    /// The cells of the key's last row, or None if that is a deletion. The outer None: the chunk lacks the key.
+    pub fn last_row(&self, key: &[Value]) -> Option<Option<Vec<Value>>> {
+        let at = *self.last.get(key)?;
+        let (.., op) = self.covered.rows[at];
+        Some((op == Op::Put).then(|| self.columns.iter().map(|column| column[at].clone()).collect()))
     }
 
     /// Notes a message that could not be decoded.

@@ -40,6 +40,17 @@ pub struct Decoded {
     pub cells: Vec<Value>,
 }
 
+/// The row of a change event that omits large unchanged values. The stored row has them.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Omitted {
+    /// It has NULL for the omitted values.
+    pub row: Decoded,
+    /// The positions of their columns. There is at least one.
+    pub columns: Vec<usize>,
+    pub(super) doubt: Option<String>,
+}
+
 /// A message, and its JSON documents once a column has needed them.
 struct Parts<'m> {
     partition: u32,
@@ -48,6 +59,8 @@ struct Parts<'m> {
     value: Option<Document<'m>>,
     /// The value, if it is a change event.
     change: Option<Change<'m>>,
+    /// The columns that are left NULL.
+    omitted: Vec<usize>,
 }
 
 impl<'a> Decoder<'a> {
@@ -87,22 +100,62 @@ impl<'a> Decoder<'a> {
         partition: u32,
         message: &Message,
     ) -> Result<(Vec<Decoded>, Option<String>), String> {
-        let mut parts = Parts { partition, message, key: None, value: None, change: None };
-        if let (Format::Debezium, Some(value)) = (self.reading.format, message.value.as_deref()) {
-            parts.change = Change::parse(Document::parse(value).map_err(|cause| format!("the value {cause}"))?)?;
-        }
-        let doubt = self.doubt(&parts);
-        if let (OnError::Stop, Some(doubt)) = (self.on_error, &doubt) {
-            return Err(format!("{doubt}; on_error = 'skip' applies such an event as it is"));
-        }
-
+        let (mut parts, doubt) = self.parts(partition, message)?;
         let rows = match self.reading.format {
             Format::Json if message.value.is_some() => vec![self.row(&mut parts, Image::After)?],
             Format::Json => vec![self.row(&mut parts, Image::Before)?],
             Format::Debezium => self.changed_rows(&mut parts)?,
         };
+        self.check_size(&rows).map(|()| (rows, doubt))
+    }
+
+    /// The row of a message that only lacks values of the stored row. [`Decoder::rows`] refuses such a message.
+    pub fn omitted(&self, partition: u32, message: &Message) -> Option<Omitted> {
+        let (mut parts, doubt) = self.parts(partition, message).ok()?;
+        // Only a table that replaces its rows has one row for each key. A new key has none.
+        let change = parts.change.as_ref().filter(|one| self.can_delete() && !one.is_delete && !self.has_moved(one))?;
+        let keeps_nulls = self.schema.options().merge_mode == MergeMode::LastNonNull;
+        let is_omitted = |at: &usize| {
+            !(self.schema.is_key(*at) || keeps_nulls && self.schema.columns()[*at].nullable)
+                && change.available(Image::After, &self.selectors[*at]).is_some_and(|value| value.is_unavailable())
+        };
+        let columns = Vec::from_iter((0..self.selectors.len()).filter(is_omitted));
+        if columns.is_empty() {
+            return None;
+        }
+        parts.omitted.clone_from(&columns);
+        Some(Omitted { row: self.row(&mut parts, Image::After).ok()?, columns, doubt })
+    }
+
+    /// Takes the omitted values from the cells of the `stored` row.
+    pub(super) fn complete(&self, omitted: Omitted, stored: Option<&[Value]>) -> Result<Decoded, String> {
+        let Omitted { mut row, columns, .. } = omitted;
+        let Some(stored) = stored else {
+            return Err(format!(
+                "the change event omits the unchanged value of column {:?}, and the source has no row of its key; the \
+                 upstream table needs REPLICA IDENTITY FULL",
+                self.schema.columns()[columns[0]].name
+            ));
+        };
+        columns.into_iter().for_each(|at| row.cells[at] = stored[at].clone());
+        self.check_size(std::slice::from_ref(&row)).map(|()| row)
+    }
+
+    /// Parses a change event. Returns its doubt too, unless that stops the source.
+    fn parts<'m>(&self, partition: u32, message: &'m Message) -> Result<(Parts<'m>, Option<String>), String> {
+        let mut parts = Parts { partition, message, key: None, value: None, change: None, omitted: Vec::new() };
+        if let (Format::Debezium, Some(value)) = (self.reading.format, message.value.as_deref()) {
+            parts.change = Change::parse(Document::parse(value).map_err(|cause| format!("the value {cause}"))?)?;
+        }
+        match (self.on_error, self.doubt(&parts)) {
+            (OnError::Stop, Some(doubt)) => Err(format!("{doubt}; on_error = 'skip' applies such an event as it is")),
+            (_, doubt) => Ok((parts, doubt)),
+        }
+    }
+
+    fn check_size(&self, rows: &[Decoded]) -> Result<(), String> {
         match rows.iter().map(Decoded::bytes).sum::<u64>() {
-            bytes if bytes <= self.row_bytes_max => Ok((rows, doubt)),
+            bytes if bytes <= self.row_bytes_max => Ok(()),
             bytes => Err(format!("the row has {bytes} bytes, and the limit is {}", self.row_bytes_max)),
         }
     }
@@ -158,8 +211,8 @@ impl<'a> Decoder<'a> {
         for (at, (column, selector)) in self.schema.columns().iter().zip(&self.selectors).enumerate() {
             let found = match op {
                 _ if image == Image::Before && self.schema.is_key(at) => self.deleted_key(parts, selector, column)?,
-                Op::Put => self.select(parts, image, selector, column)?,
-                Op::Delete => {
+                Op::Put if !parts.omitted.contains(&at) => self.select(parts, image, selector, column)?,
+                Op::Put | Op::Delete => {
                     cells.push(Value::Null);
                     continue;
                 }
@@ -261,11 +314,24 @@ impl<'a> Decoder<'a> {
             }
             (self.schema.key().len() == 1).then(|| self.convert(&key, column))
         };
-        find(Typed::plain(Document::of_part(key.text()))).or_else(|| find(Typed::unwrap(key).ok()?))
+        let plain = || find(Typed::plain(Document::of_part(key.text())));
+        let unwrapped = || find(Typed::unwrap(Document::of_part(key.text())).ok()?);
+        // The converter's wrapper has the fields `schema` and `payload`, and a key column may have such a name too.
+        let is_wrapped = key.named("schema").is_some_and(|schema| schema.starts_with('{') || schema == "null");
+        if self.reading.format == Format::Debezium && is_wrapped {
+            unwrapped().or_else(plain)
+        } else {
+            plain().or_else(unwrapped)
+        }
     }
 }
 
 impl Decoded {
+    /// The cells of its row key.
+    pub(super) fn key(&self, schema: &Schema) -> Vec<Value> {
+        schema.key().into_iter().map(|at| self.cells[at].clone()).collect()
+    }
+
     /// At least the bytes that the row takes in a batch.
     pub(super) fn bytes(&self) -> u64 {
         let bytes = |cell: &Value| match cell {

@@ -11,7 +11,7 @@ use crate::protocol::source::{Epoch, Progress};
 
 /// How a leader's log differs from what a region has read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Loss {
+pub(crate) enum Loss {
     /// The log was truncated at this offset.
     From(u64),
     /// The region has read a later epoch than the leader's. The leader is deposed, or the topic is a new one.
@@ -19,10 +19,10 @@ pub(super) enum Loss {
 }
 
 /// By region number and partition.
-pub(super) type Losses = BTreeMap<(usize, u32), Loss>;
+pub(crate) type Losses = BTreeMap<(usize, u32), Loss>;
 
 /// Compares `regions` with the partitions that the broker leads. It sends nothing if all epochs are current.
-pub(super) async fn find_losses(
+pub(crate) async fn find_losses(
     connection: &mut Connection,
     topic: &str,
     led: &[Led],

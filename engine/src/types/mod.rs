@@ -35,7 +35,8 @@ pub use key::{Key, KeyError, Position, ReadOrder, decode_key, encode_key, encode
 pub use options::{MergeMode, OptionError, TableOptions};
 pub use predicate::{Condition, Predicate};
 pub(crate) use room::{Purpose, Room};
-pub use sink::SinkDef;
+pub(crate) use sink::Attempt;
+pub use sink::{Lineage, SinkDef};
 pub use source::{Decimals, Format, JsonPath, OnError, PathStep, Reading, Selector, SourceControl, SourceDef, StartAt};
 pub use value::Value;
 pub use view_reads::ViewReads;

@@ -6,6 +6,8 @@
 //! - Reading begins where `start` says, and at the same offsets in all regions.
 //! - An entry continues at the offsets of the entry before it, in the same topic, and not across a truncation.
 //! - It writes exactly the row versions of the messages that it covers and that belong to the region, in order.
+//! - A value that a change event omits is that of the key's previous row. If another partition or a TRUNCATE can race
+//!   with the reader's lookup, it is that of some earlier row.
 //! - A message is skipped only if it cannot be decoded and the source allows that, and it is counted.
 //! - A source stops only at such a message, at a gap, after a truncation, or because the topic's id has changed.
 //! - A restart needs an `ALTER SOURCE`, and moves to the first message that the region lacks.
@@ -66,6 +68,8 @@ struct Source {
     /// `resumes` of the last stop.
     stopped: Option<u64>,
     stop_reason: String,
+    /// A TRUNCATE or the TTL has removed rows.
+    was_cleared: bool,
 }
 
 /// How far a region is with a partition.
@@ -169,7 +173,9 @@ impl Oracle for SourceOracle {
             ends_at_creation: topic.now.partitions.iter().map(|partition| partition.end).collect(),
             ..Source::default()
         });
-        let (Ok(Command::Feed(feed)), Some(model)) = (Command::decode(command), context.model.region(*id)) else {
+        let command = Command::decode(command);
+        source.was_cleared |= matches!(command, Ok(Command::Truncate { .. } | Command::Expire { .. }));
+        let (Ok(Command::Feed(feed)), Some(model)) = (command, context.model.region(*id)) else {
             return Ok(());
         };
 

@@ -167,7 +167,8 @@ impl super::Oracle for ViewOracle {
     }
 
     fn on_notice(&mut self, _: std::time::Duration, notice: super::Notice<'_>) -> Result<(), Violation> {
-        let super::Notice::MetaApplied(.., meta) = notice else { return Ok(()) };
+        let super::Notice::MetaApplied(command, _, meta) = notice else { return Ok(()) };
+        self.causes.note_outdated(command, meta);
         self.switches.check(meta)
     }
 
@@ -259,7 +260,8 @@ impl ViewOracle {
                 let heals =
                     model.table(region.table()).and_then(|table| table.view.as_ref()).is_some_and(|def| def.heals());
                 let is_own_error = !reason.starts_with("it reads ") && reason.contains(" cannot be computed for ");
-                let may_fail = self.may_fail_for(reason) && !(heals && is_own_error);
+                let may_fail =
+                    self.may_fail_for(reason) && !(heals && is_own_error) || self.is_outdated(region.table());
                 self.owed.remove(region);
                 let judged = self.regions.entry(*region).or_default();
                 match std::mem::replace(&mut judged.has_failed, true) || may_fail {
@@ -268,6 +270,11 @@ impl ViewOracle {
                 }
             }
             Event::LegFailed { region, view, reason, .. } if !self.may_fail_for(reason) => {
+                // A replaced feeder stays for a while, and learns from a refused batch that its sink has left.
+                let has_left = |sink: &TableDef| sink.name == *view && sink.reads(region.table());
+                if model.tables().any(|sink| has_left(sink) && self.is_outdated(sink.id)) {
+                    return Ok(());
+                }
                 fail(NAME, "a view has failed", [format!("view {view}, source region {region}: {reason}")])
             }
             _ => Ok(()),

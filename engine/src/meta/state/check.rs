@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Answer, Lock, MetaState};
+use super::{Answer, Lock, MetaState, NO_STATEMENT};
 use crate::meta::command::StatementId;
 use crate::meta::procedure::{Move, ProcedureState};
 use crate::meta::view::{Doing, Then, ViewState};
-use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId};
+use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId, TableId};
 
 impl MetaState {
     /// Panics if the parts contradict each other.
@@ -69,10 +69,13 @@ impl MetaState {
             if procedure.state.is_creating() || (is_going && self.locks.get(&name) == Some(id)) {
                 locks.insert(name, *id);
                 let owner = self.names.get(procedure.whole().public_name());
-                assert!(owner.is_none_or(|view| self.has_successor(*view)), "a name in use is another one's");
+                let is_replaced =
+                    |view: &TableId| self.has_successor(*view) || self.is_tracked_sink(&self.tables[view].schema);
+                assert!(owner.is_none_or(is_replaced), "a name in use is another one's");
             }
             if !procedure.state.is_decided() {
-                let answer = procedure.request.map(|request| self.answer(request));
+                let answer =
+                    procedure.request.filter(|request| *request != NO_STATEMENT).map(|request| self.answer(request));
                 assert!(answer.is_none_or(|answer| answer == Some(&Answer::Running(*id))), "nobody will be answered");
             }
 
@@ -113,9 +116,12 @@ impl MetaState {
         assert!(of_tables.eq(self.views.keys().copied()), "a view that nothing is known of, or the other way round");
         for (id, view) in &self.views {
             let legs = self.tables[id].view.iter().flat_map(|view| &view.legs);
-            assert!(legs.clone().all(|leg| self.tables.contains_key(&leg.feeder)), "what it reads is gone");
+            let may_be_outdated = self.tracks_sinks() && matches!(view.state, ViewState::Failed(_));
+            let has_feeders = legs.clone().all(|leg| self.tables.contains_key(&leg.feeder));
+            assert!(has_feeders || may_be_outdated, "what it reads is gone");
             if !matches!(view.state, ViewState::Failed(_)) {
-                let unfit = self.tables[id].view.as_ref().and_then(|view| self.unfit_feeder(view));
+                let unfit =
+                    self.tables[id].view.as_ref().and_then(|view| self.unfit_feeder(&self.tables[id].schema, view));
                 assert_eq!(unfit, None, "it reads something else than it was made for");
             }
 

@@ -9,13 +9,13 @@ use engine::kafka::Message;
 use engine::options::Options;
 use engine::protocol::source::{Epoch, Seek, Span, Stopped};
 use engine::source::{Decoded, Decoder};
-use engine::types::{Key, OnError, Op, RegionId, Schema, Sequence, StartAt, Value, encode_keys};
+use engine::types::{ColumnId, Key, OnError, Op, RegionId, Schema, Sequence, StartAt, Value, encode_key, encode_keys};
 
 use super::topics::{Partition, Topic, Version};
 use super::{Position, Source, violation};
 use crate::oracle::Violation;
 use crate::oracle::evidence::{key_text, row_text};
-use crate::oracle::model::{RegionModel, Row, row};
+use crate::oracle::model::{RegionModel, Row, key_types, row};
 use crate::text::counted;
 
 /// An entry that a region has just applied.
@@ -36,6 +36,17 @@ struct Expected {
     offset: u64,
     key: Key,
     row: Option<Row>,
+    /// The columns whose values the message omits.
+    omitted: Vec<ColumnId>,
+}
+
+/// What the messages of a span cause in a region.
+struct Caused {
+    rows: Vec<Expected>,
+    /// Why each message that cannot be decoded is skipped.
+    causes: Vec<String>,
+    /// The number of messages that omit values and belong to other regions. Any of them may be skipped.
+    unknown: u64,
 }
 
 impl Entry<'_> {
@@ -105,7 +116,10 @@ impl Entry<'_> {
         let may_read = |version: &Version| id == 0 || version.id == id || self.topic.anonymous.contains(&version.id);
         let mut verdict = None;
         for version in self.topic.versions() {
-            match self.compare(&table, version, spans) {
+            let races = self.source.was_cleared || version.partitions.len() > 1;
+            let compared = self.compare(&table, version, spans, false);
+            let has_raced = || races && self.compare(&table, version, spans, true).is_ok();
+            match compared.or_else(|violation| if has_raced() { Ok(()) } else { Err(violation) }) {
                 Ok(()) if may_read(version) => return Ok(()),
                 Ok(()) => {
                     let evidence = spans.iter().map(span_text).collect();
@@ -140,9 +154,15 @@ impl Entry<'_> {
         Err(violation(signature, vec![span_text(span), format!("the region had stored {stored}")]))
     }
 
-    /// Whether the entry has the rows and the epochs that `version` has at `spans`.
-    fn compare(&self, table: &TableDef, version: &Version, spans: &[Span]) -> Result<(), Violation> {
-        let mut expected = Vec::new();
+    /// Whether the entry has the rows and the epochs that `version` has at `spans`. With `has_raced`, a lookup may
+    /// have found any earlier row of its key, or none.
+    fn compare(&self, table: &TableDef, version: &Version, spans: &[Span], has_raced: bool) -> Result<(), Violation> {
+        let (before, after) = self.sequences;
+        let sequences = (before.0 + 1..).map(Sequence);
+        let written = self.model.written(before, after).zip(sequences);
+        let found: Vec<(&Key, Option<&Row>)> = written.map(|(key, at)| (key, self.model.version(key, at))).collect();
+
+        let mut expected: Vec<Expected> = Vec::new();
         for span in spans {
             let log = version.partitions.get(span.partition as usize);
             let log = log.filter(|log| (span.from..=log.end).contains(&span.to));
@@ -151,13 +171,24 @@ impl Entry<'_> {
             if self.position(span.partition).and_then(|new| new.epoch).is_some_and(|epoch| !epochs.contains(&epoch)) {
                 return Err(violation("a source stores the wrong leader epoch", vec![span_text(span)]));
             }
-            expected.extend(self.rows_of(table, log, span)?);
+
+            let Caused { rows, mut causes, unknown } = self.rows_of(table, log, span);
+            for mut one in rows {
+                let next = Sequence(before.0 + 1 + expected.len() as u64);
+                if self.complete(&table.schema, &mut one, next, has_raced) {
+                    expected.push(one);
+                } else {
+                    causes.push(format!("offset {} omits a value, and its key has no row", one.offset));
+                }
+            }
+            let may_skip = table.schema.source().is_some_and(|source| source.on_error == OnError::Skip);
+            let least = causes.len() as u64;
+            if !(least..=least + unknown).contains(&span.skipped) || span.skipped > 0 && !may_skip {
+                let head = [span_text(span), format!("it counts {}", counted(span.skipped, "skipped message"))];
+                return Err(violation("a source skips a message that it must not", [head.to_vec(), causes].concat()));
+            }
         }
 
-        let (before, after) = self.sequences;
-        let sequences = (before.0 + 1..).map(Sequence);
-        let written = self.model.written(before, after).zip(sequences);
-        let found: Vec<(&Key, Option<&Row>)> = written.map(|(key, at)| (key, self.model.version(key, at))).collect();
         let wanted = |at: usize| expected.get(at).map(|one| (&one.key, one.row.as_ref()));
         let Some(at) = (0..expected.len().max(found.len())).find(|at| wanted(*at) != found.get(*at).copied()) else {
             return Ok(());
@@ -178,54 +209,78 @@ impl Entry<'_> {
         Err(violation("a source's rows differ from its topic at the stored offsets", evidence))
     }
 
+    /// Gives `one` its omitted values. It would be the version at `sequence`. Returns false if no row has them.
+    fn complete(&self, schema: &Schema, one: &mut Expected, sequence: Sequence, has_raced: bool) -> bool {
+        let Some(partial) = one.row.clone().filter(|_| !one.omitted.is_empty()) else { return true };
+        let over = |stored: &Row| {
+            let cell = |id: &ColumnId| if one.omitted.contains(id) { stored[id].clone() } else { partial[id].clone() };
+            row(schema, schema.columns().iter().map(|column| cell(&column.id)))
+        };
+        let earlier = self.model.history(&one.key).take_while(|(at, _)| *at < sequence).map(|(_, stored)| stored);
+        let completed = match has_raced {
+            true => earlier.flatten().map(over).find(|row| self.model.version(&one.key, sequence) == Some(row)),
+            false => earlier.last().flatten().map(over),
+        };
+        one.row = completed;
+        one.row.is_some()
+    }
+
     /// The row versions that the messages of `span` cause in this region.
-    fn rows_of(&self, table: &TableDef, log: &Partition, span: &Span) -> Result<Vec<Expected>, Violation> {
+    fn rows_of(&self, table: &TableDef, log: &Partition, span: &Span) -> Caused {
         let decoder = Decoder::new(table, self.options);
         let schema = &table.schema;
         let mut decoded = Vec::new();
         let mut causes = Vec::new();
         for (offset, message) in log.messages.range(span.from..span.to) {
-            match decoder.rows(span.partition, message) {
-                Ok(rows) => decoded.extend(rows.into_iter().map(|row| (*offset, row))),
-                Err(cause) => causes.push(format!("offset {offset} cannot be decoded: {cause}")),
+            match decoder
+                .rows(span.partition, message)
+                .map_err(|cause| (cause, decoder.omitted(span.partition, message)))
+            {
+                Ok(rows) => decoded.extend(rows.into_iter().map(|row| (*offset, row, Vec::new()))),
+                Err((_, Some(omitted))) => decoded.push((*offset, omitted.row, omitted.columns)),
+                Err((cause, None)) => causes.push(format!("offset {offset} cannot be decoded: {cause}")),
             }
         }
-        let may_skip = schema.source().is_some_and(|source| source.on_error == OnError::Skip);
-        if span.skipped != causes.len() as u64 || !causes.is_empty() && !may_skip {
-            let head = [span_text(span), format!("it counts {}", counted(span.skipped, "skipped message"))];
-            return Err(violation(
-                "a source skips a message that it must not",
-                head.into_iter().chain(causes).collect(),
-            ));
-        }
+        let omitting = decoded.iter().filter(|(.., omitted)| !omitted.is_empty()).count() as u64;
 
         let column = |(at, of): (usize, &engine::types::Column)| {
-            let cells: Vec<Value> = decoded.iter().map(|(_, row)| row.cells[at].clone()).collect();
+            let cells: Vec<Value> = decoded.iter().map(|(_, row, _)| row.cells[at].clone()).collect();
             Value::to_array(&cells, of.column_type)
         };
         let batch = RecordBatch::try_new(schema.to_arrow(), schema.columns().iter().enumerate().map(column).collect());
         let batch = batch.expect("decoded rows fit their table");
         let shares = split(&batch, table).expect("every row has a region");
         let Some(share) = shares.into_iter().find(|share| share.region == self.region.number() as usize) else {
-            return Ok(Vec::new());
+            return Caused { rows: Vec::new(), causes, unknown: omitting };
         };
         let expected = encode_keys(&share.rows, &schema.key()).into_iter().enumerate().map(|(at, key)| {
             let at = share.positions.as_ref().map_or(at, |positions| positions.value(at) as usize);
-            let (offset, Decoded { op, cells }) = &decoded[at];
+            let (offset, Decoded { op, cells }, omitted) = &decoded[at];
+            let omitted = omitted.iter().map(|at| schema.columns()[*at].id).collect();
             let row = (*op == Op::Put).then(|| row(schema, cells.iter().cloned()));
-            Expected { partition: span.partition, offset: *offset, key, row }
+            Expected { partition: span.partition, offset: *offset, key, row, omitted }
         });
-        Ok(expected.collect())
+        let rows: Vec<Expected> = expected.collect();
+        let unknown = omitting - rows.iter().filter(|one| !one.omitted.is_empty()).count() as u64;
+        Caused { rows, causes, unknown }
     }
 
     pub fn stop(&mut self, &Stopped { resumes, partition, offset, ref reason }: &Stopped) -> Result<(), Violation> {
         self.source.stopped = Some(resumes);
         self.source.stop_reason.clone_from(reason);
         // The reader may have had an earlier definition.
+        let has_row = |cells: &[Value], schema: &Schema| {
+            let key = Vec::from_iter(schema.key().into_iter().map(|at| cells[at].clone()));
+            let is_certain = self.topic.now.partitions.len() == 1 && self.topic.earlier.is_empty();
+            is_certain && self.model.newest_row(&encode_key(&key, &key_types(self.table))).is_some()
+        };
         let refuses = |message: &Message| {
             (1..).map_while(|version| self.model.schema(version)).any(|schema| {
+                let table = self.table_with(schema);
+                let decoder = Decoder::new(&table, self.options);
                 schema.source().is_some_and(|source| source.on_error == OnError::Stop)
-                    && Decoder::new(&self.table_with(schema), self.options).rows(partition, message).is_err()
+                    && decoder.rows(partition, message).is_err()
+                    && !decoder.omitted(partition, message).is_some_and(|one| has_row(&one.row.cells, schema))
             })
         };
         let has_cause = |log: &Partition| {

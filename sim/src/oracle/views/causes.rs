@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::TableDef;
-use engine::meta::MetaState;
 use engine::meta::view::ViewState;
+use engine::meta::{self, MetaState};
 use engine::options::Options;
 use engine::region::command::Command;
-use engine::types::{LegId, RegionId, Source, TableId};
+use engine::types::{Alteration, LegId, RegionId, Source, TableId};
 
 use super::{Absorbed, FillOracle, Frontier, Model, NAME, ViewOracle, Violation, fail, newest, query_of, sources};
 
@@ -22,6 +22,8 @@ const GROWTH: u64 = 64;
 pub(super) struct Causes {
     /// The views that have a cause of their own.
     pub own: BTreeSet<TableId>,
+    /// The sinks that have stopped because their feeder has changed.
+    outdated: BTreeSet<TableId>,
     /// The views whose failure is checked.
     explained: BTreeSet<TableId>,
     /// The tables and views that may have lost rows.
@@ -36,9 +38,31 @@ impl Causes {
     pub fn has_recovered(&self) -> bool {
         !self.recovered.is_empty()
     }
+
+    /// A sink may stop when its feeder is gone, or when `command` changes the type of a column there.
+    pub fn note_outdated(&mut self, command: &meta::Command, meta: &MetaState) {
+        let is_widened = |feeder| {
+            let meta::Command::StartAlter { of, alterations, .. } = command else { return false };
+            of.0 == feeder && alterations.iter().any(|one| matches!(one, Alteration::SetType { .. }))
+        };
+        for (table, view) in meta.views().filter(|(table, _)| table.schema.sink().is_some()) {
+            let mut feeders = table.view.iter().flat_map(|def| &def.legs).map(|leg| leg.feeder);
+            if matches!(view.state, ViewState::Failed(_))
+                && feeders.any(|feeder| meta.table_by_id(feeder).is_none() || is_widened(feeder))
+            {
+                self.own.insert(table.id);
+                self.outdated.insert(table.id);
+            }
+        }
+    }
 }
 
 impl ViewOracle {
+    /// Whether the sink has stopped because its feeder has changed.
+    pub(crate) fn is_outdated(&self, sink: TableId) -> bool {
+        self.causes.outdated.contains(&sink)
+    }
+
     /// A node starts with these options.
     pub(crate) fn allow_options(&mut self, options: &Options) {
         if !self.causes.options.contains(options) {

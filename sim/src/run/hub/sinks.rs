@@ -33,9 +33,22 @@ impl State {
 
     /// A sink whose topic is behind, and why.
     pub(super) fn sink_lag(&self, excused: &BTreeSet<TableId>) -> Option<(Vec<TableId>, String)> {
-        self.serving_views(excused)
-            .into_iter()
-            .find_map(|table| Some((vec![table.id], self.checkers.sinks.lag(table)?)))
+        // An outdated sink must get a new fill once its feeder serves.
+        let serving = self.serving_views(excused);
+        let has_feeder = |sink: &TableDef| {
+            let feeder = sink.view.as_ref().and_then(|def| self.meta.table(&def.legs.first()?.name));
+            feeder.is_some_and(|table| {
+                let has_key = |key: &String| table.schema.visible_column(key).is_some();
+                let serves = if table.view.is_some() { serving.contains(&table) } else { !excused.contains(&table.id) };
+                serves && sink.schema.sink().is_some_and(|def| def.key.iter().all(has_key))
+            })
+        };
+        let mut outdated =
+            self.meta.tables().filter(|sink| self.views.is_outdated(sink.id) && !excused.contains(&sink.id));
+        if let Some(sink) = outdated.find(|sink| has_feeder(sink)) {
+            return Some((vec![sink.id], format!("sink {} has not followed its feeder", sink.name)));
+        }
+        serving.into_iter().find_map(|table| Some((vec![table.id], self.checkers.sinks.lag(table)?)))
     }
 
     /// Checks that the sinks keep sending while statements run.

@@ -89,6 +89,20 @@ impl<'a> Catalog<'a> {
         self.unknown_prefixes.push(prefix.to_string());
     }
 
+    /// A sink takes its feeder's columns when either of them is refilled or changed.
+    pub(super) fn forget_following_sinks(&mut self, statement: &Statement) {
+        let name = match statement {
+            Statement::RefillView { name } => Some(name),
+            Statement::AlterTable(alter) => Some(&alter.name),
+            Statement::ChangeCluster(change) => change.replaced_view(),
+            _ => None,
+        };
+        let Some(changed) = name.and_then(|name| self.tables.get(name)).map(|table| table.id) else { return };
+        let follows =
+            |sink: &&Arc<TableDef>| sink.schema.sink().is_some() && (sink.id == changed || scans(sink, changed));
+        self.unknown.extend(self.tables.values().filter(follows).map(|sink| sink.name.clone()));
+    }
+
     /// The statement may take effect at any time, or never.
     pub(super) fn may_change(&mut self, statement: &Statement) {
         self.unknown.extend(defined_by(statement).map(str::to_string));

@@ -138,6 +138,7 @@ impl Replay<'_> {
         let planned = if may_fail { Ok(Effect::Unknown) } else { self.catalog.plan_full(&full) };
         let Some(statement) = on_storage(full) else { return planned.map(drop).map_err(|err| refused(&err)) };
         let is_certain = !may_fail && step.start.is_none() && step.unknown != Unknown::Ignore;
+        self.catalog.forget_following_sinks(&statement);
         if Catalog::is_changed_by(&statement) {
             self.started.clear();
             self.loaded.clear();

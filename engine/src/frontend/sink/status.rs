@@ -1,0 +1,108 @@
+//! `sys.sinks`. A sink without marks does not know whether its feeder lags, so each row is decided at a cut.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, RecordBatch, UInt64Array};
+use arrow::datatypes::SchemaRef;
+use futures::FutureExt as _;
+
+use super::Sink;
+use crate::catalog::successors;
+use crate::error::{Error, Invalid, Result};
+use crate::frontend::Frontend;
+use crate::frontend::deadline::Deadline;
+use crate::frontend::system::{batch, texts};
+use crate::protocol::meta::ViewStatus;
+use crate::protocol::sink::{Due, Shipping, SinkStatus};
+use crate::sql::CreateSink;
+use crate::task::join_all;
+
+/// Why writes to the tables do not reach a sink's rows.
+pub(super) enum Hindrance {
+    /// They are late.
+    Slow(String),
+    /// They cannot, until the cause is gone.
+    Blocked(String),
+}
+
+impl Frontend {
+    /// One row for each sink.
+    pub(in crate::frontend) async fn sinks(&self, deadline: Deadline) -> Result<(SchemaRef, RecordBatch)> {
+        let views = self.routes().views(deadline).boxed().await?;
+        let sinks = Sink::all(&views);
+        // The cuts come first, so that `unsent_keys` counts every earlier write.
+        let soon = self.soon(deadline);
+        let hindrances = join_all(sinks.iter().map(|sink| self.hindrance(sink, &views, soon))).await;
+        let soon = self.soon(deadline);
+        let answers = join_all(sinks.iter().map(|sink| self.ask_sink(sink, None, soon))).await;
+        let all = sinks.iter().zip(&answers).zip(hindrances);
+        let states: Vec<_> = all.map(|((sink, answer), hindrance)| sink.state(answer, hindrance)).collect();
+
+        let text = |value: fn(&Sink) -> &String| texts(sinks.iter().map(|sink| Some(value(sink).clone())));
+        let number = |value: fn(&Shipping) -> u64| -> ArrayRef {
+            Arc::new(UInt64Array::from_iter(answers.iter().map(|answer| Some(value(&answer.as_ref().ok()?.shipping)))))
+        };
+        batch(vec![
+            ("sink_name", false, text(|sink| &sink.status.view.name)),
+            ("feeder", false, texts(sinks.iter().map(|sink| Some(CreateSink::of(&sink.status.view)?.feeder)))),
+            ("broker", false, text(|sink| &sink.def.broker)),
+            ("topic", false, text(|sink| &sink.def.topic)),
+            ("state", false, texts(states.iter().map(|(state, _)| Some(state.to_string())))),
+            ("unsent_keys", true, number(|shipping| shipping.unsent_keys)),
+            ("duplicate_rows", true, number(|shipping| shipping.duplicate_rows)),
+            ("last_error", true, texts(states.into_iter().map(|(_, error)| error))),
+        ])
+    }
+
+    async fn hindrance(&self, sink: &Sink, views: &[ViewStatus], deadline: Deadline) -> Option<Hindrance> {
+        let paused = || {
+            let (upstream, successors) = (sink.upstream(views), successors(views.iter().map(|status| &status.view)));
+            let mut serving = views.iter().filter(|status| !successors.contains(&status.view.id));
+            let paused = serving.find(|status| status.is_paused && upstream.contains(&status.view.name))?;
+            Some(format!("the job of {} is paused; RESUME JOB {}", paused.view.name, paused.job.0))
+        };
+        if sink.status.state != "ready" {
+            return paused().map(Hindrance::Slow);
+        }
+        Some(match self.sink_sequence(&sink.status.view, deadline).await.err()? {
+            Error::Deadline { .. } => Hindrance::Slow("it lags behind its tables; SHOW JOBS says why".to_string()),
+            err @ Error::Invalid { code: Invalid::ViewNotReady, .. } => {
+                Hindrance::Blocked(paused().unwrap_or_else(|| err.to_string()))
+            }
+            err => Hindrance::Blocked(err.to_string()),
+        })
+    }
+}
+
+impl Sink {
+    /// Its state and its error in `sys.sinks`.
+    pub(super) fn state(
+        &self,
+        answer: &Result<SinkStatus>,
+        hindrance: Option<Hindrance>,
+    ) -> (&'static str, Option<String>) {
+        let status = match (self.failure(answer.as_ref().ok().map(|status| &status.shipping)), answer) {
+            (failure @ Some(_), _) => return ("failed", failure),
+            (None, Err(_)) if self.status.is_following() => return ("filling", None),
+            (None, Err(err)) => return ("unknown", Some(err.to_string())),
+            (None, Ok(status)) => status,
+        };
+        let lost = status.due.iter().find(|(_, due)| **due == Due::Loss);
+        let lost =
+            lost.map(|(partition, _)| format!("partition {partition} has lost messages, which the sink sends again"));
+        if status.shipping.is_paused(&self.def) {
+            return ("paused", lost);
+        }
+
+        // A refill ends with its audit.
+        let is_filled = self.status.state == "ready"
+            && status.shipping.attempt.is_some()
+            && !status.due.values().any(|due| *due == Due::Refill);
+        let state = if is_filled { "running" } else { "filling" };
+        match (status.error.clone().or(lost), hindrance) {
+            (_, Some(Hindrance::Blocked(cause))) | (Some(cause), _) => ("retrying", Some(cause)),
+            (None, Some(Hindrance::Slow(cause))) => (state, Some(cause)),
+            (None, None) => (state, None),
+        }
+    }
+}

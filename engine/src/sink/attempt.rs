@@ -1,0 +1,94 @@
+//! Step 1: takes the next producer epoch of the sink's lineage, and decides how its keys are spread over the topic.
+
+use super::Leader;
+use super::topic::Topic;
+use crate::error::{Error, Invalid, Result};
+use crate::event::LaterEvent;
+use crate::kafka::Metadata;
+use crate::protocol::sink::{Due, Ledger, Ship};
+use crate::source::reports::busy;
+use crate::types::{Attempt, Lineage};
+
+impl Leader<'_> {
+    /// Logs the attempt that follows `after`, the newest one of this region.
+    pub(super) async fn start(
+        &self,
+        topic: &mut Topic<'_>,
+        after: Option<Attempt>,
+        found: Metadata,
+    ) -> Result<Attempt> {
+        let frontend = &self.sinks.frontend;
+        let was = frontend.lineage(self.table, after).await?;
+        let mut is = was.clone();
+
+        let last = after.or(was.attempt);
+        let found = match last {
+            // The first broker to answer may be one that reports no ids.
+            Some(last) if after.is_none() && found.id != last.topic_id => topic.describe_anew(last.topic_id).await?,
+            _ => found,
+        };
+        let (topic_id, partitions) = match last.filter(|last| after.is_some() || is_same_topic(last, &found)) {
+            Some(last) => (if last.topic_id == 0 { found.id } else { last.topic_id }, last.partitions),
+            None => (found.id, self.adopt(topic, &found, &mut is).await?),
+        };
+        let (producer, epoch) = match was.attempt {
+            Some(last) if last.epoch < i16::MAX - 1 => (last.producer, last.epoch + 1),
+            _ => (topic.new_producer_id(&found).await?, 0),
+        };
+        let attempt = Attempt { producer, epoch, topic_id, partitions };
+        is.record(attempt);
+        if !frontend.change_lineage(self.table, &was, &is).await? {
+            return Err(busy("another leader of the sink has taken an epoch".into()));
+        }
+
+        // An earlier region of the sink may have left anything in any partition.
+        if after.is_none() && was.attempt.is_some() {
+            let due = (0..found.leaders.len() as u32).map(|partition| (partition, Due::Refill)).collect();
+            self.log(Ship::note(Ledger { due, ..Ledger::default() })).await?;
+        }
+        let sequence = self.log(Ship::Start { after, attempt }).await?;
+        self.sinks.events.emit_later(LaterEvent::SinkResumed {
+            region: self.region.region(),
+            producer: producer as u64,
+            epoch: epoch as u64,
+            sequence,
+        });
+        Ok(attempt)
+    }
+
+    /// Accepts a topic that is new to the sink. Returns the number of partitions that its keys are spread over.
+    async fn adopt(&self, topic: &mut Topic<'_>, found: &Metadata, lineage: &mut Lineage) -> Result<u32> {
+        let count = found.leaders.len() as u32;
+        let extents = topic.extents(found, &(0..count).collect(), &Ledger::default()).await?;
+        let is_empty = extents.values().all(|extent| extent.offsets.is_empty());
+        lineage.is_shared = !is_empty && self.sink.reuses_topic;
+
+        // A batch for the deleted topic of this name may have reached the new one.
+        for (partition, extent) in extents.iter().filter(|_| !self.sink.reuses_topic) {
+            let mut next = extent.offsets.start;
+            let mut is_foreign = lineage.producers.is_empty() && !extent.offsets.is_empty();
+            while !is_foreign && next < extent.offsets.end {
+                let mut visit = |producer, _| is_foreign |= !lineage.producers.contains(&producer);
+                topic.read(found, *partition, extent, &mut next, &mut visit).await??;
+            }
+            if is_foreign {
+                let message = format!(
+                    "topic {:?} has messages, and the sink would not delete their keys; delete the topic and create it \
+                     again, or REFILL SINK .. WITH (reuse_topic = true)",
+                    self.sink.topic
+                );
+                return Err(Error::invalid(Invalid::Option, message));
+            }
+        }
+        let earlier = lineage.attempt.map(|last| last.partitions).filter(|earlier| !is_empty && *earlier <= count);
+        Ok(earlier.unwrap_or(count))
+    }
+}
+
+/// An id of 0 is unknown. A topic never loses partitions.
+fn is_same_topic(last: &Attempt, found: &Metadata) -> bool {
+    match last.topic_id {
+        0 => found.leaders.len() >= last.partitions as usize,
+        id => found.id == 0 || found.id == id,
+    }
+}
