@@ -8,8 +8,12 @@ use crate::scenario::build::named;
 use crate::scenario::clients::Client;
 
 /// The name, the protocol and the user of each client.
-const CLIENTS: [(&str, &str, &str); 3] =
-    [("simple", "postgres", "root"), ("extended", "postgres_extended", "root"), (READER, "postgres", "guest")];
+const CLIENTS: [(&str, &str, &str); 4] = [
+    ("simple", "postgres", "root"),
+    ("extended", "postgres_extended", "root"),
+    (READER, "postgres", "guest"),
+    ("writer", "postgres", "app"),
+];
 
 /// The client whose user may only read.
 const READER: &str = "reader";
@@ -23,6 +27,19 @@ impl Walk {
             self.push(Statement::new(format!("CREATE USER root PASSWORD '{VERIFIER}' ROLE admin")));
             self.push(Statement::new(format!("CREATE USER guest PASSWORD '{VERIFIER}' ROLE read_only")));
         }
+    }
+
+    /// Creates the user of [`Walk::by_writer`].
+    pub(super) fn create_writer(&mut self) {
+        if self.clients.postgres_percent > 0 {
+            self.join_all();
+            self.push(Statement::new(format!("CREATE USER app PASSWORD '{VERIFIER}' ROLE read_write")));
+        }
+    }
+
+    /// `statement` for a client whose user has the role `read_write`.
+    pub(super) fn by_writer(&mut self, statement: Statement) -> Statement {
+        self.by_postgres_client(3, statement)
     }
 
     /// Whether a statement that names no client goes through the port.

@@ -1,10 +1,12 @@
-//! A sink. It joins a walk of any kind after its last action, so it also meets that walk's rules, outages and endings.
+//! One or two sinks. They join a walk of any kind after its last action, so they also meet that walk's rules, outages
+//! and endings.
 
-use super::catalog::Relation;
+use super::catalog::{Relation, Role};
 use super::dice::Dice;
 use super::faults::Place;
-use super::script::VIEW_FAILED;
+use super::script::{JOB_FAILED, VIEW_FAILED};
 use super::topics;
+use super::values::Type;
 use super::walk::Walk;
 use crate::fuzz::with;
 use crate::scenario::Statement;
@@ -16,75 +18,143 @@ use crate::scenario::kafka::{BrokerEffect, Kafka};
 use crate::scenario::target::{Region, Regions, Target};
 
 /// The percentage of runs with a sink.
-const PERCENT: u64 = 10;
-/// The name of the sink and of its topic.
-const SINK: &str = "sink";
+const PERCENT: u64 = 15;
+/// The names of the sinks. The first one is also the family of their features.
+const NAMES: [&str; 2] = ["sink", "sink2"];
 /// Selects the stream of draws.
 const STREAM: u64 = 0x51_4e4b << 32;
 
 struct Sink {
-    feeder: Relation,
+    name: &'static str,
+    topic: &'static str,
+    /// The table or view of the walk that its rows come from.
+    base: Relation,
+    /// A view between the two, which only the sink knows. So its query can change at any time.
+    filter: Option<String>,
     brokers: u64,
+    reuses_topic: bool,
     is_paused: bool,
     /// It may have failed, or may not have been created.
     is_fragile: bool,
+}
+
+impl Sink {
+    fn feeder(&self) -> &str {
+        self.filter.as_ref().unwrap_or(&self.base.name)
+    }
 }
 
 impl Walk {
     /// The draws have their own stream, so that a run without a sink does not depend on them.
     pub(super) fn add_sink(&mut self, seed: u64) {
         let dice = std::mem::replace(&mut self.dice, Dice::new(seed ^ STREAM));
-        if let Some(feeder) = self.relation(|_| true).filter(|_| self.dice.percent(PERCENT)) {
-            let is_fragile = feeder.is_fragile || self.settings.fail_views();
-            let mut sink = Sink { feeder, brokers: self.add_topic(), is_paused: false, is_fragile };
-            self.create_sink(&mut sink, false);
-            self.aim_at_sink(&sink);
+        if self.relation(|_| true).is_some() && self.dice.percent(PERCENT) {
+            let mut sinks = self.create_sinks();
             for _ in 0..self.dice.range(2, 6) {
-                self.use_sink(&mut sink);
-                self.change_feeder(&sink);
+                let at = self.dice.range(0, sinks.len() as u64 - 1) as usize;
+                self.use_sink(&mut sinks[at]);
+                self.write_to_feeder(&sinks[at]);
                 self.after_action();
+                // A fault of a shared topic meets both.
+                if let [one, other] = &mut sinks[..]
+                    && one.topic == other.topic
+                {
+                    one.is_fragile |= other.is_fragile;
+                    other.is_fragile |= one.is_fragile;
+                }
             }
-            self.control_sink(&mut sink, false);
-            if self.dice.percent(60) {
-                self.wait_for_sink(&mut sink);
+            for sink in &mut sinks {
+                self.control_sink(sink, false);
+                if self.dice.percent(60) {
+                    self.wait_for_sink(sink);
+                }
             }
+            self.show_sinks();
         }
         self.dice = dice;
     }
 
-    /// Returns the number of brokers.
-    fn add_topic(&mut self) -> u64 {
-        let cluster = &mut self.scenario.cluster;
+    fn create_sinks(&mut self) -> Vec<Sink> {
+        let options = &mut self.scenario.cluster.options;
         if !self.settings.are_server_defaults {
-            cluster.options.sink_batch_bytes = self.dice.pick(&[1, 200, 1_000, 1 << 19]);
-            cluster.options.sink_interval_ms = self.dice.pick(&[1, 20, 100, 1_500]);
+            options.sink_batch_bytes = self.dice.pick(&[1, 200, 1_000, 1 << 19]);
+            options.sink_interval_ms = self.dice.pick(&[1, 20, 100, 1_500]);
         }
+        self.create_writer();
+
+        let count = self.dice.pick(&[1, 1, 2]);
+        let is_shared = count > 1 && self.dice.percent(50);
+        let mut sinks = Vec::new();
+        for name in NAMES.into_iter().take(count) {
+            let base = self.relation(|_| true).expect("the caller has found one");
+            let topic = if is_shared { NAMES[0] } else { name };
+            let brokers = self.add_topic(topic);
+            let filter = (!base.is_view() && self.dice.percent(40)).then(|| self.name("v"));
+            let is_fragile = base.is_fragile || self.settings.fail_views();
+            let mut sink =
+                Sink { name, topic, base, filter, brokers, reuses_topic: is_shared, is_paused: false, is_fragile };
+            self.define_filter(&sink, "CREATE");
+            self.create_sink(&mut sink);
+            self.aim_at_sink(&sink);
+            sinks.push(sink);
+        }
+        // A filter reads all columns, so its table cannot be altered.
+        for sink in sinks.iter().filter(|sink| sink.filter.is_some()) {
+            self.catalog.relations.iter_mut().for_each(|table| table.is_frozen |= table.name == sink.base.name);
+        }
+        if count > 1 {
+            self.note(NAMES[0], if is_shared { "shared topic" } else { "two topics" });
+        }
+        sinks
+    }
+
+    /// Returns the number of brokers.
+    fn add_topic(&mut self, name: &str) -> u64 {
+        let cluster = &mut self.scenario.cluster;
         let kafka = cluster.kafka.get_or_insert(Kafka { brokers: self.dice.range(1, 3) as u32, topics: [].into() });
-        kafka.topics.insert(SINK.to_string(), self.dice.pick(&[1, 1, 2, 3]));
+        kafka.topics.insert(name.to_string(), self.dice.pick(&[1, 1, 2, 3]));
         kafka.brokers.into()
     }
 
-    fn create_sink(&mut self, sink: &mut Sink, reuses_topic: bool) {
-        let feeder = &sink.feeder;
-        // Any columns will do. Their values then move between rows, and several rows share them.
-        let mut key = self.dice.shuffled(feeder.columns.iter().map(|column| column.name()).collect());
-        key.truncate(self.dice.pick(&[1, 1, 2]));
-        let key = if self.dice.percent(50) { feeder.number().to_string() } else { key.join(", ") };
+    /// Each query of the filter has other rows. Some spell the row number differently in a message.
+    fn define_filter(&mut self, sink: &Sink, verb: &str) {
+        let Some(name) = &sink.filter else { return };
+        let (base, number) = (&sink.base, sink.base.number());
+        let key = match self.dice.pick(&["", "", "STRING", "DECIMAL(30, 1)"]) {
+            "" => number.to_string(),
+            wider => format!("CAST({number} AS {wider}) AS {number}"),
+        };
+        let others = base.columns.iter().map(|column| column.name().to_string()).filter(|column| column != number);
+        let columns = Vec::from_iter([key].into_iter().chain(others)).join(", ");
+        let bound = self.data.first + self.dice.range(0, self.data.rows - 1) as i64;
+        let condition = format!("{number} {} {bound}", self.dice.pick(&["<=", ">=", "<>"]));
+        let options = with(&[format!("replicas = {}", self.replicas())]);
+        let query = format!("SELECT {columns} FROM {} WHERE {condition}", base.name);
+        self.aim(&topics::VIEW_FILL, &base.name);
+        self.send_to_sink(sink, format!("{verb} MATERIALIZED VIEW {name}{options} AS {query}"));
+    }
 
+    fn create_sink(&mut self, sink: &mut Sink) {
+        let Sink { name, topic, ref base, reuses_topic, .. } = *sink;
+        // Any columns will do. Their values then move between rows, and several rows share them.
+        let mut key = self.dice.shuffled(base.columns.iter().map(|column| column.name()).collect());
+        key.truncate(self.dice.pick(&[1, 1, 2]));
+        let key = if self.dice.percent(50) { base.number().to_string() } else { key.join(", ") };
+
+        self.aim(&topics::VIEW_FILL, &base.name);
         sink.is_paused = self.dice.percent(10);
         let options = [
-            format!("broker = 'kafka', topic = '{SINK}', key = '{key}', replicas = {}", self.replicas()),
+            format!("broker = 'kafka', topic = '{topic}', key = '{key}', replicas = {}", self.replicas()),
             format!("reuse_topic = {reuses_topic}, paused = {}", sink.is_paused),
         ];
-        self.aim(&topics::VIEW_FILL, &feeder.name);
-        self.send_to_sink(sink, format!("CREATE SINK {SINK} FROM {}{}", sink.feeder.name, with(&options)));
+        self.send_to_sink(sink, format!("CREATE SINK {name} FROM {}{}", sink.feeder(), with(&options)));
     }
 
     fn aim_at_sink(&mut self, sink: &Sink) {
         if !self.faults.are_injected() || self.faults.only_intrude {
             return;
         }
-        self.aim_at_progress(SINK, &sink.feeder);
+        self.aim_at_progress(sink.name, &sink.base);
         for _ in 0..self.dice.range(0, 2) {
             let event = self.dice.pick(topics::SINK.events);
             let fault =
@@ -96,42 +166,128 @@ impl Walk {
 
     fn use_sink(&mut self, sink: &mut Sink) {
         let kind = self.dice.weighted(&[
-            ("producers", 8),
-            ("broker", 6),
+            ("producers", 6),
+            ("broker", 5),
             ("late batch", 5),
-            ("late cut", 4),
-            ("other action", 4),
-            ("wait", 3),
+            ("late cut", 3),
+            ("grow", 6),
+            ("loss", 4),
+            ("new feeder", 8),
+            ("forbidden", if self.clients.postgres_percent > 0 { 6 } else { 0 }),
+            ("other action", 3),
+            ("wait", 2),
             ("pause", 2),
-            ("status", 1),
-            ("refill", 1),
+            ("status", 2),
+            ("refill", 4),
             ("drop", 1),
         ]);
-        self.note(SINK, kind);
+        self.note(NAMES[0], kind);
         match kind {
             "producers" => self.disturb_producers(self.dice.pick(ProducerEffect::ALL), self.dice.spread(20, 8_000)),
-            "broker" => self.disturb_topic(sink),
+            "broker" => self.disturb_topic(sink, self.broker_effect()),
             "late batch" | "late cut" => self.outlive_leader(sink, kind == "late batch"),
+            "grow" => self.outlive_topic_change(sink, BrokerEffect::AddPartition),
+            "loss" => self.outlive_topic_change(sink, BrokerEffect::UncleanElection),
+            "new feeder" => self.change_feeder(sink),
+            "forbidden" => self.try_to_stop(sink),
             "other action" => self.act(true),
             "wait" => self.wait_for_sink(sink),
             "pause" => self.control_sink(sink, !sink.is_paused),
-            "status" => self.push(Statement::new("SELECT * FROM sys.sinks".to_string())),
-            "refill" => self.send_to_sink(sink, format!("REFILL SINK {SINK} WITH (reuse_topic = true)")),
+            "status" => self.show_sinks(),
+            "refill" => self.refill_sink(sink),
             _ => {
-                self.send_to_sink(sink, format!("DROP SINK IF EXISTS {SINK}"));
-                self.create_sink(sink, true);
+                self.send_to_sink(sink, format!("DROP SINK IF EXISTS {}", sink.name));
+                sink.reuses_topic = true;
+                self.create_sink(sink);
             }
         }
     }
 
-    fn change_feeder(&mut self, sink: &Sink) {
+    fn write_to_feeder(&mut self, sink: &Sink) {
         for _ in 0..self.dice.range(1, 2) {
-            self.write_to(&sink.feeder);
+            self.write_to(&sink.base);
+            if self.dice.percent(30) {
+                self.on_base(sink, Walk::delete);
+            }
             self.sleep(self.dice.spread(1, 400));
         }
     }
 
-    /// A batch or a cut of the sink's leader is still in flight while the next leader sends newer values.
+    /// Takes an action that prefers the sink's table or view.
+    fn on_base(&mut self, sink: &Sink, action: fn(&mut Walk) -> bool) -> bool {
+        let subject = self.subject.replace(sink.base.name.clone());
+        let is_taken = action(self);
+        self.subject = subject;
+        is_taken
+    }
+
+    fn refill_sink(&mut self, sink: &Sink) {
+        let option = if self.dice.percent(20) { " WITH (reuse_topic = true)" } else { "" };
+        self.send_to_sink(sink, format!("REFILL SINK {}{option}", sink.name));
+    }
+
+    /// Refills, replaces or widens what the sink reads.
+    fn change_feeder(&mut self, sink: &mut Sink) {
+        if self.dice.percent(50) {
+            self.wait_for_sink(sink);
+        }
+        let change = match &sink.filter {
+            Some(filter) => {
+                let how = self.dice.pick(&["replaced", "replaced", "refilled", "refilled concurrently"]);
+                match how {
+                    "replaced" => self.define_filter(sink, "CREATE OR REPLACE"),
+                    "refilled" => self.send_to_sink(sink, format!("REFILL MATERIALIZED VIEW {filter}")),
+                    _ => self.send_to_sink(sink, format!("REFILL MATERIALIZED VIEW CONCURRENTLY {filter}")),
+                }
+                self.write_to_feeder(sink);
+                self.send_to_sink(sink, format!("WAIT FOR MATERIALIZED VIEW {filter} TIMEOUT '8m'"));
+                Some(how)
+            }
+            None if sink.base.is_view() => self.on_base(sink, Walk::refill).then_some("refilled"),
+            None => self.widen_feeder(sink).then_some("widened"),
+        };
+        change.into_iter().for_each(|change| self.note("feeder", change));
+    }
+
+    fn widen_feeder(&mut self, sink: &Sink) -> bool {
+        let Some(mut table) = self.catalog.get(&sink.base.name).filter(|table| table.is_alterable()).cloned() else {
+            return false;
+        };
+        let is_free = |at: &usize| {
+            let column = &table.columns[*at];
+            let is_held = self.catalog.is_read(&table.name, column) || self.catalog.is_indexed(&table.name, column);
+            column.role == Role::Field && !is_held && !column.term.of.wider.is_empty()
+        };
+        let Some(at) = self.dice.any((0..table.columns.len()).filter(is_free)) else { return false };
+        let wider = Type::named(self.dice.pick(table.columns[at].term.of.wider));
+        table.columns[at].term.of = wider;
+        table.last_load = None;
+
+        let sql = format!("ALTER TABLE {} ALTER COLUMN {} TYPE {}", table.name, table.columns[at].name(), wider.sql);
+        self.aim(&topics::ALTER, &table.name);
+        self.catalog.put(table);
+        self.define(Statement::new(sql));
+        true
+    }
+
+    /// A user with the role `read_write` tries to stop the sink.
+    fn try_to_stop(&mut self, sink: &Sink) {
+        let Sink { name, base, .. } = sink;
+        let kind = if base.is_view() { "MATERIALIZED VIEW" } else { "TABLE" };
+        let mut statements = vec![format!("DROP SINK {name}"), format!("PAUSE SINK {name}")];
+        if !sink.is_fragile {
+            statements.extend(["PAUSE", "CANCEL"].map(|verb| format!("{verb} JOB OF {name}")));
+            statements.push(format!("DROP {kind} {} CASCADE", base.name));
+            statements.extend((sink.feeder() != base.name).then(|| format!("PAUSE JOB OF {}", sink.feeder())));
+        }
+        let sql = self.dice.pick(&statements);
+        // The sink may get a new job meanwhile.
+        let refused = Statement::refused(&sql, "permission_denied").or_if(sql.contains(" JOB "), JOB_FAILED);
+        let refused = self.by_writer(refused);
+        self.push(refused);
+    }
+
+    /// A batch or a cut of the sink's leader is still in flight while the next leader, or a refill, sends newer values.
     fn outlive_leader(&mut self, sink: &mut Sink, is_batch: bool) {
         self.wait_for_sink(sink);
         let late_ms = self.dice.range(1, 3) * self.settings.most("election_max_ms");
@@ -140,12 +296,35 @@ impl Walk {
         } else {
             self.inject(build::messages(MessageEffect::Late, &["meta"], 100, 1, Some(late_ms / 4)));
         }
-        self.change_feeder(sink);
-        self.inject(match self.is_single || self.dice.percent(30) {
-            true => build::kill(Fault::Crash, build::leader(SINK), 50),
-            false => build::transfer(Region::Of(SINK.to_string(), 0), None),
-        });
-        self.change_feeder(sink);
+        self.write_to_feeder(sink);
+        self.start_next_epoch(sink);
+        self.write_to_feeder(sink);
+    }
+
+    /// The topic grows or loses messages. A new epoch may follow, and then the same keys change again.
+    fn outlive_topic_change(&mut self, sink: &mut Sink, effect: BrokerEffect) {
+        self.write_to_feeder(sink);
+        self.wait_for_sink(sink);
+        self.disturb_topic(sink, effect);
+        if effect == BrokerEffect::AddPartition || self.dice.percent(50) {
+            self.start_next_epoch(sink);
+        }
+        if effect == BrokerEffect::AddPartition || self.dice.percent(50) {
+            self.on_base(sink, Walk::insert_range);
+            self.write_to_feeder(sink);
+        }
+        self.wait_for_sink(sink);
+    }
+
+    fn start_next_epoch(&mut self, sink: &mut Sink) {
+        match self.dice.weighted(&[("refill", 3), ("pause", 1), ("leader", 6)]) {
+            "refill" => self.refill_sink(sink),
+            "pause" => [true, false].into_iter().for_each(|is_paused| self.control_sink(sink, is_paused)),
+            _ if self.is_single || self.dice.percent(30) => {
+                self.inject(build::kill(Fault::Crash, build::leader(sink.name), 50))
+            }
+            _ => self.inject(build::transfer(Region::Of(sink.name.to_string(), 0), None)),
+        }
     }
 
     fn disturb_producers(&mut self, effect: ProducerEffect, ms: u64) {
@@ -155,25 +334,29 @@ impl Walk {
         self.inject(Fault::Producers(ProducerFault { effect, bytes, lasts }));
     }
 
-    fn disturb_topic(&mut self, sink: &mut Sink) {
-        let mut fault = self.fault_of_brokers(self.broker_effect(), sink.brokers);
-        fault.topic = fault.effect.keys().contains(&"topic").then(|| SINK.to_string());
-        sink.is_fragile |= matches!(fault.effect, BrokerEffect::ChangeId | BrokerEffect::Recreate);
-        self.source.iter_mut().for_each(|source| source.was_stale |= fault.effect == BrokerEffect::Stale);
+    fn disturb_topic(&mut self, sink: &mut Sink, effect: BrokerEffect) {
+        let mut fault = self.fault_of_brokers(effect, sink.brokers);
+        fault.topic = effect.keys().contains(&"topic").then(|| sink.topic.to_string());
+        sink.is_fragile |= matches!(effect, BrokerEffect::ChangeId | BrokerEffect::Recreate);
+        self.source.iter_mut().for_each(|source| source.was_stale |= effect == BrokerEffect::Stale);
         self.inject(Fault::Broker(fault));
+    }
+
+    fn show_sinks(&mut self) {
+        self.push(Statement::new("SELECT * FROM sys.sinks".to_string()));
     }
 
     fn control_sink(&mut self, sink: &mut Sink, is_paused: bool) {
         sink.is_paused = is_paused;
-        self.send_to_sink(sink, format!("{} SINK {SINK}", if is_paused { "PAUSE" } else { "RESUME" }));
+        self.send_to_sink(sink, format!("{} SINK {}", if is_paused { "PAUSE" } else { "RESUME" }, sink.name));
     }
 
     fn wait_for_sink(&mut self, sink: &mut Sink) {
         if sink.is_paused {
             self.control_sink(sink, false);
         }
-        self.job_of(&sink.feeder.name).into_iter().for_each(|job| self.wait_for(&job));
-        self.send_to_sink(sink, format!("WAIT FOR SINK {SINK} TIMEOUT '8m'"));
+        self.job_of(&sink.base.name).into_iter().for_each(|job| self.wait_for(&job));
+        self.send_to_sink(sink, format!("WAIT FOR SINK {} TIMEOUT '8m'", sink.name));
     }
 
     fn send_to_sink(&mut self, sink: &Sink, sql: String) {

@@ -220,6 +220,9 @@ impl Walk {
             self.dice.spread(1, 2 * self.data.rows)
         };
         let mut messages: Vec<Message> = (0..count).map(|_| self.message(source)).collect();
+        if source.is_debezium && self.dice.percent(50) {
+            self.add_placeholders(source, &mut messages);
+        }
         if has_bad_message {
             let value = self.dice.pick(&["{", "[1]", "\"{}\"", "{\"k\": 1, \"n\": 1.5}"]);
             let bad = Message { key: Some("1".to_string()), value: Some(value.to_string()), ..Message::default() };
@@ -271,6 +274,21 @@ impl Walk {
         let row = json!({ "k": key, "n": number, "a": [{ "w": word }] });
         let value = if source.is_debezium { self.change_event(row) } else { row };
         Message { value: Some(value.to_string()), headers: [("w".to_string(), word.to_string())].into(), ..deletion }
+    }
+
+    /// Adds updates that omit a value. Most follow a message of their key, in this batch or in an earlier one.
+    fn add_placeholders(&mut self, source: &mut Source, messages: &mut Vec<Message>) {
+        for _ in 0..self.dice.range(1, 3) {
+            let key = self.message_key();
+            let mut row = json!({ "k": key, "n": self.dice.range(0, 3), "a": [{ "w": "b" }] });
+            row[self.dice.pick(&["n", "a"])] = "__debezium_unavailable_value".into();
+            let value = Some(json!({ "op": "u", "before": null, "after": row }).to_string());
+            let update = Message { key: Some(key.to_string()), value, ..Message::default() };
+            messages.insert(self.dice.range(0, messages.len() as u64) as usize, update);
+        }
+        // The source may have no row of the key.
+        source.has_bad_message = true;
+        self.note(SOURCE, "placeholder");
     }
 
     fn message_key(&self) -> i64 {

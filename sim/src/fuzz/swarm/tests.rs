@@ -93,6 +93,9 @@ fn every_option_message_type_and_fault_is_generated() {
         crate::scenario::fault::producers::ProducerEffect::WORDS.iter().map(|effect| format!("producers:{effect}")),
     );
     wanted.extend(["wait", "pause", "refill", "drop", "late batch"].map(|action| format!("sink:{action}")));
+    wanted.extend(["grow", "loss", "forbidden", "shared topic", "two topics"].map(|action| format!("sink:{action}")));
+    wanted.extend(["replaced", "refilled", "refilled concurrently", "widened"].map(|how| format!("feeder:{how}")));
+    wanted.push("source:placeholder".to_string());
     wanted.extend(Protocol::WORDS.map(|protocol| format!("client:{protocol}")));
     wanted.extend(["definition", "replica", "partition"].map(|novelty| format!("used at once:{novelty}")));
     wanted.extend(
