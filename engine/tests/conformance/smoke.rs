@@ -32,6 +32,11 @@ impl Drop for Cluster {
 
 impl Cluster {
     fn start(count: usize) -> Cluster {
+        Cluster::start_with(count, "")
+    }
+
+    /// `sections` are added to each node's configuration.
+    fn start_with(count: usize, sections: &str) -> Cluster {
         let folder = tempfile::tempdir().unwrap();
         // Ports that are free now; nobody else on this machine is expected to take them meanwhile.
         let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
@@ -42,7 +47,7 @@ impl Cluster {
         drop(listeners);
         for node in 1..=count {
             let config = format!(
-                "cluster = \"smoke\"\nnode = {node}\ndata = \"data{node}\"\n{nodes}[options]\nmemtable_rows = 50\n"
+                "cluster = \"smoke\"\nnode = {node}\ndata = \"data{node}\"\n{nodes}{sections}[options]\nmemtable_rows = 50\n"
             );
             std::fs::write(folder.path().join(format!("n{node}.toml")), config).unwrap();
         }
@@ -323,6 +328,11 @@ fn the_store_and_the_backup_of_a307f5cf_give_their_answers() {
     check_release("store-a307f5cf", 25091, &[("half", 200)]);
 }
 
+#[test]
+fn the_store_and_the_backup_of_d3f3c962_give_their_answers() {
+    check_release("store-d3f3c962", 27201, &[("half", 200)]);
+}
+
 /// `expected-*.txt` is a transcript: each statement follows `> `, and its rows follow it. The logins at its end need psql.
 /// `paused` names the paused fills, and the rows that each has at least.
 fn check_release(name: &str, first_port: u16, paused: &[(&str, u64)]) {
@@ -334,8 +344,12 @@ fn check_release(name: &str, first_port: u16, paused: &[(&str, u64)]) {
     }
 
     let addresses = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()).map(|port| port.local_addr().unwrap());
+    // It stands for the broker of sources and sinks, and never answers.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let broker = silent.local_addr().unwrap().to_string();
     for node in 1..=3 {
         let mut config = std::fs::read_to_string(stored.config(node)).unwrap();
+        config = config.replace(&format!("127.0.0.1:{}", first_port + 4), &broker);
         for (port, address) in (first_port..).zip(addresses) {
             config = config.replace(&format!("127.0.0.1:{port}"), &address.to_string());
         }
@@ -347,8 +361,9 @@ fn check_release(name: &str, first_port: u16, paused: &[(&str, u64)]) {
         let is_reported = format!("object = '{fill}' AND state <> 'ready' AND rows_done >= {rows}");
         stored.sql(1, &format!("SELECT 1 / count(*) FROM sys.fills WHERE {is_reported}"));
     }
+    stored.sql(1, "SELECT 1 / (count(*) = count(unsent_keys))::INT FROM sys.sinks");
 
-    let restored = Cluster::start(1);
+    let restored = Cluster::start_with(1, &format!("[brokers.main]\naddresses = [\"{broker}\"]\n"));
     done(&seedbed(&["restore", "--config"], &restored.config(1), &[folder.join("backup").to_str().unwrap()]));
 
     for (cluster, transcript) in [(stored, "expected-store.txt"), (restored, "expected-backup.txt")].iter() {

@@ -1,6 +1,12 @@
 """Sources that follow PostgreSQL through Debezium. The connector has its default settings, unless a test passes others."""
 
-from .rig import Case, Seedbed, Upstream, nightly
+import json
+
+import peers
+from cluster import until
+
+from .broker import Topic
+from .rig import Case, Seedbed, Upstream, nightly, peer
 
 # The upstream type, a value, the source's type, and the cast that gives the expected value in PostgreSQL.
 TYPES = [
@@ -91,14 +97,46 @@ class Debezium(Case):
         self.follow("whole", columns, table="whole")
 
         self.pg.sql("UPDATE t SET n = 2; UPDATE whole SET n = 2")
-        self.assertIn('omits the unchanged value of column "words"', self.db.source_error("replacing", "stopped"))
-        self.assert_follows("merging", query)
-        self.assert_follows("whole", query)
+        for source in ["replacing", "merging", "whole"]:
+            self.assert_follows(source, query)
+        self.pg.sql("UPDATE t SET n = NULL; UPDATE whole SET n = NULL")
+        self.assert_follows("replacing", query)
 
         # The new key has no stored value to keep.
         self.pg.sql("UPDATE t SET k = 2; UPDATE whole SET k = 2")
+        self.assertIn('omits the unchanged value of column "words"', self.db.source_error("replacing", "stopped"))
         self.assertIn("gives a row a new key", self.db.source_error("merging", "stopped"))
         self.assert_follows("whole", query)
+
+    @nightly
+    def test_a_killed_connect(self):
+        tables = """CREATE TABLE t (k int PRIMARY KEY, n int, words text); ALTER TABLE t ALTER words SET STORAGE EXTERNAL;
+            INSERT INTO t SELECT k, 0, repeat('x', 3000) FROM generate_series(1, 10) k"""
+        self.start("killed", tables)
+        self.follow("t", "k INT PRIMARY KEY, n INT, words STRING")
+        self.topic.create(2)
+        self.db.sql(f"CREATE SINK s FROM t WITH ({self.options})")
+        connect = peer(peers.Connect, self.broker)
+        self.pg.sql("UPDATE t SET n = 1")
+        # Without an offset, the connector would take a new snapshot. The next offset is stored a minute later.
+        until("Connect has stored an offset", lambda: connect.request("GET", "/connectors/killed/offsets")["offsets"])
+
+        self.pg.sql("UPDATE t SET n = 2; UPDATE t SET n = NULL WHERE k > 5")
+        self.assert_follows("t")
+        connect.kill()
+        self.pg.sql("DELETE FROM t WHERE k = 1; INSERT INTO t VALUES (11, 3, 'short')")
+        connect.start()
+        # A standalone worker forgets its connectors, and keeps their offsets.
+        connect.capture(self.pg.postgres, "killed")
+        self.assert_follows("t")
+
+        changes = [json.loads(one.value())["payload"] for one in Topic(self.broker, "pg_killed.killed.t").read() if one.value()]
+        positions = [change["source"]["lsn"] for change in changes if change["op"] == "u"]
+        self.assertLess(len(set(positions)), len(positions), "Connect has repeated no change")
+        self.db.sql("WAIT FOR SOURCE t; WAIT FOR SINK s")
+        newest = {one.key(): one.value() for one in self.topic.read()}
+        rows = [tuple(json.loads(value).values()) for value in newest.values() if value]
+        self.assertCountEqual(rows, self.pg.sql("SELECT * FROM t"))
 
     def check_time_index(self, schema, settings=None):
         tables = """CREATE TABLE t (k int PRIMARY KEY, made timestamp NOT NULL DEFAULT now(), n int, place point NOT NULL);
@@ -121,7 +159,6 @@ class Debezium(Case):
     def test_a_time_index_outside_the_upstream_key(self):
         self.check_time_index("timed")
 
-    @nightly
     @nightly
     def test_a_time_index_with_text_keys(self):
         self.check_time_index("timed_text", TEXT_KEYS)

@@ -5,6 +5,7 @@ import random
 
 import peers
 import psycopg
+from cluster import until
 
 from .broker import Topic
 from .logins import login
@@ -90,16 +91,40 @@ class Sinks(Case):
         self.topic.create(2)
         self.start()
         self.assert_topic_has_the_table()
-        # A batch that raced with the new topic would make REFILL refuse it.
+        # No batch may race with the new topic, which must stay empty.
         self.db.sql("PAUSE SINK s")
         self.topic.delete()
         self.topic.create(3)
         self.write()
-        self.db.sql("RESUME SINK s")
         self.wait_for_error("failed", "created")
         self.assertEqual(self.topic.ends(), [0, 0, 0])
-        self.db.sql("REFILL SINK s")
+        self.db.sql("REFILL SINK s; RESUME SINK s")
         self.assert_topic_has_the_table()
+
+    @nightly
+    def test_a_refill_after_an_added_partition_and_a_compaction(self):
+        self.topic.create(2, config={"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"})
+        self.start()
+        self.db.sql("INSERT INTO t SELECT 'key ' || value, 'old' FROM generate_series(10, 49)")
+        self.db.sql("WAIT FOR SINK s; UPDATE t SET v = 'new'; WAIT FOR SINK s")
+        placed = {(one.key(), one.partition()) for one in self.topic.read()}
+
+        def compact():
+            # A new message closes the segment of its partition.
+            for partition in range(2):
+                self.topic.send([('{"k":"filler"}', None)], partition=partition)
+            places = [(one.key(), one.partition()) for one in self.topic.read() if b"filler" not in one.key()]
+            return len(places) == len(set(places))
+
+        self.topic.grow(3)
+        until("the topic is compacted", compact)
+        # Only the audit can know of these deletions.
+        self.db.sql("PAUSE SINK s; DELETE FROM t WHERE k >= 'key 40'; REFILL SINK s; RESUME SINK s")
+        self.db.sql("DELETE FROM t WHERE k >= 'key 30'; WAIT FOR SINK s")
+        until("the topic is compacted again", compact)
+        self.assert_topic_has_the_table()
+        self.assertEqual({(one.key(), one.partition()) for one in self.topic.read() if b"filler" not in one.key()}, placed)
+        self.assertEqual(sum(one.value() is not None for one in self.topic.read()), 23)
 
     def test_a_restored_sink_is_paused_until_an_admin_resumes_it(self):
         self.start()
