@@ -140,7 +140,7 @@ impl super::Oracle for ViewOracle {
                 self.note_failed_leg(context.at, context.model, fills, *region, view)
             }
             Event::ViewFailed { region, .. } if !self.regions.get(region).is_some_and(|judged| judged.has_failed) => {
-                if let Some(view) = context.model.table(region.table()) {
+                if let Some(view) = context.model.table(region.table()).filter(|view| !self.is_outdated(view.id)) {
                     self.note_failed_region(context.model, fills, view, *region);
                 }
             }

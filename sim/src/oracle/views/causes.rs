@@ -92,6 +92,10 @@ impl ViewOracle {
                 || exceeds(bytes, options.rpc_frame_bytes)
         });
         for view in model.tables().filter(|view| view.name == name && view.view.is_some()) {
+            // Its query may no longer fit the feeder's rows.
+            if self.is_outdated(view.id) {
+                continue;
+            }
             let lags = |source: &Source| {
                 source.feeder == feeder
                     && fills.done(LegId { view: view.id, leg: source.leg }, feeder) < Some(fills.sequence(feeder))
