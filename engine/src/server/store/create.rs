@@ -103,6 +103,9 @@ impl Store {
         let hosted = self.replicas().mark_dropped(replica);
         if let Some(hosted) = hosted {
             hosted.close().await;
+        } else if *self.closing.borrow() {
+            // The closing store has taken the replica, which may still write. The next store completes the drop.
+            return Err(Error::Stopped);
         }
         self.finish_drop(replica, Some(region)).await
     }
