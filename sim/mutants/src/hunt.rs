@@ -1,4 +1,4 @@
-//! Runs `sim hunt` with the switched program, for a budget of CPU time.
+//! Runs `sim hunt` with the switched program, for a budget of CPU time. Also runs the written scenarios with it.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -54,16 +54,41 @@ impl Hunts {
     /// Records one hunt without mutants, and repeats its runs with the mutants that they reach.
     pub fn shared(&self, mutants: &[&Mutant]) -> Result<Vec<Verdict>> {
         let folder = self.folder.join("shared");
-        let baseline: Baseline = files::cached(&folder.join("baseline.json"), || self.baseline(&folder))?;
+        self.repeat_runs(&folder, mutants, self.budget_ms, &|| self.hunt(&folder, ""))
+    }
+
+    /// The same for the written scenarios at their pinned seeds and the seed of the sample.
+    pub fn scenarios(&self, mutants: &[&Mutant]) -> Result<Vec<Verdict>> {
+        let folder = self.folder.with_file_name("scenarios");
+        let seeds = format!("{0}..{0}", self.seed);
+        self.repeat_runs(&folder, mutants, u64::MAX, &|| {
+            self.prepare(&folder, "", &["run", "--pinned", "--seeds", &seeds])
+        })
+    }
+
+    /// Records the runs of `sweep` in `folder`, unless it has them, and repeats them with the mutants that they reach.
+    fn repeat_runs(
+        &self,
+        folder: &Path,
+        mutants: &[&Mutant],
+        budget_ms: u64,
+        sweep: &dyn Fn() -> Result<Command>,
+    ) -> Result<Vec<Verdict>> {
+        let baseline: Baseline =
+            files::cached(&folder.join("baseline.json"), || self.baseline(sweep()?, folder, budget_ms))?;
         let Baseline { runs, skipped, failures, cpu_ms } = &baseline;
-        eprintln!("the shared hunt took {} CPU s; runs to repeat: {}, others: {skipped}", cpu_ms / 1000, runs.len());
+        eprintln!(
+            "without mutants, the runs took {} CPU s; runs to repeat: {}, others: {skipped}",
+            cpu_ms / 1000,
+            runs.len()
+        );
         for failure in failures {
             eprintln!("warning: a run fails without any mutant: {failure}");
         }
 
         let ids: Vec<&str> = mutants.iter().map(|mutant| mutant.id.as_str()).collect();
-        search(&ids, runs, self.budget_ms, &mut |run, group| {
-            let recorded = recorded(&folder, run.number);
+        search(&ids, runs, budget_ms, &mut |run, group| {
+            let recorded = recorded(folder, run.number);
             files::cached(&recorded.0.join(format!("{:016x}.json", hash(&group.join(",")))), || {
                 let trial = recorded.trial(&self.program, run, group)?;
                 if let ([id], Some(failure)) = (group, &trial.failure) {
@@ -79,7 +104,7 @@ impl Hunts {
         let folder = self.folder.join(if with_diff { "diff" } else { "own" }).join(&mutant.id);
         files::cached(&folder.with_extension("json"), || {
             eprintln!("hunting for {}{}", mutant.id, if with_diff { " with --diff" } else { "" });
-            let mut command = self.prepare(&folder, &mutant.id)?;
+            let mut command = self.hunt(&folder, &mutant.id)?;
             if with_diff {
                 let patch = folder.join("mutant.patch");
                 files::write(&patch, &mutant.patch(&files::read(&self.tree.join(&mutant.file))?))?;
@@ -87,7 +112,7 @@ impl Hunts {
             }
 
             let mut found = None;
-            self.follow(command, &folder, &mut |line, cpu_ms| {
+            self.follow(command, &folder, self.budget_ms, &mut |line, cpu_ms| {
                 if !has_passed(line) && self.is_caused_by(mutant, &folder, line)? {
                     found = Some((cpu_ms, line["signature"].as_str().unwrap_or_default().to_string()));
                 }
@@ -99,10 +124,10 @@ impl Hunts {
         })
     }
 
-    fn baseline(&self, folder: &Path) -> Result<Baseline> {
-        eprintln!("hunting without mutants");
+    fn baseline(&self, sweep: Command, folder: &Path, budget_ms: u64) -> Result<Baseline> {
+        eprintln!("running without mutants");
         let mut lines = Vec::new();
-        self.follow(self.prepare(folder, "")?, folder, &mut |line, cpu_ms| {
+        self.follow(sweep, folder, budget_ms, &mut |line, cpu_ms| {
             lines.push((line.clone(), cpu_ms));
             Ok(true)
         })?;
@@ -145,16 +170,20 @@ impl Hunts {
         Ok(has_reached(&run) && ending(run.repeat(&self.program, &[], CONTROL_MS)?) != ending(run.report()))
     }
 
-    /// Puts a program into `folder` whose workers have these `switches` on, and returns its hunt.
-    fn prepare(&self, folder: &Path, switches: &str) -> Result<Command> {
+    fn hunt(&self, folder: &Path, switches: &str) -> Result<Command> {
+        let (seed, time) = (self.seed.to_string(), format!("{}ms", self.real_ms));
+        self.prepare(folder, switches, &["hunt", "--no-shrink", "--seed", &seed, "--for", &time])
+    }
+
+    /// Puts a program into `folder` whose workers have these `switches` on, and returns its command with these `words`.
+    fn prepare(&self, folder: &Path, switches: &str, words: &[&str]) -> Result<Command> {
         files::clear(folder)?;
         files::clear(&folder.join("runs"))?;
         files::write(&folder.join("switches"), switches)?;
         fs::hard_link(&self.program, folder.join("sim")).context("the switched program cannot be linked")?;
 
         let mut command = Command::new(folder.join("sim"));
-        command.args(["hunt", "--format", "json", "--no-shrink", "--jobs", "1", "--out"]).arg(folder.join("out"));
-        command.args(["--seed", &self.seed.to_string(), "--for", &format!("{}ms", self.real_ms)]);
+        command.args(words).args(["--format", "json", "--jobs", "1", "--out"]).arg(folder.join("out"));
         command.current_dir(&self.tree).stdout(Stdio::piped()).stderr(File::create(folder.join("log"))?);
         Ok(command)
     }
@@ -164,6 +193,7 @@ impl Hunts {
         &self,
         mut command: Command,
         folder: &Path,
+        budget_ms: u64,
         hear: &mut dyn FnMut(&Value, u64) -> Result<bool>,
     ) -> Result<()> {
         let mut hunt = Running(command.spawn().context("the hunt cannot be started")?);
@@ -173,7 +203,7 @@ impl Hunts {
             if line["type"] == "seed" {
                 of_runs_ms += line["cpu_ms"].as_u64().unwrap_or_default();
                 let cpu_ms = hunt.cpu_ms().unwrap_or_default().max(of_runs_ms);
-                if cpu_ms > self.budget_ms || !hear(&line, cpu_ms)? {
+                if cpu_ms > budget_ms || !hear(&line, cpu_ms)? {
                     return Ok(());
                 }
             }
@@ -182,7 +212,7 @@ impl Hunts {
         let cpu_ms = hunt.cpu_ms().unwrap_or(of_runs_ms);
         let status = hunt.0.wait()?;
         ensure!(matches!(status.code(), Some(0 | 10..=16)), "the hunt failed ({status}); see {}/log", folder.display());
-        if cpu_ms < self.budget_ms * 9 / 10 {
+        if budget_ms != u64::MAX && cpu_ms < budget_ms * 9 / 10 {
             eprintln!("warning: the hunt got only {} CPU s; on a busy machine, raise --real-seconds", cpu_ms / 1000);
         }
         Ok(())

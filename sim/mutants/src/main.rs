@@ -1,8 +1,8 @@
-//! `cargo sim-mutants` measures how many mutants of the engine and of openraft `sim hunt` finds, and how soon.
+//! `cargo sim-mutants` measures how many mutants of the engine and of openraft the scenarios and `sim hunt` find, and how soon.
 //!
 //! 1. [`operators`] lists the mutants of each [`subject`], and [`mutant::shuffle`] orders them by seed.
 //! 2. [`build`] compiles the first ones as switches into one `sim`.
-//! 3. [`hunt`] runs that program. For the shared hunt, [`search`] chooses the runs that [`worker`] repeats.
+//! 3. [`hunt`] runs that program. For the scenarios and the shared hunt, [`search`] chooses the runs that [`worker`] repeats.
 //! 4. [`report`] counts.
 //!
 //! This crate links neither the engine nor the simulator, so it can measure an earlier revision.
@@ -30,11 +30,14 @@ use clap::{Parser, ValueEnum, value_parser};
 use self::hunt::Hunts;
 use self::mutant::Mutant;
 use self::search::Verdict;
-use self::subject::Subject;
+use self::subject::{Part, Subject};
 
 const EQUIVALENT: &str = "sim/mutants/equivalent.txt";
 
-/// Measures how many mutants of the engine and of openraft a hunt finds. Run it again to resume.
+/// The name of [`Kind::Scenarios`] in the report.
+const SCENARIOS: &str = "scenarios";
+
+/// Measures how many mutants of the engine and of openraft the scenarios and a hunt find. Run it again to resume.
 #[derive(Parser)]
 #[command(bin_name = "cargo sim-mutants")]
 struct Arguments {
@@ -44,6 +47,9 @@ struct Arguments {
     /// The size of the engine's sample.
     #[arg(long, default_value_t = 100, value_parser = value_parser!(u16).range(0..=10_000))]
     count: u16,
+    /// Draw the engine's sample only from these features, separated by commas [default: all mutated modules].
+    #[arg(long, value_enum, value_name = "PART", value_delimiter = ',')]
+    parts: Vec<Part>,
     /// The size of a second sample, from a temporary copy of openraft's election, replication and log handling.
     #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = value_parser!(u16).range(0..=10_000))]
     openraft: u16,
@@ -51,7 +57,7 @@ struct Arguments {
     #[arg(long, default_value = "HEAD")]
     rev: String,
     /// The kinds of hunts, separated by commas.
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "shared,diff")]
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "scenarios,shared,diff")]
     hunts: Vec<Kind>,
     /// The CPU time of a hunt.
     #[arg(long, default_value_t = 120, value_parser = value_parser!(u32).range(1..))]
@@ -75,6 +81,8 @@ struct Arguments {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Kind {
+    /// The written scenarios at their pinned seeds and --seed, repeated with the mutants that they reach. --seconds does not limit them.
+    Scenarios,
     /// One hunt without mutants, whose runs are repeated with the mutants that they reach.
     Shared,
     /// A hunt for each mutant.
@@ -134,7 +142,8 @@ impl Arguments {
     /// Names the files of these samples.
     fn label(&self) -> String {
         let second = if self.openraft > 0 { format!("-and-{}", self.openraft) } else { String::new() };
-        format!("{}-of-{}{second}", self.seed, self.count)
+        let parts = BTreeSet::from_iter(&self.parts).into_iter().map(|part| format!("-{part:?}").to_lowercase());
+        format!("{}-of-{}{}{second}", self.seed, self.count, parts.collect::<String>())
     }
 
     fn out(&self, root: &Path) -> Result<PathBuf> {
@@ -153,6 +162,9 @@ impl Arguments {
         for (subject, _) in self.sizes() {
             subject.copy_into(tree)?;
             mutants.extend(operators::of_crate(tree, subject)?);
+        }
+        if !self.parts.is_empty() {
+            mutants.retain(|mutant| !Subject::Engine.has(mutant) || self.parts.iter().any(|part| part.has(mutant)));
         }
         mutant::shuffle(&mut mutants, self.seed.into());
         Ok(mutants)
@@ -184,7 +196,7 @@ impl Arguments {
         }
         let mutants: Vec<_> = sample.iter().filter(|one| self.only.is_empty() || self.only.contains(&one.id)).collect();
         let is_equivalent = |mutant: &&Mutant| equivalent.contains(mutant.id.as_str());
-        // Only the shared hunt tries the equivalent mutants, because there they cost little.
+        // Only the scenarios and the shared hunt try the equivalent mutants, because there they cost little.
         let each = |with_diff| -> Result<Vec<Verdict>> {
             let hunt = |mutant| {
                 if is_equivalent(mutant) {
@@ -196,27 +208,38 @@ impl Arguments {
             mutants.iter().map(hunt).collect()
         };
 
-        let mut entries: Vec<String> = mutants.iter().map(|mutant| report::describe(mutant)).collect();
+        let mut results: Vec<(&str, Vec<Verdict>)> = Vec::new();
         let mut totals = Vec::new();
         for kind in &self.hunts {
-            let (name, verdicts) = match kind {
-                Kind::Shared => ("shared", hunts.shared(&mutants)?),
-                Kind::Own => ("own", each(false)?),
-                Kind::Diff if hunts.can_aim()? => ("diff", each(true)?),
-                Kind::Diff => {
-                    totals.push("diff: the hunt of this commit has no --diff".to_string());
-                    continue;
-                }
-            };
-            let verdicts: Vec<_> = verdicts.into_iter().zip(mutants.iter().map(is_equivalent)).collect();
-            for (entry, (verdict, is_equivalent)) in entries.iter_mut().zip(&verdicts) {
-                *entry += &format!("\n    {name}: {}", report::outcome(verdict, *is_equivalent));
+            match kind {
+                Kind::Scenarios => results.push((SCENARIOS, hunts.scenarios(&mutants)?)),
+                Kind::Shared => results.push(("shared", hunts.shared(&mutants)?)),
+                Kind::Own => results.push(("own", each(false)?)),
+                Kind::Diff if hunts.can_aim()? => results.push(("diff", each(true)?)),
+                Kind::Diff => totals.push("diff: the hunt of this commit has no --diff".to_string()),
             }
+        }
+
+        let mut entries: Vec<String> = mutants.iter().map(|mutant| report::describe(mutant)).collect();
+        let mut add_totals = |name: &str, verdicts: &[Verdict], budget_ms| {
             for (subject, _) in self.sizes() {
                 let own = verdicts.iter().zip(&mutants).filter(|(_, mutant)| subject.has(mutant));
-                let own = Vec::from_iter(own.map(|(verdict, _)| verdict.clone()));
+                let own = Vec::from_iter(own.map(|(verdict, mutant)| (verdict.clone(), is_equivalent(mutant))));
                 let of = if subject == Subject::Engine { "" } else { ", openraft" };
-                totals.push(format!("{name}{of}: {}", report::totals(&own, hunts.budget_ms)));
+                totals.push(format!("{name}{of}: {}", report::totals(&own, budget_ms)));
+            }
+        };
+        let of_scenarios = results.iter().find(|(name, _)| *name == SCENARIOS).map(|(_, verdicts)| verdicts);
+        for (name, verdicts) in &results {
+            for ((entry, verdict), mutant) in entries.iter_mut().zip(verdicts).zip(&mutants) {
+                *entry += &format!("\n    {name}: {}", report::outcome(verdict, is_equivalent(mutant)));
+            }
+            add_totals(name, verdicts, (*name != SCENARIOS).then_some(hunts.budget_ms));
+
+            // A project's CI runs both.
+            if let Some(of_scenarios) = of_scenarios.filter(|_| *name != SCENARIOS) {
+                let both = Vec::from_iter(verdicts.iter().zip(of_scenarios).map(|(one, other)| one.or(other)));
+                add_totals(&format!("{SCENARIOS} or {name}"), &both, None);
             }
         }
         Ok(writeln!(io::stdout(), "{}\n\n{}", entries.join("\n"), totals.join("\n"))?)

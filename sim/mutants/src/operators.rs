@@ -23,6 +23,11 @@ pub fn of_crate(root: &Path, subject: Subject) -> Result<Vec<Mutant>> {
     let mut mutants = Vec::new();
     while let Some(module) = modules.pop() {
         let file = module.clone() + if root.join(&module).join("mod.rs").exists() { "/mod.rs" } else { ".rs" };
+        // An earlier commit lacks the later features.
+        if !root.join(&file).exists() && subject == Subject::Engine {
+            eprintln!("note: this commit has no {file}");
+            continue;
+        }
         let source = files::read(&root.join(&file))?;
         let (found, submodules) = of_file(&file, &source).with_context(|| format!("{file} cannot be parsed"))?;
         mutants.extend(found);

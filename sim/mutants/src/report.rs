@@ -36,21 +36,21 @@ pub fn outcome(verdict: &Verdict, is_equivalent: bool) -> String {
     }
 }
 
-/// The totals of verdicts, each with whether its mutant is listed as equivalent.
-pub fn totals(verdicts: &[(Verdict, bool)], budget_ms: u64) -> String {
+/// The totals of verdicts, each with whether its mutant is listed as equivalent. Only a budget makes times count.
+pub fn totals(verdicts: &[(Verdict, bool)], budget_ms: Option<u64>) -> String {
     let counted = verdicts.iter().filter(|(verdict, is_equivalent)| verdict.found.is_some() || !is_equivalent);
     let times: Vec<u64> = counted.clone().filter_map(|(verdict, _)| Some(verdict.found.as_ref()?.0)).collect();
     let unreached = counted.clone().filter(|(verdict, _)| verdict.runs == 0).count();
     let counted = counted.count();
     let sooner = [3, 10, 30, 60]
         .into_iter()
-        .filter(|seconds| seconds * 1000 < budget_ms)
+        .filter(|seconds| Some(seconds * 1000) < budget_ms)
         .map(|seconds| format!(", {} within {seconds} s", times.iter().filter(|ms| **ms <= seconds * 1000).count()));
     format!(
-        "found {} of {counted} ({} %) within {} CPU s{}; {unreached} never reached; {} more listed as equivalent",
+        "found {} of {counted} ({} %){}{}; {unreached} never reached; {} more listed as equivalent",
         times.len(),
         times.len() * 100 / counted.max(1),
-        budget_ms / 1000,
+        budget_ms.map(|ms| format!(" within {} CPU s", ms / 1000)).unwrap_or_default(),
         sooner.collect::<String>(),
         verdicts.len() - counted,
     )
@@ -76,6 +76,15 @@ mod tests {
             [(found(900), false), (found(4_000), true), (Verdict::default(), false), (Verdict::default(), true)];
         let expected =
             "found 2 of 3 (66 %) within 10 CPU s, 1 within 3 s; 1 never reached; 1 more listed as equivalent";
-        assert_eq!(totals(&verdicts, 10_000), expected);
+        assert_eq!(totals(&verdicts, Some(10_000)), expected);
+    }
+
+    #[test]
+    fn a_mutant_counts_if_the_scenarios_or_the_hunt_find_it() {
+        let found = Verdict { found: Some((900_000, String::new())), runs: 1 };
+        let (reached, unreached) = (Verdict { found: None, runs: 2 }, Verdict::default());
+        let pairs = [(&found, &reached), (&unreached, &found), (&unreached, &reached), (&unreached, &unreached)];
+        let both = pairs.map(|(one, other)| (one.or(other), false));
+        assert_eq!(totals(&both, None), "found 2 of 4 (50 %); 1 never reached; 0 more listed as equivalent");
     }
 }

@@ -36,6 +36,8 @@ pub enum Checks {
     Steps,
     /// A scenario that runs as it was written must meet its snapshots.
     Snapshots,
+    /// `sim run` also fails if the run is vacuous.
+    Demands,
 }
 
 /// A run that was repeated with mutants.
@@ -56,6 +58,13 @@ pub struct Verdict {
     pub found: Option<(u64, String)>,
     /// The number of runs that reached the mutant.
     pub runs: u64,
+}
+
+impl Verdict {
+    /// The verdict of two searches together.
+    pub fn or(&self, other: &Verdict) -> Verdict {
+        Verdict { found: self.found.clone().or_else(|| other.found.clone()), runs: self.runs + other.runs }
+    }
 }
 
 #[derive(Default)]

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
 use serde_json::Value;
 
 use crate::mutant::Mutant;
@@ -14,6 +15,49 @@ pub enum Subject {
     Engine,
     /// It exists only in the temporary copy of the repository.
     Openraft,
+}
+
+/// A feature of the engine, to which a sample can be limited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Part {
+    Sinks,
+    /// Consistent reads.
+    Cuts,
+    /// ADMIN RECOVER.
+    Recovery,
+    /// The planner of repairs.
+    Repairs,
+    Scrub,
+    JoinOrder,
+    /// Statements by key.
+    Lookups,
+}
+
+impl Part {
+    /// Its modules, with their submodules.
+    pub fn modules(self) -> &'static [&'static str] {
+        match self {
+            Part::Sinks => &["sink", "frontend/sink", "kafka/produce", "kafka/producer", "region/sink"],
+            Part::Cuts => &["frontend/cut", "region/fill/cut"],
+            Part::Recovery => &[
+                "frontend/recover",
+                "meta/state/reconcile",
+                "meta/state/recover",
+                "raft/group/recover",
+                "region/recover",
+                "server/store/recover",
+            ],
+            Part::Repairs => &["meta/fitness", "meta/planner"],
+            Part::Scrub => &["log/scrub", "server/store/scrub"],
+            Part::JoinOrder => &["sql/view/reorder"],
+            Part::Lookups => &["frontend/lookup", "sql/lookup"],
+        }
+    }
+
+    pub fn has(self, mutant: &Mutant) -> bool {
+        let module = Path::new(&mutant.file).with_extension("");
+        self.modules().iter().any(|own| module.starts_with(Path::new("engine/src").join(own)))
+    }
 }
 
 impl Subject {
@@ -34,16 +78,27 @@ impl Subject {
                 "meta",
                 "raft",
                 "region",
+                "sink",
                 "source",
                 "storage",
                 "view",
                 "frontend/change",
+                "frontend/cut",
                 "frontend/ingest",
                 "frontend/insert",
+                "frontend/lookup",
                 "frontend/partition",
+                "frontend/recover",
                 "frontend/route",
                 "frontend/row_id",
+                "frontend/sink",
                 "frontend/write",
+                "kafka/produce",
+                "kafka/producer",
+                "server/store/recover",
+                "server/store/scrub",
+                "sql/lookup",
+                "sql/view/reorder",
             ],
             Subject::Openraft => &[
                 "engine/engine_impl",
@@ -97,6 +152,19 @@ fn patched(manifest: &str, name: &str) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_module_of_a_part_has_mutants() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let mutants = crate::operators::of_crate(&root, Subject::Engine).unwrap();
+        for part in Part::value_variants() {
+            let own = Vec::from_iter(mutants.iter().filter(|mutant| part.has(mutant)));
+            assert!(own.len() < mutants.len() / 4, "{part:?}");
+            for module in part.modules() {
+                assert!(own.iter().any(|mutant| mutant.file.starts_with(&format!("engine/src/{module}"))), "{module}");
+            }
+        }
+    }
 
     #[test]
     fn the_manifest_of_this_workspace_takes_a_copy_of_a_dependency() {

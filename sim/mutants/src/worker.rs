@@ -51,6 +51,8 @@ impl Recorded {
         let may_idle = self.job().is_none_or(|(job, _)| job["work"]["Run"]["plan"]["expect"]["may_idle"] == true);
         let has_additions = line["faults"] != json!([]);
         match (line["source"].as_str(), line["scenario"].as_str()) {
+            // Only a hunt names a source.
+            (None, _) => Checks::Demands,
             (Some("explore"), _) => Checks::Oracles,
             (Some("scenarios"), _) => Checks::Snapshots,
             (_, Some("swarm" | "fuzz")) if has_additions => Checks::Stalls,
@@ -147,10 +149,11 @@ fn failure(checks: Checks, original: &Value, report: &Value) -> Option<String> {
     let is_of_oracle = report["failure"]["oracle"].as_str().is_some_and(|oracle| !["", "liveness"].contains(&oracle));
     let counts = match report["outcome"].as_str()? {
         // The original has met the scenario's snapshots.
-        "pass" if checks == Checks::Snapshots && original["outcome"] == "pass" => {
+        "pass" if checks >= Checks::Snapshots && original["outcome"] == "pass" => {
             let differing = ["result", "fills"].into_iter().find(|part| report[part] != original[part]);
             return differing.map(|part| format!("snapshot: {part}"));
         }
+        "vacuous" if checks == Checks::Demands => original["outcome"] == "pass",
         "pass" | "vacuous" => false,
         "panic" => true,
         _ if signature == WALL_LIMIT => hangs(report),
@@ -174,6 +177,7 @@ mod tests {
             (Checks::Snapshots, original.clone(), false),
             (Checks::Snapshots, json!({ "outcome": "pass", "result": [2] }), true),
             (Checks::Snapshots, json!({ "outcome": "vacuous" }), false),
+            (Checks::Demands, json!({ "outcome": "vacuous" }), true),
             (Checks::Steps, json!({ "outcome": "pass", "result": [2] }), false),
             (Checks::Steps, failed(""), true),
             (Checks::Stalls, failed(""), false),
