@@ -227,9 +227,10 @@ fn a_node_that_lost_its_disk_joins_again() {
     done(&seedbed(&["join", "--config"], &config, &[]));
     cluster.serve(2);
     cluster.sql(2, &insert(100, 200));
-    until("what it had is made anew on it", || {
-        let answering = "SELECT count(applied) FROM sys.regions WHERE node = 2";
-        cluster.sql(1, answering).contains("| 2 ").then_some(())
+    // A learner has a row too. The row of the lost replica stays, without a value, until the learner has its vote.
+    until("its two replicas are rebuilt", || {
+        let rebuilt = "SELECT count(*) = 2 AND count(applied) = 2 AS done FROM sys.regions WHERE node = 2";
+        cluster.sql(1, rebuilt).contains("| true ").then_some(())
     });
     // From now on it is one of the two that must agree.
     cluster.kill(3);
