@@ -1,6 +1,7 @@
 //! `sim explore`
 
 use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::time::Instant;
 
 use clap::builder::PossibleValue;
@@ -14,6 +15,7 @@ use crate::explore::trial::{Explorer, Kind, Settings, TrialFault};
 use crate::explore::{Exploration, cost, list_points, tolerance};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
+use crate::scenario::model::Cluster;
 use crate::scenario::period::Period;
 use crate::sweep::batch::Snapshots;
 use crate::sweep::case::Keeper;
@@ -24,6 +26,7 @@ const EXAMPLES: &str = "\
 Examples:
   sim explore SCENARIO                       # each fault at each point of its fills
   sim explore SCENARIO --for 1m              # as many kinds of points as fit into a minute
+  sim explore SCENARIO --faults all --for 5m # every kind of fault
   sim explore SCENARIO --depth 2 --for 10m   # also a second fault inside each recovery
   sim explore SCENARIO --shard 1/4 --out p1  # a quarter of the points; `merge` adds up the parts";
 
@@ -39,9 +42,10 @@ pub(super) struct Explore {
     /// The faults in one run. With 2, each point of the recovery from a fault gets a second one.
     #[arg(long, value_name = "1 | 2", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2))]
     depth: u8,
-    /// The faults that each point gets, separated by commas [default: power_loss,crash,transfer_leader].
+    /// The faults that each point gets, separated by commas. `all` names each one that fits the cluster
+    /// [default: power_loss,crash,transfer_leader].
     #[arg(long, value_enum, value_name = "FAULT", value_delimiter = ',')]
-    faults: Vec<TrialFault>,
+    faults: Vec<Named>,
     /// How long a node stays down [default: 300ms or two election timeouts, drawn for each run].
     #[arg(long, value_name = "TIME")]
     restart_after: Option<Period>,
@@ -68,6 +72,13 @@ pub(super) struct Explore {
     work: Work,
 }
 
+/// A value of `--faults`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Named {
+    All,
+    One(TrialFault),
+}
+
 impl ValueEnum for Kind {
     fn value_variants<'a>() -> &'a [Kind] {
         &Kind::ALL
@@ -83,20 +94,29 @@ impl ValueEnum for Kind {
     }
 }
 
-impl ValueEnum for TrialFault {
-    fn value_variants<'a>() -> &'a [TrialFault] {
-        TrialFault::all()
+impl ValueEnum for Named {
+    fn value_variants<'a>() -> &'a [Named] {
+        static ALL: LazyLock<Vec<Named>> =
+            LazyLock::new(|| TrialFault::all().iter().copied().map(Named::One).chain([Named::All]).collect());
+        &ALL
     }
 
     fn to_possible_value(&self) -> Option<PossibleValue> {
-        match self {
+        let Named::One(fault) = self else { return Some(PossibleValue::new(self.word())) };
+        match fault {
             TrialFault::Base(kind) => kind.to_possible_value(),
             // A verb with several kinds means the first.
             TrialFault::Drawn(kind) if TrialFault::all().iter().all(|it| it.verb() != kind.sample().verb()) => {
-                Some(PossibleValue::new(self.verb()).alias(kind.sample().verb()))
+                Some(PossibleValue::new(fault.verb()).alias(kind.sample().verb()))
             }
-            _ => Some(PossibleValue::new(self.verb())),
+            _ => Some(PossibleValue::new(fault.verb())),
         }
+    }
+}
+
+impl Named {
+    fn word(self) -> &'static str {
+        if let Named::One(fault) = self { fault.verb() } else { "all" }
     }
 }
 
@@ -122,11 +142,7 @@ impl Explore {
             None => sweep.case(&scenarios[0], seed, Snapshots::Ignore),
         };
         let name = base.scenario.name.clone();
-        for fault in &self.faults {
-            if let TrialFault::Drawn(kind) = fault {
-                kind.check(&base.plan.cluster).map_err(|why| Failure::usage(format!("--faults: {why}")))?;
-            }
-        }
+        let faults = self.faults_for(&base.plan.cluster)?;
         if base.generator.is_none() {
             tolerance::dropped_checks(&base.scenario).iter().for_each(|check| note(format!("note: {check}")));
         }
@@ -138,7 +154,7 @@ impl Explore {
         let mut reporter = Reporter::open(&self.work, &sweep, self.words(seed), self.shard, junit, &self.deny)?;
 
         let started = Instant::now();
-        let explorer = Explorer::of(base, self.settings()).with_kinds(&self.faults);
+        let explorer = Explorer::of(base, self.settings()).with_kinds(&faults);
         let base = explorer.case_of(None);
         let (report, points) = list_points(&sweep, &base, &stop);
         let ran = match report.outcome {
@@ -175,6 +191,23 @@ impl Explore {
         Ok(outcome(&summary, &stop))
     }
 
+    /// A fault that does not fit the cluster is refused if it is named, and `all` leaves it out with a note.
+    fn faults_for(&self, cluster: &Cluster) -> Result<Vec<TrialFault>, Failure> {
+        let has_all = self.faults.contains(&Named::All);
+        let mut faults = Vec::new();
+        for fault in TrialFault::all().iter().copied() {
+            let is_named = self.faults.contains(&Named::One(fault));
+            let fits = if let TrialFault::Drawn(kind) = fault { kind.check(cluster) } else { Ok(()) };
+            match fits {
+                Ok(()) if is_named || has_all => faults.push(fault),
+                Err(why) if is_named => return Err(Failure::usage(format!("--faults: {why}"))),
+                Err(why) if has_all => note(format!("note: not explored: {why}")),
+                _ => {}
+            }
+        }
+        Ok(faults)
+    }
+
     /// The line that announces the cost.
     fn estimate(&self, cpu_ms: u64) -> String {
         let deeper =
@@ -193,7 +226,7 @@ impl Explore {
 
     /// The arguments that repeat the exploration.
     fn words(&self, seed: u64) -> Vec<String> {
-        let faults: Vec<&str> = self.faults.iter().map(|kind| kind.verb()).collect();
+        let faults: Vec<&str> = self.faults.iter().map(|named| named.word()).collect();
         let options = [
             ("--seed", Some(seed.to_string())),
             ("--depth", (self.depth > 1).then(|| self.depth.to_string())),

@@ -185,11 +185,11 @@ impl Hunt<'_> {
                 let case = self.sweep.generate(generator, seed).map_err(|what| invalid(generator, seed, what))?;
                 Ok(Attempt::new(case, Recipe::generated(generator.name(), &generator.file_text(seed), seed)))
             }
-            Origin::Cell(activity, column) => {
-                let text = swarm::aimed(seed, activity, column).ok_or(Unprepared::Skipped)?;
+            Origin::Cell(row, column) => {
+                let text = swarm::aimed(seed, row, column).ok_or(Unprepared::Skipped)?;
                 let attempt = self.of_recipe(Recipe::generated(swarm::NAME, &text, seed));
                 attempt
-                    .map_err(|what| invalid(Generator::Short, seed, format!("aimed at {activity} / {column}: {what}")))
+                    .map_err(|what| invalid(Generator::Short, seed, format!("aimed at {}: {what}", row.cell(column))))
             }
         }
     }

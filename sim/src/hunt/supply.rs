@@ -9,7 +9,6 @@ use crate::draw::Draws;
 use crate::explore::queue::{Queue, Taken};
 use crate::explore::trial::{Explorer, Found, Trial};
 use crate::fuzz::Generator;
-use crate::scenario::fault::Activity;
 use crate::scenario::overlap::{self, Row};
 use crate::sweep::seeds::{END, Shard};
 
@@ -62,7 +61,7 @@ pub enum Origin {
     /// A generator.
     Generated(Generator),
     /// The short generator, aimed at a cell of the overlap table.
-    Cell(Activity, &'static str),
+    Cell(Row, &'static str),
 }
 
 /// The seeds and trials that have not run yet.
@@ -193,8 +192,8 @@ impl Supply {
         cell.tries += 1;
         let column = cell.column;
         match cell.row {
-            Row::Held(activity) => Some(Run::Plain(Origin::Cell(activity, column), self.seed_of(Generator::Short))),
             Row::Command(kind) => guide.meet(kind, column).map(Run::Entry),
+            row => Some(Run::Plain(Origin::Cell(row, column), self.seed_of(Generator::Short))),
         }
     }
 

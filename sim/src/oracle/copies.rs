@@ -1,6 +1,7 @@
 //! Records what [`owed`](super::owed) and its checks need to know of each replica.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
 use engine::event::{Event, LaterEvent};
@@ -19,6 +20,9 @@ pub(crate) enum Unrest {
     Transfer,
     Snapshot,
     NewReplica,
+    Repair,
+    /// Any event of a node, by its name. A retry may repeat it, at the pace of its backoff.
+    Other(&'static str, NodeId),
 }
 
 pub(crate) struct Disturbance {
@@ -26,7 +30,7 @@ pub(crate) struct Disturbance {
     pub kind: Unrest,
     /// The node that acts, and the replica that it acts on.
     pub node: NodeId,
-    pub replica: ReplicaId,
+    pub replica: Option<ReplicaId>,
 }
 
 #[derive(Default)]
@@ -43,11 +47,34 @@ pub(crate) struct Copies {
     pub applied: BTreeMap<ReplicaId, Option<LogId>>,
     /// In the order of their times.
     pub unrest: BTreeMap<RegionId, Vec<Disturbance>>,
+    /// While this is set, `unrest` gets every event.
+    pub is_watched: bool,
     /// For each node that had its reserve when it last got a replica: the bytes that clients have written since.
     written_since_copy: BTreeMap<NodeId, u64>,
 }
 
+impl fmt::Display for Unrest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Unrest::Election => f.write_str("an election"),
+            Unrest::Transfer => f.write_str("a leader transfer"),
+            Unrest::Snapshot => f.write_str("a snapshot"),
+            Unrest::NewReplica => f.write_str("a new replica"),
+            Unrest::Repair => f.write_str("a repair"),
+            Unrest::Other(event, node) => write!(f, "{event} on {node}"),
+        }
+    }
+}
+
 impl Copies {
+    /// An event without a region counts for meta.
+    fn note_work(&mut self, at: Duration, node: NodeId, name: &'static str, region: Option<RegionId>) {
+        if self.is_watched {
+            let work = Disturbance { at, kind: Unrest::Other(name, node), node, replica: None };
+            self.unrest.entry(region.unwrap_or(RegionId::META)).or_default().push(work);
+        }
+    }
+
     /// Whether clients have written too little to explain why the node has used up its reserve.
     pub(crate) fn is_filled_by_copies(&self, node: NodeId, reserve: u64) -> bool {
         self.written_since_copy.get(&node).is_some_and(|written| *written < reserve / 8)
@@ -63,8 +90,9 @@ impl Oracle for Copies {
         if let Event::ReplicaOpened { region: RegionId::META, replica, .. } = *event {
             self.catalogs.insert((node, replica));
         }
+        self.note_work(at, node, event.name(), event.region());
         let mut note = |region, kind, replica| {
-            self.unrest.entry(region).or_default().push(Disturbance { at, kind, node, replica })
+            self.unrest.entry(region).or_default().push(Disturbance { at, kind, node, replica: Some(replica) })
         };
         match *event {
             Event::BecameLeader { region, replica, .. } => note(region, Unrest::Election, replica),
@@ -86,7 +114,10 @@ impl Oracle for Copies {
                 self.applied.insert(replica, Some(log_id));
             }
             Event::FileDamaged { replica, .. } | Event::ReplicaLost { replica, .. } => _ = self.broken.insert(replica),
-            Event::ReplicaMended { replica, .. } => _ = self.broken.remove(&replica),
+            Event::ReplicaMended { region, replica, .. } => {
+                note(region, Unrest::Repair, replica);
+                self.broken.remove(&replica);
+            }
             Event::MembershipEffective { replica, log_id, ref voters } => {
                 self.voters.insert(replica, (log_id, voters.clone()));
             }
@@ -95,7 +126,8 @@ impl Oracle for Copies {
         Ok(())
     }
 
-    fn observe_later(&mut self, _: &Context<'_>, _: &MetaState, event: &LaterEvent) -> Result<(), Violation> {
+    fn observe_later(&mut self, context: &Context<'_>, _: &MetaState, event: &LaterEvent) -> Result<(), Violation> {
+        self.note_work(context.at, context.node, event.name(), event.region());
         if let LaterEvent::LogRestored { replica, .. } = event {
             self.broken.remove(replica);
         }

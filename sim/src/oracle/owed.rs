@@ -4,8 +4,8 @@
 //! |---|---|
 //! | serves | A majority of intact replicas is on usable nodes that reach each other. |
 //! | works: writes, fills and DDL | That majority is in the *core*, and has room. |
-//! | heals | It serves in the core, and a node there has room for each replica that is gone or behind. |
-//! | rests | It serves, or would without its damage. Lossy links get a rate. |
+//! | heals | It has a majority in the core or on full disks, and a node of the core has room for each replica that is gone, behind or unreadable. |
+//! | rests | It serves, or would without its damage. Lossy links and retries get a rate. |
 //!
 //! The core is one set of usable nodes that all reach each other, with a majority of meta. Work between regions needs it.
 //!
@@ -36,6 +36,9 @@ const RETRANSMISSION: Duration = Duration::from_secs(1);
 /// A longer `node_dead_ms` is not waited for.
 const DEAD_AFTER_MAX: Duration = Duration::from_secs(300);
 
+/// The window of rest covers two periods of each timer of up to so many heartbeats: beside a fault, and without one.
+const PERIOD_BEATS_MAX: [u32; 2] = [150, 30];
+
 #[derive(Clone, Debug)]
 pub(crate) struct World {
     /// The members of the cluster.
@@ -51,6 +54,8 @@ pub(crate) struct World {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Health {
     Works,
+    /// Its disk refuses new rows, and still stores votes and small entries.
+    Full,
     /// It responds, but some calls of its disk fail or hang.
     Impaired,
     /// It is down or paused, or its whole disk hangs.
@@ -81,8 +86,10 @@ pub(crate) struct Group {
     pub replicas: BTreeMap<NodeId, Replica>,
     /// The other sets of voters whose majority counts, during a change of the members.
     pub other_voters: Vec<BTreeSet<NodeId>>,
+    /// The nodes that have lost their replica of `other_voters`, which the catalog no longer lists.
+    pub lost_voters: BTreeSet<NodeId>,
     pub wanted: usize,
-    /// The replicas that lack an entry from before the wait for healing.
+    /// The replicas that lack an entry which is overdue, or that fail a read.
     pub behind: BTreeSet<NodeId>,
     /// The size of its largest replica.
     pub bytes: u64,
@@ -111,6 +118,10 @@ pub(crate) struct Timers {
     pub attempt: Duration,
     /// None: no node is ever declared dead.
     pub dead_after: Option<Duration>,
+    /// The timers at which the cluster starts work by itself.
+    pub periods: [Duration; 3],
+    /// The shortest of the intervals at which a node may keep repeating cheap work.
+    pub retry: Duration,
     pub snapshot_chunk_bytes: u64,
 }
 
@@ -131,7 +142,7 @@ pub(crate) struct Demands {
     pub rests: Result<Rests, Skip>,
 }
 
-/// The region must have `goal` intact and current replicas on usable nodes.
+/// The region must have `goal` replicas that are intact, current and readable, on nodes that answer.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Heals {
     pub has: usize,
@@ -139,11 +150,13 @@ pub(crate) struct Heals {
     pub within: Duration,
 }
 
-/// A `window` must pass with at most `allowed` elections, and as few transfers, snapshots and new replicas.
+/// A `window` must pass with at most `allowed` elections, and as few transfers, snapshots, repairs and new replicas.
+/// A node may have any other event up to `retries` times.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Rests {
     pub window: Duration,
     pub allowed: usize,
+    pub retries: usize,
 }
 
 /// The bytes that the manual tells a node to keep free.
@@ -175,15 +188,77 @@ pub(crate) fn owed(world: &World) -> Owed {
         Demands {
             serves,
             works: in_core.and(if group.has_majority_in(&roomy) { Ok(()) } else { Err(Skip::NoRoom) }),
-            heals: serves.and_then(|()| world.heals(group, in_core.map(|()| &core), bound)),
-            rests: world.serves(&group.without_damage()).or(serves).map(|()| world.rests(group)),
+            heals: match world.can_change_members(group, &core) {
+                true => world.heals(group, Ok(&core), bound),
+                false => serves.and_then(|()| world.heals(group, in_core.map(|()| &core), bound)),
+            },
+            rests: world
+                .serves(&group.with_intact(|replica| replica != Replica::Closed))
+                .or(serves)
+                .map(|()| world.rests(group)),
         }
     };
     let regions = world.regions.iter().map(|(region, group)| (*region, demands(group))).collect();
     Owed { bound, core, regions }
 }
 
+impl Timers {
+    /// A replica that keeps up has each entry within this time. It is twice the grace period of the manual.
+    pub fn lag_max(&self) -> Duration {
+        (6 * self.attempt).min(self.dead_after.unwrap_or(Duration::MAX))
+    }
+}
+
 impl World {
+    /// The regions whose intact replicas are no majority. A closed replica can vote again.
+    pub fn without_majority(&self) -> Vec<RegionId> {
+        let is_there = |node: &NodeId| self.nodes[node].health != Health::Silent;
+        let nodes = self.nodes.keys().copied().filter(is_there).collect();
+        let is_lost = |group: &Group| !group.with_intact(|replica| replica == Replica::Closed).has_majority_in(&nodes);
+        self.regions.iter().filter(|(_, group)| is_lost(group)).map(|(region, _)| *region).collect()
+    }
+
+    /// Whether a region lacks the room for its writes, or for its replicas on the nodes that stay.
+    pub fn lacks_room(&self) -> bool {
+        let staying = Vec::from_iter(self.nodes.iter().filter(|(_, machine)| !machine.is_leaving));
+        self.regions.values().any(|group| {
+            let is_fit =
+                |node: &NodeId| group.replicas.get(node) == Some(&Replica::Intact) && !group.behind.contains(node);
+            let places = staying.iter().filter(|(node, _)| is_fit(node) || self.has_room(**node)).count();
+            let is_full = |node: &&NodeId| self.nodes.get(*node).is_some_and(|machine| machine.room == 0);
+            places < group.wanted.min(staying.len())
+                || 2 * group.replicas.keys().filter(is_full).count() >= group.replicas.len()
+        })
+    }
+
+    /// Whether a replica of the region is behind on a node that answers and is not in the `core`.
+    pub fn has_sick_laggard(&self, region: RegionId, core: &BTreeSet<NodeId>) -> bool {
+        self.regions[&region].behind.iter().any(|node| !core.contains(node) && !self.is_silent(*node, core))
+    }
+
+    /// All regions may want the same node, and a copy has its log and its files at once.
+    fn has_room(&self, node: NodeId) -> bool {
+        let all_bytes = self.all_bytes();
+        self.nodes[&node].room > all_bytes + all_bytes.min(all_bytes / 8 + self.log_bytes)
+    }
+
+    fn all_bytes(&self) -> u64 {
+        self.regions.values().map(|group| group.bytes).sum()
+    }
+
+    /// Whether the region has an intact replica in the core, and a majority with its current replicas on full disks.
+    fn can_change_members(&self, group: &Group, core: &BTreeSet<NodeId>) -> bool {
+        let votes = |(node, machine): &(&NodeId, &Machine)| {
+            let is_fast = machine.fsync <= fsync_max(self.timers.shortest_timeout);
+            machine.health == Health::Full
+                && is_fast
+                && !group.behind.contains(*node)
+                && core.iter().all(|other| self.has_usable_link(**node, *other))
+        };
+        let voters = self.nodes.iter().filter(votes).map(|(node, _)| *node).chain(core.iter().copied()).collect();
+        group.has_majority_in(&voters) && core.iter().any(|node| group.replicas.get(node) == Some(&Replica::Intact))
+    }
+
     /// Whether the node works, and stores an entry well within the timeouts.
     pub fn is_usable(&self, node: NodeId) -> bool {
         let is_fast = |machine: &Machine| machine.fsync <= fsync_max(self.timers.shortest_timeout);
@@ -208,13 +283,17 @@ impl World {
 
     /// Whether both nodes are usable, and one can get the other's vote before it gives up.
     fn connects(&self, a: NodeId, b: NodeId) -> bool {
+        self.is_usable(a) && self.is_usable(b) && (a == b || self.has_usable_link(a, b))
+    }
+
+    fn has_usable_link(&self, a: NodeId, b: NodeId) -> bool {
         let timeout = self.timers.shortest_timeout;
         let is_usable = |link: &Link| {
             let fsyncs = self.nodes[&a].fsync + self.nodes[&b].fsync;
             let is_wide = link.bytes_per_second >= 100_000;
             link.loss <= MILD_LOSS && is_wide && link.round_trip <= round_trip_max(timeout, fsyncs)
         };
-        self.is_usable(a) && self.is_usable(b) && (a == b || self.link(a, b).is_some_and(is_usable))
+        self.link(a, b).is_some_and(is_usable)
     }
 
     /// For each usable node, a largest set with it whose nodes all reach each other. A greedy choice is enough: a set
@@ -261,7 +340,7 @@ impl World {
         let is_sound = |(node, replica): &(&NodeId, &Replica)| {
             **replica == Replica::Intact
                 && !group.behind.contains(*node)
-                && self.is_usable(**node)
+                && self.nodes.get(*node).is_some_and(|machine| machine.health != Health::Silent)
                 && !core.is_ok_and(|core| self.is_silent(**node, core))
         };
         let has = group.replicas.iter().filter(is_sound).count();
@@ -270,21 +349,14 @@ impl World {
         }
         let core = core?;
 
-        // All regions may want the same node, and a copy has its log and its files at once.
-        let all_bytes: u64 = self.regions.values().map(|group| group.bytes).sum();
-        let needed = all_bytes + all_bytes.min(all_bytes / 8 + self.log_bytes);
-        let has_room = |node: &NodeId| self.nodes[node].room > needed;
-
-        // A replica that does its work need not be replaced. One that cannot heal on its node is given up like a dead one.
+        // A replica that cannot heal on its node is given up like a dead one.
         let (mut kept, mut is_dead) = (Vec::new(), false);
         for (node, replica) in group.replicas.iter().filter(|one| !is_sound(one)) {
             match replica {
                 _ if self.is_silent(*node, core) => is_dead = true,
-                Replica::Intact if !core.contains(node) && group.behind.contains(node) => is_dead = true,
-                _ if !core.contains(node) => kept.push(Skip::StillResponds),
-                Replica::Closed => kept.push(Skip::StillResponds),
+                Replica::Closed => kept.push(Skip::Closed),
                 Replica::Latent => kept.push(Skip::LatentDamage),
-                Replica::Broken | Replica::Intact => is_dead |= !has_room(node),
+                Replica::Broken | Replica::Intact => is_dead |= !core.contains(node) || !self.has_room(*node),
             }
         }
         let missing = group.wanted.saturating_sub(has + kept.len());
@@ -297,7 +369,7 @@ impl World {
             Some(replica) => *replica == Replica::Intact && group.behind.contains(*node),
         };
         let free = Vec::from_iter(core.iter().filter(is_free).filter(|node| !self.nodes[*node].is_leaving));
-        let roomy = free.iter().filter(|node| has_room(node)).count();
+        let roomy = free.iter().filter(|node| self.has_room(***node)).count();
         if roomy == 0 {
             return Err(if free.is_empty() { Skip::NoFreeNode } else { Skip::NoRoom });
         }
@@ -307,16 +379,19 @@ impl World {
             Some(after) if after <= DEAD_AFTER_MAX => after + after / 4,
             _ => return Err(Skip::RepairIsLate),
         };
+        let all_bytes = self.all_bytes();
         let chunks = u32::try_from(all_bytes / self.timers.snapshot_chunk_bytes.min(100_000)).unwrap_or(u32::MAX);
         let copy = self.commit_time().saturating_mul(chunks) + Duration::from_secs(all_bytes / 100_000);
         Ok(Heals { has, goal: has + missing.min(roomy), within: detection + 2 * bound + copy })
     }
 
     fn rests(&self, group: &Group) -> Rests {
-        let Timers { heartbeat, election_min, election_max, .. } = self.timers;
+        let Timers { heartbeat, election_min, election_max, periods, retry, .. } = self.timers;
         // Only unevenness gives a leader a reason to move, and it may take several election timeouts to act on it.
         let is_even = self.is_sound() && 10 * self.commit_time() < self.timers.shortest_timeout;
-        let window = election_max * if is_even { 3 } else { 15 };
+        let longest = heartbeat * PERIOD_BEATS_MAX[usize::from(self.is_sound())];
+        let slowest = periods.into_iter().filter(|period| *period <= longest).max().unwrap_or_default();
+        let window = (election_max * if is_even { 3 } else { 15 }).max(2 * slowest);
 
         // A follower starts an election if a retransmission delays a heartbeat beyond its timeout.
         let is_own = |(a, b): &(NodeId, NodeId)| group.replicas.contains_key(a) && group.replicas.contains_key(b);
@@ -324,14 +399,18 @@ impl World {
         let excess = (RETRANSMISSION + heartbeat + self.commit_time()).saturating_sub(election_min);
         let is_late = excess.div_duration_f64(election_max).min(1.0).powi(2);
         let expected = loss * is_late * window.div_duration_f64(heartbeat);
-        Rests { window, allowed: expected.ceil() as usize }
+
+        // The regions of a node may each retry a request to this one.
+        let attempts = window.div_duration_f64(retry.max(Duration::from_millis(1))).ceil() as usize;
+        Rests { window, allowed: expected.ceil() as usize, retries: 2 * attempts * self.regions.len() }
     }
 }
 
 impl Group {
-    fn without_damage(&self) -> Group {
+    /// The group as it would be if these replicas were intact.
+    fn with_intact(&self, is_chosen: impl Fn(Replica) -> bool) -> Group {
         let mut group = self.clone();
-        for replica in group.replicas.values_mut().filter(|replica| **replica != Replica::Closed) {
+        for replica in group.replicas.values_mut().filter(|replica| is_chosen(**replica)) {
             *replica = Replica::Intact;
         }
         group
@@ -342,7 +421,9 @@ impl Group {
         let votes = |node: &&NodeId| {
             nodes.contains(*node) && self.replicas.get(*node).is_none_or(|replica| *replica == Replica::Intact)
         };
+        let is_majority =
+            |voters: &BTreeSet<NodeId>| 2 * voters.difference(&self.lost_voters).filter(votes).count() > voters.len();
         2 * self.replicas.keys().filter(votes).count() > self.replicas.len()
-            && self.other_voters.iter().all(|voters| 2 * voters.iter().filter(votes).count() > voters.len())
+            && self.other_voters.iter().all(is_majority)
     }
 }

@@ -363,11 +363,13 @@ impl Statements {
         checked
     }
 
-    /// A statement without an answer may have lost effects, and may have them again.
+    /// A statement without an answer may have lost effects, and may have them again. So may a statement with a lost
+    /// write, because the survivor's log may hold an earlier attempt.
     fn rewind(&mut self, at: Duration, rewind: &Rewind<'_>) {
+        let is_lost = |write: &Write| write.region == rewind.region && write.after > rewind.sequence;
         self.records
             .values_mut()
-            .filter(|record| record.told == Told::Nothing)
+            .filter(|record| record.told == Told::Nothing || record.writes.iter().any(is_lost))
             .for_each(|record| record.is_blurred = true);
         self.truncating.clear();
         self.history.rewind(at, rewind.region, rewind.sequence);

@@ -102,7 +102,9 @@ worded! {
         NoMeta = "meta has no usable majority",
         ApartFromMeta = "its majority does not reach that of meta",
         NoFreeNode = "no usable node is free for another replica",
+        // Only in the files of earlier releases.
         StillResponds = "the node of its unusable replica still responds",
+        Closed = "an operator has closed one of its replicas",
         LatentDamage = "no read has met its damage",
         RepairIsLate = "node_dead_ms is 0 or above five minutes",
 

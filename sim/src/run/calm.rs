@@ -44,9 +44,19 @@ fn copy_time(cluster: &Cluster) -> Duration {
 
 /// Waits until no procedure runs, the replicas agree, and the views have caught up.
 pub(super) async fn converge(cluster: &Cluster, hub: &Hub) -> Result<(), Failed> {
-    let lost = lost(cluster);
     let bound = recovery_time(cluster) + copy_time(cluster);
-    let deadline = now() + bound;
+    let Err(why) = until_converged(cluster, hub, now() + bound).await else { return Ok(()) };
+    let what = format!("not converged {} s after the faults were lifted: {why}", bound.as_secs());
+    // With an exemption, the other oracles still check the state.
+    if hub.state().excuse(&late(&what)) {
+        return Ok(());
+    }
+    Err(Failed { outcome: Outcome::Liveness, cause: Cause::Convergence(Part::Replicas), what })
+}
+
+/// The error says what is still open at the deadline.
+pub(super) async fn until_converged(cluster: &Cluster, hub: &Hub, deadline: Duration) -> Result<(), String> {
+    let lost = lost(cluster);
     loop {
         hub.state().asks_for_convergence();
         // Procedures come first, because they create and drop replicas and change members.
@@ -61,12 +71,7 @@ pub(super) async fn converge(cluster: &Cluster, hub: &Hub) -> Result<(), Failed>
         let Some(why) = open.or_else(|| hub.state().behind()) else { return Ok(()) };
 
         if now() > deadline {
-            let what = format!("not converged {} s after the faults were lifted: {why}", bound.as_secs());
-            // With an exemption, the other oracles still check the state.
-            if hub.state().excuse(&late(&what)) {
-                return Ok(());
-            }
-            return Err(Failed { outcome: Outcome::Liveness, cause: Cause::Convergence(Part::Replicas), what });
+            return Err(why);
         }
         madsim::time::sleep(Duration::from_millis(200)).await;
     }

@@ -61,6 +61,28 @@ pub async fn status(cluster: &Cluster, node: NodeId, region: RegionId) -> Option
     }
 }
 
+/// Whether the replica of a table returns its first page in time. A run from stored data may not know its columns.
+pub(super) async fn is_readable(
+    cluster: &Cluster,
+    hub: &Hub,
+    node: NodeId,
+    region: RegionId,
+    within: Duration,
+) -> bool {
+    let Some(status) = status(cluster, node, region).await else { return false };
+    let schema = hub.state().model.region(region).and_then(|region| region.schema(status.schema_version).cloned());
+    let Some(schema) = schema else { return true };
+    let scan = ScanRequest {
+        schema_version: schema.version,
+        columns: schema.columns().iter().map(|column| column.name.clone()).collect(),
+        upto: Some(status.sequence),
+        ..ScanRequest::default()
+    };
+    // A view that is not ready refuses the read, whatever its files are like.
+    let page = cluster.ask(node, Request::Scan { region, scan }, within).await;
+    status.damaged.is_none() && matches!(page, Ok(_) | Err(engine::Error::Invalid { .. }))
+}
+
 /// Compares full scans of a replica with the model, at its newest sequence and at each pinned one. Once it has dropped
 /// versions, other readable sequences are compared too. A replica that cannot answer now is skipped.
 pub async fn compare(cluster: &Cluster, hub: &Hub, node: NodeId, region: RegionId) {
@@ -298,6 +320,14 @@ async fn compare_at(
             Err(engine::Error::Damaged { .. }) if hub.state().is_beyond_repair() => return,
             // A replica without peers may report a failed read as damage, but only until the calm.
             Err(engine::Error::Damaged { .. }) if cluster.has_failed_to_read(node) && !hub.state().is_calm() => return,
+            // The only member of a region has no other copy to repair from. The calm applies the operator's remedy.
+            Err(engine::Error::Damaged { file, .. })
+                if status.members.len() <= 1
+                    && cluster.disk(node).rotten().contains(&file)
+                    && !hub.state().is_calm() =>
+            {
+                return;
+            }
             Err(engine::Error::Damaged { file, message }) => {
                 let violation = hub.state().scans.unreadable(region, node, &format!("{file}: {message}"));
                 return hub.fail(violation);

@@ -29,7 +29,7 @@ use super::breakpoint::Armed;
 use super::calm::{self, late};
 use super::cells::quoted_rows;
 use super::clients::{Clients, as_text, quoted};
-use super::ending::Finale;
+use super::ending::{Catalog, Finale};
 use super::hub::{Firing, Hub, now};
 use super::inject::{History, Injector, Listener};
 use super::live::Live;
@@ -249,7 +249,7 @@ struct Run {
     verdict: Arc<OnceLock<FullReport>>,
     /// The oracles that had checked nothing by then.
     idle_oracles: OnceLock<Vec<String>>,
-    /// An ending keeps faults before the calm, which takes time beyond the budget.
+    /// An ending keeps faults before the calm, or the calm needs a remedy. Both take time beyond the budget.
     is_judging: Arc<AtomicBool>,
 }
 
@@ -282,7 +282,7 @@ impl Run {
         let mut steps = Steps::new(cluster.clone(), hub.clone(), clients.clone(), injector.clone(), beside.clone());
         let mut actors = pin!(run_actors(plan, &hub, &injector, &mut steps, workloads));
         let mut out_of_work = pin!(work::until_used_up(plan, &hub, &injector));
-        let finale = Finale::new(cluster.clone(), clients.clone(), injector.clone());
+        let finale = Finale::new(cluster.clone(), clients.clone(), injector.clone(), plan);
         let endings = ending::of(&plan.steps);
         let outlasts = endings.contains(&Ending::Outlast);
         let mut blocked = pin!(finale.until_blocked());
@@ -320,8 +320,9 @@ impl Run {
             Err(_) if is_late && outlasts && finale.has_outage() => false,
             // An added statement may explain why a step fails. It explains nothing that the calm finds.
             Err(failed) if self.records.branches.has_sent_statement() && failed.cause.line().is_some() => {
-                self.calm_and_check(plan, false).await?;
-                finale.after_blocked_steps().await?;
+                if self.calm_and_check(plan, &finale, false).await? == Catalog::Kept {
+                    finale.after_blocked_steps().await?;
+                }
                 return Err(failed);
             }
             ended => ended?,
@@ -333,10 +334,13 @@ impl Run {
         }
 
         // The calm has a work budget too.
-        tokio::select! {
+        let catalog = tokio::select! {
             biased;
-            checked = self.calm_and_check(plan, is_whole) => checked?,
+            checked = self.calm_and_check(plan, &finale, is_whole) => checked?,
             failed = work::until_used_up(plan, &hub, &injector) => return Err(failed),
+        };
+        if catalog == Catalog::Lost {
+            return Ok(false);
         }
 
         // Record the verdict first, so that the ending changes no claim and no snapshot.
@@ -425,12 +429,15 @@ impl Run {
     }
 
     /// Lifts all faults and runs the final checks. `holds` and `result` run only if every step and workload finished.
-    async fn calm_and_check(&mut self, plan: &Plan, is_whole: bool) -> Result<(), Failed> {
-        let Some(Parts { cluster, clients, injector, result }) = &mut self.parts else { return Ok(()) };
+    async fn calm_and_check(&mut self, plan: &Plan, finale: &Finale, is_whole: bool) -> Result<Catalog, Failed> {
+        let Some(Parts { cluster, clients, injector, result }) = &mut self.parts else { return Ok(Catalog::Kept) };
         self.hub.note("calm", "all faults are lifted");
         self.hub.state().under_way.insert("the checks after the faults".to_string());
         injector.calm();
         injector.answered().await?;
+        if finale.apply_remedies(&self.is_judging).await? == Catalog::Lost {
+            return Ok(Catalog::Lost);
+        }
 
         // Wait until the cluster converges.
         let stuck = |part, what| Failed { outcome: Outcome::Liveness, cause: Cause::Convergence(part), what };
@@ -448,6 +455,9 @@ impl Run {
         clients.fail_on(judged);
 
         super::scrub::check(cluster, &self.hub, injector).await;
+        if finale.uncover_losses(&self.is_judging).await? == Catalog::Lost {
+            return Ok(Catalog::Lost);
+        }
 
         // Compare every replica and table with the model.
         self.hub.state().tally.set_probing(true);
@@ -472,14 +482,14 @@ impl Run {
 
         // The engine's ADMIN CHECK must agree with the oracles: for all fills after an upgrade, else for one drawn view.
         if self.hub.state().is_taken_over() {
-            return handover::check_fills(cluster, clients).await;
+            return handover::check_fills(cluster, clients).await.map(|()| Catalog::Kept);
         }
         let views = self.hub.state().ready_views();
         let is_exempt = self.hub.state().is_exempt(ViewOracle::NAME);
         if !is_exempt && let Some(name) = Draws::new(plan.seed).pick("checked view", &views) {
             check(clients, &format!("ADMIN CHECK MATERIALIZED VIEW {}", quoted(name))).await?;
         }
-        Ok(())
+        Ok(Catalog::Kept)
     }
 
     /// The report of the run so far.
@@ -487,6 +497,7 @@ impl Run {
         let mut report = SeedReport::new(Outcome::Pass);
         let mut quoted_result: Vec<ResultRows> = Vec::new();
         if let Some(parts) = &self.parts {
+            parts.injector.count_pairs();
             report.ops = parts.clients.answered();
             report.history = parts.clients.history();
             report.effects =

@@ -26,7 +26,7 @@ use crate::run::cluster::Cluster;
 use crate::scenario::answer::Answer;
 use crate::scenario::clients::{CHECK, STEPS, of_checks};
 use crate::scenario::model::{Action, Step};
-use crate::scenario::overlap::intrusion_of;
+use crate::scenario::overlap::Operation;
 use crate::scenario::period::Period;
 use crate::scenario::steps::setup_len;
 use crate::scenario::target::Target;
@@ -155,13 +155,15 @@ impl Steps {
         self.hub.state().step = Some(step.clone());
         super::script::begun(step.id());
         // The injector counts a fault, because only it knows whether the fault hits.
-        if let Some(name) = intrusion_of(&step.action).filter(|_| !matches!(step.action, Action::Fault(_))) {
-            self.injector.intruded(self.injector.open_rows(), name);
+        let operation = Operation::of_step(&step.action);
+        if let Some(operation) = operation {
+            self.injector.intruded(self.injector.open_rows(), operation.name());
         }
         match &step.action {
-            Action::Sql(statement) => self.sql(step, statement).await?,
-            Action::Load(load) => self.load(&step.line, load).await?,
+            Action::Sql(statement) => self.sql(step, statement, operation).await?,
+            Action::Load(load) => self.load(&step.line, load, operation).await?,
             Action::Produce(produce) => {
+                self.injector.operated(operation, now());
                 let produced = self.clients.kafka().and_then(|kafka| kafka.produce(produce));
                 produced.map_err(|what| at_line(Failed::new(Outcome::Harness, what)))?;
                 let told =
@@ -212,7 +214,7 @@ impl Steps {
         started.await.map_err(|err| wrong(format!("{name}: {err}")))?
     }
 
-    async fn sql(&mut self, step: &Step, statement: &Statement) -> Result<(), Failed> {
+    async fn sql(&mut self, step: &Step, statement: &Statement, operation: Option<Operation>) -> Result<(), Failed> {
         let (clients, hub) = (self.clients.clone(), self.hub.clone());
         let node = statement.node.as_ref().and_then(|target| self.nodes("sql", target).first().copied());
         if statement.node.is_some() && node.is_none() {
@@ -223,22 +225,29 @@ impl Steps {
             let checked = run_statement(clients, hub.clone(), line.number(), &sent, node).await;
             account_for(&hub, demand, &sent.sql, checked.map_err(|failed| failed.at_line(&line)))
         };
-        self.run_or_start(statement.start.as_ref(), task).await
+        self.run_or_start(statement.start.as_ref(), operation, task).await
     }
 
-    async fn load(&mut self, line: &Line, load: &Load) -> Result<(), Failed> {
+    async fn load(&mut self, line: &Line, load: &Load, operation: Option<Operation>) -> Result<(), Failed> {
         let task = run_load(self.clients.clone(), self.hub.clone(), line.number(), load.clone());
         let line = line.clone();
         let task = async move { task.await.map_err(|failed| failed.at_line(&line)) };
-        self.run_or_start(load.start.as_ref(), task).await
+        self.run_or_start(load.start.as_ref(), operation, task).await
     }
 
     /// Runs `task`, or starts it in the background under the name `start`.
     async fn run_or_start(
         &mut self,
         start: Option<&String>,
+        operation: Option<Operation>,
         task: impl Future<Output = Result<(), Failed>> + Send + 'static,
     ) -> Result<(), Failed> {
+        let (injector, since) = (self.injector.clone(), now());
+        let task = async move {
+            let ended = task.await;
+            injector.operated(operation, since);
+            ended
+        };
         let Some(name) = start else { return task.await };
 
         self.started.insert(name.clone(), self.beside.spawn(task));
@@ -367,6 +376,14 @@ pub(super) fn has_timed_out(err: &Error) -> bool {
     }
 }
 
+/// Whether a disk has failed the statement, or a part of it.
+fn is_disk_error(err: &Error) -> bool {
+    match err {
+        Error::Partial { cause, .. } => is_disk_error(cause),
+        _ => matches!(err, Error::Io { .. } | Error::Damaged { .. }),
+    }
+}
+
 /// Reports what became of the check of a statement. A timeout has compared nothing.
 pub(super) fn account_for(
     hub: &Hub,
@@ -471,7 +488,7 @@ async fn run_load(clients: Clients, hub: Hub, line: u32, load: Load) -> Result<(
         let file = load.ingest.as_ref().map(|name| format!("{name}/{number}"));
         rows += match clients.insert(client, &table, batch, file.as_deref(), deadline.saturating_sub(now())).await {
             Ok(rows) => rows,
-            Err(err) if load.unknown == Unknown::Ignore && has_timed_out(&err) => break,
+            Err(err) if load.unknown == Unknown::Ignore && (has_timed_out(&err) || is_disk_error(&err)) => break,
             Err(err) => return Err(failed(&err, format!("load of {}: {err}", load.table))),
         };
     }

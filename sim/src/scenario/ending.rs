@@ -47,6 +47,8 @@ words! {
         /// One table is emptied, or loses a column, its indexes, its views or itself. Old and new sessions then use the
         /// same keys, files, names and topics again.
         Reuse = "reuse",
+        /// Before the calm, one more node loses power. Each region that keeps a usable majority must take a write.
+        LoseAnother = "lose_another",
     }
 }
 
@@ -87,7 +89,7 @@ impl Ending {
     }
 
     pub(crate) fn is_before_calm(self) -> bool {
-        matches!(self, Ending::FaultsStay | Ending::Outlast)
+        matches!(self, Ending::FaultsStay | Ending::Outlast | Ending::LoseAnother)
     }
 }
 
@@ -128,7 +130,7 @@ mod tests {
     fn every_step_that_fits_any_scenario_is_drawn() {
         let drawn: BTreeSet<Ending> = (0..200).flat_map(draw).collect();
         let missing: Vec<&Ending> = Ending::ALL.iter().filter(|part| !drawn.contains(*part)).collect();
-        assert_eq!(missing, [&Ending::FaultsStay, &Ending::Idle, &Ending::Outlast]);
+        assert_eq!(missing, [&Ending::FaultsStay, &Ending::Idle, &Ending::Outlast, &Ending::LoseAnother]);
     }
 
     #[test]

@@ -1,175 +1,200 @@
-//! The table of overlaps. A row is an activity that can be held, or a kind of command that is in flight. A column is
-//! an intrusion: a kind of step that meets it. Pure.
+//! The table of overlaps: what a cluster does, and what meets it. Pure.
+//!
+//! | row | columns |
+//! |---|---|
+//! | An [`Operation`]: a statement, or work that the cluster starts by itself | Each fault |
+//! | An activity that a hold keeps open | Each statement and each fault |
+//! | An entry between its proposal and its apply | What a hunt can add to a stored run |
+//!
+//! The lists come from the engine's statements and from the kinds of `Fault`. No pair is left out.
 
+use std::fmt;
+use std::str::FromStr;
 use std::sync::LazyLock;
 
 use engine::command_kind::CommandKind;
 
 use super::fault::model::Fault;
-use super::fault::{Activity, verb_names};
+use super::fault::storm::StormKind;
+use super::fault::{Activity, words};
 use super::model::Action;
+use super::period::as_text;
+use super::position::one_of;
 use crate::statement::{Kind, kind};
 
 /// The start of the feature that names a cell.
 pub(crate) const FAMILY: &str = "overlap:";
 
+words! {
+    /// Something that a cluster does. Steps start all but the last six, which are background work.
+    #[non_exhaustive]
+    Operation("an operation") {
+        Insert = "insert",
+        Update = "update",
+        Delete = "delete",
+        Truncate = "truncate",
+        Read = "read",
+        Flush = "flush",
+        Compact = "compact",
+        Pin = "pin",
+        Move = "move",
+        Transfer = "transfer",
+        FlushViews = "flush views",
+        Ingest = "ingest",
+        Close = "close",
+        Check = "check",
+        Alter = "alter",
+        Reshape = "reshape",
+        DropTable = "drop table",
+        CreateView = "create view",
+        DropView = "drop view",
+        Refill = "refill",
+        CreateIndex = "create index",
+        DropIndex = "drop index",
+        Job = "job",
+        Produce = "produce",
+        ControlSource = "control source",
+        DropSource = "drop source",
+        CreateTable = "create table",
+        Inspect = "inspect",
+        User = "user",
+        SetReplicas = "set replicas",
+        Recover = "recover",
+        CreateSink = "create sink",
+        ControlSink = "control sink",
+        DropSink = "drop sink",
+
+        /// Batches of a view or an index.
+        Fill = "fill",
+        /// Messages of a sink.
+        Ship = "ship",
+        /// Meta replaces a replica.
+        Rebuild = "rebuild",
+        /// A damaged replica copies a peer's files.
+        Repair = "repair",
+        /// A leader sends a snapshot.
+        CatchUp = "catch up",
+        Scrub = "scrub",
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Row {
+    Operation(Operation),
     Held(Activity),
     /// An entry between its proposal and its apply.
     Command(CommandKind),
 }
 
-/// The intrusions that need no knowledge of the catalog, so that a hunt can add them at any point of a stored run.
+/// The columns that need no knowledge of the catalog, so that a hunt can add them at any point of a stored run.
 const ADDED_AT_POINTS: &[&str] =
-    &["crash", "power_loss", "pause", "isolate", "transfer_leader", "insert", "delete", "truncate", "flush", "compact"];
+    &["insert", "delete", "truncate", "flush", "compact", "crash", "power_loss", "pause", "isolate", "transfer_leader"];
 
-/// What an intrusion applies to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Object {
-    Any,
-    Table,
-    Source,
-}
-
-/// A column of the table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Intrusion {
-    pub name: &'static str,
-    /// Its statements.
-    kinds: &'static [Kind],
-    pub object: Object,
-    /// Its answer is certain only if the catalog is.
-    pub needs_catalog: bool,
-}
-
-const fn plain(name: &'static str, kinds: &'static [Kind], object: Object) -> Intrusion {
-    Intrusion { name, kinds, object, needs_catalog: false }
-}
-
-const fn defining(name: &'static str, kinds: &'static [Kind], object: Object) -> Intrusion {
-    Intrusion { name, kinds, object, needs_catalog: true }
-}
-
-/// The intrusions that are not faults.
-pub(crate) const ACTIONS: &[Intrusion] = &[
-    plain("insert", &[Kind::Insert], Object::Table),
-    plain("update", &[Kind::Update], Object::Table),
-    plain("delete", &[Kind::Delete], Object::Table),
-    plain("truncate", &[Kind::Truncate], Object::Table),
-    plain("read", &[Kind::Query], Object::Any),
-    plain("flush", &[Kind::AdminFlush], Object::Any),
-    plain("compact", &[Kind::AdminCompact], Object::Any),
-    plain("pin", &[Kind::AdminPin], Object::Any),
-    plain("move", &[Kind::AdminMove], Object::Any),
-    plain("transfer", &[Kind::AdminTransfer], Object::Any),
-    plain("flush views", &[Kind::Flush], Object::Any),
-    defining("ingest", &[], Object::Table),
-    defining("close", &[Kind::AdminClose], Object::Any),
-    defining("check", &[Kind::AdminCheck, Kind::WaitForFill], Object::Any),
-    defining("alter", &[Kind::AlterTable], Object::Table),
-    defining("reshape", &[Kind::AdminReshape, Kind::SetReplicas, Kind::WaitForCluster], Object::Any),
-    defining("drop table", &[Kind::DropTable], Object::Table),
-    defining("create view", &[Kind::CreateView], Object::Any),
-    defining("drop view", &[Kind::DropView], Object::Any),
-    defining("refill", &[Kind::Refill], Object::Any),
-    defining("create index", &[Kind::CreateIndex], Object::Any),
-    defining("drop index", &[Kind::DropIndex], Object::Any),
-    defining("job", &[Kind::ControlJob, Kind::SetRateLimit], Object::Any),
-    defining("produce", &[], Object::Source),
-    defining("control source", &[Kind::ControlSource, Kind::AlterSource, Kind::WaitForSource], Object::Source),
-    defining("drop source", &[Kind::DropSource], Object::Source),
-];
-
-/// The verbs that end or prepare other faults, or that change the nodes which later steps name. Also those that
-/// the generator cannot place at a hold. A test aims at every other verb.
-const NO_INTRUSIONS: &[&str] = &[
-    "add_node",
-    "heal",
-    "hold",
-    "option",
-    "remove_node",
-    "restart",
-    "resume",
-    "corrupt",
-    "crowd",
-    "producers",
-    "isolate_from_brokers",
-];
-
-/// The actions, and then the faults.
-static INTRUSIONS: LazyLock<Vec<Intrusion>> = LazyLock::new(|| {
-    let verbs = verb_names().into_iter().filter(|verb| !NO_INTRUSIONS.contains(verb));
-    let faults = verbs.map(|verb| match verb {
-        "broker" => defining(verb, &[], Object::Source),
-        _ => plain(verb, &[], Object::Any),
-    });
-    ACTIONS.iter().copied().chain(faults).collect()
+/// The verb of each fault that disturbs a cluster.
+static FAULTS: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
+    let mut verbs = Vec::new();
+    for verb in StormKind::ALL.iter().map(|kind| kind.sample().verb()) {
+        if !verbs.contains(&verb) {
+            verbs.push(verb);
+        }
+    }
+    verbs
 });
+
+impl Operation {
+    /// A new kind of statement does not compile until it has an operation.
+    pub(crate) fn of(kind: Kind) -> Operation {
+        match kind {
+            Kind::Insert => Operation::Insert,
+            Kind::Update => Operation::Update,
+            Kind::Delete => Operation::Delete,
+            Kind::Truncate => Operation::Truncate,
+            Kind::Query => Operation::Read,
+            Kind::Explain | Kind::Show | Kind::Setting | Kind::AdminChecksum => Operation::Inspect,
+            Kind::User => Operation::User,
+            Kind::Flush => Operation::FlushViews,
+
+            Kind::CreateTable => Operation::CreateTable,
+            Kind::AlterTable => Operation::Alter,
+            Kind::DropTable => Operation::DropTable,
+            Kind::CreateView => Operation::CreateView,
+            Kind::Refill => Operation::Refill,
+            Kind::DropView => Operation::DropView,
+            Kind::CreateIndex => Operation::CreateIndex,
+            Kind::DropIndex => Operation::DropIndex,
+            Kind::ControlJob | Kind::SetRateLimit => Operation::Job,
+            Kind::AdminCheck | Kind::WaitForFill => Operation::Check,
+
+            Kind::ControlSource | Kind::AlterSource | Kind::WaitForSource => Operation::ControlSource,
+            Kind::DropSource => Operation::DropSource,
+            Kind::CreateSink => Operation::CreateSink,
+            Kind::ControlSink | Kind::WaitForSink => Operation::ControlSink,
+            Kind::DropSink => Operation::DropSink,
+
+            Kind::AdminFlush => Operation::Flush,
+            Kind::AdminCompact => Operation::Compact,
+            Kind::AdminPin => Operation::Pin,
+            Kind::AdminMove => Operation::Move,
+            Kind::AdminTransfer => Operation::Transfer,
+            Kind::AdminClose => Operation::Close,
+            Kind::AdminReshape | Kind::WaitForCluster => Operation::Reshape,
+            Kind::SetReplicas => Operation::SetReplicas,
+            Kind::AdminRecover => Operation::Recover,
+        }
+    }
+
+    /// The operation that a step starts.
+    pub(crate) fn of_step(action: &Action) -> Option<Operation> {
+        match action {
+            Action::Sql(statement) => kind(&statement.sql).map(Operation::of),
+            Action::Load(load) => Some(if load.ingest.is_some() { Operation::Ingest } else { Operation::Insert }),
+            Action::Produce(_) => Some(Operation::Produce),
+            _ => None,
+        }
+    }
+
+    /// Those that a step can start.
+    pub(crate) fn of_steps() -> impl Iterator<Item = Operation> {
+        Operation::ALL.iter().copied().take_while(|operation| *operation != Operation::Fill)
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        Operation::WORDS[self as usize]
+    }
+}
 
 /// The column of a fault. A statement that a rule or a branch sends counts as that statement.
 pub(crate) fn column_of(fault: &Fault) -> &'static str {
     match fault {
-        Fault::Sql(sql) => column_of_statement(sql).unwrap_or(fault.verb()),
+        Fault::Sql(sql) => kind(sql).map_or(fault.verb(), |kind| Operation::of(kind).name()),
         _ => fault.verb(),
     }
 }
 
-fn column_of_statement(sql: &str) -> Option<&'static str> {
-    let kind = kind(sql)?;
-    ACTIONS.iter().find(|one| one.kinds.contains(&kind)).map(|one| one.name)
-}
-
-/// The name of the intrusion that a step is.
+/// The column that a step is.
 pub(crate) fn intrusion_of(action: &Action) -> Option<&'static str> {
     match action {
-        Action::Sql(statement) => column_of_statement(&statement.sql),
-        Action::Load(load) => Some(if load.ingest.is_some() { "ingest" } else { "insert" }),
-        Action::Produce(_) => Some("produce"),
-        Action::Fault(fault) => Some(fault.verb()).filter(|verb| !NO_INTRUSIONS.contains(verb)),
-        _ => None,
-    }
-}
-
-impl Activity {
-    pub(crate) fn object(self) -> Object {
-        match self {
-            Activity::Fetch | Activity::Delivery => Object::Source,
-            Activity::Write | Activity::Alter | Activity::Truncate => Object::Table,
-            _ => Object::Any,
-        }
-    }
-
-    /// Whether the pair is a cell: both apply to one object, and a correct engine has a predictable answer.
-    pub(crate) fn admits(self, intrusion: &Intrusion) -> bool {
-        let objects = [self.object(), intrusion.object];
-        match self {
-            _ if objects.contains(&Object::Table) && objects.contains(&Object::Source) => false,
-            Activity::Create | Activity::Drop => !intrusion.needs_catalog,
-            // A damaged replica needs all its peers.
-            Activity::Repair => !["wipe", "lose_log_end", "close"].iter().any(|loss| intrusion.name.starts_with(loss)),
-            _ => true,
-        }
+        Action::Fault(fault) => Some(fault.verb()).filter(|verb| FAULTS.contains(verb)),
+        _ => Operation::of_step(action).map(Operation::name),
     }
 }
 
 impl Row {
     pub(crate) fn name(self) -> String {
         match self {
+            Row::Operation(operation) => format!("operation {operation}"),
             Row::Held(activity) => activity.to_string(),
             Row::Command(kind) => format!("{} entry", kind.name()),
         }
     }
 
     pub(crate) fn columns(self) -> impl Iterator<Item = &'static str> {
-        let admitted = INTRUSIONS.iter().filter(move |one| match self {
-            Row::Held(activity) => activity.admits(one),
-            Row::Command(_) => ADDED_AT_POINTS.contains(&one.name),
-        });
-        admitted.map(|one| one.name)
+        let statements = Operation::of_steps().map(Operation::name);
+        let all = statements.filter(move |_| !matches!(self, Row::Operation(_))).chain(FAULTS.iter().copied());
+        all.filter(move |column| !matches!(self, Row::Command(_)) || ADDED_AT_POINTS.contains(column))
     }
 
-    /// The feature of a run in which the intrusion met this row.
+    /// The feature of a run in which the column met this row.
     pub(crate) fn cell(self, column: &str) -> String {
         format!("{FAMILY}{} / {column}", self.name())
     }
@@ -180,12 +205,10 @@ pub(crate) fn proposed(kind: CommandKind) -> String {
     format!("command:{}", kind.name())
 }
 
-pub(crate) fn intrusion_named(column: &str) -> Option<Intrusion> {
-    INTRUSIONS.iter().find(|one| one.name == column).copied()
-}
-
 /// All cells, row by row.
 pub(crate) fn table() -> Vec<(Row, &'static str)> {
-    let rows = Activity::ALL.iter().copied().map(Row::Held).chain(CommandKind::all().map(Row::Command));
+    let operations = Operation::ALL.iter().copied().map(Row::Operation);
+    let rows =
+        operations.chain(Activity::ALL.iter().copied().map(Row::Held)).chain(CommandKind::all().map(Row::Command));
     rows.flat_map(|row| row.columns().map(move |column| (row, column))).collect()
 }

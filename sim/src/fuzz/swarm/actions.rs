@@ -1,8 +1,9 @@
 //! The list of everything that a walk can do next.
 
 use super::environment::DEEP_VIEW;
-use super::outages::{CORRUPT, CROWD, OUTAGE};
+use super::outages::OUTAGE;
 use super::overlaps::OVERLAP;
+use super::pairs::PAIR;
 use super::quorums::QUORUMS;
 use super::sources::SOURCE;
 use super::walk::Walk;
@@ -59,8 +60,7 @@ pub(super) const ACTIONS: &[(&str, Act, u64, u64, bool)] = &[
     ("lose an answer", Walk::lose_an_answer, 20, 1, false),
     ("wipe twice", Walk::wipe_twice, 60, 4, false),
     (OUTAGE, Walk::outage, 45, 3, false),
-    (CORRUPT, Walk::corrupt, 60, 4, false),
-    (CROWD, Walk::plan_crowding, 0, 1, false),
+    (PAIR, Walk::meet_faults, 0, 1, false),
     (DEEP_VIEW, Walk::deep_view, 0, 1, false),
     ("chain", Walk::chain_views, 10, 1, false),
     ("watch", Walk::watch_a_field, 5, 1, false),
@@ -82,6 +82,11 @@ pub(super) const ACTIONS: &[(&str, Act, u64, u64, bool)] = &[
     ("drop source", Walk::replace_source, 30, 1, false),
     ("sleep", Walk::idle, 70, 3, true),
 ];
+
+/// Whether the action of this name leaves the catalog alone. None: there is no such action.
+pub(super) fn keeps_catalog(name: &str) -> Option<bool> {
+    ACTIONS.iter().find(|(known, ..)| *known == name).map(|(.., is_plain)| *is_plain)
+}
 
 /// The index of an action in [`ACTIONS`].
 pub(super) fn action_named(name: &str) -> usize {

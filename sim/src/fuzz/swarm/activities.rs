@@ -2,6 +2,7 @@
 
 use super::catalog::Relation;
 use super::drills::Cluster;
+use super::overlaps::Intrusion;
 use super::script::RACED;
 use super::topics::{self, Topic};
 use super::walk::Walk;
@@ -10,7 +11,6 @@ use crate::scenario::build;
 use crate::scenario::fault::Activity;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Action;
-use crate::scenario::overlap::Intrusion;
 use crate::scenario::target::{Region, Target};
 
 /// How runs are made for an activity.
@@ -108,7 +108,7 @@ impl Walk {
     pub(super) fn start(&mut self, activity: Activity, table: &Relation, intrusions: &[Intrusion]) -> Option<Started> {
         use Activity::*;
         let name = &table.name;
-        let has = |word: &str| intrusions.iter().any(|one| one.name.contains(word));
+        let has = |word: &str| intrusions.iter().any(|one| one.name().contains(word));
         // A view is stored like a table, and has state of its own.
         let view_percent = if has("index") || has("alter") {
             0
@@ -165,7 +165,7 @@ impl Walk {
             ViewFlush => self.in_background(&Walk::flush_views),
             Create => Some(Started { is_racing: true, ..self.in_background(&Walk::create_view)? }),
             Drop => Some(Started { is_racing: true, ..self.in_background(&Walk::drop_view)? }),
-            Alter if intrusions.iter().any(|one| one.needs_catalog) => {
+            Alter if intrusions.iter().any(|one| one.needs_catalog()) => {
                 let sql = format!("ALTER TABLE {name} SET (memtable_rows = {})", self.dice.range(8, 99));
                 self.start_statement(Statement::new(sql).or(RACED))
             }

@@ -7,8 +7,9 @@ use super::activities::recipe;
 use super::dice::Dice;
 use super::environment::DEEP_VIEW;
 use super::focus::{self, Focus};
-use super::outages::{CORRUPT, CROWD, OUTAGE};
+use super::outages::OUTAGE;
 use super::overlaps::{Goal, OVERLAP};
+use super::pairs::{PAIR, Pair};
 use super::quorums::QUORUMS;
 use super::sizes::LARGE;
 use super::sources::SOURCE;
@@ -59,6 +60,9 @@ const INDEX: &[(&str, u64)] = &[("create index", 100)];
 const FILLS: &[(&str, u64)] = &[("create view", 40), ("create index", 25)];
 const CHANGES: &[(&str, u64)] = &[("alter", 70), ("create index", 30), ("alter", 70), ("create view", 25)];
 
+/// The drill of each operation. It chooses its own cluster.
+const PAIRS: Drill = drill(PAIR, "replication", 220, Cluster::Replicated, &[], 1);
+
 const ALL: &[Drill] = &[
     drill("create view", "view fills", 10, Cluster::OneNode, &[], 1),
     drill("stagger", "view fills", 5, Cluster::OneNode, &[], 1),
@@ -80,10 +84,8 @@ const ALL: &[Drill] = &[
     drill(QUORUMS, "replication", 36, Cluster::Wide, &[], 1),
     drill("read behind", "replication", 4, Cluster::Replicated, &[], 1),
     drill("wipe twice", "replication", 3, Cluster::Replicated, &[], 1),
-    drill(OUTAGE, "catalog", 36, Cluster::Roomy, &[("create view", 80), ("wait", 60), ("flush", 50)], 1),
-    drill(CORRUPT, "replication", 16, Cluster::Replicated, &[("create view", 30)], 1),
-    drill(CROWD, "storage", 7, Cluster::Roomy, &[], 1),
-    drill(CROWD, "storage", 3, Cluster::OneNode, &[], 1),
+    drill(OUTAGE, "catalog", 24, Cluster::Roomy, &[("create view", 80), ("wait", 60), ("flush", 50)], 1),
+    PAIRS,
     drill(DEEP_VIEW, "view fills", 5, Cluster::Replicated, &[], 1),
     drill("carry", "catalog", 7, Cluster::Spread, &[("create view", 65)], 1),
     drill("move", "catalog", 6, Cluster::Spread, CHANGES, 2),
@@ -110,25 +112,36 @@ pub(super) struct Deal {
     /// None: an ordinary walk.
     pub drill: Option<&'static Drill>,
     pub goal: Option<Goal>,
+    pub pair: Option<Pair>,
 }
 
 /// The kind of a seed's run. Consecutive seeds get each kind in its proportion.
 pub(super) fn deal(dice: &Dice) -> Deal {
-    dice.dealt(&deals())
+    let deal = dice.dealt(&deals());
+    // The walk's own draws start at the same place of the stream.
+    let other_dice = Dice::new(dice.range(0, u64::from(u32::MAX)));
+    Deal { pair: deal.is_drill_of(PAIR).then(|| Pair::draw(&other_dice)), ..deal }
 }
 
 /// All kinds of run, with their weights.
 fn deals() -> Vec<(Deal, u64)> {
-    let walks = focus::ALL.iter().map(|focus| (Deal { focus, drill: None, goal: None }, focus.weight));
-    let of_drill = |drill: &'static Drill| Deal { focus: Focus::named(drill.focus), drill: Some(drill), goal: None };
-    let drills = ALL.iter().map(|drill| (of_drill(drill), drill.weight));
+    let walks = focus::ALL.iter().map(|focus| (Deal { focus, drill: None, goal: None, pair: None }, focus.weight));
+    let drills = ALL.iter().map(|drill| (Deal::of_drill(drill), drill.weight));
     let of_activity = |activity| (Deal::of_goal(Goal { activity, intrusion: None }), recipe(activity).weight);
     walks.chain(drills).chain(Activity::ALL.iter().copied().map(of_activity)).collect()
 }
 
 impl Deal {
     pub(super) fn of_goal(goal: Goal) -> Deal {
-        Deal { focus: Focus::named(recipe(goal.activity).focus), drill: Some(&OVERLAPS), goal: Some(goal) }
+        Deal { focus: Focus::named(recipe(goal.activity).focus), drill: Some(&OVERLAPS), goal: Some(goal), pair: None }
+    }
+
+    pub(super) fn of_pair(pair: Pair) -> Deal {
+        Deal { pair: Some(pair), ..Deal::of_drill(&PAIRS) }
+    }
+
+    fn of_drill(drill: &'static Drill) -> Deal {
+        Deal { focus: Focus::named(drill.focus), drill: Some(drill), goal: None, pair: None }
     }
 
     pub(super) fn is_drill_of(self, action: &str) -> bool {
@@ -138,6 +151,9 @@ impl Deal {
     /// The number of nodes, and whether most regions have one replica.
     pub(super) fn cluster(self, dice: &Dice) -> (u64, bool) {
         let Some(drill) = self.drill else { return self.focus.cluster(dice) };
+        if self.pair.is_some() {
+            return (dice.pick(&[3, 3, 3, 3, 5]), dice.percent(15));
+        }
         // Some intrusions need more nodes than the activity does.
         let drawn = dice.weighted(&[(Cluster::OneNode, 8), (Cluster::Spread, 1), (Cluster::Replicated, 1)]);
         match self.goal.map_or(drill.cluster, |goal| recipe(goal.activity).cluster.max(drawn)) {
@@ -197,9 +213,9 @@ mod tests {
     }
 
     #[test]
-    fn any_four_hundred_consecutive_seeds_take_the_action_of_every_drill() {
-        for first in [0, 77_777, 99_999_999_900] {
-            let walks: Vec<Walk> = (first..first + 400).map(Walk::of).collect();
+    fn any_six_hundred_consecutive_seeds_take_the_action_of_every_drill() {
+        for first in [0, 99_999_999_900] {
+            let walks: Vec<Walk> = (first..first + 600).map(Walk::of).collect();
             for activity in Activity::ALL {
                 assert!(walks.iter().any(|walk| walk.features.contains(&format!("held:{activity}"))), "{activity}");
             }

@@ -43,7 +43,7 @@ impl Walk {
         if parts.contains(&Ending::SickMinority) {
             self.shorten_node_dead();
         }
-        if self.is_crowded || !self.outages.is_empty() {
+        if !self.outages.is_empty() {
             parts.insert(0, Ending::Outlast);
         }
         self.steps.extend(parts.into_iter().map(Action::Ending));

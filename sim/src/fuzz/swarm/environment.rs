@@ -24,7 +24,7 @@ pub(super) fn draw(dice: &Dice, deal: Deal, nodes: u64) -> Environment {
         () if deal.goal.is_some() || deal.is_drill_of(LARGE) => 0,
         () if deal.is_drill_of(DEEP_VIEW) => 100,
         () if deal.is_drill_of(OUTAGE) => 50,
-        () if nodes == 1 => 8,
+        () if nodes == 1 || deal.pair.is_some() => 8,
         () => 25,
     };
     let mut environment = Environment::default();

@@ -1,6 +1,6 @@
 //! The faults of a run: a few kinds, injected a few times, before, during and after the statements that they can disturb.
 //!
-//! Every fault here ends by itself; `outages` has the others. At most one at a time destroys data, and only in a run whose regions all have three replicas or more.
+//! Every fault here ends by itself; `outages` and `columns` have the others. At most one at a time destroys data, and only in a run whose regions all have three replicas or more.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::catalog::Relation;
 use super::dice::Dice;
 use super::focus::Focus;
 use super::options::Settings;
-use super::overlaps::Goal;
+use super::overlaps::{Goal, Intrusion};
 use super::stutter::Stutter;
 use super::topics::{self, Topic};
 use super::walk::Walk;
@@ -23,7 +23,7 @@ use crate::scenario::fault::{DiskEffect::*, DiskOp::*, FileClass::*};
 use crate::scenario::model::Action;
 use crate::scenario::period::Period;
 use crate::scenario::target::{Region, Regions, Target};
-use crate::scenario::{Until, Wait, overlap};
+use crate::scenario::{Until, Wait};
 
 /// Enough draws to get the rarest fault of a run.
 const VERB_DRAWS: u64 = 500;
@@ -213,7 +213,7 @@ impl Walk {
 
     /// Gives the run the classes that its overlaps need. Other faults would often end an activity before it is held.
     pub(super) fn leave_faults_to(&mut self, goal: Goal) {
-        let verb = goal.intrusion.filter(|one| !overlap::ACTIONS.contains(one)).map(|one| one.name);
+        let verb = if let Some(Intrusion::Fault(verb)) = goal.intrusion { Some(verb) } else { None };
         let faults = &mut self.faults;
         faults.classes.push(Class::Death);
         if verb.is_some() {
@@ -227,6 +227,12 @@ impl Walk {
         faults.stutter = None;
         faults.left = 0;
         faults.only_intrude = goal.intrusion.is_some() || self.dice.percent(75);
+    }
+
+    /// Prepares a run whose only faults are the columns of its pair.
+    pub(super) fn leave_faults_to_pair(&mut self) {
+        self.usual_replicas = self.dice.pick(&[3, self.nodes]);
+        self.faults = Faults { only_intrude: true, groups: 1, replicas: self.nodes, ..Faults::default() };
     }
 
     /// Prepares a run whose faults are those of [`Walk::change_quorums`]. Most nodes get a replica.

@@ -5,14 +5,16 @@
 //!
 //! Invariant: a correct engine passes every scenario. Each statement lists its legal errors, and no combination of faults
 //! destroys a majority. A fault without an end may block a step, and the ending `outlast` then decides what is owed.
+//! Only a loose run has no such limits, because it expects no particular answer.
 //!
 //! | module | job |
 //! |---|---|
 //! | `walk`, `actions` | draws the actions of a run and takes them |
 //! | `drills` | very short runs that repeat one action |
 //! | `overlaps`, `activities` | holds an activity open while actions and faults meet it |
+//! | `pairs`, `operations`, `columns` | a loose run, in which one operation meets one or two faults |
 //! | `quorums` | changes the majority of a raft group, round after round |
-//! | `environment`, `outages` | sites, slow CPUs, slow and crowded disks, faults without an end, and latent damage |
+//! | `environment`, `outages` | sites, slow CPUs, slow disks, and faults without an end |
 //! | `sinks`, `cuts` | add a sink or consistent reads to a finished walk |
 //! | `novelties` | uses at once what an action has made |
 //! | `sizes`, `cost` | the few runs with a large table, and the bounds of all others |
@@ -29,6 +31,7 @@ mod admin;
 mod catalog;
 mod clients;
 mod cluster;
+mod columns;
 pub(super) mod cost;
 mod cuts;
 mod dice;
@@ -41,10 +44,12 @@ mod faults;
 mod fills;
 mod focus;
 mod novelties;
+mod operations;
 mod operators;
 pub(super) mod options;
 mod outages;
 mod overlaps;
+mod pairs;
 mod postgres;
 mod queries;
 mod quorums;
@@ -70,10 +75,9 @@ use std::collections::BTreeSet;
 
 pub use crate::compat::fuzz::swarm::{scenario, text};
 use crate::scenario::build::{self, millis, named};
-use crate::scenario::fault::Activity;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::{Action, Scenario};
-use crate::scenario::overlap;
+use crate::scenario::overlap::Row;
 use walk::Walk;
 
 /// The name of every short scenario, as reports and `sim replay` use it.
@@ -82,12 +86,17 @@ pub const NAME: &str = "swarm";
 /// The file that keeps the scenario of a seed in its run directory.
 pub const FILE: &str = "swarm.toml";
 
-/// A scenario that tries to fill a cell of [`overlap::table`], as a file. `None`: no draw of this seed allows the cell.
-pub(crate) fn aimed(seed: u64, activity: Activity, column: &str) -> Option<String> {
-    let intrusion = overlap::intrusion_named(column)?;
-    let walk = Walk::dealt(seed, drills::Deal::of_goal(overlaps::Goal { activity, intrusion: Some(intrusion) }))?;
-    let goal = format!("Generated. Goal: the oracles hold when `{}` meets a held {activity}.", intrusion.name);
-    Some(super::printed(finish(walk), goal, seed))
+/// A scenario that tries to fill a cell of the table of overlaps, as a file. `None`: no draw of this seed allows the cell.
+pub(crate) fn aimed(seed: u64, row: Row, column: &'static str) -> Option<String> {
+    let deal = match row {
+        Row::Operation(operation) => drills::Deal::of_pair(pairs::Pair { operation, verb: Some(column) }),
+        Row::Held(activity) => {
+            drills::Deal::of_goal(overlaps::Goal { activity, intrusion: Some(overlaps::Intrusion::named(column)) })
+        }
+        Row::Command(_) => return None,
+    };
+    let goal = format!("Generated. Goal: the oracles hold when `{column}` meets the row `{}`.", row.name());
+    Some(super::printed(finish(Walk::dealt(seed, deal)?), goal, seed))
 }
 
 pub(super) fn draw(seed: u64) -> Scenario {

@@ -189,10 +189,19 @@ impl Settings {
         settings
     }
 
-    /// The simulator's options, with these changes.
-    pub(super) fn usual_with(options: &[(&str, u64)]) -> Settings {
-        let mut settings = Settings { first: usual(), second: usual(), are_server_defaults: false };
-        settings.fix(options);
+    /// The simulator's timers, because each heartbeat of up to seven nodes costs CPU time. Meta acts within the run.
+    pub(super) fn for_pairs(dice: &Dice) -> Settings {
+        let has_small_limits = dice.percent(30);
+        let is_drawn = |_: &str, group| has_small_limits && matches!(group, Group::Log | Group::Files | Group::Fill);
+        let first = drawn(dice, &usual(), &[], is_drawn);
+        let mut settings = Settings { second: first.clone(), first, are_server_defaults: false };
+        settings.fix(&[
+            ("node_dead_ms", dice.pick(&[20_000, 20_000, 30_000, 60_000])),
+            ("node_repairs", dice.pick(&[1, 1, 4])),
+            ("balance_interval_ms", dice.pick(&[20_000, 20_000, 300_000])),
+            ("raft_keep_entries", dice.pick(&[0, 1, 1, 100])),
+            ("block_cache_bytes", dice.pick(&[0, 0, 1 << 27])),
+        ]);
         settings
     }
 

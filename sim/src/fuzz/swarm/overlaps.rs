@@ -2,13 +2,14 @@
 //!
 //! No code here knows a particular pair. [`crate::scenario::overlap`] has the table, and the run reports its cells.
 
+use super::actions::keeps_catalog;
 use super::activities::{Started, recipe};
 use super::catalog::Relation;
 use super::walk::Walk;
 use crate::scenario::build;
 use crate::scenario::fault::Activity;
 use crate::scenario::model::Action;
-use crate::scenario::overlap::{self, Intrusion, Object};
+use crate::scenario::overlap::Operation;
 use crate::scenario::target::{Region, Target};
 
 /// The name of the action.
@@ -21,9 +22,72 @@ pub(super) struct Goal {
     pub intrusion: Option<Intrusion>,
 }
 
+/// A column of the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Intrusion {
+    Step(Operation),
+    Fault(&'static str),
+}
+
+/// What an activity or an intrusion works on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Object {
+    Any,
+    Table,
+    Source,
+}
+
 impl Goal {
     pub(super) fn needs_source(self) -> bool {
-        self.activity.object() == Object::Source || self.intrusion.is_some_and(|one| one.object == Object::Source)
+        self.needs(Object::Source)
+    }
+
+    pub(super) fn needs_table(self) -> bool {
+        self.needs(Object::Table)
+    }
+
+    fn needs(self, object: Object) -> bool {
+        object_of(self.activity) == object || self.intrusion.is_some_and(|one| one.object() == object)
+    }
+}
+
+impl Intrusion {
+    pub(super) fn named(column: &'static str) -> Intrusion {
+        column.parse().map_or(Intrusion::Fault(column), Intrusion::Step)
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Intrusion::Step(operation) => operation.name(),
+            Intrusion::Fault(verb) => verb,
+        }
+    }
+
+    /// Whether its answer is certain only if the catalog is.
+    pub(super) fn needs_catalog(self) -> bool {
+        matches!(self, Intrusion::Step(_)) && keeps_catalog(self.name()) != Some(true)
+    }
+
+    fn object(self) -> Object {
+        use Operation::*;
+        match self {
+            Intrusion::Step(Insert | Update | Delete | Truncate | Ingest | Alter | DropTable) => Object::Table,
+            Intrusion::Step(Produce | ControlSource | DropSource) | Intrusion::Fault("broker") => Object::Source,
+            _ => Object::Any,
+        }
+    }
+
+    /// Whether the walk knows all later answers if this meets the activity. Otherwise the run must be loose.
+    fn is_predictable(self, activity: Activity) -> bool {
+        let is_action = matches!(self, Intrusion::Fault(_)) || keeps_catalog(self.name()).is_some();
+        match activity {
+            Activity::Create | Activity::Drop => !self.needs_catalog(),
+            // A damaged replica needs all its peers.
+            Activity::Repair => {
+                is_action && !["wipe", "lose_log_end", "close"].iter().any(|it| self.name().starts_with(it))
+            }
+            _ => is_action,
+        }
     }
 }
 
@@ -45,7 +109,7 @@ impl Walk {
     }
 
     fn draw_activity(&self, table: &Relation) -> Option<Activity> {
-        let is_possible = |activity: &Activity| fits(activity.object(), table) && self.allows(*activity, table);
+        let is_possible = |activity: &Activity| fits(object_of(*activity), table) && self.allows(*activity, table);
         let wanted = self.goal.map(|goal| goal.activity);
         if wanted.is_some() && !self.features.contains("action:overlap") {
             return wanted.filter(is_possible);
@@ -57,23 +121,23 @@ impl Walk {
 
     /// A few intrusions. `None` stands for any fault of the run. It comes last, because it may end the activity.
     fn draw_intrusions(&self, activity: Activity, table: &Relation) -> Vec<Option<Intrusion>> {
-        let is_possible = |one: &Intrusion| activity.admits(one) && fits(one.object, table);
+        let is_possible = |one: &Intrusion| one.is_predictable(activity) && fits(one.object(), table);
         // Most activities work from a copy of the rows or of the definition, which these make stale.
-        let weight = |one: &Intrusion| match one.name {
+        let weight = |one: &Intrusion| match one.name() {
             "alter" | "truncate" | "drop index" | "produce" => 3,
             "insert" | "update" | "delete" | "compact" | "create index" | "control source" => 2,
             "transfer" | "move" => u64::from(self.nodes > 1),
             _ => 1,
         };
-        let actions =
-            Vec::from_iter(overlap::ACTIONS.iter().copied().filter(is_possible).map(|one| (one, weight(&one))));
+        let actions = Operation::of_steps().map(Intrusion::Step).filter(is_possible);
+        let actions = Vec::from_iter(actions.map(|one| (one, weight(&one))));
 
-        let wanted = self.goal.and_then(|goal| goal.intrusion).filter(is_possible);
+        let wanted = self.goal.and_then(|goal| goal.intrusion).filter(|_| !self.is_loose);
         let mut drawn = Vec::from_iter((0..self.dice.range(1, 3)).map(|_| self.dice.weighted(&actions)));
         // Nothing else can meet an activity whose object is gone.
-        drawn.sort_by_key(|one| one.name.starts_with("drop"));
+        drawn.sort_by_key(|one| one.name().starts_with("drop"));
         // Real activities seldom run without writes.
-        let write = actions.iter().map(|(one, _)| *one).find(|one| ["insert", "produce"].contains(&one.name));
+        let write = actions.iter().map(|(one, _)| *one).find(|one| ["insert", "produce"].contains(&one.name()));
         let write = write.filter(|_| self.dice.percent(40));
         let mut intrusions = Vec::from_iter(wanted.into_iter().chain(write).chain(drawn).map(Some));
         if self.dice.percent(30) {
@@ -86,6 +150,7 @@ impl Walk {
     fn hold_and_intrude(&mut self, activity: Activity, intrusions: &[Option<Intrusion>], name: &str) -> Option<()> {
         self.is_terse = true;
         self.create_fills_for(activity, intrusions, name);
+        self.prepare_goal();
         let actions = Vec::from_iter(intrusions.iter().flatten().copied());
         let started = self.catalog.get(name).cloned().and_then(|table| self.start(activity, &table, &actions));
         let is_met = started.map(|started| self.meet(activity, started, intrusions, name));
@@ -93,10 +158,22 @@ impl Walk {
         is_met?.then_some(())
     }
 
+    /// Creates the sink that the goal's intrusion needs.
+    fn prepare_goal(&mut self) {
+        use Operation::{ControlSink, DropSink};
+        let intrusion = self.goal.and_then(|goal| goal.intrusion);
+        if let Some(Intrusion::Step(ControlSink | DropSink) | Intrusion::Fault("producers" | "isolate_from_brokers")) =
+            intrusion
+        {
+            self.is_loose = true;
+            self.prepare_sink();
+        }
+    }
+
     /// Gives the table a view and an index, if the overlap needs them.
     fn create_fills_for(&mut self, activity: Activity, intrusions: &[Option<Intrusion>], table: &str) {
         use Activity::*;
-        let has = |names: &[&str]| intrusions.iter().flatten().any(|one| names.contains(&one.name));
+        let has = |names: &[&str]| intrusions.iter().flatten().any(|one| names.contains(&one.name()));
         let needs_view = matches!(activity, Drop | ViewFlush)
             || has(&["drop view", "refill", "flush views"])
             || (has(&["job", "check"]) && activity != IndexChunk && self.catalog.jobs.is_empty());
@@ -160,15 +237,35 @@ impl Walk {
             let is_of_broker = !self.is_racing && self.dice.percent(60) && self.disturb_brokers();
             return is_of_broker || self.inject_verb(None, recipe(activity).topic, table);
         };
-        match intrusion.name {
-            "insert" => {
+        let is_predictable = intrusion.is_predictable(activity);
+        self.is_loose |= !is_predictable;
+        match intrusion {
+            Intrusion::Step(Operation::Insert) => {
                 self.take_named(self.dice.pick(&["insert", "near duplicates", "range of rows", "range of rows"]))
             }
-            "delete" => self.take_named(self.dice.pick(&["delete", "tombstones", "delete and insert"])),
-            "broker" => self.disturb_brokers(),
-            name if overlap::ACTIONS.contains(&intrusion) => self.take_named(name),
-            verb => self.inject_verb(Some(verb), recipe(activity).topic, table) || self.inject_drawn(verb, table),
+            Intrusion::Step(Operation::Delete) => {
+                self.take_named(self.dice.pick(&["delete", "tombstones", "delete and insert"]))
+            }
+            Intrusion::Step(operation) if is_predictable => self.take_named(operation.name()),
+            Intrusion::Step(operation) => self.operate(operation, &self.draw_cast(operation, self.nodes, None)),
+            Intrusion::Fault("broker") => self.disturb_brokers(),
+            Intrusion::Fault(verb) if is_predictable && self.inject_verb(Some(verb), recipe(activity).topic, table) => {
+                true
+            }
+            Intrusion::Fault(verb) => self.inject_column(verb, table),
         }
+    }
+
+    /// Injects a fault with this verb at the table's leader. False: the cluster is too small for it.
+    fn inject_column(&mut self, verb: &str, table: &str) -> bool {
+        let kind = self.draw_fault_kind(Some(verb));
+        if u64::from(kind.least_nodes()) > self.nodes {
+            return false;
+        }
+        self.is_loose = true;
+        let fault = self.draw_fault(kind, build::leader(table));
+        self.inject(fault);
+        true
     }
 
     /// Builds on what the activity has left. A node that was behind leads, because only a leader shows what it has lost.
@@ -192,6 +289,14 @@ impl Walk {
             self.feed(&table);
             self.flush_of(&table);
         }
+    }
+}
+
+fn object_of(activity: Activity) -> Object {
+    match activity {
+        Activity::Fetch | Activity::Delivery => Object::Source,
+        Activity::Write | Activity::Alter | Activity::Truncate => Object::Table,
+        _ => Object::Any,
     }
 }
 

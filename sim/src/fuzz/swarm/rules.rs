@@ -283,19 +283,6 @@ impl Walk {
         self.scenario.add_rule(build::rule(trigger, 1, build::kill(Fault::Crash, Target::It, dice.spread(5, 300))));
     }
 
-    /// Injects a fault with this verb at the table's leader, drawn as in a storm. False: no harmless kind has the verb.
-    pub(super) fn inject_drawn(&mut self, verb: &str, table: &str) -> bool {
-        let fits = |kind: &&StormKind| {
-            kind.sample().verb() == verb && !kind.sample().properties().needs_replicas() && kind.least_nodes() == 1
-        };
-        let Some(kind) = StormKind::ALL.iter().find(fits).filter(|kind| self.survives(**kind)) else { return false };
-        let Some(fault) = self.draw_kind(*kind, build::leader(table), self.dice.range(0, 1 << 32)) else {
-            return false;
-        };
-        self.inject(fault);
-        true
-    }
-
     fn draw_kind(&self, kind: StormKind, target: Target, seed: u64) -> Option<Fault> {
         let (nodes, draws) = (self.nodes as u32, &Draws::new(seed));
         FaultDraw { name: "generated", target, nodes, profile: Profile::Default, draws }.fault(kind)

@@ -34,6 +34,44 @@ pub(super) const VIEW_FAILED: &[&str] = &["view_failed", "unknown_table"];
 /// The same for a statement on its job.
 pub(super) const JOB_FAILED: &[&str] = &["view_failed", "out_of_range"];
 
+/// In a loose run, a fault may fail any statement. The next ones then meet another catalog than the walk expects.
+pub(super) const ANY_ERROR: &[&str] = &[
+    "busy",
+    "conflict",
+    "damaged",
+    "duplicate_column",
+    "duplicate_index",
+    "duplicate_table",
+    "duplicate_user",
+    "evaluation",
+    "has_dependants",
+    "io",
+    "mismatch",
+    "missing_key",
+    "not_leader",
+    "not_null",
+    "option",
+    "out_of_range",
+    "permission_denied",
+    "plan",
+    "region_not_found",
+    "request",
+    "schema_changed",
+    "session_expired",
+    "source_stopped",
+    "stopped",
+    "storage_full",
+    "too_old",
+    "unknown_column",
+    "unknown_index",
+    "unknown_table",
+    "unknown_user",
+    "unsupported",
+    "view_failed",
+    "view_not_ready",
+    "wrong_type",
+];
+
 impl Statement {
     /// A statement that is resent until it succeeds. The first item of its `one_of` is that success.
     pub(super) fn new(sql: String) -> Statement {

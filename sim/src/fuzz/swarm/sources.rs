@@ -47,8 +47,10 @@ impl Walk {
         let mut source = Source { name, brokers: self.dice.range(1, 3), partitions, ..Source::default() };
         source.allows_gaps = self.dice.percent(50);
         source.is_debezium = self.dice.percent(30);
-        let topics = [(SOURCE.to_string(), partitions as u32)].into();
-        self.scenario.cluster.kafka = Some(Kafka { brokers: source.brokers as u32, topics });
+        let kafka =
+            self.scenario.cluster.kafka.get_or_insert(Kafka { brokers: source.brokers as u32, topics: [].into() });
+        kafka.topics.insert(SOURCE.to_string(), partitions as u32);
+        source.brokers = kafka.brokers.into();
         self.produce(&mut source, false);
         if self.dice.percent(40) {
             self.backlog(&mut source);

@@ -16,6 +16,7 @@ use crate::scenario::fault::{DiskEffect, MessageEffect};
 use crate::scenario::job;
 use crate::scenario::kafka::BrokerEffect;
 use crate::scenario::model::Action;
+use crate::scenario::overlap::{self, Operation};
 
 /// Enough seeds for the rarest feature. They are only generated, not run.
 const MANY: u64 = 6_000;
@@ -32,26 +33,31 @@ fn every_seed_parses_and_passes_the_sql_check() {
 
 #[test]
 fn a_scenario_can_be_aimed_at_each_row_and_column_of_the_overlaps() {
-    for (seed, (row, column)) in (0..).zip(overlap::table()).step_by(5) {
-        let overlap::Row::Held(activity) = row else { continue };
+    // A prime step reaches each row and each column.
+    for (seed, (row, column)) in
+        (0..).zip(overlap::table()).step_by(7).filter(|(_, cell)| !matches!(cell.0, Row::Command(_)))
+    {
         let cell = row.cell(column);
-        let text = aimed(seed, activity, column).expect(&cell);
-        let scenario = crate::scenario::model::Scenario::parse(&text, FILE, NAME, Path::new("."))
-            .unwrap_or_else(|err| panic!("{err}"));
-        let is_held = |step: &&Action| matches!(step, Action::Fault(Fault::Hold(hold)) if hold.activity == activity);
-        let mut later = scenario.steps.iter().map(|step| &step.action).skip_while(|step| !is_held(step));
-        assert!(later.any(|step| overlap::intrusion_of(step) == Some(column)), "{cell}");
+        let text = aimed(seed, row, column).expect(&cell);
+        let scenario = Scenario::parse(&text, FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{cell}: {err}"));
+        let is_start = |step: &&Action| match row {
+            Row::Held(activity) => matches!(step, Action::Fault(Fault::Hold(hold)) if hold.activity == activity),
+            _ => true,
+        };
+        let later = scenario.steps.iter().map(|step| &step.action).skip_while(|step| !is_start(step));
+        let of_rules = scenario.rules.iter().map(|drawn| drawn.rule.fault.verb());
+        assert!(later.filter_map(overlap::intrusion_of).chain(of_rules).any(|one| one == column), "{cell}");
     }
 }
 
 #[test]
-fn every_generated_statement_on_a_table_is_an_intrusion() {
-    let others = ["CREATE TABLE", "CREATE SOURCE", "SHOW", "DESCRIBE", "EXPLAIN", "SET", "ADMIN CHECKSUM"];
-    for step in (0..400).flat_map(|seed| Walk::of(seed).steps) {
-        let Action::Sql(crate::scenario::Statement { sql, .. }) = &step else { continue };
-        let is_other =
-            sql.contains(" USER ") || sql.contains(" SINK ") || others.iter().any(|start| sql.starts_with(start));
-        assert!(is_other || overlap::intrusion_of(&step).is_some(), "{sql}");
+fn the_run_of_each_operation_has_its_step() {
+    for operation in Operation::of_steps() {
+        let has_step = |seed| {
+            let walk = Walk::dealt(seed, drills::Deal::of_pair(pairs::Pair { operation, verb: None }));
+            walk.is_some_and(|walk| walk.steps.iter().any(|step| Operation::of_step(step) == Some(operation)))
+        };
+        assert!((0..3).any(has_step), "{operation}");
     }
 }
 
@@ -81,6 +87,7 @@ fn a_seed_is_one_text() {
 fn every_option_message_type_and_fault_is_generated() {
     let mut wanted: Vec<String> = options::usual().keys().map(|name| format!("option:{name}")).collect();
     wanted.extend(Walk::action_names().map(|name| format!("action:{name}")));
+    wanted.extend(Operation::WORDS.iter().map(|name| format!("operation:{name}")));
     wanted.extend(values::TYPES.iter().map(|of| format!("type:{}", of.sql)));
     let table_options = TableOptions::NAMES.iter().filter(|name| **name != "merge_mode");
     wanted.extend(table_options.map(|name| format!("table option:{name}")));

@@ -16,8 +16,8 @@ use super::environment;
 use super::faults::Faults;
 use super::focus::Focus;
 use super::options::Settings;
-use super::outages::{CROWD, CROWDED_OPTIONS};
 use super::overlaps::Goal;
+use super::pairs::Pair;
 use super::quorums::QUORUMS;
 use super::script::{FORGOTTEN, RACED};
 use super::sizes::LARGE;
@@ -66,6 +66,7 @@ pub(super) struct Walk {
     pub focus: &'static Focus,
     pub is_drill: bool,
     pub goal: Option<Goal>,
+    pub pair: Option<Pair>,
     /// No bound on the cost applies.
     pub is_heavy: bool,
     /// Actions send only their own statements, each after the last one's answer, and inject no fault.
@@ -93,8 +94,10 @@ pub(super) struct Walk {
     pub has_reused_a_name: bool,
     /// The nodes that have a fault without an end.
     pub outages: Vec<u32>,
-    /// The run ends on disks that are near their reserve.
-    pub is_crowded: bool,
+    /// The walk cannot know the answers of its statements, so each step accepts any.
+    pub is_loose: bool,
+    /// The tables of a loose run that are not in the catalog.
+    pub spread_tables: Vec<String>,
     /// The actions of this run with their weights, as indexes into [`ACTIONS`].
     actions: Vec<(usize, u64)>,
     /// The actions that the run takes in any case, until it has.
@@ -133,6 +136,13 @@ impl Walk {
                 }
                 Some(_) => {}
             }
+            if walk.is_loose {
+                walk.join_all();
+                walk.bound_pieces();
+                walk.add_consistent_reads(seed);
+                walk.end_loosely();
+                return Some(walk);
+            }
             walk.add_sink(seed);
             walk.end();
             walk.bound_pieces();
@@ -146,11 +156,11 @@ impl Walk {
     }
 
     fn new(dice: Dice, deal: Deal) -> Walk {
-        let Deal { focus, drill, goal } = deal;
+        let Deal { focus, drill, goal, pair } = deal;
         let has_expiry = dice.percent(12);
         let mut settings = match deal.is_drill_of(LARGE) {
             true => Settings::for_large_tables(&dice),
-            false if deal.is_drill_of(CROWD) => Settings::usual_with(CROWDED_OPTIONS),
+            false if pair.is_some() => Settings::for_pairs(&dice),
             false => Settings::draw(&dice, focus, has_expiry),
         };
         if let Some(goal) = goal {
@@ -207,6 +217,7 @@ impl Walk {
             is_terse: false,
             subject: None,
             goal,
+            pair,
             dice,
             focus,
             is_drill: drill.is_some(),
@@ -219,7 +230,8 @@ impl Walk {
             steps: Vec::new(),
             scenario,
             outages: Vec::new(),
-            is_crowded: false,
+            is_loose: false,
+            spread_tables: Vec::new(),
             features: BTreeSet::new(),
             is_racing: false,
             has_reused_a_name: false,
@@ -237,10 +249,15 @@ impl Walk {
         if deal.is_drill_of(QUORUMS) {
             self.leave_faults_to_quorums();
         }
+        if self.pair.is_some() {
+            self.leave_faults_to_pair();
+        }
         self.create_users();
-        if deal.is_drill_of(SOURCE) || self.goal.is_some_and(Goal::needs_source) {
+        let needs_source = deal.is_drill_of(SOURCE) || self.goal.is_some_and(Goal::needs_source);
+        if needs_source {
             self.add_source();
-        } else {
+        }
+        if !needs_source || self.goal.is_some_and(Goal::needs_table) {
             self.create_table();
             self.first_rows();
         }
@@ -305,10 +322,7 @@ impl Walk {
         self.keep_a_view();
         self.last_faults();
         self.finish_source();
-        if self.is_crowded {
-            self.finish_fills();
-            self.crowd();
-        } else if self.outages.is_empty() {
+        if self.outages.is_empty() {
             self.replace_a_node();
             if !self.leave_fills_to_a_majority() {
                 self.finish_fills();

@@ -16,6 +16,7 @@ fn world(nodes: u64, tables: &[&[u64]]) -> World {
     let group = |nodes: &[u64]| Group {
         replicas: nodes.iter().map(|node| (NodeId(*node), Replica::Intact)).collect(),
         other_voters: Vec::new(),
+        lost_voters: BTreeSet::new(),
         wanted: nodes.len(),
         behind: BTreeSet::new(),
         bytes: 1_000,
@@ -36,6 +37,8 @@ fn world(nodes: u64, tables: &[&[u64]]) -> World {
             shortest_timeout: ms(1_000),
             attempt: ms(5_000),
             dead_after: Some(ms(60_000)),
+            periods: [ms(300_000), ms(60_000), ms(0)],
+            retry: ms(1_000),
             snapshot_chunk_bytes: 1 << 20,
         },
     }
@@ -85,7 +88,7 @@ fn a_cut_link_excuses_only_the_work_across_it() {
 fn a_silent_node_is_replaced_where_there_is_room() {
     let mut world = world(4, &[&[1, 2, 3]]);
     world.node(3).health = Health::Impaired;
-    assert_eq!(world.goal(), Err(Skip::StillResponds));
+    assert_eq!(world.goal(), Ok((3, 3)));
     world.links.retain(|(a, b), _| ![a, b].contains(&&NodeId(3)));
     assert_eq!(world.goal(), Ok((2, 3)));
     assert!(world.of(1).heals.unwrap().within > ms(60_000));
@@ -126,11 +129,61 @@ fn a_replica_that_stays_behind_catches_up_or_is_replaced() {
 }
 
 #[test]
+fn a_broken_replica_on_a_node_that_responds_is_replaced() {
+    let mut world = world(4, &[&[1, 2, 3]]);
+    world.node(3).health = Health::Impaired;
+    world.set(3, Replica::Broken);
+    assert_eq!(world.goal(), Ok((2, 3)));
+    world.set(3, Replica::Closed);
+    assert_eq!(world.goal(), Err(Skip::Closed));
+}
+
+#[test]
+fn a_current_replica_on_a_full_disk_votes_for_a_repair() {
+    let mut world = world(5, &[&[1, 2, 3]]);
+    world.node(2).health = Health::Full;
+    world.node(3).health = Health::Silent;
+    assert_eq!((world.of(1).serves, world.goal()), (Err(Skip::ReliesOnSickNode), Ok((2, 3))));
+    world.regions.get_mut(&table(1)).unwrap().behind.insert(NodeId(2));
+    assert_eq!(world.goal(), Err(Skip::ReliesOnSickNode));
+}
+
+#[test]
+fn rest_is_watched_for_two_periods_of_a_timer() {
+    let mut world = world(3, &[&[1, 2, 3]]);
+    world.timers.periods[0] = ms(25_000);
+    assert_eq!(world.of(1).rests.unwrap().window, ms(6_000));
+    world.node(3).health = Health::Impaired;
+    assert_eq!(world.of(1).rests.unwrap().window, ms(50_000));
+}
+
+#[test]
+fn only_lost_majorities_and_missing_room_need_an_operator() {
+    let mut world = world(4, &[&[1, 2, 3]]);
+    world.set(1, Replica::Broken);
+    world.set(2, Replica::Closed);
+    world.node(4).room = 0;
+    assert_eq!((world.without_majority(), world.lacks_room()), (vec![], false));
+    world.set(2, Replica::Latent);
+    world.node(3).is_leaving = true;
+    assert_eq!((world.without_majority(), world.lacks_room()), (vec![table(1)], true));
+}
+
+#[test]
 fn a_change_of_members_needs_both_majorities() {
     let mut world = world(3, &[&[1]]);
     world.node(2).health = Health::Silent;
     world.regions.get_mut(&table(1)).unwrap().other_voters.push([NodeId(2)].into());
     assert_eq!(world.of(1).serves, Err(Skip::ReliesOnSickNode));
+}
+
+#[test]
+fn an_interrupted_recovery_leaves_a_region_without_a_majority() {
+    let mut world = world(3, &[&[1]]);
+    world.regions.get_mut(&table(1)).unwrap().other_voters.push([1, 2, 3].map(NodeId).into());
+    assert_eq!(world.without_majority(), []);
+    world.regions.get_mut(&table(1)).unwrap().lost_voters = [2, 3].map(NodeId).into();
+    assert_eq!(world.without_majority(), [table(1)]);
 }
 
 #[test]
@@ -149,7 +202,7 @@ fn bounds_grow_with_the_environment_until_it_outlasts_the_timeouts() {
     world.links.values_mut().for_each(|link| link.round_trip = ms(300));
     world.nodes.values_mut().for_each(|machine| machine.fsync = ms(303));
     assert_eq!(owed(&world).bound - near, 100 * ms(290 + 600));
-    assert_eq!(world.of(1).rests, Ok(Rests { window: ms(30_000), allowed: 0 }));
+    assert_eq!(world.of(1).rests, Ok(Rests { window: ms(30_000), allowed: 0, retries: 120 }));
 
     world.links.values_mut().for_each(|link| link.round_trip = ms(600));
     assert_eq!(world.of(1).serves, Err(Skip::ReliesOnSickNode));

@@ -34,7 +34,7 @@ impl RaftOracle {
         let mut holders = Vec::new();
         for (id, replica) in &mut self.replicas {
             if *id != survivor && self.group_of.get(id) == Some(&key) {
-                if !replica.is_lost && first.is_some_and(|first| replica.has_stored(first)) {
+                if !replica.is_lost && !replica.is_given_up && first.is_some_and(|first| replica.has_stored(first)) {
                     holders.push((replica.node, *id));
                 }
                 replica.is_given_up = true;

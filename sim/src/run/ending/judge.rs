@@ -2,7 +2,7 @@
 //!
 //! Each wait surveys the cluster again and again, so a fault that ends by itself meanwhile restarts its timeout.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use engine::protocol::Request;
@@ -10,6 +10,7 @@ use engine::protocol::meta::MetaRequest;
 use engine::types::{NodeId, RegionId};
 use futures::future::join_all;
 
+use super::work::Work;
 use super::{ASK, Finale, late};
 use crate::oracle::copies::Unrest;
 use crate::oracle::owed::{Health, Machine, Owed, World, owed};
@@ -18,6 +19,7 @@ use crate::outcome::account::{Demand, Entry, Skip};
 use crate::outcome::cause::Cause;
 use crate::run::cluster::CLIENTS;
 use crate::run::hub::now;
+use crate::run::probes;
 use crate::run::steps::Failed;
 
 /// A disk that keeps running full and recovering must not restart a timeout for ever.
@@ -81,17 +83,22 @@ fn have_same_conditions(a: &World, b: &World) -> bool {
 
 impl Finale {
     /// Checks all three demands. `work` runs once the regions serve. The error says why no region was owed anything.
+    ///
+    /// With `writes`, it may change rows to see whether a slow replica keeps up.
     pub(super) async fn judge(
         &self,
+        writes: bool,
         work: impl Future<Output = Result<(), Failed>>,
     ) -> Result<Result<(), Skip>, Failed> {
         let is_beside_faults = !self.survey().is_sound();
         let serves = self.serve(work).await?;
-        self.goals.replace(self.newest_entries());
-        let heals = self.until_healed().await?;
+        let heals = self.until_healed(writes).await?;
         self.goals.take();
+        self.unreadable.take();
         self.report(HEALS, &heals);
+        self.hub.state().watch_work(true);
         let rests = self.until_at_rest().await?;
+        self.hub.state().watch_work(false);
         self.report(RESTS, &rests);
         // The repairs must have left each node able to work.
         self.until_served().await?;
@@ -161,7 +168,7 @@ impl Finale {
         }
     }
 
-    async fn is_served(&self, region: RegionId) -> bool {
+    pub(super) async fn is_served(&self, region: RegionId) -> bool {
         let Some(leader) = self.hub.state().leader(region) else { return false };
         let request =
             if region == RegionId::META { Request::Meta(MetaRequest::Cluster) } else { Request::ReadIndex { region } };
@@ -183,11 +190,15 @@ impl Finale {
     async fn closed_store(&self, watch: &Watch) -> Option<NodeId> {
         for node in watch.owed.core.iter().copied().filter(|node| self.cluster.disk(*node).rotten().is_empty()) {
             let is_rebuilt = self.replicas_on(node).iter().any(|(.., replica)| self.injector.is_erased(node, *replica));
-            if !is_rebuilt && self.cluster.ask(node, Request::Status { region: None }, ASK).await.is_err() {
+            if !is_rebuilt && !self.has_store(node).await {
                 return Some(node);
             }
         }
         None
+    }
+
+    pub(super) async fn has_store(&self, node: NodeId) -> bool {
+        self.cluster.ask(node, Request::Status { region: None }, ASK).await.is_ok()
     }
 
     async fn unopened(&self, node: NodeId, watch: &Watch) -> Failed {
@@ -195,9 +206,20 @@ impl Finale {
         self.broken("a node cannot open its store", watch, watch.owed.bound, late(what)).await
     }
 
-    async fn until_healed(&self) -> Result<Verdicts, Failed> {
+    /// A replica on a sick node is judged by what it does: it must be readable, and keep up with steady writes.
+    async fn until_healed(&self, writes: bool) -> Result<Verdicts, Failed> {
         let (mut watch, mut verdicts) = (Watch::new(self), Verdicts::new());
+        // The time of each write, and the newest entries after it.
+        let mut writes_so_far = VecDeque::from([(now(), self.newest_entries())]);
         loop {
+            let lag_max = watch.world.timers.lag_max();
+            while writes_so_far.get(1).is_some_and(|(at, _)| *at + lag_max < now()) {
+                writes_so_far.pop_front();
+            }
+            self.goals.replace(writes_so_far[0].1.clone());
+            self.read_sick_replicas(&watch, &watch.open(&verdicts)).await;
+            watch.refresh(self);
+
             for region in watch.open(&verdicts) {
                 match watch.owed.regions[&region].heals {
                     Err(skip) => _ = verdicts.insert(region, Err(skip)),
@@ -213,11 +235,33 @@ impl Finale {
                     Ok(_) => {}
                 }
             }
-            if watch.open(&verdicts).is_empty() {
+            let open = watch.open(&verdicts);
+            if open.is_empty() {
                 return Ok(verdicts);
+            }
+
+            let has_laggard = open.iter().any(|region| watch.world.has_sick_laggard(*region, &watch.owed.core));
+            if writes && has_laggard && writes_so_far.back().is_some_and(|(at, _)| *at + lag_max / 4 < now()) {
+                self.demand(Work::Write).await?;
+                self.excused.take();
+                self.bound.set(None);
+                writes_so_far.push_back((now(), self.newest_entries()));
             }
             watch.next(self).await;
         }
+    }
+
+    /// Reads a page of each replica of the `regions` whose disk is impaired, and notes those that fail.
+    async fn read_sick_replicas(&self, watch: &Watch, regions: &[RegionId]) {
+        let impaired = watch.world.nodes.iter().filter(|(_, machine)| machine.health == Health::Impaired);
+        let replicas = impaired.flat_map(|(node, _)| self.replicas_on(*node));
+        let replicas = replicas.filter(|(_, region, _)| regions.contains(region) && *region != RegionId::META);
+        let reads = replicas.map(|(node, region, replica)| async move {
+            let is_readable = probes::is_readable(&self.cluster, &self.hub, node, region, watch.owed.bound).await;
+            (!is_readable).then_some(replica)
+        });
+        let unreadable = join_all(reads).await.into_iter().flatten().collect();
+        self.unreadable.replace(unreadable);
     }
 
     async fn until_at_rest(&self) -> Result<Verdicts, Failed> {
@@ -233,13 +277,17 @@ impl Finale {
                         continue;
                     }
                 };
-                let unrest = self.unrest(region, &watch, rests.window);
+                let mut unrest = self.unrest(region, &watch, rests.window);
                 let within = 2 * watch.owed.bound + 2 * rests.window;
-                if unrest.values().all(|count| *count <= rests.allowed) {
+                let allowed =
+                    |kind: &Unrest| if matches!(kind, Unrest::Other(..)) { rests.retries } else { rests.allowed };
+                unrest.retain(|kind, count| *count > allowed(kind));
+                if unrest.is_empty() {
                     verdicts.insert(region, Ok(()));
                 } else if watch.has_waited(within) {
-                    let (window, allowed) = (rests.window, rests.allowed);
-                    let what = format!("{region} in the last {window:?}: {unrest:?}; {allowed} of each are allowed");
+                    let told = |(kind, count)| format!("{kind} {count} times, and {} are allowed", allowed(kind));
+                    let all = Vec::from_iter(unrest.iter().map(told)).join("; ");
+                    let what = format!("{region} in the last {:?}: {all}", rests.window);
                     return Err(self.broken("a region does not come to rest", &watch, within, late(what)).await);
                 }
             }
@@ -255,9 +303,11 @@ impl Finale {
         let mut counts = BTreeMap::new();
         let is_in_core = |node: NodeId| watch.owed.core.contains(&node);
         for one in all.take_while(|one| one.at + window > now()) {
-            let is_open =
-                state.node_of(one.replica).is_some_and(is_in_core) && !state.copies().closed.contains(&one.replica);
-            if is_open && is_in_core(one.node) || matches!(one.kind, Unrest::Election | Unrest::Transfer) {
+            let is_open = one.replica.is_some_and(|replica| {
+                state.node_of(replica).is_some_and(is_in_core) && !state.copies().closed.contains(&replica)
+            });
+            let counts_anywhere = matches!(one.kind, Unrest::Election | Unrest::Transfer | Unrest::Other(..));
+            if counts_anywhere || is_open && is_in_core(one.node) {
                 *counts.entry(one.kind).or_default() += 1;
             }
         }
@@ -273,6 +323,7 @@ impl Finale {
             lines.push(match state {
                 Health::Silent => format!("sick: {node} is silent"),
                 Health::Impaired => format!("sick: the disk of {node} fails, hangs or is full"),
+                Health::Full => format!("sick: the disk of {node} is full"),
                 Health::Works => format!("sick: {node} has a poor link or a slow disk"),
             });
         }

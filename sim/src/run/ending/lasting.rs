@@ -1,4 +1,5 @@
-//! The endings that keep faults: `outlast`, `faults_stay` and `lose_minority`. Also the steps that such a fault blocks.
+//! The endings that keep faults: `outlast`, `lose_another`, `faults_stay` and `lose_minority`. Also the steps that such
+//! a fault blocks.
 
 use std::time::Duration;
 
@@ -18,17 +19,19 @@ use crate::run::inject::Outage;
 use crate::run::steps::Failed;
 use crate::scenario::Until;
 use crate::scenario::clients::STEPS;
+use crate::scenario::fault::Death;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::properties::{End, Part};
 use crate::scenario::fault::wear::SlowCpu;
 use crate::scenario::model::{Action, Step};
+use crate::scenario::target::Target;
 use crate::statement::{Kind, facts};
 
 impl Finale {
     /// Judges the cluster with its faults as they are. Without `writes`, it changes no row.
     async fn outlast(&self, writes: bool) -> Ran {
         self.injector.freeze();
-        let ran = self.judge(self.write_and_fill(writes)).await;
+        let ran = self.judge(writes, self.write_and_fill(writes)).await;
         self.make_room();
         ran
     }
@@ -60,6 +63,19 @@ impl Finale {
             return Ok(Err(Skip::NoSpareNode));
         }
         self.serve(self.write_and_fill(writes)).await.map(|verdicts| any_owed(&verdicts))
+    }
+
+    /// A region that has healed survives one more loss. So each of its replicas must have a vote, and all entries.
+    pub(super) async fn lose_another(&self, writes: bool) -> Ran {
+        self.injector.freeze();
+        let core = Vec::from_iter(Watch::new(self).owed.core);
+        if core.len() < 3 {
+            return Ok(Err(Skip::NoSpareNode));
+        }
+        let target = Target::Node(core[self.draw(core.len())].0 as u32);
+        self.injector.sicken(&Fault::PowerLoss(Death { target, restart_after: None })).await;
+        let work = self.demand(if writes { Work::Write } else { Work::Read });
+        self.serve(work).await.map(|verdicts| any_owed(&verdicts))
     }
 
     pub(super) async fn lose_minority(&self) -> Ran {

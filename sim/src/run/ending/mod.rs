@@ -8,6 +8,7 @@ mod judge;
 mod lasting;
 mod leftovers;
 mod majority;
+mod operator;
 mod reuse;
 mod sick;
 mod statements;
@@ -23,6 +24,7 @@ use engine::protocol::Request;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId};
 use futures::future::try_join_all;
 
+pub(super) use self::operator::Catalog;
 use super::clients::{Clients, quoted};
 use super::cluster::Cluster;
 use super::hub::{Hub, now};
@@ -67,12 +69,18 @@ pub(super) struct Finale {
     excused: RefCell<BTreeSet<TableId>>,
     /// The entry that each replica of a region must have, to count as healed.
     goals: RefCell<BTreeMap<RegionId, LogId>>,
+    /// The replicas on sick disks whose last read has failed.
+    unreadable: RefCell<BTreeSet<ReplicaId>>,
+    /// The scenario expects no failure.
+    is_to_pass: bool,
+    /// The scenario has the ending `outlast`, which may cut its steps short.
+    outlasts: bool,
     /// The best verdict on each region so far, by the part of the account that counts it.
     judged: RefCell<BTreeMap<&'static str, judge::Verdicts>>,
 }
 
 impl Finale {
-    pub(super) fn new(cluster: Cluster, clients: Clients, injector: Injector) -> Finale {
+    pub(super) fn new(cluster: Cluster, clients: Clients, injector: Injector, plan: &Plan) -> Finale {
         Finale {
             hub: clients.hub().clone(),
             cluster,
@@ -82,6 +90,9 @@ impl Finale {
             bound: Cell::new(None),
             excused: RefCell::default(),
             goals: RefCell::default(),
+            unreadable: RefCell::default(),
+            is_to_pass: plan.expect.outcome == Outcome::Pass,
+            outlasts: ending::of(&plan.steps).contains(&Ending::Outlast),
             judged: RefCell::default(),
         }
     }
@@ -95,6 +106,7 @@ impl Finale {
             let ended = match self.why_nothing_is_owed() {
                 Some(skip) => Ok(Err(skip)),
                 None if part == Ending::Outlast => self.outlast_own_faults(plan, step, writes).await,
+                None if part == Ending::LoseAnother => self.lose_another(writes).await,
                 None => self.faults_stay(writes).await,
             };
             self.end(step, part, ended)?;
@@ -105,7 +117,7 @@ impl Finale {
     /// Judges the cluster after the calm, in a run whose steps were cut short.
     pub(super) async fn after_blocked_steps(&self) -> Result<(), Failed> {
         if self.why_nothing_is_owed().is_none() {
-            let _ = self.judge(self.demand(work::Work::Read)).await?;
+            let _ = self.judge(false, self.demand(work::Work::Read)).await?;
         }
         Ok(())
     }
@@ -174,8 +186,8 @@ impl Finale {
             self.make_room();
         }
         let ran = match part {
-            Ending::FaultsStay | Ending::Outlast | Ending::Idle => return Ok(Ok(())),
-            Ending::Settle => return self.judge(self.demand(work::Work::Read)).await,
+            Ending::FaultsStay | Ending::Outlast | Ending::LoseAnother | Ending::Idle => return Ok(Ok(())),
+            Ending::Settle => return self.judge(false, self.demand(work::Work::Read)).await,
             Ending::LoseMinority => self.lose_minority().await?,
             Ending::SickMinority => self.sick_minority().await?,
             Ending::LoseMajority => self.lose_majority().await?,
@@ -305,6 +317,7 @@ impl Finale {
             part,
             Ending::FaultsStay
                 | Ending::Outlast
+                | Ending::LoseAnother
                 | Ending::LoseMinority
                 | Ending::SickMinority
                 | Ending::LoseMajority

@@ -59,7 +59,11 @@ impl Finale {
             self.demand(Work::ConsistentRead).await?;
             self.demand(Work::Read).await
         };
-        let ran = self.judge(work).await?;
+        let ran = self.judge(true, work).await?;
+        // The node of a closed replica must not restart, because that would open it.
+        if minority.closed.is_empty() && self.draw(3) == 0 {
+            let _ = self.lose_another(true).await?;
+        }
 
         self.injector.calm();
         for node in &minority.closed {

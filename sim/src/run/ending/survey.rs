@@ -58,7 +58,7 @@ impl Finale {
         let (free, reserve) = (disk.free_bytes(), reserve_of(disk.total_bytes()));
         let is_exhausted = free < reserve / 2 && !self.hub.state().copies().is_filled_by_copies(node, reserve);
         if is_exhausted && health == Health::Works {
-            health = Health::Impaired;
+            health = if free >= reserve / 4 { Health::Full } else { Health::Impaired };
         }
 
         // A process that stops by itself is started again. Only damage excuses it.
@@ -66,7 +66,7 @@ impl Finale {
         let may_start = stop.is_some_and(|(_, stop)| !matches!(stop.0, engine::Error::Damaged { .. }));
         if self.cluster.is_paused(node) || !self.cluster.is_up(node) && !may_start {
             health = Health::Silent;
-        } else if self.cluster.is_joining(node) && health == Health::Works {
+        } else if self.cluster.is_joining(node) && health != Health::Silent {
             health = Health::Impaired;
         }
 
@@ -95,12 +95,21 @@ impl Finale {
         let state = self.hub.state();
         let newest = def.replicas.keys().filter_map(|replica| state.copies().voters.get(replica)).max();
         let nodes_of = |voters: &Vec<ReplicaId>| BTreeSet::from_iter(voters.iter().filter_map(|id| state.node_of(*id)));
+        let voters = newest.into_iter().flat_map(|(_, sets)| sets).flatten();
+        let unlisted =
+            voters.filter(|id| !def.replicas.contains_key(id)).filter_map(|id| Some((state.node_of(*id)?, *id)));
+        let is_lost = |(node, id): &(NodeId, ReplicaId)| {
+            state.is_lost(*node, *id) || self.cluster.is_wiped(*node) || self.cluster.is_joining(*node)
+        };
         let goal = self.goals.borrow().get(&def.id).copied();
-        let is_behind = |replica: &ReplicaId| state.copies().applied.get(replica).copied().flatten() < goal;
+        let is_behind = |replica: &ReplicaId| {
+            state.copies().applied.get(replica).copied().flatten() < goal || self.unreadable.borrow().contains(replica)
+        };
         Group {
             replicas,
             behind: def.replicas.iter().filter(|(replica, _)| is_behind(replica)).map(|(_, node)| *node).collect(),
             other_voters: newest.into_iter().flat_map(|(_, sets)| sets).map(nodes_of).collect(),
+            lost_voters: unlisted.filter(is_lost).map(|(node, _)| node).collect(),
             wanted: state.catalog().wanted_replicas(def),
             bytes: def.replicas.iter().map(size).max().unwrap_or(0),
         }
@@ -112,7 +121,8 @@ impl Finale {
             let state = self.hub.state();
             state.copies().catalogs.contains(&(node, replica)) && !state.is_lost(node, replica)
         };
-        let is_gone = self.injector.is_erased(node, replica) && !has_reopened;
+        let has_no_disk = self.cluster.is_wiped(node) || self.cluster.is_joining(node);
+        let is_gone = has_no_disk || self.injector.is_erased(node, replica) && !has_reopened;
         let folder = format!("replicas/{}", replica.0);
         // A replica that was created without this node has no folder yet.
         let has_damage = !disk.is_sound(&folder) && !disk.durable_list(&folder).is_empty();
@@ -139,6 +149,10 @@ impl Finale {
             shortest_timeout: Duration::from_millis(least(|it| it.election_min_ms.min(it.rpc_timeout_ms))),
             attempt: most(|it| it.election_max_ms + it.rpc_timeout_ms + it.retry_max_ms),
             dead_after: (least(|it| it.node_dead_ms) > 0).then(|| most(|it| it.node_dead_ms)),
+            periods: [most(|it| it.balance_interval_ms), most(|it| it.node_dead_ms), most(|it| it.scrub_period_ms)],
+            retry: Duration::from_millis(least(|it| {
+                it.retry_max_ms.min(it.expire_interval_ms).min(it.flush_interval_ms)
+            })),
             snapshot_chunk_bytes: least(|it| it.snapshot_chunk_bytes).max(1),
         }
     }

@@ -63,6 +63,9 @@ impl State {
         let Some(loss) = self.checkers.raft.accept_loss(node, region, survivor) else { return };
         let first = loss.first.index;
         self.logbook.note(at, node.0, "fault", &format!("region {region} loses its entries from {} on", loss.first));
+        if let Err(violation) = self.checkers.harm.check_loss(&loss) {
+            self.fail(at, violation);
+        }
         self.losses.accepted.push(loss);
 
         let mut log = self.losses.logs.remove(&region).unwrap_or_default();

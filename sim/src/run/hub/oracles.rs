@@ -46,7 +46,7 @@ pub(super) struct Checkers {
     order: Order,
     availability: Availability,
     copies: Copies,
-    harm: Harm,
+    pub(super) harm: Harm,
     pub(super) sinks: Sinks,
     #[cfg(test)]
     pub(super) witness: super::events::tests::Witness,
@@ -178,6 +178,11 @@ impl State {
 
     pub(in crate::run) fn availability(&mut self) -> &mut Availability {
         &mut self.checkers.availability
+    }
+
+    /// Starts or ends the record of all events, for the check that regions rest.
+    pub(in crate::run) fn watch_work(&mut self, is_watched: bool) {
+        self.checkers.copies.is_watched = is_watched;
     }
 
     pub(in crate::run) fn copies(&self) -> &Copies {

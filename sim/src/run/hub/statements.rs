@@ -22,6 +22,7 @@ impl Hub {
     /// `client` begins `sql`, in a session of its own or in one of `node`.
     pub fn statement(&self, client: &str, node: Option<NodeId>, sql: &str) -> Followed {
         let state = &mut *self.state();
+        state.checkers.harm.begin_statement(sql);
         let ticket = state.knows_history.then(|| state.checkers.statements.begin(now(), client, node, sql));
         if let Some(ticket) = ticket {
             state.views.begin_statement(ticket, sql, &state.meta, &state.model, &state.fills);

@@ -1,6 +1,6 @@
 //! The faults of an ending, and the conditions under which a correct engine survives them.
 
-use engine::types::NodeId;
+use engine::types::{NodeId, ReplicaId};
 
 use super::{Injection, Injector, It, Reach, Source};
 use crate::oracle::LIVENESS;
@@ -121,14 +121,29 @@ impl Injector {
 
     /// Gives the node an empty disk, with which it joins again. False: the cluster cannot do without it.
     pub(in crate::run) async fn replace_disk(&self, node: NodeId) -> bool {
-        if !self.can_lose(node) {
-            return false;
-        }
+        self.can_lose(node) && self.discard_disk(node).await
+    }
+
+    /// Gives the node an empty disk, whatever is lost with the old one.
+    pub(in crate::run) async fn discard_disk(&self, node: NodeId) -> bool {
         self.hub.note("fault", &format!("fault ending: {node} gets an empty disk"));
         self.keep_down(node, true);
         self.kill(node, true).await;
         self.cluster.wipe(node, true);
         self.cluster.replace_disk(node)
+    }
+
+    /// Deletes the folder of a damaged replica, between a stop and a start of its node.
+    pub(in crate::run) async fn erase_replica(&self, node: NodeId, replica: ReplicaId) {
+        if self.is_erased(node, replica) || self.cluster.is_wiped(node) || self.cluster.is_joining(node) {
+            return;
+        }
+        self.hub.note("fault", &format!("fault ending: the damaged replica {replica} on {node} is deleted"));
+        self.shared().wiped.entry(node).or_default().insert(replica);
+        self.kill(node, false).await;
+        self.hub.replica_wiped(node, replica);
+        self.cluster.disk(node).wipe_folder(&format!("replicas/{}", replica.0));
+        self.cluster.boot(node);
     }
 
     /// The nodes with a corrupted file that they may still read.

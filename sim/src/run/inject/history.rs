@@ -9,6 +9,7 @@ use engine::types::{NodeId, RegionId};
 
 use super::Injection;
 use super::activity::Activity;
+use super::pairs::Pairs;
 use crate::outcome::injected::{Anchor, InjectedFault};
 use crate::run::hub::now;
 use crate::run::magnitudes::Magnitudes;
@@ -29,6 +30,7 @@ struct State {
     magnitudes: Magnitudes,
     /// The cells of the table of overlaps that the run has filled.
     overlaps: BTreeSet<String>,
+    pairs: Pairs,
 }
 
 #[derive(Clone, Copy)]
@@ -62,6 +64,10 @@ impl History {
         self.state().overlaps.insert(cell);
     }
 
+    pub(super) fn pairs<T>(&self, change: impl FnOnce(&mut Pairs) -> T) -> T {
+        change(&mut self.state().pairs)
+    }
+
     /// Reads what the nodes are doing.
     pub(super) fn activity<T>(&self, read: impl FnOnce(&Activity) -> T) -> T {
         read(&self.state().activity)
@@ -79,6 +85,7 @@ impl History {
         *state.counts.entry(name).or_default().entry(node).or_default() += 1;
         state.activity.on_event(now(), node, event);
         state.magnitudes.on_event(event);
+        state.pairs.on_event(now(), event);
         state.last = Some(LastEvent { name, node, region: event.region(), at_us: now().as_micros() as u64 });
     }
 

@@ -17,7 +17,7 @@ use crate::disk::{Class, Effect, Op, Rule};
 use crate::net::{Frame, FrameFate};
 use crate::run::hub::now;
 use crate::scenario::fault::{Activity, Hold};
-use crate::scenario::overlap::Row;
+use crate::scenario::overlap::{Operation, Row};
 
 /// How an activity is held.
 enum Grip {
@@ -211,6 +211,22 @@ impl Injector {
         let shared = self.shared();
         let open = shared.holds.iter().filter(|one| now() < one.until && one.catches.iter().any(is_alive));
         open.map(|holding| Row::Held(holding.hold.activity)).chain(commands.into_iter().map(Row::Command)).collect()
+    }
+
+    /// Records that a step has run its operation from `since` until now.
+    pub(in crate::run) fn operated(&self, operation: Option<Operation>, since: Duration) {
+        if let Some(operation) = operation {
+            self.history.pairs(|pairs| pairs.add_operation(operation, since..=now()));
+        }
+    }
+
+    /// Records the faults that have met work and an operation so far.
+    pub(in crate::run) fn count_pairs(&self) {
+        for (cell, label) in self.history.pairs(|pairs| pairs.cells()) {
+            if self.verdict_on(&label).is_ok() {
+                self.history.add_overlap(cell);
+            }
+        }
     }
 
     /// Records that an intrusion has met the rows.

@@ -19,7 +19,7 @@ use crate::disk::{Class, Fate, Moment, Op, Site};
 use crate::net::{Frame, FrameFate};
 use crate::run::cluster::{CLIENTS, is_client};
 use crate::run::exposure::Spot;
-use crate::run::hub::{Firing, Hub, It};
+use crate::run::hub::{Firing, Hub, It, now};
 use crate::scenario::durable::Seen;
 use crate::scenario::fault::Death;
 use crate::scenario::fault::model::Fault;
@@ -87,6 +87,7 @@ impl Listen for Listener {
     }
 
     fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
+        self.history.pairs(|pairs| pairs.on_later_event(now(), event));
         self.hub.on_later_event(node, event);
         if let Some(injector) = self.injector.get() {
             injector.cluster.cpus().on_later_event(node, event);

@@ -7,7 +7,7 @@
 //! | `reads` | reads at the old and the new leader, right after an election |
 //! | `targets` | which nodes it hits |
 //! | `apply` | what each kind does, with `processes`, `links`, `disks`, `holds`, `members`, `wear` and `wipes` |
-//! | `accounts`, `ends`, `history` | what it did, for the report |
+//! | `accounts`, `ends`, `history`, `pairs` | what it did, for the report |
 
 mod accounts;
 mod activity;
@@ -24,6 +24,7 @@ mod log_end;
 mod majority;
 mod members;
 mod messages;
+mod pairs;
 mod processes;
 mod reads;
 mod schedule;
@@ -218,6 +219,7 @@ impl Injector {
         let Injection { name, fault, .. } = injection;
         if hit {
             self.follow_end(injection);
+            self.history.pairs(|pairs| pairs.add_fault(now(), &injection.label, fault));
         }
         let missed = if hit { "" } else { ": no target" };
         self.hub.note("fault", &format!("fault {name}: {fault}{missed}"));
@@ -306,6 +308,7 @@ impl Injector {
     /// As [`Injector::calm`], but the nodes in `down` are not started.
     fn calm_except(&self, down: &[NodeId]) {
         self.cut_short(|_| true);
+        self.history.pairs(|pairs| pairs.end_faults(now(), |_| true));
         let placed: Vec<u64> = self.shared().obstacles.keys().copied().collect();
         placed.into_iter().for_each(|number| self.lift(number));
         self.cluster.net().calm();

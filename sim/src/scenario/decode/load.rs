@@ -14,7 +14,8 @@ impl Decoder<'_> {
     pub(super) fn load(&mut self, step: &Node, raw: &Node) -> Option<Load> {
         raw.get::<String>("table").iter().for_each(|table| self.speaks_of(raw.at("table"), table));
         self.check_file(raw);
-        if step.get("unknown") == Some(Unknown::Ignore) {
+        // The oracles follow each piece of an ingested file by its events.
+        if step.get("unknown") == Some(Unknown::Ignore) && !raw.has("ingest") {
             let message = "`ignore` cannot be used with `load`, because the table's rows would be unknown; use `retry`";
             self.source.wrong(step.at("unknown"), message);
         }

@@ -257,6 +257,29 @@ impl Fault {
         }
     }
 
+    /// The time after which it ends, if it has a key for that.
+    pub(crate) fn timer(&mut self) -> Option<&mut Option<Period>> {
+        use Fault::*;
+        match self {
+            PowerLoss(death) | Crash(death) | Wipe(death) | WipeReplica(death) | WipeLog(death) | LoseLogEnd(death) => {
+                Some(&mut death.restart_after)
+            }
+            Pause(stay) | Starve(stay) | IsolateFromBrokers(stay) => Some(&mut stay.lasts),
+            Slow { lasts, .. } | Partition { lasts, .. } | Clog { lasts, .. } | Clock { lasts, .. } => Some(lasts),
+            Isolate(it) => Some(&mut it.lasts),
+            Link(it) => Some(&mut it.lasts),
+            Messages(it) => Some(&mut it.lasts),
+            Disk(it) => Some(&mut it.lasts),
+            Crowd(it) => Some(&mut it.lasts),
+            SlowCpu(it) => Some(&mut it.lasts),
+            Broker(it) => Some(&mut it.lasts),
+            Producers(it) => Some(&mut it.lasts),
+            Restart(_) | Resume(_) | Heal | CrashLoop { .. } | TransferLeader { .. } | Reset { .. } => None,
+            HalfOpen { .. } | Cut { .. } | Hold(_) | Corrupt(_) => None,
+            AddNode(_) | RemoveNode(_) | Fault::Option(_) | Sql(_) => None,
+        }
+    }
+
     /// Reads the fault of a step in a plan of any release. A `producers` step used to hold only the fault's keys.
     pub fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Fault, D::Error> {
         let value = serde_json::Value::deserialize(deserializer)?;

@@ -1,0 +1,153 @@
+//! The columns of the table of overlaps: any fault, with any of its keys, and often without an end.
+
+use super::operations::Cast;
+use super::walk::Walk;
+use crate::draw::Draws;
+use crate::scenario::build::millis;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::properties::{Loss, Meets, Part};
+use crate::scenario::fault::storm::{FaultDraw, StormKind};
+use crate::scenario::fault::wear::StoredFile;
+use crate::scenario::fault::{DiskEffect, DiskFault, DiskOp, FileClass, Profile};
+use crate::scenario::target::{Region, Target};
+
+/// A run draws a family first, so that one with many kinds does not crowd out the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Family {
+    Process,
+    Network,
+    Messages,
+    Disk,
+    Space,
+    Damage,
+    Loss,
+    Timing,
+    Kafka,
+}
+
+const FAMILIES: &[(Family, u64)] = &[
+    (Family::Process, 4),
+    (Family::Network, 2),
+    (Family::Messages, 4),
+    (Family::Disk, 5),
+    (Family::Space, 3),
+    (Family::Damage, 5),
+    (Family::Loss, 2),
+    (Family::Timing, 1),
+    (Family::Kafka, 1),
+];
+
+impl Family {
+    fn of(kind: StormKind) -> Family {
+        let sample = kind.sample();
+        let properties = sample.properties();
+        match properties.meets {
+            _ if properties.destroys == Loss::Durable && properties.kills.is_some() => Family::Loss,
+            _ if properties.destroys == Loss::Durable => Family::Damage,
+            _ if properties.refuses_statements => Family::Space,
+            meets if meets.part() == Part::Kafka => Family::Kafka,
+            Meets::Process | Meets::Task => Family::Process,
+            Meets::Traffic | Meets::Connection => Family::Network,
+            Meets::Message => Family::Messages,
+            Meets::DiskCall => Family::Disk,
+            _ => Family::Timing,
+        }
+    }
+}
+
+impl Walk {
+    /// A kind of fault: one with this verb, or any. A disk that lies may lose any row, so no oracle could judge it.
+    pub(super) fn draw_fault_kind(&self, verb: Option<&str>) -> StormKind {
+        let family = self.dice.weighted(FAMILIES);
+        let weight = |kind: StormKind| match kind {
+            StormKind::LyingDisk => 0,
+            _ if verb.map_or(Family::of(kind) != family, |verb| verb != kind.sample().verb()) => 0,
+            // These have the most keys.
+            StormKind::Messages | StormKind::Corrupt | StormKind::FailingDisk => 4,
+            StormKind::PowerLoss | StormKind::SlowDisk | StormKind::StalledDisk | StormKind::MisdirectedWrite => 2,
+            _ => 1,
+        };
+        self.dice.weighted(&Vec::from_iter(StormKind::ALL.iter().map(|kind| (*kind, weight(*kind)))))
+    }
+
+    /// Gives a fault of Kafka a source or a sink to meet.
+    pub(super) fn prepare_fault(&mut self, kind: StormKind) {
+        if kind == StormKind::Producers || kind.needs_kafka() && self.dice.percent(50) {
+            self.prepare_sink();
+        } else if kind.needs_kafka() && self.scenario.cluster.kafka.is_none() {
+            self.add_source();
+        }
+    }
+
+    pub(super) fn draw_target(&self, kind: StormKind, cast: &Cast) -> Target {
+        let region = Region::Of(cast.subject.clone(), 0);
+        let all_weight = match Family::of(kind) {
+            Family::Loss => 0,
+            Family::Damage | Family::Space => 3,
+            _ => 1,
+        };
+        self.dice.weighted(&[
+            (cast.target(), 8),
+            (Target::Leader(region.clone()), 4),
+            (Target::RandomReplica(region), 4),
+            (Target::Leader(Region::Meta), 1),
+            (Target::RandomNode, 2),
+            (Target::EveryNode, all_weight),
+        ])
+    }
+
+    /// A fault as a storm draws it, and then beyond the limits of a storm.
+    pub(super) fn draw_fault(&mut self, kind: StormKind, target: Target) -> Fault {
+        let may_stay = (target != Target::EveryNode || kind.refuses_statements()) && !kind.needs_kafka();
+        let draws = &Draws::new(self.dice.range(0, u64::from(u32::MAX)));
+        let draw = FaultDraw { name: "column", target, nodes: self.nodes as u32, profile: Profile::Default, draws };
+        let mut fault = draw.fault(kind).expect("only a disk that lies needs another profile");
+
+        match &mut fault {
+            Fault::Disk(disk) if !disk.effect.is_deadly() => self.vary_disk_fault(disk),
+            Fault::Messages(messages) if self.dice.percent(75) => {
+                messages.percent = 100;
+                messages.delay = messages.delay.and(millis(self.dice.pick(&[2_500, 15_000, 60_000])));
+            }
+            Fault::Clock { offset, .. } if self.dice.percent(30) => offset.ms *= 360,
+            Fault::Crowd(crowd) => {
+                crowd.room = self.dice.pick(&[0, 0, 0, 20_000, 60_000]);
+                self.note("environment", "crowded disks");
+            }
+            Fault::Corrupt(corrupt) => {
+                // Tables have many more files than a node or meta has.
+                let weight = |file: &StoredFile| if *file == StoredFile::Sst { 5 } else { 1 };
+                corrupt.file =
+                    self.dice.weighted(&Vec::from_iter(StoredFile::ALL.iter().map(|file| (*file, weight(file)))));
+                self.note("corrupted", &corrupt.file.to_string());
+            }
+            _ => {}
+        }
+        if let Some(timer) = fault.timer().filter(|_| may_stay && self.dice.percent(65)) {
+            *timer = None;
+        }
+        fault
+    }
+
+    fn vary_disk_fault(&self, disk: &mut DiskFault) {
+        match disk.effect {
+            // Damage at the end of a log looks like a torn write.
+            DiskEffect::Misdirect => {
+                disk.files = self.dice.pick(&[FileClass::Sst, FileClass::Sst, FileClass::Manifest])
+            }
+            effect if effect.only_with().is_some() => {}
+            DiskEffect::Full => disk.files = self.dice.pick(FileClass::ALL),
+            _ if self.dice.percent(35) => (disk.files, disk.op) = (FileClass::Sst, DiskOp::Read),
+            _ if self.dice.percent(50) => {
+                (disk.files, disk.op) = (self.dice.pick(FileClass::ALL), self.dice.pick(DiskOp::ALL))
+            }
+            _ => {}
+        }
+        if disk.effect == DiskEffect::Slow && self.dice.percent(60) {
+            // Beyond an election timeout, and up to the time after which a node is dead.
+            let dead_ms = self.settings.most("node_dead_ms").min(60_000);
+            disk.delay =
+                millis(self.dice.pick(&[self.settings.most("election_min_ms"), dead_ms / 2, 9 * dead_ms / 10]));
+        }
+    }
+}

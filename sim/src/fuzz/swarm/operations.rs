@@ -1,0 +1,285 @@
+//! The rows of the table of overlaps: the steps that start each operation. They are for a [loose](super::pairs) run.
+
+use super::walk::Walk;
+use crate::scenario::Statement;
+use crate::scenario::build;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::wear::{Corrupt, StoredFile};
+use crate::scenario::fault::{Death, Direction};
+use crate::scenario::kafka::Kafka;
+use crate::scenario::overlap::Operation;
+use crate::scenario::target::Target;
+
+/// The name of the sink and of its topic.
+const SINK: &str = "out";
+
+/// About 19 kB that do not compress. Two of these take half the reserve of a crowded disk.
+const BULK_ROWS: &str =
+    "SELECT value % 10, string_agg(CAST(random() AS STRING), '') FROM generate_series(1, 1000) GROUP BY 1";
+
+/// The options of a run with bulk. The log frees only whole segments.
+const BULK_OPTIONS: &[(&str, u64)] =
+    &[("log_segment_bytes", 16_384), ("log_segments", 2), ("raft_keep_entries", 1), ("memtable_rows", 10)];
+
+/// What an operation works on. Faults prefer the same.
+pub(super) struct Cast {
+    /// The node that gets a replica, falls behind, is damaged or survives.
+    node: u64,
+    /// A table, a source or a view.
+    pub subject: String,
+    /// The nodes up to this number have a replica of meta.
+    founders: u64,
+    /// A table with more bytes than the reserve of a crowded disk.
+    bulk: Option<String>,
+}
+
+impl Cast {
+    pub(super) fn target(&self) -> Target {
+        Target::Node(self.node as u32)
+    }
+}
+
+/// The events that show the operation at work.
+pub(super) fn triggers(operation: Operation) -> &'static [&'static str] {
+    use Operation::*;
+    match operation {
+        Move | Rebuild | Reshape | SetReplicas => {
+            &["SnapshotSending", "SnapshotInstalled", "ProcedureStep with kind = move_replica", "ReplicaDropping"]
+        }
+        CatchUp => &["SnapshotSending", "SnapshotInstalled"],
+        Repair | Scrub => &["FileDamaged", "ReplicaReopening"],
+        Recover => &["RegionRecovered"],
+        Fill => &["BatchSent", "BatchAbsorbed"],
+        Ship | CreateSink => &["SinkSending", "SinkAcknowledged"],
+        Compact => &["CompactionStarted"],
+        _ => &[],
+    }
+}
+
+impl Walk {
+    pub(super) fn draw_cast(&self, operation: Operation, founders: u64, bulk: Option<String>) -> Cast {
+        let node = match operation {
+            Operation::Move if self.nodes > founders && self.dice.percent(75) => {
+                self.dice.range(founders + 1, self.nodes)
+            }
+            Operation::Move | Operation::Reshape => self.node(),
+            _ => self.dice.range(1, founders),
+        };
+        let relation = self.relation(|_| true).map(|relation| relation.name).unwrap_or_default();
+        Cast { node, subject: bulk.clone().filter(|_| self.dice.percent(75)).unwrap_or(relation), founders, bulk }
+    }
+
+    /// Creates the object that the operation needs, if the run has none.
+    pub(super) fn prepare_operation(&mut self, operation: Operation) {
+        use Operation::*;
+        let has_view = self.catalog.relations.iter().any(|relation| relation.is_view());
+        match operation {
+            FlushViews | Check | DropView | Refill | Job if !has_view => _ = self.create_view(),
+            DropIndex => _ = self.create_index(),
+            Produce | ControlSource | DropSource if self.source.is_none() => self.add_source(),
+            Recover if self.source.is_none() && self.dice.percent(20) => self.add_source(),
+            ControlSink | DropSink | Ship => self.prepare_sink(),
+            _ => {}
+        }
+    }
+
+    /// Appends the steps of the operation. Returns false if the run does not allow it.
+    pub(super) fn operate(&mut self, operation: Operation, cast: &Cast) -> bool {
+        use Operation::*;
+        let Cast { node, subject, .. } = cast;
+        match operation {
+            Insert | Update | Delete | Truncate | Read | Flush | Compact | Pin | Transfer | FlushViews | Ingest
+            | Check | Alter | CreateTable | DropTable | CreateView | DropView | CreateIndex | DropIndex | Job
+            | Produce | ControlSource | DropSource | Inspect | User => return self.take_named(operation.name()),
+            Refill => return self.take_named(self.dice.pick(&["refill", "replace"])),
+            Fill => return self.take_named("create view") && self.take_named("insert") && self.take_named("wait"),
+
+            CreateSink if self.has_sink() => return false,
+            CreateSink => self.prepare_sink(),
+            ControlSink => _ = self.send_sql(format!("PAUSE SINK {SINK}")).send_sql(format!("RESUME SINK {SINK}")),
+            DropSink => _ = self.send_sql(format!("DROP SINK {SINK}")),
+            Ship => _ = self.write_everywhere(cast).send_sql(format!("WAIT FOR SINK {SINK}")),
+
+            _ if self.nodes < 3 => return false,
+            // The walk does not know where the replicas are, so most of these are refused.
+            Move => {
+                for from in self.dice.shuffled(Vec::from_iter((1..=self.nodes).filter(|from| from != node))) {
+                    self.send_sql(format!(
+                        "ADMIN MOVE REPLICA OF TABLE {subject} REGION 0 FROM NODE {from} TO NODE {node}"
+                    ));
+                }
+            }
+            Close => {
+                let replicas = format!("REPLICA OF TABLE {subject} ON NODE {node}");
+                self.send_sql(format!("ADMIN CLOSE {replicas}")).write_everywhere(cast);
+                if self.dice.percent(40) {
+                    self.send_sql(format!("ADMIN OPEN {replicas}"));
+                }
+            }
+            SetReplicas => {
+                let is_view = self.catalog.get(subject).is_some_and(|relation| relation.is_view());
+                let kind = if is_view { "MATERIALIZED VIEW" } else { "TABLE" };
+                let count = self.dice.pick(&[1, 1, 2, self.dice.range(1, self.nodes)]);
+                self.send_sql(format!("ALTER {kind} {subject} SET (replicas = {count})")).wait_for_cluster();
+            }
+            Reshape if self.dice.percent(30) => self.send_sql("ADMIN REBALANCE".to_string()).wait_for_cluster(),
+            Reshape => {
+                self.send_sql(format!("ADMIN REMOVE NODE {node}"));
+                self.sleep(self.dice.spread(1, 2_000));
+                if self.dice.percent(15) {
+                    self.send_sql(format!("ADMIN KEEP NODE {node}"));
+                }
+                self.wait_for_cluster();
+            }
+            Recover => self.recover(cast),
+
+            Rebuild => self.lose_nodes(cast),
+            CatchUp => {
+                self.inject(Fault::Crash(Death { target: cast.target(), restart_after: None }));
+                self.write_everywhere(cast).write_everywhere(cast).flush_subject(cast);
+                self.inject(Fault::Restart(cast.target()));
+                self.sleep(5_000);
+            }
+            Repair => {
+                self.flush_subject(cast).flip_a_bit(cast, StoredFile::Sst);
+                self.send_sql(format!("ADMIN CHECKSUM TABLE {subject}")).sleep(3_000);
+            }
+            Scrub => {
+                self.scenario.cluster.options.scrub_period_ms = 20_000;
+                let file = self.dice.pick(StoredFile::ALL);
+                self.flush_subject(cast).flip_a_bit(cast, file);
+                self.sleep(25_000);
+            }
+        }
+        true
+    }
+
+    /// Nodes die for good: one, or up to half of them.
+    fn lose_nodes(&mut self, cast: &Cast) {
+        let mut victims = self.dice.shuffled(Vec::from_iter((1..=self.nodes).filter(|node| *node != cast.node)));
+        if self.dice.percent(40) {
+            victims.sort_by_key(|node| *node <= cast.founders);
+            victims.truncate(self.nodes as usize / 2);
+        } else {
+            victims.truncate(1);
+        }
+        self.write_everywhere(cast);
+        for node in victims {
+            let how = self.dice.pick(&[Fault::PowerLoss, Fault::PowerLoss, Fault::Wipe]);
+            self.inject(how(Death { target: Target::Node(node as u32), restart_after: None }));
+        }
+        self.sleep(self.settings.most("node_dead_ms").min(60_000));
+        self.sleep(10_000);
+    }
+
+    /// Other nodes than the cast's lose their disks, often while it lags. An operator follows the manual.
+    fn recover(&mut self, cast: &Cast) {
+        let mut lost = self.dice.shuffled(Vec::from_iter((1..=self.nodes).filter(|node| *node != cast.node)));
+        if self.dice.percent(70) {
+            lost.sort_by_key(|node| *node > cast.founders);
+            lost.truncate(cast.founders as usize / 2 + 1);
+        } else {
+            lost.truncate(self.dice.range(1, self.nodes - 1) as usize);
+        }
+        let targets = Vec::from_iter(lost.iter().map(|node| Target::Node(*node as u32)));
+
+        let lags = self.dice.percent(50);
+        if lags {
+            let (from, to) = (vec![cast.target()], targets.clone());
+            self.inject(Fault::Partition { from, to, direction: Direction::Both, lasts: None });
+            self.write_everywhere(cast);
+        }
+        let down_ms = self.dice.pick(&[5_000, 20_000, 60_000]);
+        targets.into_iter().for_each(|target| self.inject(build::kill(Fault::Wipe, target, down_ms)));
+        if lags {
+            self.inject(Fault::Heal);
+        }
+        self.produce_some();
+        self.sleep(self.dice.spread(1, 12_000));
+
+        let numbers = Vec::from_iter(lost.iter().map(u64::to_string)).join(", ");
+        let empty = self.dice.pick(&[" WITH EMPTY REGIONS", " WITH EMPTY REGIONS", ""]);
+        for _ in 0..self.dice.pick(&[1, 1, 2]) {
+            self.send_sql(format!("ADMIN RECOVER WITHOUT NODES {numbers}{empty} ACCEPT DATA LOSS"));
+        }
+        if self.dice.percent(50) {
+            self.take_named("refill");
+        }
+    }
+
+    /// Writes to each table and source. Each write has a new session.
+    pub(super) fn write_everywhere(&mut self, cast: &Cast) -> &mut Walk {
+        let tables = Vec::from_iter(self.catalog.relations.iter().filter(|table| table.is_writable()));
+        let mut writes = Vec::from_iter(tables.into_iter().map(|table| self.certain_write(table)));
+        writes.extend(self.spread_tables.iter().map(|table| self.spread_write(table)));
+        if let Some(bulk) = &cast.bulk {
+            writes.extend(vec![format!("INSERT INTO {bulk} {BULK_ROWS}"); self.dice.pick(&[0, 1, 2, 2])]);
+        }
+        for sql in writes {
+            let observer = self.fresh_number() as usize;
+            let write = self.by_observer(observer, Statement::new(sql));
+            self.push(write);
+        }
+        self.produce_some();
+        self
+    }
+
+    /// Returns the table's name.
+    pub(super) fn create_bulk(&mut self) -> String {
+        self.settings.fix(BULK_OPTIONS);
+        let table = self.name("b");
+        self.send_sql(format!("CREATE TABLE {table} (k BIGINT, s STRING) WITH (replicas = {})", self.replicas()));
+        for _ in 0..self.dice.pick(&[4, 6, 12]) {
+            self.send_sql(format!("INSERT INTO {table} {BULK_ROWS}"));
+        }
+        if self.dice.percent(25) {
+            self.send_sql(format!("CREATE MATERIALIZED VIEW {table}v WITH (regions = 1) AS SELECT k, s FROM {table}"));
+        }
+        table
+    }
+
+    /// A table with a region on most nodes. With one replica, a region works on beside any majority.
+    pub(super) fn create_spread_table(&mut self) {
+        let (table, replicas) = (self.name("d"), self.dice.pick(&[1, 3]));
+        let options = format!("regions = 3, replicas = {}", replicas.min(self.nodes));
+        self.send_sql(format!("CREATE TABLE {table} (k INT PRIMARY KEY, n INT) WITH ({options})"));
+        self.push(Statement::new(self.spread_write(&table)));
+        self.spread_tables.push(table);
+    }
+
+    fn spread_write(&self, table: &str) -> String {
+        format!("INSERT INTO {table} SELECT value, {} FROM generate_series(1, 9)", self.dice.range(0, 999))
+    }
+
+    fn has_sink(&self) -> bool {
+        self.scenario.cluster.kafka.as_ref().is_some_and(|kafka| kafka.topics.contains_key(SINK))
+    }
+
+    /// Creates a sink, if the run has none.
+    pub(super) fn prepare_sink(&mut self) {
+        let Some(feeder) = self.relation(|_| !self.has_sink()) else { return };
+        let kafka = self.scenario.cluster.kafka.get_or_insert(Kafka { brokers: 2, topics: [].into() });
+        kafka.topics.insert(SINK.to_string(), 2);
+        let topic = format!("broker = 'kafka', topic = '{SINK}', reuse_topic = true");
+        let options = format!("{topic}, key = '{}', replicas = {}", feeder.number(), self.replicas());
+        self.send_sql(format!("CREATE SINK {SINK} FROM {} WITH ({options})", feeder.name));
+    }
+
+    fn flush_subject(&mut self, cast: &Cast) -> &mut Walk {
+        self.send_sql(format!("ADMIN FLUSH TABLE {}", cast.subject))
+    }
+
+    fn flip_a_bit(&mut self, cast: &Cast, file: StoredFile) {
+        self.note("corrupted", &file.to_string());
+        self.inject(Fault::Corrupt(Corrupt { node: cast.target(), file, at_percent: None }));
+    }
+
+    fn wait_for_cluster(&mut self) {
+        self.send_sql("WAIT FOR CLUSTER".to_string());
+    }
+
+    fn send_sql(&mut self, sql: String) -> &mut Walk {
+        self.push(Statement::new(sql));
+        self
+    }
+}

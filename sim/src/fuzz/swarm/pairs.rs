@@ -1,0 +1,185 @@
+//! A run for one row of the table of overlaps: an operation meets one or two faults, and the cluster then works on.
+//!
+//! No code here knows a particular pair, and no fault is held back. So such a run is *loose*: each statement may get
+//! any error, and only the oracles and the endings judge it.
+
+use super::dice::Dice;
+use super::operations::{Cast, triggers};
+use super::script::ANY_ERROR;
+use super::walk::Walk;
+use crate::scenario::build::{self, millis, named};
+use crate::scenario::ending::{self, Ending};
+use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::storm::StormKind;
+use crate::scenario::model::Action;
+use crate::scenario::overlap::Operation;
+use crate::scenario::period::Period;
+use crate::scenario::target::Target;
+use crate::scenario::{Statement, Unknown};
+use crate::statement::{Kind, kind};
+
+/// The name of the action.
+pub(super) const PAIR: &str = "pair";
+
+const NODES_MAX: u64 = 7;
+
+/// The row of a run, and the verb of one of its faults if it is aimed at a cell.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pair {
+    pub operation: Operation,
+    pub verb: Option<&'static str>,
+}
+
+impl Pair {
+    /// The operations that move or erase replicas come more often.
+    pub(super) fn draw(dice: &Dice) -> Pair {
+        use Operation::*;
+        let weight = |operation: &Operation| match operation {
+            Recover => 16,
+            Rebuild => 10,
+            Move | CatchUp => 8,
+            Repair | Reshape | SetReplicas => 6,
+            Scrub | Close | Fill => 4,
+            Refill | Ship => 3,
+            _ => 1,
+        };
+        let rows = Vec::from_iter(Operation::ALL.iter().map(|operation| (*operation, weight(operation))));
+        Pair { operation: dice.weighted(&rows), verb: None }
+    }
+}
+
+impl Walk {
+    pub(super) fn meet_faults(&mut self) -> bool {
+        let Some(Pair { operation, verb }) = self.pair else { return false };
+        self.is_loose = true;
+        let mut kinds = vec![self.draw_fault_kind(verb)];
+        if self.dice.percent(60) {
+            kinds.push(self.draw_fault_kind(None));
+        }
+        let cast = self.set_stage(operation, &kinds);
+
+        let first = self.steps.len();
+        if !self.operate(operation, &cast) || self.steps.len() == first {
+            return false;
+        }
+        self.join_all();
+        for kind in kinds {
+            self.place_fault(kind, operation, first, &cast);
+        }
+        self.note("operation", operation.name());
+        self.work_on(&cast);
+        true
+    }
+
+    /// Creates what the operation and the faults need, and some more.
+    fn set_stage(&mut self, operation: Operation, kinds: &[StormKind]) -> Cast {
+        let founders = self.nodes;
+        let needs_bulk = kinds.iter().any(|kind| kind.refuses_statements());
+        let bulk = (needs_bulk || self.dice.percent(10)).then(|| self.create_bulk());
+        if self.dice.percent(25) {
+            self.create_spread_table();
+        }
+
+        // A node that joins has no replica of meta, and is free for a repair.
+        let least = u64::from(operation == Operation::Move);
+        let spares = self.dice.weighted(&[(0, 3), (1, 8), (2, 4), (3, 3), (4, 1)]).clamp(least, NODES_MAX - founders);
+        for node in founders + 1..=founders + spares {
+            self.inject(Fault::AddNode(Target::Node(node as u32)));
+        }
+        self.nodes += spares;
+        self.scenario.cluster.nodes = self.nodes as u32;
+        if spares > 0 && self.dice.percent(35) {
+            self.sleep(3_000);
+            self.push(Statement::new("ADMIN REBALANCE".to_string()));
+            self.push(Statement::new("WAIT FOR CLUSTER".to_string()));
+        }
+
+        for (action, percent) in [("create view", 45), ("create index", 15), ("wait", 70)] {
+            if self.dice.percent(percent) {
+                self.take_named(action);
+            }
+        }
+        if kinds.contains(&StormKind::Corrupt) && self.dice.percent(25) {
+            self.store_an_index();
+        }
+        self.prepare_operation(operation);
+        kinds.iter().for_each(|kind| self.prepare_fault(*kind));
+        if self.dice.percent(80) {
+            self.catalog.relations.clone().iter().for_each(|relation| self.flush_of(relation));
+        }
+        self.join_all();
+        self.draw_cast(operation, founders, bulk)
+    }
+
+    /// Injects a fault before the steps from `first` on, among them, or at one of the operation's events.
+    fn place_fault(&mut self, kind: StormKind, operation: Operation, first: usize, cast: &Cast) {
+        let trigger = self.dice.any(triggers(operation).iter().copied()).filter(|_| self.dice.percent(35));
+        let target = if trigger.is_some() && self.dice.percent(40) { Target::It } else { self.draw_target(kind, cast) };
+        let fault = self.draw_fault(kind, target);
+        self.note("fault", fault.verb());
+        if let Some(trigger) = trigger {
+            self.note("rule", &kind.to_string());
+            return self.scenario.add_rule(build::rule(named(trigger), self.dice.spread(1, 4), fault));
+        }
+
+        let last = self.steps.len() as u64 - 1;
+        let at = if self.dice.percent(45) { first } else { self.dice.range(first as u64, last) as usize };
+        match self.steps[at].clone() {
+            Action::Sql(statement) if statement.start.is_none() && self.dice.percent(35) => {
+                let name = self.name("s");
+                let started = Action::Sql(Statement { start: Some(name.clone()), ..statement });
+                let pause = Action::Sleep(Period::ms(self.dice.spread(1, 500)));
+                self.steps.splice(at..=at, [started, pause, Action::Fault(fault), Action::Join(name)]);
+            }
+            _ => self.steps.insert(at, Action::Fault(fault)),
+        }
+    }
+
+    /// Uses the old tables and a new one, beside whatever the faults have left.
+    fn work_on(&mut self, cast: &Cast) {
+        self.write_everywhere(cast);
+        if self.dice.percent(40) {
+            self.create_spread_table();
+        }
+        // A start reads the files that a running node does not.
+        if self.dice.percent(20) {
+            let target = self.dice.pick(&[cast.target(), cast.target(), Target::EveryNode]);
+            self.inject(build::kill(self.dice.pick(&[Fault::Crash, Fault::PowerLoss]), target, 100));
+        }
+        self.sleep(self.dice.spread(1_000, 45_000));
+        self.push(Statement::new(format!("SELECT * FROM {}", cast.subject)));
+    }
+
+    /// Adds the endings, and lets each step get any answer.
+    pub(super) fn end_loosely(&mut self) {
+        self.join_all();
+        self.steps.retain(|step| !matches!(step, Action::Wait(_) | Action::Check(_)));
+        // `outlast` ends the steps if one takes five times as long.
+        let attempt_ms = ["election_max_ms", "rpc_timeout_ms", "retry_max_ms"].map(|name| self.settings.most(name));
+        let attempt_ms: u64 = attempt_ms.iter().sum();
+        for step in &mut self.steps {
+            match step {
+                Action::Sql(statement) => {
+                    let is_long = matches!(kind(&statement.sql), Some(Kind::AdminRecover | Kind::WaitForCluster));
+                    let within_ms = statement.within.map_or(u64::MAX, |within| within.ms);
+                    let within_ms = within_ms.min(attempt_ms * if is_long { 4 } else { 2 });
+                    *statement = std::mem::take(statement).within(within_ms).or(ANY_ERROR);
+                }
+                Action::Load(load) => {
+                    (load.within, load.unknown, load.pieces) = (millis(attempt_ms), Unknown::Ignore, false)
+                }
+                _ => {}
+            }
+        }
+
+        let mut parts = vec![Ending::Outlast];
+        parts.extend((self.nodes >= 3 && self.dice.percent(35)).then_some(Ending::LoseAnother));
+        parts.push(Ending::Settle);
+        let drawn = ending::draw(self.dice.range(0, u64::from(u32::MAX)));
+        let is_cheap = |part: &Ending| !matches!(part, Ending::Settle | Ending::SickMinority | Ending::LoseMinority);
+        parts.extend(
+            self.dice.any(drawn.into_iter().filter(is_cheap)).filter(|_| self.nodes >= 3 && self.dice.percent(50)),
+        );
+        self.steps.extend(parts.into_iter().map(Action::Ending));
+    }
+}

@@ -1,0 +1,220 @@
+//! What an operator does at the calm, if the faults have left a cluster that no engine could bring back.
+//!
+//! | the disks show | the remedy |
+//! |---|---|
+//! | A change, a fill or a replica has no room on any node. | Enlarge the disks. |
+//! | A region has no intact majority. | `ADMIN RECOVER`, which loses the entries that no survivor has |
+//! | A region has no intact replica. | Delete its replicas, and recover it as an empty region. |
+//! | A statement has closed a replica. | Open it. |
+//! | A fill is paused, and `outlast` or a fault may have cut off the step that resumes it. | Resume it. |
+//!
+//! The engine first gets its usual time to converge. So a remedy changes no run that would pass without it. The oracles
+//! follow each loss (`hub::losses`), and the account names each remedy.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use engine::Error;
+use engine::error::Invalid;
+use engine::types::{NodeId, RegionId};
+use futures::future::join_all;
+
+use super::{ASK, Finale};
+use crate::oracle::LIVENESS;
+use crate::oracle::owed::{Group, Replica, World};
+use crate::outcome::account::Demand;
+use crate::run::calm;
+use crate::run::clients::quoted;
+use crate::run::hub::now;
+use crate::run::steps::{Failed, failed};
+
+const OPERATOR: &str = "operator";
+
+/// A remedy may uncover the need for another one, as when a recovery finds damage.
+const ROUNDS: usize = 4;
+
+/// Whether a replica of meta has survived the faults.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::run) enum Catalog {
+    Kept,
+    Lost,
+}
+
+impl Finale {
+    /// Applies the remedies that the cluster needs. It does not wait if the disks show no need. `is_judging` extends
+    /// the budget.
+    pub(in crate::run) async fn apply_remedies(&self, is_judging: &AtomicBool) -> Result<Catalog, Failed> {
+        for _ in 0..ROUNDS {
+            if !self.may_need_remedy() || self.recovers_alone().await || !self.may_need_remedy() {
+                break;
+            }
+            is_judging.store(true, Ordering::Relaxed);
+            let world = self.survey_with_lag();
+            if world.lacks_room() {
+                self.make_room();
+                self.report_remedy("enlarged the disks, because a crowded disk left no room");
+            } else if !world.without_majority().is_empty() {
+                if self.recover_losses(&world).await? == Catalog::Lost {
+                    return Ok(Catalog::Lost);
+                }
+            } else if !self.paused_fills().is_empty() {
+                for job in self.paused_fills() {
+                    self.execute(&format!("RESUME JOB {job}")).await?;
+                }
+                self.report_remedy("resumed the fills that a statement had paused");
+            } else {
+                self.open_replicas().await?;
+            }
+        }
+        Ok(Catalog::Kept)
+    }
+
+    /// Reads the files of each region without an intact replica, so that its damage shows before the final checks.
+    pub(in crate::run) async fn uncover_losses(&self, is_judging: &AtomicBool) -> Result<Catalog, Failed> {
+        let regions = self.survey().regions;
+        let lost = regions.iter().filter(|(_, group)| has_no_copy(group)).map(|(region, _)| region.table());
+        let lost = BTreeSet::from_iter(lost.filter(|_| self.has_operator()));
+        let mut tables = Vec::from_iter(self.hub.state().catalog().tables().cloned());
+        tables.retain(|table| lost.contains(&table.id));
+        for table in &tables {
+            let check = format!("ADMIN CHECKSUM TABLE {}", quoted(&table.name));
+            let _ = self.clients.execute(OPERATOR, &check, self.timeout()).await;
+        }
+        if tables.is_empty() { Ok(Catalog::Kept) } else { self.apply_remedies(is_judging).await }
+    }
+
+    /// The oracles cannot follow a loss in a run from stored data. A run that allows any damage checks no recovery.
+    fn has_operator(&self) -> bool {
+        let can_follow = {
+            let state = self.hub.state();
+            state.knows_history() && !state.is_beyond_repair()
+        };
+        can_follow && self.is_to_pass && self.cluster.real().is_none() && self.why_nothing_is_owed().is_none()
+    }
+
+    fn may_need_remedy(&self) -> bool {
+        self.has_operator() && {
+            let world = self.survey_with_lag();
+            let mut replicas = world.regions.values().flat_map(|group| group.replicas.values());
+            let is_held = replicas.any(|one| *one == Replica::Closed) || !self.paused_fills().is_empty();
+            world.lacks_room() || !world.without_majority().is_empty() || is_held
+        }
+    }
+
+    /// The paused jobs, while a procedure is open. A scenario without `outlast` must resume them itself.
+    fn paused_fills(&self) -> Vec<u64> {
+        let state = self.hub.state();
+        if !self.outlasts || state.catalog().procedures().next().is_none() {
+            return Vec::new();
+        }
+        let views = state.catalog().views().filter(|(_, view)| view.is_paused).map(|(_, view)| view.job.0);
+        let indexes = state.catalog().tables().flat_map(|table| {
+            let paused = table.schema.indexes().iter().filter(|index| index.is_paused);
+            paused.filter_map(move |index| Some(table.indexes.get(&index.id)?.job.0))
+        });
+        views.chain(indexes).collect()
+    }
+
+    fn survey_with_lag(&self) -> World {
+        self.goals.replace(self.newest_entries());
+        let world = self.survey();
+        self.goals.take();
+        world
+    }
+
+    /// Whether the cluster converges in the usual time, and each region serves.
+    async fn recovers_alone(&self) -> bool {
+        let deadline = now() + calm::recovery_time(&self.cluster);
+        while calm::until_converged(&self.cluster, &self.hub, deadline).await.is_ok() {
+            let regions = self.hub.state().standing();
+            if !join_all(regions.into_iter().map(|region| self.is_served(region))).await.contains(&false) {
+                return true;
+            }
+            if now() > deadline {
+                break;
+            }
+            madsim::time::sleep(ASK).await;
+        }
+        self.hub.state().forget_goals();
+        false
+    }
+
+    async fn recover_losses(&self, world: &World) -> Result<Catalog, Failed> {
+        let regions = world.without_majority();
+        let mut named = BTreeSet::new();
+        for region in &regions {
+            let group = &world.regions[region];
+            let is_lost = |(_, replica): &(&NodeId, &Replica)| matches!(replica, Replica::Broken | Replica::Latent);
+            named.extend(group.replicas.iter().filter(is_lost).map(|(node, _)| *node));
+            named.extend(&group.lost_voters);
+            if has_no_copy(group) && *region != RegionId::META {
+                let replicas = self.hub.state().replicas_of(*region);
+                for (node, replica) in replicas {
+                    self.injector.erase_replica(node, replica).await;
+                }
+            }
+        }
+
+        // A node whose log is damaged waits for the majorities that are lost.
+        madsim::time::sleep(ASK).await;
+        for node in self.nodes() {
+            if !self.cluster.is_joining(node) && self.injector.has_damaged(node) && !self.has_store(node).await {
+                self.injector.discard_disk(node).await;
+            }
+        }
+        let living = Vec::from_iter(self.nodes().into_iter().filter(|node| !self.cluster.is_joining(*node)));
+        named.extend(self.cluster.ids().into_iter().filter(|node| !living.contains(node)));
+
+        let names = Vec::from_iter(regions.iter().filter_map(|region| self.hub.state().region_name(*region)));
+        self.report_remedy(&format!(
+            "ran ADMIN RECOVER, because faults destroyed the majority of {}",
+            names.join(", ")
+        ));
+        let numbers = Vec::from_iter(named.iter().map(|node| node.0.to_string())).join(", ");
+        self.repeat_recovery(&format!("ADMIN RECOVER WITHOUT NODES {numbers} WITH EMPTY REGIONS ACCEPT DATA LOSS"))
+            .await
+    }
+
+    async fn repeat_recovery(&self, sql: &str) -> Result<Catalog, Failed> {
+        let deadline = now() + 2 * self.timeout();
+        loop {
+            let Err(err) = self.clients.execute(OPERATOR, sql, self.timeout()).await else { return Ok(Catalog::Kept) };
+            let is_refused = matches!(err, Error::Invalid { code: Invalid::OutOfRange, .. });
+            if is_refused && has_no_copy(&self.survey().regions[&RegionId::META]) {
+                self.report_remedy("could recover nothing, because faults destroyed every replica of meta");
+                return Ok(Catalog::Lost);
+            }
+            if now() > deadline {
+                return Err(failed(&err, format!("the operator's recovery does not end: {sql}: {err}")));
+            }
+            madsim::time::sleep(ASK).await;
+        }
+    }
+
+    async fn open_replicas(&self) -> Result<(), Failed> {
+        let mut closed = BTreeSet::new();
+        for (node, region, replica) in self.nodes().into_iter().flat_map(|node| self.replicas_on(node)) {
+            let state = self.hub.state();
+            let table = state.catalog().table_by_id(region.table());
+            let table = table.filter(|_| state.copies().closed.contains(&replica));
+            closed.extend(table.map(|table| (quoted(&table.name), node)));
+        }
+        for (table, node) in closed {
+            self.execute(&format!("ADMIN OPEN REPLICA OF TABLE {table} ON NODE {}", node.0)).await?;
+        }
+        self.report_remedy("opened the replicas that a statement had closed");
+        Ok(())
+    }
+
+    fn report_remedy(&self, what: &str) {
+        let remark = format!("at the calm, the simulator {what}");
+        self.hub.note("step", &remark);
+        let mut state = self.hub.state();
+        state.ending_features().insert("ending:remedy".to_string());
+        state.account.entry(&Demand::oracle(LIVENESS)).remark = Some(remark);
+    }
+}
+
+fn has_no_copy(group: &Group) -> bool {
+    group.replicas.values().all(|replica| matches!(replica, Replica::Broken | Replica::Latent))
+}
