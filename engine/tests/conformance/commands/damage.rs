@@ -74,3 +74,47 @@ fn the_scrub_repairs_each_kind_of_file() {
     }
     restart_and_read(&mut local);
 }
+
+#[test]
+fn a_move_keeps_the_old_replica_while_its_copy_is_damaged() {
+    let mut local = Local::started(2);
+    assert_eq!(local.stop(), Some(0));
+    for node in 1..=2 {
+        let config = format!("seedbed-data/node{node}.toml");
+        let options = "raft_keep_entries = 1\nsnapshot_chunk_bytes = 64\ncompaction_active_runs = 64";
+        local.write(&config, format!("{}\n[options]\n{options}\ncompaction_small_files = 64\n", local.read(&config)));
+    }
+    local.start(&["--port", "0"]);
+    local.csv("CREATE TABLE t (k INT PRIMARY KEY, n INT) WITH (replicas = 1)");
+    for first in (0..8).map(|file| 100 * file) {
+        local
+            .csv(&format!("INSERT INTO t SELECT value + {first}, 1 FROM generate_series(1, 100); ADMIN FLUSH TABLE t"));
+    }
+
+    // A move may end before the bit flips. The replica then moves back.
+    until("a bit flips in the copy", || {
+        let place = local.csv("SELECT node FROM sys.regions WHERE table_name = 't'");
+        let (from, to) = if place == "node\n1\n" { (1, 2) } else { (2, 1) };
+        let statement = format!("ADMIN MOVE REPLICA OF TABLE t REGION 0 FROM NODE {from} TO NODE {to}");
+        std::thread::scope(|scope| {
+            let moving = scope.spawn(|| local.run(&["sql", &statement]));
+            let mut attempts = std::iter::from_fn(|| (!moving.is_finished()).then(|| flip_received_file(&local, to)));
+            attempts.find(|flipped| flipped.is_some()).flatten()
+        })
+    });
+    assert_eq!(local.csv("SELECT sum(n) AS n FROM t"), "n\n800\n");
+    local.csv("ADMIN CHECKSUM TABLE t");
+}
+
+/// Flips a bit in the first file of a snapshot, after the node has verified its checksum and gone on to the next.
+fn flip_received_file(local: &Local, node: usize) -> Option<()> {
+    std::thread::sleep(std::time::Duration::from_millis(1));
+    let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut folders = entries(local.path(format!("seedbed-data/data{node}/replicas"))).flat_map(entries);
+    let is_incoming = |folder: &Path| folder.file_name().unwrap().to_str().unwrap().starts_with("incoming");
+    let incoming = folders.find(|folder| is_incoming(folder) && folder.join("1").exists())?;
+    let file = fs::OpenOptions::new().read(true).write(true).open(incoming.join("0")).ok()?;
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, 9).ok()?;
+    file.write_all_at(&[byte[0] ^ 1], 9).ok()
+}

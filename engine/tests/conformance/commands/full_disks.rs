@@ -8,7 +8,6 @@ use super::{Local, until};
 
 /// Set for the run inside the namespace.
 const INSIDE: &str = "SEEDBED_TEST_HAS_MOUNTS";
-const NAME: &str = "commands::full_disks::a_repair_leaves_the_reserve_and_full_disks_still_serve_reads";
 
 const DISK_BYTES: u64 = 16 << 20;
 const RESERVE_BYTES: u64 = DISK_BYTES / 16;
@@ -27,9 +26,20 @@ node_dead_ms = 5000
 
 #[test]
 fn a_repair_leaves_the_reserve_and_full_disks_still_serve_reads() {
+    with_mounts("a_repair_leaves_the_reserve_and_full_disks_still_serve_reads", repair_and_fill_the_disks);
+}
+
+#[test]
+fn a_follower_without_room_for_a_snapshot_is_replaced() {
+    with_mounts("a_follower_without_room_for_a_snapshot_is_replaced", leave_a_follower_behind);
+}
+
+/// Runs the test of this name again in a namespace, where it calls `test`.
+fn with_mounts(name: &str, test: fn()) {
     if std::env::var_os(INSIDE).is_some() {
-        return on_small_disks();
+        return test();
     }
+    let name = format!("commands::full_disks::{name}");
     let in_namespace = || {
         let mut command = Command::new("unshare");
         command.arg("-Urm");
@@ -39,32 +49,61 @@ fn a_repair_leaves_the_reserve_and_full_disks_still_serve_reads() {
     let probe = in_namespace().args(["mount", "-t", "tmpfs", "tmpfs"]).arg(folder.path()).output();
     if !probe.as_ref().is_ok_and(|probe| probe.status.success()) {
         // The harness hides what `eprintln!` prints in a test that passes.
-        return writeln!(std::io::stderr(), "SKIPPED {NAME}: `unshare -Urm` cannot mount a tmpfs: {probe:?}").unwrap();
+        return writeln!(std::io::stderr(), "SKIPPED {name}: `unshare -Urm` cannot mount a tmpfs: {probe:?}").unwrap();
     }
 
     // The inner run cannot delete its mount points.
     let mut inner = in_namespace();
-    inner.arg(std::env::current_exe().unwrap()).args(["--exact", NAME]).env(INSIDE, "1").env("TMPDIR", folder.path());
+    inner.arg(std::env::current_exe().unwrap()).args(["--exact", &name]).env(INSIDE, "1").env("TMPDIR", folder.path());
     let ran = inner.output().unwrap();
     let out = String::from_utf8_lossy(&ran.stdout);
     assert!(ran.status.success() && out.contains("1 passed"), "{out}{}", String::from_utf8_lossy(&ran.stderr));
 }
 
-fn on_small_disks() {
+fn four_small_disks() -> Local {
     let mut local = Local::started(4);
     assert_eq!(local.stop(), Some(0));
     (1..=4).for_each(|node| move_to_small_disk(&local, node));
     local.start(&[]);
+    local
+}
+
+fn create_table(local: &Local, table: &str, bytes: u64) {
+    local.csv(&format!("CREATE TABLE {table} (k BIGINT, s STRING)"));
+    let size = format!("SELECT max(sst_bytes) FROM sys.regions WHERE table_name = '{table}'");
+    let rows = "SELECT value % 10, string_agg(CAST(random() AS STRING), '') FROM generate_series(1, 15000) GROUP BY 1";
+    while number(local, &size) < bytes {
+        local.csv(&format!("INSERT INTO {table} {rows}; ADMIN FLUSH TABLE {table}"));
+    }
+}
+
+fn leave_a_follower_behind() {
+    let local = four_small_disks();
+    create_table(&local, "t", TABLE_BYTES);
+    let follower = number(&local, "SELECT min(node) FROM sys.regions WHERE table_name = 't' AND NOT is_leader");
+
+    // The node keeps twice its reserve, so meta finds no trouble with it. A second copy of the table does not fit.
+    let free = number(&local, &format!("SELECT free_bytes FROM sys.nodes WHERE node = {follower}"));
+    let filler = vec![1; (free - 2 * RESERVE_BYTES) as usize];
+    local.write(&format!("seedbed-data/data{follower}/filler"), filler);
+
+    // The others purge the entries that it misses.
+    local.csv(&format!("ADMIN CLOSE REPLICA OF TABLE t ON NODE {follower}"));
+    for _ in 0..30 {
+        local.csv("INSERT INTO t SELECT value, 'a' FROM generate_series(1, 10)");
+    }
+    local.csv(&format!("ADMIN OPEN REPLICA OF TABLE t ON NODE {follower}"));
+
+    let others = format!("SELECT count(applied) FROM sys.regions WHERE table_name = 't' AND node <> {follower}");
+    until("the replica is rebuilt on the free node", || (number(&local, &others) == 3).then_some(()));
+}
+
+fn repair_and_fill_the_disks() {
+    let mut local = four_small_disks();
 
     // Each node gets three of the four tables.
     for table in ["t", "u", "v", "w"] {
-        local.csv(&format!("CREATE TABLE {table} (k BIGINT, s STRING)"));
-        let size = format!("SELECT max(sst_bytes) FROM sys.regions WHERE table_name = '{table}'");
-        let rows =
-            "SELECT value % 10, string_agg(CAST(random() AS STRING), '') FROM generate_series(1, 15000) GROUP BY 1";
-        while number(&local, &size) < TABLE_BYTES {
-            local.csv(&format!("INSERT INTO {table} {rows}; ADMIN FLUSH TABLE {table}"));
-        }
+        create_table(&local, table, TABLE_BYTES);
     }
     let rows = number(&local, "SELECT count(*) FROM t");
 
