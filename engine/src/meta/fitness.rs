@@ -19,7 +19,8 @@ use crate::catalog::RegionDef;
 use crate::protocol::region::ReplicaStatus;
 use crate::types::{LogId, NodeId, RegionId, ReplicaId};
 
-/// A node on which a region's replica has failed is no better place for this many times `node_dead_ms`.
+/// A node on which a region's replica has failed is no better place for `node_dead_ms`. If a second one fails there within
+/// this many times as long, it is none for that whole time.
 const DISTRUST: u32 = 16;
 
 /// The nodes' answers to one survey.
@@ -47,6 +48,8 @@ pub(super) struct Fitness {
     bytes: BTreeMap<RegionId, u64>,
     /// For how much longer each node is no better place for a region.
     distrusted: BTreeMap<(RegionId, NodeId), Duration>,
+    /// The first replica of a region that has failed on each node, and for how much longer that is remembered.
+    first_failed: BTreeMap<(RegionId, NodeId), (ReplicaId, Duration)>,
     failed: BTreeSet<ReplicaId>,
 }
 
@@ -65,6 +68,9 @@ impl Fitness {
         let mut next = Fitness::default();
         let remaining = self.distrusted.iter().filter_map(|(place, left)| Some((*place, left.checked_sub(elapsed)?)));
         next.distrusted.extend(remaining);
+        for (place, (first, left)) in &self.first_failed {
+            next.first_failed.extend(left.checked_sub(elapsed).map(|left| (*place, (*first, left))));
+        }
         for status in roll.open.values() {
             let bytes = next.bytes.entry(status.region).or_default();
             *bytes = (status.sst_bytes + status.memtable_bytes).max(*bytes);
@@ -91,7 +97,10 @@ impl Fitness {
                     conduct.flawed_for = dead;
                     if conduct.flaw.is_some() && !is_excused {
                         next.failed.insert(*replica);
-                        next.distrusted.insert((def.id, *node), dead.saturating_mul(DISTRUST));
+                        let (place, long) = ((def.id, *node), dead.saturating_mul(DISTRUST));
+                        let first = next.first_failed.get(&place).map_or(*replica, |(first, _)| *first);
+                        next.first_failed.insert(place, (first, long));
+                        next.distrusted.insert(place, if first == *replica { dead } else { long });
                     }
                 }
                 next.replicas.insert(*replica, conduct);

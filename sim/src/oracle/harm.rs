@@ -44,6 +44,14 @@ struct Stored {
     applied: Option<LogId>,
     /// A fault has erased it, or an operator has closed it.
     is_out: bool,
+    /// The count of [`failed_calls`] when it last opened.
+    failed_calls: u64,
+}
+
+/// How many calls of a disk have failed or hung.
+fn failed_calls(disk: &SimDisk) -> u64 {
+    let effects = disk.effects();
+    effects.io_errors() + effects.full + effects.stalls + effects.bad_sectors
 }
 
 /// A replica that a procedure of meta is taking out of its region.
@@ -80,14 +88,14 @@ impl Harm {
         fail(NAME, "a recovery loses what a survivor has", [evidence])
     }
 
-    /// Whether the replica is intact, no statement has given it up, and its disk has let it run.
+    /// Whether the replica is intact, no statement has given it up, and its disk has worked since it opened.
     fn is_usable_copy(&self, replica: ReplicaId) -> bool {
         let Some(stored) = self.replicas.get(&replica) else { return false };
         let is_whole = |disk: &SimDisk| {
-            let effects = disk.effects();
             disk.is_sound(&format!("replicas/{}", replica.0))
                 && disk.is_sound("log")
-                && effects.io_errors() + effects.full + effects.stalls + effects.bad_sectors + effects.lies == 0
+                && disk.effects().lies == 0
+                && failed_calls(disk) == stored.failed_calls
         };
         !stored.is_out && !self.lost_nodes.contains(&stored.node) && self.disks.get(&stored.node).is_some_and(is_whole)
     }
@@ -147,6 +155,17 @@ impl Harm {
     fn check(&self, replica: ReplicaId) -> Result<(), Violation> {
         let Some(Departure { region, node, members, findable }) = self.departures.get(&replica) else { return Ok(()) };
         let is_intact = self.disks.get(node).is_some_and(|disk| disk.is_sound(&format!("replicas/{}", replica.0)));
+        // Meta may keep another survivor of a recovery.
+        let applied = self.replicas.get(&replica).and_then(|it| it.applied);
+        let is_spare = |(id, other): (&ReplicaId, &Departure)| {
+            let has_rows = self.replicas.get(id).is_some_and(|it| !it.is_out && it.durable.max(it.applied) >= applied);
+            let is_sound = |disk: &SimDisk| disk.is_sound(&format!("replicas/{}", id.0));
+            *id != replica && other.region == *region && has_rows && self.disks.get(&other.node).is_some_and(is_sound)
+        };
+        if self.departures.iter().any(is_spare) {
+            return Ok(());
+        }
+
         let damage = |(member, node): (&ReplicaId, &NodeId)| {
             let file = self.damaged_files(*member, *node).into_iter().find(|file| findable.contains(file))?;
             Some(format!("{member} stays on {node}, and {file} is damaged"))
@@ -170,8 +189,10 @@ impl Oracle for Harm {
         let node = context.node;
         match *event {
             Event::ReplicaOpened { region, replica, flushed, .. } => {
-                let new = Stored { region, node, durable: None, applied: flushed, is_out: false };
-                self.replicas.entry(replica).or_insert(new).is_out = false;
+                let failed_calls = self.disks.get(&node).map_or(0, failed_calls);
+                let new = Stored { region, node, durable: None, applied: flushed, is_out: false, failed_calls };
+                let stored = self.replicas.entry(replica).or_insert(new);
+                (stored.is_out, stored.failed_calls) = (false, failed_calls);
             }
             Event::ReplicaClosed { replica, .. } => self.update(replica, |it| it.is_out = true),
             Event::Durable { replica, upto } => self.update(replica, |it| it.durable = Some(upto)),

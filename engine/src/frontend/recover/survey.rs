@@ -142,8 +142,12 @@ impl Survey {
             self.with_entries(region).all(|one| !def.replicas.contains_key(&one.status.replica))
                 && 2 * def.replicas.keys().filter(may_open).count() > def.replicas.len()
         };
+        // A majority that is being opened may have rows that the others lack. To give it up, the operator names its nodes.
+        let is_opening = |def: &RegionDef| {
+            2 * def.replicas.keys().filter(|id| self.opening.contains(id)).count() > def.replicas.len()
+        };
         match self.best(region) {
-            _ if self.has_majority(region) || def.is_some_and(is_idle) => Fate::Intact,
+            _ if self.has_majority(region) || def.is_some_and(|def| is_idle(def) || is_opening(def)) => Fate::Intact,
             Some(best) => Fate::Survivor(best.status.replica),
             None => Fate::Lost,
         }

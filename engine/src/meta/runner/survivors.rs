@@ -46,13 +46,33 @@ impl Runner {
             ProcedureState::Leaving(of) if of.region == region => Some(of.change.leaves),
             _ => None,
         };
-        let mut kept =
-            self.responding(self.machine.read(|state| Vec::from_iter(state.procedures().filter_map(leaves))));
+        let leaving = self.machine.read(|state| Vec::from_iter(state.procedures().filter_map(leaves)));
+        let mut kept = self.responding(leaving.iter().copied());
         kept.insert(replica);
 
         let Some(status) = status else { return Ok(kept.len() == 1) };
-        let lacks_majority = |voters: &BTreeSet<ReplicaId>| 2 * voters.intersection(&kept).count() <= voters.len();
-        Ok(status.damaged.is_none() && status.voters.iter().any(lacks_majority))
+        let is_minority = |of: &BTreeSet<ReplicaId>| {
+            status.voters.iter().any(|voters| 2 * voters.intersection(of).count() <= voters.len())
+        };
+        if status.damaged.is_some() || !is_minority(&BTreeSet::from([replica])) {
+            return Ok(false);
+        }
+        if is_minority(&kept) {
+            return Ok(true);
+        }
+
+        // Together they are a majority, so only the best one stays.
+        for (other, node) in leaving {
+            if other != replica
+                && kept.contains(&other)
+                && let Ok(Some(rival)) = self.status_of(other, node).await
+                && rival.damaged.is_none()
+                && (rival.applied, other) > (status.applied, replica)
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// What a recovered region must do before it can spare the survivor `kept`.

@@ -9,6 +9,7 @@ use openraft::raft::AppendEntriesRequest;
 use super::{FIRST_ENTRY, Group, raft_error};
 use crate::error::{Error, Invalid, Result};
 use crate::event::LaterEvent;
+use crate::log::ReplicaLog;
 use crate::raft::types::{
     Membership, Payload, Proposal, RaftEntry, decode_payload, raft_log_id, raft_membership, raft_vote,
 };
@@ -20,7 +21,21 @@ const SKIPPED_TERMS: u64 = 1_000;
 /// The size of one read of the log.
 const READ_BYTES: u64 = 4 << 20;
 
+impl ReplicaLog {
+    /// Whether a recovery may have given up `entry`: it is from before the skipped terms, and this log lacks it.
+    pub(crate) fn may_have_given_up(&self, entry: LogId) -> bool {
+        let state = self.state();
+        let term = state.vote.map(|vote| vote.term).max(state.last.map(|last| last.term)).unwrap_or(0);
+        // The lost replicas may have been some terms ahead of the survivor.
+        term.saturating_sub(entry.term) >= SKIPPED_TERMS / 2 && self.log_id(entry.index) != Some(entry)
+    }
+}
+
 impl Group {
+    pub(crate) fn log(&self) -> &ReplicaLog {
+        &self.log
+    }
+
     /// Appends a membership of this replica alone. The replica then elects itself, and commits its whole log. This breaks
     /// raft's guarantees, so only an operator asks for it. It does nothing if the region was recovered after `surveyed`.
     ///
