@@ -42,9 +42,15 @@ fn copy_time(cluster: &Cluster) -> Duration {
     once.saturating_mul(if is_aborted { 2 * nodes.len() as u32 } else { 1 })
 }
 
+/// The backoff that a replica may have reached while its reads failed. It doubles, so it is shorter than the run so far.
+fn repair_backoff(cluster: &Cluster) -> Duration {
+    let has_failed = cluster.members().into_iter().any(|node| cluster.has_failed_to_read(node));
+    if has_failed { now().min(Duration::from_millis(cluster.options().mend_pause_max_ms)) } else { Duration::ZERO }
+}
+
 /// Waits until no procedure runs, the replicas agree, and the views have caught up.
 pub(super) async fn converge(cluster: &Cluster, hub: &Hub) -> Result<(), Failed> {
-    let bound = recovery_time(cluster) + copy_time(cluster);
+    let bound = recovery_time(cluster) + copy_time(cluster) + repair_backoff(cluster);
     let Err(why) = until_converged(cluster, hub, now() + bound).await else { return Ok(()) };
     let what = format!("not converged {} s after the faults were lifted: {why}", bound.as_secs());
     // With an exemption, the other oracles still check the state.

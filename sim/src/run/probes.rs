@@ -318,8 +318,12 @@ async fn compare_at(
             Ok(Response::Scan(page)) => page,
             // This is the right answer for damage beyond repair.
             Err(engine::Error::Damaged { .. }) if hub.state().is_beyond_repair() => return,
-            // A replica without peers may report a failed read as damage, but only until the calm.
-            Err(engine::Error::Damaged { .. }) if cluster.has_failed_to_read(node) && !hub.state().is_calm() => return,
+            // A replica without peers may report a failed read as damage until it reopens. Convergence demands that.
+            Err(engine::Error::Damaged { .. })
+                if cluster.has_failed_to_read(node) && (status.damaged.is_some() || !hub.state().is_calm()) =>
+            {
+                return;
+            }
             // The only member of a region has no other copy to repair from. The calm applies the operator's remedy.
             Err(engine::Error::Damaged { file, .. })
                 if status.members.len() <= 1
