@@ -49,7 +49,8 @@ fn with_mounts(name: &str, test: fn()) {
     let probe = in_namespace().args(["mount", "-t", "tmpfs", "tmpfs"]).arg(folder.path()).output();
     if !probe.as_ref().is_ok_and(|probe| probe.status.success()) {
         // The harness hides what `eprintln!` prints in a test that passes.
-        return writeln!(std::io::stderr(), "SKIPPED {name}: `unshare -Urm` cannot mount a tmpfs: {probe:?}").unwrap();
+        let mut stderr = std::io::stderr();
+        return writeln!(stderr, "SKIPPED {name}: `unshare -Urm` cannot mount a tmpfs: {probe:?}").unwrap();
     }
 
     // The inner run cannot delete its mount points.
