@@ -87,8 +87,9 @@ impl Audit {
             let epoch = extent.epoch.map(|number| Epoch { number, since: end });
             ledger.tails.insert(number, Tail { end, epoch, is_fenced });
 
-            let others = if due == Due::Refill && owns_topic { Author::Intruder } else { Author::Neighbour };
             let (next, is_whole) = (extent.offsets.start, !matches!(due, Due::After(_)));
+            // A loss may have taken a refill's deletion of another producer's key.
+            let others = if is_whole && owns_topic { Author::Intruder } else { Author::Neighbour };
             partitions.insert(number, Partition { extent, next, is_whole, others });
         }
         let slice = Slice::first((leader.sinks.options.fill_buffer() / 2) as usize);
@@ -123,7 +124,7 @@ impl Audit {
     async fn read(&mut self, leader: &Leader<'_>, topic: &mut Topic<'_>, found: &Metadata) -> Result<Stepped> {
         let Audit { partitions, producers, slice, .. } = self;
         let unread = partitions.iter_mut().find(|(number, one)| slice.touches(**number) && one.is_unread());
-        let Some((&number, Partition { extent, next, others, .. })) = unread else {
+        let Some((&number, Partition { extent, next, is_whole, others })) = unread else {
             let needs_rows = !self.slice.is_empty() || self.partitions.values().any(|partition| partition.is_whole);
             self.phase = match needs_rows {
                 true => Phase::Compare { at: leader.take_cut().await?, after: None },
@@ -132,11 +133,13 @@ impl Audit {
             return Ok(Stepped::Queued(0));
         };
 
-        let others = *others;
+        let (is_whole, others) = (*is_whole, *others);
         let mut visit = |producer, Message { key, value, .. }| {
             let author = if producers.contains(&producer) { Author::Sink } else { others };
+            // An audit of the end alone sends only the keys that it has seen. So a deletion counts as a wrong value.
+            let deletion = (!is_whole && author == Author::Sink).then_some(&b""[..]);
             if let Some(key) = key {
-                slice.record((number, key), value.as_deref(), author);
+                slice.record((number, key), value.as_deref().or(deletion), author);
             }
         };
         Ok(match topic.read(found, number, extent, next, &mut visit).await? {

@@ -2,7 +2,7 @@
 
 use super::Sink;
 use crate::access::Role;
-use crate::catalog::successors;
+use crate::catalog::{ClusterChange, successors};
 use crate::error::Result;
 use crate::frontend::Session;
 use crate::frontend::deadline::Deadline;
@@ -11,11 +11,13 @@ use crate::sql::{JobVerb, Statement};
 impl Session {
     /// Demands the role `admin` if `statement` would stop, slow or drop a sink that it does not name.
     pub(in crate::frontend) async fn guard_sinks(&self, statement: &Statement, deadline: Deadline) -> Result<()> {
-        let dropped = match statement {
+        let changed = match statement {
             _ if self.login().is_none() => return Ok(()),
             Statement::DropTable { name, cascade: true, .. } | Statement::DropView { name, cascade: true, .. } => {
                 Some(name)
             }
+            // The new query may fail, or read a paused view.
+            Statement::ChangeCluster(ClusterChange::ReplaceView { view }) => Some(&view.name),
             Statement::Job { .. } => None,
             _ => return Ok(()),
         };
@@ -25,7 +27,7 @@ impl Session {
 
         for sink in Sink::all(&views) {
             let upstream = sink.upstream(&views);
-            let mut is_hit = dropped.is_some_and(|name| upstream.contains(name));
+            let mut is_hit = changed.is_some_and(|name| upstream.contains(name));
             if let Statement::Job { id, verb } = statement {
                 let serving = views.iter().find(|status| status.job.0 == *id && !successors.contains(&status.view.id));
                 let feeds = serving.is_some_and(|status| upstream.contains(status.view.public_name()));
@@ -35,7 +37,7 @@ impl Session {
             // A view that is being refilled is not listed, and may read anything.
             let mut legs = views.iter().flat_map(|status| &status.view.view).flat_map(|def| def.scans());
             let is_listed = |name: &String| views.iter().any(|status| status.view.name == *name);
-            is_hit |= dropped.is_some()
+            is_hit |= changed.is_some()
                 && legs.any(|leg| upstream.contains(&leg.name) && leg.reads_view() && !is_listed(&leg.name));
             if is_hit {
                 let action = format!("{} that affects sink {}", statement.class().name, sink.status.view.name);

@@ -25,6 +25,8 @@ pub(super) struct Topic {
     newest: BTreeMap<(u32, TableId), ((TableId, Stamp), Duration)>,
     /// When a broker last forgot batches, which ends their fence.
     forgot_at: Option<Duration>,
+    /// When the brokers last forgot all producers. Unlike a loss, no broker reports that.
+    expired_at: Option<Duration>,
 }
 
 /// One key in one partition.
@@ -102,6 +104,7 @@ impl Topic {
 
     pub fn record_forgetting(&mut self, at: Duration) {
         self.forgot_at = Some(at);
+        self.expired_at = Some(at);
     }
 
     /// Checks a batch of `sink`, and records it if it is stored. `newest_fill` is the last one of the sink's line.
@@ -117,6 +120,7 @@ impl Topic {
         let newest = self.newest.get(&(partition, sender.line)).copied();
         let overtaken_at = newest.filter(|(newest, _)| (sender.fill, stamp) < *newest).map(|(_, at)| at);
         let is_unfenced = overtaken_at.is_some_and(|at| self.forgot_at >= Some(at));
+        let is_unnoticed = overtaken_at.is_some_and(|at| self.expired_at >= Some(at));
         if is_stored && overtaken_at.is_none() {
             self.newest.insert((partition, sender.line), ((sender.fill, stamp), at));
         }
@@ -159,8 +163,8 @@ impl Topic {
                 return fail(NAME, "a key goes back to an older value", [late]);
             }
 
-            slot.spoiled_at = is_unfenced.then_some(at);
-            slot.shaken_at = (sender.fill < newest_fill).then_some(at);
+            slot.spoiled_at = is_unnoticed.then_some(at);
+            slot.shaken_at = (is_unfenced || sender.fill < newest_fill).then_some(at);
             slot.is_loss_hidden = false;
             slot.senders.insert(Some(sender));
             slot.filled_by.extend(message.value.is_some().then_some(sender.fill));
@@ -227,7 +231,7 @@ impl Slot {
         match excuses {
             Excuses::None => false,
             Excuses::Lasting => is_spoiled,
-            Excuses::Unreported(since) => is_spoiled || self.shaken_at >= Some(since) || self.is_loss_hidden,
+            Excuses::Unreported(since) => is_spoiled || self.shaken_at > Some(since) || self.is_loss_hidden,
             Excuses::Unasked => is_spoiled || self.shaken_at.is_some(),
         }
     }
