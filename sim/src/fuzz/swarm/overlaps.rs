@@ -217,7 +217,16 @@ impl Walk {
         let wanted = self.goal.and_then(|goal| goal.intrusion);
         let mut is_met = wanted.is_none();
         for intrusion in intrusions {
-            is_met |= self.intrude(activity, *intrusion, table) && *intrusion == wanted;
+            let first = self.steps.len();
+            let is_wanted = self.intrude(activity, *intrusion, table) && *intrusion == wanted;
+            // An action may draw a statement of another column.
+            is_met |= is_wanted
+                && match wanted {
+                    Some(Intrusion::Step(operation)) => {
+                        self.steps.iter().skip(first).any(|step| Operation::of_step(step) == Some(operation))
+                    }
+                    _ => true,
+                };
         }
         self.is_racing = false;
 

@@ -33,12 +33,16 @@ fn every_seed_parses_and_passes_the_sql_check() {
 
 #[test]
 fn a_scenario_can_be_aimed_at_each_row_and_column_of_the_overlaps() {
+    let mut missed = Vec::new();
     // A prime step reaches each row and each column.
     for (seed, (row, column)) in
         (0..).zip(overlap::table()).step_by(7).filter(|(_, cell)| !matches!(cell.0, Row::Command(_)))
     {
         let cell = row.cell(column);
-        let text = aimed(seed, row, column).expect(&cell);
+        let Some(text) = aimed(seed, row, column) else {
+            missed.push(format!("{cell}: no draw allows it"));
+            continue;
+        };
         let scenario = Scenario::parse(&text, FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{cell}: {err}"));
         let is_start = |step: &&Action| match row {
             Row::Held(activity) => matches!(step, Action::Fault(Fault::Hold(hold)) if hold.activity == activity),
@@ -46,8 +50,11 @@ fn a_scenario_can_be_aimed_at_each_row_and_column_of_the_overlaps() {
         };
         let later = scenario.steps.iter().map(|step| &step.action).skip_while(|step| !is_start(step));
         let of_rules = scenario.rules.iter().map(|drawn| drawn.rule.fault.verb());
-        assert!(later.filter_map(overlap::intrusion_of).chain(of_rules).any(|one| one == column), "{cell}");
+        if !later.filter_map(overlap::intrusion_of).chain(of_rules).any(|one| one == column) {
+            missed.push(format!("{cell}: it has no such step"));
+        }
     }
+    assert_eq!(missed, Vec::<String>::new());
 }
 
 #[test]
