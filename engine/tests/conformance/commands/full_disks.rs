@@ -30,8 +30,8 @@ fn a_repair_leaves_the_reserve_and_full_disks_still_serve_reads() {
 }
 
 #[test]
-fn a_follower_without_room_for_a_snapshot_is_replaced() {
-    with_mounts("a_follower_without_room_for_a_snapshot_is_replaced", leave_a_follower_behind);
+fn a_follower_without_room_for_a_snapshot_does_not_stay_behind() {
+    with_mounts("a_follower_without_room_for_a_snapshot_does_not_stay_behind", leave_a_follower_behind);
 }
 
 /// Runs the test of this name again in a namespace, where it calls `test`.
@@ -95,8 +95,13 @@ fn leave_a_follower_behind() {
     }
     local.csv(&format!("ADMIN OPEN REPLICA OF TABLE t ON NODE {follower}"));
 
-    let others = format!("SELECT count(applied) FROM sys.regions WHERE table_name = 't' AND node <> {follower}");
-    until("the replica is rebuilt on the free node", || (number(&local, &others) == 3).then_some(()));
+    // It is rebuilt on the free node, unless the leader still had its entries.
+    let replicas = "SELECT node, applied FROM sys.regions WHERE table_name = 't' ORDER BY node";
+    let current = "SELECT count(applied) FROM sys.regions WHERE table_name = 't' GROUP BY applied ORDER BY 1 DESC";
+    until("three replicas have the same entry", || {
+        println!("{:?}", local.csv(replicas));
+        (number(&local, current) == 3).then_some(())
+    });
 }
 
 fn repair_and_fill_the_disks() {
