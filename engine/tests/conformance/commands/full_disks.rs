@@ -98,8 +98,10 @@ fn leave_a_follower_behind() {
     // It is rebuilt on the free node, unless the leader still had its entries.
     let replicas = "SELECT node, applied FROM sys.regions WHERE table_name = 't' ORDER BY node";
     let current = "SELECT count(applied) FROM sys.regions WHERE table_name = 't' GROUP BY applied ORDER BY 1 DESC";
+    // The outer run shows this after a failure.
+    let mut stderr = std::io::stderr();
     until("three replicas have the same entry", || {
-        println!("{:?}", local.csv(replicas));
+        writeln!(stderr, "{:?}", local.csv(replicas)).unwrap();
         (number(&local, current) == 3).then_some(())
     });
 }
