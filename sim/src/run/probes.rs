@@ -326,9 +326,7 @@ async fn compare_at(
             }
             // The only member of a region has no other copy to repair from. The calm applies the operator's remedy.
             Err(engine::Error::Damaged { file, .. })
-                if status.members.len() <= 1
-                    && cluster.disk(node).rotten().contains(&file)
-                    && !hub.state().is_calm() =>
+                if status.members.len() <= 1 && cluster.disk(node).rotten().contains(&file) =>
             {
                 return;
             }

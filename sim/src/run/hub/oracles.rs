@@ -235,10 +235,17 @@ impl State {
             return Some((Vec::new(), frozen));
         }
         let has_pause = views.iter().any(|(_, view)| view.is_paused);
-        views.retain(|(_, view)| !view.is_paused && !matches!(view.state, ViewState::Failed(_)));
-        views.retain(|(table, _)| !excused.contains(&table.id));
         // Feeders have lower ids. A view's goal is known only when its feeders have reached theirs.
         views.sort_unstable_by_key(|(table, _)| table.id);
+        // A fill waits for a feeder whose own fill is paused.
+        let mut held: Vec<TableId> = Vec::new();
+        for (table, view) in views.iter().filter(|(_, view)| view.state != ViewState::Ready) {
+            if view.is_paused || held.iter().any(|feeder| table.reads(*feeder)) {
+                held.push(table.id);
+            }
+        }
+        views.retain(|(_, view)| !view.is_paused && !matches!(view.state, ViewState::Failed(_)));
+        views.retain(|(table, _)| !excused.contains(&table.id) && !held.contains(&table.id));
         let mut behind = None;
         for (table, view) in views {
             for feeder in self.fills.feeders(&self.model, &table) {
