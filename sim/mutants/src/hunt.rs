@@ -57,13 +57,19 @@ impl Hunts {
         self.repeat_runs(&folder, mutants, self.budget_ms, &|| self.hunt(&folder, ""))
     }
 
-    /// The same for the written scenarios at their pinned seeds and the seed of the sample.
-    pub fn scenarios(&self, mutants: &[&Mutant]) -> Result<Vec<Verdict>> {
-        let folder = self.folder.with_file_name("scenarios");
+    /// The same for the written scenarios of these `names`, at the seed of the sample. Without names, for all of them,
+    /// and also at their pinned seeds.
+    pub fn scenarios(&self, mutants: &[&Mutant], names: &[String]) -> Result<Vec<Verdict>> {
         let seeds = format!("{0}..{0}", self.seed);
-        self.repeat_runs(&folder, mutants, u64::MAX, &|| {
-            self.prepare(&folder, "", &["run", "--pinned", "--seeds", &seeds])
-        })
+        let mut words = vec!["run", "--seeds", &seeds];
+        let folder = if names.is_empty() {
+            words.push("--pinned");
+            self.folder.with_file_name("scenarios")
+        } else {
+            words.extend(names.iter().map(String::as_str));
+            self.folder.with_file_name(format!("scenarios-{:016x}", hash(&names.join(","))))
+        };
+        self.repeat_runs(&folder, mutants, u64::MAX, &|| self.prepare(&folder, "", &words))
     }
 
     /// Records the runs of `sweep` in `folder`, unless it has them, and repeats them with the mutants that they reach.
@@ -74,8 +80,12 @@ impl Hunts {
         budget_ms: u64,
         sweep: &dyn Fn() -> Result<Command>,
     ) -> Result<Vec<Verdict>> {
-        let baseline: Baseline =
+        let mut baseline: Baseline =
             files::cached(&folder.join("baseline.json"), || self.baseline(sweep()?, folder, budget_ms))?;
+        // Without a budget the order decides nothing, and most mutants fail a cheap run.
+        if budget_ms == u64::MAX {
+            baseline.runs.sort_by_key(|run| run.cpu_ms);
+        }
         let Baseline { runs, skipped, failures, cpu_ms } = &baseline;
         eprintln!(
             "without mutants, the runs took {} CPU s; runs to repeat: {}, others: {skipped}",

@@ -59,6 +59,9 @@ struct Arguments {
     /// The kinds of hunts, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "scenarios,shared,diff")]
     hunts: Vec<Kind>,
+    /// Run only these written scenarios or folders, separated by commas, and only at --seed [default: all].
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    scenarios: Vec<String>,
     /// The CPU time of a hunt.
     #[arg(long, default_value_t = 120, value_parser = value_parser!(u32).range(1..))]
     seconds: u32,
@@ -212,7 +215,7 @@ impl Arguments {
         let mut totals = Vec::new();
         for kind in &self.hunts {
             match kind {
-                Kind::Scenarios => results.push((SCENARIOS, hunts.scenarios(&mutants)?)),
+                Kind::Scenarios => results.push((SCENARIOS, hunts.scenarios(&mutants, &self.scenarios)?)),
                 Kind::Shared => results.push(("shared", hunts.shared(&mutants)?)),
                 Kind::Own => results.push(("own", each(false)?)),
                 Kind::Diff if hunts.can_aim()? => results.push(("diff", each(true)?)),

@@ -19,6 +19,7 @@ pub(crate) mod damage;
 pub mod evidence;
 mod fills;
 pub(crate) mod harm;
+pub(crate) mod ids;
 pub mod images;
 mod indexes;
 pub(crate) mod leaks;

@@ -1,5 +1,6 @@
 //! The list of everything that a walk can do next.
 
+use super::by_key::BY_KEY;
 use super::environment::DEEP_VIEW;
 use super::outages::OUTAGE;
 use super::overlaps::OVERLAP;
@@ -29,6 +30,7 @@ pub(super) const ACTIONS: &[(&str, Act, u64, u64, bool)] = &[
     ("ingest", Walk::ingest, 25, 3, false),
     ("truncate", Walk::truncate, 30, 2, true),
     ("read", Walk::read, 80, 5, true),
+    (BY_KEY, Walk::by_key, 40, 3, true),
     ("self check", Walk::self_check, 40, 2, true),
     ("inspect", Walk::inspect, 30, 2, true),
     ("flush", Walk::flush, 60, 4, true),

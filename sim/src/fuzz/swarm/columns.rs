@@ -1,6 +1,6 @@
 //! The columns of the table of overlaps: any fault, with any of its keys, and often without an end.
 
-use super::operations::Cast;
+use super::stage::Cast;
 use super::walk::Walk;
 use crate::draw::Draws;
 use crate::scenario::build::millis;
@@ -9,6 +9,7 @@ use crate::scenario::fault::properties::{Loss, Meets, Part};
 use crate::scenario::fault::storm::{FaultDraw, StormKind};
 use crate::scenario::fault::wear::StoredFile;
 use crate::scenario::fault::{DiskEffect, DiskFault, DiskOp, FileClass, Profile};
+use crate::scenario::model::Action;
 use crate::scenario::target::{Region, Target};
 
 /// A run draws a family first, so that one with many kinds does not crowd out the others.
@@ -25,14 +26,15 @@ enum Family {
     Kafka,
 }
 
+/// All other kinds of run are rich in deaths and partitions.
 const FAMILIES: &[(Family, u64)] = &[
-    (Family::Process, 4),
+    (Family::Process, 2),
     (Family::Network, 2),
     (Family::Messages, 4),
-    (Family::Disk, 5),
-    (Family::Space, 3),
-    (Family::Damage, 5),
-    (Family::Loss, 2),
+    (Family::Disk, 7),
+    (Family::Space, 4),
+    (Family::Damage, 8),
+    (Family::Loss, 1),
     (Family::Timing, 1),
     (Family::Kafka, 1),
 ];
@@ -63,8 +65,9 @@ impl Walk {
             StormKind::LyingDisk => 0,
             _ if verb.map_or(Family::of(kind) != family, |verb| verb != kind.sample().verb()) => 0,
             // These have the most keys.
-            StormKind::Messages | StormKind::Corrupt | StormKind::FailingDisk => 4,
-            StormKind::PowerLoss | StormKind::SlowDisk | StormKind::StalledDisk | StormKind::MisdirectedWrite => 2,
+            StormKind::Messages | StormKind::Corrupt => 6,
+            StormKind::FailingDisk | StormKind::SlowDisk | StormKind::StalledDisk => 4,
+            StormKind::PowerLoss | StormKind::MisdirectedWrite | StormKind::Crowd => 4,
             _ => 1,
         };
         self.dice.weighted(&Vec::from_iter(StormKind::ALL.iter().map(|kind| (*kind, weight(*kind)))))
@@ -107,7 +110,7 @@ impl Walk {
             Fault::Disk(disk) if !disk.effect.is_deadly() => self.vary_disk_fault(disk),
             Fault::Messages(messages) if self.dice.percent(75) => {
                 messages.percent = 100;
-                messages.delay = messages.delay.and(millis(self.dice.pick(&[2_500, 15_000, 60_000])));
+                messages.delay = messages.delay.and(millis(self.dice.pick(&[2_500, 15_000, 60_000, 60_000])));
             }
             Fault::Clock { offset, .. } if self.dice.percent(30) => offset.ms *= 360,
             Fault::Crowd(crowd) => {
@@ -116,34 +119,45 @@ impl Walk {
             }
             Fault::Corrupt(corrupt) => {
                 // Tables have many more files than a node or meta has.
-                let weight = |file: &StoredFile| if *file == StoredFile::Sst { 5 } else { 1 };
+                let weight = |file: &StoredFile| if *file == StoredFile::Sst { 10 } else { 1 };
                 corrupt.file =
                     self.dice.weighted(&Vec::from_iter(StoredFile::ALL.iter().map(|file| (*file, weight(file)))));
                 self.note("corrupted", &corrupt.file.to_string());
             }
             _ => {}
         }
-        if let Some(timer) = fault.timer().filter(|_| may_stay && self.dice.percent(65)) {
+        if let Some(timer) = fault.timer().filter(|_| may_stay && self.dice.percent(80)) {
             *timer = None;
         }
         fault
     }
 
+    /// The steps that inject the fault. One flipped bit seldom meets the operation, so most disks get several.
+    pub(super) fn spread_damage(&self, fault: Fault) -> Vec<Action> {
+        let has_many_files = matches!(&fault, Fault::Corrupt(corrupt) if corrupt.file == StoredFile::Sst);
+        vec![Action::Fault(fault); if has_many_files { self.dice.pick(&[1, 2, 4, 8]) } else { 1 }]
+    }
+
     fn vary_disk_fault(&self, disk: &mut DiskFault) {
+        // A short run makes few calls, and a bad disk spoils several in a row.
+        if disk.times.is_some() && self.dice.percent(75) {
+            (disk.nth, disk.times) = (1, Some(self.dice.pick(&[1, 4, 8])));
+        }
         match disk.effect {
             // Damage at the end of a log looks like a torn write.
             DiskEffect::Misdirect => {
-                disk.files = self.dice.pick(&[FileClass::Sst, FileClass::Sst, FileClass::Manifest])
+                disk.files = self.dice.pick(&[FileClass::Sst, FileClass::Sst, FileClass::Sst, FileClass::Manifest])
             }
             effect if effect.only_with().is_some() => {}
             DiskEffect::Full => disk.files = self.dice.pick(FileClass::ALL),
-            _ if self.dice.percent(35) => (disk.files, disk.op) = (FileClass::Sst, DiskOp::Read),
+            DiskEffect::Slow if self.dice.percent(50) => disk.op = DiskOp::Fsync,
+            _ if self.dice.percent(50) => (disk.files, disk.op) = (FileClass::Sst, DiskOp::Read),
             _ if self.dice.percent(50) => {
                 (disk.files, disk.op) = (self.dice.pick(FileClass::ALL), self.dice.pick(DiskOp::ALL))
             }
             _ => {}
         }
-        if disk.effect == DiskEffect::Slow && self.dice.percent(60) {
+        if disk.effect == DiskEffect::Slow && self.dice.percent(80) {
             // Beyond an election timeout, and up to the time after which a node is dead.
             let dead_ms = self.settings.most("node_dead_ms").min(60_000);
             disk.delay =

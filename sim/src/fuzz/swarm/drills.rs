@@ -4,6 +4,7 @@
 //! a third of a walk. Its options, tables, values and faults are drawn as in any run.
 
 use super::activities::recipe;
+use super::by_key::BY_KEY;
 use super::dice::Dice;
 use super::environment::DEEP_VIEW;
 use super::focus::{self, Focus};
@@ -61,7 +62,7 @@ const FILLS: &[(&str, u64)] = &[("create view", 40), ("create index", 25)];
 const CHANGES: &[(&str, u64)] = &[("alter", 70), ("create index", 30), ("alter", 70), ("create view", 25)];
 
 /// The drill of each operation. It chooses its own cluster.
-const PAIRS: Drill = drill(PAIR, "replication", 220, Cluster::Replicated, &[], 1);
+const PAIRS: Drill = drill(PAIR, "replication", 340, Cluster::Replicated, &[], 1);
 
 const ALL: &[Drill] = &[
     drill("create view", "view fills", 10, Cluster::OneNode, &[], 1),
@@ -80,6 +81,7 @@ const ALL: &[Drill] = &[
     drill("break commits", "storage", 16, Cluster::OneNode, &[], 2),
     drill("truncate", "storage", 4, Cluster::OneNode, FILLS, 3),
     drill("alter", "storage", 8, Cluster::OneNode, &[("create index", 25)], 3),
+    drill(BY_KEY, "storage", 12, Cluster::OneNode, &[("alter", 25)], 8),
     drill("depose", "replication", 5, Cluster::Replicated, &[], 2),
     drill(QUORUMS, "replication", 36, Cluster::Wide, &[], 1),
     drill("read behind", "replication", 4, Cluster::Replicated, &[], 1),

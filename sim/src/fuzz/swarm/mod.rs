@@ -12,7 +12,7 @@
 //! | `walk`, `actions` | draws the actions of a run and takes them |
 //! | `drills` | very short runs that repeat one action |
 //! | `overlaps`, `activities` | holds an activity open while actions and faults meet it |
-//! | `pairs`, `operations`, `columns` | a loose run, in which one operation meets one or two faults |
+//! | `pairs`, `stage`, `operations`, `columns` | a loose run, in which one operation meets one or two faults |
 //! | `quorums` | changes the majority of a raft group, round after round |
 //! | `environment`, `outages` | sites, slow CPUs, slow disks, and faults without an end |
 //! | `sinks`, `cuts` | add a sink or consistent reads to a finished walk |
@@ -21,13 +21,14 @@
 //! | `vary` | changes a stored scenario |
 //! | `catalog`, `script` | the state of the walk, and the legal answers of its statements |
 //! | `focus`, `options`, `clients`, `values` | what a run is like |
-//! | `tables`, `writes`, `fills`, `sources`, `admin`, `postgres`, `episodes`, `view_episodes` | the actions |
+//! | `tables`, `writes`, `by_key`, `fills`, `sources`, `admin`, `postgres`, `episodes`, `view_episodes` | the actions |
 //! | `expressions`, `queries` | the grammar of reads and views |
 //! | `faults`, `rules`, `stutter`, `topics` | which faults are injected, and when |
 
 mod actions;
 mod activities;
 mod admin;
+mod by_key;
 mod catalog;
 mod clients;
 mod cluster;
@@ -59,6 +60,7 @@ mod script;
 mod sinks;
 mod sizes;
 mod sources;
+mod stage;
 mod stutter;
 mod subqueries;
 mod tables;

@@ -1,5 +1,8 @@
 //! The rows of the table of overlaps: the steps that start each operation. They are for a [loose](super::pairs) run.
 
+use std::collections::BTreeSet;
+
+use super::stage::Cast;
 use super::walk::Walk;
 use crate::scenario::Statement;
 use crate::scenario::build;
@@ -12,32 +15,6 @@ use crate::scenario::target::Target;
 
 /// The name of the sink and of its topic.
 const SINK: &str = "out";
-
-/// About 19 kB that do not compress. Two of these take half the reserve of a crowded disk.
-const BULK_ROWS: &str =
-    "SELECT value % 10, string_agg(CAST(random() AS STRING), '') FROM generate_series(1, 1000) GROUP BY 1";
-
-/// The options of a run with bulk. The log frees only whole segments.
-const BULK_OPTIONS: &[(&str, u64)] =
-    &[("log_segment_bytes", 16_384), ("log_segments", 2), ("raft_keep_entries", 1), ("memtable_rows", 10)];
-
-/// What an operation works on. Faults prefer the same.
-pub(super) struct Cast {
-    /// The node that gets a replica, falls behind, is damaged or survives.
-    node: u64,
-    /// A table, a source or a view.
-    pub subject: String,
-    /// The nodes up to this number have a replica of meta.
-    founders: u64,
-    /// A table with more bytes than the reserve of a crowded disk.
-    bulk: Option<String>,
-}
-
-impl Cast {
-    pub(super) fn target(&self) -> Target {
-        Target::Node(self.node as u32)
-    }
-}
 
 /// The events that show the operation at work.
 pub(super) fn triggers(operation: Operation) -> &'static [&'static str] {
@@ -57,18 +34,6 @@ pub(super) fn triggers(operation: Operation) -> &'static [&'static str] {
 }
 
 impl Walk {
-    pub(super) fn draw_cast(&self, operation: Operation, founders: u64, bulk: Option<String>) -> Cast {
-        let node = match operation {
-            Operation::Move if self.nodes > founders && self.dice.percent(75) => {
-                self.dice.range(founders + 1, self.nodes)
-            }
-            Operation::Move | Operation::Reshape => self.node(),
-            _ => self.dice.range(1, founders),
-        };
-        let relation = self.relation(|_| true).map(|relation| relation.name).unwrap_or_default();
-        Cast { node, subject: bulk.clone().filter(|_| self.dice.percent(75)).unwrap_or(relation), founders, bulk }
-    }
-
     /// Creates the object that the operation needs, if the run has none.
     pub(super) fn prepare_operation(&mut self, operation: Operation) {
         use Operation::*;
@@ -77,7 +42,7 @@ impl Walk {
             FlushViews | Check | DropView | Refill | Job if !has_view => _ = self.create_view(),
             DropIndex => _ = self.create_index(),
             Produce | ControlSource | DropSource if self.source.is_none() => self.add_source(),
-            Recover if self.source.is_none() && self.dice.percent(20) => self.add_source(),
+            Recover if self.source.is_none() && self.dice.percent(50) => self.add_source(),
             ControlSink | DropSink | Ship => self.prepare_sink(),
             _ => {}
         }
@@ -103,16 +68,18 @@ impl Walk {
             _ if self.nodes < 3 => return false,
             // The walk does not know where the replicas are, so most of these are refused.
             Move => {
-                for from in self.dice.shuffled(Vec::from_iter((1..=self.nodes).filter(|from| from != node))) {
-                    self.send_sql(format!(
-                        "ADMIN MOVE REPLICA OF TABLE {subject} REGION 0 FROM NODE {from} TO NODE {node}"
-                    ));
+                let others = self.dice.shuffled(Vec::from_iter((1..=self.nodes).filter(|from| from != node)));
+                for table in BTreeSet::from_iter(self.spread_tables.iter().chain([subject]).cloned()) {
+                    for from in &others {
+                        let way = format!("FROM NODE {from} TO NODE {node}");
+                        self.send_sql(format!("ADMIN MOVE REPLICA OF TABLE {table} REGION 0 {way}"));
+                    }
                 }
             }
             Close => {
                 let replicas = format!("REPLICA OF TABLE {subject} ON NODE {node}");
                 self.send_sql(format!("ADMIN CLOSE {replicas}")).write_everywhere(cast);
-                if self.dice.percent(40) {
+                if self.dice.percent(25) {
                     self.send_sql(format!("ADMIN OPEN {replicas}"));
                 }
             }
@@ -142,7 +109,10 @@ impl Walk {
             }
             Repair => {
                 self.flush_subject(cast).flip_a_bit(cast, StoredFile::Sst);
-                self.send_sql(format!("ADMIN CHECKSUM TABLE {subject}")).sleep(3_000);
+                for table in BTreeSet::from_iter(self.table_names().into_iter().chain([subject.clone()])) {
+                    self.send_sql(format!("ADMIN CHECKSUM TABLE {table}"));
+                }
+                self.sleep(3_000);
             }
             Scrub => {
                 self.scenario.cluster.options.scrub_period_ms = 20_000;
@@ -154,12 +124,11 @@ impl Walk {
         true
     }
 
-    /// Nodes die for good: one, or up to half of them.
+    /// Nodes die for good: one, or all that have joined the founders.
     fn lose_nodes(&mut self, cast: &Cast) {
         let mut victims = self.dice.shuffled(Vec::from_iter((1..=self.nodes).filter(|node| *node != cast.node)));
-        if self.dice.percent(40) {
-            victims.sort_by_key(|node| *node <= cast.founders);
-            victims.truncate(self.nodes as usize / 2);
+        if self.nodes > cast.founders + 1 && self.dice.percent(60) {
+            victims.retain(|node| *node > cast.founders);
         } else {
             victims.truncate(1);
         }
@@ -207,50 +176,6 @@ impl Walk {
         }
     }
 
-    /// Writes to each table and source. Each write has a new session.
-    pub(super) fn write_everywhere(&mut self, cast: &Cast) -> &mut Walk {
-        let tables = Vec::from_iter(self.catalog.relations.iter().filter(|table| table.is_writable()));
-        let mut writes = Vec::from_iter(tables.into_iter().map(|table| self.certain_write(table)));
-        writes.extend(self.spread_tables.iter().map(|table| self.spread_write(table)));
-        if let Some(bulk) = &cast.bulk {
-            writes.extend(vec![format!("INSERT INTO {bulk} {BULK_ROWS}"); self.dice.pick(&[0, 1, 2, 2])]);
-        }
-        for sql in writes {
-            let observer = self.fresh_number() as usize;
-            let write = self.by_observer(observer, Statement::new(sql));
-            self.push(write);
-        }
-        self.produce_some();
-        self
-    }
-
-    /// Returns the table's name.
-    pub(super) fn create_bulk(&mut self) -> String {
-        self.settings.fix(BULK_OPTIONS);
-        let table = self.name("b");
-        self.send_sql(format!("CREATE TABLE {table} (k BIGINT, s STRING) WITH (replicas = {})", self.replicas()));
-        for _ in 0..self.dice.pick(&[4, 6, 12]) {
-            self.send_sql(format!("INSERT INTO {table} {BULK_ROWS}"));
-        }
-        if self.dice.percent(25) {
-            self.send_sql(format!("CREATE MATERIALIZED VIEW {table}v WITH (regions = 1) AS SELECT k, s FROM {table}"));
-        }
-        table
-    }
-
-    /// A table with a region on most nodes. With one replica, a region works on beside any majority.
-    pub(super) fn create_spread_table(&mut self) {
-        let (table, replicas) = (self.name("d"), self.dice.pick(&[1, 3]));
-        let options = format!("regions = 3, replicas = {}", replicas.min(self.nodes));
-        self.send_sql(format!("CREATE TABLE {table} (k INT PRIMARY KEY, n INT) WITH ({options})"));
-        self.push(Statement::new(self.spread_write(&table)));
-        self.spread_tables.push(table);
-    }
-
-    fn spread_write(&self, table: &str) -> String {
-        format!("INSERT INTO {table} SELECT value, {} FROM generate_series(1, 9)", self.dice.range(0, 999))
-    }
-
     fn has_sink(&self) -> bool {
         self.scenario.cluster.kafka.as_ref().is_some_and(|kafka| kafka.topics.contains_key(SINK))
     }
@@ -271,14 +196,15 @@ impl Walk {
 
     fn flip_a_bit(&mut self, cast: &Cast, file: StoredFile) {
         self.note("corrupted", &file.to_string());
-        self.inject(Fault::Corrupt(Corrupt { node: cast.target(), file, at_percent: None }));
+        let steps = self.spread_damage(Fault::Corrupt(Corrupt { node: cast.target(), file, at_percent: None }));
+        self.steps.extend(steps);
     }
 
     fn wait_for_cluster(&mut self) {
         self.send_sql("WAIT FOR CLUSTER".to_string());
     }
 
-    fn send_sql(&mut self, sql: String) -> &mut Walk {
+    pub(super) fn send_sql(&mut self, sql: String) -> &mut Walk {
         self.push(Statement::new(sql));
         self
     }

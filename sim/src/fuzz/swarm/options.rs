@@ -196,11 +196,11 @@ impl Settings {
         let first = drawn(dice, &usual(), &[], is_drawn);
         let mut settings = Settings { second: first.clone(), first, are_server_defaults: false };
         settings.fix(&[
-            ("node_dead_ms", dice.pick(&[20_000, 20_000, 30_000, 60_000])),
+            ("node_dead_ms", dice.pick(&[20_000, 20_000, 20_000, 40_000])),
             ("node_repairs", dice.pick(&[1, 1, 4])),
-            ("balance_interval_ms", dice.pick(&[20_000, 20_000, 300_000])),
-            ("raft_keep_entries", dice.pick(&[0, 1, 1, 100])),
-            ("block_cache_bytes", dice.pick(&[0, 0, 1 << 27])),
+            ("balance_interval_ms", dice.pick(&[20_000, 20_000, 20_000, 300_000])),
+            ("raft_keep_entries", dice.pick(&[0, 0, 0, 1, 1, 100])),
+            ("block_cache_bytes", dice.pick(&[0, 0, 0, 1 << 27])),
         ]);
         settings
     }

@@ -4,8 +4,9 @@
 //! any error, and only the oracles and the endings judge it.
 
 use super::dice::Dice;
-use super::operations::{Cast, triggers};
+use super::operations::triggers;
 use super::script::ANY_ERROR;
+use super::stage::Cast;
 use super::walk::Walk;
 use crate::scenario::build::{self, millis, named};
 use crate::scenario::ending::{self, Ending};
@@ -21,8 +22,6 @@ use crate::statement::{Kind, kind};
 /// The name of the action.
 pub(super) const PAIR: &str = "pair";
 
-const NODES_MAX: u64 = 7;
-
 /// The row of a run, and the verb of one of its faults if it is aimed at a cell.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pair {
@@ -35,12 +34,12 @@ impl Pair {
     pub(super) fn draw(dice: &Dice) -> Pair {
         use Operation::*;
         let weight = |operation: &Operation| match operation {
-            Recover => 16,
-            Rebuild => 10,
-            Move | CatchUp => 8,
-            Repair | Reshape | SetReplicas => 6,
-            Scrub | Close | Fill => 4,
-            Refill | Ship => 3,
+            Recover => 36,
+            Rebuild => 26,
+            Move => 20,
+            Repair | CatchUp => 12,
+            Reshape | SetReplicas | Scrub => 6,
+            Fill | Refill | Ship => 3,
             _ => 1,
         };
         let rows = Vec::from_iter(Operation::ALL.iter().map(|operation| (*operation, weight(operation))));
@@ -53,10 +52,16 @@ impl Walk {
         let Some(Pair { operation, verb }) = self.pair else { return false };
         self.is_loose = true;
         let mut kinds = vec![self.draw_fault_kind(verb)];
-        if self.dice.percent(60) {
+        if self.dice.percent(85) {
             kinds.push(self.draw_fault_kind(None));
         }
+        let [before, after] = [(); 2].map(|()| self.draw_neighbour());
         let cast = self.set_stage(operation, &kinds);
+        before.into_iter().chain(after).for_each(|neighbour| self.prepare_operation(neighbour));
+        if let Some(neighbour) = before {
+            self.operate(neighbour, &cast);
+            self.join_all();
+        }
 
         let first = self.steps.len();
         if !self.operate(operation, &cast) || self.steps.len() == first {
@@ -67,53 +72,30 @@ impl Walk {
             self.place_fault(kind, operation, first, &cast);
         }
         self.note("operation", operation.name());
+
+        if let Some(neighbour) = after {
+            self.operate(neighbour, &cast);
+        }
         self.work_on(&cast);
         true
     }
 
-    /// Creates what the operation and the faults need, and some more.
-    fn set_stage(&mut self, operation: Operation, kinds: &[StormKind]) -> Cast {
-        let founders = self.nodes;
-        let needs_bulk = kinds.iter().any(|kind| kind.refuses_statements());
-        let bulk = (needs_bulk || self.dice.percent(10)).then(|| self.create_bulk());
-        if self.dice.percent(25) {
-            self.create_spread_table();
-        }
-
-        // A node that joins has no replica of meta, and is free for a repair.
-        let least = u64::from(operation == Operation::Move);
-        let spares = self.dice.weighted(&[(0, 3), (1, 8), (2, 4), (3, 3), (4, 1)]).clamp(least, NODES_MAX - founders);
-        for node in founders + 1..=founders + spares {
-            self.inject(Fault::AddNode(Target::Node(node as u32)));
-        }
-        self.nodes += spares;
-        self.scenario.cluster.nodes = self.nodes as u32;
-        if spares > 0 && self.dice.percent(35) {
-            self.sleep(3_000);
-            self.push(Statement::new("ADMIN REBALANCE".to_string()));
-            self.push(Statement::new("WAIT FOR CLUSTER".to_string()));
-        }
-
-        for (action, percent) in [("create view", 45), ("create index", 15), ("wait", 70)] {
-            if self.dice.percent(percent) {
-                self.take_named(action);
-            }
-        }
-        if kinds.contains(&StormKind::Corrupt) && self.dice.percent(25) {
-            self.store_an_index();
-        }
-        self.prepare_operation(operation);
-        kinds.iter().for_each(|kind| self.prepare_fault(*kind));
-        if self.dice.percent(80) {
-            self.catalog.relations.clone().iter().for_each(|relation| self.flush_of(relation));
-        }
-        self.join_all();
-        self.draw_cast(operation, founders, bulk)
+    /// A statement next to the operation. One before it leaves a state, and one after it meets the faults that stay.
+    fn draw_neighbour(&self) -> Option<Operation> {
+        let weight = |operation: Operation| match operation {
+            Operation::Recover => 0,
+            // Only these leave their work half done.
+            Operation::Close => 12,
+            Operation::Job => 2,
+            _ => 1,
+        };
+        let rows = Vec::from_iter(Operation::of_steps().map(|operation| (operation, weight(operation))));
+        self.dice.percent(70).then(|| self.dice.weighted(&rows))
     }
 
     /// Injects a fault before the steps from `first` on, among them, or at one of the operation's events.
     fn place_fault(&mut self, kind: StormKind, operation: Operation, first: usize, cast: &Cast) {
-        let trigger = self.dice.any(triggers(operation).iter().copied()).filter(|_| self.dice.percent(35));
+        let trigger = self.dice.any(triggers(operation).iter().copied()).filter(|_| self.dice.percent(20));
         let target = if trigger.is_some() && self.dice.percent(40) { Target::It } else { self.draw_target(kind, cast) };
         let fault = self.draw_fault(kind, target);
         self.note("fault", fault.verb());
@@ -123,7 +105,7 @@ impl Walk {
         }
 
         let last = self.steps.len() as u64 - 1;
-        let at = if self.dice.percent(45) { first } else { self.dice.range(first as u64, last) as usize };
+        let at = if self.dice.percent(55) { first } else { self.dice.range(first as u64, last) as usize };
         match self.steps[at].clone() {
             Action::Sql(statement) if statement.start.is_none() && self.dice.percent(35) => {
                 let name = self.name("s");
@@ -131,23 +113,23 @@ impl Walk {
                 let pause = Action::Sleep(Period::ms(self.dice.spread(1, 500)));
                 self.steps.splice(at..=at, [started, pause, Action::Fault(fault), Action::Join(name)]);
             }
-            _ => self.steps.insert(at, Action::Fault(fault)),
+            _ => _ = self.steps.splice(at..at, self.spread_damage(fault)),
         }
     }
 
     /// Uses the old tables and a new one, beside whatever the faults have left.
     fn work_on(&mut self, cast: &Cast) {
         self.write_everywhere(cast);
-        if self.dice.percent(40) {
-            self.create_spread_table();
+        if self.dice.percent(25) {
+            self.create_spread_table(self.draw_shape());
         }
         // A start reads the files that a running node does not.
         if self.dice.percent(20) {
             let target = self.dice.pick(&[cast.target(), cast.target(), Target::EveryNode]);
             self.inject(build::kill(self.dice.pick(&[Fault::Crash, Fault::PowerLoss]), target, 100));
         }
-        self.sleep(self.dice.spread(1_000, 45_000));
         self.push(Statement::new(format!("SELECT * FROM {}", cast.subject)));
+        self.sleep(self.dice.spread(1_000, 45_000));
     }
 
     /// Adds the endings, and lets each step get any answer.

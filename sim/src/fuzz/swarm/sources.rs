@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
 use super::catalog::{Column, Merge, Relation, Role};
+use super::stage::Shape;
 use super::topics;
 use super::values::{Term, Type};
 use super::walk::Walk;
@@ -185,8 +186,13 @@ impl Walk {
         let word = self.dice.pick(&["FROM '$.a[0].w'", "FROM HEADER 'w'"]);
         let origin = self.dice.pick(&["OFFSET", "PARTITION"]);
         let merge = self.dice.weighted(&[(Merge::LastRow, 3), (Merge::LastNonNull, 1)]);
-        let (name, regions, replicas) = (source.name.clone(), self.regions(false), self.replicas());
-        let start = self.dice.weighted(&[("earliest", 4), ("latest", 1)]);
+        let name = source.name.clone();
+        let Shape { regions, replicas } = match self.pair {
+            Some(_) => self.draw_shape(),
+            None => Shape { regions: self.regions(false), replicas: self.replicas() },
+        };
+        // Only the regions know where `latest` was, and the faults of a pair may erase one.
+        let start = self.dice.weighted(&[("earliest", 4), ("latest", if self.pair.is_some() { 8 } else { 1 })]);
         (source.is_paused, source.skips) = (false, self.dice.percent(50));
         let options = [
             format!("broker = 'kafka', topic = '{SOURCE}', start = '{start}'"),

@@ -253,6 +253,30 @@ mod tests {
         assert_eq!(renewed.entries().len(), 1);
     }
 
+    /// The modules that no simulated run can reach.
+    const NOT_SIMULATED: &[&str] = &["bin", "lib", "log_filter", "pg/copy", "server/scripts", "tls"];
+
+    #[test]
+    fn the_shipped_corpus_reaches_each_module_of_the_engine() {
+        let mut corpus = Corpus::default();
+        decode(&zstd::decode_all(SHIPPED).unwrap(), &mut corpus);
+        let files = BTreeSet::from_iter(corpus.features.names.iter().filter_map(|name| Some(name.split_once(".rs ")?.0)));
+
+        // A module is a file at the top, or a folder at any depth.
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../engine/src");
+        let mut missing = BTreeSet::new();
+        for file in files_below(&root, "rs").unwrap() {
+            let file = file.strip_prefix(&root).unwrap().with_extension("");
+            let module = file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(&file);
+            let is_test = file.iter().any(|part| part == "tests" || part == "testing");
+            let is_simulated = !is_test && !NOT_SIMULATED.iter().any(|other| module.starts_with(other));
+            if is_simulated && !files.iter().any(|reached| Path::new(reached).starts_with(module)) {
+                missing.insert(module.to_path_buf());
+            }
+        }
+        assert!(missing.is_empty(), "no entry reaches {missing:?}; sim/docs/search.md says how to renew the corpus");
+    }
+
     #[test]
     fn the_shipped_corpus_is_small_and_its_scenarios_still_parse() {
         let (entries, damaged) = decode(&zstd::decode_all(SHIPPED).unwrap(), &mut Corpus::default());

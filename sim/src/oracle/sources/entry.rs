@@ -66,8 +66,11 @@ impl Entry<'_> {
             && self.schema().source().is_some_and(|source| source.start == StartAt::Latest);
         let has_only_grown = !self.topic.was_stale && self.topic.earlier.is_empty();
         let least = self.source.ends_at_creation.get(partition as usize).copied().filter(|_| has_only_grown);
-        let is_right = if self.region.number() > 0 {
-            self.source.positions.get(&(0, partition)).is_some_and(|decided| decided.start == new.start)
+        // Region 0 decides once. If a recovery empties it, the other regions still know the offset.
+        let is_right = if let Some(decided) = self.source.positions_of(partition).next() {
+            decided.start == new.start
+        } else if self.region.number() > 0 {
+            false
         } else if is_latest {
             self.logs(partition).any(|log| (least.unwrap_or(0)..=log.end).contains(&new.start))
         } else {

@@ -8,12 +8,12 @@ use std::time::Duration;
 use engine::protocol::Request;
 use engine::protocol::meta::MetaRequest;
 use engine::types::{NodeId, RegionId};
-use futures::future::join_all;
+use futures::future::{join, join_all};
 
 use super::work::Work;
 use super::{ASK, Finale, late};
 use crate::oracle::copies::Unrest;
-use crate::oracle::owed::{Health, Machine, Owed, World, owed};
+use crate::oracle::owed::{Health, Machine, Owed, Replica, World, owed};
 use crate::oracle::{HEALS, REGIONS, REGIONS_BESIDE_FAULTS, RESTS, SERVES, availability};
 use crate::outcome::account::{Demand, Entry, Skip};
 use crate::outcome::cause::Cause;
@@ -264,9 +264,25 @@ impl Finale {
         self.unreadable.replace(unreadable);
     }
 
+    /// A region must rest beside readers too. Only a read shows a leader that its disk or its files are bad.
+    async fn read_sick_leaders(&self, watch: &Watch, regions: &[RegionId]) {
+        let mut reads = Vec::new();
+        for region in regions.iter().filter(|region| **region != RegionId::META) {
+            let Some(leader) = self.hub.state().leader(*region) else { continue };
+            let is_impaired = watch.world.nodes.get(&leader).is_some_and(|it| it.health == Health::Impaired);
+            if is_impaired || watch.world.regions[region].replicas.get(&leader) == Some(&Replica::Latent) {
+                reads.push(probes::is_readable(&self.cluster, &self.hub, leader, *region, watch.world.timers.attempt));
+            }
+        }
+        if !reads.is_empty() {
+            join(join_all(reads), madsim::time::sleep(watch.world.timers.election_max)).await;
+        }
+    }
+
     async fn until_at_rest(&self) -> Result<Verdicts, Failed> {
         let (mut watch, mut verdicts) = (Watch::new(self), Verdicts::new());
         while !watch.open(&verdicts).is_empty() {
+            self.read_sick_leaders(&watch, &watch.open(&verdicts)).await;
             watch.next(self).await;
             for region in watch.open(&verdicts) {
                 let rests = match watch.owed.regions[&region].rests {
@@ -304,7 +320,8 @@ impl Finale {
         let is_in_core = |node: NodeId| watch.owed.core.contains(&node);
         for one in all.take_while(|one| one.at + window > now()) {
             let is_open = one.replica.is_some_and(|replica| {
-                state.node_of(replica).is_some_and(is_in_core) && !state.copies().closed.contains(&replica)
+                let is_there = |node: NodeId| is_in_core(node) && !state.is_lost(node, replica);
+                state.node_of(replica).is_some_and(is_there) && !state.copies().closed.contains(&replica)
             });
             let counts_anywhere = matches!(one.kind, Unrest::Election | Unrest::Transfer | Unrest::Other(..));
             if counts_anywhere || is_open && is_in_core(one.node) {

@@ -5,7 +5,7 @@
 //! * `ADMIN RECOVER` loses no entry that its preview does not announce, and none that a surviving replica has.
 //! * A table stays in the catalog if a surviving replica has rows of it.
 //! * A view that may have lost rows cannot be read when the statement returns.
-//! * A new column is empty, each region takes a write, and each failed view can be refilled.
+//! * A new column is empty, each region takes a write of an old session and of a new one, and each failed view can be refilled.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -257,7 +257,8 @@ impl Finale {
                 self.hub.fail(violation("a new column shows the values of a lost one", evidence));
             }
         }
-        self.write().await
+        self.write().await?;
+        self.write_as(&format!("{OPERATOR}_new_{}", traffic.names.get())).await
     }
 
     /// Sends the statement until it succeeds. Only the options of a scenario may refuse a query.

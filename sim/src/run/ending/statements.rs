@@ -25,6 +25,10 @@ const BACKOFF: Duration = Duration::from_millis(200);
 impl Finale {
     /// Writes one row to each region of each table, if the region ever had one.
     pub(super) async fn write(&self) -> Result<(), Failed> {
+        self.write_as(CLIENT).await
+    }
+
+    pub(super) async fn write_as(&self, client: &str) -> Result<(), Failed> {
         for table in self.tables().iter().filter(|table| table.schema.source().is_none()) {
             let choice = self.draw(1 << 16);
             let Some(rows) = changed_rows(&self.hub.state().model, table, choice) else { continue };
@@ -35,8 +39,8 @@ impl Finale {
 
             let deadline = now() + self.timeout();
             loop {
-                let session = self.clients.session(CLIENT);
-                let followed = self.hub.load(CLIENT, &table.name, rows.num_rows() as u64, false);
+                let session = self.clients.session(client);
+                let followed = self.hub.load(client, &table.name, rows.num_rows() as u64, false);
                 let insert = session.insert_within(&table.name, rows.clone(), self.timeout());
                 let answer = followed.run(&session, insert).await.map(Output::Affected);
                 followed.answered(answer.as_ref());

@@ -15,6 +15,7 @@ use crate::oracle::availability::Availability;
 use crate::oracle::copies::Copies;
 use crate::oracle::damage::Damage;
 use crate::oracle::harm::Harm;
+use crate::oracle::ids::Ids;
 use crate::oracle::images::Suspect;
 use crate::oracle::leaks::Leaks;
 use crate::oracle::model::Model;
@@ -46,6 +47,7 @@ pub(super) struct Checkers {
     order: Order,
     availability: Availability,
     copies: Copies,
+    ids: Ids,
     pub(super) harm: Harm,
     pub(super) sinks: Sinks,
     #[cfg(test)]
@@ -89,7 +91,7 @@ macro_rules! register {
 register! {
     images, checkers.raft, checkers.replicas, sources, indexes, fills, views, clients, scans, checkers.liveness,
     checkers.placement, checkers.damage, checkers.promises, checkers.statements, checkers.leaks, checkers.availability,
-    checkers.order, checkers.copies, checkers.harm, checkers.sinks, #[cfg(test)] checkers.witness
+    checkers.order, checkers.copies, checkers.harm, checkers.sinks, checkers.ids, #[cfg(test)] checkers.witness
 }
 
 impl State {

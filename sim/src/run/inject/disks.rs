@@ -81,8 +81,12 @@ impl Injector {
         let times = fault.times.unwrap_or(u64::MAX - fault.nth);
         for node in &nodes {
             let disk = self.cluster.disk(*node).clone();
-            let guard = self.guard(reach, *node).filter(|_| effect.is_damage());
-            let rule = Rule { class, ops: ops.to_vec(), nth: fault.nth, times, effect };
+            let mut guard = self.guard(reach, *node).filter(|_| effect.is_damage());
+            let mut rule = Rule { class, ops: ops.to_vec(), nth: fault.nth, times, effect };
+            if guard.is_none() && (fault.effect, fault.files) == (DiskEffect::Misdirect, FileClass::Sst) {
+                rule.class = None;
+                guard = Some(Arc::new(becomes_an_sst));
+            }
             let armed = match guard {
                 None => disk.arm(rule),
                 Some(guard) => disk.arm_guarded(rule, guard),
@@ -171,6 +175,11 @@ impl Injector {
         let mut tables = regions.into_iter().filter(|region| *region != RegionId::META);
         2 * left > meta.len() && !changes && tables.all(|region| self.can_replace(region, node))
     }
+}
+
+/// The files of a snapshot get their final names after their last write.
+fn becomes_an_sst(path: &str) -> bool {
+    Class::of(path) == Class::Sst || path.split('/').nth(2).is_some_and(|folder| folder.starts_with("incoming-"))
 }
 
 /// The replica in whose folder the path lies.

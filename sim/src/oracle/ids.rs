@@ -1,0 +1,33 @@
+//! Meta gives out no session id twice, also after a recovery has lost the entry that gave it out. This is a check of
+//! the oracle `clients`.
+//!
+//! Regions remember sessions. They would take a write of the new session for a retry of the old one.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use engine::meta::{Command, Outcome};
+use engine::types::SessionId;
+
+use super::clients::NAME;
+use super::{Notice, Oracle, Violation, fail};
+
+#[derive(Default)]
+pub(crate) struct Ids {
+    sessions: BTreeSet<SessionId>,
+}
+
+impl Oracle for Ids {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+        match notice {
+            Notice::MetaApplied(Command::OpenSession, Outcome::Session(id), _) if !self.sessions.insert(*id) => {
+                fail(NAME, "two sessions get the same id", [format!("meta gives out session {id} again")])
+            }
+            _ => Ok(()),
+        }
+    }
+}
