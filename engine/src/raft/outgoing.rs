@@ -3,7 +3,8 @@
 //! A failed transfer starts again from its first file. So a file that has failed must read correctly before the next
 //! transfer begins. Otherwise the only copy of a damaged region would be sent again and again.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,9 +14,13 @@ use super::machine::SnapshotFile;
 use crate::disk::{Disk, File, Open, read_sound};
 use crate::error::{Error, Result};
 use crate::options::Options;
+use crate::types::ReplicaId;
 
-/// The longest backoff between two checks of a failed file is `retry_max_ms` times this.
+/// The longest backoff after a failed file or install is `retry_max_ms` times this.
 const BACKOFF_FACTOR_MAX: u32 = 16;
+
+/// A peer may fail this many installs in a row before its leader backs off.
+const FAILED_INSTALLS_MAX: u32 = 5;
 
 pub(super) struct FileReader<'a> {
     file: &'a SnapshotFile,
@@ -46,6 +51,53 @@ impl<'a> FileReader<'a> {
             return Err(Error::Damaged { file: file.path.clone(), message });
         }
         Ok(Some((offset, bytes)))
+    }
+}
+
+/// For each peer, the transfers since it last installed a snapshot.
+#[derive(Default)]
+pub struct FailedInstalls(Mutex<BTreeMap<ReplicaId, Transfers>>);
+
+#[derive(Clone, Copy, Default)]
+struct Transfers {
+    started: u32,
+    /// Those that have sent all their files.
+    sent: u32,
+}
+
+impl FailedInstalls {
+    /// Counts a new transfer. Returns the wait before it, if the peer keeps failing.
+    pub(super) fn start(&self, peer: ReplicaId, options: &Options) -> Option<Duration> {
+        let mut counts = self.counts();
+        let transfers = counts.entry(peer).or_default();
+        transfers.started = transfers.started.saturating_add(1);
+
+        // A peer that is away costs only the first message, and must not wait long when it returns.
+        let factor = 2u32.saturating_pow(transfers.sent.saturating_sub(FAILED_INSTALLS_MAX)).min(BACKOFF_FACTOR_MAX);
+        let backoff = Duration::from_millis(options.retry_max_ms).saturating_mul(factor);
+        (transfers.started > FAILED_INSTALLS_MAX).then_some(backoff)
+    }
+
+    pub(super) fn record(&self, peer: ReplicaId, is_installed: bool) {
+        let mut counts = self.counts();
+        if is_installed {
+            counts.remove(&peer);
+        } else {
+            counts.entry(peer).or_default().sent += 1;
+        }
+    }
+
+    /// Fails with `Damaged` if the peer keeps failing to install.
+    pub(super) fn check(&self, peer: ReplicaId) -> Result<()> {
+        if self.counts().get(&peer).is_none_or(|transfers| transfers.sent < FAILED_INSTALLS_MAX) {
+            return Ok(());
+        }
+        let file = format!("the snapshot for replica {peer}");
+        Err(Error::Damaged { file, message: "its node has repeatedly failed to install it".into() })
+    }
+
+    fn counts(&self) -> MutexGuard<'_, BTreeMap<ReplicaId, Transfers>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

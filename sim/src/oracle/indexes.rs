@@ -8,7 +8,7 @@
 //!
 //! Does not check: the entries of an index that is still filling, or which index a query uses (golden scripts do).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use engine::event::Event;
 use engine::protocol::region::IndexCheck;
@@ -18,7 +18,7 @@ use engine::types::{
 
 use super::evidence::{key_text, list, pairs, rows_diff, schema_of, value_text};
 use super::model::{Model, Row};
-use super::{Job, Scanned, Violation, fail};
+use super::{Job, Notice, Scanned, Violation, fail};
 
 pub(super) const NAME: &str = "indexes";
 
@@ -31,6 +31,8 @@ pub struct IndexOracle {
     compared: BTreeMap<(TableId, String), bool>,
     /// By replica and name: the wrong entries that the last failed check of an index reported, as evidence.
     wrong: BTreeMap<(ReplicaId, String), Vec<String>>,
+    /// The tables with a region that a recovery has set back. A job that has ended stays ready.
+    rewound: BTreeSet<TableId>,
 }
 
 impl super::Oracle for IndexOracle {
@@ -49,6 +51,13 @@ impl super::Oracle for IndexOracle {
             let missing = missing.iter().map(|entry| format!("- missing entry: {}", entry_text(schema, index, entry)));
             let stray = stray.iter().map(|entry| format!("+ stray entry:   {}", entry_text(schema, index, entry)));
             self.wrong.insert((*replica, index.name.clone()), missing.chain(stray).collect());
+        }
+        Ok(())
+    }
+
+    fn on_notice(&mut self, _: std::time::Duration, notice: Notice<'_>) -> Result<(), Violation> {
+        if let Notice::EntriesLost(rewind) = notice {
+            self.rewound.insert(rewind.region.table());
         }
         Ok(())
     }
@@ -145,11 +154,11 @@ impl IndexOracle {
         let regions = || table.regions.iter().filter_map(|region| model.region(region.id));
         let rows: u64 = regions().filter_map(|region| region.backfills(name).map(|one| one.rows).max()).sum();
         let through = regions().filter(|region| region.backfills(name).any(|one| one.is_through)).count();
+        let has_ended = through >= table.regions.len() || self.rewound.contains(&table.id);
         let is_ready = job.state == "ready";
         let signature = if is_ready != (job.percent == 100) || job.rows_done > job.rows {
             "a backfill's progress contradicts itself"
-        } else if job.rows_done > rows || job.regions_done > through as u64 || is_ready && through < table.regions.len()
-        {
+        } else if job.rows_done > rows || job.regions_done > through as u64 || is_ready && !has_ended {
             "a backfill is said to be further than it is"
         } else {
             return Ok(());

@@ -236,6 +236,12 @@ impl World {
         self.regions[&region].behind.iter().any(|node| !core.contains(node) && !self.is_silent(*node, core))
     }
 
+    /// Whether a replica of the region is on a disk whose fsyncs may add up to more than the allowed lag.
+    pub fn has_slow_disk(&self, region: RegionId) -> bool {
+        let mut machines = self.regions[&region].replicas.keys().filter_map(|node| self.nodes.get(node));
+        machines.any(|machine| machine.health != Health::Silent && 2 * machine.fsync > self.timers.lag_max())
+    }
+
     /// All regions may want the same node, and a copy has its log and its files at once.
     fn has_room(&self, node: NodeId) -> bool {
         let all_bytes = self.all_bytes();

@@ -20,6 +20,7 @@ mod elections;
 mod losses;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use engine::event::Event;
@@ -64,6 +65,8 @@ struct Replica {
     is_lost: bool,
     /// A recovery drops it, although it has a vote.
     is_given_up: bool,
+    /// The committed entries that recoveries have given up with it.
+    lost_entries: Vec<RangeInclusive<LogId>>,
     /// A fault has cut entries up to this one off its log.
     cut_off: Option<LogId>,
     committed: Option<LogId>,

@@ -37,6 +37,8 @@ struct Region {
     opened: BTreeMap<u64, Sequence>,
     /// The entry that each request changed rows with.
     requests: BTreeMap<RequestId, LogId>,
+    /// The earlier entries are not known.
+    is_forgotten: bool,
 }
 
 /// The result of an entry on the first replica that applied it.
@@ -83,6 +85,11 @@ pub fn judge_checksums(table: &str, rows: &[Vec<String>], may_fail: impl Fn(&str
 }
 
 impl ReplicaOracle {
+    /// The region goes on with another history.
+    pub(crate) fn forget(&mut self, region: RegionId) {
+        self.regions.insert(region, Region { is_forgotten: true, ..Region::default() });
+    }
+
     /// The violation for two replicas with different replicated metadata at the same entry.
     pub fn other_side(region: RegionId, one: &ReplicaStatus, other: &ReplicaStatus) -> Violation {
         let a = format!("{} on {}", one.replica, one.node);
@@ -126,7 +133,8 @@ impl Oracle for ReplicaOracle {
         let heard = region.applied.range(..log_id.index).next_back().map(|(index, at)| (index, at.sequence));
         // At the same index, the applied entry wins.
         let before = opened.into_iter().chain(heard).max_by_key(|(index, _)| *index);
-        let before = before.map(|(_, sequence)| sequence).unwrap_or_default();
+        let first = if region.is_forgotten { *sequence } else { Sequence(0) };
+        let before = before.map_or(first, |(_, sequence)| sequence);
         region.applied.insert(log_id.index, now);
         if *id == RegionId::META {
             return Ok(());

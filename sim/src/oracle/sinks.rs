@@ -289,6 +289,8 @@ impl Sinks {
             }
             let sink = self.sinks.get_mut(&table.id).expect("it was just added");
             sink.has_failed |= matches!(view.state, ViewState::Failed(_));
+            // A recovery of meta may have brought back a sink that was dropped.
+            self.lines.insert(table.name.clone(), sink.line);
             live.push((table.id, sink.line, &def.topic));
         }
 

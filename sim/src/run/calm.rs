@@ -30,13 +30,13 @@ pub(super) fn recovery_time(cluster: &Cluster) -> Duration {
 ///
 /// Meta aborts a copy that outlasts `move_patience_ms`, and doubles that timeout for its target. So each other node may
 /// first use up twice the time of the copy.
-fn copy_time(cluster: &Cluster) -> Duration {
+pub(super) fn copy_time(cluster: &Cluster) -> Duration {
     let (options, nodes) = (cluster.options(), cluster.members());
-    let stored = |node: &NodeId| {
-        let files = cluster.disk(*node).files();
-        files.iter().filter(|file| replica_of(&file.path).is_some()).map(|file| file.len).sum::<u64>()
+    let chunks_on = |node: &NodeId| {
+        let files = cluster.disk(*node).files().into_iter().filter(|file| replica_of(&file.path).is_some());
+        files.map(|file| file.len.div_ceil(options.snapshot_chunk_bytes.max(1))).sum::<u64>()
     };
-    let chunks = nodes.iter().map(stored).max().unwrap_or(0) / options.snapshot_chunk_bytes.max(1);
+    let chunks = nodes.iter().map(chunks_on).max().unwrap_or(0);
     let once = cluster.environment().round_trip_time().saturating_mul(chunks.try_into().unwrap_or(u32::MAX));
     let is_aborted = once > Duration::from_millis(options.move_patience_ms);
     once.saturating_mul(if is_aborted { 2 * nodes.len() as u32 } else { 1 })

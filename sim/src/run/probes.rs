@@ -115,6 +115,9 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
     let Some(table) = hub.state().model.tables().find(|table| table.id == region.table()).cloned() else { return };
     let Some(status) = status(cluster, node, region).await else { return };
     let Ok(Response::Files(files)) = cluster.ask(node, Request::Files, LOOK).await else { return };
+    if hub.state().has_lost_entries(&status) {
+        return;
+    }
     let is_consistent = hub.check(|state| {
         state.scans.judge_columns(&state.model, &status)?;
         state.scans.judge_files(&state.model, &status, &files)?;

@@ -123,7 +123,11 @@ impl Survey {
             return findings;
         }
 
-        findings.regions = self.open.keys().map(|id| (*id, self.found(*id, None))).collect();
+        // The catalog may be stale, so it counts only where the newest log has the same voters.
+        for id in self.open.keys() {
+            let def = defs.get(id).copied().filter(|def| self.has_voters_of(def));
+            findings.regions.insert(*id, self.found(*id, def));
+        }
         findings.traces = self.traces.clone();
         let is_news = |found: &TableDef| {
             tables.iter().all(|known| known.id != found.id || known.schema.version < found.schema.version)
@@ -167,6 +171,11 @@ impl Survey {
             found.replicas.extend(&newest.status.members);
         }
         found
+    }
+
+    fn has_voters_of(&self, def: &RegionDef) -> bool {
+        let is_same = |voters: &BTreeSet<ReplicaId>| voters.iter().eq(def.replicas.keys());
+        self.newest(def.id).is_some_and(|newest| newest.status.voters.iter().all(is_same))
     }
 
     fn newest(&self, region: RegionId) -> Option<&OpenReplica> {

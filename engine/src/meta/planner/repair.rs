@@ -103,7 +103,7 @@ impl Planner<'_> {
 }
 
 /// Why the procedure should stop waiting, after it has been at its step for `age`. A creation is then placed again, and
-/// a move is planned again. `refusal` is a node's answer that it has no room.
+/// a move is planned again. `refusal` is a node's answer that it cannot store the replica.
 pub(in crate::meta) fn abandon(
     state: &MetaState,
     health: &ClusterHealth,
@@ -118,7 +118,9 @@ pub(in crate::meta) fn abandon(
             if let Some(why) = why_no_target(state, health, procedure, of, is_slow) {
                 return Some(Error::invalid(Invalid::Request, format!("node {node}, the target of the move, {why}")));
             }
-            return refusal.filter(|_| is_slow).cloned();
+            // Only meta's own move has another target to try. Failed installs may also be lost answers.
+            let is_final = |err: &&Error| procedure.request.is_none() || !matches!(err, Error::Damaged { .. });
+            return if is_slow { refusal.filter(is_final).cloned() } else { None };
         }
         ProcedureState::Unpublished { open, members } => unreachable_view(state, health, procedure, open, members)?,
         creating if creating.is_creating() && is_slow => misplaced_creation(state, health, procedure)?,

@@ -13,12 +13,27 @@ use crate::protocol::full::FullRequest;
 use crate::protocol::region::ReplicaStatus;
 use crate::protocol::{Request, Response};
 use crate::task::join_all;
-use crate::types::{NodeId, RegionId, ReplicaId};
+use crate::types::{LogId, NodeId, RegionId, ReplicaId};
+
+/// What a survivor of a recovery is to its region.
+enum Worth {
+    /// It may have intact rows.
+    Spare,
+    /// It cannot open, or cannot read a file. That may pass, so it stays until one member is verified.
+    Doubtful,
+    /// It could form a second group, alone or with a better survivor.
+    Harmful,
+}
 
 impl Runner {
     /// Fails while `procedure` would erase a replica that its region may still need.
     pub(super) async fn check_not_needed(&self, procedure: &Procedure) -> Result<()> {
         let ProcedureState::Leaving(Move { region, change }) = &procedure.state else { return Ok(()) };
+        let is_of_recovery = change.stay.is_empty() && change.joining().is_none();
+        if is_of_recovery {
+            self.complete_recovery(procedure, *region, change.leaves.0).await?;
+        }
+
         let (replica, node) = change.leaves;
         let def: Option<RegionDef> = self.machine.read(|state| {
             let is_gone = state.is_lost((&replica, &node)) || state.shape().removed.contains(&node);
@@ -26,10 +41,14 @@ impl Runner {
         });
         let Some(def) = def else { return Ok(()) };
 
-        let is_of_recovery = change.stay.is_empty() && change.joining().is_none();
         let awaited = match is_of_recovery {
-            true if !self.is_worth_keeping(*region, replica, node).await? => None,
-            true => self.awaited_copies(procedure, def, replica).await,
+            true => match self.worth(*region, replica, node).await? {
+                Worth::Spare => self.awaited_copies(procedure, def).await,
+                Worth::Doubtful => {
+                    (self.verified_copies(procedure, def).await == 0).then_some("has verified a replica")
+                }
+                Worth::Harmful => None,
+            },
             // The drop may be late, and the verified copy may be gone by now.
             false => self.responding(def.replicas).is_empty().then_some("has a replica that answers"),
         };
@@ -39,8 +58,35 @@ impl Runner {
         }
     }
 
-    /// Whether a survivor may have intact rows, and cannot form a second group with the other survivors.
-    async fn is_worth_keeping(&self, region: RegionId, replica: ReplicaId, node: NodeId) -> Result<bool> {
+    /// Fails until the region's one member has left the old group of `outcast`. The statement may die after meta has
+    /// logged the recovery, so meta takes the forced step too.
+    async fn complete_recovery(&self, procedure: &Procedure, region: RegionId, outcast: ReplicaId) -> Result<()> {
+        let sole = self.machine.read(|state| {
+            let def = state.regions().find(|def| def.id == region && def.replicas.len() == 1)?;
+            def.replicas.first_key_value().map(|(member, node)| (*member, *node))
+        });
+        let Some((member, node)) = sole else { return Ok(()) };
+        if region == RegionId::META || self.machine.read(|state| state.is_lost((&member, &node))) {
+            return Ok(());
+        }
+
+        if let Some(status) = self.status_of(member, node).await? {
+            // A region that starts empty has no voters yet.
+            if !status.voters.is_empty() && status.voters.iter().all(|voters| !voters.contains(&outcast)) {
+                return Ok(());
+            }
+            let is_late = self.watch.known().age(procedure) >= self.call;
+            if is_late {
+                let surveyed = LogId { term: status.term, index: 0 };
+                self.nodes
+                    .ask(node, FullRequest::Force { replica: member, surveyed, findings: None }, self.call)
+                    .await?;
+            }
+        }
+        Err(Error::Busy { what: format!("replica {outcast} is kept until region {region} is recovered") })
+    }
+
+    async fn worth(&self, region: RegionId, replica: ReplicaId, node: NodeId) -> Result<Worth> {
         let status = self.status_of(replica, node).await?;
         let leaves = |procedure: &Procedure| match &procedure.state {
             ProcedureState::Leaving(of) if of.region == region => Some(of.change.leaves),
@@ -50,15 +96,16 @@ impl Runner {
         let mut kept = self.responding(leaving.iter().copied());
         kept.insert(replica);
 
-        let Some(status) = status else { return Ok(kept.len() == 1) };
+        let Some(status) = status else { return Ok(if kept.len() == 1 { Worth::Spare } else { Worth::Doubtful }) };
         let is_minority = |of: &BTreeSet<ReplicaId>| {
             status.voters.iter().any(|voters| 2 * voters.intersection(of).count() <= voters.len())
         };
-        if status.damaged.is_some() || !is_minority(&BTreeSet::from([replica])) {
-            return Ok(false);
+        if !is_minority(&BTreeSet::from([replica])) {
+            return Ok(Worth::Harmful);
         }
+        let worth = if status.damaged.is_none() { Worth::Spare } else { Worth::Doubtful };
         if is_minority(&kept) {
-            return Ok(true);
+            return Ok(worth);
         }
 
         // Together they are a majority, so only the best one stays.
@@ -66,36 +113,32 @@ impl Runner {
             if other != replica
                 && kept.contains(&other)
                 && let Ok(Some(rival)) = self.status_of(other, node).await
-                && rival.damaged.is_none()
-                && (rival.applied, other) > (status.applied, replica)
+                && (rival.damaged.is_none(), rival.applied, other) > (status.damaged.is_none(), status.applied, replica)
             {
-                return Ok(false);
+                return Ok(Worth::Harmful);
             }
         }
-        Ok(true)
+        Ok(worth)
     }
 
-    /// What a recovered region must do before it can spare the survivor `kept`.
-    async fn awaited_copies(&self, procedure: &Procedure, def: RegionDef, kept: ReplicaId) -> Option<&'static str> {
+    /// What a recovered region must do before it can spare a survivor.
+    async fn awaited_copies(&self, procedure: &Procedure, def: RegionDef) -> Option<&'static str> {
         // The recovered replica is one copy. A second one is demanded, unless the region cannot get it.
-        if let (1, Some((member, node))) = (def.replicas.len(), def.replicas.first_key_value()) {
-            let Ok(Some(status)) = self.status_of(*member, *node).await else { return Some("has a replica that runs") };
-            let is_forced = status.leader.is_some() && !status.members.contains_key(&kept);
-            // After an interrupted statement, the old group must end, so that a repeated one finds no majority.
-            if !is_forced && self.watch.known().age(procedure) < self.timeouts.overdue {
-                return Some("is recovered");
-            }
-            if is_forced && self.plan(|planner| planner.can_grow(&def)) {
-                return Some("has a new replica");
-            }
+        if def.replicas.len() == 1 && self.plan(|planner| planner.can_grow(&def)) {
+            return Some("has a new replica");
         }
 
         let needed = def.replicas.len().min(2);
+        (self.verified_copies(procedure, def).await < needed).then_some("has verified its replicas")
+    }
+
+    /// The number of the region's members that have read all their files.
+    async fn verified_copies(&self, procedure: &Procedure, def: RegionDef) -> usize {
         let mut asked = Vec::new();
         for (replica, node) in def.replicas {
             asked.push(self.nodes.ask(node, FullRequest::Verify { replica, by: procedure.id }, self.call));
         }
-        (join_all(asked).await.iter().flatten().count() < needed).then_some("has verified its replicas")
+        join_all(asked).await.iter().flatten().count()
     }
 
     /// Those of `replicas` that are not lost, and whose nodes answer.

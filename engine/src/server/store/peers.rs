@@ -1,6 +1,6 @@
 //! Handles beats, and the requests that take voters from a group.
 //!
-//! A voter may have the only intact copy. So no move, repair or shrink takes it out before [`Store::check_copy`] succeeds.
+//! A member may have the only intact copy. So no move, repair or shrink takes it out before [`Store::check_copy`] succeeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -91,6 +91,32 @@ impl Store {
             self.check_copy(&group, &change.stay, by, within / 3).await.map_err(busy)
         };
         group.replace_voter_if(change, is_intact.boxed()).await
+    }
+
+    /// Takes the learner of an aborted move out of a region that is led here. If it has the only intact copy, `Request`
+    /// makes the move go forward.
+    pub(in crate::server) async fn remove_learner(
+        &self,
+        region: RegionId,
+        change: &Replacement,
+        by: ProcedureId,
+        within: Duration,
+    ) -> Result<()> {
+        let group = self.of_region(region)?.group.clone();
+        let learner = BTreeSet::from_iter(change.joining().map(|(replica, _)| replica));
+        let voters = BTreeSet::from_iter(group.standing().membership.voters.into_iter().flatten());
+        if !group.current_among(&learner).is_empty()
+            && let Err(err) = self.check_copy(&group, &voters, by, within / 3).await
+            && self.check_copy(&group, &learner, by, within / 3).await.is_ok()
+        {
+            let is_known = matches!(err, Error::Invalid { .. });
+            return Err(if is_known {
+                Error::invalid(Invalid::Request, format!("region {region}: {err}"))
+            } else {
+                err
+            });
+        }
+        group.remove_learner(change).await
     }
 
     /// Succeeds if one of `replicas` has the entries from before the change, and has read all its files. Fails with

@@ -87,7 +87,8 @@ impl Walk {
         let Some(relation) = self.relation(|relation| relation.replicas > 1) else { return false };
         let (name, region, node) = (&relation.name, self.region(&relation), self.node());
         let sql = format!("ADMIN TRANSFER LEADER OF TABLE {name} REGION {region} TO NODE {node}");
-        let statement = self.admin(&topics::TRANSFER, &relation, sql).or(ELSEWHERE);
+        // A replica that is leaving loses its vote before the catalog drops it.
+        let statement = self.admin(&topics::TRANSFER, &relation, sql).or(ELSEWHERE).or(&["mismatch"]);
         self.send(statement);
         true
     }

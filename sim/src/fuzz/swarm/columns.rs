@@ -31,7 +31,7 @@ const FAMILIES: &[(Family, u64)] = &[
     (Family::Process, 2),
     (Family::Network, 2),
     (Family::Messages, 4),
-    (Family::Disk, 7),
+    (Family::Disk, 8),
     (Family::Space, 4),
     (Family::Damage, 8),
     (Family::Loss, 1),
@@ -86,11 +86,12 @@ impl Walk {
         let region = Region::Of(cast.subject.clone(), 0);
         let all_weight = match Family::of(kind) {
             Family::Loss => 0,
-            Family::Damage | Family::Space => 3,
+            Family::Damage => 10,
+            Family::Space => 3,
             _ => 1,
         };
         self.dice.weighted(&[
-            (cast.target(), 8),
+            (cast.target(), 12),
             (Target::Leader(region.clone()), 4),
             (Target::RandomReplica(region), 4),
             (Target::Leader(Region::Meta), 1),
@@ -140,8 +141,8 @@ impl Walk {
 
     fn vary_disk_fault(&self, disk: &mut DiskFault) {
         // A short run makes few calls, and a bad disk spoils several in a row.
-        if disk.times.is_some() && self.dice.percent(75) {
-            (disk.nth, disk.times) = (1, Some(self.dice.pick(&[1, 4, 8])));
+        if disk.times.is_some() && self.dice.percent(85) {
+            (disk.nth, disk.times) = (1, Some(self.dice.pick(&[1, 1, 2, 8])));
         }
         match disk.effect {
             // Damage at the end of a log looks like a torn write.
@@ -151,7 +152,7 @@ impl Walk {
             effect if effect.only_with().is_some() => {}
             DiskEffect::Full => disk.files = self.dice.pick(FileClass::ALL),
             DiskEffect::Slow if self.dice.percent(50) => disk.op = DiskOp::Fsync,
-            _ if self.dice.percent(50) => (disk.files, disk.op) = (FileClass::Sst, DiskOp::Read),
+            _ if self.dice.percent(60) => (disk.files, disk.op) = (FileClass::Sst, DiskOp::Read),
             _ if self.dice.percent(50) => {
                 (disk.files, disk.op) = (self.dice.pick(FileClass::ALL), self.dice.pick(DiskOp::ALL))
             }
@@ -161,7 +162,7 @@ impl Walk {
             // Beyond an election timeout, and up to the time after which a node is dead.
             let dead_ms = self.settings.most("node_dead_ms").min(60_000);
             disk.delay =
-                millis(self.dice.pick(&[self.settings.most("election_min_ms"), dead_ms / 2, 9 * dead_ms / 10]));
+                millis(self.dice.pick(&[self.settings.most("election_min_ms"), 3 * dead_ms / 4, 9 * dead_ms / 10]));
         }
     }
 }

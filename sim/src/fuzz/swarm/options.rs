@@ -200,6 +200,8 @@ impl Settings {
             ("node_repairs", dice.pick(&[1, 1, 4])),
             ("balance_interval_ms", dice.pick(&[20_000, 20_000, 20_000, 300_000])),
             ("raft_keep_entries", dice.pick(&[0, 0, 0, 1, 1, 100])),
+            // A real file has many chunks, and only its footer is read when it arrives.
+            ("snapshot_chunk_bytes", dice.pick(&[128, 128, 256, 1 << 16])),
             ("block_cache_bytes", dice.pick(&[0, 0, 0, 1 << 27])),
         ]);
         settings

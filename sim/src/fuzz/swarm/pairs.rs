@@ -37,7 +37,8 @@ impl Pair {
             Recover => 36,
             Rebuild => 26,
             Move => 20,
-            Repair | CatchUp => 12,
+            Repair => 18,
+            CatchUp => 10,
             Reshape | SetReplicas | Scrub => 6,
             Fill | Refill | Ship => 3,
             _ => 1,
@@ -95,8 +96,13 @@ impl Walk {
 
     /// Injects a fault before the steps from `first` on, among them, or at one of the operation's events.
     fn place_fault(&mut self, kind: StormKind, operation: Operation, first: usize, cast: &Cast) {
-        let trigger = self.dice.any(triggers(operation).iter().copied()).filter(|_| self.dice.percent(20));
+        let is_aimed = self.pair.is_some_and(|pair| pair.verb.is_some());
+        let trigger = self.dice.any(triggers(operation).iter().copied()).filter(|_| self.dice.percent(15));
         let target = if trigger.is_some() && self.dice.percent(40) { Target::It } else { self.draw_target(kind, cast) };
+        // A spare node has no file to damage yet, so the damage happens to those that arrive.
+        let is_empty = target == cast.target() && cast.node > cast.founders;
+        let needs_files = matches!(kind, StormKind::Corrupt | StormKind::Rot);
+        let kind = if is_empty && needs_files && !is_aimed { StormKind::MisdirectedWrite } else { kind };
         let fault = self.draw_fault(kind, target);
         self.note("fault", fault.verb());
         if let Some(trigger) = trigger {

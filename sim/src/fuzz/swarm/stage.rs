@@ -17,8 +17,13 @@ const BULK_ROWS: &str =
     "SELECT value % 10, string_agg(CAST(random() AS STRING), '') FROM generate_series(1, 1000) GROUP BY 1";
 
 /// The options of a run with bulk. The log frees only whole segments.
-const BULK_OPTIONS: &[(&str, u64)] =
-    &[("log_segment_bytes", 16_384), ("log_segments", 2), ("raft_keep_entries", 1), ("memtable_rows", 10)];
+const BULK_OPTIONS: &[(&str, u64)] = &[
+    ("log_segment_bytes", 16_384),
+    ("log_segments", 2),
+    ("raft_keep_entries", 1),
+    ("memtable_rows", 10),
+    ("snapshot_chunk_bytes", 4_096),
+];
 
 /// What an operation works on. Faults prefer the same.
 pub(super) struct Cast {
@@ -51,13 +56,19 @@ impl Walk {
         let founders = self.nodes;
         let needs_bulk = kinds.iter().any(|kind| kind.refuses_statements());
         let bulk = (needs_bulk || self.dice.percent(5)).then(|| self.create_bulk());
-        if self.dice.percent(50) {
+        // No peer makes up for a bad move of a sole replica.
+        if matches!(operation, Operation::Move | Operation::Reshape) {
+            self.create_spread_table(Shape { regions: 2, replicas: 1 });
+        } else if self.dice.percent(35) {
             self.create_spread_table(self.draw_shape());
         }
         self.prepare_operation(operation);
 
         self.add_spares(operation);
-        if self.dice.percent(60) {
+        // A recovery has a choice only among several survivors.
+        if operation == Operation::Recover && self.dice.percent(70) {
+            self.create_spread_table(Shape { regions: 2, replicas: self.nodes });
+        } else if self.dice.percent(50) {
             self.create_spread_table(self.draw_shape());
         }
         if self.nodes > founders && self.dice.percent(15 * (self.nodes - founders)) {

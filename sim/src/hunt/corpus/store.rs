@@ -260,7 +260,8 @@ mod tests {
     fn the_shipped_corpus_reaches_each_module_of_the_engine() {
         let mut corpus = Corpus::default();
         decode(&zstd::decode_all(SHIPPED).unwrap(), &mut corpus);
-        let files = BTreeSet::from_iter(corpus.features.names.iter().filter_map(|name| Some(name.split_once(".rs ")?.0)));
+        let files =
+            BTreeSet::from_iter(corpus.features.names.iter().filter_map(|name| Some(name.split_once(".rs ")?.0)));
 
         // A module is a file at the top, or a folder at any depth.
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../engine/src");

@@ -1,5 +1,6 @@
 //! Finds the committed entries that a recovery loses, and releases the group from them.
 
+use engine::event::Event;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 
 use super::{RaftOracle, Replica};
@@ -27,6 +28,14 @@ impl RaftOracle {
             *group = Default::default();
         }
 
+        // A survivor of an earlier recovery may have missed that one's terms, and then uses them again.
+        let kept = &self.replicas[&survivor];
+        if kept.is_given_up {
+            let known = kept.vote.map_or(0, |vote| vote.term).max(kept.flushed.map_or(0, |entry| entry.term));
+            group.leaders.retain(|term, _| *term <= known);
+            group.memberships.retain(|(_, term), _| *term <= known);
+        }
+
         // A crash may undo this recovery before its term is durable. The next one then uses the same term.
         let after = group.committed.keys().next_back().map_or(0, |index| index + 1);
         group.entries.split_off(&(first.map_or(after, |first| first.index), 0));
@@ -38,11 +47,41 @@ impl RaftOracle {
                     holders.push((replica.node, *id));
                 }
                 replica.is_given_up = true;
+                let last = group.committed.last_key_value().map(|(index, term)| LogId { term: *term, index: *index });
+                replica.lost_entries.extend(first.zip(last).map(|(first, last)| first..=last));
+            } else if *id == survivor {
+                replica.lost_entries.clear();
             }
         }
         let first = first?;
         group.committed.split_off(&first.index);
         Some(Loss { region, first, holders })
+    }
+
+    /// Whether the replica has an entry that an earlier recovery has given up.
+    pub(crate) fn has_lost_entries(&self, id: ReplicaId) -> bool {
+        self.replicas.get(&id).is_some_and(|one| one.lost_entries.iter().any(|lost| one.has_stored(*lost.start())))
+    }
+
+    /// Whether a recovery has given up the replica, and `entry` with it.
+    pub(crate) fn is_lost_entry(&self, id: ReplicaId, entry: LogId) -> bool {
+        self.replicas.get(&id).is_some_and(|replica| replica.lost_entries.iter().any(|lost| lost.contains(&entry)))
+    }
+
+    /// Consumes the event if a kept survivor replays a lost entry, which is no part of the region's history any more.
+    pub(crate) fn consume_replay(&mut self, node: NodeId, event: &Event) -> bool {
+        match *event {
+            Event::Applied { replica, log_id, .. } if self.is_lost_entry(replica, log_id) => {
+                self.replica(node, replica).applied = Some(log_id);
+                true
+            }
+            Event::Committed { replica, upto } if self.is_lost_entry(replica, upto) => {
+                self.replica(node, replica).committed = Some(upto);
+                true
+            }
+            Event::ViewWritten { replica, log_id, .. } => self.is_lost_entry(replica, log_id),
+            _ => false,
+        }
     }
 
     /// Whether the replica has stored the last entry that its group has committed.

@@ -211,6 +211,7 @@ impl Finale {
         let (mut watch, mut verdicts) = (Watch::new(self), Verdicts::new());
         // The time of each write, and the newest entries after it.
         let mut writes_so_far = VecDeque::from([(now(), self.newest_entries())]);
+        let mut unhealed_at = BTreeMap::new();
         loop {
             let lag_max = watch.world.timers.lag_max();
             while writes_so_far.get(1).is_some_and(|(at, _)| *at + lag_max < now()) {
@@ -223,7 +224,13 @@ impl Finale {
             for region in watch.open(&verdicts) {
                 match watch.owed.regions[&region].heals {
                     Err(skip) => _ = verdicts.insert(region, Err(skip)),
-                    Ok(heals) if heals.has >= heals.goal => _ = verdicts.insert(region, Ok(())),
+                    Ok(heals) if heals.has >= heals.goal => {
+                        // A slow disk stores one write in time. It falls behind when the next ones queue up.
+                        let is_on_trial = writes && watch.world.has_slow_disk(region);
+                        if !is_on_trial || *unhealed_at.entry(region).or_insert(now()) + 2 * lag_max < now() {
+                            verdicts.insert(region, Ok(()));
+                        }
+                    }
                     Ok(heals) if watch.has_waited(heals.within) => {
                         let (has, goal) = (heals.has, heals.goal);
                         let what = format!(
@@ -232,7 +239,7 @@ impl Finale {
                         let claim = "a region does not regain its replicas";
                         return Err(self.broken(claim, &watch, heals.within, late(what)).await);
                     }
-                    Ok(_) => {}
+                    Ok(_) => _ = unhealed_at.insert(region, now()),
                 }
             }
             let open = watch.open(&verdicts);
@@ -240,7 +247,8 @@ impl Finale {
                 return Ok(verdicts);
             }
 
-            let has_laggard = open.iter().any(|region| watch.world.has_sick_laggard(*region, &watch.owed.core));
+            let Watch { world, owed, .. } = &watch;
+            let has_laggard = open.iter().any(|id| world.has_sick_laggard(*id, &owed.core) || world.has_slow_disk(*id));
             if writes && has_laggard && writes_so_far.back().is_some_and(|(at, _)| *at + lag_max / 4 < now()) {
                 self.demand(Work::Write).await?;
                 self.excused.take();

@@ -10,6 +10,7 @@ use super::work::Work;
 use super::{Finale, Ran};
 use crate::outcome::Outcome;
 use crate::outcome::account::Skip;
+use crate::run::calm;
 use crate::run::clients::quoted;
 use crate::run::hub::now;
 use crate::run::steps::Failed;
@@ -159,6 +160,7 @@ impl Finale {
                 && self.replicas_on(minority.nodes[0]).is_empty()
                 && self.hub.state().catalog().procedures().any(|one| one.kind() == "drop_view")
         };
+        self.bound.set(Some(self.timeout() + calm::copy_time(&self.cluster)));
         let changed = self.while_advancing(&open, &|| (placement(), serves_scans().then(now))).await;
         if minority.is_grave && !is_safe() {
             return Err(Failed::new(Outcome::Safety, "the well nodes have lost the majority of a region".to_string()));

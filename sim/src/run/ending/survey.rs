@@ -130,8 +130,9 @@ impl Finale {
 
         let state = self.hub.state();
         match () {
-            () if is_gone || has_damage && state.copies().broken.contains(&replica) => Replica::Broken,
+            () if is_gone => Replica::Broken,
             () if state.copies().closed.contains(&replica) => Replica::Closed,
+            () if has_damage && state.copies().broken.contains(&replica) => Replica::Broken,
             () if has_damage || has_damaged_log => Replica::Latent,
             () => Replica::Intact,
         }

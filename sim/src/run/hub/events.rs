@@ -97,6 +97,11 @@ impl Hub {
 
 impl State {
     fn hear(&mut self, at: Duration, node: NodeId, event: &Event) -> Vec<Firing> {
+        if self.checkers.raft.consume_replay(node, event) {
+            self.keep(at, node, event);
+            return Vec::new();
+        }
+
         let waits = |region: RegionId| self.unanswered(region) > 0;
         let region = event.region();
         let scene = Scene {

@@ -8,11 +8,13 @@ use std::time::Duration;
 use engine::event::Event;
 use engine::meta::view::ViewState;
 use engine::meta::{Entry, MetaState};
+use engine::protocol::region::ReplicaStatus;
 use engine::types::{NodeId, RegionId, ReplicaId, Sequence};
 
 use super::State;
 use crate::oracle::placement::Placement;
-use crate::oracle::{Loss, Notice, Oracle};
+use crate::oracle::{ClientOracle, Loss, Notice, Oracle};
+use crate::outcome::account::Demand;
 
 #[derive(Default)]
 pub(super) struct Losses {
@@ -53,11 +55,23 @@ impl State {
         std::mem::take(&mut self.losses.accepted)
     }
 
+    /// Whether a kept survivor has applied an entry that a recovery has given up. The model lacks its rows.
+    pub(in crate::run) fn has_lost_entries(&self, status: &ReplicaStatus) -> bool {
+        status.applied.is_some_and(|entry| self.checkers.raft.is_lost_entry(status.replica, entry))
+    }
+
     /// `survivor` is about to become the only voter of `region`.
     pub(super) fn accept_loss(&mut self, at: Duration, node: NodeId, region: RegionId, survivor: ReplicaId) {
         self.places.leaders.remove(&region);
         if !self.knows_history {
             return;
+        }
+        // The model can return to an earlier entry, but not to a branch that it has left.
+        if region != RegionId::META && self.checkers.raft.has_lost_entries(survivor) {
+            self.knows_history = false;
+            let remark = "a recovery has brought back entries that an earlier one lost, so no later row is checked";
+            self.account.entry(&Demand::oracle(ClientOracle::NAME)).remark = Some(remark.to_string());
+            return self.checkers.replicas.forget(region);
         }
         self.views.note_recovery(region.table());
         let Some(loss) = self.checkers.raft.accept_loss(node, region, survivor) else { return };

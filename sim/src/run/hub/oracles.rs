@@ -38,7 +38,7 @@ const UP_TO_DATE: Duration = Duration::from_secs(5);
 pub(super) struct Checkers {
     pub(super) raft: RaftOracle,
     pub(super) statements: Statements,
-    replicas: ReplicaOracle,
+    pub(super) replicas: ReplicaOracle,
     pub(super) placement: Placement,
     pub(super) damage: Damage,
     promises: Promises,
