@@ -97,6 +97,8 @@ impl Oracle for Copies {
         match *event {
             Event::BecameLeader { region, replica, .. } => note(region, Unrest::Election, replica),
             Event::TransferStarted { region, to, .. } => note(region, Unrest::Transfer, to),
+            // A damaged replica may not open. It then refuses the first message, which counts as a retry.
+            Event::SnapshotSending { to, .. } if self.broken.contains(&to) => {}
             Event::SnapshotSending { region, to, .. } => note(region, Unrest::Snapshot, to),
             Event::ReplicaCreated { region, replica } => {
                 note(region, Unrest::NewReplica, replica);

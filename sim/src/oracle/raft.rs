@@ -634,6 +634,7 @@ mod tests {
             let vote = Vote { term: 2, voted_for: A, committed: false };
             [A, voter].into_iter().for_each(|replica| watched.fine(Event::VoteSaved { replica, vote }));
             watched.hear(Event::VoteSaved { replica: A, vote: Vote { committed: true, ..vote } })?;
+            watched.fine(Event::VoteSaved { replica: voter, vote: Vote { committed: true, ..vote } });
             watched.commit(&[A], id(1, 1))
         };
         assert_eq!(elect(C).unwrap_err(), "a leader was elected without a quorum of valid votes");

@@ -378,7 +378,9 @@ pub async fn look_at_views(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) {
         else {
             continue;
         };
-        if !hub.check(|state| state.judge_residue(*region, &legs)) {
+        // A successor may have taken over while the answer was confirmed.
+        let is_current = hub.state().leader(*region) == Some(leader);
+        if is_current && !hub.check(|state| state.judge_residue(*region, &legs)) {
             return;
         }
     }

@@ -459,6 +459,10 @@ impl Run {
             return Ok(Catalog::Lost);
         }
 
+        // An ALTER may have ended only at the calm.
+        let tables = Vec::from_iter(self.hub.state().catalog().tables().cloned());
+        tables.iter().for_each(|table| self.hub.learn(table));
+
         // Compare every replica and table with the model.
         self.hub.state().tally.set_probing(true);
         calm::check_replicas(cluster, &self.hub, probes::Versions::within(plan.expect.scan_percent)).await;

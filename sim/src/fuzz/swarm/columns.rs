@@ -8,7 +8,7 @@ use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::properties::{Loss, Meets, Part};
 use crate::scenario::fault::storm::{FaultDraw, StormKind};
 use crate::scenario::fault::wear::StoredFile;
-use crate::scenario::fault::{DiskEffect, DiskFault, DiskOp, FileClass, Profile};
+use crate::scenario::fault::{DiskEffect, DiskFault, DiskOp, FileClass, MessageEffect, Profile};
 use crate::scenario::model::Action;
 use crate::scenario::target::{Region, Target};
 
@@ -111,11 +111,15 @@ impl Walk {
             Fault::Disk(disk) if !disk.effect.is_deadly() => self.vary_disk_fault(disk),
             Fault::Messages(messages) if self.dice.percent(75) => {
                 messages.percent = 100;
+                // A retry hides a lost message at once. A late copy meets all that has happened since.
+                if !messages.effect.needs_delay() && self.dice.percent(60) {
+                    (messages.effect, messages.delay) = (MessageEffect::Repeat, millis(1));
+                }
                 messages.delay = messages.delay.and(millis(self.dice.pick(&[2_500, 15_000, 60_000, 60_000])));
             }
             Fault::Clock { offset, .. } if self.dice.percent(30) => offset.ms *= 360,
             Fault::Crowd(crowd) => {
-                crowd.room = self.dice.pick(&[0, 0, 0, 20_000, 60_000]);
+                crowd.room = self.dice.pick(&[0, 0, 0, 0, 20_000, 60_000]);
                 self.note("environment", "crowded disks");
             }
             Fault::Corrupt(corrupt) => {

@@ -56,7 +56,7 @@ impl Walk {
         if self.dice.percent(85) {
             kinds.push(self.draw_fault_kind(None));
         }
-        let [before, after] = [(); 2].map(|()| self.draw_neighbour());
+        let [before, after] = [false, true].map(|is_after| self.draw_neighbour(is_after));
         let cast = self.set_stage(operation, &kinds);
         before.into_iter().chain(after).for_each(|neighbour| self.prepare_operation(neighbour));
         if let Some(neighbour) = before {
@@ -81,16 +81,17 @@ impl Walk {
         true
     }
 
-    /// A statement next to the operation. One before it leaves a state, and one after it meets the faults that stay.
-    fn draw_neighbour(&self) -> Option<Operation> {
+    /// Another row next to the operation. One before it leaves a state, and one after it meets the faults that stay.
+    fn draw_neighbour(&self, is_after: bool) -> Option<Operation> {
         let weight = |operation: Operation| match operation {
-            Operation::Recover => 0,
-            // Only these leave their work half done.
-            Operation::Close => 12,
-            Operation::Job => 2,
+            Operation::Recover | Operation::Rebuild | Operation::Scrub => 0,
+            // The replica stays closed.
+            Operation::Close if !is_after => 12,
+            // These need the most of a node that is still sick.
+            Operation::CatchUp | Operation::Repair if is_after => 16,
             _ => 1,
         };
-        let rows = Vec::from_iter(Operation::of_steps().map(|operation| (operation, weight(operation))));
+        let rows = Vec::from_iter(Operation::ALL.iter().copied().map(|operation| (operation, weight(operation))));
         self.dice.percent(70).then(|| self.dice.weighted(&rows))
     }
 

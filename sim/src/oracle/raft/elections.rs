@@ -98,6 +98,12 @@ impl RaftOracle {
     pub(super) fn check_own_term(&self, id: ReplicaId, upto: LogId) -> Result<(), Violation> {
         let led = self.replicas[&id].vote.filter(|vote| vote.committed && vote.voted_for == id);
         let Some(vote) = led.filter(|vote| upto.term < vote.term) else { return Ok(()) };
+        // A leader that is elected again may report the last commit of its former term late. No follower has answered yet.
+        let group = self.group_of.get(&id).and_then(|first| self.groups.get(first));
+        let is_own = group.is_some_and(|group| group.leaders.get(&upto.term) == Some(&id));
+        if is_own && self.replicas.iter().all(|(other, replica)| *other == id || replica.vote != Some(vote)) {
+            return Ok(());
+        }
         let claim = format!("replica {id} leads term {} and treats entry {upto} as committed", vote.term);
         fail(NAME, "a leader committed an entry of an earlier term by itself", [claim])
     }

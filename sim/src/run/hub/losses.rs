@@ -68,9 +68,9 @@ impl State {
         }
         // The model can return to an earlier entry, but not to a branch that it has left.
         if region != RegionId::META && self.checkers.raft.has_lost_entries(survivor) {
-            self.knows_history = false;
             let remark = "a recovery has brought back entries that an earlier one lost, so no later row is checked";
             self.account.entry(&Demand::oracle(ClientOracle::NAME)).remark = Some(remark.to_string());
+            self.forget_history(remark);
             return self.checkers.replicas.forget(region);
         }
         self.views.note_recovery(region.table());
@@ -133,8 +133,10 @@ impl State {
         let views = self.model.tables().filter(|view| view.view.is_some() && (view.id == table || view.reads(table)));
         let mut doomed = Vec::from_iter(views.map(|view| view.id));
         // A view that is created during the recovery has not read the lost rows. All checks stay on for it.
-        for (def, _) in self.meta.views().filter(|(def, view)| def.id != table && view.state == ViewState::Filling) {
-            doomed.retain(|view| *view != def.id || self.fills.feeds(region, def.id));
+        let filling = self.meta.views().filter(|(_, view)| view.state == ViewState::Filling).map(|(def, _)| def.id);
+        let creating = self.meta.procedures().filter(|one| one.state.is_creating()).map(|one| one.subject.id());
+        for new in filling.chain(creating).filter(|new| *new != table) {
+            doomed.retain(|view| *view != new || self.fills.feeds(region, new));
         }
         self.views.doom(&doomed);
         self.fills.rewind(&self.model, region, &doomed, log.iter().map(|(_, event)| event));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use engine::catalog::TableDef;
 
 use super::State;
-use crate::oracle::{Violation, meaning};
+use crate::oracle::{NEED_HISTORY, Violation, meaning};
 use crate::outcome::report::{Exempted, Failure};
 use crate::plan::model::Plan;
 use crate::scenario::fault::Profile;
@@ -30,6 +30,15 @@ impl Verdict {
 }
 
 impl State {
+    /// Goes on as a run from stored data does. The report lists the oracles that are off, with `reason`.
+    pub(super) fn forget_history(&mut self, reason: &str) {
+        self.knows_history = false;
+        for oracle in NEED_HISTORY {
+            let exempted = Exempted { reason: reason.to_string(), ..Exempted::default() };
+            self.verdict.exempted.entry(oracle.to_string()).or_insert(exempted);
+        }
+    }
+
     pub(super) fn fail(&mut self, at: Duration, violation: Violation) {
         if self.excuse(&violation) || self.verdict.failure.is_some() {
             return;
