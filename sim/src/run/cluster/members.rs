@@ -52,6 +52,7 @@ impl Cluster {
 
     /// Creates the node's store on a new disk, by joining the cluster.
     pub(super) async fn join(&self, node: NodeId, config: &NodeConfig, seams: &Seams, start: u64) {
+        let mut backoff = Duration::from_millis(200);
         while self.machine(node).state().store == Store::Joins {
             match Node::join(config, seams, JOINING).await {
                 // (It may have joined, and lost power before that was noted here.)
@@ -63,6 +64,11 @@ impl Cluster {
                 }
                 // It was removed, and stops for want of a store.
                 Err(Error::Invalid { code: Invalid::OutOfRange, .. }) => return,
+                // Each attempt writes to meta, so a disk that keeps failing gets a backoff.
+                Err(Error::Io { .. }) => {
+                    madsim::time::sleep(backoff).await;
+                    backoff = (2 * backoff).min(Duration::from_secs(3));
+                }
                 Err(_) => madsim::time::sleep(Duration::from_millis(200)).await,
             }
         }

@@ -389,7 +389,7 @@ impl<C: FileClass> SimDisk<C> {
     pub fn corrupt(&self, path: &str, offset: u64) -> bool {
         let mut state = self.0.state();
         let Ok(file) = state.store.file(path) else { return false };
-        if !state.store.rot(file, offset, 1) {
+        if !state.store.rot(file, offset) {
             return false;
         }
         state.effects.rotted += 1;

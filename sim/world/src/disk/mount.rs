@@ -361,7 +361,7 @@ impl<C: FileClass> File for SimFile<C> {
                     Err(os_error(failure.os_error()))
                 }
                 None => {
-                    if call.met.rot && state.store.rot(self.id, offset, len) {
+                    if call.met.rot && state.store.decay(self.id, offset, len) {
                         state.effects.rotted += 1;
                     }
                     if call.met.bad_sector && state.store.spoil_sector(self.id, offset, len) {

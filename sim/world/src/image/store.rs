@@ -66,6 +66,8 @@ struct FileData {
     linked: bool,
     /// Whether a fault has corrupted its content.
     rotten: bool,
+    /// The offset and the wrong value of each byte that a read has corrupted.
+    decayed: BTreeSet<(u64, u8)>,
     /// Bad sectors. Their content is kept.
     unreadable: BTreeSet<u64>,
 }
@@ -309,6 +311,7 @@ impl FileData {
             opens: 0,
             linked: false,
             rotten: false,
+            decayed: BTreeSet::new(),
             unreadable: BTreeSet::new(),
         }
     }

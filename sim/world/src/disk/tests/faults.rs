@@ -197,6 +197,16 @@ async fn what_a_lying_sync_acknowledged_is_lost_with_the_power() {
 }
 
 #[tokio::test]
+async fn a_second_rot_does_not_restore_the_byte() {
+    let disk = instant(1);
+    let file = durable(&*disk.mount(), "f", b"11").await;
+    disk.arm(Rule { class: None, ops: vec![Op::Read], nth: 1, times: 2, effect: Effect::Rot });
+    for _ in 0..3 {
+        assert_eq!(file.read_at(0, 2).await.unwrap(), "1!");
+    }
+}
+
+#[tokio::test]
 async fn a_guard_lets_a_fault_hit_what_may_be_hit() {
     let disk = instant(1);
     let mounted = disk.mount();

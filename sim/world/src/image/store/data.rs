@@ -9,6 +9,8 @@ use super::loss::{piece, touched};
 use super::{Change, Id, SECTOR, Store, sectors_of};
 use crate::draw::Draws;
 
+const ROT_BIT: u8 = 0x10;
+
 impl Store {
     pub(crate) fn read(&self, id: Id, offset: u64, len: usize) -> Vec<u8> {
         self.files[&id].cache.read(offset, len)
@@ -142,19 +144,33 @@ impl Store {
         self.files.values_mut().for_each(|file| file.unreadable.clear());
     }
 
-    /// Flips a bit in the middle of the range. Returns false if the range has no data.
-    pub(crate) fn rot(&mut self, id: Id, offset: u64, len: usize) -> bool {
+    /// Corrupts the byte in the middle of the range. A second call does not restore it. Returns false if the range has no data.
+    pub(crate) fn decay(&mut self, id: Id, offset: u64, len: usize) -> bool {
         let file = self.files.get_mut(&id).expect("an open file is there");
         let end = file.cache.len().min(offset.saturating_add(len as u64));
         if offset >= end {
             return false;
         }
+        let at = offset + (end - offset) / 2;
+        let byte = file.cache.read(at, 1)[0];
+        if file.decayed.contains(&(at, byte)) {
+            return true;
+        }
+        file.decayed.insert((at, byte ^ ROT_BIT));
+        self.rot(id, at)
+    }
+
+    /// Flips a bit of the byte `at`. Returns false if the file is shorter.
+    pub(crate) fn rot(&mut self, id: Id, at: u64) -> bool {
+        let file = self.files.get_mut(&id).expect("an open file is there");
+        if at >= file.cache.len() {
+            return false;
+        }
         file.rotten = true;
         self.harmed.insert(id);
-        let at = offset + (end - offset) / 2;
         for content in [&mut file.cache, &mut file.durable] {
             if at < content.len() {
-                let byte = content.read(at, 1)[0] ^ 0x10;
+                let byte = content.read(at, 1)[0] ^ ROT_BIT;
                 content.write(at, &[byte]);
             }
         }
@@ -163,7 +179,7 @@ impl Store {
 
     /// Flips the bit at `offset` back, if the file is corrupted.
     pub(crate) fn undo_rot(&mut self, id: Id, offset: u64) {
-        if self.files[&id].rotten && self.rot(id, offset, 1) {
+        if self.files[&id].rotten && self.rot(id, offset) {
             self.files.get_mut(&id).expect("an open file is there").rotten = false;
         }
     }
