@@ -89,7 +89,12 @@ impl super::Oracle for DiskImageOracle {
     fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
         match notice {
             Notice::DiskWiped(node) => self.on_wipe(node),
-            Notice::EntriesLost(rewind) => lock(&self.history).forget(rewind.region, rewind.first),
+            Notice::EntriesLost(rewind) => {
+                // An earlier image may be checked later, so it keeps the history that it was taken under.
+                let mut history = lock(&self.history).clone();
+                history.forget(rewind.region, rewind.first);
+                self.history = Arc::new(Mutex::new(history));
+            }
             Notice::ReplicaWiped(node, replica) => self.release(node, replica),
             Notice::LogEndLost(node, replica, last) => {
                 self.on_event(node, &Event::Truncated { replica, last: Some(last) })

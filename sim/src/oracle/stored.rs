@@ -26,7 +26,7 @@ use engine::types::{LogId, RegionId, ReplicaId, Schema, Sequence};
 use super::model::Model;
 
 /// What a flush at each entry must store.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct History {
     regions: BTreeMap<RegionId, BTreeMap<u64, Expected>>,
     /// By region, entry and digest, with the first replica that got there. `replicas` reports another digest.

@@ -64,7 +64,8 @@ fn the_run_of_each_operation_has_its_step() {
             let walk = Walk::dealt(seed, drills::Deal::of_pair(pairs::Pair { operation, verb: None }));
             walk.is_some_and(|walk| walk.steps.iter().any(|step| Operation::of_step(step) == Some(operation)))
         };
-        assert!((0..3).any(has_step), "{operation}");
+        // An action may draw a statement of another row. For example, a third of `inspect` are queries.
+        assert!((0..12).any(has_step), "{operation}");
     }
 }
 

@@ -253,8 +253,9 @@ mod tests {
         assert_eq!(renewed.entries().len(), 1);
     }
 
-    /// The modules that no simulated run can reach.
-    const NOT_SIMULATED: &[&str] = &["bin", "lib", "log_filter", "pg/copy", "server/scripts", "tls"];
+    /// The modules that no simulated run can reach, or that only re-export.
+    const NOT_SIMULATED: &[&str] =
+        &["bin", "clock", "lib", "log_filter", "net", "pg/copy", "server/scripts", "testscripts", "tls"];
 
     #[test]
     fn the_shipped_corpus_reaches_each_module_of_the_engine() {

@@ -31,7 +31,7 @@ use crate::run::steps::{Failed, failed};
 const OPERATOR: &str = "operator";
 
 /// A remedy may uncover the need for another one, as when a recovery finds damage.
-const ROUNDS: usize = 4;
+const ROUNDS: usize = 5;
 
 /// Whether a replica of meta has survived the faults.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,6 +44,7 @@ impl Finale {
     /// Applies the remedies that the cluster needs. It does not wait if the disks show no need. `is_judging` extends
     /// the budget.
     pub(in crate::run) async fn apply_remedies(&self, is_judging: &AtomicBool) -> Result<Catalog, Failed> {
+        let mut may_resume_first = true;
         for _ in 0..ROUNDS {
             if !self.may_need_remedy() || self.recovers_alone().await || !self.may_need_remedy() {
                 break;
@@ -53,15 +54,15 @@ impl Finale {
             if world.lacks_room() {
                 self.make_room();
                 self.report_remedy("enlarged the disks, because a crowded disk left no room");
+            } else if !self.paused_fills().is_empty() && std::mem::take(&mut may_resume_first) {
+                // The pause may be the only obstacle. If a lost majority refuses this, a later round tries again.
+                let _ = self.resume_fills().await;
             } else if !world.without_majority().is_empty() {
                 if self.recover_losses(&world).await? == Catalog::Lost {
                     return Ok(Catalog::Lost);
                 }
             } else if !self.paused_fills().is_empty() {
-                for job in self.paused_fills() {
-                    self.execute(&format!("RESUME JOB {job}")).await?;
-                }
-                self.report_remedy("resumed the fills that a statement had paused");
+                self.resume_fills().await?;
             } else {
                 self.open_replicas().await?;
             }
@@ -189,6 +190,14 @@ impl Finale {
             }
             madsim::time::sleep(ASK).await;
         }
+    }
+
+    async fn resume_fills(&self) -> Result<(), Failed> {
+        for job in self.paused_fills() {
+            self.execute(&format!("RESUME JOB {job}")).await?;
+        }
+        self.report_remedy("resumed the fills that a statement had paused");
+        Ok(())
     }
 
     async fn open_replicas(&self) -> Result<(), Failed> {
