@@ -121,14 +121,14 @@ impl Frontend {
         jobs.extend(self.index_jobs(deadline).await?);
         jobs.sort_by_key(|job| job.id);
 
-        let may_wait = |job: &Job| {
-            job.last_error.is_none() && (job.state == "filling" || job.state == "ready" && job.lag > Some(0))
-        };
+        let may_wait = |job: &Job| job.state == "filling" || job.state == "ready" && job.lag > Some(0);
         if jobs.iter().any(may_wait) {
             let waits = self.fill_waits(deadline).await;
             for job in jobs.iter_mut().filter(|job| may_wait(job)) {
-                let wait = waits.iter().find(|wait| job.tables.contains(&wait.table));
-                job.last_error = wait.map(|wait| format!("it waits for {}", wait.what));
+                let Some(wait) = waits.iter().find(|wait| job.tables.contains(&wait.table)) else { continue };
+                // A fill's own error may name a healthy node, which cannot answer without its majority.
+                let error = job.last_error.take().map(|error| error + "; ").unwrap_or_default();
+                job.last_error = Some(format!("{error}it waits for {}", wait.what));
             }
         }
         show(&jobs)

@@ -62,6 +62,7 @@ mod write;
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
@@ -125,6 +126,8 @@ struct Shared {
     brokers: Option<Vec<String>>,
     users: UserCache,
     threads: Threads,
+    /// The tasks that queries have given to `threads`.
+    query_tasks: AtomicU64,
     /// How a session reads views until it sets `view_reads`.
     view_reads: ViewReads,
     /// Limits the requests that wait for a cut. Each occupies a slot of its connection, which writes need too.
@@ -158,6 +161,7 @@ impl Frontend {
             brokers: None,
             users,
             threads,
+            query_tasks: AtomicU64::new(0),
             view_reads,
             cut_slots,
         };
@@ -176,6 +180,11 @@ impl Frontend {
     /// The bytes that running queries have reserved.
     pub(crate) fn reserved_by_queries(&self) -> u64 {
         self.shared.memory.reserved() as u64
+    }
+
+    /// How often a query has needed a thread. Most statements by key need none.
+    pub(crate) fn query_tasks(&self) -> u64 {
+        self.shared.query_tasks.load(Ordering::Relaxed)
     }
 
     /// Makes CREATE SOURCE and CREATE SINK refuse all other brokers. The frontend must not have been cloned.

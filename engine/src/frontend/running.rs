@@ -102,6 +102,7 @@ impl Frontend {
         deadline: Deadline,
         work: BoxFuture<'static, Result<T>>,
     ) -> Result<T> {
+        self.shared.query_tasks.fetch_add(1, Ordering::Relaxed);
         while_client_waits(self.shared.threads.run(deadline.left() + OVERTIME, work)).await?.ok_or_else(late)?
     }
 

@@ -47,6 +47,8 @@ pub(super) fn hand_overs(
             && heir.damaged.is_none()
             && leader.voters.iter().all(|set| set.contains(&heir.replica))
             && applied(heir).saturating_add(behind) >= applied(leader)
+            // A transfer to a stuck replica ends in an election, whose entry that replica then lacks.
+            && heir.applied.map(|entry| entry.term) >= leader.applied.map(|entry| entry.term)
             && health.can_lead(heir.node, &leader.members.values().copied().collect())
     };
 
@@ -130,6 +132,7 @@ mod tests {
         };
         assert_eq!(but(|replica| replica.applied = Some(LogId { term: 1, index: 45 })), [2, 2, 2]);
         assert_eq!(but(|replica| replica.applied = Some(LogId { term: 1, index: 44 })), [3, 3, 0], "it is behind");
+        assert_eq!(but(|replica| replica.applied = Some(LogId { term: 0, index: 49 })), [3, 3, 0], "it is stuck");
         assert_eq!(but(|replica| replica.damaged = Some("sst".into())), [3, 3, 0]);
         assert_eq!(but(|replica| replica.leader = None), [3, 3, 0], "it does not hear the leader");
         let has_no_vote = after(all_of_one, |replica| replica.voters[0].retain(|id| id.0 % 10 != 3));

@@ -41,6 +41,7 @@ impl Part {
             Part::Cuts => &["frontend/cut", "region/fill/cut"],
             Part::Recovery => &[
                 "frontend/recover",
+                "meta/runner/survivors",
                 "meta/state/reconcile",
                 "meta/state/recover",
                 "raft/group/recover",

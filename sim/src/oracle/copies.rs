@@ -75,6 +75,11 @@ impl Copies {
         }
     }
 
+    /// Other programs have filled the node's disk, so its earlier copies are not the cause.
+    pub(crate) fn note_crowding(&mut self, node: NodeId) {
+        self.written_since_copy.remove(&node);
+    }
+
     /// Whether clients have written too little to explain why the node has used up its reserve.
     pub(crate) fn is_filled_by_copies(&self, node: NodeId, reserve: u64) -> bool {
         self.written_since_copy.get(&node).is_some_and(|written| *written < reserve / 8)

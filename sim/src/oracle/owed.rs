@@ -355,6 +355,13 @@ impl World {
         }
         let core = core?;
 
+        // A change of the members needs a majority that can store it.
+        let is_stuck = |node: &NodeId| group.behind.contains(node) && !self.has_room(*node);
+        let can_store = |node: &NodeId| !self.is_silent(*node, core) && !is_stuck(node);
+        if !group.has_majority_in(&self.nodes.keys().copied().filter(can_store).collect()) {
+            return Err(Skip::NoRoom);
+        }
+
         // A replica that cannot heal on its node is given up like a dead one.
         let (mut kept, mut is_dead) = (Vec::new(), false);
         for (node, replica) in group.replicas.iter().filter(|one| !is_sound(one)) {

@@ -6,6 +6,7 @@
 //!
 //! * Each message that reaches a broker has its key's value at a cut. That cut lies within the message's producer epoch.
 //! * Within a line, a key stays in one partition, and never goes back to an older value.
+//! * A fill spreads its values as Kafka's default partitioner does, for some number of partitions.
 //! * A sink that shares its topic deletes only keys that its line has sent.
 //! * For each key without a mark, the last message of the fill is the sink's row.
 //! * When `WAIT FOR SINK` returns, a new reader gets the rows of a cut that was taken after its start, or later ones.
@@ -22,6 +23,7 @@
 
 mod decode;
 mod sink;
+mod spread;
 mod topic;
 
 use std::collections::BTreeMap;

@@ -392,6 +392,9 @@ pub(super) fn check_share(name: &str, fault: &Fault) -> Result<(), String> {
         Fault::Crowd(crowd) if crowd.room > ROOM_BYTES_MAX => {
             Err(format!("{name}: room = {}: expected at most {ROOM_BYTES_MAX}", crowd.room))
         }
+        Fault::Crowd(crowd) if crowd.reserve_percent > Some(100) => {
+            Err(format!("{name}: reserve_percent: expected 0 to 100"))
+        }
         Fault::Producers(fault) => fault.check().map_err(|message| format!("{name}: {message}")),
         Fault::Messages(fault) if fault.effect.needs_delay() != fault.delay.is_some() => {
             Err(format!("{name}: expected `delay` with \"late\" and \"repeat\", and with no other effect"))

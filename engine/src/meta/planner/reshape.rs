@@ -99,13 +99,17 @@ impl Planner<'_> {
         }
         // A live node deletes its files before it leaves.
         let drops_there = |procedure: &&Procedure| {
+            let is_awaited = match self.setbacks.last_copies.contains(&procedure.id) {
+                true => !self.health.is_dead(node),
+                false => self.health.responds(node) && !self.setbacks.overdue.contains(&procedure.id),
+            };
             let actions = procedure.next(0, 0);
-            !self.setbacks.overdue.contains(&procedure.id)
+            is_awaited
                 && actions
                     .iter()
                     .any(|action| action.node == node && matches!(action.request, Request::DropReplica { .. }))
         };
-        let dropping = || self.state.procedures().filter(|_| self.health.responds(node)).find(drops_there);
+        let dropping = || self.state.procedures().find(drops_there);
         match self.state.arriving_on(node).or_else(dropping) {
             Some(procedure) => Err(Wait::Procedure(procedure.id)),
             None => Ok(Reshape::Retire(node)),

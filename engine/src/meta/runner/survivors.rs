@@ -1,19 +1,22 @@
 //! Decides whether a replica that has left its region may be erased.
 //!
 //! A region's leader verifies a copy before any voter leaves (`server::store::peers`). A recovery takes replicas out
-//! of a region without a leader. Meta keeps those survivors until the region has verified copies again.
+//! of a region without a leader. Meta keeps those survivors until the region has verified copies again. A late drop
+//! and the removal of a node demand a verified copy too.
 
 use std::collections::BTreeSet;
 
 use super::Runner;
 use crate::catalog::RegionDef;
-use crate::error::{Error, Result};
+use crate::error::{Error, Invalid, Result};
 use crate::meta::procedure::{Move, Procedure, ProcedureState};
 use crate::protocol::full::FullRequest;
 use crate::protocol::region::ReplicaStatus;
 use crate::protocol::{Request, Response};
 use crate::task::join_all;
-use crate::types::{LogId, NodeId, RegionId, ReplicaId};
+use crate::types::{LogId, NodeId, ProcedureId, RegionId, ReplicaId};
+
+const UNVERIFIED: &str = "has verified a replica";
 
 /// What a survivor of a recovery is to its region.
 enum Worth {
@@ -26,8 +29,9 @@ enum Worth {
 }
 
 impl Runner {
-    /// Fails while `procedure` would erase a replica that its region may still need.
-    pub(super) async fn check_not_needed(&self, procedure: &Procedure) -> Result<()> {
+    /// Fails while `procedure` would erase a replica that its region may still need. `is_prompt`: the earlier step has
+    /// just ended.
+    pub(super) async fn check_not_needed(&self, procedure: &Procedure, is_prompt: bool) -> Result<()> {
         let ProcedureState::Leaving(Move { region, change }) = &procedure.state else { return Ok(()) };
         let is_of_recovery = change.stay.is_empty() && change.joining().is_none();
         if is_of_recovery {
@@ -35,27 +39,81 @@ impl Runner {
         }
 
         let (replica, node) = change.leaves;
-        let def: Option<RegionDef> = self.machine.read(|state| {
-            let is_gone = state.is_lost((&replica, &node)) || state.shape().removed.contains(&node);
-            state.regions().find(|def| def.id == *region && !is_gone).cloned()
-        });
-        let Some(def) = def else { return Ok(()) };
+        let Some(def) = self.region_left_by(procedure) else { return Ok(()) };
 
         let awaited = match is_of_recovery {
             true => match self.worth(*region, replica, node).await? {
                 Worth::Spare => self.awaited_copies(procedure, def).await,
-                Worth::Doubtful => {
-                    (self.verified_copies(procedure, def).await == 0).then_some("has verified a replica")
-                }
+                Worth::Doubtful => (!self.has_verified_copy(&def, Some(procedure.id)).await).then_some(UNVERIFIED),
                 Worth::Harmful => None,
             },
-            // The drop may be late, and the verified copy may be gone by now.
-            false => self.responding(def.replicas).is_empty().then_some("has a replica that answers"),
+            false if self.responding(def.replicas.clone()).is_empty() => Some("has a replica that answers"),
+            false if is_prompt => None,
+            // The copy that the leader has verified may be damaged by now. A drop that keeps failing has stopped its
+            // replica, and must not cause a read of all files at each attempt.
+            false => {
+                let by = self.status_of(replica, node).await?.is_none().then_some(procedure.id);
+                (!self.has_verified_copy(&def, by).await).then_some(UNVERIFIED)
+            }
         };
         match awaited {
             Some(what) => Err(Error::Busy { what: format!("replica {replica} is kept until region {region} {what}") }),
             None => Ok(()),
         }
+    }
+
+    /// Whether the cluster can do without the former members that `node` still stores. The planner learns of the others.
+    pub(super) async fn can_spare(&self, node: NodeId) -> bool {
+        if self.watch.health().is_dead(node) {
+            return true;
+        }
+        let is_there = |procedure: &&Procedure| procedure.state.moves().is_some_and(|of| of.change.leaves.1 == node);
+        for procedure in self.machine.read(|state| Vec::from_iter(state.procedures().filter(is_there).cloned())) {
+            if self.note_last_copy(&procedure).await {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Records and returns whether the replica that `procedure` drops may be the last intact one.
+    pub(super) async fn note_last_copy(&self, procedure: &Procedure) -> bool {
+        let Some(def) = self.region_left_by(procedure) else {
+            self.watch.known().setbacks.last_copies.remove(&procedure.id);
+            return false;
+        };
+        let is_last = !self.has_verified_copy(&def, Some(procedure.id)).await;
+        let last_copies = &mut self.watch.known().setbacks.last_copies;
+        if is_last {
+            last_copies.insert(procedure.id);
+        } else {
+            last_copies.remove(&procedure.id);
+        }
+        is_last
+    }
+
+    /// The region of the former member that `procedure` drops. None: either of them is gone.
+    fn region_left_by(&self, procedure: &Procedure) -> Option<RegionDef> {
+        let ProcedureState::Leaving(Move { region, change }) = &procedure.state else { return None };
+        let (replica, node) = change.leaves;
+        self.machine.read(|state| {
+            let is_gone = state.is_lost((&replica, &node)) || state.shape().removed.contains(&node);
+            state.regions().find(|def| def.id == *region && !is_gone).cloned()
+        })
+    }
+
+    /// Whether a member has read all its files: at any time for the procedure `by`, or else now. The newest is asked
+    /// first, because a move has verified it.
+    async fn has_verified_copy(&self, def: &RegionDef, by: Option<ProcedureId>) -> bool {
+        for replica in self.responding(def.replicas.clone()).into_iter().rev() {
+            let request = by.map_or(FullRequest::Examine(replica), |by| FullRequest::Verify { replica, by });
+            let answer = self.nodes.ask(def.replicas[&replica], request, self.call).await;
+            // Nodes that know only the first release's requests cannot verify.
+            if matches!(answer, Ok(_) | Err(Error::Invalid { code: Invalid::Request, .. })) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Fails until the region's one member has left the old group of `outcast`. The statement may die after meta has

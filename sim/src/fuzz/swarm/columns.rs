@@ -32,7 +32,7 @@ const FAMILIES: &[(Family, u64)] = &[
     (Family::Network, 2),
     (Family::Messages, 4),
     (Family::Disk, 8),
-    (Family::Space, 4),
+    (Family::Space, 6),
     (Family::Damage, 8),
     (Family::Loss, 1),
     (Family::Timing, 1),
@@ -86,12 +86,12 @@ impl Walk {
         let region = Region::Of(cast.subject.clone(), 0);
         let all_weight = match Family::of(kind) {
             Family::Loss => 0,
-            Family::Damage => 10,
+            Family::Damage => 12,
             Family::Space => 3,
             _ => 1,
         };
         self.dice.weighted(&[
-            (cast.target(), 12),
+            (cast.target(), 18),
             (Target::Leader(region.clone()), 4),
             (Target::RandomReplica(region), 4),
             (Target::Leader(Region::Meta), 1),
@@ -120,11 +120,18 @@ impl Walk {
             Fault::Clock { offset, .. } if self.dice.percent(30) => offset.ms *= 360,
             Fault::Crowd(crowd) => {
                 crowd.room = self.dice.pick(&[0, 0, 0, 0, 20_000, 60_000]);
+                // A node acts differently below a half and below a quarter of its reserve.
+                crowd.reserve_percent = self.dice.pick(&[None, None, Some(48), Some(48), Some(48), Some(20)]);
                 self.note("environment", "crowded disks");
             }
             Fault::Corrupt(corrupt) => {
                 // Tables have many more files than a node or meta has.
-                let weight = |file: &StoredFile| if *file == StoredFile::Sst { 10 } else { 1 };
+                let has_index = self.catalog.jobs.iter().any(|job| job.index.is_some());
+                let weight = |file: &StoredFile| match file {
+                    StoredFile::Sst => 10,
+                    StoredFile::Index => 4 * u64::from(has_index),
+                    _ => 1,
+                };
                 corrupt.file =
                     self.dice.weighted(&Vec::from_iter(StoredFile::ALL.iter().map(|file| (*file, weight(file)))));
                 self.note("corrupted", &corrupt.file.to_string());

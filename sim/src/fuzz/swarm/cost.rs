@@ -20,7 +20,7 @@ const PIECES: u64 = 32;
 const CHEAP_PIECES: u64 = 128;
 
 /// A join of up to this many rows needs no bound of its own.
-const FEW_PAIRS: u64 = 1_500;
+const FEW_PAIRS: u64 = 300;
 
 /// The options that cut rows into pieces, each with about how much of it a row takes.
 const LIMITS: &[(&str, u64)] = &[

@@ -108,7 +108,7 @@ impl Walk {
                 self.sleep(5_000);
             }
             Repair => {
-                self.flush_subject(cast).flip_a_bit(cast, StoredFile::Sst);
+                self.flush_subject(cast).flip_a_bit(cast.target(), StoredFile::Sst);
                 for table in BTreeSet::from_iter(self.table_names().into_iter().chain([subject.clone()])) {
                     self.send_sql(format!("ADMIN CHECKSUM TABLE {table}"));
                 }
@@ -117,7 +117,10 @@ impl Walk {
             Scrub => {
                 self.scenario.cluster.options.scrub_period_ms = 20_000;
                 let file = self.dice.pick(StoredFile::ALL);
-                self.flush_subject(cast).flip_a_bit(cast, file);
+                if file == StoredFile::Index {
+                    self.store_an_index();
+                }
+                self.flush_subject(cast).flip_a_bit(cast.target(), file);
                 self.sleep(25_000);
             }
         }
@@ -154,12 +157,19 @@ impl Walk {
 
         let lags = self.dice.percent(50);
         if lags {
-            let (from, to) = (vec![cast.target()], targets.clone());
+            let (from, to) = (vec![cast.target()], targets);
             self.inject(Fault::Partition { from, to, direction: Direction::Both, lasts: None });
             self.write_everywhere(cast);
         }
         let down_ms = self.dice.pick(&[5_000, 20_000, 60_000]);
-        targets.into_iter().for_each(|target| self.inject(build::kill(Fault::Wipe, target, down_ms)));
+        // One node may keep a damaged disk instead. It answers, so the operator does not name it.
+        if lost.len() > 1 && self.dice.percent(30) {
+            let node = Target::Node(lost.remove(0) as u32);
+            let file = self.dice.pick(&[StoredFile::Log, StoredFile::Log, StoredFile::Manifest, StoredFile::Sst]);
+            self.flip_a_bit(node.clone(), file);
+            self.inject(Fault::Restart(node));
+        }
+        lost.iter().for_each(|node| self.inject(build::kill(Fault::Wipe, Target::Node(*node as u32), down_ms)));
         if lags {
             self.inject(Fault::Heal);
         }
@@ -194,9 +204,9 @@ impl Walk {
         self.send_sql(format!("ADMIN FLUSH TABLE {}", cast.subject))
     }
 
-    fn flip_a_bit(&mut self, cast: &Cast, file: StoredFile) {
+    fn flip_a_bit(&mut self, node: Target, file: StoredFile) {
         self.note("corrupted", &file.to_string());
-        let steps = self.spread_damage(Fault::Corrupt(Corrupt { node: cast.target(), file, at_percent: None }));
+        let steps = self.spread_damage(Fault::Corrupt(Corrupt { node, file, at_percent: None }));
         self.steps.extend(steps);
     }
 

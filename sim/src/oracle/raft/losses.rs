@@ -23,6 +23,7 @@ impl RaftOracle {
         let group = self.groups.entry(key).or_default();
         let mut committed = group.committed.iter().map(|(index, term)| LogId { term: *term, index: *index });
         let first = committed.find(|entry| !self.replicas[&survivor].has_stored(*entry));
+        let last = group.committed.last_key_value().map(|(index, term)| LogId { term: *term, index: *index });
         if is_empty {
             // The group begins again, at any term.
             *group = Default::default();
@@ -47,8 +48,9 @@ impl RaftOracle {
                     holders.push((replica.node, *id));
                 }
                 replica.is_given_up = true;
-                let last = group.committed.last_key_value().map(|(index, term)| LogId { term: *term, index: *index });
-                replica.lost_entries.extend(first.zip(last).map(|(first, last)| first..=last));
+                // A group that begins again uses the same ids, and may have a new learner by now.
+                let lost = first.zip(last).filter(|(first, _)| !is_empty || replica.has_stored(*first));
+                replica.lost_entries.extend(lost.map(|(first, last)| first..=last));
             } else if *id == survivor {
                 replica.lost_entries.clear();
             }

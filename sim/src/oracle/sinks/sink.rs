@@ -9,6 +9,7 @@ use engine::kafka::Message;
 use engine::types::{Sequence, SinkDef, TableId, Value, decode_key, encode_key};
 
 use super::decode::{as_sent, cells};
+use super::spread::Spread;
 use super::{Arrival, NAME, Stamp};
 use crate::oracle::model::{RegionModel, key_types};
 use crate::oracle::{Violation, fail, violation};
@@ -34,6 +35,7 @@ pub(super) struct Sink {
     /// A recovery has lost entries of meta, which may have held what its line had sent.
     pub is_forgotten: bool,
     pub has_failed: bool,
+    pub spread: Spread,
     /// It has had marks, and sent nothing, for this long.
     pub silence: Option<Silence>,
     /// The sequence at which each epoch of a producer was logged.
@@ -90,6 +92,7 @@ impl Sink {
             topic_ids: 0,
             is_forgotten: false,
             has_failed: false,
+            spread: Spread::new(),
             silence: None,
             epochs: BTreeMap::new(),
             is_stopped: false,

@@ -149,6 +149,10 @@ impl Topic {
                     let moved = format!("sink {} stores {}, after partition {home}", sink.table.name, place());
                     return fail(NAME, "a key moves to another partition", [moved]);
                 }
+                if !sink.is_lost && !sink.spread.admit(&bytes, partition) {
+                    let stored = format!("sink {} stores {}", sink.table.name, place());
+                    return fail(NAME, "a sink spreads its keys unlike Kafka's producer", [stored]);
+                }
                 if slot.suspect == Some(sender.fill) {
                     let back = format!("sink {} has deleted {}, which had a row", sink.table.name, place());
                     return fail(NAME, "a sink deletes a key that its feeder has", [back]);

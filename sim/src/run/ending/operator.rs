@@ -4,7 +4,7 @@
 //! |---|---|
 //! | A change, a fill or a replica has no room on any node. | Enlarge the disks. |
 //! | A region has no intact majority. | `ADMIN RECOVER`, which loses the entries that no survivor has |
-//! | A region has no intact replica. | Delete its replicas, and recover it as an empty region. |
+//! | A region has no intact and current replica. | Delete its damaged replicas, and recover it, as an empty region if need be. |
 //! | A statement has closed a replica. | Open it. |
 //! | A fill is paused, and `outlast` or a fault may have cut off the step that resumes it. | Resume it. |
 //!
@@ -145,11 +145,14 @@ impl Finale {
         let mut named = BTreeSet::new();
         for region in &regions {
             let group = &world.regions[region];
-            let is_lost = |(_, replica): &(&NodeId, &Replica)| matches!(replica, Replica::Broken | Replica::Latent);
-            named.extend(group.replicas.iter().filter(is_lost).map(|(node, _)| *node));
+            named.extend(self.nodes_to_name(group));
             named.extend(&group.lost_voters);
-            if has_no_copy(group) && *region != RegionId::META {
-                let replicas = self.hub.state().replicas_of(*region);
+            // A damaged majority that still runs would make the statement skip its region.
+            let is_stale = |(node, replica)| is_lost(replica) || group.behind.contains(node);
+            let is_stuck = has_no_copy(group) || group.replicas.iter().all(is_stale) && self.is_served(*region).await;
+            if is_stuck && *region != RegionId::META {
+                let mut replicas = self.hub.state().replicas_of(*region);
+                replicas.retain(|(node, _)| group.replicas.get(node).is_none_or(is_lost));
                 for (node, replica) in replicas {
                     self.injector.erase_replica(node, replica).await;
                 }
@@ -174,6 +177,17 @@ impl Finale {
         let numbers = Vec::from_iter(named.iter().map(|node| node.0.to_string())).join(", ");
         self.repeat_recovery(&format!("ADMIN RECOVER WITHOUT NODES {numbers} WITH EMPTY REGIONS ACCEPT DATA LOSS"))
             .await
+    }
+
+    /// The nodes whose replicas of the group are gone or damaged. As the manual allows, it leaves out a damaged
+    /// minority: the engine must see for itself that those have no vote.
+    fn nodes_to_name(&self, group: &Group) -> Vec<NodeId> {
+        let lost = group.replicas.iter().filter(|(_, replica)| is_lost(replica));
+        let (damaged, mut named): (Vec<NodeId>, Vec<NodeId>) =
+            lost.map(|(node, _)| *node).partition(|node| !self.cluster.disk(*node).rotten().is_empty());
+        let count = damaged.len().saturating_sub(group.replicas.len() / 2).max(usize::from(named.is_empty()));
+        named.extend(damaged.into_iter().take(count));
+        named
     }
 
     async fn repeat_recovery(&self, sql: &str) -> Result<Catalog, Failed> {
@@ -225,5 +239,9 @@ impl Finale {
 }
 
 fn has_no_copy(group: &Group) -> bool {
-    group.replicas.values().all(|replica| matches!(replica, Replica::Broken | Replica::Latent))
+    group.replicas.values().all(is_lost)
+}
+
+fn is_lost(replica: &Replica) -> bool {
+    matches!(replica, Replica::Broken | Replica::Latent)
 }

@@ -1,7 +1,8 @@
 //! The ending `reuse`: the same keys, files, names, sessions and topics are used a second time.
 //!
 //! One table is used, loses its rows or a part of its definition, and is used in the same way again. The usual oracles
-//! check each use. This file demands in addition that a name is free once its owner is gone.
+//! check each use. This file demands in addition that a name is free once its owner is gone, and that the table takes
+//! again what it took before.
 
 use arrow::array::RecordBatch;
 use engine::Error;
@@ -58,7 +59,7 @@ impl Finale {
             Content { rows, file: format!("reused_{}", self.clients.answered()), piece_rows }
         });
 
-        self.use_table(&table.name, content.as_ref()).await?;
+        let mut is_whole = self.use_table(&table.name, content.as_ref()).await?.is_empty();
         for _ in 0..1 + self.draw(2) {
             let Some(table) = self.current(&table.name) else { break };
             let removals = self.removals(&table);
@@ -68,16 +69,21 @@ impl Finale {
             let restorations = self.remove(&table, removal).await?;
             self.disturb().await?;
             for sql in restorations {
-                self.create_again(&sql).await?;
+                is_whole &= self.create_again(&sql).await?;
             }
-            self.use_table(&table.name, content.as_ref()).await?;
+            self.lift_rate_limits().await?;
+            let refusals = self.use_table(&table.name, content.as_ref()).await?;
+            if let Some(err) = refusals.iter().find(|err| is_whole && matches!(err, Error::Invalid { .. })) {
+                self.fail_reuse("a table refuses what it took before", &table.name, err);
+            }
         }
         Ok(Ok(()))
     }
 
-    /// Ingests the file, writes its rows in an old session or a new one, and reads the table in another.
-    async fn use_table(&self, name: &str, content: Option<&Content>) -> Result<(), Failed> {
-        let Some(table) = self.current(name) else { return Ok(()) };
+    /// Ingests the file, writes its rows in an old session or a new one, and reads the table in another. Returns the refusals.
+    async fn use_table(&self, name: &str, content: Option<&Content>) -> Result<Vec<Error>, Failed> {
+        let mut refusals = Vec::new();
+        let Some(table) = self.current(name) else { return Ok(refusals) };
         if let Some(Content { rows, file, piece_rows }) = content {
             // A client's write of the same row may have been refused.
             for (key, row) in as_rows(&table, rows).iter().flat_map(|rows| keyed(&table, rows)) {
@@ -93,15 +99,17 @@ impl Finale {
                 }
                 None => self.clients.load(&client, &table, rows.clone(), Some(file), self.timeout()).await,
             };
-            self.insist_on(&what, &ingest).await?;
+            refusals.extend(self.insist_on(&what, &ingest).await?.err());
 
             let client = self.draw_client();
             let insert = async || self.clients.load(&client, &table, rows.clone(), None, self.timeout()).await;
-            self.insist_on(&format!("a write to {name}"), &insert).await?;
+            refusals.extend(self.insist_on(&format!("a write to {name}"), &insert).await?.err());
         }
 
         let (client, sql) = (self.draw_client(), format!("SELECT count(*) FROM {}", quoted(name)));
-        self.insist_on(&sql, &async || self.clients.execute(&client, &sql, self.timeout()).await).await.map(drop)
+        let read = async || self.clients.execute(&client, &sql, self.timeout()).await;
+        refusals.extend(self.insist_on(&sql, &read).await?.err());
+        Ok(refusals)
     }
 
     /// A client that the run has used, whose session and cached routes are old, or a new one.
@@ -203,8 +211,7 @@ impl Finale {
     /// The statements that create `views` again. A sink takes over its former topic.
     async fn definitions(&self, views: &[TableDef]) -> Result<Vec<String>, Failed> {
         let mut statements = Vec::new();
-        // A fill at a low rate takes longer than an ending waits.
-        for view in views.iter().filter(|view| view.view.as_ref().is_some_and(|def| def.rate_limit.is_none())) {
+        for view in views {
             if let Some(sink) = CreateSink::of(view) {
                 statements.push(sink.with("reuse_topic", true).to_string());
                 continue;
@@ -213,7 +220,7 @@ impl Finale {
             let sql = format!("SHOW CREATE MATERIALIZED VIEW {}", quoted(&view.name));
             let shown =
                 self.insist_on(&sql, &async || self.clients.execute(CLIENT, &sql, self.timeout()).await).await?;
-            if let Some(Output::Rows { batches, .. }) = shown
+            if let Ok(Output::Rows { batches, .. }) = shown
                 && let Some(column) = batches.first().and_then(|rows| rows.column_by_name("statement"))
                 && let Value::String(statement) = Value::of_cell(column, 0)
             {
@@ -223,27 +230,48 @@ impl Finale {
         Ok(statements)
     }
 
-    async fn create_again(&self, sql: &str) -> Result<(), Failed> {
-        self.insist_on(sql, &async || self.clients.execute(CLIENT, sql, self.timeout()).await).await.map(drop)
+    /// Returns whether the statement has succeeded. Most of these statements are the engine's own texts.
+    async fn create_again(&self, sql: &str) -> Result<bool, Failed> {
+        let answer = self.insist_on(sql, &async || self.clients.execute(CLIENT, sql, self.timeout()).await).await?;
+        if let Err(err @ Error::Invalid { code: Invalid::Syntax, .. }) = &answer {
+            self.fail_reuse("a shown definition does not parse", sql, err);
+        }
+        Ok(answer.is_ok())
     }
 
-    /// Sends a request until its outcome is known. None: it was refused for good.
+    /// A fill at a low rate takes longer than an ending waits.
+    async fn lift_rate_limits(&self) -> Result<(), Failed> {
+        let views = self.hub.state().views();
+        for (_, view) in views.iter().filter(|(table, _)| table.view.iter().any(|def| def.rate_limit.is_some())) {
+            self.execute(&format!("ALTER JOB {} UNSET rate_limit", view.job.0)).await?;
+        }
+        Ok(())
+    }
+
+    fn fail_reuse(&self, signature: &str, what: &str, err: &Error) {
+        let evidence = vec![format!("{what}: {err}")];
+        self.hub.fail(Violation { oracle: ClientOracle::NAME, signature: signature.to_string(), evidence });
+    }
+
+    /// Sends a request until it has succeeded, or is refused for good.
     ///
     /// No request of this ending takes a name that is in use, so only its own earlier attempt can have taken it.
-    async fn insist_on<T>(&self, what: &str, send: &impl AsyncFn() -> engine::Result<T>) -> Result<Option<T>, Failed> {
+    async fn insist_on<T>(
+        &self,
+        what: &str,
+        send: &impl AsyncFn() -> engine::Result<T>,
+    ) -> Result<engine::Result<T>, Failed> {
         let deadline = now() + self.timeout();
         let mut may_have_applied = false;
         loop {
             let answer = send().await;
             let error = answer.as_ref().err().cloned();
             if let Some(err) = error.as_ref().filter(|err| is_taken(err) && !may_have_applied) {
-                let signature = "a name is refused after its owner is gone".to_string();
-                let evidence = vec![format!("{what}: {err}")];
-                self.hub.fail(Violation { oracle: ClientOracle::NAME, signature, evidence });
+                self.fail_reuse("a name is refused after its owner is gone", what, err);
             }
             may_have_applied |= error.as_ref().is_some_and(Error::may_have_applied);
             if self.settle(what, error, deadline).await?.is_some() {
-                return Ok(answer.ok());
+                return Ok(answer);
             }
         }
     }

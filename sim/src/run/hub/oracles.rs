@@ -187,6 +187,10 @@ impl State {
         self.checkers.copies.is_watched = is_watched;
     }
 
+    pub(in crate::run) fn note_crowding(&mut self, node: NodeId) {
+        self.checkers.copies.note_crowding(node);
+    }
+
     pub(in crate::run) fn copies(&self) -> &Copies {
         &self.checkers.copies
     }

@@ -387,8 +387,9 @@ impl fmt::Display for Fault {
             Fault::Corrupt(Corrupt { node, file, .. }) => {
                 (format!("disk of {node}: a bit flips in one {file} file"), None)
             }
-            Fault::Crowd(Crowd { node, room, lasts }) => {
-                (format!("disk of {node}: {room} bytes are left above its reserve"), *lasts)
+            Fault::Crowd(Crowd { node, room, reserve_percent, lasts }) => {
+                let share = reserve_percent.map(|percent| format!("{percent} % of ")).unwrap_or_default();
+                (format!("disk of {node}: {room} bytes are left above {share}its reserve"), *lasts)
             }
             Fault::SlowCpu(SlowCpu { node, per_row, lasts }) => (format!("CPU of {node}: {per_row} a row"), *lasts),
 

@@ -278,7 +278,12 @@ impl FaultDraw<'_> {
                 node: target,
                 file: self.one_of("file", &[StoredFile::Sst, StoredFile::Manifest]),
             }),
-            StormKind::Crowd => Fault::Crowd(Crowd { node: target, room: self.one_of("room", &[0, 0, 2_000]), lasts }),
+            StormKind::Crowd => Fault::Crowd(Crowd {
+                node: target,
+                room: self.one_of("room", &[0, 0, 2_000]),
+                reserve_percent: None,
+                lasts,
+            }),
             StormKind::SlowCpu => {
                 Fault::SlowCpu(SlowCpu { node: target, per_row: self.between("per_row", 5, 200), lasts })
             }

@@ -29,6 +29,9 @@ pub(crate) struct Crowd {
     pub node: Target,
     /// The bytes that stay free above the node's reserve.
     pub room: u64,
+    /// The share of the reserve that stays free. None: all of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reserve_percent: Option<u64>,
     /// None: the disk stays crowded, even at the calm.
     #[serde(rename = "for")]
     pub lasts: Option<Period>,
@@ -75,6 +78,7 @@ pub(super) fn verbs() -> Vec<Key> {
             target("node", "The nodes whose disks are affected.").required(""),
             count("room", 0, ROOM_BYTES_MAX as i64, "The bytes that stay free above the node's reserve.")
                 .required("the bytes that stay free above the node's reserve"),
+            count("reserve_percent", 0, 100, "The share of the reserve that stays free. Default: 100."),
             time("for", "The files are removed after this time, or at an earlier calm. Default: they stay, even then."),
         ]),
         table("slow_cpu", "Makes the work on rows take time: applies, pages of fills, flushes and compactions.", vec![
