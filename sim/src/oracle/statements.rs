@@ -371,6 +371,11 @@ impl Statements {
             .values_mut()
             .filter(|record| record.told == Told::Nothing || record.writes.iter().any(is_lost))
             .for_each(|record| record.is_blurred = true);
+        if rewind.region == RegionId::META {
+            // Meta may have lost the decision on an open statement, which its client then sends again.
+            let open = self.records.values_mut().filter(|record| record.told == Told::Nothing);
+            open.for_each(|record| record.decisions.clear());
+        }
         self.truncating.clear();
         self.history.rewind(at, rewind.region, rewind.sequence);
         self.files.rewind(at, rewind.region, rewind.sequence);

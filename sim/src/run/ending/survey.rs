@@ -103,7 +103,13 @@ impl Finale {
         };
         let goal = self.goals.borrow().get(&def.id).copied();
         let is_behind = |replica: &ReplicaId| {
-            state.copies().applied.get(replica).copied().flatten() < goal || self.unreadable.borrow().contains(replica)
+            let applied = state.copies().applied.get(replica).copied().flatten();
+            // A full disk may refuse an entry that then cannot commit, and with it each later change of the members.
+            let stored = applied.max(state.copies().voters.get(replica).map(|(entry, _)| *entry));
+            let disk = self.cluster.disk(def.replicas[replica]);
+            let is_blocked =
+                stored < newest.map(|(entry, _)| *entry) && disk.free_bytes() < reserve_of(disk.total_bytes());
+            applied < goal || is_blocked || self.unreadable.borrow().contains(replica)
         };
         Group {
             replicas,
