@@ -145,12 +145,13 @@ impl State {
 
     /// Oracles that had something to check in this run, checked nothing, and are not exempt.
     ///
-    /// With `lasting`, an index that was dropped does not count: it may have come and gone between two probes. Neither
-    /// do rows that were deleted.
+    /// With `lasting`, a view or an index that was dropped does not count: it may have come and gone between two probes.
+    /// Neither do rows that were deleted.
     pub fn idle_oracles(&self, lasting: bool) -> Vec<String> {
         let has_index = self.meta.tables().any(|table| !table.schema.indexes().is_empty());
         let indexes = has_index || (self.indexes.is_due() && !lasting);
-        let contents = Contents { rows: self.rows() > 0, views: self.views.is_due(), indexes };
+        let views = self.views.is_due() && (!lasting || self.meta.views().next().is_some());
+        let contents = Contents { rows: self.rows() > 0, views, indexes };
         let idle = self.oracles().filter(|oracle| oracle.evaluations() == 0 && oracle.is_required(contents));
         let mut idle: Vec<String> = idle.map(|oracle| oracle.name().to_string()).collect();
         let are_rows_gone =
