@@ -71,7 +71,7 @@ pub enum FullRequest {
     /// the survey. So a late or repeated request does nothing. Only meta gets `findings`.
     #[non_exhaustive]
     Force { replica: ReplicaId, surveyed: LogId, findings: Option<Box<Findings>> },
-    /// As `Verify`, for a statement.
+    /// As `Verify`, but the verdict is always recent.
     #[non_exhaustive]
     Examine(ReplicaId),
     /// As `Sink`. The brokers must also confirm the topic, in reports that are at most this old.

@@ -14,9 +14,7 @@ use crate::protocol::full::FullRequest;
 use crate::protocol::region::ReplicaStatus;
 use crate::protocol::{Request, Response};
 use crate::task::join_all;
-use crate::types::{LogId, NodeId, ProcedureId, RegionId, ReplicaId};
-
-const UNVERIFIED: &str = "has verified a replica";
+use crate::types::{LogId, NodeId, RegionId, ReplicaId};
 
 /// What a survivor of a recovery is to its region.
 enum Worth {
@@ -41,25 +39,23 @@ impl Runner {
         let (replica, node) = change.leaves;
         let Some(def) = self.region_left_by(procedure) else { return Ok(()) };
 
-        let awaited = match is_of_recovery {
+        let kept = |what: &str| Error::Busy { what: format!("replica {replica} is kept until region {region} {what}") };
+        match is_of_recovery {
             true => match self.worth(*region, replica, node).await? {
-                Worth::Spare => self.awaited_copies(procedure, def).await,
-                Worth::Doubtful => (!self.has_verified_copy(&def, Some(procedure.id)).await).then_some(UNVERIFIED),
-                Worth::Harmful => None,
+                Worth::Spare => self.awaited_copies(procedure, def.clone()).await.map(kept).map_or(Ok(()), Err)?,
+                Worth::Doubtful => {}
+                Worth::Harmful => return Ok(()),
             },
-            false if self.responding(def.replicas.clone()).is_empty() => Some("has a replica that answers"),
-            false if is_prompt => None,
-            // The copy that the leader has verified may be damaged by now. A drop that keeps failing has stopped its
-            // replica, and must not cause a read of all files at each attempt.
-            false => {
-                let by = self.status_of(replica, node).await?.is_none().then_some(procedure.id);
-                (!self.has_verified_copy(&def, by).await).then_some(UNVERIFIED)
+            false if self.responding(def.replicas.clone()).is_empty() => {
+                return Err(kept("has a replica that answers"));
             }
-        };
-        match awaited {
-            Some(what) => Err(Error::Busy { what: format!("replica {replica} is kept until region {region} {what}") }),
-            None => Ok(()),
+            false if is_prompt => return Ok(()),
+            // No member reads its files for a drop that cannot arrive.
+            false => drop(self.status_of(replica, node).await?),
         }
+
+        // A copy that was verified earlier may be damaged by now.
+        self.verify_a_member(&def).await.map_err(|cause| kept(&format!("has verified a replica ({cause})")))
     }
 
     /// Whether the cluster can do without the former members that `node` still stores. The planner learns of the others.
@@ -82,7 +78,7 @@ impl Runner {
             self.watch.known().setbacks.last_copies.remove(&procedure.id);
             return false;
         };
-        let is_last = !self.has_verified_copy(&def, Some(procedure.id)).await;
+        let is_last = self.verify_a_member(&def).await.is_err();
         let last_copies = &mut self.watch.known().setbacks.last_copies;
         if is_last {
             last_copies.insert(procedure.id);
@@ -102,18 +98,17 @@ impl Runner {
         })
     }
 
-    /// Whether a member has read all its files: at any time for the procedure `by`, or else now. The newest is asked
-    /// first, because a move has verified it.
-    async fn has_verified_copy(&self, def: &RegionDef, by: Option<ProcedureId>) -> bool {
+    /// Succeeds if a member has just read all its files. The newest is asked first, because a move has verified it.
+    async fn verify_a_member(&self, def: &RegionDef) -> Result<()> {
+        let mut cause = Error::Busy { what: "no replica answers".into() };
         for replica in self.responding(def.replicas.clone()).into_iter().rev() {
-            let request = by.map_or(FullRequest::Examine(replica), |by| FullRequest::Verify { replica, by });
-            let answer = self.nodes.ask(def.replicas[&replica], request, self.call).await;
-            // Nodes that know only the first release's requests cannot verify.
-            if matches!(answer, Ok(_) | Err(Error::Invalid { code: Invalid::Request, .. })) {
-                return true;
+            match self.nodes.ask(def.replicas[&replica], FullRequest::Examine(replica), self.call).await {
+                // Nodes that know only the first release's requests cannot verify.
+                Ok(_) | Err(Error::Invalid { code: Invalid::Request, .. }) => return Ok(()),
+                Err(err) => cause = err,
             }
         }
-        false
+        Err(cause)
     }
 
     /// Fails until the region's one member has left the old group of `outcast`. The statement may die after meta has

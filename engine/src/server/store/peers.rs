@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _, Shared};
 use futures::stream::{FuturesUnordered, StreamExt};
+use seedbed_io::runtime::Instant;
 
 use super::{Store, to_its_end};
 use crate::error::{Error, Invalid, Result};
@@ -18,7 +19,8 @@ use crate::raft::{Group, answer_beat};
 use crate::region::command::{LaterCommand, decode_outcome};
 use crate::types::{ProcedureId, RegionId, ReplicaId};
 
-type Verdict = Shared<BoxFuture<'static, Result<()>>>;
+/// For intact files: the time until which that verdict is recent.
+type Verdict = Shared<BoxFuture<'static, Result<Instant>>>;
 
 /// The checks of a replica's files, by the procedure that has asked. A check outlasts the request that started it.
 pub(super) type Verification = Mutex<BTreeMap<Option<ProcedureId>, Verdict>>;
@@ -26,31 +28,40 @@ pub(super) type Verification = Mutex<BTreeMap<Option<ProcedureId>, Verdict>>;
 /// A replica remembers this many checks. After a recovery, one procedure for each other survivor asks.
 const VERDICTS_MAX: usize = 16;
 
+/// A verdict is recent for this many times the duration of its check. So a caller that has timed out finds it at the
+/// next attempt, and repeated checks leave the disk mostly idle.
+const RECENT_FACTOR: u32 = 8;
+
 impl Store {
     pub(in crate::server) fn answer_beat(&self, claims: &Bytes) -> Result<Bytes> {
         answer_beat(claims, |id| Some(self.replica(id).ok()?.group.clone()), &self.context)
     }
 
-    /// Checks the replica's files, once for each procedure. Without one, the verdict is given only once. So is a failure.
+    /// Checks the replica's files, once for each procedure. Without one, the verdict must be recent. A failure is given only once.
     pub(in crate::server) async fn verify(self: &Arc<Self>, id: ReplicaId, by: Option<ProcedureId>) -> Result<()> {
         let replica = self.replica(id)?;
         if let Some(file) = self.status_of(&replica).damaged {
             return Err(Error::Damaged { file, message: "it is not repaired yet".into() });
         }
         let checks = || replica.verification.lock().unwrap_or_else(PoisonError::into_inner);
-        let start = || to_its_end(self.clone().check_replica(replica.clone())).boxed().shared();
-        // A statement may have given up long ago.
-        checks().retain(|of, check| of.is_some() || check.clone().now_or_never().is_none());
+        let start = || {
+            let (began, check) = (Instant::now(), self.clone().check_replica(replica.clone()));
+            let timed = async move { check.await.map(|()| Instant::now() + began.elapsed() * RECENT_FACTOR) };
+            to_its_end(timed).boxed().shared()
+        };
+        let is_recent = |verdict: Result<Instant>| verdict.is_ok_and(|until| Instant::now() < until);
+        checks().retain(|of, check| of.is_some() || check.clone().now_or_never().is_none_or(is_recent));
         let check = checks().entry(by).or_insert_with(start).clone();
         let verdict = check.await;
 
         let mut checks = checks();
-        if by.is_none() || verdict.is_err() {
+        if verdict.is_err() {
             checks.remove(&by);
         } else if checks.len() > VERDICTS_MAX {
-            checks.pop_first();
+            let oldest = checks.keys().flatten().next().copied();
+            checks.remove(&oldest);
         }
-        verdict
+        verdict.map(drop)
     }
 
     pub(in crate::server) async fn gate(&self, region: RegionId, gate: Gate) -> Result<()> {
@@ -128,6 +139,8 @@ impl Store {
         by: ProcedureId,
         within: Duration,
     ) -> Result<()> {
+        // A slow link needs the whole timeout. If the caller gives up first, it waits longer at its next attempt.
+        let within = within.max(Duration::from_millis(self.context.options.rpc_timeout_ms));
         let verify = |(replica, node)| self.context.router.call_full(node, FullRequest::Verify { replica, by }, within);
         let mut verdicts: FuturesUnordered<_> = group.current_among(replicas).into_iter().map(verify).collect();
         let mut refusal = None;
