@@ -161,7 +161,8 @@ impl Injector {
     /// Whether the replica's files or its log are gone.
     pub(in crate::run) fn is_erased(&self, node: NodeId, replica: ReplicaId) -> bool {
         let is_wiped = self.shared().wiped.get(&node).is_some_and(|wiped| wiped.contains(&replica));
-        is_wiped || self.hub.state().is_lost(node, replica)
+        let is_wiping = self.shared().wiping.contains(&node);
+        is_wiped || is_wiping || self.hub.state().is_lost(node, replica)
     }
 
     /// Whether the cluster can do without the disk: meta has a majority elsewhere, and all else that is on it can be replaced.

@@ -98,6 +98,8 @@ struct Shared {
     spared: BTreeSet<NodeId>,
     /// The replicas that have lost their files or their log, by node.
     wiped: BTreeMap<NodeId, BTreeSet<ReplicaId>>,
+    /// The nodes that are being killed for a wipe of their disks. No other fault may count on their replicas.
+    wiping: BTreeSet<NodeId>,
     /// The node, the path and the offset of each flipped bit that the calm restores.
     corrupted_small_files: Vec<(NodeId, String, u64)>,
     /// The statements that rules have sent.

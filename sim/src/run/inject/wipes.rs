@@ -35,11 +35,13 @@ impl Injector {
             if self.shared().calm || self.cluster.is_wiped(node) || self.cluster.is_spare(node) {
                 continue;
             }
+            self.shared().wiping.insert(node);
             // Another fault may restart the node at once.
             while self.cluster.is_up(node) {
                 self.kill(node, true).await;
             }
             self.cluster.wipe(node, death.restart_after.is_some());
+            self.shared().wiping.remove(&node);
             self.did(label, Did::DisksWiped, 1);
             if let Some(after) = death.restart_after {
                 self.later(after.duration(), vec![node], |injector, node| {
