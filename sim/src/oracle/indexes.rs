@@ -6,7 +6,8 @@
 //! * A lookup of a stored value, or of NULL, returns the model's rows.
 //! * SHOW JOBS never overstates the progress of a backfill.
 //!
-//! Does not check: the entries of an index that is still filling, or which index a query uses (golden scripts do).
+//! Does not check: the entries of a filling index, which no request returns, or which index a query uses (golden
+//! scripts do).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,8 +8,7 @@
 //! * Undamaged data and pinned sequences are readable. At calm, a region has exactly the pins in its log.
 //! * After a truncation no older file is read, unless a sequence was pinned.
 //!
-//! Does not check: reads that skip columns, except under `scan_percent` and in an ending. An empty scan of an empty
-//! region does not count as a check.
+//! An empty scan of an empty region does not count as a check.
 
 use std::collections::BTreeSet;
 

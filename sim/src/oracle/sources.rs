@@ -18,10 +18,12 @@
 //!
 //! Not checked:
 //!
-//! - How one message becomes a row. The oracle calls the engine's decoder, which has its own tests.
+//! - How a change event or a value of another type is converted. The oracle reads [`plain`] values itself, and calls the
+//!   engine's decoder for the others.
 //! - What the protocol cannot reveal: a new topic on a broker without ids, and a truncation that retention has passed.
 
 mod entry;
+mod plain;
 mod topics;
 
 use std::collections::BTreeMap;

@@ -11,7 +11,8 @@
 //! - A write is committed when the frame that acknowledges it leaves. A TRUNCATE has emptied each region once when meta
 //!   decides it.
 //!
-//! [`results`] compares the rows that a statement returned or wrote with the meaning of its SQL.
+//! [`results`] compares the rows that a statement returned or wrote with the meaning of its SQL. [`refusals`] checks
+//! its error.
 //!
 //! Does not check: statements in nodes' sessions, while several on one table may still take effect. The harness cannot
 //! see their names, and recognizes their entries only by the table.
@@ -19,6 +20,7 @@
 mod consistency;
 mod files;
 mod history;
+mod refusals;
 mod results;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +39,7 @@ use engine::types::{Key, NodeId, ProcedureId, RegionId, Sequence, ViewReads};
 use self::consistency::Consistency;
 pub(crate) use self::consistency::LATEST_READERS;
 use self::history::History;
+use self::refusals::Refusals;
 use self::results::{Comparison, Write};
 use super::clients::NAME;
 use super::evidence::{key_text, schema_of};
@@ -97,6 +100,7 @@ pub struct Statements {
     pub files: files::Files,
     pub consistency: Consistency,
     history: History,
+    refusals: Refusals,
     tally: Tally,
     /// The first of the scenario's own statements whose result was not compared.
     first_skipped: Option<String>,
@@ -357,10 +361,20 @@ impl Statements {
             }
         }
         let checked = record.check().and_then(|()| self.compare(&mut record, answer, scene));
+        let checked = checked.and_then(|()| self.check_refusal(&record, answer));
         if record.is_named || matches!(record.reader, Reader::Node(_)) {
             self.records.insert(ticket, record);
         }
         checked
+    }
+
+    fn check_refusal(&self, record: &Record, answer: Result<&Output, &Error>) -> Result<(), Violation> {
+        let Err(Error::Invalid { code, .. }) = answer else { return Ok(()) };
+        let since = record.began.saturating_sub(record.staleness);
+        match parse(&record.text).ok().and_then(|statement| self.refusals.refute(&statement, *code, since)) {
+            Some(truth) => Err(record.violation("a statement is refused without cause", truth)),
+            None => Ok(()),
+        }
     }
 
     /// A statement without an answer may have lost effects, and may have them again. So may a statement with a lost
@@ -375,6 +389,7 @@ impl Statements {
             // Meta may have lost the decision on an open statement, which its client then sends again.
             let open = self.records.values_mut().filter(|record| record.told == Told::Nothing);
             open.for_each(|record| record.decisions.clear());
+            self.refusals.rewind(at);
         }
         self.truncating.clear();
         self.history.rewind(at, rewind.region, rewind.sequence);
@@ -397,6 +412,7 @@ impl Statements {
         outcome: &Outcome,
     ) -> Result<(), Violation> {
         self.history.follow_catalog(at, meta);
+        self.refusals.follow(at, meta);
         if let Some(ddl) = ddl {
             self.on_ddl(ddl, outcome)?;
         }

@@ -130,9 +130,7 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
     compare_at(cluster, hub, node, &table, &status, status.sequence, None).await;
     compare_indexes(cluster, hub, node, &status).await;
     compare_some(cluster, hub, node, &status).await;
-    if versions == Versions::One {
-        compare_column(cluster, hub, node, &status).await;
-    }
+    compare_column(cluster, hub, node, &status).await;
     let pins = hub.state().model.region(region).map(|model| model.pins()).unwrap_or_default();
     let mut others: BTreeSet<Sequence> = pins.into_iter().map(|(sequence, _)| sequence).collect();
     if status.oldest > Sequence(0) {

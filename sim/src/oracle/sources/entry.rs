@@ -12,7 +12,7 @@ use engine::source::{Decoded, Decoder};
 use engine::types::{ColumnId, Key, OnError, Op, RegionId, Schema, Sequence, StartAt, Value, encode_key, encode_keys};
 
 use super::topics::{Partition, Topic, Version};
-use super::{Position, Source, violation};
+use super::{Position, Source, plain, violation};
 use crate::oracle::Violation;
 use crate::oracle::evidence::{key_text, row_text};
 use crate::oracle::model::{RegionModel, Row, key_types, row};
@@ -239,7 +239,10 @@ impl Entry<'_> {
                 .rows(span.partition, message)
                 .map_err(|cause| (cause, decoder.omitted(span.partition, message)))
             {
-                Ok(rows) => decoded.extend(rows.into_iter().map(|row| (*offset, row, Vec::new()))),
+                Ok(rows) => decoded.extend(rows.into_iter().map(|mut row| {
+                    plain::overwrite(&mut row, schema, span.partition, *offset, message);
+                    (*offset, row, Vec::new())
+                })),
                 Err((_, Some(omitted))) => decoded.push((*offset, omitted.row, omitted.columns)),
                 Err((cause, None)) => causes.push(format!("offset {offset} cannot be decoded: {cause}")),
             }
