@@ -65,7 +65,8 @@ impl Runner {
         }
         let is_there = |procedure: &&Procedure| procedure.state.moves().is_some_and(|of| of.change.leaves.1 == node);
         for procedure in self.machine.read(|state| Vec::from_iter(state.procedures().filter(is_there).cloned())) {
-            if self.note_last_copy(&procedure).await {
+            let is_spare = self.watch.known().setbacks.spare_copies.contains(&procedure.id);
+            if !is_spare && self.note_last_copy(&procedure).await {
                 return false;
             }
         }
@@ -79,11 +80,12 @@ impl Runner {
             return false;
         };
         let is_last = self.verify_a_member(&def).await.is_err();
-        let last_copies = &mut self.watch.known().setbacks.last_copies;
+        let setbacks = &mut self.watch.known().setbacks;
         if is_last {
-            last_copies.insert(procedure.id);
+            setbacks.last_copies.insert(procedure.id);
         } else {
-            last_copies.remove(&procedure.id);
+            setbacks.last_copies.remove(&procedure.id);
+            setbacks.spare_copies.insert(procedure.id);
         }
         is_last
     }

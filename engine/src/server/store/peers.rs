@@ -28,8 +28,8 @@ pub(super) type Verification = Mutex<BTreeMap<Option<ProcedureId>, Verdict>>;
 /// A replica remembers this many checks. After a recovery, one procedure for each other survivor asks.
 const VERDICTS_MAX: usize = 16;
 
-/// A verdict is recent for this many times the duration of its check. So a caller that has timed out finds it at the
-/// next attempt, and repeated checks leave the disk mostly idle.
+/// A verdict is recent for this many times the duration of its check, so a caller that has timed out finds it at the
+/// next attempt. It is never recent for longer than that caller needs to ask all members.
 const RECENT_FACTOR: u32 = 8;
 
 impl Store {
@@ -45,8 +45,11 @@ impl Store {
         }
         let checks = || replica.verification.lock().unwrap_or_else(PoisonError::into_inner);
         let start = || {
+            let (options, members) = (&self.context.options, replica.group.standing().membership.replicas.len() as u64);
+            let round = Duration::from_millis((members + 1) * options.rpc_timeout_ms + options.retry_max_ms);
             let (began, check) = (Instant::now(), self.clone().check_replica(replica.clone()));
-            let timed = async move { check.await.map(|()| Instant::now() + began.elapsed() * RECENT_FACTOR) };
+            let timed =
+                async move { check.await.map(|()| Instant::now() + round.min(began.elapsed() * RECENT_FACTOR)) };
             to_its_end(timed).boxed().shared()
         };
         let is_recent = |verdict: Result<Instant>| verdict.is_ok_and(|until| Instant::now() < until);
