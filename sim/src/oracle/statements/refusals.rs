@@ -40,7 +40,8 @@ struct Names {
 impl Refusals {
     /// Meta has applied an entry.
     pub(super) fn follow(&mut self, at: Duration, meta: &MetaState) {
-        let visible = || meta.tables().filter(|table| !table.is_hidden() && !meta.is_successor(table.id));
+        let is_relation = |table: &TableDef| !table.is_hidden() && table.schema.sink().is_none();
+        let visible = || meta.tables().filter(|table| is_relation(table) && !meta.is_successor(table.id));
         let names = |table: &TableDef| table.name.clone();
         self.existing.set(at, visible().map(names));
 
