@@ -55,6 +55,7 @@ pub use crate::compat::run::{Executor, Strike};
 use crate::draw::Draws;
 use crate::net::Frame;
 use crate::oracle::model::Model;
+use crate::oracle::owed::{World, owed};
 use crate::oracle::{
     ClientOracle, DiskImageOracle, FillOracle, IndexOracle, Notice, ScanOracle, SourceOracle, ViewOracle, Violation,
     recovered_by,
@@ -316,6 +317,11 @@ impl Hub {
     /// Queues `strike` for the injector's task.
     pub(crate) fn enqueue(&self, strike: Firing) {
         (self.0.queue)(strike);
+    }
+
+    /// An ending starts to judge this `world`.
+    pub(super) fn note_demands(&self, world: &World) {
+        self.state().progress.states.on_demands(world, &owed(world));
     }
 
     /// The states that events have met, as features for the corpus.

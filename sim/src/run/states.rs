@@ -6,11 +6,13 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine::command_kind::CommandKind;
 use engine::event::Event;
 use engine::meta::MetaState;
 use engine::types::{LogId, MergeMode, NodeId, RegionId, ReplicaId};
 
 use crate::oracle::model::Model;
+use crate::oracle::owed::{Health, Owed, Replica, World};
 
 /// A subject and its value.
 type Condition = (&'static str, &'static str);
@@ -24,6 +26,8 @@ pub(super) struct States {
     conditions: BTreeSet<(&'static str, Condition)>,
     /// Each event of raft with each peer of its replica.
     peers: BTreeSet<(&'static str, Relation)>,
+    /// What recoveries have lost, and what repairs have faced. The engine runs the same lines for most of these cases.
+    cases: BTreeSet<String>,
 }
 
 /// The raft state of a replica, as its events have reported it.
@@ -49,6 +53,35 @@ struct Relation {
 impl States {
     pub fn on_death(&mut self, node: NodeId) {
         self.down.insert(node);
+    }
+
+    /// A recovery has lost the entries of these events.
+    pub fn on_loss(&mut self, lost: &[Event]) {
+        for event in lost {
+            if let Event::Applied { region, command, .. } = event {
+                self.cases.extend(CommandKind::of(*region, command).map(|kind| format!("case:lost {}", kind.name())));
+            }
+        }
+    }
+
+    /// An ending starts to demand what the regions are `owed`.
+    pub fn on_demands(&mut self, world: &World, owed: &Owed) {
+        for (region, demands) in &owed.regions {
+            if !demands.heals.is_ok_and(|heals| heals.has < heals.goal) {
+                continue;
+            }
+            let flaw = |(node, replica): (&NodeId, &Replica)| match (world.nodes.get(node)?.health, replica) {
+                (Health::Works, Replica::Intact) => None,
+                (Health::Works, _) => Some(format!("{replica:?}")),
+                (health, _) => Some(format!("{health:?}")),
+            };
+            let flaws = BTreeSet::from_iter(world.regions[region].replicas.iter().filter_map(flaw));
+            self.cases.insert(format!(
+                "case:repair of {} serves={}",
+                Vec::from_iter(flaws).join(","),
+                demands.serves.is_ok()
+            ));
+        }
     }
 
     pub fn on_event(&mut self, node: NodeId, event: &Event, model: &Model, meta: &MetaState) {
@@ -87,7 +120,7 @@ impl States {
         let conditions =
             self.conditions.iter().map(|(event, (subject, value))| format!("state:{event} {subject}={value}"));
         let held = self.conditions.iter().map(|(_, (subject, value))| format!("condition:{subject}={value}"));
-        conditions.chain(held).chain(self.peers.iter().map(|(event, peer)| {
+        conditions.chain(held).chain(self.cases.iter().cloned()).chain(self.peers.iter().map(|(event, peer)| {
             let Relation { term, last_term, last_index, needs_snapshot, is_joint } = peer;
             format!(
                 "raft:{event} term={term:?} last={last_term:?}.{last_index:?} purged={needs_snapshot} joint={is_joint}"

@@ -14,8 +14,19 @@ use crate::report::coverage;
 const CONDITION: &str = "condition:";
 
 /// The families that a run observes. The others are what a generator has drawn, which a stored scenario does not tell.
-const OBSERVED: &[&str] =
-    &["command:", CONDITION, "ending:", "event:", "fault:", "magnitude:", "procedure:", "overlap:", "raft:", "state:"];
+const OBSERVED: &[&str] = &[
+    "case:",
+    "command:",
+    CONDITION,
+    "ending:",
+    "event:",
+    "fault:",
+    "magnitude:",
+    "procedure:",
+    "overlap:",
+    "raft:",
+    "state:",
+];
 
 /// Code that only parses or prints. It has many lines, but neither faults nor schedules matter to it.
 const SHALLOW: &[&str] = &["error", "event", "frontend/describe", "frontend/system", "metrics", "pg/", "sql/", "tls/"];
@@ -86,6 +97,8 @@ fn weight(name: &str) -> f32 {
         Some(("overlap", _)) => LINE,
         Some(("state", _)) => 2.0 * LINE,
         Some(("magnitude", _)) => 8.0 * LINE,
+        // There are a few dozen. This weight puts a run of each among those that a short hunt replays.
+        Some(("case", _)) => 500.0 * LINE,
         Some(_) => 4.0 * LINE,
         None if name.contains('+') => weight_of_line(name) / 10.0,
         None => weight_of_line(name),

@@ -253,9 +253,16 @@ mod tests {
         assert_eq!(renewed.entries().len(), 1);
     }
 
-    /// The modules that no simulated run can reach, or that only re-export.
-    const NOT_SIMULATED: &[&str] =
-        &["bin", "clock", "lib", "log_filter", "net", "pg/copy", "server/scripts", "testscripts", "tls"];
+    /// The modules that no run of a hunt can reach, with their submodules.
+    const NOT_SIMULATED: &[&[&str]] = &[
+        // Only real processes use these.
+        &["bin", "kafka/config", "kafka/sasl", "log_filter", "metrics/zeros", "pg/copy", "tls"],
+        // Only tests, or the commands that show a run.
+        &["disk/memory", "format/golden", "frontend/scripts", "meta/state/check", "server/scripts", "testscripts"],
+        &["raft/describe", "server/inspect"],
+        // Traits, and the entries of old formats.
+        &["clock", "meta/mod", "net", "meta/state/recover"],
+    ];
 
     #[test]
     fn the_shipped_corpus_reaches_each_module_of_the_engine() {
@@ -264,16 +271,15 @@ mod tests {
         let files =
             BTreeSet::from_iter(corpus.features.names.iter().filter_map(|name| Some(name.split_once(".rs ")?.0)));
 
-        // A module is a file at the top, or a folder at any depth.
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../engine/src");
         let mut missing = BTreeSet::new();
         for file in files_below(&root, "rs").unwrap() {
-            let file = file.strip_prefix(&root).unwrap().with_extension("");
-            let module = file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(&file);
-            let is_test = file.iter().any(|part| part == "tests" || part == "testing");
-            let is_simulated = !is_test && !NOT_SIMULATED.iter().any(|other| module.starts_with(other));
-            if is_simulated && !files.iter().any(|reached| Path::new(reached).starts_with(module)) {
-                missing.insert(module.to_path_buf());
+            let has_code = fs::read_to_string(&file).unwrap().split("mod tests {").next().unwrap().contains("fn ");
+            let module = file.strip_prefix(&root).unwrap().with_extension("");
+            let is_test = module.iter().any(|part| part == "tests" || part == "testing");
+            let is_simulated = !is_test && !NOT_SIMULATED.concat().iter().any(|other| module.starts_with(other));
+            if has_code && is_simulated && !files.contains(module.to_str().unwrap()) {
+                missing.insert(module);
             }
         }
         assert!(missing.is_empty(), "no entry reaches {missing:?}; sim/docs/search.md says how to renew the corpus");

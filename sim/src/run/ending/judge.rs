@@ -90,7 +90,9 @@ impl Finale {
         writes: bool,
         work: impl Future<Output = Result<(), Failed>>,
     ) -> Result<Result<(), Skip>, Failed> {
-        let is_beside_faults = !self.survey().is_sound();
+        let world = self.survey();
+        self.hub.note_demands(&world);
+        let is_beside_faults = !world.is_sound();
         let serves = self.serve(work).await?;
         let heals = self.until_healed(writes).await?;
         self.goals.take();

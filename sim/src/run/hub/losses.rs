@@ -101,6 +101,7 @@ impl State {
         // Each oracle forgets the rest itself.
         let sequence = self.model.region(region).map_or(Sequence(0), |model| model.sequence());
         let lost = Vec::from_iter(lost.into_iter().map(|(_, event)| event));
+        self.progress.states.on_loss(&lost);
         let rewind = crate::oracle::Rewind { region, first, sequence, lost: &lost };
         let violations = self.check_notice(at, Notice::EntriesLost(&rewind));
         violations.into_iter().for_each(|violation| self.fail(at, violation));
