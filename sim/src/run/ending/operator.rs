@@ -45,13 +45,16 @@ impl Finale {
     /// the budget.
     pub(in crate::run) async fn apply_remedies(&self, is_judging: &AtomicBool) -> Result<Catalog, Failed> {
         let mut may_resume_first = true;
+        let mut enlarges = false;
         for _ in 0..ROUNDS {
             if !self.may_need_remedy() || self.recovers_alone().await || !self.may_need_remedy() {
                 break;
             }
             is_judging.store(true, Ordering::Relaxed);
             let world = self.survey_with_lag();
-            if world.lacks_room() {
+            // Never twice in a row: a node that is lost for good stays without room, and needs another remedy.
+            enlarges = !enlarges && world.lacks_room();
+            if enlarges {
                 self.make_room();
                 self.report_remedy("enlarged the disks, because a crowded disk left no room");
             } else if !self.paused_fills().is_empty() && std::mem::take(&mut may_resume_first) {
