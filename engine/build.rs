@@ -7,9 +7,9 @@ use std::process::Command;
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     // Watching HEAD rebuilds the engine after each commit. The default build is for daily work, so it does without.
-    let origin = match std::env::var_os("CARGO_CFG_MADSIM") {
-        Some(_) => "default build".to_string(),
-        None => format!("commit {}", commit().unwrap_or_else(|| "unknown".to_string())),
+    let origin = match cfg!(madsim) {
+        true => "default build".to_string(),
+        false => format!("commit {}", commit().unwrap_or_else(|| "unknown".to_string())),
     };
     println!("cargo::rustc-env=SEEDBED_ORIGIN={origin}");
 }

@@ -13,13 +13,6 @@
 //! 7. [`report`] writes the failure screen, the timeline, JSON, JUnit and GitHub's annotations.
 #![warn(missing_docs)]
 
-#[cfg(not(madsim))]
-compile_error!(
-    "the simulation needs `--cfg madsim`, which .cargo/config.toml sets. The variable RUSTFLAGS (or \
-     CARGO_ENCODED_RUSTFLAGS, or build.rustflags of another config file) replaces that setting: unset it, or add \
-     `--cfg madsim` to it."
-);
-
 /// For the harness and its tests. A tenth of a simulation's time went into the system's allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -54,7 +54,7 @@ pub fn year() -> RecordBatch {
 }
 
 fn read(name: &str) -> RecordBatch {
-    let file = File::open(format!("{}/../scenarios/data/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let file = File::open(format!("{}/../../scenarios/data/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
     let reader = ParquetRecordBatchReaderBuilder::try_new(file).unwrap();
     let schema = reader.schema().clone();
     let batches: Vec<RecordBatch> = reader.build().unwrap().map(Result::unwrap).collect();

@@ -119,7 +119,8 @@ fn add_recorder(tree: &Path) -> Result<()> {
 /// Cargo, for the copy in `tree`.
 pub fn cargo(tree: &Path) -> Command {
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or("cargo".into()));
-    cargo.current_dir(tree);
+    // Each round changes a few switches, so an incremental build pays. CARGO_INCREMENTAL would override the profile.
+    cargo.current_dir(tree).env("CARGO_PROFILE_DEV_INCREMENTAL", "true").env_remove("CARGO_INCREMENTAL");
     // `cargo run` has set these for this program. Some build scripts run again when they change.
     for (name, _) in env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {

@@ -272,9 +272,8 @@ impl Tree {
     fn cargo(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         command.args(arguments).current_dir(&self.path).env("CARGO_TARGET_DIR", &self.build);
-        // Each patch changes a few lines, so incremental builds pay even where CI has turned them off.
-        // Setting the variable to 1 would make sim/foldhash incremental too, and rebuild all that depends on it.
-        command.env_remove("CARGO_INCREMENTAL");
+        // Each patch changes a few lines, so an incremental build pays. CARGO_INCREMENTAL would override the profile.
+        command.env("CARGO_PROFILE_DEV_INCREMENTAL", "true").env_remove("CARGO_INCREMENTAL");
         // The environment of the `cargo run` that we are in is not for the copy.
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();

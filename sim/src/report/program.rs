@@ -14,8 +14,8 @@ use super::directory::{COMPILER, TARGET};
 use crate::hash::Hash128;
 use crate::text::quoted;
 
-/// The flags that an installation needs, because `cargo install --git` ignores `.cargo/config.toml`.
-pub(crate) const RUSTFLAGS: &str = "--cfg madsim";
+/// The flags that an installation needs, because `cargo install --git` ignores the folder `.cargo`.
+pub(crate) const RUSTFLAGS: &str = "--cfg madsim -Cllvm-args=-disable-early-taildup";
 
 const PROFILE: &str = env!("SIM_PROFILE");
 

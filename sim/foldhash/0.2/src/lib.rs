@@ -7,6 +7,9 @@
 #[cfg(feature = "std")]
 extern crate std;
 
+#[cfg(all(feature = "demand-madsim", not(madsim)))]
+mod missing_flag;
+
 pub use published::SharedSeed;
 #[cfg(feature = "std")]
 pub use published::{HashMapExt, HashSetExt};
