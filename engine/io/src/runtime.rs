@@ -3,7 +3,6 @@
 //! Inside a simulation, each function uses madsim. Everywhere else it uses tokio. So one build of a program, with
 //! `--cfg madsim`, runs both simulated and for real. The types are the same with and without that flag.
 
-use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -80,14 +79,32 @@ pub struct Elapsed;
 
 /// Drops `future` if it has not ended after `duration`. The time starts at this call.
 pub fn timeout<F: Future>(duration: Duration, future: F) -> impl Future<Output = Result<F::Output, Elapsed>> {
-    let mut sleep = sleep(duration);
-    async move {
-        let mut future = pin!(future);
-        poll_fn(|context| match future.as_mut().poll(context) {
+    Timeout { future: Some(future), sleep: sleep(duration) }
+}
+
+pin_project_lite::pin_project! {
+    /// An `async` block would have room for the future twice: as its capture, and pinned.
+    struct Timeout<F> {
+        #[pin]
+        future: Option<F>,
+        sleep: Sleep,
+    }
+}
+
+impl<F: Future> Future for Timeout<F> {
+    type Output = Result<F::Output, Elapsed>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let mut this = self.project();
+        let future = this.future.as_mut().as_pin_mut().expect("a timeout is not polled after its end");
+        let ended = match future.poll(context) {
             Poll::Ready(output) => Poll::Ready(Ok(output)),
-            Poll::Pending => sleep.poll_unconstrained(context).map(|()| Err(Elapsed)),
-        })
-        .await
+            Poll::Pending => this.sleep.poll_unconstrained(context).map(|()| Err(Elapsed)),
+        };
+        if ended.is_ready() {
+            this.future.set(None);
+        }
+        ended
     }
 }
 
@@ -222,6 +239,17 @@ mod tests {
         assert!(!is_simulated());
         tasks_and_timers_work(Duration::from_millis(2)).await;
         assert!(spawn(async { panic!("on purpose") }).await.is_err_and(|err| err.is_panic()));
+    }
+
+    #[os::test(crate = "os")]
+    async fn a_timeout_holds_its_future_once_and_drops_it_at_the_end() {
+        let large = timeout(Duration::ZERO, std::future::ready([0u8; 1_000]));
+        assert!(size_of_val(&large) < 1_200, "{}", size_of_val(&large));
+
+        let (sender, receiver) = os::sync::oneshot::channel::<()>();
+        let mut kept = pin!(timeout(Duration::ZERO, receiver));
+        assert_eq!(kept.as_mut().await, Err(Elapsed));
+        assert!(sender.is_closed());
     }
 
     #[os::test(crate = "os")]

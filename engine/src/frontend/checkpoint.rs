@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use arrow::array::RecordBatch;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::error::Result;
 use datafusion::execution::TaskContext;
 use datafusion::physical_expr::PhysicalExpr;
@@ -26,6 +26,7 @@ use seedbed_io::compute::pause;
 
 use super::query::bytes;
 use crate::sql::Meter;
+use crate::sql::tree::Tree;
 
 /// An operator pauses after this many batches.
 const BATCHES_PER_PAUSE: usize = 512;

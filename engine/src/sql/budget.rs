@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::common::Column;
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
 use datafusion::logical_expr::{Expr, LogicalPlan, Operator};
@@ -20,6 +20,7 @@ use datafusion::sql::sqlparser::ast::{self, Visitor};
 use super::compat::exact::refused;
 use super::parser::fold;
 use crate::error::{Error, Invalid};
+use crate::sql::tree::{PlanTree, Tree};
 use crate::sql::visit::visit;
 
 /// The most operators and operands that copying may add to a statement.
@@ -149,7 +150,7 @@ impl Growth {
             };
             if is_plain { 1 } else { inputs.iter().zip(&sizes).find_map(size).unwrap_or(1) }
         };
-        plan.apply_expressions(|expr| {
+        plan.each_expression(|expr| {
             match plan {
                 // A condition is pushed down through projections, which replaces its columns by their expressions.
                 LogicalPlan::Filter(_) | LogicalPlan::Join(_) => self.add_expression(expr, &column_size, is_copy)?,

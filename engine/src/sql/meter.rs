@@ -15,7 +15,7 @@ mod windows;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use arrow::array::Array;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::error::Result;
 use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryConsumer, MemoryPool, MemoryReservation};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
@@ -24,6 +24,7 @@ use datafusion::logical_expr::{ColumnarValue, Expr, LogicalPlan, Operator, Windo
 pub(super) use self::functions::metered_if_costly;
 pub(crate) use self::size::array_bytes;
 use super::budget::Budget;
+use crate::sql::tree::{PlanTree, Tree};
 
 /// A literal up to this size is copied to the rows of a batch without being counted.
 const SMALL_LITERAL_BYTES: usize = 64;
@@ -103,7 +104,7 @@ impl Meter {
 
 /// Makes the expressions of an optimized plan ask the meter. Names, types and values stay the same.
 pub(super) fn metered(plan: LogicalPlan) -> Result<LogicalPlan> {
-    plan.transform_up_with_subqueries(|node| {
+    plan.rewrite_nodes_up(|node| {
         // A table must still recognize the conditions that were pushed down to it.
         if matches!(node, LogicalPlan::TableScan(_)) {
             return Ok(Transformed::no(node));
@@ -122,7 +123,7 @@ pub(super) fn metered(plan: LogicalPlan) -> Result<LogicalPlan> {
             }
             Ok(Transformed::yes(name.restore(expr)))
         };
-        node.map_expressions(|expr| match expr {
+        node.rewrite_expressions(|expr| match expr {
             Expr::GroupingSet(_) => expr.map_children(rewrite),
             expr => rewrite(expr),
         })

@@ -31,6 +31,7 @@ mod setting;
 mod sink;
 mod source;
 pub(crate) mod text;
+pub(crate) mod tree;
 mod types;
 mod values;
 mod view;

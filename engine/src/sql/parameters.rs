@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
 use datafusion::common::DFSchema;
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
 use datafusion::logical_expr::utils::merge_schema;
@@ -16,6 +16,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::types::column_type;
+use crate::sql::tree::{PlanTree, Tree};
 use crate::sql::visit::{visit, visit_expressions};
 use crate::types::ColumnType;
 
@@ -53,9 +54,9 @@ impl ParameterTypes {
 
     /// Notes the parameters whose types follow from their neighbours, or from the function that takes them.
     pub fn note_planned(&mut self, plan: &LogicalPlan) {
-        let _ = plan.apply_with_subqueries(|node| {
+        let _ = plan.each_node(|node| {
             let schema = merge_schema(&node.inputs());
-            node.apply_expressions(|expr| {
+            node.each_expression(|expr| {
                 expr.apply(|part| {
                     self.note_part(part, &schema);
                     Ok(TreeNodeRecursion::Continue)

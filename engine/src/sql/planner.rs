@@ -6,6 +6,7 @@
 //!
 //! Everything runs in one partition, see [`chain`](super::chain): no order depends on a scheduler.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use datafusion::error::DataFusionError;
 use datafusion::execution::context::SQLOptions;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::MemoryPool;
-use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
+use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::execution::{FunctionRegistry, TaskContext};
 use datafusion::execution::{SessionState, SessionStateBuilder, SessionStateDefaults};
 use datafusion::logical_expr::execution_props::ExecutionProps;
@@ -71,8 +72,7 @@ pub type Tables = BTreeMap<String, Arc<dyn TableProvider>>;
 
 /// Plans queries and evaluates constants.
 pub struct Planner {
-    base: SessionState,
-    runtime: Arc<RuntimeEnv>,
+    base: Arc<SessionState>,
     version: PlanVersion,
     /// The memory for the constants of one statement. None: they have no bound.
     constant_bytes: Option<usize>,
@@ -86,48 +86,13 @@ impl Planner {
 
     /// Gives a query the meaning that it has in a view of `version`.
     pub(crate) fn of_version(version: PlanVersion) -> Planner {
-        let mut functions = SessionStateDefaults::default_scalar_functions();
-        if version > PlanVersion::FIRST {
-            functions = functions.into_iter().map(widened).collect();
-        }
-        // Queries must not write to the disk behind the seam's back: one that does not fit in memory fails.
-        let no_disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
-        let runtime = RuntimeEnvBuilder::new()
-            .with_disk_manager_builder(no_disk)
-            .build_arc()
-            .expect("a runtime without a disk needs nothing");
-        let mut rules = PhysicalOptimizer::new().rules;
-        // It finds columns by their names only, and so asks of one table what was asked of the other. Regions get their conditions before.
-        rules.retain(|rule| !rule.name().starts_with("FilterPushdown"));
-        rules.insert(0, Arc::new(ChainUnions));
-        rules.insert(1, Arc::new(OpaqueFilters));
-        rules.push(Arc::new(CheckedArithmetic));
-        rules.push(Arc::new(OnePartition));
-        let base = SessionStateBuilder::new()
-            // Otherwise it draws a random one.
-            .with_session_id(String::new())
-            .with_config(config())
-            .with_runtime_env(runtime.clone())
-            .with_expr_planners(SessionStateDefaults::default_expr_planners())
-            .with_scalar_functions(functions)
-            .with_aggregate_functions(aggregate_functions())
-            .with_window_functions(SessionStateDefaults::default_window_functions())
-            .with_table_function_list(SessionStateDefaults::default_table_functions())
-            .with_analyzer_rules(conversions::analyzer_rules(version))
-            .with_optimizer_rules(optimizer::rules())
-            .with_physical_optimizer_rules(rules)
-            .build();
-        Planner { base, runtime, version, constant_bytes: None }
+        Planner { base: shared_session(version, false), version, constant_bytes: None }
     }
 
     /// A planner for the statements of clients. The constants of a statement may take `bytes` of memory.
     pub fn with_memory(bytes: usize) -> Planner {
-        let mut planner = Planner { constant_bytes: Some(bytes), ..Planner::new() };
-        for name in sorted(planner.base.scalar_functions().keys()) {
-            let function = metered_if_costly(planner.base.scalar_functions()[&name].clone());
-            planner.base.register_udf(function).expect("a session accepts any function");
-        }
-        planner
+        let version = PlanVersion::CURRENT;
+        Planner { base: shared_session(version, true), version, constant_bytes: Some(bytes) }
     }
 
     /// Runs a step of planning that folds constants. DataFusion leaves an expression as it is if folding it fails.
@@ -140,7 +105,7 @@ impl Planner {
 
     /// What a statement that begins at `now` is planned with.
     pub fn at(&self, now: Timestamp) -> SessionState {
-        let mut state = self.base.clone();
+        let mut state = SessionState::clone(&self.base);
         *state.execution_props_mut() = started(now, state.config_options().clone());
         state
     }
@@ -260,7 +225,7 @@ impl Planner {
 
     /// What one physical plan is run with. When its memory is used up, the query fails.
     pub fn task(&self, memory: Arc<dyn MemoryPool>) -> Arc<TaskContext> {
-        let runtime = RuntimeEnvBuilder::from_runtime_env(&self.runtime)
+        let runtime = RuntimeEnvBuilder::from_runtime_env(self.base.runtime_env())
             .with_memory_pool(memory)
             .build_arc()
             .expect("it has its parts of a runtime that was built");
@@ -285,6 +250,59 @@ impl Planner {
             meter: Meter::of_size(self.constant_bytes.unwrap_or(usize::MAX), Budget::default()),
         }
     }
+}
+
+/// As [`session`], built once in each thread. A session is immutable, so nodes learn nothing from each other by it.
+///
+/// One for the process would bring the hash seeds of another thread into a simulation.
+#[expect(clippy::disallowed_methods, reason = "see above")]
+fn shared_session(version: PlanVersion, is_metered: bool) -> Arc<SessionState> {
+    thread_local!(static SESSIONS: RefCell<BTreeMap<(PlanVersion, bool), Arc<SessionState>>> = RefCell::default());
+    let build = || Arc::new(session(version, is_metered));
+    SESSIONS.with_borrow_mut(|sessions| sessions.entry((version, is_metered)).or_insert_with(build).clone())
+}
+
+/// The functions and rules of `version`. If it `is_metered`, its costly functions ask the query's [`Meter`].
+fn session(version: PlanVersion, is_metered: bool) -> SessionState {
+    let mut functions = SessionStateDefaults::default_scalar_functions();
+    if version > PlanVersion::FIRST {
+        functions = functions.into_iter().map(widened).collect();
+    }
+    // Queries must not write to the disk behind the seam's back: one that does not fit in memory fails.
+    let no_disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
+    let runtime = RuntimeEnvBuilder::new()
+        .with_disk_manager_builder(no_disk)
+        .build_arc()
+        .expect("a runtime without a disk needs nothing");
+    let mut rules = PhysicalOptimizer::new().rules;
+    // It finds columns by their names only, and so asks of one table what was asked of the other. Regions get their conditions before.
+    rules.retain(|rule| !rule.name().starts_with("FilterPushdown"));
+    rules.insert(0, Arc::new(ChainUnions));
+    rules.insert(1, Arc::new(OpaqueFilters));
+    rules.push(Arc::new(CheckedArithmetic));
+    rules.push(Arc::new(OnePartition));
+    let mut session = SessionStateBuilder::new()
+        // Otherwise it draws a random one.
+        .with_session_id(String::new())
+        .with_config(config())
+        .with_runtime_env(runtime)
+        .with_expr_planners(SessionStateDefaults::default_expr_planners())
+        .with_scalar_functions(functions)
+        .with_aggregate_functions(aggregate_functions())
+        .with_window_functions(SessionStateDefaults::default_window_functions())
+        .with_table_function_list(SessionStateDefaults::default_table_functions())
+        .with_analyzer_rules(conversions::analyzer_rules(version))
+        .with_optimizer_rules(optimizer::rules())
+        .with_physical_optimizer_rules(rules)
+        .build();
+
+    if is_metered {
+        for name in sorted(session.scalar_functions().keys()) {
+            let function = metered_if_costly(session.scalar_functions()[&name].clone());
+            session.register_udf(function).expect("a session accepts any function");
+        }
+    }
+    session
 }
 
 impl Default for Planner {

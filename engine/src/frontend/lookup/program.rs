@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{Schema as ArrowSchema, SchemaRef};
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::expressions::{BinaryExpr, LikeExpr, Literal};
@@ -27,6 +27,7 @@ use crate::frontend::deadline::Deadline;
 use crate::frontend::query::bytes;
 use crate::frontend::scan::{RegionScan, RegionTable};
 use crate::sql::lookup::Shape;
+use crate::sql::tree::Tree;
 use crate::sql::{Meter, TARGET, Tables, array_bytes};
 
 /// The most shapes in the cache.

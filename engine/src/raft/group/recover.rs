@@ -84,7 +84,7 @@ impl Group {
     /// knows no members and cannot stand, so the group would depend on its first candidate.
     pub(super) async fn learn_members(&self, members: &BTreeMap<ReplicaId, NodeId>) -> Result<()> {
         // The rounding keeps this term apart from those in which the other replicas stand after their own skip.
-        let term = (self.standing().term + SKIPPED_TERMS).next_multiple_of(SKIPPED_TERMS);
+        let term = (self.leadership().term + SKIPPED_TERMS).next_multiple_of(SKIPPED_TERMS);
         let first =
             Membership { log_id: None, voters: vec![members.keys().copied().collect()], replicas: members.clone() };
         self.append_without_leader(term, None, FIRST_ENTRY, vec![payload_of(&first)]).await

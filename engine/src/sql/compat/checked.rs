@@ -19,7 +19,7 @@ use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Decimal128Type, Schem
 use arrow::record_batch::RecordBatch;
 use datafusion::common::cast::as_boolean_array;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::error::Result;
 use datafusion::logical_expr::{ColumnarValue, Operator};
 use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
@@ -38,6 +38,7 @@ use super::exact::refused;
 use super::quotient::DIVIDE;
 use super::scalar::OR_NULL;
 use crate::error::Invalid;
+use crate::sql::tree::Tree;
 use crate::types::with_one_nan;
 
 /// Applies [`checked`] to what a plan computes.

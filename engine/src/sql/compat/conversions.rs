@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef};
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{DFSchema, ExprSchema};
 use datafusion::config::ConfigOptions;
 use datafusion::error::Result;
@@ -23,6 +23,7 @@ use super::parts::{has_part, rewrite_parts};
 use super::quotient::{is_division, widened};
 use crate::catalog::PlanVersion;
 use crate::sql::text::{castable, castable_type, parse_bytea};
+use crate::sql::tree::{PlanTree, Tree};
 
 const CASTABLE: &str = "castable";
 
@@ -95,7 +96,7 @@ impl AnalyzerRule for AfterCoercion {
     }
 
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        plan.transform_up_with_subqueries(|node| {
+        plan.rewrite_nodes_up(|node| {
             if !has_part(&node, &self.is_wanted)? {
                 return Ok(Transformed::no(node));
             }

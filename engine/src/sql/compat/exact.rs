@@ -18,7 +18,7 @@ mod times;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, TimeUnit};
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, ExprSchema};
 use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::expr::{Between, Case, Cast, InList, Sort, TryCast};
@@ -47,6 +47,7 @@ use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid};
 use crate::sql::budget::Budget;
 use crate::sql::text::Number;
+use crate::sql::tree::{PlanTree, Tree};
 use crate::types::{ColumnType, widens};
 
 /// Rewrites `plan` so that constants have the types of the columns that they are compared with. An expression of the
@@ -95,7 +96,7 @@ pub(in crate::sql) fn exact(
             Ok(written.update_data(|expr| name.restore(expr)))
         };
         let is_filter = matches!(plan, LogicalPlan::Filter(_));
-        let mut written = plan.map_expressions(|expr| match expr {
+        let mut written = plan.rewrite_expressions(|expr| match expr {
             // A grouping set has no name, but its members do.
             Expr::GroupingSet(_) => expr.map_children(written),
             expr if is_filter => with_unknown_in(expr, &schema)?.transform_data(written),
@@ -110,7 +111,7 @@ pub(in crate::sql) fn exact(
     if version > PlanVersion::SEVENTH {
         scopes::transform_in_scope(plan, &mut Vec::new(), &mut rewrite).data()
     } else {
-        plan.transform_up_with_subqueries(rewrite).data()
+        plan.rewrite_nodes_up(rewrite).data()
     }
 }
 
@@ -171,7 +172,7 @@ fn of_one_type(union: Union) -> Result<LogicalPlan> {
 /// Applies [`narrowed`] to the casts of `plan`.
 fn with_all_casts(plan: LogicalPlan) -> Result<LogicalPlan> {
     let (schema, names) = (merge_schema(&plan.inputs()), NamePreserver::new(&plan));
-    plan.map_expressions(|expr| {
+    plan.rewrite_expressions(|expr| {
         let name = names.save(&expr);
         let narrowed = expr.transform_up(|expr| Ok(narrowed(expr, &schema)))?;
         Ok(narrowed.update_data(|expr| name.restore(expr)))

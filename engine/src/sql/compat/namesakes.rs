@@ -21,6 +21,7 @@ use datafusion::sql::sqlparser::ast;
 use super::parts::{has_node, rewrite_parts};
 use crate::error::{self, Error, Invalid};
 use crate::sql::error::invalid;
+use crate::sql::tree::PlanTree;
 use crate::sql::visit::visit_expressions_mut;
 
 const MARK: &str = "__mark";
@@ -135,8 +136,7 @@ fn unmarked(plan: LogicalPlan) -> Result<LogicalPlan> {
         }
         part => Ok(Transformed::no(part)),
     };
-    plan.transform_up_with_subqueries(|node| rewrite_parts(node, &unmark)?.map_data(LogicalPlan::recompute_schema))
-        .data()
+    plan.rewrite_nodes_up(|node| rewrite_parts(node, &unmark)?.map_data(LogicalPlan::recompute_schema)).data()
 }
 
 /// `plan` with the column names of `other`.

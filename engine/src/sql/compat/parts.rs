@@ -1,21 +1,23 @@
 //! Searches and rewrites the expressions of one node of a logical plan.
 
-use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::error::Result;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 
+use crate::sql::tree::{PlanTree, Tree};
+
 /// Whether any part of the expressions of one node is wanted.
 pub(super) fn has_part(plan: &LogicalPlan, is_wanted: &dyn Fn(&Expr) -> bool) -> Result<bool> {
     let search = |part: &Expr| Ok(if is_wanted(part) { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue });
-    Ok(plan.apply_expressions(|expr| expr.apply(search))? == TreeNodeRecursion::Stop)
+    Ok(plan.each_expression(|expr| expr.apply(search))? == TreeNodeRecursion::Stop)
 }
 
 /// Whether any node of `plan` or of its subqueries is wanted.
 pub(super) fn has_node(plan: &LogicalPlan, is_wanted: &dyn Fn(&LogicalPlan) -> Result<bool>) -> Result<bool> {
     let search =
         |node: &LogicalPlan| Ok(if is_wanted(node)? { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue });
-    Ok(plan.apply_with_subqueries(search)? == TreeNodeRecursion::Stop)
+    Ok(plan.each_node(search)? == TreeNodeRecursion::Stop)
 }
 
 /// Rewrites each part of the expressions of one node. Its columns keep their names.
@@ -28,7 +30,7 @@ pub(super) fn rewrite_parts(
         let name = names.save(&expr);
         Ok(expr.transform_up(rewrite)?.update_data(|expr| name.restore(expr)))
     };
-    plan.map_expressions(|expr| match expr {
+    plan.rewrite_expressions(|expr| match expr {
         Expr::GroupingSet(_) => expr.map_children(named),
         expr => named(expr),
     })

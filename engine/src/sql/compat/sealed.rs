@@ -9,7 +9,7 @@ use std::sync::Arc;
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use datafusion::common::DFSchema;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::error::Result;
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
@@ -22,11 +22,12 @@ use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 
 use super::checked::checked_condition;
 use super::parts::{has_part, rewrite_parts};
+use crate::sql::tree::{PlanTree, Tree};
 
 /// Seals the arithmetic of the sorts, joins and windows of the optimized `plan`.
 pub(in crate::sql) fn seal_operators(plan: LogicalPlan) -> Result<LogicalPlan> {
     use LogicalPlan::{Aggregate, Join, Sort, Window};
-    plan.transform_up_with_subqueries(|node| {
+    plan.rewrite_nodes_up(|node| {
         if !matches!(node, Aggregate(_) | Join(_) | Sort(_) | Window(_)) || !has_part(&node, &is_arithmetic)? {
             return Ok(Transformed::no(node));
         }
@@ -37,7 +38,7 @@ pub(in crate::sql) fn seal_operators(plan: LogicalPlan) -> Result<LogicalPlan> {
             false => Ok(Transformed::no(expr)),
         };
         if matches!(node, Join(_) | Sort(_)) {
-            return node.map_expressions(whole);
+            return node.rewrite_expressions(whole);
         }
 
         rewrite_parts(node, &|part| match part {

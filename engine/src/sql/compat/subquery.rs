@@ -1,6 +1,6 @@
 //! Corrects or refuses subqueries that give wrong results once DataFusion rewrites them to joins.
 
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, JoinType};
 use datafusion::error::Result;
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
@@ -10,6 +10,7 @@ use datafusion::logical_expr::{
 
 use super::exact::{NARROW_CAST, split, unsupported};
 use super::parts::{has_node, has_part};
+use crate::sql::tree::Tree;
 
 /// The name of the subquery in `a = ANY (SELECT ..)`, or of its column.
 const COMPARED: &str = "__compared";

@@ -2,10 +2,10 @@
 
 use arrow::datatypes::DataType;
 use datafusion::common::DFSchema;
-use datafusion::common::tree_node::TreeNode;
 use datafusion::logical_expr::utils::{conjunction, disjunction, split_binary, split_conjunction_owned};
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator};
 
+use crate::sql::tree::Tree;
 use crate::types::{ColumnType, widens};
 
 /// Conditions that together mean `condition`. `a AND b OR a AND c` gives `a` and `b OR c`.

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use datafusion::common::Column;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::logical_expr::Expr;
 
 use super::version::stage_plan;
@@ -12,6 +12,7 @@ use crate::catalog::{CreateTable, PartitionRule, ViewDef};
 use crate::error::Result;
 use crate::sql::error::invalid;
 use crate::sql::partition::show_rule;
+use crate::sql::tree::Tree;
 use crate::types::{ColumnType, Schema};
 
 /// The operators of a view whose rows have this schema and are partitioned so, one a line, each above what it reads. What stands

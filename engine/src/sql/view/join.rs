@@ -3,7 +3,7 @@
 use std::mem::take;
 use std::sync::Arc;
 
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::utils::split_conjunction_owned;
 use datafusion::logical_expr::{self as logical, BinaryExpr, Case, Expr, ExprSchemable, JoinType, lit};
@@ -15,6 +15,7 @@ use super::stages::{Leg, Relation, Select, Stage, Work, key_types, shown_keys, t
 use super::{KeyedPlan, Operator};
 use crate::catalog::PlanVersion;
 use crate::error::Result;
+use crate::sql::tree::Tree;
 
 /// A join whose conditions are not sorted yet.
 #[derive(Clone)]

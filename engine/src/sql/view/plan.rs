@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, Fields, Schema as ArrowSchema};
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion, TreeNodeVisitor};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion, TreeNodeVisitor};
 use datafusion::common::{Column, DFSchema, ScalarValue};
 use datafusion::config::ConfigOptions;
 use datafusion::datasource::empty::EmptyTable;
@@ -33,6 +33,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::sql::compat::optimizer::keeping_case;
 use crate::sql::compat::sealed::seal_constant;
 use crate::sql::error::invalid;
+use crate::sql::tree::Tree;
 use crate::sql::{Budget, Planner, Statement, Tables, parse};
 use crate::types::{ColumnType, Schema};
 
@@ -375,7 +376,7 @@ impl Size {
     fn of(expr: &Expr) -> Size {
         let mut size = Size::default();
         // The visits themselves never fail.
-        let _ = expr.visit(&mut size);
+        let _ = datafusion::common::tree_node::TreeNode::visit(expr, &mut size);
         size
     }
 

@@ -2,13 +2,14 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, Volatility};
 use datafusion::sql::sqlparser::ast::{self, LimitClause, SetExpr, SetOperator, TableFactor, Visitor};
 
 use crate::error::{Error, Invalid, Result};
 use crate::sql::error::invalid;
+use crate::sql::tree::Tree;
 use crate::sql::visit::visit;
 
 /// The advice for most refusals.

@@ -12,7 +12,7 @@ mod order;
 mod subquery;
 mod unique;
 
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, DFSchema, NullEquality};
 use datafusion::error::{DataFusionError, Result};
 use datafusion::execution::SessionState;
@@ -23,6 +23,7 @@ pub(super) use self::unique::Keys;
 pub(crate) use self::unique::row_key;
 use super::refuse::unsupported;
 use crate::catalog::PlanVersion;
+use crate::sql::tree::{PlanTree, Tree};
 
 /// What the rewrite of subqueries depends on.
 #[derive(Clone, Copy)]
@@ -61,7 +62,7 @@ pub(super) fn analyzed(plan: LogicalPlan, state: &SessionState) -> Result<Logica
 /// Removes each ORDER BY that has no LIMIT.
 pub(super) fn without_idle_sorts(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut is_limited = false;
-    plan.transform_down_with_subqueries(|mut node| {
+    plan.rewrite_nodes_down(|mut node| {
         // A sort by a subquery stays, and is refused. The view would not know the tables that it names.
         while let LogicalPlan::Sort(sort) = &node
             && !is_limited

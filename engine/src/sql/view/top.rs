@@ -21,6 +21,7 @@ use super::{KeyedPlan, Operator};
 use crate::catalog::ViewDef;
 use crate::error::{Error, Result};
 use crate::sql::error::invalid;
+use crate::sql::tree::PlanTree;
 
 /// A top-N whose limit may not be known yet.
 #[derive(Clone)]
@@ -185,7 +186,7 @@ pub(super) fn shared_ties(wanted: &[LogicalPlan], tops: &[LogicalPlan], ties: &[
 /// The top-Ns of `plan`, from the scans upwards. A node's subqueries come before its inputs.
 pub(super) fn tops(plan: &LogicalPlan) -> Vec<LogicalPlan> {
     let mut all = Vec::new();
-    let visited = plan.apply_subqueries(|subquery| {
+    let visited = plan.each_subquery(|subquery| {
         all.extend(tops(subquery));
         Ok(TreeNodeRecursion::Continue)
     });
@@ -203,7 +204,7 @@ pub(super) fn with_order(plan: LogicalPlan, ties: Vec<Vec<usize>>) -> Result<Log
         let columns = input.schema().columns();
         ties.next().into_iter().flatten().map(move |at| Expr::Column(columns[at].clone()).sort(true, true))
     };
-    let broken = plan.transform_up_with_subqueries(|node| match node {
+    let broken = plan.rewrite_nodes_up(|node| match node {
         LogicalPlan::Sort(mut sort) => {
             sort.expr.extend(next_keys(&sort.input));
             Ok(Transformed::yes(LogicalPlan::Sort(sort)))

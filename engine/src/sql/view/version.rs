@@ -14,13 +14,14 @@
 
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::DFSchema;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::{Expr, ExprSchemable};
 
 use super::plan::plan_as;
 use super::{StagePlan, ViewPlan};
 use crate::catalog::{PlanVersion, ViewDef};
 use crate::error::{Error, Invalid, Result};
+use crate::sql::tree::Tree;
 
 /// How a stored view runs.
 #[derive(Clone, Debug)]

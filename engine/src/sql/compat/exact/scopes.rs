@@ -4,9 +4,11 @@
 //! still has the type of its first branch then.
 
 use datafusion::common::DFSchemaRef;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::error::Result;
 use datafusion::logical_expr::{Expr, LogicalPlan};
+
+use crate::sql::tree::{PlanTree, Tree};
 
 type Rewritten = Result<Transformed<LogicalPlan>>;
 
@@ -33,7 +35,7 @@ pub(super) fn transform_in_scope(
 
     below.transform_data(|node| {
         scopes.extend(node.inputs().into_iter().map(|input| input.schema().clone()));
-        let node = node.map_subqueries(|subquery| transform_in_scope(subquery, scopes, rewrite))?;
+        let node = node.rewrite_subqueries(|subquery| transform_in_scope(subquery, scopes, rewrite))?;
         scopes.truncate(depth);
         node.transform_data(|node| retyped(node, scopes))?.transform_data(rewrite)
     })
@@ -55,5 +57,5 @@ fn retyped(mut node: LogicalPlan, scopes: &[DFSchemaRef]) -> Rewritten {
             _ => Transformed::no(part),
         })
     };
-    node.map_expressions(|expr| expr.transform_up(retype))
+    node.rewrite_expressions(|expr| expr.transform_up(retype))
 }

@@ -8,7 +8,7 @@
 
 use arrow::datatypes::DataType;
 use datafusion::common::DFSchema;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::error::Result;
 use datafusion::logical_expr::expr::{Case, ScalarFunction};
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
@@ -20,6 +20,7 @@ use super::Rule;
 use crate::sql::compat::exact::reads_rows;
 use crate::sql::compat::parts::{has_part, rewrite_parts};
 use crate::sql::compat::sealed::{is_constant_arithmetic, seal_constant};
+use crate::sql::tree::Tree;
 
 /// Runs `simplify` on `expr`, whose types are coerced, and keeps each CASE that guards a branch.
 pub(in crate::sql) fn keeping_case(

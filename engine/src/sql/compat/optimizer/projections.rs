@@ -8,13 +8,14 @@
 //! `n + 2 AS __redefined_1 AS n`. The rule then merges by substitution, which drops inner aliases.
 
 use datafusion::common::alias::AliasGenerator;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::error::Result;
 use datafusion::logical_expr::expr::Alias;
 use datafusion::logical_expr::{Expr, LogicalPlan, Projection};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 
 use super::Rule;
+use crate::sql::tree::{PlanTree, Tree};
 
 const MARK: &str = "__redefined";
 
@@ -32,7 +33,7 @@ impl OptimizerRule for KeepProjections {
     }
 
     fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
-        let marked = plan.transform_up_with_subqueries(|plan| match &plan {
+        let marked = plan.rewrite_nodes_up(|plan| match &plan {
             LogicalPlan::Projection(upper) if matches!(*upper.input, LogicalPlan::Projection(_)) => {
                 plan.map_children(|lower| Ok(mark(lower, config.alias_generator())))
             }

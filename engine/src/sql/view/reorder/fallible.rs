@@ -1,11 +1,11 @@
 //! Tells which expressions can move to rows that the written query does not evaluate them on.
 
 use arrow::datatypes::DataType;
-use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator};
 
 use crate::sql::compat::exact::NARROW_CAST;
+use crate::sql::tree::Tree;
 use crate::sql::view::condition::{always_fits, is_safe};
 
 /// Functions that have a result for all arguments.

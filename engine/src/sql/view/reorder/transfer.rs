@@ -1,6 +1,6 @@
 //! Copies a filter on a join key to the other side: `a.k = b.k AND a.k < 5` also gives `b.k < 5`.
 
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Expr, ExprSchemable};
 
@@ -8,6 +8,7 @@ use super::fallible::can_fail;
 use super::graph::{Graph, Input, Term};
 use crate::error::Result;
 use crate::sql::error::invalid;
+use crate::sql::tree::Tree;
 use crate::sql::view::plan::Walk;
 use crate::sql::view::stages::{Leg, Select};
 

@@ -1,12 +1,13 @@
 //! Separates a subquery into rows that need no outer row, and the conditions that tie them to one.
 
 use datafusion::common::DFSchema;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::{BinaryExpr, Distinct, Expr, LogicalPlan, Operator};
 
 use super::{columns, filtered, refusal};
 use crate::catalog::columns::is_hidden;
+use crate::sql::tree::Tree;
 use crate::sql::view::condition::factors;
 
 /// A subquery without its outer columns.
