@@ -9,7 +9,7 @@
 //!   filters it out, or routes it to another region.
 //! * A region reports exactly its errors, and is not read while it has some. No progress is logged for pairs that a join
 //!   still owes ([`health`]).
-//! * All rows of a region are right after round 1, when it becomes READY, and at every [`STRIDE`]th batch.
+//! * All rows of a region are right after round 1, when it becomes READY, and after each [`STRIDE`] of batches.
 //! * At calm, a view equals its query and what SELECT returns. A small view also equals the [plain
 //!   plan](super::reference).
 //! * No SELECT reads a view before one of its regions is READY. A successful FLUSH has waited for it ([`flush`]).
@@ -30,6 +30,7 @@ mod flush;
 mod health;
 mod nested;
 mod query;
+mod running;
 mod stage;
 mod switch;
 #[cfg(test)]
@@ -67,6 +68,8 @@ pub(super) const NAME: &str = "views";
 
 /// The number of batches between two checks of a whole region.
 const STRIDE: u64 = 64;
+/// With large feeders, the stride grows so that those checks read at most this many rows for each batch.
+const WHOLE_ROWS_PER_BATCH: u64 = 128;
 /// A view whose sources have more keys is not compared with the plain plan.
 const PLAIN_KEYS: usize = 5_000;
 /// Parts of the valid reasons for a view to fail: a row or group that cannot be computed, lag, or an oversized row.
@@ -460,7 +463,9 @@ impl ViewOracle {
             }
         }
 
-        let is_whole_due = absorbed.through() > through || judged.batches.is_multiple_of(STRIDE);
+        let rows: usize = absorbed.passed().keys().filter_map(|source| Some(model.region(source.feeder)?.size())).sum();
+        let stride = (rows as u64 / WHOLE_ROWS_PER_BATCH).next_power_of_two().max(STRIDE);
+        let is_whole_due = absorbed.through() > through || judged.batches.is_multiple_of(stride);
         let errors = absorbed.errors();
         self.check_errors(model, fills, view, region, errors)?;
         if self.is_in_error(view) {

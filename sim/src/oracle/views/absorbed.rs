@@ -2,6 +2,7 @@
 //!
 //! Moving a frontier marks the units that it touches, so checking a batch costs only those. The view's plan routes feeder
 //! rows to units, and finds the bad ones. The query computes the expected values, or else a [`Stage`] does.
+//! Units with far more rows than the batch are checked by their change, which [`Running`] predicts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,16 +12,20 @@ use datafusion::common::utils::normalize_float_zero;
 use datafusion::error::Result;
 use engine::catalog::{LegDef, TableDef, columns};
 use engine::frontend::split;
-use engine::sql::{LegPlan, stage_plan};
+use engine::sql::{LegPlan, StagePlan, stage_plan};
 use engine::types::{
     ColumnType, Key, MergeMode, RegionId, Sequence, Source, Value, decode_key, encode_key, encode_keys,
 };
 
 use super::compute::Compute;
 use super::query::{Queries, failed};
+use super::running::Running;
 use super::stage::Stage;
-use super::{Shown, cells_shown, is_shown, query, rows_of};
+use super::{Shown, cells_shown, compare, is_shown, query, rows_of};
 use crate::oracle::model::{Change, Frontier, Model, Row, key_types};
+
+/// Units are computed from scratch if they have at most so many rows, besides twice those of the batch.
+const SMALL_ROWS: usize = 512;
 
 /// See the module. A unit is named by the prefix that its shown rows have in common.
 pub(super) struct Absorbed {
@@ -44,6 +49,23 @@ pub(super) struct Absorbed {
     touched: BTreeSet<Key>,
     /// The region's writes up to this sequence have been added to `touched`.
     seen: Sequence,
+    /// The region's sequence at the last check.
+    checked: Sequence,
+    /// The number of members that have entered or left since then.
+    changes: usize,
+    /// The plan, until units are large for the first time. `running` then starts from it.
+    plan: Option<StagePlan>,
+    running: Option<Running>,
+}
+
+/// The changes of a feeder that pass the filter of their leg.
+struct Routed {
+    changes: Vec<Change>,
+    /// For each change: its unit, and the outputs of the leg.
+    keys: RecordBatch,
+    outputs: RecordBatch,
+    /// The change of the number of bad rows.
+    bad_rows: i64,
 }
 
 /// Maps a leg's row to the view row that it contributes to.
@@ -85,6 +107,10 @@ impl Absorbed {
             only: is_global.then(only),
             touched: BTreeSet::new(),
             seen: Sequence(0),
+            checked: Sequence(0),
+            changes: 0,
+            plan: Some(stage),
+            running: None,
         })
     }
 
@@ -117,7 +143,8 @@ impl Absorbed {
             let mut slice = feeder.slice(from, &to);
             slice.retain(|change| is_shown(&leg.schema, &change.row));
             *self.passed.entry(source).or_default() += slice.len() as u64;
-            let (keys, slice, bad_rows) = self.routes[source.leg as usize].keys(source, leg, slice)?;
+            let Routed { changes, keys, outputs, bad_rows } =
+                self.routes[source.leg as usize].route(source, leg, slice)?;
             let shares = split(&keys, view).map_err(failed)?;
             self.bad_rows += bad_rows;
             *from = to;
@@ -127,7 +154,10 @@ impl Absorbed {
             let all: Vec<usize> = (0..keys.num_columns()).collect();
             for (at, key) in encode_keys(&share.rows, &all).into_iter().enumerate() {
                 let at = share.positions.as_ref().map_or(at, |positions| positions.value(at) as usize);
-                self.fold(source, key, slice[at].clone());
+                if let Some(running) = &mut self.running {
+                    running.push(&key, source.leg as usize, &outputs, at, changes[at].sign);
+                }
+                self.fold(source, key, changes[at].clone());
             }
         }
         Ok(())
@@ -140,9 +170,11 @@ impl Absorbed {
             _ => members.remove(&(source, key, sequence)),
         };
         self.touched.insert(into);
+        self.changes += 1;
     }
 
     /// The rows that the touched units must show, and those that they do. Marks the units as checked.
+    /// Both are empty if the units have changed as predicted.
     ///
     /// None: the query also fails without any row, so its error says nothing about the view.
     pub(super) fn take_touched(
@@ -152,6 +184,19 @@ impl Absorbed {
         queries: &mut Queries,
     ) -> Option<[Vec<Shown>; 2]> {
         let touched = Vec::from_iter(std::mem::take(&mut self.touched));
+        let since = std::mem::replace(&mut self.checked, self.seen);
+        let predicted = self.running.as_mut().and_then(Running::predict);
+        let members: usize = touched.iter().filter_map(|unit| self.members.get(unit)).map(BTreeMap::len).sum();
+        if members > SMALL_ROWS + 2 * std::mem::take(&mut self.changes) {
+            let is_broken = touched.iter().any(|unit| self.broken.contains_key(unit));
+            if !is_broken && predicted.is_some_and(|rows| self.has_changed_by(model, view, since, &rows)) {
+                return Some([Vec::new(), Vec::new()]);
+            }
+            if let Some(plan) = self.plan.take() {
+                self.running = self.start_running(view, &plan);
+            }
+        }
+
         self.broken.retain(|unit, _| touched.binary_search(unit).is_err());
         let own = model.region(self.region);
         let rows = own.iter().flat_map(|own| touched.iter().flat_map(|unit| own.newest_rows(unit.clone())));
@@ -166,6 +211,46 @@ impl Absorbed {
         let nothing = vec![Vec::new(); self.routes.len()];
         let is_unplanned = self.stage.is_none() && !queries.is_planned(view);
         (!(is_unplanned || is_doubtful && self.run(view, &nothing, queries).is_err())).then_some([expected, found])
+    }
+
+    /// Whether the region's writes after `since` amount to the `removed` and `added` rows.
+    fn has_changed_by(
+        &self,
+        model: &Model,
+        view: &TableDef,
+        since: Sequence,
+        [removed, added]: &[RecordBatch; 2],
+    ) -> bool {
+        let [from, to] = [since, self.seen].map(|sequence| Frontier { since: Some(sequence), within: None });
+        let written = model.region(self.region).map(|own| own.slice(&from, &to)).unwrap_or_default();
+        // Each side's removals move to the other side of the equation.
+        let mut expected = rows_of(view, added);
+        let mut found = rows_of(view, removed);
+        for change in written {
+            let side = if change.sign < 0 { &mut expected } else { &mut found };
+            side.extend(cells_shown(view, &change.row));
+        }
+        compare("", view, None, expected, found).is_ok()
+    }
+
+    /// The running state of all present members.
+    fn start_running(&self, view: &TableDef, plan: &StagePlan) -> Option<Running> {
+        let mut running = Running::new(plan, self.routes.iter().map(|route| &route.compute))?;
+        for (number, (route, leg)) in self.routes.iter().zip(&view.view.as_ref()?.legs).enumerate() {
+            let (mut units, mut rows) = (Vec::new(), Vec::new());
+            for (unit, members) in &self.members {
+                for (_, row) in members.iter().filter(|((source, ..), _)| source.leg as usize == number) {
+                    units.push(unit);
+                    rows.push(row.clone());
+                }
+            }
+            let computed = route.compute.run(&query::batch(leg, &rows)).ok()?;
+            for (at, row) in computed.passed.into_iter().enumerate() {
+                running.push(units[row], number, &computed.outputs, at, 1);
+            }
+        }
+        running.predict();
+        Some(running)
     }
 
     /// The rows of `units`. It halves them until it has found those with errors.
@@ -237,7 +322,7 @@ pub(crate) fn rows_routed_to(
             .filter(|(key, sequence, _)| rows.iter().any(|(wanted, version)| wanted == *key && version == sequence));
         let changes = asked.map(|(key, sequence, row)| Change { key: key.clone(), sequence, sign: 1, row }).collect();
         let plan = stage_plan(view.view.as_ref()?).ok()?.plan;
-        let (keys, ..) = Route::new(view, &plan.legs[source.leg as usize]).ok()?.keys(source, leg, changes).ok()?;
+        let keys = Route::new(view, &plan.legs[source.leg as usize]).ok()?.route(source, leg, changes).ok()?.keys;
         let share = split(&keys, view).ok()?.into_iter().find(|share| view.regions[share.region].id == region)?;
         Some(share.rows.num_rows())
     };
@@ -266,8 +351,7 @@ impl Route {
         })
     }
 
-    /// The units of the `changes` that pass the filter, those changes, and the change of the number of bad rows.
-    fn keys(&self, source: Source, leg: &LegDef, changes: Vec<Change>) -> Result<(RecordBatch, Vec<Change>, i64)> {
+    fn route(&self, source: Source, leg: &LegDef, changes: Vec<Change>) -> Result<Routed> {
         let rows = query::batch(leg, &changes.iter().map(|change| change.row.clone()).collect::<Vec<_>>());
         let computed = self.compute.run(&rows)?;
         let bad_rows = computed.bad.iter().map(|row| i64::from(changes[*row].sign)).sum();
@@ -289,6 +373,11 @@ impl Route {
             };
             keys.push((name, cells, true));
         }
-        Ok((RecordBatch::try_from_iter_with_nullable(keys)?, changes, bad_rows))
+        Ok(Routed {
+            keys: RecordBatch::try_from_iter_with_nullable(keys)?,
+            changes,
+            outputs: computed.outputs,
+            bad_rows,
+        })
     }
 }
