@@ -172,7 +172,8 @@ impl IndexOracle {
     /// A value that some row of the region has in `column` at `sequence`: the row in the middle.
     pub fn value_of(model: &Model, region: RegionId, column: ColumnId, sequence: Sequence) -> Option<Value> {
         let model = model.region(region)?;
-        let rows: Vec<Row> = model.visible(sequence).map(|(_, _, row)| row).collect();
+        let mut rows: Vec<Row> = Vec::new();
+        model.each_visible(sequence, &mut |_, row| rows.push(row.clone()));
         rows.get(rows.len() / 2)?.get(&column).cloned()
     }
 }
@@ -194,8 +195,12 @@ pub(super) fn differs(model: &Model, (column, value): (ColumnId, &Value), scanne
     let Scanned { region, replica, node, sequence, version, rows } = scanned;
     let model = model.region(*region)?;
     let has = |row: &Row| row.get(&column) == Some(value);
-    let expected: Vec<_> =
-        model.visible(*sequence).filter(|(_, _, row)| has(row)).map(|(key, _, row)| (key.clone(), row)).collect();
+    let mut expected = Vec::new();
+    model.each_visible(*sequence, &mut |key, row| {
+        if has(row) {
+            expected.push((key.clone(), row.clone()));
+        }
+    });
     // A region may return extra rows, because DataFusion applies the filter again.
     let found = rows.iter().map(|(key, row)| (key.clone(), model.carried(row.clone(), *version)));
     let found: Vec<_> = found.filter(|(_, row)| has(row)).collect();

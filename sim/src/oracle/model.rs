@@ -293,6 +293,17 @@ impl RegionModel {
         })
     }
 
+    /// As [`RegionModel::visible`]. It copies nothing for a key with one version, as most keys of a large table have.
+    pub(crate) fn each_visible(&self, upto: Sequence, each: &mut dyn FnMut(&Key, &Row)) {
+        for (key, versions) in &self.versions {
+            match versions.first_key_value() {
+                Some((sequence, _)) if *sequence > upto => {}
+                Some((_, Some(row))) if versions.len() == 1 => each(key, row),
+                _ => self.rows_of(versions, upto).iter().for_each(|(_, row)| each(key, row)),
+            }
+        }
+    }
+
     /// The newest version of a key; none: it is gone, or never was.
     pub fn newest_row(&self, key: &Key) -> Option<&Row> {
         self.versions.get(key)?.values().next_back()?.as_ref()
@@ -332,27 +343,39 @@ impl RegionModel {
 
     /// The changes between two frontiers. For each key, removals come first.
     pub fn slice(&self, from: &Frontier, to: &Frontier) -> Vec<Change> {
-        let keys: BTreeSet<&Key> = match (&from.within, &to.within) {
-            // Both frontiers are in one window.
-            (Some((was, first)), Some((is, last))) if (from.since, was) == (to.since, is) && first.key <= last.key => {
-                let range = (Bound::Included(&first.key), Bound::Included(&last.key));
-                self.versions.range::<Key, _>(range).map(|(key, _)| key).collect()
-            }
-            _ => {
-                let upto =
-                    [&from.within, &to.within].into_iter().flatten().map(|(upto, _)| *upto).chain(to.since).max();
-                self.written(from.since.unwrap_or_default(), upto.unwrap_or_default()).collect()
-            }
-        };
         let mut changes = Vec::new();
-        for key in keys {
-            let [was, is] = [from, to].map(|frontier| self.rows_at(key, &self.versions[key], frontier));
+        for (key, versions) in self.keys_between(from, to) {
+            let (was, is) = (self.rows_at(key, versions, from), self.rows_at(key, versions, to));
             for (sign, rows, others) in [(-1, &was, &is), (1, &is, &was)] {
                 let alone = rows.iter().filter(|(sequence, _)| others.iter().all(|(other, _)| other != sequence));
                 changes.extend(alone.cloned().map(|(sequence, row)| Change { key: key.clone(), sequence, sign, row }));
             }
         }
         changes
+    }
+
+    /// The keys that may differ between two frontiers, in order.
+    fn keys_between(&self, from: &Frontier, to: &Frontier) -> Vec<(&Key, &Versions)> {
+        use Bound::{Included, Unbounded};
+        let range = match (&from.within, &to.within) {
+            // Both frontiers are in one window.
+            (Some((was, first)), Some((is, last))) if (from.since, was) == (to.since, is) && first.key <= last.key => {
+                (Included(&first.key), Included(&last.key))
+            }
+            // The start, the end or all of the first window.
+            (None, Some((_, last))) if from.since.or(to.since).is_none() => (Unbounded, Included(&last.key)),
+            (Some((was, first)), None) if (from.since, to.since) == (None, Some(*was)) => {
+                (Included(&first.key), Unbounded)
+            }
+            (None, None) if from.since.is_none() => (Unbounded, Unbounded),
+            _ => {
+                let upto =
+                    [&from.within, &to.within].into_iter().flatten().map(|(upto, _)| *upto).chain(to.since).max();
+                let keys = BTreeSet::from_iter(self.written(from.since.unwrap_or_default(), upto.unwrap_or_default()));
+                return keys.into_iter().map(|key| (key, &self.versions[key])).collect();
+            }
+        };
+        self.versions.range::<Key, _>(range).collect()
     }
 
     /// What a reader has of one key at `frontier`.

@@ -89,9 +89,12 @@ impl ScanOracle {
         // An ALTER during the read may have converted the model's cells.
         let is_current = |model: &&RegionModel| model.newest().is_some_and(|schema| schema.version == *schema_version);
         let Some(model) = model.region(*region).filter(is_current) else { return Ok(()) };
-        let cell = |row: Row| row.get(&column.id).cloned().unwrap_or(Value::Null);
-        let mut expected = Vec::from_iter(model.visible(*sequence).map(|(_, _, row)| cell(row)));
+        let mut expected = Vec::with_capacity(cells.len());
+        model.each_visible(*sequence, &mut |_, row| expected.push(row.get(&column.id).cloned().unwrap_or(Value::Null)));
         self.evaluations += u64::from(!expected.is_empty());
+        if cells == expected {
+            return Ok(());
+        }
 
         expected.sort();
         cells.sort();
@@ -112,6 +115,11 @@ impl ScanOracle {
         let Scanned { region, replica, node, sequence, version, rows } = scanned;
         let schema = schema_of(model, *region);
         let model = model.region(*region);
+        if !rows.is_empty() && model.is_some_and(|model| has_exactly(model, scanned)) {
+            self.evaluations += 1;
+            return Ok(());
+        }
+
         let expected = model.into_iter().flat_map(|region| region.visible(*sequence));
         let expected: Vec<(&Key, Row)> = expected.map(|(key, _, row)| (key, row)).collect();
         if expected.is_empty() && rows.is_empty() {
@@ -244,6 +252,16 @@ impl ScanOracle {
     pub fn evaluations(&self) -> u64 {
         self.evaluations
     }
+}
+
+/// Compares a scan in the newest schema with the model in place.
+fn has_exactly(model: &RegionModel, scanned: &Scanned) -> bool {
+    let mut is_same = model.newest().is_some_and(|schema| schema.version == scanned.version);
+    let mut rows = scanned.rows.iter();
+    model.each_visible(scanned.sequence, &mut |key, row| {
+        is_same &= rows.next().is_some_and(|found| found.0 == *key && found.1 == *row);
+    });
+    is_same && rows.next().is_none()
 }
 
 #[cfg(test)]

@@ -63,6 +63,7 @@ pub(super) async fn converge(cluster: &Cluster, hub: &Hub) -> Result<(), Failed>
 /// The error says what is still open at the deadline.
 pub(super) async fn until_converged(cluster: &Cluster, hub: &Hub, deadline: Duration) -> Result<(), String> {
     let lost = lost(cluster);
+    let started = now();
     loop {
         hub.state().asks_for_convergence();
         // Procedures come first, because they create and drop replicas and change members.
@@ -79,7 +80,8 @@ pub(super) async fn until_converged(cluster: &Cluster, hub: &Hub, deadline: Dura
         if now() > deadline {
             return Err(why);
         }
-        madsim::time::sleep(Duration::from_millis(200)).await;
+        // Most clusters converge within seconds. A long wait backs off.
+        madsim::time::sleep(((now() - started) / 50).clamp(Duration::from_millis(200), Duration::from_secs(1))).await;
     }
 }
 

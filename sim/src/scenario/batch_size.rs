@@ -12,12 +12,12 @@ use datafusion::sql::sqlparser::ast::{
 };
 use engine::sql::{Partition, Source, Statement};
 
-use super::data;
 use super::model::{Action, Rule, Scenario, Step, WorkloadKind};
 use super::progress::Progress;
 use super::steps::all_steps;
 use super::target::Region;
 use super::trigger::Trigger;
+use super::{data, storage_size};
 use crate::outcome::Outcome;
 use crate::statement::parse_on_storage;
 
@@ -52,7 +52,7 @@ pub(super) fn pick(scenario: &mut Scenario, is_set: &dyn Fn(&str) -> bool) -> Op
     options.fill_chunk_rows = rows;
     let fill_live_rows = needs_rounds.then_some(1);
     options.fill_live_rows = fill_live_rows.unwrap_or(options.fill_live_rows);
-    Some(Picked { fill_chunk_rows: rows, fill_live_rows })
+    Some(Picked::Batches { fill_chunk_rows: rows, fill_live_rows })
 }
 
 /// An estimate of the rows that the steps put into tables.
@@ -61,20 +61,33 @@ pub(super) fn table_rows(scenario: &Scenario) -> u64 {
     tables.map(|size| size.rows).fold(0, u64::saturating_add)
 }
 
-/// The options that [`pick`] has set.
+/// Options that the simulator has set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Picked {
-    fill_chunk_rows: u64,
-    fill_live_rows: Option<u64>,
+pub(crate) enum Picked {
+    /// By [`pick`].
+    Batches { fill_chunk_rows: u64, fill_live_rows: Option<u64> },
+    /// By [`storage_size::pick`].
+    Storage { factor: u64 },
 }
 
 impl fmt::Display for Picked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the simulator picked fill_chunk_rows = {}", self.fill_chunk_rows)?;
-        if let Some(rows) = self.fill_live_rows {
-            write!(f, " and fill_live_rows = {rows}")?;
+        match self {
+            Picked::Batches { fill_chunk_rows, fill_live_rows } => {
+                write!(f, "the simulator picked fill_chunk_rows = {fill_chunk_rows}")?;
+                if let Some(rows) = fill_live_rows {
+                    write!(f, " and fill_live_rows = {rows}")?;
+                }
+                f.write_str(", so that each `progress` rule can interrupt its fill")
+            }
+            Picked::Storage { factor } => {
+                write!(
+                    f,
+                    "for so many rows, the simulator picked {factor} times the default {}",
+                    storage_size::OPTIONS.join(", ")
+                )
+            }
         }
-        f.write_str(", so that each `progress` rule can interrupt its fill")
     }
 }
 

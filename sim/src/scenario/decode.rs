@@ -157,9 +157,10 @@ impl Decoder<'_> {
         }
 
         let options = raw.child("cluster").map(|cluster| cluster.items("options")).unwrap_or_default();
-        let picked =
-            super::batch_size::pick(&mut scenario, &|name| options.iter().any(|option| option.name.get_ref() == name));
-        Some(Scenario { picked: picked.into_iter().collect(), ..scenario })
+        let set = Vec::from_iter(options.iter().map(|option| option.name.get_ref().as_str()));
+        let batches = super::batch_size::pick(&mut scenario, &|name| set.contains(&name));
+        let storage = super::storage_size::pick(&mut scenario, &set);
+        Some(Scenario { picked: batches.into_iter().chain(storage).collect(), ..scenario })
     }
 
     /// The `title`, or else the first sentence of the goal.

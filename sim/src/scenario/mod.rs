@@ -37,6 +37,7 @@ pub(crate) mod script;
 mod sql_text;
 pub mod sql_type;
 pub(crate) mod steps;
+mod storage_size;
 mod synonyms;
 pub mod target;
 pub(crate) mod trigger;

@@ -8,11 +8,12 @@
 //! | A statement has closed a replica. | Open it. |
 //! | A fill is paused, and `outlast` or a fault may have cut off the step that resumes it. | Resume it. |
 //!
-//! The engine first gets its usual time to converge. So a remedy changes no run that would pass without it. The oracles
-//! follow each loss (`hub::losses`), and the account names each remedy.
+//! The engine first gets its usual time to converge, unless only an operator can help. So a remedy changes no run that
+//! would pass without it. The oracles follow each loss (`hub::losses`), and the account names each remedy.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use engine::Error;
 use engine::error::Invalid;
@@ -32,6 +33,9 @@ const OPERATOR: &str = "operator";
 
 /// A remedy may uncover the need for another one, as when a recovery finds damage.
 const ROUNDS: usize = 5;
+
+/// One in so many runs waits its whole time in any case. That exposes the broken cluster to its slow timers.
+const PATIENT_RUNS: u64 = 10;
 
 /// Whether a replica of meta has survived the faults.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -126,9 +130,30 @@ impl Finale {
         world
     }
 
-    /// Whether the cluster converges in the usual time, and each region serves.
+    /// The time that the engine gets before a remedy.
+    fn time_alone(&self) -> Duration {
+        let whole = calm::recovery_time(&self.cluster);
+        // A procedure may still drop or move the region.
+        let is_hopeless = self.hub.state().catalog().procedures().next().is_none()
+            && self.survey().regions.values().any(|group| self.needs_operator(group));
+        if !is_hopeless || self.hub.draws().range(format_args!("calm/patience"), 0..PATIENT_RUNS) == 0 {
+            return whole;
+        }
+        whole.min(3 * Duration::from_millis(self.cluster.options().election_max_ms))
+    }
+
+    /// Whether a replica is closed, or a majority is erased. Damaged files may still be repaired.
+    fn needs_operator(&self, group: &Group) -> bool {
+        let is_erased = |(node, replica): &(&NodeId, &Replica)| {
+            **replica == Replica::Broken && self.cluster.disk(**node).rotten().is_empty()
+        };
+        group.replicas.values().any(|replica| *replica == Replica::Closed)
+            || 2 * group.replicas.iter().filter(is_erased).count() > group.replicas.len()
+    }
+
+    /// Whether the cluster converges in its time, and each region serves.
     async fn recovers_alone(&self) -> bool {
-        let deadline = now() + calm::recovery_time(&self.cluster);
+        let deadline = now() + self.time_alone();
         while calm::until_converged(&self.cluster, &self.hub, deadline).await.is_ok() {
             let regions = self.hub.state().standing();
             if !join_all(regions.into_iter().map(|region| self.is_served(region))).await.contains(&false) {

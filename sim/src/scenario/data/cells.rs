@@ -78,6 +78,10 @@ impl<'a> Converter<'a> {
         let plain = || number::plain(text, mark).ok_or_else(|| format!("expected a number, found {}", shown(text)));
         let out_of_range = || format!("{} is out of range for {to}", shown(text));
         let exact = |scale: i8| {
+            // Most cells are plain integers.
+            if let (0, Ok(whole)) = (scale, text.parse::<i64>()) {
+                return Ok(i128::from(whole));
+            }
             number::scaled(&plain()?, scale).map_err(|unfit| match (unfit, to) {
                 (Unfit::Range, _) => out_of_range(),
                 (Unfit::Fraction, ColumnType::Decimal { .. }) => self.too_fine(text, "DOUBLE"),

@@ -155,7 +155,7 @@ impl Store {
     /// Every file that has a name.
     pub(crate) fn files(&self) -> Vec<FileInfo> {
         let mut files = Vec::new();
-        self.walk(ROOT, "", &mut |path, entry| {
+        self.walk(ROOT, &mut String::new(), &mut |path, entry| {
             if let Entry::File(id) = entry {
                 let file = &self.files[&id];
                 files.push(FileInfo { path: path.to_string(), len: file.cache.len(), unsynced: file.unsynced() });
@@ -167,7 +167,10 @@ impl Store {
     /// The paths of the files that a fault has corrupted.
     pub(crate) fn rotten(&self) -> BTreeSet<String> {
         let mut rotten = BTreeSet::new();
-        self.walk(ROOT, "", &mut |path, entry| {
+        if !self.harmed.iter().any(|id| self.files.get(id).is_some_and(|file| file.rotten)) {
+            return rotten;
+        }
+        self.walk(ROOT, &mut String::new(), &mut |path, entry| {
             if let Entry::File(id) = entry
                 && self.files[&id].rotten
             {
@@ -184,7 +187,9 @@ impl Store {
         let mut all = self.harmed.iter().all(is_sound);
         if !all {
             all = true;
-            self.walk(folder, "", &mut |_, entry| all &= !matches!(entry, Entry::File(id) if !is_sound(&id)));
+            self.walk(folder, &mut String::new(), &mut |_, entry| {
+                all &= !matches!(entry, Entry::File(id) if !is_sound(&id))
+            });
         }
         all
     }
@@ -192,7 +197,7 @@ impl Store {
     /// The paths of all folders except the root.
     pub(crate) fn folders(&self) -> Vec<String> {
         let mut folders = Vec::new();
-        self.walk(ROOT, "", &mut |path, entry| {
+        self.walk(ROOT, &mut String::new(), &mut |path, entry| {
             if let Entry::Folder(_) = entry {
                 folders.push(path.to_string());
             }
@@ -233,7 +238,7 @@ impl Store {
     /// Recomputes which files have a name after entries were replaced wholesale, and drops the unreachable ones.
     fn relink(&mut self) {
         let mut named = BTreeMap::new();
-        self.walk(ROOT, "", &mut |path, entry| {
+        self.walk(ROOT, &mut String::new(), &mut |path, entry| {
             if let Entry::File(id) = entry {
                 named.insert(id, path.to_string());
             }
@@ -267,13 +272,18 @@ impl Store {
         self.used = self.files.values().map(FileData::charge).sum();
     }
 
-    fn walk(&self, folder: Id, path: &str, visit: &mut dyn FnMut(&str, Entry)) {
+    fn walk(&self, folder: Id, path: &mut String, visit: &mut dyn FnMut(&str, Entry)) {
+        let prefix = path.len();
         for (name, &entry) in &self.folders[&folder].names {
-            let path = if path.is_empty() { name.clone() } else { format!("{path}/{name}") };
-            visit(&path, entry);
-            if let Entry::Folder(id) = entry {
-                self.walk(id, &path, visit);
+            if prefix > 0 {
+                path.push('/');
             }
+            path.push_str(name);
+            visit(path, entry);
+            if let Entry::Folder(id) = entry {
+                self.walk(id, path, visit);
+            }
+            path.truncate(prefix);
         }
     }
 

@@ -81,7 +81,7 @@ impl Store {
             Entry::File(id) => self.files.get_mut(&id).expect("it has a name").path = to.to_string(),
             Entry::Folder(id) => {
                 let mut inside = Vec::new();
-                self.walk(id, to, &mut |path, entry| {
+                self.walk(id, &mut to.to_string(), &mut |path, entry| {
                     if let Entry::File(id) = entry {
                         inside.push((id, path.to_string()));
                     }

@@ -1,0 +1,70 @@
+//! Scales the storage's options with the rows of a large fill.
+//!
+//! The defaults are tiny, so that a few thousand rows are flushed and compacted. A large load would spend its time on
+//! hundreds of flushes. A scenario keeps the defaults if any part of it could depend on the storage's work.
+
+use super::batch_size::{Picked, table_rows};
+use super::fault::properties::Meets;
+use super::model::{Action, Scenario};
+use super::steps::all_steps;
+use super::trigger::Trigger;
+use crate::outcome::Outcome;
+
+/// The options that are scaled.
+pub(super) const OPTIONS: [&str; 4] =
+    ["memtable_rows", "sst_row_group_rows", "compaction_output_bytes", "log_segment_bytes"];
+
+/// The rows still fill at least this many memtables.
+const MEMTABLES_MIN: u64 = 10;
+const FACTOR_MAX: u64 = 32;
+
+/// `set` has the names of the options in the file.
+pub(super) fn pick(scenario: &mut Scenario, set: &[&str]) -> Option<Picked> {
+    if !set.iter().all(|name| name.starts_with("fill_")) || !only_interrupts_fills(scenario) {
+        return None;
+    }
+    let most = table_rows(scenario) / MEMTABLES_MIN / scenario.cluster.options.memtable_rows;
+    if most < 2 {
+        return None;
+    }
+
+    let factor = 1 << most.min(FACTOR_MAX).ilog2();
+    let options = &mut scenario.cluster.options;
+    options.memtable_rows *= factor;
+    options.sst_row_group_rows *= factor;
+    options.compaction_output_bytes *= factor;
+    options.log_segment_bytes *= factor;
+    Some(Picked::Storage { factor })
+}
+
+/// Whether the scenario only loads rows, and then kills nodes or moves leaders at some progress of its fills.
+fn only_interrupts_fills(scenario: &Scenario) -> bool {
+    let Scenario { rules, steps, expect, .. } = scenario;
+    let has_plain_rules = rules.iter().map(|drawn| &drawn.rule).all(|rule| {
+        matches!(rule.on, Trigger::Fill(_))
+            && (rule.fault.is_a_death() || rule.fault.properties().meets == Meets::Leader)
+    });
+    let statements = all_steps(steps).into_iter().filter_map(|step| match &step.action {
+        Action::Sql(statement) => Some(statement.sql.as_str()),
+        _ => None,
+    });
+    let queries = expect.result.iter().map(String::as_str).chain(expect.holds.iter().map(|held| held.sql.as_str()));
+
+    !rules.is_empty()
+        && has_plain_rules
+        && scenario.storms.is_empty()
+        && scenario.cluster.disks.are_usual()
+        && expect.happened.is_empty()
+        && expect.outcome == Outcome::Pass
+        && all_steps(steps)
+            .into_iter()
+            .all(|step| matches!(step.action, Action::Sql(_) | Action::Load(_) | Action::Join(_) | Action::Check(_)))
+        && !statements.chain(queries).any(reads_system_table)
+}
+
+fn reads_system_table(sql: &str) -> bool {
+    crate::statement::parse_on_storage(sql)
+        .into_iter()
+        .flat_map(|parsed| parsed.relations())
+        .any(|name| name.starts_with("sys."))
+}
