@@ -68,3 +68,28 @@ fn reads_system_table(sql: &str) -> bool {
         .flat_map(|parsed| parsed.relations())
         .any(|name| name.starts_with("sys."))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_fill_that_asks_nothing_of_the_storage_is_scaled() {
+        let memtable_rows = |rows: u64, more: &str| {
+            let text = format!(
+                "# Goal.
+                sql = '''
+                CREATE TABLE t (k INT PRIMARY KEY);
+                INSERT INTO t SELECT value FROM generate_series(1, {rows});
+                CREATE MATERIALIZED VIEW v AS SELECT count(*) AS n FROM t;'''
+                on = [{{ fill = 'v', progress = '50%', do.crash = 'leader of it' }}]
+                {more}"
+            );
+            Scenario::parse(&text, "x.toml", "x", ".".as_ref()).unwrap().cluster.options.memtable_rows
+        };
+        assert_eq!(memtable_rows(100_000, ""), 8_000);
+        assert_eq!(memtable_rows(39_000, ""), 2_000);
+        assert_eq!(memtable_rows(100_000, "expect.happened = ['FlushFinished']"), 2_000);
+        assert_eq!(memtable_rows(100_000, "cluster.options.raft_keep_entries = 1"), 2_000);
+    }
+}

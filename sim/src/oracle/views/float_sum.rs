@@ -114,20 +114,26 @@ fn exact_sum(values: &[f64]) -> f64 {
         let is_negative = partials.last().is_some_and(|largest| *largest < 0.0);
         let (against, along) =
             if is_negative { (&mut positive, &mut negative) } else { (&mut negative, &mut positive) };
-        let Some(mut carry) = against.pop().or_else(|| along.pop()) else { return rounded(&partials) };
-        for partial in &mut partials {
-            (carry, *partial) = sum_and_error(carry, *partial);
+        let Some(term) = against.pop().or_else(|| along.pop()) else { return rounded(&partials) };
+        let largest = add_term(&mut partials, term);
+        if largest.is_infinite() {
+            return largest;
         }
-        if carry.is_infinite() {
-            return carry;
-        }
-        partials.push(carry);
-        partials.retain(|partial| *partial != 0.0);
     }
 }
 
+/// Adds `carry` to the partial sums. Returns the largest one. They are void unless that is finite.
+pub(super) fn add_term(partials: &mut Vec<f64>, mut carry: f64) -> f64 {
+    for partial in &mut *partials {
+        (carry, *partial) = sum_and_error(carry, *partial);
+    }
+    partials.push(carry);
+    partials.retain(|partial| *partial != 0.0);
+    carry
+}
+
 /// The float nearest to the sum of `partials`.
-fn rounded(partials: &[f64]) -> f64 {
+pub(super) fn rounded(partials: &[f64]) -> f64 {
     let mut total = 0.0;
     for (at, partial) in partials.iter().enumerate().rev() {
         let error;

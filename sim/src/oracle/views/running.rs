@@ -12,9 +12,9 @@ use arrow::compute::SortOptions;
 use arrow::datatypes::i256;
 use engine::sql::{Call, Function, LegPlan, Operator, StagePlan};
 use engine::types::{ColumnType, Key, Value};
-use engine::view::ExactSum;
 
 use super::compute::{Compute, batch_of};
+use super::float_sum::{add_term, rounded};
 
 type Cells = Vec<Value>;
 
@@ -240,7 +240,9 @@ impl Group {
 struct Total {
     count: i64,
     whole: i256,
-    float: Option<ExactSum>,
+    /// The partial sums of floats. They are void once one has not been finite.
+    partials: Vec<f64>,
+    is_void: bool,
     /// Empty for COUNT, SUM and AVG without DISTINCT.
     values: Bag<Value>,
 }
@@ -259,8 +261,10 @@ impl Total {
             Value::Int(number) => number.into(),
             Value::UInt(number) => number.into(),
             Value::Decimal(number) => number,
-            Value::Float(number) if sign < 0 => return self.float.get_or_insert_default().subtract(number),
-            Value::Float(number) => return self.float.get_or_insert_default().add(number),
+            Value::Float(number) if !self.is_void => {
+                self.is_void = !add_term(&mut self.partials, number * sign as f64).is_finite();
+                return;
+            }
             _ => return,
         });
         self.whole = if sign < 0 { self.whole.wrapping_sub(whole) } else { self.whole.wrapping_add(whole) };
@@ -273,6 +277,7 @@ impl Total {
             _ if self.count == 0 => return Some(Value::Null),
             Function::Min | Function::BoolAnd => return self.values.keys().next().cloned(),
             Function::Max | Function::BoolOr => return self.values.keys().next_back().cloned(),
+            _ if self.is_void => return None,
             Function::Avg => self.count,
             _ => 1,
         };
@@ -280,9 +285,7 @@ impl Total {
         match (call.input_type, call.output_type) {
             (_, ColumnType::Int64) => whole.try_into().ok().map(Value::Int),
             (_, ColumnType::UInt64) => whole.try_into().ok().map(Value::UInt),
-            (_, ColumnType::Float64) => {
-                Some(Value::Float(self.float.as_ref().map_or(whole as f64, ExactSum::value) / divisor as f64))
-            }
+            (_, ColumnType::Float64) => Some(Value::Float((whole as f64 + rounded(&self.partials)) / divisor as f64)),
             (ColumnType::Decimal { scale: from, .. }, ColumnType::Decimal { precision, scale }) => {
                 let scaled = whole.checked_mul(10i128.checked_pow((scale - from).try_into().ok()?)?)?;
                 let result = scaled / i128::from(divisor);

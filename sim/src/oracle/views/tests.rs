@@ -179,6 +179,62 @@ fn a_row_that_is_missing_is_seen_at_any_batch_of_a_long_round() {
 }
 
 #[test]
+fn a_large_group_is_computed_again_only_if_its_change_is_wrong() {
+    let Ok(Statement::CreateView(create)) = parse("CREATE MATERIALIZED VIEW v AS SELECT count(*) AS c FROM t") else {
+        panic!()
+    };
+    let made = create
+        .resolve(&[("t".to_string(), Arc::new(table()))].into(), &Planner::new().evaluator(Timestamp(0)))
+        .unwrap();
+    let region = RegionId(10 << 32);
+    let regions = vec![engine::catalog::RegionDef { id: region, replicas: BTreeMap::new() }];
+    let counting = TableDef {
+        id: region.table(),
+        schema: made.schema,
+        partition: made.partition,
+        view: made.view,
+        regions,
+        ..view()
+    };
+
+    let mut model = Logs::begun(&Vec::from_iter((1..=700).map(|k| (k, Some(9))))).model;
+    model.learn(&counting);
+    let mut queries = Queries::default();
+    let mut absorbed = Absorbed::new(&counting, region, &queries).unwrap();
+
+    // The region has `k` rows of the table, and writes `count`.
+    let mut index = 0;
+    let mut check = |k: i64, count: i64| {
+        let cell = |column: &Column| match column.column_type {
+            ColumnType::UInt8 => Value::UInt(0),
+            ColumnType::Binary => Value::Binary(Vec::new()),
+            ColumnType::Int64 => Value::Int(count),
+            _ => Value::Null,
+        };
+        let cells = counting.schema.columns().iter().map(|column| Value::to_array(&[cell(column)], column.column_type));
+        let rows = encode_batch(&RecordBatch::try_new(counting.schema.to_arrow(), cells.collect()).unwrap());
+        index += 1;
+        let (log_id, sequence) = (LogId { term: 1, index }, Sequence(index));
+        model.on_event(&applied(region, log_id, &ViewChange::Begin.by(BY), done(), index));
+        model.on_event(&Event::ViewWritten {
+            region,
+            replica: ReplicaId(1),
+            log_id,
+            rows,
+            ops: Bytes::new(),
+            sequence,
+        });
+        let frontier = Frontier { since: None, within: within(700, k).within };
+        absorbed.advance(&model, &counting, [(source(), frontier)].into_iter()).unwrap();
+        absorbed.take_touched(&model, &counting, &mut queries).unwrap().map(|rows| rows.concat())
+    };
+    check(600, 600);
+    assert_eq!(check(610, 610), [[Value::Int(610)], [Value::Int(610)]]);
+    assert_eq!(check(620, 620), [[], []]);
+    assert_eq!(check(630, 629), [[Value::Int(630)], [Value::Int(629)]]);
+}
+
+#[test]
 fn a_row_that_its_query_leaves_out_is_seen() {
     let mut logs = Logs::begun(ROWS);
     assert_eq!(logs.batch(within(4, 2), &[(1, Some(9)), (2, Some(3))]).unwrap_err(), WRONG);
