@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::{AnyEvent, Event, Fields, LaterEvent, Metadata};
+use super::{AnyEvent, Event, Fields, FillPage, LaterEvent, Metadata};
 use crate::types::{NodeId, RegionId};
 
 /// The name under which events are logged and filtered.
@@ -22,6 +22,9 @@ pub trait Listen: Send + Sync + 'static {
 
     /// Called before each [`Event::Applied`] of a region, while its state is locked. The default does nothing.
     fn on_metadata(&self, _node: NodeId, _metadata: &Metadata<'_>) {}
+
+    /// Called before each [`LaterEvent::FillPageRead`]. The default does nothing.
+    fn on_fill_page(&self, _node: NodeId, _page: &FillPage<'_>) {}
 }
 
 /// Where a node's events go: to the log (level DEBUG) and to the listener.
@@ -91,6 +94,14 @@ impl Events {
         if let Some(listener) = &self.listener {
             listener.on_metadata(self.node, metadata);
         }
+    }
+
+    /// Reports a page of a fill. Only the listener gets its keys.
+    pub(crate) fn fill_page_read(&self, page: FillPage<'_>) {
+        if let Some(listener) = &self.listener {
+            listener.on_fill_page(self.node, &page);
+        }
+        self.emit_later(LaterEvent::FillPageRead { region: page.region, rows: page.rows });
     }
 
     fn tell(&self, counter: Option<&dyn Listen>, event: impl FnOnce() -> Event) {

@@ -58,6 +58,9 @@ impl State {
 
     pub(super) fn assert_after_swap(&self, before: &Before) {
         self.assert_copies_agree();
+        // The pin of a new generation is derived here, whatever a snapshot says.
+        let is_new = self.version.generation != before.generation;
+        assert!(!(is_new && self.files_lack_a_pin()), "a compaction of the installed files would ignore a pin");
         // A snapshot starts a generation with a peer's state. A manifest that skips an edit was read from the disk.
         let is_own = self.version.generation == before.generation
             && (before.manifest..=before.manifest + 1).contains(&self.manifest.version);
@@ -102,6 +105,12 @@ impl State {
         assert!(newest <= Some(side.sequence), "the memtable has a row after the region's sequence");
     }
 
+    /// Compaction knows only the pin of the flushed entry. No later entry may pin an older sequence than that keeps.
+    fn files_lack_a_pin(&self) -> bool {
+        let flushed = &self.version.flushed;
+        self.side.pinned().is_some_and(|pinned| pinned < flushed.pinned.unwrap_or(flushed.sequence))
+    }
+
     fn flaw_of_metadata(&self) -> Option<&'static str> {
         let State { version, side, .. } = self;
         let legs = || side.legs.values();
@@ -110,6 +119,7 @@ impl State {
             (version.flushed.sequence > side.sequence, "the files are ahead of the applied entries"),
             (version.readable() > side.sequence, "the newest sequence is not readable"),
             (side.pinned().is_some_and(|pinned| pinned < version.readable()), "a pinned sequence is not readable"),
+            (self.files_lack_a_pin(), "a compaction would ignore a pin"),
             (legs().any(|leg| leg.is_live && leg.done.is_none()), "a live leg has finished no round"),
             (legs().any(|leg| leg.is_live && leg.upto.is_some()), "a live leg has an open round"),
             (legs().any(|leg| leg.upto.is_some() && leg.upto < leg.done), "a round ends before its start"),

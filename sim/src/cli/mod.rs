@@ -494,7 +494,7 @@ impl Format {
             let more = checks.split_off(NOTES_OF_MANY).len();
             checks.push(format!("  {more} more checks were skipped, wholly or in part; --verbose lists them"));
         }
-        checks.iter().chain(&full.ledger.shares()).for_each(say);
+        checks.iter().chain(&full.shares()).for_each(say);
         full.overview().iter().for_each(say);
         if let Some(wall_ms) = wall_ms {
             detail.lines(&full.all(), wall_ms).iter().for_each(say);

@@ -7,6 +7,7 @@
 //! * A destination absorbs a batch exactly if the batch starts at its position. No other batch writes rows.
 //! * A window ends where a write to the feeder ended.
 //! * A new leader resumes at the stored position. Each fence allows at most `fill_window` batches to be sent again.
+//! * A resume wastes neither [reads](rereads) nor [time](idling).
 //! * A destination's leader does not log a batch again that it has stored, however slow it is.
 //! * A view is READY only when all legs are live, and have the rows that each feeder view had when it became READY.
 //! * SHOW JOBS never overstates progress. It reports 100 % exactly if the view is ready.
@@ -14,6 +15,8 @@
 //!
 //! Does not check: the rows of the view (`views`), or that pinned versions are readable (`replicas_scan`).
 
+pub(super) mod idling;
+pub(super) mod rereads;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -232,6 +235,13 @@ impl FillOracle {
     /// Whether the region has a leg of `view`.
     pub(crate) fn feeds(&self, region: RegionId, view: TableId) -> bool {
         self.regions.get(&region).is_some_and(|region| region.legs.keys().any(|leg| leg.view == view))
+    }
+
+    /// Whether the region has a leg of `view` that is not yet live.
+    fn is_in_rounds(&self, region: RegionId, view: TableId) -> bool {
+        self.regions
+            .get(&region)
+            .is_some_and(|region| region.legs.iter().any(|(id, leg)| id.view == view && !leg.is_live))
     }
 
     /// Whether the region has a leg that is not yet live.

@@ -55,6 +55,8 @@ use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
 use crate::disk::SimDisk;
 pub use clients::ClientOracle;
 pub(crate) use fills::EPOCH_ATTEMPTS;
+pub(crate) use fills::idling::Idling;
+pub(crate) use fills::rereads::Rereads;
 pub use fills::{FillOracle, Job};
 pub use images::DiskImageOracle;
 pub use indexes::IndexOracle;
@@ -103,10 +105,13 @@ pub(crate) const REGIONS: &str = "availability/regions";
 pub(crate) const REGIONS_BESIDE_FAULTS: &str = "availability/regions_beside_faults";
 /// The demand that the scrub removes latent damage.
 pub(crate) const SCRUB: &str = "disk_images/scrub";
+/// The bounds on the rows that a fill reads again, and on the time that it idles.
+pub(crate) const REREADS: &str = "fills/rereads";
+pub(crate) const IDLING: &str = "fills/idling";
 
 /// The parts of oracles that have their own entry in the account of checks.
 pub(crate) const PARTS: &[&str] =
-    &[RESULTS, CUTS, PROGRESS, SERVES, HEALS, RESTS, REGIONS, REGIONS_BESIDE_FAULTS, SCRUB];
+    &[RESULTS, CUTS, PROGRESS, SERVES, HEALS, RESTS, REGIONS, REGIONS_BESIDE_FAULTS, SCRUB, REREADS, IDLING];
 
 /// The oracles that need every entry since the cluster was created. A run from stored data lacks the early ones.
 pub const NEED_HISTORY: &[&str] =

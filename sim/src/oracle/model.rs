@@ -480,6 +480,12 @@ impl RegionModel {
         named.filter_map(|index| self.backfills.get(&index.id))
     }
 
+    /// Whether the backfill of `index` has stored all rows up to `end`. None is the end of the region.
+    pub(crate) fn has_indexed(&self, index: IndexId, end: Option<&Position>) -> bool {
+        let has_passed = |at: &Backfilled| end.is_some_and(|end| Some(&end.key) <= at.cursor.as_ref());
+        self.backfills.get(&index).is_some_and(|at| at.is_through || has_passed(at))
+    }
+
     /// The sequence of the last truncation at which nothing was pinned. No reader needs older versions.
     pub fn emptied(&self) -> Sequence {
         self.emptied

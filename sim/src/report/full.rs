@@ -8,7 +8,9 @@ use super::known::{self, Entry, FILE};
 use super::ledger::{Ledger, Why};
 use super::policy::Finding;
 use super::program::Program;
+use super::resumes::ResumedRuns;
 use super::summary::{Done, Summary};
+use crate::oracle::REREADS;
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Kind, Need, Skip};
 use crate::outcome::full::FullReport;
@@ -24,6 +26,8 @@ pub(crate) struct FullSummary {
     /// The entries whose last day is over. Their failures are new again.
     expired: Vec<Entry>,
     pub ledger: Ledger,
+    /// None until a run has had a fill.
+    resumed: Option<ResumedRuns>,
     /// The runs are generated or varied, so their skipped checks are only reported.
     #[serde(skip)]
     pub is_search: bool,
@@ -81,6 +85,11 @@ impl FullSummary {
     /// Adds a run.
     pub fn add(&mut self, mut done: Done<FullReport>) {
         let mut account = std::mem::take(&mut done.report.observed.checks);
+        let resumes = &done.report.observed.resumes;
+        let reads = Demand::oracle(REREADS);
+        if !resumes.is_empty() || account.iter().any(|(demand, entry)| *demand == reads && !entry.is_zero()) {
+            self.resumed.get_or_insert_default().add(resumes);
+        }
         if !self.is_search {
             // Each seed may miss another demand, so the cell demands one run that has them all.
             let cell = account.list(Demand::new(Kind::Cell, done.cell.as_deref().unwrap_or_default()), Need::SomeRun);
@@ -149,10 +158,20 @@ impl FullSummary {
         notes
     }
 
+    /// The shares of the runs that skipped checks in a search, and of those that resumed a fill.
+    pub fn shares(&self) -> Vec<String> {
+        let mut lines = self.ledger.shares();
+        lines.extend(self.resumed.map(|resumed| resumed.line(self.seeds())));
+        lines
+    }
+
     /// Adds a shard. Its failures stay new or known, as they were when it ran.
     pub fn merge(&mut self, other: FullSummary) {
         self.base.merge(other.base);
         self.ledger.merge(other.ledger);
+        if let Some(resumed) = other.resumed {
+            self.resumed.get_or_insert_default().merge(resumed);
+        }
         self.has_all_scenarios |= other.has_all_scenarios;
         for part in other.known {
             match self.known.iter_mut().find(|own| own.entry.is_same(&part.entry)) {
@@ -281,6 +300,7 @@ impl FullSummary {
         let mut more =
             if self.has_entries() { json!({ "new": new, "known": known, "expired": self.expired }) } else { json!({}) };
         more["checks"] = self.ledger.json();
+        more["resumed"] = json!(self.resumed.unwrap_or_default());
         self.all().json_with(build, command, self.findings(), Some(more))
     }
 }

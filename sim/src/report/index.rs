@@ -103,7 +103,7 @@ fn data(run: &RunFile, full: &FullSummary, wall_ms: u64, timelines: &Timelines) 
         "known": full.met().map(|(entry, first)| (entry, failure(first))).collect::<Vec<_>>(),
         "expiries": full.stale_entries(),
         "findings": full.findings(),
-        "skips": full.ledger.shares(),
+        "skips": full.shares(),
         "checks": full.ledger.lines(),
         "unlisted": full.base.unlisted,
         "scenarios": summary.scenarios.iter().map(scenario).collect::<Vec<_>>(),

@@ -67,7 +67,7 @@ pub(crate) fn summary_page(full: &FullSummary, run: &RunFile, wall_ms: u64) -> S
     }
     let mut lines = all.lines(wall_ms);
     lines.extend(all.by_scenario());
-    lines.extend(full.ledger.shares());
+    lines.extend(full.shares());
     let checks = folded("checks", &full.ledger.lines().join("\n"));
     if page.len() + checks.len() > ROOM {
         page += "The account of checks is too long for this page. `index.html` has it.\n\n";

@@ -1,9 +1,12 @@
-//! The ranges of the resumes in a sweep. Pure.
+//! The ranges of the resumes in a sweep, and the share of its runs that have one. Pure.
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use super::summary::Done;
 use crate::outcome::full::FullReport;
+use crate::outcome::observed::Resumed;
 use crate::text::{counted, seconds};
 
 /// By fill and fault, by round, and by whether the fill resumed or went on.
@@ -48,6 +51,42 @@ impl Resumes {
             format!("  {subject}: {verb} {count} at row {row} of round {round}, {resent} rows resent, in {time}")
         };
         self.0.iter().map(line).collect()
+    }
+}
+
+/// The runs in which a fill resumed.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ResumedRuns {
+    runs: u64,
+    /// Those in which it had stored rows before.
+    half_done: u64,
+}
+
+impl ResumedRuns {
+    pub(crate) fn add(&mut self, run: &[Resumed]) {
+        let resumes = || run.iter().filter(|resumed| !resumed.was_undisturbed);
+        self.runs += u64::from(resumes().next().is_some());
+        self.half_done += u64::from(resumes().any(|resumed| (resumed.round, resumed.row) > (1, 1)));
+    }
+
+    pub(crate) fn merge(&mut self, other: ResumedRuns) {
+        self.runs += other.runs;
+        self.half_done += other.half_done;
+    }
+
+    /// `3 of 4 runs resumed a half-done fill (75 %)`
+    pub(crate) fn line(self, all: u64) -> String {
+        let ResumedRuns { runs, half_done } = self;
+        let others = if runs > half_done {
+            format!(", and {} more a fill at its first row", runs - half_done)
+        } else {
+            String::new()
+        };
+        format!(
+            "{half_done} of {} resumed a half-done fill ({} %){others}",
+            counted(all, "run"),
+            100 * half_done / all.max(1)
+        )
     }
 }
 

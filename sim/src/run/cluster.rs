@@ -387,7 +387,7 @@ impl Cluster {
         let machine = self.machine(node);
         let config = self.config(node);
         let options = self.full_options();
-        self.0.hub.state().fills.allow_window(config.options.fill_window);
+        self.0.hub.state().allow_fill_options(&config.options);
         self.0.hub.state().views.allow_options(&options);
         let mut state = machine.state();
         if state.up || state.store == Store::Spare {

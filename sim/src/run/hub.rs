@@ -184,7 +184,7 @@ impl Hub {
             sources: SourceOracle::new(plan.cluster.options.base.clone()),
             tally: Tally::new(&plan.expect.happened),
             story: Story::default(),
-            journal: Journal::of(plan),
+            journal: Some(Journal::new(plan)),
             logbook: Logbook::default(),
             under_way: BTreeSet::new(),
             step: None,

@@ -161,11 +161,8 @@ impl Marks {
             }
             Event::Purged { .. } => self.reached(Mark::LogPurged, true),
             Event::ReplicaReopening { .. } => self.reached(Mark::Reopened, true),
-            Event::FillResumed { round, is_live, .. } => {
-                self.reached(Mark::ResumedLive, *is_live);
-                self.reached(Mark::ResumedFirstRound, !is_live && *round == 1);
-                self.reached(Mark::ResumedLaterRound, !is_live && *round > 1);
-            }
+            // The journal of fills finds the resumes within rounds.
+            Event::FillResumed { is_live, .. } => self.reached(Mark::ResumedLive, *is_live),
             Event::BatchSent { region, view, destination, .. } => {
                 *self.in_flight.entry((*region, view.clone(), *destination)).or_default() += 1;
             }
@@ -318,8 +315,7 @@ mod tests {
             Mark::LogPurged => one(Event::Purged { replica, upto: last }),
             Mark::Reopened => one(Event::ReplicaReopening { region, replica, reason: "io".into() }),
             Mark::AllDown => vec![started(), Lost { power: true, led: false }],
-            Mark::ResumedFirstRound => one(resumed(1, false)),
-            Mark::ResumedLaterRound => one(resumed(2, false)),
+            Mark::ResumedFirstRound | Mark::ResumedLaterRound => Vec::new(),
             Mark::ResumedLive => one(resumed(2, true)),
             Mark::BatchRefused => refused(Taken::Deposed { epoch: 9 }),
             Mark::BatchSentAgain => refused(Taken::At(FillPosition::at(Sequence(9)), 9)),
@@ -349,7 +345,8 @@ mod tests {
         for (mark, name) in Mark::ALL {
             let mut marks = Marks::default();
             let steps = script(*mark);
-            let (last, before) = steps.split_last().unwrap();
+            // No single event shows a resume. The command line's tests have those marks.
+            let Some((last, before)) = steps.split_last() else { continue };
             before.iter().for_each(|step| play(&mut marks, step));
             assert_eq!(marks.counts()[*name], 0, "{name}");
             play(&mut marks, last);

@@ -51,6 +51,8 @@ use crate::plan::model::Plan;
 use crate::run::cluster::Cluster;
 use crate::scenario::Held;
 use crate::scenario::ending::{self, Ending};
+use crate::scenario::implied;
+use crate::scenario::model::Rule;
 use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
 use crate::trace::{self, Trace};
@@ -535,6 +537,10 @@ impl Run {
         let mut report = summary(&self.records, report);
         let fills = fills::snapshot(&mut self.hub.state(), plan, &report.faults, is_whole);
         report.fills = fills.lines;
+        for (mark, name) in super::marks::Mark::ALL {
+            *report.marks.entry((*name).to_string()).or_default() +=
+                fills.marks.iter().filter(|one| *one == mark).count() as u64;
+        }
         let observed = match self.verdict.get() {
             Some(verdict) => verdict.observed.clone(),
             None => Observed {
@@ -599,10 +605,28 @@ async fn run_actors(
         is_whole &= excuse_timeout(hub, ended)?;
     }
 
+    until_removals_fire(plan, hub).await;
     if plan.wait_for_faults {
         injector.until_faults_end().await;
     }
     Ok(is_whole)
+}
+
+/// No step can wait for a fill that one of its own rules removes. So the run waits for that rule while fills go on, for
+/// at most half of its budget.
+async fn until_removals_fire(plan: &Plan, hub: &Hub) {
+    if plan.expect.may_idle {
+        return;
+    }
+    let is_pending = |rule: &Rule| {
+        let mut state = hub.state();
+        state.struck(&rule.name) == 0 && state.idling().has_jobs() && now() < plan.budget.duration() / 2
+    };
+    for rule in plan.rules.iter().filter(|rule| implied::removes_a_fill(rule)) {
+        while is_pending(rule) {
+            madsim::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
 }
 
 /// Turns a timeout into `Ok(false)` if the scenario exempts `liveness`. The run continues, since other oracles still apply.

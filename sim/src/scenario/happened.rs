@@ -371,7 +371,7 @@ impl Tally {
         }
     }
 
-    /// A new attempt to fill a view or an index from `region` stored its first rows.
+    /// The fill of a view or an index from `region` has resumed on `node`.
     pub fn fill_resumed(&mut self, node: NodeId, region: RegionId, table: &dyn Fn(u32) -> Option<String>) {
         let (replica, view) = Default::default();
         let event = Event::FillResumed { region, replica, view, leg: 0, round: 0, is_live: false };

@@ -5,7 +5,7 @@ use engine::sql::{JobVerb, Statement, WaitFor, quote_name};
 
 use super::build::statement;
 use super::fault::model::Fault;
-use super::model::{Action, Scenario, Step};
+use super::model::{Action, Rule, Scenario, Step};
 use super::period::Period;
 use super::steps::all_steps;
 use super::trigger::Trigger;
@@ -52,6 +52,13 @@ pub(super) fn result(scenario: &Scenario) -> Vec<String> {
 /// The line of each rule whose fill may outlast the steps, and the name of that fill.
 pub(super) fn unawaited(scenario: &Scenario) -> Vec<(u32, String)> {
     fills(scenario).into_iter().filter(|fill| !fill.is_awaited).map(|fill| (fill.line, fill.name)).collect()
+}
+
+/// Whether the rule fires in a fill, and may remove that fill or a table.
+pub(crate) fn removes_a_fill(rule: &Rule) -> bool {
+    let (Trigger::Fill(place), Fault::Sql(sql)) = (&rule.on, &rule.fault) else { return false };
+    let drops_table = |sql: &str| matches!(parse_on_storage(sql), Some(Statement::DropTable { .. }));
+    rule_sql::statements(sql).iter().any(|sql| may_remove(sql, &place.fill, None) || drops_table(sql))
 }
 
 fn fills(scenario: &Scenario) -> Vec<Fill> {

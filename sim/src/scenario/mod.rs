@@ -19,7 +19,7 @@ pub(crate) mod file;
 pub(crate) mod folders;
 
 pub mod happened;
-mod implied;
+pub(crate) mod implied;
 pub mod job;
 pub mod kafka;
 mod keys;

@@ -5,12 +5,15 @@
 
 use std::collections::BTreeSet;
 
+use engine::catalog::TableDef;
+
 use super::Subject;
 use super::course::Resume;
 use super::impact::{Impact, disrupts};
 use super::outline::{Fixed, Outline, Rounds};
 use super::record::{Fired, Record};
 use super::snapshot::{region, rounds};
+use crate::oracle::model::Model;
 use crate::run::hub::Ending;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Rule;
@@ -22,6 +25,8 @@ pub(super) struct Writer<'a> {
     fixed: Fixed<'a>,
     ending: Ending,
     has_punctual_writes: bool,
+    /// The rules that only write tables which no source of this view or index depends on.
+    unrelated: Vec<&'a str>,
 }
 
 /// The other faults that may come before a rule's fault.
@@ -38,17 +43,10 @@ enum Others {
 
 impl<'a> Writer<'a> {
     pub fn new(record: &'a Record<'a>, outline: &Outline<'a>, ending: Ending) -> Writer<'a> {
-        let mut feeders = BTreeSet::new();
-        let mut has_drawn_keys = false;
-        let mut pending = Vec::from_iter(record.table());
-        while let Some(table) = pending.pop() {
-            if feeders.insert(table.name.as_str()) {
-                // The ids of rows without a key come from their session, and decide their regions.
-                has_drawn_keys |= table.schema.row_id().is_some() && table.regions.len() > 1;
-                let legs = table.view.iter().flat_map(|view| &view.legs);
-                pending.extend(legs.filter_map(|leg| record.model.table(leg.feeder)));
-            }
-        }
+        let tables = with_feeders(record.model, Vec::from_iter(record.table()));
+        let feeders = BTreeSet::from_iter(tables.iter().map(|table| table.name.as_str()));
+        // The ids of rows without a key come from their session, and decide their regions.
+        let has_drawn_keys = tables.iter().any(|table| table.schema.row_id().is_some() && table.regions.len() > 1);
 
         let has_begun = |rule: &str| record.is_only_place_of(rule) || record.follows_all_starts(rule);
         let mut fixed = outline.fixed(&record.fill.name, &feeders, &has_begun);
@@ -60,7 +58,13 @@ impl<'a> Writer<'a> {
             None if fixed.rounds < Rounds::All && record.id.reads_stage(record.model) => Rounds::None,
             None => fixed.rounds,
         };
-        Writer { record, fixed, ending, has_punctual_writes: false }
+        let sources = record.sources().filter_map(|(id, _)| record.model.table(id.source.table()));
+        let inputs = BTreeSet::from_iter(
+            with_feeders(record.model, sources.collect()).into_iter().map(|table| table.name.as_str()),
+        );
+        let mut unrelated = outline.writers_beside(&inputs);
+        unrelated.retain(|rule| record.fill.interruption(rule).is_some());
+        Writer { record, fixed, ending, has_punctual_writes: false, unrelated }
     }
 
     /// Places a rule's write where it was sent, as earlier releases did. The fill goes on until it is applied.
@@ -73,6 +77,7 @@ impl<'a> Writer<'a> {
         let mut too_late = Vec::new();
         let record = self.record;
         let mut all = record.fired();
+        all.retain(|fired| !self.unrelated.contains(&fired.rule.name.as_str()));
         let (skipped, twice) = record.skipped_and_repeated();
         // The schedule decides whether such a source had begun.
         if self.may_be_cut_short() && all.is_empty() && skipped + twice == 0 {
@@ -97,6 +102,17 @@ impl<'a> Writer<'a> {
         lines.push(record.totals(&again));
         too_late.extend(all.iter().filter_map(|fired| Some((fired.rule.name.clone(), self.late_write(fired)?))));
         too_late
+    }
+
+    pub fn unrelated_writes(&self) -> &[&'a str] {
+        &self.unrelated
+    }
+
+    /// The rules after which the lines say that the fill resumed.
+    pub fn claimed_resumes(&self) -> Vec<&'a str> {
+        let mut fired = self.record.fired();
+        fired.retain(|fired| self.without_resume(fired).is_none() && self.record.resume(fired).is_some());
+        fired.iter().map(|fired| fired.rule.name.as_str()).collect()
     }
 
     /// Says so if a write was meant for the middle of a round, and came after its last row because all remaining
@@ -256,21 +272,15 @@ fired.rule.name, self.record.fill.name))
             return Ok(Some(format!("{who} at {}, NOT at the stored position", record.row(resume.at))));
         }
 
-        let least = self.least(fired);
-        let ends_round = least == Some(record.round(fired.progress).end)
-            || matches!(
-                fired.progress,
-                Progress::EndOfRound(_) | Progress::GoingLive | Progress::Percent { percent: 100, .. }
-            );
-        let or_later = least.map(|least| format!(": {} or later", record.row(least))).unwrap_or_default();
+        if fired.impact == Impact::Uncertain && self.may_be_cut_short() {
+            return Ok(None);
+        }
+        if let Some(sequel) = self.without_resume(fired) {
+            return Ok(Some(sequel));
+        }
         Ok(Some(match resume {
-            _ if fired.impact == Impact::Uncertain && self.may_be_cut_short() => return Ok(None),
-            // The schedule decides whether another round follows.
-            _ if ends_round && self.fixed.rounds != Rounds::All => "went on from the stored position".to_string(),
-            _ if least == Some(course.len()) => "no rows were left to send".to_string(),
-            _ if fired.impact == Impact::Uncertain => format!("went on at the stored position{or_later}"),
             Some(resume) => {
-                let place = self.bounded(fired, resume).unwrap_or_else(|| format!("the stored position{or_later}"));
+                let place = self.bounded(fired, resume).unwrap_or_else(|| self.stored_position(fired));
                 format!("{} at {place}", self.who(fired, resume))
             }
             None if fired.at.position >= course.len() => "no rows were left to send".to_string(),
@@ -284,6 +294,29 @@ fired.rule.name, self.record.fill.name))
                 ));
             }
         }))
+    }
+
+    /// What follows a fault that need not cause a resume.
+    fn without_resume(&self, fired: &Fired<'_>) -> Option<String> {
+        let least = self.least(fired);
+        let ends_round = least == Some(self.record.round(fired.progress).end)
+            || matches!(
+                fired.progress,
+                Progress::EndOfRound(_) | Progress::GoingLive | Progress::Percent { percent: 100, .. }
+            );
+        // The schedule decides whether another round follows.
+        if ends_round && self.fixed.rounds != Rounds::All {
+            Some("went on from the stored position".to_string())
+        } else if least == Some(self.record.fill.course.len()) {
+            Some("no rows were left to send".to_string())
+        } else {
+            (fired.impact == Impact::Uncertain).then(|| format!("went on at {}", self.stored_position(fired)))
+        }
+    }
+
+    fn stored_position(&self, fired: &Fired<'_>) -> String {
+        let or_later = self.least(fired).map(|least| format!(": {} or later", self.record.row(least)));
+        format!("the stored position{}", or_later.unwrap_or_default())
     }
 
     /// The row of a resume, if it has an upper bound. A leader that dies at once leaves only its batches in flight.
@@ -327,4 +360,17 @@ fired.rule.name, self.record.fill.name))
         let most = windows.fold(record.window(), u64::max).saturating_mul(record.scans()).max(record.lost());
         format!("at most {most} {}", if most == 1 { "batch" } else { "batches" })
     }
+}
+
+/// The `pending` tables, and all that feed them.
+fn with_feeders<'a>(model: &'a Model, mut pending: Vec<&'a TableDef>) -> Vec<&'a TableDef> {
+    let mut all: Vec<&TableDef> = Vec::new();
+    while let Some(table) = pending.pop() {
+        if all.iter().all(|known| known.id != table.id) {
+            all.push(table);
+            let legs = table.view.iter().flat_map(|view| &view.legs);
+            pending.extend(legs.filter_map(|leg| model.table(leg.feeder)));
+        }
+    }
+    all
 }

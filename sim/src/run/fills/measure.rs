@@ -1,8 +1,13 @@
-//! The exact figures of each resume. They differ between seeds, so no snapshot has them.
+//! Finds the resumes of a fill, for the claims, the marks, the summary and the proof of the snapshot.
+//!
+//! A fill has *resumed* if it stored further rows of a round after an interruption, and that took a new attempt or a
+//! resend. The exact figures differ between seeds, so no snapshot has them.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
+
+use engine::types::NodeId;
 
 use super::impact::{Impact, disrupts};
 use super::record::{Fired, Record};
@@ -13,13 +18,13 @@ use crate::text::printable_line;
 
 impl Record<'_> {
     /// One for each fault of a `progress` rule that left rows to store, and one for each other new attempt or
-    /// leader of a destination. With each comes whether the attempt stayed the same.
-    pub(super) fn resumes(&self) -> Vec<(Resumed, bool)> {
+    /// leader of a destination. With each comes the node that resumed the fill, unless that resume is listed already.
+    pub(super) fn resumes(&self) -> Vec<(Resumed, Option<NodeId>)> {
         let batches = &self.fill.course.batches;
         let mut faults = self.fired();
         faults.retain(|fired| disrupts(&fired.rule.fault));
 
-        let mut found: Vec<(usize, Option<(Resumed, bool)>)> = Vec::new();
+        let mut found: Vec<(usize, Option<Resumed>)> = Vec::new();
         for fired in &faults {
             let Fired { at, rule, .. } = fired;
             let injected = at.time + rule.after.map_or(Duration::ZERO, |after| after.duration());
@@ -55,11 +60,21 @@ impl Record<'_> {
             };
             if found.iter().all(|(known, _)| known.abs_diff(next) > self.batches_in_flight()) {
                 let resumed = self.measure(None, next, batches[next].attempt.epoch, self.stored_before(next));
-                found.push((next, resumed.filter(|(resumed, _)| !resumed.was_undisturbed)));
+                found.push((next, resumed.filter(|resumed| !resumed.was_undisturbed)));
             }
         }
         found.sort_by_key(|(next, _)| *next);
-        found.into_iter().filter_map(|(_, resumed)| resumed).collect()
+
+        // Several faults may share a resume. Each leader that is killed makes another one take over.
+        let kills = |rule: &String| faults.iter().any(|fired| fired.rule.name == *rule && fired.kills_at_once());
+        let mut counted = None;
+        let mut resumes = Vec::new();
+        for (next, resumed) in found.into_iter().filter_map(|(next, resumed)| Some((next, resumed?))) {
+            let counts = !resumed.was_undisturbed
+                && (counted.replace(next) != Some(next) || resumed.rule.as_ref().is_some_and(kills));
+            resumes.push((resumed, counts.then(|| batches[next].attempt.node.unwrap_or_default())));
+        }
+        resumes
     }
 
     /// The most batches that are in flight to all destinations.
@@ -73,7 +88,7 @@ impl Record<'_> {
     }
 
     /// The resume at the batch `next`, after the attempt `epoch` was interrupted at the time `since`.
-    fn measure(&self, fired: Option<&Fired<'_>>, next: usize, epoch: u64, since: Duration) -> Option<(Resumed, bool)> {
+    fn measure(&self, fired: Option<&Fired<'_>>, next: usize, epoch: u64, since: Duration) -> Option<Resumed> {
         let course = &self.fill.course;
         let resume = course.resume(fired.map_or(0, |fired| fired.at.position), next)?;
         let (round, row, _) = course.row_after(resume.at)?;
@@ -82,7 +97,7 @@ impl Record<'_> {
         let period = fired.map_or(since, |fired| fired.at.time)..=course.batches[last].time;
         let rows_resent = self.rows_resent(epoch..resume.attempt.epoch, next, period);
         let is_of_same_attempt = course.batches[last].attempt.epoch == epoch;
-        let resumed = Resumed {
+        Some(Resumed {
             fill: format!("{} <- {}", printable_line(&self.fill.name), snapshot::region(self.model, self.id.source)),
             rule: fired.map(|fired| fired.rule.name.clone()),
             round: round as u64,
@@ -90,8 +105,7 @@ impl Record<'_> {
             rows_resent,
             was_undisturbed: is_of_same_attempt && rows_resent == 0,
             took_ms: course.batches[next].time.saturating_sub(since).as_millis() as u64,
-        };
-        Some((resumed, is_of_same_attempt))
+        })
     }
 
     /// The rows of the batches from `next` on that one of these attempts had sent already, and of those that were

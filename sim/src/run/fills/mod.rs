@@ -1,6 +1,6 @@
 //! The journal of fills: how far each view and index is with each source region, as the engine's logs say.
 //!
-//! Rules with `progress` fire by it, the claim "a fill was resumed" counts by it, and the fill snapshot is written from it. It
+//! Rules with `progress` fire by it, resumes are [counted](measure) by it, and the fill snapshot is written from it. It
 //! records a batch when the batch's entry is first applied, which is after the entry is durable on a quorum. The rows of a round
 //! come from the model, not from the engine's counters. The journal checks nothing: a wrong fill shows as a wrong snapshot.
 //!
@@ -23,7 +23,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::catalog::TableDef;
 use engine::event::{Event, LaterEvent};
+use engine::frontend::Output;
+use engine::meta::MetaState;
+use engine::meta::view::ViewState;
 use engine::options::Options;
 use engine::protocol::region::{Absorb, Taken};
 use engine::region::command::{Command, LegAnswer, decode_answer};
@@ -77,6 +81,8 @@ pub(super) struct Journal {
     links: BTreeMap<(RegionId, RegionId), Link>,
     /// A chunk of an index that a replica has just applied. Only the next event says whether it was stored.
     chunks: BTreeMap<ReplicaId, Chunk>,
+    /// For each rule whose statements were answered: whether one of them changed something.
+    has_changed: BTreeMap<String, bool>,
 }
 
 struct Leader {
@@ -100,6 +106,8 @@ struct Fill {
     /// The virtual time of its first entry.
     begun: Duration,
     interruptions: Vec<Interruption>,
+    /// The catalog has had it as ready, after an interruption.
+    is_ready: bool,
     /// The rules whose fault has found no target.
     missed: BTreeSet<String>,
     /// The index of each new attempt's first batch, with the epoch that worked before it.
@@ -153,6 +161,8 @@ struct Interruption {
     batches: usize,
     /// If the rule writes to the source first: the stored position when the next write was applied.
     written: Option<u64>,
+    /// The fill was ready before the fault took effect.
+    is_too_late: bool,
 }
 
 /// The batches between a source region and a destination.
@@ -166,18 +176,9 @@ struct Link {
     lost: BTreeMap<u64, u64>,
 }
 
-/// An event moved a fill.
-pub(super) struct Moved {
-    pub id: FillId,
-    /// A new attempt stored its first rows: the fill was interrupted with work left, and has resumed.
-    pub is_resumed: bool,
-}
-
 impl Journal {
-    /// A journal, if the plan has a use for one.
-    pub fn of(plan: &Plan) -> Option<Journal> {
-        let is_claimed = plan.expect.happened.iter().any(|claim| claim.needs_journal());
-        (is_claimed || has_snapshot(plan)).then(|| Journal {
+    pub fn new(plan: &Plan) -> Journal {
+        Journal {
             options: plan.cluster.options.base.clone(),
             fills: BTreeMap::new(),
             leaders: BTreeMap::new(),
@@ -192,11 +193,12 @@ impl Journal {
             applied: BTreeMap::new(),
             links: BTreeMap::new(),
             chunks: BTreeMap::new(),
-        })
+            has_changed: BTreeMap::new(),
+        }
     }
 
-    /// Records an event that `model` has received.
-    pub fn record(&mut self, model: &Model, node: NodeId, event: &Event) -> Vec<Moved> {
+    /// Records an event that `model` has received. Returns the fills that it moved.
+    pub fn record(&mut self, model: &Model, node: NodeId, event: &Event) -> Vec<FillId> {
         match event {
             Event::NodeStarted { .. } => _ = self.down.remove(&node),
             Event::BecameLeader { region, replica, term } => {
@@ -322,11 +324,10 @@ impl Journal {
         self.impact(model, id, rule) != Impact::Uncertain
     }
 
-    /// The rule has fired at `position`. Returns whether it kills an attempt that has just taken over with rows left.
-    pub fn interrupt(&mut self, model: &Model, id: FillId, rule: &Rule, position: u64) -> bool {
-        let kills = rule.at_once && self.hits_leader(model, id, rule);
+    /// The rule has fired at `position`.
+    pub fn interrupt(&mut self, model: &Model, id: FillId, rule: &Rule, position: u64) {
         let deposes = self.deposes(model, id, rule);
-        let Some(fill) = self.fills.get_mut(&id) else { return false };
+        let Some(fill) = self.fills.get_mut(&id) else { return };
         let course = &fill.course;
         if deposes {
             fill.deposed = Some(course.attempt);
@@ -345,8 +346,42 @@ impl Journal {
             batches: course.batches.len(),
             written: None,
             time: hub::now(),
+            is_too_late: false,
         });
-        kills && stored < course.len() && (fill.has_died || course.attempt.epoch > fill.worked)
+    }
+
+    /// A statement of the rule has returned.
+    pub fn answered(&mut self, rule: &str, output: &Output) {
+        *self.has_changed.entry(rule.to_string()).or_default() |=
+            matches!(output, Output::Done | Output::Affected(1..));
+    }
+
+    /// The rules that have fired in the fills that `meta` has as ready for the first time.
+    pub fn finish(&mut self, model: &Model, meta: &MetaState) -> Vec<(FillId, String)> {
+        let mut fired = Vec::new();
+        for (id, fill) in self.fills.iter_mut().filter(|(_, fill)| !fill.is_ready && !fill.interruptions.is_empty()) {
+            fill.is_ready = match id.subject {
+                Subject::View(_) => {
+                    let is_stage = |table: &TableDef| model.stages(table)[0].id == fill.first_stage;
+                    let mut stages = meta.views().filter(|(table, _)| is_stage(table)).peekable();
+                    stages.peek().is_some() && stages.all(|(_, view)| view.state == ViewState::Ready)
+                }
+                Subject::Index(index) => meta
+                    .table_by_id(id.source.table())
+                    .and_then(|table| table.indexes.get(&index))
+                    .is_some_and(|state| state.is_ready),
+            };
+            if fill.is_ready {
+                fired.extend(fill.interruptions.iter().map(|one| (*id, one.rule.clone())));
+            }
+        }
+        fired
+    }
+
+    /// The fill was ready before the rule's fault took effect.
+    pub fn ended_before(&mut self, id: FillId, rule: &str) {
+        let interruptions = self.fills.get_mut(&id).into_iter().flat_map(|fill| &mut fill.interruptions);
+        interruptions.filter(|one| one.rule == rule).for_each(|one| one.is_too_late = true);
     }
 
     /// The rule's fault found its target dead already. The rule fires again when the fill next moves.
@@ -412,19 +447,19 @@ impl Journal {
     }
 
     /// The fill, and the other sources of its view or index. Their writing rules may have waited for it to begin.
-    fn with_siblings(&self, id: FillId) -> Vec<Moved> {
+    fn with_siblings(&self, id: FillId) -> Vec<FillId> {
         let is_woken =
             |other: &&FillId| **other == id || !self.writers.is_empty() && self.object(**other) == self.object(id);
-        self.fills.keys().filter(is_woken).map(|id| Moved { id: *id, is_resumed: false }).collect()
+        self.fills.keys().filter(is_woken).copied().collect()
     }
 
     /// The region has a running leader again. Returns its indexes, which need no fence.
-    fn led_again(&mut self, region: RegionId) -> Vec<Moved> {
+    fn led_again(&mut self, region: RegionId) -> Vec<FillId> {
         let mut moved = Vec::new();
         for (id, fill) in &mut self.fills {
             if id.source == region && matches!(id.subject, Subject::Index(_)) {
                 fill.refused_in_a_row.0 = 0;
-                moved.push(Moved { id: *id, is_resumed: false });
+                moved.push(*id);
             } else if fill.course.destinations.contains(&region) && !fill.course.is_live {
                 fill.failovers.push((region, hub::now()));
             }
@@ -439,7 +474,7 @@ impl Journal {
         replica: ReplicaId,
         command: Command,
         outcome: &Bytes,
-    ) -> Vec<Moved> {
+    ) -> Vec<FillId> {
         match command {
             Command::Leg { leg, .. } => {
                 if let Ok(LegAnswer::Leg(now)) = decode_answer(outcome) {
@@ -459,7 +494,7 @@ impl Journal {
                 if let Some(fill) = self.fills.get_mut(&id) {
                     let fenced = fill.fenced.entry(region).or_default();
                     *fenced = epoch.max(*fenced);
-                    return vec![Moved { id, is_resumed: false }];
+                    return vec![id];
                 }
             }
             Command::Absorb(batch) => {
@@ -515,7 +550,7 @@ impl Journal {
         id
     }
 
-    fn batch_stored(&mut self, destination: RegionId, batch: &Absorb) -> Option<Moved> {
+    fn batch_stored(&mut self, destination: RegionId, batch: &Absorb) -> Option<FillId> {
         let source = batch.source.feeder;
         let id = FillId { subject: Subject::View(LegId { view: destination.table(), leg: batch.source.leg }), source };
         let attempt = self.attempt(source, batch.epoch);
@@ -528,11 +563,12 @@ impl Journal {
         let link = self.links.entry((source, destination)).or_default();
         link.in_flight = link.in_flight.saturating_sub(1);
         let (from, to) = (fill.course.position(&batch.from), fill.course.position(&batch.to));
-        Some(fill.store(id, Batch { destination, attempt, from, to, time: hub::now() }))
+        fill.store(Batch { destination, attempt, from, to, time: hub::now() });
+        Some(id)
     }
 
     /// An index must be filled with the rows that its region has when the index enters the schema.
-    fn indexes_begun(&mut self, model: &Model, source: RegionId) -> Vec<Moved> {
+    fn indexes_begun(&mut self, model: &Model, source: RegionId) -> Vec<FillId> {
         let Some(region) = model.region(source) else { return Vec::new() };
         let leader = self.leaders.range((source, 0)..=(source, u64::MAX)).next_back();
         let mut begun = Vec::new();
@@ -551,7 +587,7 @@ impl Journal {
         begun
     }
 
-    fn chunk_stored(&mut self, model: &Model, source: RegionId, chunk: &Chunk) -> Option<Moved> {
+    fn chunk_stored(&mut self, model: &Model, source: RegionId, chunk: &Chunk) -> Option<FillId> {
         let id = FillId { subject: Subject::Index(chunk.index), source };
         let fill = self.fills.get_mut(&id)?;
         fill.refused_in_a_row.0 = 0;
@@ -575,7 +611,8 @@ impl Journal {
         fill.omitted += passed.iter().filter(is_omitted).count() as u64;
         (course.is_live, course.ended) = (chunk.to.is_none(), u64::from(chunk.to.is_none()));
         let attempt = course.attempt;
-        Some(fill.store(id, Batch { destination: source, attempt, from, to, time: hub::now() }))
+        fill.store(Batch { destination: source, attempt, from, to, time: hub::now() });
+        Some(id)
     }
 }
 
@@ -601,17 +638,15 @@ impl Fill {
         self.interruptions.iter().find(|one| one.rule == rule)
     }
 
-    fn store(&mut self, id: FillId, batch: Batch) -> Moved {
+    fn store(&mut self, batch: Batch) {
         let has_rows = batch.from < batch.to;
-        let is_resumed = has_rows && batch.attempt.epoch > self.worked;
-        if is_resumed {
+        if has_rows && batch.attempt.epoch > self.worked {
             self.takeovers.push((self.course.batches.len(), self.worked));
         }
         if has_rows {
             self.worked = self.worked.max(batch.attempt.epoch);
             self.course.batches.push(batch);
         }
-        Moved { id, is_resumed }
     }
 }
 

@@ -159,6 +159,16 @@ impl<'a> Outline<'a> {
         fixed
     }
 
+    /// The rules whose statements are all writes, and none of them to one of `tables`.
+    pub fn writers_beside(&self, tables: &BTreeSet<&str>) -> Vec<&'a str> {
+        let is_beside = |item: &Item<'_>| matches!(item, Item::Write(write) if !tables.contains(write.table.as_str()));
+        let only_writes_beside = |(rule, items): &&(&Rule, Vec<Item<'_>>)| {
+            matches!(&rule.fault, Fault::Sql(sql) if statements(sql).len() <= items.len())
+                && items.iter().all(is_beside)
+        };
+        self.rules.iter().filter(only_writes_beside).map(|(rule, _)| rule.name.as_str()).collect()
+    }
+
     /// The tables that the rules at a place in this fill write. None: the rules with other triggers.
     fn written_in(&self, fill: Option<&str>) -> Vec<&str> {
         let rules = self.rules.iter().filter(|(rule, _)| match &rule.on {

@@ -8,13 +8,15 @@ use super::course::Course;
 use super::lines::Writer;
 use super::outline::{Outline, of_statement};
 use super::record::Record;
-use super::{Fill, FillId, Journal, Subject, former, has_snapshot};
+use super::{Fill, FillId, Interruption, Journal, Subject, former, has_snapshot};
 use crate::oracle::model::Model;
 use crate::oracle::rows_routed_to;
+use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::injected::{self, InjectedFault};
 use crate::outcome::observed::Resumed;
 use crate::plan::model::Plan;
 use crate::run::hub::{Ending, State};
+use crate::run::marks::Mark;
 use crate::scenario::model::{Rule, WorkloadKind};
 use crate::scenario::progress::Progress;
 use crate::scenario::trigger::Trigger;
@@ -32,6 +34,8 @@ pub(in crate::run) struct Snapshot {
     /// The rows that were skipped or applied twice.
     pub misapplied_rows: u64,
     pub resumes: Vec<Resumed>,
+    /// One for each resume.
+    pub marks: Vec<Mark>,
     /// Faults that were to interrupt a fill, and did not. They make the run vacuous.
     pub too_late: Vec<(String, String)>,
 }
@@ -47,17 +51,19 @@ pub(in crate::run) fn snapshot(state: &mut State, plan: &Plan, faults: &[Injecte
         snapshot.too_late.extend(
             plan.rules.iter().filter_map(|rule| Some((rule.name.clone(), journal.forget_uninjected(rule, faults)?))),
         );
+        for rule in &plan.rules {
+            snapshot.too_late.extend(journal.forget_untouched(rule).map(|why| (rule.name.clone(), why)));
+        }
         snapshot.write(state, plan, &mut journal);
     }
 
     for (id, fill) in &journal.fills {
-        for (resumed, is_of_same_attempt) in
-            (Record { model: &state.model, plan, journal: &journal, id: *id, fill }).resumes()
-        {
-            // A new attempt was counted when it stored its first rows.
-            if is_of_same_attempt && !resumed.was_undisturbed {
+        let record = Record { model: &state.model, plan, journal: &journal, id: *id, fill };
+        for (resumed, node) in record.resumes() {
+            if let Some(node) = node {
                 let table = |id| Some(state.model.table(TableId(id))?.name.clone());
-                state.tally.fill_resumed(fill.course.attempt.node.unwrap_or_default(), id.source, &table);
+                state.tally.fill_resumed(node, id.source, &table);
+                snapshot.marks.push(if resumed.round == 1 { Mark::ResumedFirstRound } else { Mark::ResumedLaterRound });
             }
             snapshot.resumes.push(resumed);
         }
@@ -101,7 +107,13 @@ impl Snapshot {
                     Record { model: &state.model, plan, journal: &*journal, id: *id, fill: &journal.fills[id] };
                 former::write(&record, &title, was_exact, &mut self.former);
                 if is_listed && has_rows {
-                    self.too_late.extend(Writer::new(&record, &outline, ending).write(&title, &mut self.lines));
+                    let writer = Writer::new(&record, &outline, ending);
+                    self.too_late.extend(writer.write(&title, &mut self.lines));
+                    demand_resumes(&record, &writer.claimed_resumes(), &mut state.account);
+                    for rule in writer.unrelated_writes() {
+                        let remark = format!("it writes no table that {title} reads, so the fill snapshot omits it");
+                        state.account.entry(&Demand::new(Kind::Rule, rule)).remark = Some(remark);
+                    }
                     Writer::new(&record, &guessed, ending).with_punctual_writes().write(&title, &mut self.earlier);
                     let (skipped, twice) = record.skipped_and_repeated();
                     self.misapplied_rows += skipped + twice;
@@ -130,6 +142,24 @@ impl Snapshot {
             if lines.pop().is_none() {
                 lines.push(format!("no view or index {}was filled", if ids.is_empty() { "" } else { "of a step " }));
             }
+        }
+    }
+}
+
+/// The snapshot says that the fill resumed after these `rules`. Its text is one for all seeds, so a sweep must have a seed
+/// at which that is true.
+fn demand_resumes(record: &Record<'_>, rules: &[&str], account: &mut Account) {
+    let resumes = record.resumes();
+    for rule in rules {
+        let place = format!("{} <- {} after {rule:?}", printable_line(&record.fill.name), record.source());
+        let demand = Demand::new(Kind::Snapshot, "resume").at(place);
+        account.list(demand.clone(), record.plan.need_of_effects().min(Need::SomeRun));
+        if resumes.iter().any(|(resumed, _)| resumed.rule.as_deref() == Some(rule) && !resumed.was_undisturbed) {
+            account.report(&demand, Ok(()));
+        } else {
+            let why = "the fill did not resume, because all its remaining rows were in flight. Use more rows, an earlier \
+                       `progress`, or a smaller `fill_chunk_rows` or `fill_window`";
+            account.void(&demand, Skip::DidNotHappen, why.to_string());
         }
     }
 }
@@ -196,6 +226,30 @@ impl Journal {
             "rule \"{}\" reached its place in the fill of {}, but its fault hit nothing",
             rule.name, fill.name
         ))
+    }
+
+    /// Removes the rule from the fills that it has not touched. Says why, if there are any.
+    fn forget_untouched(&mut self, rule: &Rule) -> Option<String> {
+        let has_missed = self.writers.contains_key(&rule.name) && self.has_changed.get(&rule.name) == Some(&false);
+        let mut name = None;
+        for fill in self.fills.values_mut() {
+            let end = fill.course.len();
+            // A statement that is sent again may find its rows changed already. A rule at the end aims past the rows.
+            let is_untouched = |one: &Interruption| {
+                has_missed && one.written.is_none_or(|written| written >= end) || one.is_too_late && one.position < end
+            };
+            if fill.interruption(&rule.name).is_some_and(is_untouched) {
+                fill.interruptions.retain(|one| one.rule != rule.name);
+                name = Some(&fill.name);
+            }
+        }
+        let why = match has_missed {
+            true => "its statements changed no row",
+            false => {
+                "its fault had no effect during the fill. Aim it at work that the fill does, or set a `fill_rate_limit`"
+            }
+        };
+        Some(format!("rule \"{}\" did not touch the fill of {}: {why}", rule.name, name?))
     }
 
     /// Finds rows that a batch of the first round claims by its positions, but cannot hold.

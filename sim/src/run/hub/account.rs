@@ -1,7 +1,7 @@
 //! Reports to the run's [account](crate::outcome::account).
 
 use super::{Hub, State};
-use crate::oracle::{CUTS, RESULTS, ViewOracle, sinks};
+use crate::oracle::{CUTS, IDLING, REREADS, RESULTS, ViewOracle, sinks};
 use crate::outcome::account::{Account, Demand, Need, Skip};
 use crate::outcome::cause::{Cause, Failed};
 use crate::outcome::full::FailedCheck;
@@ -37,6 +37,8 @@ impl State {
         let mut account = self.account.clone();
         *account.entry(&Demand::oracle(RESULTS)) = self.checkers.statements.checked_results();
         *account.entry(&Demand::oracle(CUTS)) = self.views.checked_cuts();
+        *account.entry(&Demand::oracle(REREADS)) = self.checkers.rereads.account.clone();
+        *account.entry(&Demand::oracle(IDLING)) = self.checkers.idling.account.clone();
         account.entry(&Demand::oracle(ViewOracle::NAME)).skip(Skip::Uncomputable, self.views.uncomputable);
         account.entry(&Demand::oracle(sinks::NAME)).skip(Skip::LostByBroker, self.sinks().excused());
 

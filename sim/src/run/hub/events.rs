@@ -8,7 +8,7 @@ pub(super) mod tests;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use engine::event::{AnyEvent, Event, LaterEvent, Listen, Metadata};
+use engine::event::{AnyEvent, Event, FillPage, LaterEvent, Listen, Metadata};
 use engine::types::{NodeId, RegionId};
 
 use super::rules::Firing;
@@ -21,6 +21,10 @@ use crate::scenario::condition::domain::assert_listed;
 impl Listen for Hub {
     fn on_metadata(&self, node: NodeId, metadata: &Metadata<'_>) {
         self.check(|state| if state.knows_history { state.images.check_metadata(node, metadata) } else { Ok(()) });
+    }
+
+    fn on_fill_page(&self, node: NodeId, page: &FillPage<'_>) {
+        self.check(|state| state.check_fill_page(node, page));
     }
 
     fn on_later_event(&self, node: NodeId, event: &LaterEvent) {

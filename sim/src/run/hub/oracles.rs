@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::TableDef;
-use engine::event::{Event, LaterEvent};
+use engine::event::{Event, FillPage, LaterEvent};
 use engine::meta::MetaState;
 use engine::meta::view::{View, ViewState};
+use engine::options::Options;
 use engine::protocol::region::LegStatus;
 use engine::types::{NodeId, RegionId, Sequence, TableId};
 
@@ -25,7 +26,8 @@ use crate::oracle::promises::Promises;
 use crate::oracle::sinks::Sinks;
 use crate::oracle::statements::Statements;
 use crate::oracle::{
-    Contents, Context, FillOracle, LivenessOracle, Notice, Oracle, RaftOracle, ReplicaOracle, Violation,
+    Contents, Context, FillOracle, Idling, LivenessOracle, Notice, Oracle, RaftOracle, ReplicaOracle, Rereads,
+    Violation,
 };
 use crate::plan::model::Plan;
 
@@ -48,6 +50,8 @@ pub(super) struct Checkers {
     availability: Availability,
     copies: Copies,
     ids: Ids,
+    pub(super) rereads: Rereads,
+    pub(super) idling: Idling,
     pub(super) harm: Harm,
     pub(super) sinks: Sinks,
     #[cfg(test)]
@@ -91,7 +95,8 @@ macro_rules! register {
 register! {
     images, checkers.raft, checkers.replicas, sources, indexes, fills, views, clients, scans, checkers.liveness,
     checkers.placement, checkers.damage, checkers.promises, checkers.statements, checkers.leaks, checkers.availability,
-    checkers.order, checkers.copies, checkers.harm, checkers.sinks, checkers.ids, #[cfg(test)] checkers.witness
+    checkers.order, checkers.copies, checkers.harm, checkers.sinks, checkers.ids, checkers.rereads, checkers.idling,
+    #[cfg(test)] checkers.witness
 }
 
 impl State {
@@ -110,6 +115,25 @@ impl State {
     /// Gives a later event to every oracle, and returns their violations.
     pub(super) fn check_later_event(&mut self, at: Duration, node: NodeId, event: &LaterEvent) -> Vec<Violation> {
         self.ask_oracles(at, node, |oracle, context, meta| oracle.observe_later(context, meta, event))
+    }
+
+    pub(super) fn check_fill_page(&mut self, node: NodeId, page: &FillPage<'_>) -> Result<(), Violation> {
+        if !self.knows_history {
+            return Ok(());
+        }
+        self.checkers.rereads.check(&self.model, &self.fills, node, page)?;
+        self.checkers.idling.on_page(now(), &self.fills, page)
+    }
+
+    /// A node starts with these options. They give the bounds of its fills.
+    pub(in crate::run) fn allow_fill_options(&mut self, options: &Options) {
+        self.fills.allow_window(options.fill_window);
+        self.checkers.rereads.allow(options);
+        self.checkers.idling.allow(options);
+    }
+
+    pub(in crate::run) fn idling(&mut self) -> &mut Idling {
+        &mut self.checkers.idling
     }
 
     fn ask_oracles(

@@ -11,7 +11,7 @@ use engine::types::{NodeId, RegionId};
 use super::{Hub, State};
 use crate::net::Frame;
 use crate::plan::model::Plan;
-use crate::run::fills::Moved;
+use crate::run::fills::FillId;
 use crate::scenario::Each;
 use crate::scenario::condition::Condition;
 use crate::scenario::durable::Seen;
@@ -121,10 +121,7 @@ impl State {
         let mut strikes = Vec::new();
         // The leaders that these strikes kill. A further fault waits for their successors.
         let mut doomed = Vec::new();
-        for Moved { id, is_resumed } in journal.record(&self.model, node, event) {
-            if is_resumed {
-                self.tally.fill_resumed(node, id.source, table);
-            }
+        for id in journal.record(&self.model, node, event) {
             let leader = self.leader(id.source).unwrap_or(node);
             // One batch may reach the places of several rules.
             let mut in_order = Vec::from_iter(&mut self.rules.armed);
@@ -141,15 +138,18 @@ impl State {
                 }
 
                 let Some(strike) = armed.count(leader, Some(id.source), table) else { continue };
-                if journal.interrupt(&self.model, id, &armed.rule, position) {
-                    self.tally.fill_resumed(leader, id.source, table);
-                }
+                journal.interrupt(&self.model, id, &armed.rule, position);
                 doomed.extend((hits_leader && strike.at_once).then_some(leader));
                 strikes.push(strike);
             }
         }
         self.journal = Some(journal);
         strikes
+    }
+
+    /// The rules that have fired in the fills that have just become ready.
+    pub(in crate::run) fn rules_of_finished_fills(&mut self) -> Vec<(FillId, String)> {
+        self.journal.as_mut().map(|journal| journal.finish(&self.model, &self.meta)).unwrap_or_default()
     }
 
     pub(super) fn step(&mut self, node: NodeId, seen: &Seen) -> Vec<Firing> {

@@ -10,7 +10,7 @@ use crate::outcome::report::Effect as Did;
 use crate::plan::model::PlannedFault;
 use crate::run::exposure::{Spot, Window};
 use crate::run::hub::now;
-use crate::scenario::fault::properties::Meets;
+use crate::scenario::fault::properties::{Meets, Part};
 use crate::scenario::period::Period;
 use crate::text::counted;
 
@@ -107,6 +107,14 @@ impl Injector {
             || account.did > 0
             || account.gauges.iter().any(|read| read() > 0)
             || self.cluster.exposure().has_met(label)
+    }
+
+    /// Whether the fault was injected, and is not still waiting for a disk call, a message or a row.
+    pub(super) fn has_taken_effect(&self, label: &str) -> bool {
+        let shared = self.shared();
+        let Some(account) = shared.accounts.get(label) else { return shared.muted.contains(label) };
+        let waits = account.meets == Meets::Message || account.meets.part() == Part::Machine;
+        !waits || self.has_met(label, account)
     }
 
     /// The fault counts if its work comes to `spot` within `lasts`, and before the calm.

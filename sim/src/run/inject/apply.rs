@@ -292,7 +292,10 @@ impl Injector {
         let wrong = |err| failed(&err, format!("{label}: {sql}: {err}"));
         let before = crate::run::refusal::Before::now(&self.clients);
         let refused = |err| before.failure(&self.clients, &sql, &err, format!("{label}: {sql}: {err}"));
-        self.clients.execute(&label, &sql, PATIENCE).await.map_err(refused).map_err(of_source)?;
+        let output = self.clients.execute(&label, &sql, PATIENCE).await.map_err(refused).map_err(of_source)?;
+        if let (Source::Rule(rule), Some(journal)) = (&source, &mut self.hub.state().journal) {
+            journal.answered(rule, &output);
+        }
         self.credit(&label, 1);
         self.clients.learn().await.map_err(wrong).map_err(of_source)
     }

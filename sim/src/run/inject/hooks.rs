@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use engine::command_kind::CommandKind;
-use engine::event::{Event, LaterEvent, Listen, Metadata};
+use engine::event::{Event, FillPage, LaterEvent, Listen, Metadata};
 use engine::protocol::full::LaterKind;
 use engine::types::{NodeId, RegionId};
 use tokio::sync::mpsc;
@@ -17,6 +17,7 @@ use super::images::DiskCopy;
 use super::{History, Injection, Injector, Reach, rule_label};
 use crate::disk::{Class, Fate, Moment, Op, Site};
 use crate::net::{Frame, FrameFate};
+use crate::oracle::Idling;
 use crate::run::cluster::{CLIENTS, is_client};
 use crate::run::exposure::Spot;
 use crate::run::hub::{Firing, Hub, It, now};
@@ -86,6 +87,11 @@ impl Listen for Listener {
         self.hub.on_metadata(node, metadata);
     }
 
+    fn on_fill_page(&self, node: NodeId, page: &FillPage<'_>) {
+        self.injector.get().into_iter().for_each(Injector::report_conditions);
+        self.hub.on_fill_page(node, page);
+    }
+
     fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
         self.history.pairs(|pairs| pairs.on_later_event(now(), event));
         self.hub.on_later_event(node, event);
@@ -109,10 +115,16 @@ impl Listen for Listener {
 
     fn on_event(&self, node: NodeId, event: &Event) {
         self.history.on_event(node, event);
+        if Idling::may_be_step(event) {
+            self.injector.get().into_iter().for_each(Injector::report_conditions);
+        }
         self.hub.on_event(node, event);
         if let Some(injector) = self.injector.get().filter(|_| node != CLIENTS) {
             injector.cluster.exposure().report(Meets::Task, || Spot::Node(node));
             injector.cluster.cpus().on_event(node, event);
+            if matches!(event, Event::Applied { region: RegionId::META, .. }) {
+                injector.report_missed_fills();
+            }
             injector.pass_point(node, event.region(), format_args!("at {}", event.name()));
             if let Event::BecameLeader { region, term, .. } = *event
                 && injector.probes_election(region, term)

@@ -7,7 +7,7 @@
 //! | `reads` | reads at the old and the new leader, right after an election |
 //! | `targets` | which nodes it hits |
 //! | `apply` | what each kind does, with `processes`, `links`, `disks`, `holds`, `members`, `wear` and `wipes` |
-//! | `accounts`, `ends`, `history`, `pairs` | what it did, for the report |
+//! | `accounts`, `ends`, `fills`, `history`, `pairs` | what it did, for the report |
 
 mod accounts;
 mod activity;
@@ -15,6 +15,7 @@ mod apply;
 mod disks;
 mod endings;
 mod ends;
+mod fills;
 mod history;
 mod holds;
 mod hooks;
@@ -310,7 +311,7 @@ impl Injector {
     /// As [`Injector::calm`], but the nodes in `down` are not started.
     fn calm_except(&self, down: &[NodeId]) {
         self.cut_short(|_| true);
-        self.history.pairs(|pairs| pairs.end_faults(now(), |_| true));
+        self.history.pairs(|pairs| pairs.calm(now()));
         let placed: Vec<u64> = self.shared().obstacles.keys().copied().collect();
         placed.into_iter().for_each(|number| self.lift(number));
         self.cluster.net().calm();

@@ -21,6 +21,8 @@ type Span = RangeInclusive<Duration>;
 pub(super) struct Pairs {
     operations: BTreeMap<Operation, Vec<Span>>,
     faults: Vec<Injected>,
+    /// The end of the faults that an ending has injected.
+    ending_until: Duration,
 }
 
 struct Injected {
@@ -29,6 +31,8 @@ struct Injected {
     verb: &'static str,
     awaits: Option<End>,
     span: Span,
+    /// For how long after its span it may delay a fill. None: it delays one only by the elections that it causes.
+    tail: Option<Duration>,
 }
 
 impl Pairs {
@@ -77,7 +81,23 @@ impl Pairs {
             (None, _) => Duration::MAX,
         };
         let (verb, awaits) = (properties.verb, properties.awaits);
-        self.faults.push(Injected { label: label.to_string(), verb, awaits, span: at..=until });
+        self.faults.push(Injected { label: label.to_string(), verb, awaits, span: at..=until, tail: tail(fault) });
+    }
+
+    /// An ending injects a fault that stays until the next calm.
+    pub(super) fn add_fault_of_ending(&mut self) {
+        self.ending_until = Duration::MAX;
+    }
+
+    pub(super) fn calm(&mut self, at: Duration) {
+        self.ending_until = self.ending_until.min(at);
+        self.end_faults(at, |_| true);
+    }
+
+    /// The last moment at which a fault so far may delay a fill.
+    pub(super) fn delays_until(&self) -> Duration {
+        let ends = self.faults.iter().filter_map(|fault| Some(fault.span.end().saturating_add(fault.tail?)));
+        ends.fold(self.ending_until, Duration::max)
     }
 
     pub(super) fn end_faults(&mut self, at: Duration, is_ended: impl Fn(Option<End>) -> bool) {
@@ -100,6 +120,26 @@ impl Pairs {
         }
         cells
     }
+}
+
+fn tail(fault: &Fault) -> Option<Duration> {
+    use Meets::{Answer, BrokerRequest, ClockRead, Process, SinkBatch, Start, StoredData};
+    let delay = match fault {
+        Fault::Hold(hold) => return Some(hold.within.duration() + hold.lasts.duration()),
+        Fault::Disk(disk) => disk.delay,
+        Fault::Messages(messages) => messages.delay,
+        Fault::Cut { late, .. } => *late,
+        Fault::Link(link) => link.latency,
+        _ if matches!(
+            fault.properties().meets,
+            Answer | BrokerRequest | ClockRead | Process | SinkBatch | Start | StoredData
+        ) =>
+        {
+            return None;
+        }
+        _ => None,
+    };
+    Some(delay.map_or(Duration::ZERO, |delay| delay.duration()))
 }
 
 #[cfg(test)]

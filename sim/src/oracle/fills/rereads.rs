@@ -1,0 +1,209 @@
+//! Bounds the rows that a fill reads again, in each round and in the windows of a live view.
+//!
+//! # Invariants
+//!
+//! * A leg reads no page again that every region of its view has stored.
+//! * In a round, it goes back by at most `fill_window` pages in flight, the page after them, and `fill_silent_pages`.
+//! * The leader of an index reads at most one stored chunk in a row, once it has applied an entry of its own term.
+//!
+//! Does not check: the reads of a deposed leader, or how many unstored pages a combined batch has.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use engine::catalog::{TableDef, columns};
+use engine::event::{Event, FillPage, PageReader};
+use engine::options::Options;
+use engine::types::{IndexId, LegId, NodeId, Position, RegionId, Sequence, Source};
+
+use super::text::fill_name;
+use super::{FillOracle, NAME};
+use crate::oracle::model::{Frontier, Model};
+use crate::oracle::{Oracle, Violation, fail};
+use crate::outcome::account::{Entry, Skip};
+use crate::text::counted;
+
+const WASTED: &str = "a fill reads more rows again than a resume needs";
+
+/// An aggregate combines pages of so many rows.
+const COMBINED_PAGE_ROWS: u64 = 32_768;
+
+#[derive(Default)]
+pub(crate) struct Rereads {
+    windows: BTreeMap<(LegId, RegionId), Window>,
+    /// The rows of an index's last chunk, if that was stored already.
+    stale_chunks: BTreeMap<(IndexId, RegionId, u64), u64>,
+    /// The last entry that each node has applied, as its term and its index.
+    applied: BTreeMap<(RegionId, NodeId), (u64, u64)>,
+    /// The most pages that may be read and not stored, under the options of any node so far.
+    pages_ahead: u64,
+    combine_entries: Option<u64>,
+    pub account: Entry,
+}
+
+/// The pages that all attempts have read of a leg's latest window, in the order of their keys.
+#[derive(Default)]
+struct Window {
+    range: (Option<Sequence>, Sequence),
+    /// Each with its end and its rows.
+    pages: Vec<(Place, u64)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    Start,
+    After(Position),
+    End,
+}
+
+impl Oracle for Rereads {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn on_event(&mut self, _: Duration, node: NodeId, event: &Event) -> Result<(), Violation> {
+        if let Event::Applied { region, log_id, .. } = event {
+            self.applied.insert((*region, node), (log_id.term, log_id.index));
+        }
+        Ok(())
+    }
+
+    fn evaluations(&self) -> u64 {
+        self.account.checked
+    }
+}
+
+impl Rereads {
+    /// A node starts with these options.
+    pub fn allow(&mut self, options: &Options) {
+        let ahead = options.fill_window.max(1).saturating_add(options.fill_silent_pages).saturating_add(1);
+        self.pages_ahead = self.pages_ahead.max(ahead);
+        self.combine_entries = Some(options.fill_combine_entries.min(self.combine_entries.unwrap_or(u64::MAX)));
+    }
+
+    pub fn check(
+        &mut self,
+        model: &Model,
+        fills: &FillOracle,
+        node: NodeId,
+        page: &FillPage<'_>,
+    ) -> Result<(), Violation> {
+        match page.reader {
+            PageReader::Leg { leg, epoch, since, upto, .. } => {
+                let current = fills.leg_at((leg, page.region)).filter(|known| known.epoch == epoch);
+                match current.zip(model.table(leg.view)) {
+                    Some((known, view)) if !fills.doomed.contains(&leg.view) => {
+                        let source = Source { leg: leg.leg, feeder: page.region };
+                        let stored =
+                            view.regions.iter().map(|region| Place::of(fills.frontier(region.id, source), upto));
+                        let stored = stored.min().unwrap_or(Place::Start);
+                        let (rows, bound) = self.follow_leg(view, leg, (since, upto), known.is_live, &stored, page);
+                        self.conclude(rows, bound, || {
+                            let round =
+                                if known.is_live { "live".to_string() } else { format!("in round {}", known.round) };
+                            format!("{} from {} on {node}, {round}", fill_name(model, leg), page.region)
+                        })
+                    }
+                    _ => self.skip(),
+                }
+            }
+            PageReader::Index { index, term, .. } => {
+                let newest = fills.regions.get(&page.region).and_then(|region| region.last);
+                if self.applied.get(&(page.region, node)).copied() != Some(term).zip(newest) {
+                    return self.skip();
+                }
+                let is_stored = model.region(page.region).is_some_and(|region| region.has_indexed(index, page.next));
+                let earlier = self.stale_chunks.remove(&(index, page.region, term)).unwrap_or(0);
+                if is_stored {
+                    self.stale_chunks.insert((index, page.region, term), page.rows);
+                }
+                let rows = if is_stored { earlier + page.rows } else { 0 };
+                self.conclude(rows, earlier.max(page.rows), || {
+                    format!("the backfill of an index of {} on {node}", page.region)
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the rows that the page goes back by, and their bound.
+    fn follow_leg(
+        &mut self,
+        view: &TableDef,
+        leg: LegId,
+        range: (Option<Sequence>, Sequence),
+        is_live: bool,
+        stored: &Place,
+        page: &FillPage<'_>,
+    ) -> (u64, u64) {
+        let window = self.windows.entry((leg, page.region)).or_default();
+        if window.range != range {
+            *window = Window { range, pages: Vec::new() };
+        }
+        let start = page.after.cloned().map_or(Place::Start, Place::After);
+        let again = window.pages.split_off(window.pages.partition_point(|(end, _)| *end <= start));
+        window.pages.push((page.next.cloned().map_or(Place::End, Place::After), page.rows));
+
+        // The regions of a live view may get one window at different times.
+        let is_combined = again.iter().any(|(_, rows)| may_combine(view, *rows, self.combine_entries.unwrap_or(0)));
+        rows_and_bound(&again, stored, if is_live || is_combined { u64::MAX } else { self.pages_ahead })
+    }
+
+    fn conclude(&mut self, rows: u64, bound: u64, fill: impl FnOnce() -> String) -> Result<(), Violation> {
+        if rows <= bound {
+            self.account.checked += 1;
+            return Ok(());
+        }
+        let figures = format!("it reads {} again; the bound is {bound}", counted(rows, "row"));
+        let rule = format!(
+            "only pages that are not stored may be read again, and at most {} of them (fill_window + fill_silent_pages + 1)",
+            self.pages_ahead
+        );
+        fail(NAME, WASTED, [fill(), figures, rule])
+    }
+
+    fn skip(&mut self) -> Result<(), Violation> {
+        self.account.skip(Skip::OtherFaults, 1);
+        Ok(())
+    }
+}
+
+impl Place {
+    /// How much a region at `frontier` has of the window that ends at `upto`.
+    fn of(frontier: Frontier, upto: Sequence) -> Place {
+        match frontier.within {
+            _ if frontier.since >= Some(upto) => Place::End,
+            Some((end, position)) if end == upto => Place::After(position),
+            _ => Place::Start,
+        }
+    }
+}
+
+/// The rows of the pages that are read `again`, and those of the last `pages_max` among them that are not `stored`.
+fn rows_and_bound(again: &[(Place, u64)], stored: &Place, pages_max: u64) -> (u64, u64) {
+    let needed = again.iter().rev().take(pages_max as usize).filter(|(end, _)| end > stored);
+    (again.iter().map(|(_, rows)| rows).sum(), needed.map(|(_, rows)| rows).sum())
+}
+
+/// Whether a page of so many rows may share its batch. A row adds at most one entry for each column of the view.
+fn may_combine(view: &TableDef, rows: u64, combine_entries: u64) -> bool {
+    let has_groups = view.schema.column(columns::PART).is_some() && view.schema.column(columns::ID).is_none();
+    has_groups && (rows >= COMBINED_PAGE_ROWS || rows * view.schema.columns().len() as u64 >= combine_entries)
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::types::Key;
+
+    use super::*;
+
+    #[test]
+    fn only_the_last_unstored_pages_may_be_read_again() {
+        let after = |key: u8| Place::After(Position { key: Key(vec![key].into()), sequence: Sequence(0) });
+        let again = [(after(1), 10), (after(2), 10), (Place::End, 3)];
+        assert_eq!(rows_and_bound(&again, &after(0), 3), (23, 23));
+        assert_eq!(rows_and_bound(&again, &after(0), 2), (23, 13));
+        assert_eq!(rows_and_bound(&again, &after(1), 3), (23, 13));
+        assert_eq!(rows_and_bound(&again, &Place::End, 3), (23, 0));
+    }
+}

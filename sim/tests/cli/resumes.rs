@@ -1,0 +1,57 @@
+//! A fill snapshot lists only what touched its fill, and a sweep has the resumes that its snapshot names.
+
+use crate::command::Project;
+
+/// A fill of 40 rows, with `action` at half of them.
+fn halfway(action: &str, more: &str) -> Project {
+    let project = Project::new();
+    let text = format!(
+        r#"# Goal.
+        sql = """
+        CREATE TABLE t (k INT PRIMARY KEY);
+        CREATE TABLE other (k INT PRIMARY KEY);
+        INSERT INTO t SELECT value FROM generate_series(1, 40);
+        CREATE MATERIALIZED VIEW v AS SELECT sum(k) AS total FROM t;
+        """
+        on = [{{ fill = "v", progress = "50%", do.{action} }}]
+        {more}"#
+    );
+    project.write("scenarios/x.toml", &text);
+    project
+}
+
+#[test]
+fn the_snapshot_the_marks_and_the_summary_agree_on_a_resume() {
+    for (batch, code, resumes) in [(2, 0, 1), (10, 14, 0)] {
+        let project = halfway("crash = 'leader of it'", &format!("cluster.options.fill_chunk_rows = {batch}"));
+        let (seeds, summary) = project.json("run x --seeds 1..1", code);
+        assert_eq!(seeds[0]["outcome"], "pass");
+        assert_eq!(summary["resumed"]["half_done"], resumes);
+        assert_eq!(summary["marks"]["a fill was resumed in its first round"], resumes);
+    }
+}
+
+#[test]
+fn a_rule_that_does_not_touch_its_fill_is_named() {
+    let late_flush =
+        "step = [{ sleep = '2s' }, { sql = 'ADMIN FLUSH TABLE t', one_of = [{ ok = true }, { error = 'io' }] }]";
+    for (action, more, code, line) in [
+        ("sql = 'DELETE FROM t WHERE k = 99'", "", 14, "changed no row"),
+        (
+            "disk = { node = 'leader of it', effect = 'eio', files = 'sst', times = 1 }",
+            late_flush,
+            14,
+            "no effect during",
+        ),
+        ("sql = 'INSERT INTO other VALUES (1)'", "", 0, "the fill snapshot omits it"),
+    ] {
+        let told = halfway(action, more).sim("run x --seeds 1..1", code);
+        assert!(Vec::from_iter(told.split_whitespace()).join(" ").contains(line), "{told}");
+    }
+}
+
+#[test]
+fn a_run_waits_for_the_rule_that_drops_its_view() {
+    halfway("sql = 'DROP MATERIALIZED VIEW v'", "expect.result = ['SELECT count(*) FROM t']")
+        .sim("run x --seeds 1..1", 0);
+}
