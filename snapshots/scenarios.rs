@@ -33,7 +33,7 @@ fn main() {
     std::panic::set_hook(Box::new(|_| {}));
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = Project::find(here).and_then(|project| {
-        let scenarios = Written::all(&project)?;
+        let scenarios = Written::parse_all(&project)?;
         sharded(tests(&project, scenarios))
     });
     let tests = match read {

@@ -128,7 +128,7 @@ jobs:
           build: cargo real --version
       - run: RUSTFLAGS=-Cdebuginfo=0 cargo real-test --release --target-dir target/real --locked
 
-  # All snapshots under other schedules and options. `check` runs an eighth of these.
+  # All snapshots under other schedules and options, and all tests with all their cases. `check` runs an eighth of these.
   repeats:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
@@ -139,6 +139,7 @@ jobs:
         with:
           cache: dev
       - run: cargo test --workspace --locked --test scenarios -- --ignored
+      - run: .ci/repeats
 
   # The optimized server against DuckDB, with other seeds every night. The log has the statements of a failed seed.
   duckdb:

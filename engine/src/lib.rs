@@ -178,6 +178,8 @@ pub mod sql;
 pub mod storage;
 mod task;
 #[cfg(test)]
+mod testing;
+#[cfg(test)]
 mod testscripts;
 pub mod tls;
 pub mod types;

@@ -22,7 +22,6 @@ runs:
       run: |
         rustup toolchain install "$RUST" --profile minimal --component rustfmt,clippy
         rustup default "$RUST"
-        echo "CARGO_INCREMENTAL=0" >> "$GITHUB_ENV"
         {
           echo 'paths<<END'
           printf '%s\n' '~/.cargo/registry/'{index,cache} target/{debug,sweep,real/release}/{.fingerprint,build,deps}

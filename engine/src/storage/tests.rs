@@ -294,7 +294,7 @@ fn build(disk: &MemoryDisk, steps: &[Step]) -> (Version, Model, Sequence) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: crate::testing::cases(96), ..ProptestConfig::default() })]
 
     #[test]
     fn a_scan_sees_of_each_row_the_newest_version_at_every_sequence(
@@ -446,7 +446,7 @@ fn compact(disk: &MemoryDisk, version: &Version, inputs: &[FileId], horizon: Seq
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: crate::testing::cases(96), ..ProptestConfig::default() })]
 
     #[test]
     fn a_compaction_changes_nothing_that_can_be_read_and_keeps_nothing_else(

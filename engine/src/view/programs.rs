@@ -1,6 +1,6 @@
 //! Shares compiled programs between the regions and legs of a view.
 //!
-//! This is the engine's only state outside a node. A program is immutable and depends on its definition alone, so a
+//! This state is outside any node. A program is immutable and depends on its definition alone, so a
 //! node that restarts in the same process cannot learn anything from it.
 
 use std::collections::VecDeque;

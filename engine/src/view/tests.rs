@@ -423,6 +423,7 @@ fn the_next_value_is_found_behind_many_that_go() {
 
 /// An array has 2 GiB at most, and a small delta may meet longer values than that.
 #[test]
+#[ignore = "repeat: it has to reach a large limit"]
 fn long_values_are_written_in_parts() {
     let view = view("hidden_group");
     let mut store = view.store().unwrap();

@@ -157,6 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "repeat: a rare tool"]
     fn each_module_of_a_part_has_mutants() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let mutants = crate::operators::of_crate(&root, Subject::Engine).unwrap();

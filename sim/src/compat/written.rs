@@ -25,6 +25,18 @@ impl Written {
         Ok(scenarios.into_iter().map(|full| Written { outline: (&full).into(), full }).collect())
     }
 
+    /// As [`Written::all`], without the dry run of each cell's SQL that `sim check` makes. A run finds the mistakes of
+    /// its own cell.
+    pub fn parse_all(project: &Project) -> Result<Vec<Written>, String> {
+        let mut all = Vec::new();
+        for file in project.files()? {
+            let full = working::Scenario::read_quickly(&file, &project.shown(&file))
+                .map_err(|problems| problems.to_string())?;
+            all.push(Written { outline: (&full).into(), full });
+        }
+        Ok(all)
+    }
+
     /// Runs one seed in a worker. The report is not checked against the expected outcome or the snapshots.
     pub fn run(&self, seed: u64, workers: &Workers, memory_mb: u64) -> SeedReport {
         let plan = working::Plan::resolve(&self.full, seed);

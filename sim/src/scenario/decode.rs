@@ -227,7 +227,7 @@ impl Decoder<'_> {
                 continue;
             }
             let before = table.insert(name.get_ref().clone(), value.value()?);
-            if let Err(err) = FullOptions::deserialize(table.clone()) {
+            if let Err(err) = FullOptions::deserialize(Table::from_iter([(name.get_ref().clone(), value.value()?)])) {
                 self.source.wrong(value.span(), format!("{}: {}", name.get_ref(), err.message()));
                 table.extend(before.map(|before| (name.get_ref().clone(), before)));
             }

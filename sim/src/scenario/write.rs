@@ -323,7 +323,8 @@ pub(crate) mod tests {
         let pattern = format!("{}/../scenarios/**/*.toml", glob::Pattern::escape(env!("CARGO_MANIFEST_DIR")));
         let files: Vec<_> = glob::glob(&pattern).unwrap().map(Result::unwrap).collect();
         assert!(files.len() > 100);
-        for file in files {
+        let stride = if std::env::var_os("ALL_CASES").is_some() { 1 } else { 8 };
+        for file in files.into_iter().step_by(stride) {
             let scenario = Scenario::read_quickly(&file, &file.display().to_string())
                 .unwrap_or_else(|problems| panic!("{problems}"));
             assert_read_back(&scenario);

@@ -199,6 +199,7 @@ fn skipped_results_and_the_skips_of_a_search_are_printed() {
 }
 
 #[test]
+#[ignore = "repeat: a rare tool"]
 fn a_fork_checks_a_lasting_fault_as_a_fresh_process_does() {
     let project = project(&[TABLE, VIEW, "WAIT FOR MATERIALIZED VIEW v"], &[HOLDS]);
     let [forked, fresh] = ["", " --no-fork"].map(|flag| {

@@ -69,7 +69,7 @@ fn every_key_is_in_the_table() {
 #[test]
 fn every_check_can_hold_and_can_fail() {
     let mut wrong = String::new();
-    for (key, Check { outcome, holds, breaks, steps, top }) in table().checks {
+    for (key, Check { outcome, holds, breaks, steps, top }) in table().checks.into_iter().step_by(crate::stride()) {
         let project = Project::new();
         for (value, flag, expected) in [(holds, " --update-snapshots", "pass"), (breaks, "", &outcome)] {
             project.write("scenarios/x.toml", &scenario(&steps, &top).replace('@', &value));

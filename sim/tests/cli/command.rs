@@ -300,6 +300,7 @@ fn a_plan_repeats_the_fingerprint_also_when_it_is_run_elsewhere() {
 }
 
 #[test]
+#[ignore = "repeat: a rare tool"]
 fn a_generated_scenario_is_printed_and_runs_by_itself_as_the_same() {
     let project = Project::new();
     let (seeds, summary) = project.json("fuzz --seeds 4..4", 0);
@@ -403,6 +404,7 @@ fn ctrl_c_ends_the_run_with_a_report() {
 
 /// Who asks for more than replicas can repair gets it: disks that lie are caught, and of what is damaged nothing wrong is said.
 #[test]
+#[ignore = "repeat: a rare tool"]
 fn a_profile_reaches_disks_that_lie_and_damage_beyond_repair() {
     let project = Project::new();
     // It begins while the clients write.

@@ -5,6 +5,7 @@ use sim::run::leak::Leak;
 use super::command::Project;
 
 #[test]
+#[ignore = "repeat: a rare tool"]
 fn a_doctor_finds_whatever_no_seed_decides_and_names_the_event() {
     let project = Project::new();
     // All at once, with a sound seed among them.

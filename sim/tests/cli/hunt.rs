@@ -59,6 +59,7 @@ fn refusal(project: &Project, arguments: &str) -> String {
 }
 
 #[test]
+#[ignore = "repeat: a rare tool"]
 fn explore_finds_the_points_where_a_lying_disk_matters_and_each_failure_replays_and_shrinks() {
     let project = with("lying", LYING);
     project.sim("run lying --seeds 1..1", 0);
@@ -91,6 +92,7 @@ fn a_fault_breaks_neither_claims_nor_impatient_steps_and_shards_add_up() {
 }
 
 #[test]
+#[ignore = "repeat: a rare tool"]
 fn at_depth_two_each_point_of_the_recovery_gets_a_second_fault() {
     let project = with("impatient", IMPATIENT);
     let (runs, summary) =
@@ -138,6 +140,7 @@ fn an_invalid_scenario_fails_a_hunt_that_is_too_short_to_run_it() {
 }
 
 #[test]
+#[ignore = "repeat: a rare tool"]
 fn a_corpus_keeps_what_a_hunt_has_run_and_survives_damage() {
     let project = Project::new();
     project.sim("hunt one --sources scenarios --for 300ms --jobs 1 --corpus kept/part", 0);

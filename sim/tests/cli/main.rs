@@ -26,6 +26,7 @@ mod planted;
 mod project;
 mod question;
 mod real;
+mod resumes;
 mod review;
 mod screen;
 mod short;
@@ -35,3 +36,8 @@ mod upgrade;
 mod why;
 mod workers;
 mod writing;
+
+/// A long table of cases is tried at every so many rows, unless the variable ALL_CASES is set. CI's repeats set it.
+fn stride() -> usize {
+    if std::env::var_os("ALL_CASES").is_some() { 1 } else { 8 }
+}

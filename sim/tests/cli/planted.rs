@@ -36,6 +36,7 @@ fn collect_keys(value: &Value, keys: &mut BTreeSet<String>) {
 }
 
 #[test]
+#[ignore = "repeat: a rare tool"]
 fn the_patches_are_few_and_cover_each_oracle_and_each_kind_of_fault() {
     let project = sim::sweep::project::Project::find(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
     let files = fs::read_dir(project.root.join("sim/planted")).unwrap();
@@ -49,7 +50,7 @@ fn the_patches_are_few_and_cover_each_oracle_and_each_kind_of_fault() {
 
     let names: Vec<String> = header("# scenarios: ").flat_map(|names| names.split(", ")).map(str::to_string).collect();
     let mut planned = BTreeSet::new();
-    let all = sim::sweep::written::Written::all(&project).unwrap();
+    let all = sim::sweep::written::Written::parse_all(&project).unwrap();
     for name in BTreeSet::from_iter(&names) {
         let scenario = &all.iter().find(|written| written.outline.name == *name).expect(name).outline;
         for seed in 1..=20 {

@@ -94,6 +94,7 @@ fn another_toml_file_in_a_subfolder_is_skipped_with_a_warning() {
 }
 
 #[test]
+#[ignore = "repeat: it has to reach a large limit"]
 fn work_without_progress_fails_by_its_events_and_replays() {
     let project = with("busy_without_progress");
     let (seeds, _) = project.json("run x --seeds 1..1 --out out", 11);

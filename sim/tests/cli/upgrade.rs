@@ -27,6 +27,7 @@ fn a_fill_is_handed_over_with_its_oracles() {
 }
 
 #[test]
+#[ignore = "repeat: a rare tool"]
 fn a_release_without_a_history_hands_over_its_disks() {
     let project = project();
     project.write("older", "#!/bin/sh\nif [ \"$2\" = --help ]; then echo --disks; else exec ./old \"$@\"; fi\n");
@@ -46,6 +47,7 @@ fn a_release_that_refuses_the_short_form_gets_the_long_one() {
 }
 
 #[test]
+#[ignore = "repeat: a rare tool"]
 fn another_result_fails_and_its_run_replays_without_the_old_program() {
     let project = project();
     project.write(&format!("snapshots/resume/{VIEW}.snap"), "---\n---\nother rows\n");

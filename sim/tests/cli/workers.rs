@@ -95,6 +95,7 @@ fn a_worker_without_an_end_says_how_far_it_got_and_is_killed_if_it_does_not() {
 }
 
 #[test]
+#[ignore = "repeat: it has to reach a large limit"]
 fn what_is_tried_again_and_again_without_waiting_is_found_wherever_it_runs() {
     let report = run(SelfTest::Flood, 1);
     assert_eq!(report.outcome, Outcome::Panic, "{:?}", report.failure);

@@ -20,7 +20,7 @@ use crate::log::{Entry, Flushed, Log};
 use crate::options::Options;
 use crate::types::{LogId, NodeId, ReplicaId, Vote};
 
-const CASES: u64 = 2_000;
+const CASES: u32 = 2_000;
 
 /// What a test case does, one after the other.
 #[derive(Clone, Debug)]
@@ -497,7 +497,8 @@ async fn what_was_acknowledged_survives_and_nothing_else_appears() {
     let mut runner = TestRunner::new_with_rng(Config::default(), rng);
     let strategy = (any::<u64>(), prop::collection::vec(op(), 1..60));
     let mut reached = Reached::default();
-    for case in 0..CASES {
+    let cases = u64::from(crate::testing::cases(CASES));
+    for case in 0..cases {
         let mut tree = strategy.new_tree(&mut runner).unwrap();
         let (seed, ops) = tree.current();
         let Err(mut failure) = run(seed, &ops, &mut reached).await else { continue };
@@ -518,5 +519,5 @@ async fn what_was_acknowledged_survives_and_nothing_else_appears() {
     }
     let Reached { torn, lost, deleted, interrupted, failed } = reached;
     let least = [torn, lost, deleted, interrupted, failed].into_iter().min();
-    assert!(least >= Some(CASES / 20), "{reached:?} in {CASES} cases");
+    assert!(least >= Some(cases / 20), "{reached:?} in {cases} cases");
 }

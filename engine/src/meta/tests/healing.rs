@@ -304,13 +304,14 @@ fn heal(seed: u64) -> (bool, bool) {
 #[test]
 fn small_clusters_heal_and_come_to_rest_without_harm() {
     let (mut waiting, mut healed) = (0, 0);
-    for seed in 0..2_000 {
+    let cases = crate::testing::cases(2_000);
+    for seed in 0..cases.into() {
         let outcome = std::panic::catch_unwind(|| heal(seed));
         let (is_left, is_healed) = outcome.unwrap_or_else(|_| panic!("at seed {seed}"));
         waiting += u32::from(is_left);
         healed += u32::from(is_healed);
     }
-    assert!(waiting > 200 && healed > 200, "{waiting} clusters wait, and {healed} have healed");
+    assert!(waiting.min(healed) > cases / 10, "{waiting} clusters wait, and {healed} have healed");
 }
 
 #[test]

@@ -453,7 +453,7 @@ fn led(region: RegionId) -> ReplicaStatus {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: crate::testing::cases(300), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn invariants_hold_for_every_sequence_of_entries(

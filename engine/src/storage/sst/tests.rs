@@ -192,7 +192,7 @@ fn a_damaged_byte_is_found_wherever_it_is() {
         Ok::<usize, Error>(rows)
     };
     assert_eq!(read(&meta).unwrap(), 150);
-    for at in (0..meta.bytes as usize).step_by(23) {
+    for at in (0..meta.bytes as usize).step_by(8 * 23 / crate::testing::cases(8) as usize) {
         disk.damage(&path, |bytes| bytes[at] ^= 0x10);
         let err = block_on(verify(&*disk, DIR, &meta)).unwrap_err();
         assert!(matches!(&err, Error::Damaged { file, .. } if *file == path), "{err}");

@@ -234,7 +234,7 @@ pub(super) fn change_pages(
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 192, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: crate::testing::cases(192), ..ProptestConfig::default() })]
 
     #[test]
     fn every_mode_reads_what_its_history_says((mode, appends_after, steps) in modes(), page in 1..4_usize, since in any::<Index>()) {

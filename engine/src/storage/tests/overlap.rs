@@ -32,6 +32,8 @@ fn paged(version: &Version, scan: &Scan, limit: Limit) -> Vec<Vec<Value>> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(crate::testing::cases(256)))]
+
     #[test]
     fn a_replayed_page_has_the_rows_of_the_merge(
         (mode, appends_after, steps) in modes(),

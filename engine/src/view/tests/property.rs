@@ -125,7 +125,7 @@ fn alike(a: &[Value], b: &[Value]) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(40))]
+    #![proptest_config(ProptestConfig::with_cases(crate::testing::cases(40)))]
 
     #[test]
     fn a_view_has_the_rows_of_its_query(steps in prop::collection::vec(step(), 0..40), a in cuts(), b in cuts()) {

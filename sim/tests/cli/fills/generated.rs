@@ -80,6 +80,7 @@ expect.holds = ['SELECT k FROM t WHERE k < 0']
 }
 
 #[test]
+#[ignore = "repeat: statistical"]
 fn all_seeds_give_one_fill_snapshot() {
     let setting = |name: &str, usual: u64| std::env::var(name).map_or(usual, |value| value.parse().expect(name));
     let first = setting("FILL_FIRST", 1);

@@ -45,6 +45,7 @@ fn a_power_loss_makes_redb_4_1_0_panic_when_it_opens() {
 }
 
 #[test]
+#[ignore = "repeat: statistical"]
 fn redb_5_0_1_survives_the_same_seeds() {
     Check::new().seeds(11..=20).run(v5::test);
 }
