@@ -367,13 +367,15 @@ impl From<&Cluster> for working::Cluster {
             clients,
             kafka,
             environment: Default::default(),
+            first_leaders: Default::default(),
         }
     }
 }
 
 impl From<&working::Cluster> for Cluster {
     fn from(full: &working::Cluster) -> Cluster {
-        let working::Cluster { nodes, options, disks, store, clients, kafka, environment: _ } = full.clone();
+        let working::Cluster { nodes, options, disks, store, clients, kafka, environment: _, first_leaders: _ } =
+            full.clone();
         Cluster { nodes, options: options.base, disks, store, clients, kafka }
     }
 }

@@ -323,6 +323,7 @@ impl Plan {
         for (name, client) in &self.cluster.clients {
             self.check_targets(&format!("the client {name}"), &client.beside.iter().collect::<Vec<_>>(), false)?;
         }
+        self.check_targets("first_leaders", &Vec::from_iter(self.cluster.first_leaders.values()), false)?;
         for rule in &self.rules {
             self.check_targets(&rule.name, &rule.fault.targets(), true)?;
             check_share(&rule.name, &rule.fault)?;

@@ -45,6 +45,7 @@ use crate::run::logbook::trace_network;
 use crate::run::real::Real;
 use crate::scenario;
 use crate::scenario::environment::Environment;
+use crate::scenario::model::FirstLeaders;
 use crate::trace::Trace;
 
 /// The host that clients live on: no node of the cluster has this number.
@@ -93,6 +94,7 @@ struct Shared {
     tap: Tap,
     kafka: Option<Kafka>,
     environment: Environment,
+    first_leaders: FirstLeaders,
     cpus: Cpus,
     exposure: Exposure,
     /// The network of each host of clients, without the tap.
@@ -152,7 +154,8 @@ impl Cluster {
         trace: &Trace,
         hub: &Hub,
     ) -> Result<Cluster> {
-        let scenario::model::Cluster { nodes, options, disks, store, clients: own, kafka, environment } = wanted;
+        let scenario::model::Cluster { nodes, options, disks, store, clients: own, kafka, environment, first_leaders } =
+            wanted;
         let sector_bytes = disks.sector_bytes;
         let usual = DiskOptions::default();
         let disks = DiskOptions {
@@ -222,6 +225,7 @@ impl Cluster {
             tap,
             kafka,
             environment: *environment,
+            first_leaders: first_leaders.clone(),
             cpus: Cpus::new(environment.row_time(), exposure.clone()),
             exposure,
             client_nets,
@@ -246,7 +250,8 @@ impl Cluster {
     pub async fn bootstrap(&self) -> Result<()> {
         let members = Node::meta_members(&self.founding_config(NodeId(1)));
         let request = Request::InitGroup { region: RegionId::META, members };
-        let mut nodes = self.members().into_iter().cycle();
+        let named = self.first_leader(RegionId::META, "").filter(|node| self.members().contains(node));
+        let mut nodes = named.map_or_else(|| self.members(), |node| vec![node]).into_iter().cycle();
         loop {
             let node = nodes.next().expect("a cluster has nodes");
             match self.0.peers.call(node, request.clone(), Duration::from_secs(5)).await {
@@ -271,6 +276,10 @@ impl Cluster {
 
     pub(in crate::run) fn environment(&self) -> Environment {
         self.0.environment
+    }
+
+    pub(super) fn first_leaders(&self) -> &FirstLeaders {
+        &self.0.first_leaders
     }
 
     pub(super) fn exposure(&self) -> &Exposure {

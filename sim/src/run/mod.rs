@@ -8,7 +8,7 @@
 //!
 //! | Group | Job | Modules |
 //! |---|---|---|
-//! | Cluster | Runs the system under test | [`cluster`], [`kafka`], `cpu`, `real`, `handover` |
+//! | Cluster | Runs the system under test | [`cluster`], [`kafka`], `cpu`, `first_leaders`, `real`, `handover` |
 //! | Actors | Send statements, inject faults and check answers | `steps`, `workload`, `clients`, `answers`, `refusal`, `inject`, `exposure`, `branch`, `calm`, `ending` |
 //! | Hub | Gives events, disks and replicas to the oracles | [`hub`], [`probes`], `scans`, `scrub`, `work` |
 //! | Fills | Follow each fill, for its snapshot and the timeline | `fills`, `curves` |
@@ -28,6 +28,7 @@ mod curves;
 mod ending;
 mod exposure;
 mod fills;
+mod first_leaders;
 pub(crate) mod fork;
 pub(crate) mod handover;
 pub mod hub;

@@ -183,6 +183,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
             clients: Default::default(),
             kafka: None,
             environment: Default::default(),
+            first_leaders: Default::default(),
         },
         expect,
         steps: actions.into_iter().enumerate().map(|(at, action)| Step::at(at as u32 + 1, action)).collect(),

@@ -409,6 +409,9 @@ impl Run {
         let hub = &self.hub;
         madsim::task::spawn(free_finished_tasks());
         madsim::task::spawn(injector.clone().serve_rules(fired));
+        if !plan.cluster.first_leaders.is_empty() {
+            madsim::task::spawn(super::first_leaders::serve(cluster.clone(), hub.clone()));
+        }
 
         // A measured run has no probes. They read through the nodes' disks and caches, which would count as costs.
         if self.is_measured {

@@ -40,6 +40,7 @@ impl Scenario {
                 clients: Clients::new(),
                 kafka: None,
                 environment: Default::default(),
+                first_leaders: Default::default(),
             },
             steps: Vec::new(),
             rules: Vec::new(),

@@ -32,7 +32,7 @@ use super::matrix::Cell;
 use super::model::{Cluster, Scenario};
 use super::position::{Problems, Source, fatal_problem, one_of};
 use super::raw::{self, Node, Shape};
-use super::target::{Regions, Target};
+use super::target::{Region, Regions, Target};
 use super::{Store, Unknown, implied};
 use crate::archive::Archive;
 use crate::outcome::Outcome;
@@ -196,11 +196,27 @@ impl Decoder<'_> {
         self.cluster.kafka = raw.child("kafka").and_then(|kafka| self.kafka(kafka));
         self.cluster.store = raw.child("store").and_then(|store| self.store(store));
         self.cluster.environment = raw.child("environment").and_then(|keys| self.decoded(keys)).unwrap_or_default();
+        raw.items("first_leaders").iter().for_each(|entry| _ = self.first_leader(entry));
         let Some(disks) = raw.child("disks") else { return };
         self.cluster.disks = self.decoded(disks).unwrap_or_default();
         if let Some(Err(err)) = self.cluster.disks.sector_bytes.map(check_sector_bytes) {
             self.source.wrong(disks.at("sector_bytes"), err.to_string());
         }
+    }
+
+    fn first_leader(&mut self, raw: &Node) -> Option<()> {
+        let regions: Regions = self.source.take(raw.name.span(), raw.name.get_ref().parse())?;
+        if regions == Regions::One(Region::It) {
+            return self.refuse(raw.name.span(), ONLY_IN_A_RULE);
+        }
+        self.speaks_of_regions(raw.name.span(), &regions);
+
+        let node: Target = raw.text().parse().ok()?;
+        if node.node().is_none() {
+            return self.refuse(raw.span(), format!("expected a node like n2, found \"{node}\""));
+        }
+        self.cluster.first_leaders.insert(regions, node);
+        Some(())
     }
 
     /// An archive that has a store for each node.

@@ -10,7 +10,7 @@ use super::fault::model::Fault;
 use super::fault::storm::StormKind;
 use super::period::Period;
 use super::script::Script;
-use super::target::Target;
+use super::target::{Regions, Target};
 use super::trigger::Trigger;
 use super::{Disks, Each, Expect, Load, Mix, Statement, Store, Wait, batch_size, clients, ending, environment, kafka};
 use crate::outcome::line::Line;
@@ -106,7 +106,12 @@ pub(crate) struct Cluster {
     /// What their links and disks are like for the whole run.
     #[serde(default, skip_serializing_if = "environment::Environment::is_usual")]
     pub environment: environment::Environment,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub first_leaders: FirstLeaders,
 }
+
+/// The nodes that win the first elections of regions. More specific entries sort first.
+pub(crate) type FirstLeaders = BTreeMap<Regions, Target>;
 
 /// One step, with the line of the file that it stands on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

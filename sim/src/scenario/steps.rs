@@ -48,6 +48,16 @@ pub(crate) fn fault_of(step: &Step) -> Option<&Fault> {
     }
 }
 
+/// The names of the tables, views and sinks that the steps create.
+pub(crate) fn created(steps: &[Step]) -> BTreeSet<String> {
+    let has_regions = |kind| matches!(kind, Kind::CreateTable | Kind::CreateView | Kind::CreateSink);
+    let name = |step: &Step| match &step.action {
+        Action::Sql(one) if kind(&one.sql).is_some_and(has_regions) => facts(&one.sql)?.creates,
+        _ => None,
+    };
+    all_steps(steps).into_iter().filter_map(name).collect()
+}
+
 /// The number of leading steps that create and load the tables. Scripts begin after them.
 ///
 /// The setup lasts until each table has its first rows, and then while steps create or insert. A fault or a wait ends it.

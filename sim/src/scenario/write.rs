@@ -15,6 +15,8 @@ use super::language::SCENARIO;
 use super::language::step::STEP;
 use super::model::{Action, DrawnRule, Scenario, Storm, Workload};
 use super::raw::Key;
+use super::steps::created;
+use super::target::{Region, Regions};
 use super::trigger::Trigger;
 use super::{Expect, Statement, default_options};
 pub use crate::compat::scenario::text;
@@ -79,6 +81,11 @@ fn cluster(scenario: &Scenario) -> Result<Entries, String> {
     // A shrunk scenario may have lost all statements of a client.
     let (mut cluster, names) = (scenario.cluster.clone(), super::clients::names(&scenario.steps, &scenario.workloads));
     cluster.clients.retain(|name, _| names.contains(&name.as_str()));
+    // It may also have lost a table.
+    cluster.first_leaders.retain(|regions, _| match regions {
+        Regions::OfTable(name) | Regions::One(Region::Of(name, _)) => created(&scenario.steps).contains(name),
+        _ => true,
+    });
     let (mut keys, usual) = (table(&cluster)?, table(&engine::options::FullOptions::from(default_options()))?);
     if let Some(Value::Table(options)) = keys.get_mut("options") {
         options.retain(|name, value| usual.get(name) != Some(&*value));

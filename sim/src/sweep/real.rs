@@ -38,6 +38,7 @@ pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {
     let parts = [
         (plan.cluster.kafka.is_some(), "kafka"),
         (plan.cluster.disks != Disks::default(), "settings for disks"),
+        (!plan.cluster.first_leaders.is_empty(), "first leaders"),
         (plan.cluster.environment.fsync.is_some(), "slow fsyncs"),
         (plan.cluster.environment.cpu_per_row.is_some(), "slow CPUs"),
         (plan.cluster.clients.values().any(|client| client.protocol.is_some()), "a PostgreSQL client"),

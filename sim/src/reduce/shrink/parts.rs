@@ -175,6 +175,7 @@ pub fn rename(scenario: &mut Scenario, new: &impl Fn(&str) -> Option<String>) {
         reword(&mut drawn.rule.fault, new);
     }
     scenario.storms.iter_mut().for_each(|storm| reword(&mut storm.targets, new));
+    scenario.cluster.first_leaders.values_mut().for_each(|node| reword(node, new));
     scenario.cluster.clients.values_mut().for_each(|client| reword(&mut client.beside, new));
 }
 

@@ -148,7 +148,8 @@ impl Injector {
                 injector.cluster.exposure().report(Meets::Task, || Spot::Node(node));
             }
             let later = injector.cluster.tap().later_kind(frame);
-            if watches_sends { injector.at_send(frame, later) } else { injector.fate(frame, later) }
+            let fate = if watches_sends { injector.at_send(frame, later) } else { injector.fate(frame, later) };
+            injector.cluster.with_head_start(frame, fate)
         })));
         let injector = self.clone();
         self.hub.set_executor(Some(Arc::new(move |fired| injector.fire_and_halt(fired))));

@@ -79,6 +79,9 @@ fn cluster() -> Key {
                 power of two up to 65536. Default: 512."),
         ]),
         crate::scenario::environment::key(),
+        map("first_leaders", "REGIONS = NODE: the node that first leads `meta`, `orders/0`, `orders/*` or `*`. The most \
+            specific entry applies, if the node has a replica and no fault disturbs the region's creation. Default: \
+            meta spreads the leaders.", target("", "")),
         table("store", "Starts the nodes from stored data folders instead of empty disks.", vec![
             text("file", "A .tar.gz with the data folders, relative to the scenario.")
                 .required("a .tar.gz with the stores of the nodes"),

@@ -72,6 +72,9 @@ pub(super) fn remove_options(best: &Found, goal: &Goal, round: usize) -> Vec<Edi
         name => !goal.is_expectation() || !SEMANTIC.contains(&name),
     });
     let mut edits = vec![edit(|scenario, _| scenario.cluster.disks = Disks::default())];
+    if !best.scenario.cluster.first_leaders.is_empty() {
+        edits.push(edit(|scenario, _| scenario.cluster.first_leaders.clear()));
+    }
     if !best.scenario.cluster.environment.is_usual() {
         edits.push(edit(|scenario, _| scenario.cluster.environment = Default::default()));
         edits.push(edit(|scenario, _| scenario.cluster.environment.fsync = None));
