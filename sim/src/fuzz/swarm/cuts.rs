@@ -14,7 +14,7 @@ use crate::scenario::target::{Region, Regions, Target};
 use crate::statement::{Kind, facts};
 
 /// The percentage of the runs with a view that read consistently.
-const PERCENT: u64 = 35;
+const PERCENT: u64 = 25;
 const READS_MAX: usize = 8;
 const CLIENT: &str = "consistent";
 

@@ -58,7 +58,7 @@ const fn drill(
 const VIEW: &[(&str, u64)] = &[("create view", 100)];
 const VIEWS: &[(&str, u64)] = &[("create view", 100), ("create view", 60), ("wait", 80), ("wait", 80)];
 const INDEX: &[(&str, u64)] = &[("create index", 100)];
-const FILLS: &[(&str, u64)] = &[("create view", 40), ("create index", 25)];
+const FILLS: &[(&str, u64)] = &[("create view", 20), ("create index", 15)];
 const CHANGES: &[(&str, u64)] = &[("alter", 70), ("create index", 30), ("alter", 70), ("create view", 25)];
 
 /// The drill of each operation. It chooses its own cluster.
@@ -86,7 +86,7 @@ const ALL: &[Drill] = &[
     drill(QUORUMS, "replication", 36, Cluster::Wide, &[], 1),
     drill("read behind", "replication", 4, Cluster::Replicated, &[], 1),
     drill("wipe twice", "replication", 3, Cluster::Replicated, &[], 1),
-    drill(OUTAGE, "catalog", 24, Cluster::Roomy, &[("create view", 80), ("wait", 60), ("flush", 50)], 1),
+    drill(OUTAGE, "catalog", 24, Cluster::Roomy, &[("create view", 40), ("wait", 60), ("flush", 50)], 1),
     PAIRS,
     drill(DEEP_VIEW, "view fills", 5, Cluster::Replicated, &[], 1),
     drill("carry", "catalog", 7, Cluster::Spread, &[("create view", 65)], 1),
@@ -105,7 +105,7 @@ const ALL: &[Drill] = &[
 
 /// The drill of each activity. The activity's recipe replaces its focus, its weight and its cluster.
 const OVERLAPS: Drill =
-    drill(OVERLAP, "", 0, Cluster::OneNode, &[("create view", 35), ("create index", 25), ("pin", 15)], 3);
+    drill(OVERLAP, "", 0, Cluster::OneNode, &[("create view", 20), ("create index", 15), ("pin", 15)], 3);
 
 /// A kind of run.
 #[derive(Clone, Copy, Debug)]
@@ -176,6 +176,10 @@ impl Walk {
                 self.take_named(action);
             }
         }
+        // A pair sets its stage first.
+        if self.pair.is_none() {
+            self.start_backdrop();
+        }
         let mut is_taken = false;
         for _ in 0..drill.rounds {
             if is_taken && self.is_over_budget() {
@@ -191,7 +195,7 @@ impl Walk {
         is_taken
     }
 
-    fn act_briefly(&mut self, most: u64) {
+    pub(super) fn act_briefly(&mut self, most: u64) {
         for _ in 0..self.dice.range(0, most) {
             self.act(true);
             self.after_action();

@@ -40,6 +40,11 @@ impl Walk {
         if self.nodes >= 3 && !is_costly && !parts.contains(&Ending::SickMinority) && self.dice.percent(60) {
             parts.insert(1, Ending::SickMinority);
         }
+        // Each part costs more with a backdrop, and few of them meet a fill.
+        if self.backdrop.is_some() {
+            parts.retain(|part| *part == Ending::Settle || self.dice.percent(40));
+            parts.dedup();
+        }
         if parts.contains(&Ending::SickMinority) {
             self.shorten_node_dead();
         }

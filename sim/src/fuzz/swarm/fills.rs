@@ -175,7 +175,7 @@ impl Walk {
         if !self.is_terse && !self.faults.only_intrude {
             self.aim_at_progress(&name, &table);
         }
-        self.create_index_on(name, &table);
+        self.create_index_on(name, &table, None);
         true
     }
 
@@ -193,7 +193,8 @@ impl Walk {
         self.join_all();
     }
 
-    fn create_index_on(&mut self, name: String, table: &Relation) {
+    /// Without a `rate`, the backfill may get a drawn one.
+    pub(super) fn create_index_on(&mut self, name: String, table: &Relation, rate: Option<u64>) {
         let mut columns = self.dice.shuffled(table.columns.clone());
         if self.dice.percent(75) {
             columns.sort_by_key(|column| column.role != Role::Field);
@@ -208,8 +209,8 @@ impl Walk {
         self.define(Statement::new(sql));
         self.note("fill", "index");
         // An index has no option for its rate.
-        if self.adds(35) {
-            self.limit(job);
+        if let Some(rate) = rate.or_else(|| self.adds(35).then(|| self.rate())) {
+            self.limit(job, rate);
         }
     }
 
@@ -235,7 +236,7 @@ impl Walk {
         self.drop_job(&job);
         match (table, self.relation(|table| !table.is_view())) {
             _ if self.dice.percent(50) => {}
-            (Some(table), _) if job.index.is_some() => self.create_index_on(job.name, &table),
+            (Some(table), _) if job.index.is_some() => self.create_index_on(job.name, &table, None),
             (_, Some(feeder)) => {
                 let query = self.query(&feeder, true);
                 self.create_view_of(job.name, query, false);
@@ -302,14 +303,14 @@ impl Walk {
                 self.push(cancel);
                 self.drop_job(&job);
             }
-            1..=3 => self.limit(job),
+            1..=3 => self.limit(job, self.rate()),
             4 => self.control(Job { is_limited: false, ..job }, "ALTER", " UNSET rate_limit"),
             _ => self.control(Job { is_paused: true, ..job }, "PAUSE", ""),
         }
     }
 
-    fn limit(&mut self, job: Job) {
-        let setting = format!(" SET rate_limit = {}", self.rate());
+    fn limit(&mut self, job: Job, rate: u64) {
+        let setting = format!(" SET rate_limit = {rate}");
         self.control(Job { is_limited: true, ..job }, "ALTER", &setting);
     }
 

@@ -10,6 +10,7 @@
 //! | module | job |
 //! |---|---|
 //! | `walk`, `actions` | draws the actions of a run and takes them |
+//! | `backdrop` | keeps a view or an index half filled meanwhile |
 //! | `drills` | very short runs that repeat one action |
 //! | `overlaps`, `activities` | holds an activity open while actions and faults meet it |
 //! | `pairs`, `stage`, `operations`, `columns` | a loose run, in which one operation meets one or two faults |
@@ -28,6 +29,7 @@
 mod actions;
 mod activities;
 mod admin;
+mod backdrop;
 mod by_key;
 mod catalog;
 mod clients;

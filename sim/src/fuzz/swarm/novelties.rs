@@ -3,10 +3,12 @@
 use engine::sql::Statement as Sql;
 
 use super::catalog::Relation;
+use super::topics;
 use super::walk::Walk;
+use crate::scenario::build;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Action;
-use crate::scenario::target::Target;
+use crate::scenario::target::{Region, Target};
 use crate::statement::{Facts, Kind, kind, parse};
 
 const USE_PERCENT: u64 = 50;
@@ -46,9 +48,34 @@ impl Walk {
         self.note("used at once", name);
     }
 
+    /// Lets the replicas of `node` catch up, compact and lead. A compaction acts on the state that a restart or a snapshot has
+    /// restored, before a flush renews it. Only a leader then shows what is lost.
+    pub(super) fn promote(&mut self, relation: &Relation, node: &Target) {
+        let catch_up_ms = if relation.replicas > 1 { 2 * self.settings.most("heartbeat_ms") } else { 300 };
+        self.sleep(catch_up_ms + self.settings.most("version_keep_ms").min(2_000));
+        if self.dice.percent(80) {
+            let compact = self.admin(&topics::COMPACTION, relation, format!("ADMIN COMPACT TABLE {}", relation.name));
+            // The statement waits for all replicas, and one may be down.
+            self.push(compact.within(1_000));
+        }
+        self.lead_all(relation, node);
+    }
+
+    /// Makes `node` the leader of each region of which it has a replica.
+    pub(super) fn lead_all(&mut self, relation: &Relation, node: &Target) {
+        if relation.replicas > 1 {
+            // The target may be a follower of the first region, so that region comes last.
+            for region in (0..relation.regions).rev() {
+                self.inject(build::transfer(Region::Of(relation.name.clone(), region as u32), Some(node.clone())));
+            }
+        }
+    }
+
     /// Only a leader shows all that a new replica has.
     pub(super) fn lead_and_write(&mut self, relation: &Relation, node: &Target) {
-        if relation.replicas > 1 {
+        if self.running.is_some() && self.dice.percent(50) {
+            self.promote(relation, node);
+        } else if relation.replicas > 1 {
             self.lead_from(relation, node);
         }
         self.write_to(relation);

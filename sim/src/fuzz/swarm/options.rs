@@ -217,6 +217,15 @@ impl Settings {
         }
     }
 
+    /// Gives options at most these values for the whole run. No other option may depend on them.
+    pub(super) fn lower(&mut self, most: &[(&str, u64)]) {
+        for options in [&mut self.first, &mut self.second] {
+            for (name, most) in most {
+                options.insert(name.to_string(), Value::Integer(number(options, name).min(*most) as i64));
+            }
+        }
+    }
+
     /// Sets options for the whole run.
     pub(super) fn fix(&mut self, options: &[(&str, u64)]) {
         for (name, value) in options {

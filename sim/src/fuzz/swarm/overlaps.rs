@@ -10,7 +10,7 @@ use crate::scenario::build;
 use crate::scenario::fault::Activity;
 use crate::scenario::model::Action;
 use crate::scenario::overlap::Operation;
-use crate::scenario::target::{Region, Target};
+use crate::scenario::target::Target;
 
 /// The name of the action.
 pub(super) const OVERLAP: &str = "overlap";
@@ -280,14 +280,10 @@ impl Walk {
     /// Builds on what the activity has left. A node that was behind leads, because only a leader shows what it has lost.
     pub(super) fn use_result(&mut self, table: &str, laggard: Option<Target>) {
         if let Some(node) = laggard {
-            self.sleep(2 * self.settings.most("heartbeat_ms") + self.dice.spread(0, 2_000));
-            if self.dice.percent(50) {
-                self.compact();
-            }
-            for relation in self.catalog.relations.clone() {
-                for region in 0..relation.regions {
-                    self.inject(build::transfer(Region::Of(relation.name.clone(), region as u32), Some(node.clone())));
-                }
+            let Some(first) = self.relation(|_| true) else { return };
+            self.promote(&first, &node);
+            for other in self.catalog.relations.clone().iter().filter(|other| other.name != first.name) {
+                self.lead_all(other, &node);
             }
         }
         // Later steps may overwrite or drop what is wrong now.

@@ -73,6 +73,10 @@ impl Walk {
             self.place_fault(kind, operation, first, &cast);
         }
         self.note("operation", operation.name());
+        // The node may have a new or a repaired replica by now.
+        if self.dice.percent(40) {
+            self.hand_backdrop_to(&cast.target());
+        }
 
         if let Some(neighbour) = after {
             self.operate(neighbour, &cast);
@@ -167,7 +171,7 @@ impl Walk {
         let drawn = ending::draw(self.dice.range(0, u64::from(u32::MAX)));
         let is_cheap = |part: &Ending| !matches!(part, Ending::Settle | Ending::SickMinority | Ending::LoseMinority);
         parts.extend(
-            self.dice.any(drawn.into_iter().filter(is_cheap)).filter(|_| self.nodes >= 3 && self.dice.percent(50)),
+            self.dice.any(drawn.into_iter().filter(is_cheap)).filter(|_| self.nodes >= 3 && self.dice.percent(30)),
         );
         self.steps.extend(parts.into_iter().map(Action::Ending));
     }

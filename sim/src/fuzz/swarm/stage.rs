@@ -68,14 +68,14 @@ impl Walk {
         // A recovery has a choice only among several survivors.
         if operation == Operation::Recover && self.dice.percent(70) {
             self.create_spread_table(Shape { regions: 2, replicas: self.nodes });
-        } else if self.dice.percent(50) {
+        } else if self.dice.percent(30) {
             self.create_spread_table(self.draw_shape());
         }
         if self.nodes > founders && self.dice.percent(15 * (self.nodes - founders)) {
             self.send_sql("ADMIN REBALANCE".to_string()).send_sql("WAIT FOR CLUSTER".to_string());
         }
 
-        for (action, percent) in [("create view", 30), ("create index", 15), ("wait", 70)] {
+        for (action, percent) in [("create view", 15), ("create index", 10), ("wait", 70)] {
             if self.dice.percent(percent) {
                 self.take_named(action);
             }
@@ -84,6 +84,7 @@ impl Walk {
             self.store_an_index();
         }
         kinds.iter().for_each(|kind| self.prepare_fault(*kind));
+        self.start_backdrop();
         self.join_all();
 
         // Rows in memory need no disk, and a log that has them needs no snapshot.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::actions::{ACTIONS, Act, action_named};
 use super::activities::recipe;
+use super::backdrop::{Backdrop, Running};
 use super::catalog::{Catalog, Relation};
 use super::clients::Clients;
 use super::cost::HEAVY_PERCENT;
@@ -30,7 +31,7 @@ use crate::scenario::period::Period;
 use crate::scenario::target::Target;
 
 /// The walk stops when it has about this many steps.
-const STEPS: (u64, u64) = (14, 48);
+const STEPS: (u64, u64) = (10, 40);
 
 /// How many episodes an ordinary walk takes, with the weights.
 const EPISODES: &[(usize, u64)] = &[(0, 3), (1, 5), (2, 2)];
@@ -67,6 +68,9 @@ pub(super) struct Walk {
     pub is_drill: bool,
     pub goal: Option<Goal>,
     pub pair: Option<Pair>,
+    pub backdrop: Option<Backdrop>,
+    /// The backdrop, from its start to its release.
+    pub running: Option<Running>,
     /// No bound on the cost applies.
     pub is_heavy: bool,
     /// Actions send only their own statements, each after the last one's answer, and inject no fault.
@@ -136,6 +140,7 @@ impl Walk {
                 }
                 Some(_) => {}
             }
+            walk.release_backdrop();
             if walk.is_loose {
                 walk.join_all();
                 walk.bound_pieces();
@@ -167,6 +172,7 @@ impl Walk {
             settings.fix(recipe(goal.activity).options);
         }
         let (nodes, is_single) = deal.cluster(&dice);
+        let backdrop = Backdrop::draw(&dice, deal, is_single, &mut settings);
         let mut scenario = Scenario::blank(nodes as u32);
         scenario.cluster.environment = environment::draw(&dice, deal, nodes);
         environment::raise_timeouts(&mut settings, scenario.cluster.environment);
@@ -218,6 +224,8 @@ impl Walk {
             subject: None,
             goal,
             pair,
+            backdrop,
+            running: None,
             dice,
             focus,
             is_drill: drill.is_some(),
@@ -279,12 +287,15 @@ impl Walk {
 
     fn wander(&mut self) {
         let more = if self.focus.is_view_logic() { 10 } else { 0 };
+        self.act_briefly(2);
+        self.start_backdrop();
         let mut length = self.steps.len() + (more + self.dice.range(STEPS.0, STEPS.1)) as usize;
-        // Most runs have a fill, after some history and with steps left to overlap it.
+
+        // Other fills start after more history, and with steps left to overlap them.
         let mut fills: Vec<(usize, Act)> = Vec::new();
         let (views, indexes) = self.focus.fill_percents;
         for (percent, action) in [(views, Walk::create_view as Act), (indexes, Walk::create_index as Act)] {
-            if self.dice.percent(percent) {
+            if self.dice.percent(self.beside_backdrop(percent)) {
                 fills.push((self.dice.range(0, length as u64 / 2) as usize, action));
             }
         }

@@ -125,6 +125,15 @@ impl Walk {
         self.push(write.or_if(self.settings.forget_writes(), FORGOTTEN));
     }
 
+    /// Writes the first `count` row numbers and waits for that. A source gets about as many messages.
+    pub(super) fn write_rows(&mut self, table: &Relation, count: u64) {
+        if !table.is_writable() {
+            return (0..count.div_ceil(5)).for_each(|_| self.feed(table));
+        }
+        let rows = self.rows(table, self.data.first..self.data.first + count as i64);
+        self.push(Statement::new(self.insert_sql(table, &rows)).or_if(self.settings.forget_writes(), FORGOTTEN));
+    }
+
     /// A few rows. One statement may have a row key twice.
     pub(super) fn insert_some(&mut self) -> bool {
         let Some(mut table) = self.writable() else { return false };
