@@ -9,6 +9,7 @@ mod demands;
 pub(crate) mod model;
 mod storm;
 pub mod tolerance;
+mod varied;
 
 pub use self::branch::{At, Mute};
 pub(crate) use self::model::exempt_for_lack_of_history;

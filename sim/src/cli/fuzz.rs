@@ -13,9 +13,11 @@ const SOME: u64 = 20;
 const SEEDS: &str =
     "N fresh seeds, the range a..b (b included), or `git` for one derived from the commit [default: 20]";
 
+pub(super) const DRAWS_ITS_OPTIONS: &str = "--vary needs a written scenario: a generated one draws its own options";
+
 #[derive(Debug, Args)]
 #[command(mut_arg("scenarios", |arg| arg.hide(true)), mut_arg("pinned", |arg| arg.hide(true)))]
-#[command(mut_arg("update_snapshots", |arg| arg.hide(true)))]
+#[command(mut_arg("update_snapshots", |arg| arg.hide(true)), mut_arg("vary", |arg| arg.hide(true)))]
 #[command(mut_arg("seeds", |arg| arg.help(SEEDS)), mut_arg("real", |arg| arg.hide(true)))]
 pub(super) struct Fuzz {
     /// Print the scenario of this seed and run nothing.
@@ -36,6 +38,9 @@ impl Fuzz {
             return Err(Failure::usage(
                 "`fuzz` generates its scenarios, so it takes no names, pinned seeds, snapshots or server; `run` does",
             ));
+        }
+        if run.vary {
+            return Err(Failure::usage(DRAWS_ITS_OPTIONS));
         }
         if let Some(seed) = print {
             say(generator.file_text(seed).trim_end());

@@ -37,6 +37,7 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
         &[
             ("run", "every scenario, at its pinned seeds and two fresh ones"),
             ("run 'fill_*' --seeds 1..20", "the scenarios that match, at 20 seeds each"),
+            ("run --vary --seeds 20", "also draw the storage's options and the first leaders"),
             ("run --failed --fail-fast", "the failures of the last sweep, until one still fails"),
             ("run --update-snapshots", "write the new and changed snapshots"),
             ("run SCENARIO --real bin/seedbed", "the same scenario on real processes"),

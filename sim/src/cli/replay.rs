@@ -31,9 +31,10 @@ use crate::scenario::model::Scenario;
 use crate::scenario::target::Target;
 use crate::sweep::batch::{Recording, argument, compared};
 use crate::sweep::inputs;
-use crate::sweep::judge::{judge_alone, judge_seed};
+use crate::sweep::judge::{judge_alone, judge_plan};
 use crate::sweep::log::node_file;
 use crate::sweep::project::{Project, absolute};
+use crate::sweep::vary;
 use crate::text::{command, near, quoted};
 
 #[derive(Debug, Args)]
@@ -44,6 +45,9 @@ pub(super) struct Replay {
     /// The seed of a scenario.
     #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(..crate::sweep::seeds::END))]
     seed: Option<u64>,
+    /// Draw what the scenario's file leaves open, as `run --vary` does for this seed.
+    #[arg(long, requires = "seed")]
+    vary: bool,
     /// Stop at a virtual time or an event: 5s, "event 5120", "BecameLeader orders/0 #2", "before fault", end. The events
     /// are an exact prefix of the whole run. A run that ends earlier is checked as usual.
     #[arg(long, value_name = "TIME|EVENT")]
@@ -222,6 +226,9 @@ impl Replay {
         if self.seed.is_none() && self.work.profile != Profile::Default {
             return Err(Failure::usage("--profile needs --seed: a plan has its own profile"));
         }
+        if self.vary && fuzz::Generator::named(&self.what).is_some() {
+            return Err(Failure::usage(super::fuzz::DRAWS_ITS_OPTIONS));
+        }
         self.sql.iter().try_for_each(|query| sql::check(query))
     }
 
@@ -335,14 +342,16 @@ impl Replay {
         };
         scenario.picked_options().iter().for_each(note);
         let name = if generator.is_some() { scenario.name.clone() } else { project.selector(&scenario) };
+        let plan = vary::resolve(&scenario, seed, self.work.profile, self.vary);
         Ok(Subject {
-            plan: Plan::resolve_as(&scenario, seed, self.work.profile),
             text: generator.map(|generator| generator.file_text(seed)),
             data: scenario.directory.clone(),
             source: project.shown(&scenario.directory.join(format!("{}.toml", scenario.name))),
             command: command(&["replay", &name, "--seed", &seed.to_string()])
                 + &argument(self.work.profile)
+                + vary::argument(&plan)
                 + &self.self_test(),
+            plan,
             scenario: Some(scenario),
             before: None,
         })
@@ -424,7 +433,7 @@ impl Subject {
         let report = match &self.scenario {
             // A run that was cut short has no end to review.
             _ if report.stopped => report,
-            Some(scenario) => judge_seed(report, scenario, self.plan.seed, self.plan.profile),
+            Some(scenario) => judge_plan(report, scenario, &self.plan),
             None => report.map(|report| judge_alone(report, self.plan.expect.outcome)),
         };
         report.map(|report| self.compare(report, is_same_build))
@@ -465,7 +474,7 @@ impl Subject {
 
 /// Whether the plan is exactly what the scenario says for its seed.
 fn is_of(plan: &Plan, scenario: &Scenario) -> bool {
-    Plan::resolve_as(scenario, plan.seed, plan.profile) == *plan
+    vary::resolve_like(scenario, plan) == *plan
 }
 
 /// The scenario that a plan was made of, if it is still there, and its file.

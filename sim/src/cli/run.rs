@@ -20,6 +20,7 @@ use super::{
 use crate::fuzz;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
+use crate::plan::model::Plan;
 use crate::plan::tolerance::dropped_checks;
 use crate::report::directory::RunFile;
 use crate::report::full::{FullSummary, Unchecked};
@@ -37,6 +38,7 @@ use crate::sweep::process::total_cpu_ms;
 use crate::sweep::project::{Project, absolute};
 use crate::sweep::seeds::{self, Seeds, Shard, Wanted};
 use crate::sweep::update::Destination;
+use crate::sweep::vary;
 use crate::text::{command, near};
 
 #[derive(Debug, Args)]
@@ -54,6 +56,10 @@ pub(super) struct Run {
     /// Run every cell of a matrix in addition to --seeds. A matrix of n cells gets the seeds 1..n.
     #[arg(long, requires = "seeds")]
     cells: bool,
+    /// Let each seed also draw what the file leaves open: the storage's options and the first leaders. Expectations that
+    /// depend on them are skipped.
+    #[arg(long, conflicts_with_all = ["failed", "update_snapshots", "real", "stir_costs"])]
+    pub(super) vary: bool,
     /// Start no seed after this time. Without --seeds, run fresh seeds until then.
     #[arg(long = "for", value_name = "TIME")]
     pub(super) time: Option<Period>,
@@ -150,6 +156,15 @@ impl Run {
         if matches!(self.mode, Mode::Upgrade(_)) {
             runnable.iter().flat_map(dropped_checks).for_each(|check| note(format!("note: {check}")));
         }
+        if self.vary {
+            for scenario in &runnable {
+                if let Some(why) =
+                    scenario.seeds_of_cells().find_map(|seed| vary::obstacle(&Plan::resolve(scenario, seed)))
+                {
+                    note(format!("note: {} runs as written: {why}", scenario.name));
+                }
+            }
+        }
         Ok(runnable)
     }
 
@@ -168,6 +183,7 @@ impl Run {
         }
 
         self.generator = None;
+        self.vary = again.failures.iter().any(|(failed, _)| failed.varied);
         self.work.profile = again.failures.first().map_or(Profile::Default, |(failed, _)| failed.profile);
         let scenarios = project.read_scenarios(&again.files()).map_err(Failure::usage)?;
         let seeds = again.failures.iter().map(|(failed, _)| Seeds::List(vec![failed.seed])).collect();
@@ -224,6 +240,7 @@ impl Run {
         let mut cases = cases.take_while(move |_| deadline.is_none_or(|deadline| Instant::now() < deadline));
         let case = |index: usize, seed: u64| match again.map(|again| &again.failures[index]) {
             Some((failed, origin)) => sweep.repeat(failed, origin),
+            None if self.vary => Ok(sweep.varied_case(&scenarios[index], seed)),
             None => sweep.case_at(index, seed, snapshots),
         };
         let has_run: Vec<AtomicBool> = choice.seeds.iter().map(|_| AtomicBool::new(false)).collect();
@@ -270,7 +287,7 @@ impl Run {
         said?;
         let run = RunFile { interrupted: stop.load(Ordering::Relaxed), ..run };
         let policy = self.strictness.policy();
-        let may_write = !run.interrupted && ran.is_ok() && self.work.profile == Profile::Default;
+        let may_write = !run.interrupted && ran.is_ok() && self.work.profile == Profile::Default && !self.vary;
         let mut files = collector.finish(&mut summary, policy, may_write);
         files.lines = [picked, collector.remarks(self.work.verbose), files.lines].concat();
         let has_stopped = self.fail_fast && summary.decisive().failed() > 0;
@@ -389,6 +406,7 @@ impl Run {
         words.extend([choice.option.0.to_string(), choice.option.1.clone()]);
         words.extend(choice.pinned.then(|| "--pinned".to_string()));
         words.extend(self.cells.then(|| "--cells".to_string()));
+        words.extend((self.vary && self.failed.is_none()).then(|| "--vary".to_string()));
         words.extend(self.time.iter().flat_map(|time| ["--for".to_string(), time.to_string()]));
         words.extend(
             self.shard.iter().flat_map(|shard| ["--shard".to_string(), format!("{}/{}", shard.part, shard.of)]),

@@ -10,7 +10,7 @@ use crate::sweep::mode::Mode;
 use crate::sweep::upgrade::OldSim;
 
 /// The options of `run` that need a plain simulation.
-const ONLY_OF_RUN: [&str; 6] = ["real", "failed", "update_snapshots", "shrink", "shrink_for", "profile"];
+const ONLY_OF_RUN: [&str; 7] = ["real", "failed", "update_snapshots", "shrink", "shrink_for", "profile", "vary"];
 
 #[derive(Debug, Args)]
 #[command(mut_args(|arg| if ONLY_OF_RUN.contains(&arg.get_id().as_str()) { arg.hide(true) } else { arg }))]

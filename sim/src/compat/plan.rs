@@ -276,6 +276,8 @@ impl From<&Plan> for working::Plan {
             faults: old.faults.iter().cloned().map(fault).collect(),
             mutes: old.mutes.clone(),
             dropped: Vec::new(),
+            varied: false,
+            drawn: Vec::new(),
             branches: old.branches.iter().cloned().map(branch).collect(),
         }
     }

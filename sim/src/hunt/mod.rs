@@ -6,8 +6,7 @@
 //! | `attempt` | runs it |
 //! | `code` | names the lines of the engine that it reached |
 //! | `corpus`, `recipe` | keep the runs that reach something new |
-//! | `guide`, `vary` | choose among those, and vary them |
-//! | `settings` | other options, table definitions and nodes for an entry |
+//! | `guide`, `vary` | choose among those, and vary them; `sweep::vary` draws their settings |
 //! | `diff`, `library` | read the change to aim at, and the written scenarios |
 //!
 //! The choice of runs depends on their measured cost, so a failure is repeated by its own replay command.
@@ -21,7 +20,6 @@ pub(crate) mod library;
 pub(crate) mod model;
 mod recipe;
 pub mod schedule;
-mod settings;
 mod statements;
 mod supply;
 mod vary;

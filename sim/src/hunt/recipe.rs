@@ -6,7 +6,6 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::library::Library;
-use super::settings::Settings;
 use crate::fuzz::Generator;
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
@@ -16,10 +15,10 @@ use crate::plan::model::{Branch, Plan};
 use crate::scenario::ending::{self, Ending};
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Scenario;
-use crate::scenario::overlap;
 use crate::statement::{Kind, kind};
 use crate::sweep::batch::Snapshots;
 use crate::sweep::model::{Case, Sweep};
+use crate::sweep::vary::Settings;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -94,7 +93,7 @@ impl Recipe {
                 self.settings.apply(&mut plan)?;
             }
         }
-        if !plan.branches.is_empty() {
+        if !plan.branches.is_empty() || !self.settings.is_empty() {
             plan.check()?;
         }
 
@@ -149,6 +148,8 @@ fn may_block_a_step(sql: &str) -> bool {
 /// Whether a correct engine survives the plan with one more fault or another ending.
 pub fn takes_faults(plan: &Plan) -> bool {
     // The steps that open closed replicas allow no fault before them.
-    let closes = plan.steps.iter().any(|step| overlap::intrusion_of(&step.action) == Some("close"));
-    !closes && plan.expect.outcome == Outcome::Pass && plan.expect.exempt.is_empty() && !plan.damages_disks()
+    !plan.closes_replicas()
+        && plan.expect.outcome == Outcome::Pass
+        && plan.expect.exempt.is_empty()
+        && !plan.damages_disks()
 }

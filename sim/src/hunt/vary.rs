@@ -6,7 +6,6 @@ use std::sync::Arc;
 use engine::command_kind::CommandKind;
 
 use super::recipe::{Recipe, takes_faults};
-use super::settings::Settings;
 use crate::draw::Draws;
 use crate::outcome::injected::Point;
 use crate::plan::At;
@@ -21,6 +20,7 @@ use crate::scenario::target::Target;
 use crate::scenario::write;
 use crate::scenario::{build, overlap};
 use crate::statement::{Kind, facts, kind};
+use crate::sweep::vary::Settings;
 
 /// A run gets at most this many branches.
 const BRANCHES_MAX: usize = 3;

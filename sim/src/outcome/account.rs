@@ -68,6 +68,7 @@ worded! {
         NothingToCheck = "the run had nothing for it to check",
         Exempt = "it is exempt",
         Relaxed = "an added fault may legally break it",
+        Varied = "it depends on drawn settings",
         OtherMode = "this kind of run does not check it",
         BeyondRepair = "the damage may be beyond repair",
         DidNotHappen = "it did not happen",
@@ -212,7 +213,7 @@ impl Skip {
     /// Whether the user has asked for it, or another failure already stands for it.
     pub fn is_excuse(self) -> bool {
         use Skip::*;
-        matches!(self, EarlierFailure | Stopped | Exempt | Relaxed | OtherMode | Unreviewed)
+        matches!(self, EarlierFailure | Stopped | Exempt | Relaxed | Varied | OtherMode | Unreviewed)
     }
 }
 

@@ -9,6 +9,9 @@ use super::curve::FillCurve;
 use super::injected::{InjectedFault, Point};
 use crate::draw::Decision;
 
+/// The family of the decisions that are drawn settings, as in `drawn/memtable_rows`.
+pub(crate) const DRAWN: &str = "drawn/";
+
 /// The report of one seed of one scenario.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SeedReport {

@@ -43,7 +43,9 @@ impl Plan {
         let of_checks = of_faults.max(Need::SomeRun);
         let mut account = Account::default();
         for demand in &self.dropped {
-            account.list(demand.clone(), Need::Optional).skip(Skip::Relaxed, 1);
+            account
+                .list(demand.clone(), Need::Optional)
+                .skip(if self.varied { Skip::Varied } else { Skip::Relaxed }, 1);
         }
         let mut list = |demand, need| _ = account.list(demand, need);
 

@@ -45,6 +45,12 @@ pub(crate) struct Plan {
     /// The calm waits for the written ends of the faults.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wait_for_faults: bool,
+    /// Claims, and steps that depend on drawn settings, cannot fail the run. See [`Plan::loosen`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub varied: bool,
+    /// The options and other keys of `cluster` whose values were drawn. A failure prints them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drawn: Vec<String>,
     /// The nodes.
     pub cluster: Cluster,
     /// What must be true.
@@ -73,7 +79,7 @@ pub(crate) struct Plan {
     /// The places where the run is reseeded, gets another fault, or loses its later faults.
     #[serde(default, rename = "branch", skip_serializing_if = "Vec::is_empty")]
     pub branches: Vec<Branch>,
-    /// The demands of the scenario that were removed, because an added fault may legally break them.
+    /// The demands of the scenario that were removed, because an added fault or a drawn setting may legally break them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dropped: Vec<Demand>,
 }
@@ -224,6 +230,8 @@ impl Plan {
             faults,
             mutes: Vec::new(),
             dropped: Vec::new(),
+            varied: false,
+            drawn: Vec::new(),
             branches: Vec::new(),
             list_points: false,
         }
@@ -260,7 +268,7 @@ impl Plan {
 
     /// The plan without what only reports use.
     pub fn unlabelled(&self) -> Plan {
-        Plan { steps: unlabelled(&self.steps), dropped: Vec::new(), ..self.clone() }
+        Plan { steps: unlabelled(&self.steps), dropped: Vec::new(), drawn: Vec::new(), ..self.clone() }
     }
 
     /// The data files that it reads, relative to the scenario, with the lines of the steps.
@@ -289,8 +297,13 @@ impl Plan {
 
     /// The faults of its steps, rules and storms.
     pub(crate) fn all_faults(&self) -> impl Iterator<Item = &Fault> {
+        self.written_faults().chain(self.faults.iter().map(|one| &one.fault))
+    }
+
+    /// The faults of its steps and rules.
+    pub(crate) fn written_faults(&self) -> impl Iterator<Item = &Fault> {
         let of_steps = all_steps(&self.steps).into_iter().filter_map(fault_of);
-        of_steps.chain(self.rules.iter().map(|rule| &rule.fault)).chain(self.faults.iter().map(|one| &one.fault))
+        of_steps.chain(self.rules.iter().map(|rule| &rule.fault))
     }
 
     /// The machines that start outside the cluster.

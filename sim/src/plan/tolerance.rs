@@ -10,6 +10,7 @@ use engine::sql;
 
 pub use crate::compat::plan::{damages_disks, has_fill, is_inconclusive, relax};
 use crate::outcome::Outcome;
+use crate::outcome::account::Account;
 use crate::outcome::cause::Cause;
 use crate::outcome::report::SeedReport;
 use crate::plan::model::Plan;
@@ -20,7 +21,7 @@ use crate::scenario::happened::Happened;
 use crate::scenario::model::{Action, Scenario, Step};
 use crate::scenario::period::Period;
 use crate::scenario::steps::{all_steps, each_step};
-use crate::scenario::{Statement, Unknown, Until};
+use crate::scenario::{Statement, Unknown, Until, overlap};
 use crate::statement::{Kind, facts, kind, parse_on_storage, without_timeout};
 
 /// The time that a step without `within` has, unless it retries.
@@ -38,6 +39,10 @@ impl Plan {
         self.all_faults().any(|fault| fault.properties().destroys == Loss::Durable)
     }
 
+    pub(crate) fn closes_replicas(&self) -> bool {
+        self.steps.iter().any(|step| overlap::intrusion_of(&step.action) == Some("close"))
+    }
+
     /// Whether a step of the plan starts a fill.
     pub fn has_fill(&self) -> bool {
         statements(&self.steps)
@@ -49,6 +54,10 @@ impl Plan {
     pub fn relax(&mut self) {
         let before = self.demands();
         relax_and_tell(self);
+        self.note_dropped(&before);
+    }
+
+    pub(super) fn note_dropped(&mut self, before: &Account) {
         let after = self.demands();
         self.dropped.extend(before.iter().map(|(demand, _)| demand.clone()).filter(|demand| !after.has(demand)));
     }
@@ -96,7 +105,7 @@ pub(crate) fn dropped_checks(scenario: &Scenario) -> BTreeSet<String> {
 }
 
 /// Returns the dropped checks, each with its reason.
-fn relax_and_tell(plan: &mut Plan) -> Vec<String> {
+pub(super) fn relax_and_tell(plan: &mut Plan) -> Vec<String> {
     let clients = &plan.cluster.clients;
     // A retry needs a request id and a free choice of the node. PostgreSQL's protocol has neither.
     let can_retry = |one: &Statement| {
@@ -140,7 +149,7 @@ fn relax_and_tell(plan: &mut Plan) -> Vec<String> {
     dropped
 }
 
-fn sets_ttl(sql: &str) -> bool {
+pub(super) fn sets_ttl(sql: &str) -> bool {
     kind(sql).is_some_and(Kind::is_definition) && facts(sql).is_some_and(|facts| facts.sets_ttl)
 }
 
@@ -199,7 +208,8 @@ fn without_count(claim: &Happened) -> Option<Happened> {
     claim.text[..end.unwrap_or(claim.text.len())].parse().ok()
 }
 
-fn must_succeed(step: &Step) -> bool {
+/// Whether a correct engine completes the relaxed step under any timing.
+pub(super) fn must_succeed(step: &Step) -> bool {
     match &step.action {
         Action::Sql(one) => {
             // These succeed whenever they are sent, once the earlier steps have succeeded.
@@ -218,7 +228,7 @@ fn must_succeed(step: &Step) -> bool {
     }
 }
 
-fn depends_on_timing(sql: &str) -> bool {
+pub(crate) fn depends_on_timing(sql: &str) -> bool {
     facts(sql).is_some_and(|facts| facts.reads_cluster() || facts.is_volatile())
 }
 

@@ -224,7 +224,9 @@ fn is_notable(kind: Kind, sum: &Entry) -> bool {
     let is_written =
         matches!(kind, Kind::Rule | Kind::Fault | Kind::Source | Kind::Sink | Kind::Environment | Kind::Ending);
     let lacks_answers = kind == Kind::Workload && sum.skipped.contains_key(&Skip::Refused);
+    let never_held = kind == Kind::Claim && sum.is_zero() && sum.skipped.contains_key(&Skip::Varied);
     is_idle && is_written
+        || never_held
         || lacks_answers
         || sum.remark.is_some()
         || sum.skipped.keys().any(|skip| NOTABLE.contains(skip))

@@ -4,7 +4,7 @@ use super::events::{columns, shown};
 use super::faults;
 use super::timeline::TIMELINE;
 use crate::outcome::Outcome;
-use crate::outcome::report::{Failure, SeedReport, Stall};
+use crate::outcome::report::{DRAWN, Failure, SeedReport, Stall};
 use crate::text::{command, printable, seconds};
 
 /// A shorter time without progress is no stall. A fill with a rate limit may store only one batch a second.
@@ -18,6 +18,7 @@ const INDENT: usize = 14;
 /// Faults and events keep this many lines, however long the evidence is.
 const FAULT_LINES: usize = 5;
 const EVENT_LINES: usize = 8;
+const DRAWN_LINES: usize = 4;
 
 /// A failed seed, as the last thing on the screen.
 #[derive(Clone, Debug)]
@@ -71,12 +72,15 @@ impl FailureScreen<'_> {
         let report = self.report;
         let mut head = vec![format!("FAILED {} with seed {}: {}", self.scenario, self.seed, report.outcome)];
         head.extend(labelled("cell", self.cell));
+        let drawn = cut(drawn(report), DRAWN_LINES);
+        head.extend(labelled("drawn", &drawn));
         head.extend(labelled("signature", [&report.signature]));
         let at = failure.at_ms.or((report.virtual_ms > 0).then_some(report.virtual_ms));
         head.extend(labelled("when", at.map(|ms| format!("{} of virtual time", seconds(ms)))));
         head.extend(labelled("oracle", Some(&failure.oracle).filter(|oracle| !oracle.is_empty())));
         // A sentence, and maybe a statement and rows below it.
-        head.extend(paragraph("what", failure.what.lines(), if failure.stall.is_some() { 5 } else { 15 }));
+        let room: usize = if failure.stall.is_some() { 5 } else { 15 };
+        head.extend(paragraph("what", failure.what.lines(), (room - drawn.len()).max(2)));
         if let Some(Stall { statements, waits_for, since_ms, last_progress }) = &failure.stall {
             head.extend(paragraph("open", statements, 3));
             head.extend(paragraph("waits for", waits_for, 5));
@@ -108,6 +112,20 @@ impl FailureScreen<'_> {
         tail.extend(labelled("replay", [self.replay]));
         tail
     }
+}
+
+/// The drawn settings, as many in a line as fit.
+fn drawn(report: &SeedReport) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for decision in &report.decisions {
+        let Some(name) = decision.name.strip_prefix(DRAWN) else { continue };
+        let setting = format!("{name} = {}", decision.value);
+        match lines.last_mut() {
+            Some(line) if line.len() + setting.len() + 2 <= SCREEN_WIDTH - INDENT => line.extend([", ", &setting]),
+            _ => lines.extend(wrapped(&setting, SCREEN_WIDTH - INDENT)),
+        }
+    }
+    lines
 }
 
 /// A heading, the names of the nodes, and the events that fit into the rest of `room`.
@@ -195,6 +213,8 @@ mod tests {
             };
             let mut report = SeedReport::failed(Outcome::Safety, "clients: a row is gone", "");
             report.faults = (0..faults).map(|at| fault(at, "crash", &format!("crash number {at}"))).collect();
+            let decision = |name| crate::draw::Decision { name, value: "1".into() };
+            report.decisions = numbered(DRAWN, what).into_iter().map(decision).collect();
             report.failure = Some(Failure {
                 oracle: "clients".into(),
                 what: numbered("what", what).join("\n"),

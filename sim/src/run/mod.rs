@@ -9,7 +9,7 @@
 //! | Group | Job | Modules |
 //! |---|---|---|
 //! | Cluster | Runs the system under test | [`cluster`], [`kafka`], `cpu`, `first_leaders`, `real`, `handover` |
-//! | Actors | Send statements, inject faults and check answers | `steps`, `workload`, `clients`, `answers`, `refusal`, `inject`, `exposure`, `branch`, `calm`, `ending` |
+//! | Actors | Send statements, inject faults and check answers | `steps`, `leeway`, `workload`, `clients`, `answers`, `refusal`, `inject`, `exposure`, `branch`, `calm`, `ending` |
 //! | Hub | Gives events, disks and replicas to the oracles | [`hub`], [`probes`], `scans`, `scrub`, `work` |
 //! | Fills | Follow each fill, for its snapshot and the timeline | `fills`, `curves` |
 //! | Records | Collect the rest of the report | `story`, [`script`], `logbook`, [`log`], `cells`, [`marks`], `meter`, `magnitudes`, `states`, `blocks` |
@@ -35,6 +35,7 @@ pub mod hub;
 mod inject;
 pub mod kafka;
 pub mod leak;
+mod leeway;
 pub mod live;
 pub mod log;
 pub(crate) mod logbook;

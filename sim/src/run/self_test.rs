@@ -192,6 +192,8 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         faults: Vec::new(),
         mutes: Vec::new(),
         dropped: Vec::new(),
+        varied: false,
+        drawn: Vec::new(),
         branches: Vec::new(),
         list_points: false,
     };

@@ -32,6 +32,7 @@ use super::clients::{Clients, as_text, quoted};
 use super::ending::{Catalog, Finale};
 use super::hub::{Firing, Hub, now};
 use super::inject::{History, Injector, Listener};
+use super::leeway::Leeway;
 use super::live::Live;
 use super::model::Setup;
 use super::real::Real;
@@ -46,7 +47,7 @@ use crate::outcome::account::{Demand, Skip};
 use crate::outcome::cause::{Cause, Part};
 use crate::outcome::full::{FullReport, Observed};
 use crate::outcome::line::Line;
-use crate::outcome::report::{Checkpoint, Failure, ResultRows, SeedReport};
+use crate::outcome::report::{Checkpoint, DRAWN, Failure, ResultRows, SeedReport};
 use crate::plan::model::Plan;
 use crate::run::cluster::Cluster;
 use crate::scenario::Held;
@@ -77,6 +78,9 @@ pub fn run(setup: Setup, requests: Requests, live: &Arc<Live>, trial: Option<Tri
         // Set up the hub and the records, which outlive a panic.
         let stopped = stopped_after(setup.until, breakpoint.last_event, &trace);
         let (hub, fired, swapped) = Hub::of(plan, trace);
+for (name, value) in plan.drawn_values() {
+hub.draws().decide(format_args!("{DRAWN}{name}"), value);
+}
         if let Some(pace) = pace {
             madsim::task::spawn(pace);
         }
@@ -101,6 +105,7 @@ pub fn run(setup: Setup, requests: Requests, live: &Arc<Live>, trial: Option<Tri
             hub: hub.clone(),
             records,
             breakpoint,
+leeway: Leeway::new(plan, &hub),
             parts: None,
             is_measured: requests.measures,
             real: real.clone(),
@@ -244,6 +249,7 @@ struct Run {
     hub: Hub,
     records: Records,
     breakpoint: Armed,
+    leeway: Leeway,
     parts: Option<Parts>,
     is_measured: bool,
     real: Option<Arc<Real>>,
@@ -281,7 +287,14 @@ impl Run {
         // Run the steps and the workloads, until all finish or one fails.
         let (beside, mut failures) = Beside::new();
         let workloads = spawn_workloads(plan, &hub, &clients, &beside);
-        let mut steps = Steps::new(cluster.clone(), hub.clone(), clients.clone(), injector.clone(), beside.clone());
+        let mut steps = Steps::new(
+            cluster.clone(),
+            hub.clone(),
+            clients.clone(),
+            injector.clone(),
+            beside.clone(),
+            self.leeway.clone(),
+        );
         let mut actors = pin!(run_actors(plan, &hub, &injector, &mut steps, workloads));
         let mut out_of_work = pin!(work::until_used_up(plan, &hub, &injector));
         let finale = Finale::new(cluster.clone(), clients.clone(), injector.clone(), plan);
@@ -327,7 +340,7 @@ impl Run {
                 }
                 return Err(failed);
             }
-            ended => ended?,
+            ended => ended? && !self.leeway.is_used(),
         };
         let has_ending = is_whole && !endings.is_empty();
         if has_ending || outlasts {
@@ -439,7 +452,8 @@ impl Run {
         self.hub.note("calm", "all faults are lifted");
         self.hub.state().under_way.insert("the checks after the faults".to_string());
         injector.calm();
-        injector.answered().await?;
+        self.leeway.excuse_rules(injector.answered().await)?;
+        let is_whole = is_whole && !self.leeway.is_used();
         if finale.apply_remedies(&self.is_judging).await? == Catalog::Lost {
             return Ok(Catalog::Lost);
         }

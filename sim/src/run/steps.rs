@@ -16,12 +16,12 @@ use super::answers::{self, one_line};
 use super::clients::Clients;
 use super::hub::{Hub, It, now};
 use super::inject::Injector;
+use super::leeway::Leeway;
 use super::probes;
 use super::refusal::Before;
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Skip};
 pub(super) use crate::outcome::cause::Failed;
-use crate::outcome::line::Line;
 use crate::run::cluster::Cluster;
 use crate::scenario::answer::Answer;
 use crate::scenario::clients::{CHECK, STEPS, of_checks};
@@ -98,6 +98,7 @@ pub struct Steps {
     clients: Clients,
     injector: Injector,
     beside: Beside,
+    leeway: Leeway,
     started: BTreeMap<String, JoinHandle<Result<(), Failed>>>,
     /// How many events of each condition earlier waits have used up.
     waited: BTreeMap<usize, u64>,
@@ -107,13 +108,21 @@ pub struct Steps {
 
 impl Steps {
     /// A runner before its first step.
-    pub fn new(cluster: Cluster, hub: Hub, clients: Clients, injector: Injector, beside: Beside) -> Steps {
+    pub(super) fn new(
+        cluster: Cluster,
+        hub: Hub,
+        clients: Clients,
+        injector: Injector,
+        beside: Beside,
+        leeway: Leeway,
+    ) -> Steps {
         Steps {
             cluster,
             hub,
             clients,
             injector,
             beside,
+            leeway,
             started: BTreeMap::new(),
             waited: BTreeMap::new(),
             checker: CHECK,
@@ -161,7 +170,7 @@ impl Steps {
         }
         match &step.action {
             Action::Sql(statement) => self.sql(step, statement, operation).await?,
-            Action::Load(load) => self.load(&step.line, load, operation).await?,
+            Action::Load(load) => self.load(step, load, operation).await?,
             Action::Produce(produce) => {
                 self.injector.operated(operation, now());
                 let produced = self.clients.kafka().and_then(|kafka| kafka.produce(produce));
@@ -176,7 +185,10 @@ impl Steps {
                 };
                 self.join(name, started).await?;
             }
-            Action::Wait(wait) => self.wait(wait).await.map_err(at_line)?,
+            Action::Wait(wait) => {
+                let waited = self.wait(wait).await.map_err(at_line);
+                self.leeway.excuse(step, waited)?;
+            }
             Action::Check(sql) => {
                 let checked = check_as(&self.clients, self.checker, sql).await.map_err(at_line);
                 account_for(&self.hub, step.demand(), sql, checked.map(Ok))?;
@@ -218,35 +230,38 @@ impl Steps {
         let (clients, hub) = (self.clients.clone(), self.hub.clone());
         let node = statement.node.as_ref().and_then(|target| self.nodes("sql", target).first().copied());
         if statement.node.is_some() && node.is_none() {
-            return Err(wrong("`node` matches no node at this time".to_string()).at_line(&step.line));
+            let failed = wrong("`node` matches no node at this time".to_string()).at_line(&step.line);
+            return self.leeway.excuse(step, Err(failed));
         }
         let (line, demand, sent) = (step.line.clone(), step.demand(), statement.clone());
         let task = async move {
             let checked = run_statement(clients, hub.clone(), line.number(), &sent, node).await;
             account_for(&hub, demand, &sent.sql, checked.map_err(|failed| failed.at_line(&line)))
         };
-        self.run_or_start(statement.start.as_ref(), operation, task).await
+        self.run_or_start(step, statement.start.as_ref(), operation, task).await
     }
 
-    async fn load(&mut self, line: &Line, load: &Load, operation: Option<Operation>) -> Result<(), Failed> {
-        let task = run_load(self.clients.clone(), self.hub.clone(), line.number(), load.clone());
-        let line = line.clone();
+    async fn load(&mut self, step: &Step, load: &Load, operation: Option<Operation>) -> Result<(), Failed> {
+        let task = run_load(self.clients.clone(), self.hub.clone(), step.id(), load.clone());
+        let line = step.line.clone();
         let task = async move { task.await.map_err(|failed| failed.at_line(&line)) };
-        self.run_or_start(load.start.as_ref(), operation, task).await
+        self.run_or_start(step, load.start.as_ref(), operation, task).await
     }
 
     /// Runs `task`, or starts it in the background under the name `start`.
     async fn run_or_start(
         &mut self,
+        step: &Step,
         start: Option<&String>,
         operation: Option<Operation>,
         task: impl Future<Output = Result<(), Failed>> + Send + 'static,
     ) -> Result<(), Failed> {
         let (injector, since) = (self.injector.clone(), now());
+        let (leeway, step) = (self.leeway.clone(), step.clone());
         let task = async move {
             let ended = task.await;
             injector.operated(operation, since);
-            ended
+            leeway.excuse(&step, ended)
         };
         let Some(name) = start else { return task.await };
 

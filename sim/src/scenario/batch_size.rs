@@ -56,7 +56,7 @@ pub(super) fn pick(scenario: &mut Scenario, is_set: &dyn Fn(&str) -> bool) -> Op
 }
 
 /// An estimate of the rows that the steps put into tables.
-pub(super) fn table_rows(scenario: &Scenario) -> u64 {
+pub(crate) fn table_rows(scenario: &Scenario) -> u64 {
     let tables = Estimate::of(scenario).relations.into_values().filter(|size| !size.is_view);
     tables.map(|size| size.rows).fold(0, u64::saturating_add)
 }

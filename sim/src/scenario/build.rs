@@ -59,6 +59,7 @@ impl Scenario {
             },
             cells: Vec::new(),
             picked: Default::default(),
+            stated_options: Default::default(),
             sql_files: Vec::new(),
         }
     }

@@ -132,6 +132,7 @@ impl Decoder<'_> {
         let expect = self.expect(raw);
         self.check_names();
 
+        let stated = raw.child("cluster").into_iter().flat_map(|cluster| cluster.items("options"));
         let mut scenario = Scenario {
             name: name.to_string(),
             directory: self.directory.to_path_buf(),
@@ -141,6 +142,7 @@ impl Decoder<'_> {
             budget: raw.get("budget")?,
             wait_for_faults: raw.get("wait_for_faults")?,
             cluster: self.cluster.clone(),
+            stated_options: stated.map(|option| option.name.get_ref().clone()).collect(),
             steps,
             rules,
             workloads,

@@ -48,6 +48,8 @@ pub(crate) struct Scenario {
     pub cells: Vec<(String, Scenario)>,
     /// The options that the simulator picked, for the scenario or for its cells.
     pub picked: BTreeSet<batch_size::Picked>,
+    /// The names of the options that the file sets.
+    pub stated_options: BTreeSet<String>,
     /// The SQL files that it includes, as it names them.
     pub sql_files: Vec<String>,
 }

@@ -312,6 +312,7 @@ pub(crate) mod tests {
         let mut scenario = Scenario { cells: Vec::new(), ..scenario.clone() };
         steps::each_step(&mut scenario.steps, &mut |step| step.line = crate::outcome::line::Line::Own(0));
         scenario.picked.clear();
+        scenario.stated_options.clear();
         scenario.sql_files.clear();
         scenario.rules.iter_mut().for_each(|drawn| drawn.rule.line = 0);
         scenario.expect.holds.iter_mut().for_each(|held| held.line = 0);

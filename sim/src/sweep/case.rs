@@ -10,10 +10,11 @@ use std::time::SystemTime;
 use super::batch::{Recording, Snapshots, TRACE, argument, compared};
 use super::failed::Failed;
 use super::inputs;
-use super::judge::{judge_alone, judge_kinds, judge_seed};
+use super::judge::{judge_alone, judge_kinds, judge_plan};
 use super::model;
 use super::model::Sweep;
 use super::process::NO_WORKER;
+use super::vary;
 #[allow(clippy::disallowed_types, reason = "a released path")]
 pub use crate::compat::sweep::Case;
 use crate::fuzz::Generator;
@@ -66,6 +67,18 @@ impl Sweep<'_> {
         model::Case { scenario: Cow::Borrowed(scenario), generator: None, plan, variant: None, snapshots }
     }
 
+    /// The case of a written scenario under `--vary`.
+    pub(crate) fn varied_case<'s>(&self, scenario: &'s Scenario, seed: u64) -> model::Case<'s> {
+        let plan = vary::resolve(scenario, seed, self.profile, true);
+        model::Case {
+            scenario: Cow::Borrowed(scenario),
+            generator: None,
+            plan,
+            variant: None,
+            snapshots: Snapshots::Compare,
+        }
+    }
+
     /// The case that `generator` gives for `seed`.
     pub fn generate<'s>(&self, generator: Generator, seed: u64) -> Result<model::Case<'s>, String> {
         let scenario = generator.generate(seed, &self.directory.place(generator.name(), seed))?;
@@ -87,7 +100,7 @@ impl Sweep<'_> {
         let drawn = case.generator.into_iter().flat_map(|generator| generator.features(case.plan.seed));
         report.features.extend(drawn.filter(|feature| !feature.starts_with("fault:")));
         match case.snapshots {
-            Snapshots::Compare => judge_seed(report, &case.scenario, case.plan.seed, self.profile),
+            Snapshots::Compare => judge_plan(report, &case.scenario, &case.plan),
             // A scenario without a file has no snapshots.
             Snapshots::Ignore if case.generator.is_none() && case.scenario.file().exists() => {
                 judge_kinds(report, &case.scenario, case.plan.seed, None, &[])
@@ -174,8 +187,8 @@ impl Sweep<'_> {
         let seed = case.plan.seed.to_string();
         let of_seed = |verb: &str| command(&[verb, &name, "--seed", &seed]) + &argument(self.profile);
         let line = match (&case.variant, directory) {
-            (None, _) => of_seed("replay"),
-            (Some(variant), None) if variant == ALL_SCANS => of_seed("replay"),
+            (None, _) => of_seed("replay") + vary::argument(&case.plan),
+            (Some(variant), None) if variant == ALL_SCANS => of_seed("replay") + vary::argument(&case.plan),
             (Some(_), None) => of_seed("explore"),
             (Some(_), Some(directory)) => command(&["replay", &crate::text::near(directory)]),
         };

@@ -32,6 +32,9 @@ pub(crate) struct Failed {
     pub scenario: String,
     pub seed: u64,
     pub profile: Profile,
+    /// See [`Plan::varied`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub varied: bool,
     outcome: Outcome,
     /// The scenario's file, relative to the project. None if it is generated.
     source: Option<String>,
@@ -83,6 +86,9 @@ impl Sweep<'_> {
             Origin::File(file) => {
                 let scenario = self.scenarios.iter().find(|scenario| scenario.name == failed.scenario);
                 let scenario = scenario.ok_or_else(|| format!("{} is not {}", near(file), failed.scenario))?;
+                if failed.varied {
+                    return Ok(self.varied_case(scenario, failed.seed));
+                }
                 return Ok(self.case(scenario, failed.seed, Snapshots::Compare));
             }
             Origin::Kept(directory) => directory,
@@ -107,6 +113,7 @@ impl Failed {
             scenario: case.scenario.name.clone(),
             seed: case.plan.seed,
             profile: case.plan.profile,
+            varied: case.plan.varied,
             outcome,
             source: case.generator.is_none().then(|| project.relative(&case.scenario.file())),
             variant: case.variant.clone(),

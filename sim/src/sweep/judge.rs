@@ -7,6 +7,7 @@ use crate::outcome::account::{Need, Skip};
 use crate::outcome::full::{FailedCheck, FullReport};
 use crate::outcome::report::SeedReport;
 use crate::outcome::{Outcome, help};
+use crate::plan::model::Plan;
 use crate::report::diff::{bounded, diff, is_same};
 use crate::report::snapshot::{self, Kind, Snapshot, Stored};
 use crate::scenario::fault::Profile;
@@ -19,6 +20,15 @@ pub const EVIDENCE_LINES: usize = 200;
 /// Checks a report against the expected outcome and the snapshots. Under the unbounded profile, a run need not reach its end.
 pub(crate) fn judge_seed(report: FullReport, scenario: &Scenario, seed: u64, profile: Profile) -> FullReport {
     judge_only(report, scenario, seed, if profile == Profile::Unbounded { &[] } else { &Kind::ALL })
+}
+
+/// [`judge_seed`] for a plan of the scenario, which may be varied.
+pub(crate) fn judge_plan(report: FullReport, scenario: &Scenario, plan: &Plan) -> FullReport {
+    if !plan.varied || plan.profile == Profile::Unbounded {
+        return judge_seed(report, scenario, plan.seed, plan.profile);
+    }
+    let kinds: &[Kind] = if super::vary::has_same_result(plan, &report) { &[Kind::Result] } else { &[] };
+    judge_only(report, scenario, plan.seed, kinds)
 }
 
 /// [`judge`] with some kinds of the snapshots in the scenario's own project.

@@ -3,6 +3,7 @@
 //! | step | modules |
 //! |---|---|
 //! | Find the scenarios, and choose their seeds | [`project`], [`seeds`] |
+//! | Draw other settings, on request | `vary` |
 //! | Give each seed to a thread | [`batch`], [`pool`] |
 //! | Run it in a process | [`process`] in the runner, [`worker`] in the child, [`log`] |
 //! | Or run it in another way | `mode`, `real`, `upgrade`, `forks` |
@@ -26,6 +27,7 @@ pub mod project;
 pub(crate) mod real;
 pub mod update;
 pub(crate) mod upgrade;
+pub(crate) mod vary;
 pub mod worker;
 
 pub use crate::compat::written;

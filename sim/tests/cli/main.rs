@@ -33,6 +33,7 @@ mod short;
 mod shrink;
 mod truth;
 mod upgrade;
+mod vary;
 mod why;
 mod workers;
 mod writing;

@@ -124,9 +124,16 @@ impl Replay {
             None => vec![std::env::current_exe().map_err(|err| err.to_string())?.display().to_string()],
         };
         let path = Path::new(&self.what);
+        let vary = Vec::from_iter(self.vary.then(|| "--vary".to_string()));
         let (subjects, recorded) = match self.seed {
             Some(seed) => (
-                vec![words(&[&self.what, "--seed", &seed.to_string(), "--profile", &self.work.profile.to_string()])],
+                vec![
+                    [
+                        words(&[&self.what, "--seed", &seed.to_string(), "--profile", &self.work.profile.to_string()]),
+                        vary,
+                    ]
+                    .concat(),
+                ],
                 None,
             ),
             None if path.is_dir() => of_directory(path).map(|(subjects, signature)| (subjects, Some(signature)))?,
@@ -245,6 +252,7 @@ fn of_directory(path: &Path) -> Result<(Vec<Vec<String>>, String), String> {
     for option in recorded.windows(2).filter(|option| matches!(option[0].as_str(), "--seed" | "--profile")) {
         by_seed.extend_from_slice(option);
     }
+    by_seed.extend(recorded.iter().find(|word| *word == "--vary").cloned());
     let subjects = match repro.report.outcome {
         _ if by_seed.len() == 1 => vec![kept],
         // Snapshots are compared only with the commit's own scenario.

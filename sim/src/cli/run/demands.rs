@@ -21,7 +21,8 @@ impl Run {
             return;
         }
 
-        let has_all_snapshots = matches!(self.mode, Mode::Simulated) && self.work.profile == Profile::Default;
+        let has_all_snapshots =
+            matches!(self.mode, Mode::Simulated) && self.work.profile == Profile::Default && !self.vary;
         summary.has_all_scenarios = has_all_snapshots && self.scenarios.is_empty();
         for scenario in scenarios {
             let mut list = |cell: Option<&str>, demand| {

@@ -11,6 +11,7 @@ use crate::scenario::build::statement;
 use crate::scenario::model::{Action, DrawnRule, Scenario, Step, Workload};
 use crate::scenario::steps::each_step;
 use crate::scenario::{Statement, Unknown};
+use crate::sweep::vary::resolve_like;
 
 /// What `[expect]` claims where only the oracles are to check: it must claim something.
 pub const ALWAYS: &str = "NodeStarted";
@@ -21,7 +22,7 @@ pub fn draft(kept: &Kept, source: Option<&Scenario>, goal: &Goal, seen: &Seen) -
     let mut draft = Scenario { name: plan.scenario.clone(), directory: kept.data.clone(), ..Scenario::blank(1) };
     (draft.goal, draft.title) = ("A draft.".to_string(), "a draft".to_string());
     draft.expect.happened.push(ALWAYS.parse()?);
-    let source = source.filter(|source| Plan::resolve_as(source, plan.seed, plan.profile) == *plan);
+    let source = source.filter(|source| resolve_like(source, plan) == *plan);
     let cell = source.map(|source| source.of_seed(plan.seed).0);
     draft.wait_for_faults = plan.wait_for_faults;
     (draft.budget, draft.cluster, draft.steps) = (plan.budget, plan.cluster.clone(), plan.steps.clone());
@@ -54,7 +55,8 @@ pub fn draft(kept: &Kept, source: Option<&Scenario>, goal: &Goal, seen: &Seen) -
     }
     drop_claims(&mut draft, goal);
     let is_exact = cell.is_some() && !keep_last_query(&mut draft, plan, goal, seen);
-    Ok((draft, is_exact))
+    // A varied run may have passed over a step, which a scenario cannot.
+    Ok((draft, is_exact && !plan.varied))
 }
 
 /// Makes the steps that did not fail expect nothing of their answers. They send the same statements as before.

@@ -73,6 +73,9 @@ impl Run {
         } else {
             // Nothing failed. The run passes if it has checked what it demands.
             account.close(Skip::NotReached);
+            if plan.varied {
+                account.waive();
+            }
             if let Some(why) = account.why_vacuous() {
                 report.base = report.base.turned(Outcome::Vacuous, format!("vacuous: {}", plan.scenario), why);
             }
@@ -119,7 +122,14 @@ fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: FullRepo
     for claim in &plan.expect.happened {
         let demand = Demand::new(Kind::Claim, claim);
         let excess = state.tally.excess(claim, &effects);
-        match state.tally.shortfall(claim, &regions_of, &proofs) {
+        let shortfall = state.tally.shortfall(claim, &regions_of, &proofs);
+        if plan.varied
+            && let Some(why) = excess.first().or(shortfall.as_ref())
+        {
+            state.account.void(&demand, Skip::Varied, why.clone());
+            continue;
+        }
+        match shortfall {
             Some(why) if excess.is_empty() => state.account.void(&demand, Skip::DidNotHappen, why),
             _ => state.account.conclude(&demand, excess.is_empty()),
         }

@@ -1,6 +1,4 @@
-//! Runs an entry under other options, table definitions or numbers of nodes. Pure.
-//!
-//! A setting that masks a bug would otherwise mask it in all variations of its entry.
+//! Runs a plan under other options, first leaders, table definitions or numbers of nodes. Pure.
 
 use std::collections::BTreeMap;
 
@@ -10,23 +8,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::draw::Draws;
 use crate::plan::model::Plan;
-use crate::scenario::model::{Action, WorkloadKind};
+use crate::scenario::model::{Action, FirstLeaders, WorkloadKind};
 use crate::scenario::steps::each_step;
 
 /// The values that replace those of the scenario.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// Options of the nodes.
-    options: toml::Table,
+    pub(super) options: toml::Table,
     /// Options of each CREATE TABLE.
-    tables: BTreeMap<String, String>,
+    pub(super) tables: BTreeMap<String, String>,
     /// The least number of nodes.
-    nodes: u32,
+    pub(super) nodes: u32,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) first_leaders: FirstLeaders,
 }
 
 impl Settings {
-    /// For a run whose largest write, batch or file has about so many `rows`.
+    /// Values that also replace those in the file. A setting that masks a bug would otherwise mask it in a whole hunt.
+    ///
+    /// The run's largest write, batch or file has about so many `rows`.
     pub fn draw(plan: &Plan, rows: u64, draws: &Draws) -> Settings {
         let mut settings = Settings::default();
         // These workloads track their rows by the mode that the scenario gave.
@@ -59,7 +61,15 @@ impl Settings {
         let mut options = toml::Table::try_from(&plan.cluster.options).map_err(|err| err.to_string())?;
         options.extend(self.options.clone());
         plan.cluster.options = options.try_into().map_err(|err: toml::de::Error| err.to_string())?;
-        plan.cluster.nodes = plan.cluster.nodes.max(self.nodes);
+        plan.drawn = self.options.keys().cloned().collect();
+        if !self.first_leaders.is_empty() {
+            plan.cluster.first_leaders.clone_from(&self.first_leaders);
+            plan.drawn.push("first_leaders".to_string());
+        }
+        if self.nodes > plan.cluster.nodes {
+            plan.cluster.nodes = self.nodes;
+            plan.drawn.push("nodes".to_string());
+        }
         if !self.tables.is_empty() {
             each_step(&mut plan.steps, &mut |step| {
                 if let Action::Sql(statement) = &mut step.action
@@ -69,7 +79,7 @@ impl Settings {
                 }
             });
         }
-        plan.check()
+        Ok(())
     }
 
     /// `sql` with the options for tables. None: it is no CREATE TABLE that takes them.

@@ -1,0 +1,108 @@
+//! What a written scenario can still demand under drawn options and leaders. Pure.
+//!
+//! They change how long things take, which events occur, and which regions a fault hits. They do not change the rows
+//! that a statement writes, so more expectations remain than under an [added fault](super::tolerance).
+
+use super::model::Plan;
+use super::tolerance::{depends_on_timing, must_succeed, relax_and_tell, sets_ttl};
+use crate::scenario::answer::{DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
+use crate::scenario::fault::properties::Role;
+use crate::scenario::model::{Action, Rule, Step};
+use crate::scenario::steps::{all_steps, each_step};
+use crate::scenario::trigger::Trigger;
+use crate::scenario::{Unknown, Until};
+use crate::statement::{Kind, kind};
+
+impl Step {
+    /// Whether drawn values may make a correct engine fail this step of a loosened plan.
+    pub(crate) fn is_fragile(&self) -> bool {
+        match &self.action {
+            Action::Sql(one) if kind(&one.sql).is_some_and(|kind| kind.is_check() || kind == Kind::Flush) => {
+                one.answers().iter().any(|answer| answer.error.is_some())
+            }
+            _ => !must_succeed(self),
+        }
+    }
+}
+
+impl Plan {
+    /// Makes the steps patient, and removes the expected rows that depend on drawn values.
+    pub(crate) fn loosen(&mut self) {
+        let written = self.clone();
+        relax_and_tell(self);
+        self.varied = true;
+
+        // The run reports what becomes of each claim and fault.
+        self.expect.happened.clone_from(&written.expect.happened);
+        self.expect.may_idle = written.expect.may_idle;
+        if self.rows_may_differ() {
+            self.expect.holds.clear();
+        } else {
+            self.restore_expected_rows(&written);
+        }
+        self.note_dropped(&written.demands());
+    }
+
+    /// Whether timing may decide which rows the tables have.
+    pub(crate) fn rows_may_differ(&self) -> bool {
+        let is_open = |step: &Step| match &step.action {
+            Action::Sql(one) => {
+                let may_be_lost = one.unknown == Unknown::Ignore || one.accepts(&[DEADLINE, UNKNOWN_OUTCOME, PARTIAL]);
+                may_be_lost && kind(&one.sql) != Some(Kind::Query) || sets_ttl(&one.sql)
+            }
+            Action::Load(load) => load.unknown == Unknown::Ignore,
+            _ => false,
+        };
+        let is_timed =
+            |rule: &Rule| rule.fault.properties().role == Role::Statement && !matches!(rule.on, Trigger::Fill(_));
+        all_steps(&self.steps).into_iter().any(is_open) || self.rules.iter().any(is_timed)
+    }
+
+    /// Whether drawn values may make a correct engine fail any step.
+    pub(crate) fn has_fragile_steps(&self) -> bool {
+        let lacks_room = self.cluster.disks.capacity.is_some()
+            || self.all_faults().any(|fault| fault.properties().refuses_statements);
+        // The fault may now begin after the step that ends it.
+        let may_stay = |rule: &Rule| rule.fault.properties().awaits.is_some() && !matches!(rule.on, Trigger::Fill(_));
+        self.rows_may_differ() || self.damages_disks() || lacks_room || self.rules.iter().any(may_stay)
+    }
+
+    /// The name and the value of each drawn setting.
+    pub(crate) fn drawn_values(&self) -> Vec<(&str, toml::Value)> {
+        let value = |name: &str| {
+            let cluster = toml::Table::try_from(&self.cluster).ok()?;
+            cluster.get(name).or_else(|| cluster.get("options")?.get(name)).cloned()
+        };
+        self.drawn.iter().filter_map(|name| Some((name.as_str(), value(name)?))).collect()
+    }
+
+    fn restore_expected_rows(&mut self, written: &Plan) {
+        let has_background = self.has_fill() || self.cluster.kafka.is_some() || !self.workloads.is_empty();
+        let mut originals = all_steps(&written.steps).into_iter();
+        // After a sleep, an event or a fault, a step may count on how far the background has come.
+        let mut is_timed = false;
+        each_step(&mut self.steps, &mut |step| {
+            let original = &originals.next().expect("relaxing keeps every step").action;
+            match original {
+                Action::Sql(one) if kind(&one.sql).is_some_and(|kind| kind.is_wait() || kind == Kind::Flush) => {
+                    is_timed = false
+                }
+                Action::Wait(wait) if matches!(wait.until, Until::Ready(_)) => is_timed = false,
+                Action::Sleep(_) | Action::Wait(_) | Action::Fault(_) => is_timed = has_background,
+                _ => {}
+            }
+
+            let Action::Sql(statement) = &mut step.action else { return };
+            match original {
+                _ if is_timed || depends_on_timing(&statement.sql) => {}
+                Action::Sql(one) => {
+                    statement.rows = one.rows;
+                    statement.returns.clone_from(&one.returns);
+                    statement.one_of.clone_from(&one.one_of);
+                }
+                Action::Check(_) => statement.rows = Some(0),
+                _ => {}
+            }
+        });
+    }
+}
