@@ -13,6 +13,7 @@ use super::vary::Trail;
 use crate::bits::Bits;
 use crate::draw::Draws;
 use crate::outcome::report::SeedReport;
+use crate::run::marks::Mark;
 use crate::scenario::overlap;
 use crate::sweep::seeds::Shard;
 
@@ -20,6 +21,8 @@ use crate::sweep::seeds::Shard;
 const CHEAP_MS: u64 = 250;
 /// A run that reaches a changed line is kept until this many entries do.
 const AIMED_ENTRIES: u32 = 12;
+/// The shares of the variations that are reserved for written scenarios with these marks.
+const RESERVED: [(Mark, f64); 2] = [(Mark::ResumedFirstRound, 0.6), (Mark::ResumedLaterRound, 0.2)];
 
 #[derive(Debug)]
 pub struct Guide {
@@ -111,8 +114,11 @@ impl Guide {
         Some(self.order(at, How::Replay, None))
     }
 
-    /// A variation. An entry with rare features and a low cost gets more of them.
+    /// A variation. Most are of written scenarios that resume a fill. Otherwise rare features and a low cost count.
     pub fn vary(&mut self) -> Option<Order> {
+        if let Some(at) = self.draw_resume() {
+            return Some(self.variation(at, None));
+        }
         let worths = self.corpus.worths();
         let weights = self.usable().map(|(at, entry, used)| (at, worths[at].sqrt() * used.appeal(entry)));
         let at = self.draw(weights.collect())?;
@@ -218,6 +224,20 @@ impl Guide {
         self.corpus.features.find(feature).is_some_and(|feature| self.reached.contains(feature))
     }
 
+    /// Draws a written scenario that resumes a fill. None: this variation is not reserved, or there is no such entry.
+    fn draw_resume(&mut self) -> Option<usize> {
+        let mut left = self.fraction();
+        let (mark, _) = RESERVED.into_iter().find(|(_, share)| {
+            left -= share;
+            left < 0.0
+        })?;
+        let feature = self.corpus.features.of_mark(mark)?;
+        let resuming =
+            self.usable().filter(|(_, entry, _)| entry.recipe.text.is_none() && entry.reached.contains(feature));
+        // Drawn options multiply the cost of a run, so it counts twice.
+        self.draw(resuming.map(|(at, entry, used)| (at, used.appeal(entry) / entry.cost())).collect())
+    }
+
     /// Draws a feature near the change. Close and rare ones are likelier.
     fn draw_target(&mut self) -> Option<usize> {
         let names = &self.corpus.features.names;
@@ -320,6 +340,21 @@ mod tests {
             Vec::from_iter(std::iter::from_fn(|| guide.replay()).map(|order| order.entry))
         };
         assert_eq!([1, 2].map(replayed), [vec![0, 2], vec![1]]);
+    }
+
+    #[test]
+    fn most_variations_are_of_written_scenarios_that_resume_a_fill() {
+        let marks = ["mark:a fill was resumed in its first round", "mark:a fill was resumed in a later round"];
+        // The generated entry is the cheapest way to every feature.
+        let mut corpus = corpus(&[(10, &marks)]);
+        for mark in marks {
+            let reached = crate::hunt::corpus::tests::reached(&mut corpus, &[mark]);
+            corpus.add(Entry { recipe: Arc::new(Recipe::written(mark, 1)), cpu_ms: 900, reached, is_reserve: true });
+        }
+        let mut guide = Guide::new(corpus, Change::default(), 1, Shard { part: 1, of: 1 }, &|_| true);
+        let mut runs = [0; 3];
+        (0..1_000).for_each(|_| runs[guide.vary().unwrap().entry] += 1);
+        assert!(matches!(runs, [150..250, 550..650, 150..250]), "{runs:?}");
     }
 
     #[test]

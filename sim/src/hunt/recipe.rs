@@ -35,6 +35,9 @@ pub struct Recipe {
     pub branches: Vec<Branch>,
     #[serde(default, skip_serializing_if = "Settings::is_empty")]
     pub settings: Settings,
+    /// The settings are those of `sim run --vary`. Until it gets a branch, the run is checked as under that flag.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub varied: bool,
 }
 
 impl Recipe {
@@ -77,7 +80,9 @@ impl Recipe {
         let mut plan = Plan::resolve_as(&scenario, self.seed, sweep.profile);
         // The file may have changed since the recipe was stored, and another profile or seed may add damage.
         if takes_faults(&plan) {
-            if self.relaxed {
+            if self.varied && self.branches.is_empty() {
+                plan.loosen();
+            } else if self.relaxed {
                 plan.relax();
             }
             if let Some(seed) = self.ending {
@@ -120,6 +125,10 @@ impl Recipe {
 
     /// Whether the run ended at something that the recipe's additions may legally break.
     pub fn is_inconclusive(&self, plan: &Plan, report: &SeedReport) -> bool {
+        // The run itself has passed over what depends on its settings.
+        if plan.varied {
+            return false;
+        }
         // The steps were written for other settings. The oracles hold under any.
         if !self.settings.is_empty()
             && matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Harness)

@@ -90,9 +90,9 @@ impl Source {
     fn floor(self) -> f64 {
         match self {
             Source::Diff => 200.0,
+            Source::Vary => 90.0,
             Source::Corpus => 36.0,
             Source::Swarm => 30.0,
-            Source::Vary => 25.0,
             Source::Shrink => 20.0,
             Source::Scenarios | Source::Overlap => 8.0,
             Source::Explore | Source::Fuzz => 2.0,
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn new_runs_get_half_of_the_time_even_if_only_the_corpus_finds_coverage() {
+    fn new_runs_get_most_of_the_time_even_if_only_the_corpus_finds_coverage() {
         let is_old = |source| matches!(source, Source::Corpus | Source::Shrink);
         let mut sources = Source::EVERY.to_vec();
         sources.retain(|source| !matches!(source, Source::Diff | Source::Scenarios));
@@ -219,7 +219,7 @@ mod tests {
             scheduler.finish(ticket, 500, is_old(ticket.source).into());
             old += u32::from(is_old(ticket.source));
         }
-        assert!((400..=500).contains(&old), "{old}");
+        assert!((300..=400).contains(&old), "{old}");
     }
 
     #[test]

@@ -24,6 +24,8 @@ use crate::sweep::vary::Settings;
 
 /// A run gets at most this many branches.
 const BRANCHES_MAX: usize = 3;
+/// The share of a written scenario's other seeds that run as under `sim run --vary`.
+const OPENED_SHARE: f64 = 0.7;
 /// Enough draws to get the rarest intrusion.
 const INTRUSION_DRAWS: u64 = 400;
 
@@ -42,13 +44,30 @@ pub struct Trail {
     pub proposals: Vec<(CommandKind, Point)>,
 }
 
+/// A written scenario under another seed, with the settings that `sim run --vary` draws for it.
+fn opened(recipe: &Recipe, scenario: &Scenario, draws: &Draws) -> Recipe {
+    let written = Recipe::written(&recipe.name, other_seed(recipe, scenario, draws));
+    let plan = Plan::resolve(scenario, written.seed);
+    if !takes_faults(&plan) {
+        return written;
+    }
+    Recipe { relaxed: true, varied: true, settings: Settings::open(scenario, &plan), ..written }
+}
+
+fn other_seed(recipe: &Recipe, scenario: &Scenario, draws: &Draws) -> u64 {
+    // The seed also selects the cell of a matrix.
+    let cells = if draws.chance("same cell", 0.6) { scenario.cells.len().max(1) as u64 } else { 1 };
+    draws.range("seed", 1_000..1_000_000_000) * cells + recipe.seed % cells
+}
+
 /// The same scenario under another seed, and perhaps with other settings, actions or another ending. `rows` is the
 /// size of its largest write, batch or file.
 pub fn reseeded(recipe: &Recipe, scenario: &Scenario, rows: u64, draws: &Draws) -> Recipe {
-    // The seed also selects the cell of a matrix.
-    let cells = if draws.chance("same cell", 0.6) { scenario.cells.len().max(1) as u64 } else { 1 };
-    let seed = draws.range("seed", 1_000..1_000_000_000) * cells + recipe.seed % cells;
-    let mut varied = Recipe { seed, branches: Vec::new(), ..recipe.clone() };
+    if recipe.text.is_none() && draws.chance("opened", OPENED_SHARE) {
+        return opened(recipe, scenario, draws);
+    }
+    let seed = other_seed(recipe, scenario, draws);
+    let mut varied = Recipe { seed, branches: Vec::new(), varied: false, ..recipe.clone() };
     let plan = Plan::resolve(scenario, seed);
     let is_open = takes_faults(&plan);
     let ending = Some(seed).filter(|_| is_open && draws.chance("ending", 0.5));

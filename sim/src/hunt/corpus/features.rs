@@ -9,6 +9,7 @@ use crate::bits::Bits;
 use crate::hunt::code::source::OPENRAFT;
 use crate::outcome::report::SeedReport;
 use crate::report::coverage;
+use crate::run::marks::Mark;
 
 /// The family of the states that a run has been in. Each line counts once more with each of them.
 const CONDITION: &str = "condition:";
@@ -65,6 +66,11 @@ impl Features {
 
     pub fn find(&self, name: &str) -> Option<usize> {
         self.numbers.get(name).copied()
+    }
+
+    pub fn of_mark(&self, mark: Mark) -> Option<usize> {
+        let (_, name) = Mark::ALL.iter().find(|(known, _)| *known == mark)?;
+        self.find(&format!("mark:{name}"))
     }
 
     /// The features that need no instrumentation.
