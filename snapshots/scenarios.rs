@@ -4,8 +4,8 @@
 //! `cargo sim review` or `cargo insta review` shows what changed.
 //!
 //! The ignored tests repeat runs, and `REPEATS_SHARD=3/8` selects a part of them. They show that the files record the product and not the scheduler:
-//! every story and fill again under another schedule, one scenario with 20 seeds and three sets of options against its snapshots,
-//! and one of which every answer to every client is the same under nineteen unusual sets of options (a test each).
+//! every story and fill again under another schedule, one scenario against its snapshots at 20 seeds, and at 17 with `--vary`,
+//! and one that gives every client the same answers under all drawn options.
 #![allow(clippy::disallowed_types, reason = "these tests use the released API")]
 
 use std::collections::BTreeMap;
@@ -127,32 +127,41 @@ fn stirred(project: &Project, scenario: &Scenario, seed: u64) -> Result<(), Fail
     Ok(())
 }
 
-/// Sets of options under which the scenario must end the same: as it says, flushing all the time, and never.
-const OPTION_SETS: [&[(&str, i64)]; 3] = [
-    &[],
-    &[("memtable_rows", 60), ("log_segment_bytes", 65_536), ("raft_keep_entries", 4), ("write_batch_rows", 16)],
-    &[("memtable_rows", 1_000_000), ("scan_batch_rows", 7), ("raft_batch_entries", 3), ("write_window", 2)],
-];
+/// Options that a file states. `--vary` draws only those of the storage.
+type Stated = &'static [(&'static str, i64)];
 
 fn one_result(project: &Project, name: &str) -> Result<(), Failed> {
-    for changes in OPTION_SETS {
-        let elsewhere = copy(project, name, changes)?;
-        let lines = sim(elsewhere.path(), &["run", name, "--seeds", "1..20"])?;
-        let passed = lines.iter().filter(|line| line["outcome"] == "pass").count();
-        if passed != 20 {
-            let failed = lines.iter().find(|line| line["type"] == "seed" && line["outcome"] != "pass");
-            return Err(format!("with {changes:?}: {passed} of 20 pass; {failed:#?}").into());
-        }
+    let out = run_directory(project)?;
+    let mut lines = sim(&project.root, &["run", name, "--seeds", "1..20", "--out", &out.path().to_string_lossy()])?;
+    for (stated, seeds) in [(&[("write_batch_rows", 16)], "1..9"), (&[("write_window", 2)], "10..17")] {
+        lines.extend(sim(copy(project, name, stated)?.path(), &["run", name, "--vary", "--seeds", seeds])?);
     }
-    Ok(())
+    lines.retain(|line| line["type"] == "seed");
+    lines.iter().try_for_each(passed_whole)?;
+    if lines.len() == 20 + EXTREMES { Ok(()) } else { Err(format!("only {} seeds ran", lines.len()).into()) }
 }
 
-/// A new project with the scenario `name` under changed options, and with its reviewed result and fill.
-fn copy(project: &Project, name: &str, changes: &[(&str, i64)]) -> Result<TempDir, Failed> {
+/// A varied run passes although it skips a claim, a fault or its result. These runs may not.
+fn passed_whole(seed: &serde_json::Value) -> Result<(), Failed> {
+    let is_needed = |check: &&serde_json::Value| match check["kind"].as_str() {
+        Some("oracle") => false,
+        Some("snapshot") => check["name"] == "result",
+        _ => true,
+    };
+    let mut needed = seed["checks"].as_array().into_iter().flatten().filter(is_needed);
+    if seed["outcome"] == "pass" && needed.all(|check| check["checked"] != 0) {
+        Ok(())
+    } else {
+        Err(format!("{seed:#}").into())
+    }
+}
+
+/// A new project with the scenario `name` and its reviewed result and fill. It leaves all options open but the `stated` ones.
+fn copy(project: &Project, name: &str, stated: Stated) -> Result<TempDir, Failed> {
     let file = project.select(&[name.to_string()])?;
     let mut scenario: toml::Table = std::fs::read_to_string(&file[0])?.parse()?;
     let options = scenario["cluster"]["options"].as_table_mut().ok_or("the scenario has no options")?;
-    options.extend(changes.iter().map(|(option, value)| ((*option).to_string(), toml::Value::Integer(*value))));
+    *options = stated.iter().map(|(option, value)| ((*option).to_string(), toml::Value::Integer(*value))).collect();
 
     let elsewhere = tempfile::tempdir()?;
     let at = |path: &str| elsewhere.path().join(path);
@@ -168,77 +177,41 @@ fn copy(project: &Project, name: &str, changes: &[(&str, i64)]) -> Result<TempDi
     Ok(elsewhere)
 }
 
-/// Options that are unlike the usual ones, and what they are called.
-type Unusual = (&'static str, &'static [(&'static str, i64)]);
+/// So many consecutive seeds of `--vary` have all its extremes.
+const EXTREMES: usize = 17;
 
-/// Sets of options that no answer may depend on, each far from what is usual in one respect.
-const UNUSUAL: [Unusual; 19] = [
-    ("tiny memtable", &[("memtable_rows", 5)]),
-    ("memtable of a few bytes", &[("memtable_bytes", 1_024)]),
-    ("never flushed", &[("memtable_rows", 1_000_000), ("memtable_bytes", 1 << 30)]),
-    (
-        "no compaction",
-        &[
-            ("memtable_rows", 20),
-            ("compaction_active_runs", 1_000_000),
-            ("compaction_inactive_runs", 1_000_000),
-            ("compaction_small_files", 1_000_000),
-        ],
-    ),
-    (
-        "aggressive compaction",
-        &[("memtable_rows", 10), ("compaction_active_runs", 1), ("compaction_small_files", 2), ("compaction_jobs", 1)],
-    ),
-    (
-        "two inputs, tiny outputs",
-        &[("memtable_rows", 10), ("compaction_max_inputs", 2), ("compaction_output_bytes", 1)],
-    ),
-    ("tiny segments", &[("log_segment_bytes", 4_096)]),
-    ("no log cache", &[("log_cache_bytes", 0), ("log_segment_bytes", 65_536)]),
-    ("no block cache", &[("block_cache_bytes", 0), ("memtable_rows", 20)]),
-    ("a checkpoint at every edit", &[("manifest_checkpoint_edits", 1), ("memtable_rows", 20)]),
-    ("one row a group", &[("sst_row_group_rows", 1), ("memtable_rows", 20)]),
-    ("tiny pages", &[("scan_batch_rows", 3), ("memtable_rows", 50)]),
-    ("one call at a time", &[("rpc_window", 1), ("rpc_frame_bytes", 65_536)]),
-    ("one entry a raft batch", &[("raft_batch_entries", 1)]),
-    ("no entry kept", &[("raft_keep_entries", 0), ("memtable_rows", 20), ("snapshot_chunk_bytes", 64)]),
-    ("versions kept for ever", &[("version_keep_ms", 3_600_000), ("memtable_rows", 20)]),
-    ("versions kept for a moment", &[("version_keep_ms", 1), ("memtable_rows", 20)]),
-    ("one write at a time", &[("write_window", 1), ("write_batch_rows", 1)]),
-    ("the catalog flushed at every entry", &[("meta_flush_entries", 1)]),
-];
+/// One call at a time, and one write at a time.
+const NARROW: [Stated; 2] =
+    [&[("rpc_window", 1), ("rpc_frame_bytes", 65_536)], &[("write_window", 1), ("write_batch_rows", 1)]];
 
-/// Of this scenario.
+/// No answer in this scenario may depend on an option.
 const HISTORY: &str = "one_history_under_all_options";
 
 /// The checksums of each client's answers.
 type History = BTreeMap<String, Vec<u32>>;
 
-/// What every client is told, and what is in the tables at the end, is the same under every set of options: a test for each
-/// set, all at one seed.
+/// Every answer to every client, and the tables at the end, are the same under all options. Each seed is a test.
 fn same_answers(project: &Project) -> Vec<Trial> {
     let usual = Arc::new(OnceLock::new());
-    let trial = |(what, changes): &Unusual| {
-        let what = what.replace(", ", "_").replace(' ', "_");
-        let name = format!("every_set_of_options_gives_the_same_answers@{what}");
-        let (project, usual, changes) = (project.clone(), usual.clone(), *changes);
-        Trial::test(name, move || {
-            let usual = usual.get_or_init(|| history(&project, &[])).clone()?;
-            let other = history(&project, changes)?;
+    let trial = |(stated, seed): (Stated, u64)| {
+        let (project, usual) = (project.clone(), usual.clone());
+        Trial::test(format!("every_set_of_options_gives_the_same_answers@seed-{seed}"), move || {
+            let usual = usual.get_or_init(|| history(&project.root, 1, &[])).clone()?;
+            let other = history(copy(&project, HISTORY, stated)?.path(), seed, &["--vary"])?;
             first_difference(&usual, &other).map_or(Ok(()), |difference| Err(difference.into()))
         })
     };
-    UNUSUAL.iter().map(|unusual| trial(unusual).with_ignored_flag(true)).collect()
+    let all = std::iter::repeat_n(Stated::default(), EXTREMES).chain(NARROW);
+    all.zip(1..).map(|case| trial(case).with_ignored_flag(true)).collect()
 }
 
-/// What the clients are told with these options.
-fn history(project: &Project, changes: &[(&str, i64)]) -> Result<History, Failed> {
-    let elsewhere = copy(project, HISTORY, changes)?;
-    let lines = sim(elsewhere.path(), &["replay", HISTORY, "--seed", "1", "--out", "out"])?;
-    if lines[0]["outcome"] != "pass" {
-        return Err(format!("with {changes:?}: {:#}", lines[0]).into());
-    }
-    let history = read_repro(&elsewhere.path().join(format!("out/{HISTORY}@1")))?.report.history;
+/// The answers to the clients, in the project at `root`.
+fn history(root: &Path, seed: u64, flags: &[&str]) -> Result<History, Failed> {
+    let out = tempfile::tempdir()?;
+    let (seed, directory) = (seed.to_string(), out.path().to_string_lossy());
+    let lines = sim(root, &[&["replay", HISTORY, "--seed", &seed, "--out", &directory], flags].concat())?;
+    passed_whole(&lines[0])?;
+    let history = read_repro(&out.path().join(format!("{HISTORY}@{seed}")))?.report.history;
     let answers: usize = history.values().map(Vec::len).sum();
     if answers < 120 { Err(format!("only {answers} answers").into()) } else { Ok(history) }
 }

@@ -1,4 +1,5 @@
 # Runs every scenario at its pinned seeds and at 20 fresh ones, and compares it with the reviewed snapshots.
+# Five more seeds also draw the options and leaders that its file leaves open.
 # A pull request also gets a hunt that aims at its changes. A nightly hunt grows the corpus that hunts start from.
 name: __NAME__
 
@@ -78,6 +79,8 @@ jobs:
           key: ${{ steps.cache.outputs.cache-primary-key }}
       - name: Run the scenarios
         run: sim run --seeds 20 --pinned --cells --deny unchecked --deny unreviewed --allow vacuous --format github --junit target/report.xml
+      - name: Run them with other options and leaders
+        run: sim run --vary --seeds 5 --allow vacuous --format github
       - uses: actions/cache/restore@v6
         id: corpus
         with:
