@@ -14,7 +14,7 @@ use crate::fuzz;
 use crate::outcome::account::Account;
 use crate::outcome::full::FullReport;
 use crate::outcome::observed::Resumed;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::{DRAWN, SeedReport};
 use crate::outcome::{Outcome, help};
 use crate::scenario::model::Scenario;
 
@@ -612,7 +612,8 @@ fn add<K: Ord + Clone>(sum: &mut BTreeMap<K, u64>, part: &BTreeMap<K, u64>) {
 }
 
 /// Without what only the files of the seed need.
-fn for_screen(report: SeedReport) -> SeedReport {
+fn for_screen(mut report: SeedReport) -> SeedReport {
+    report.decisions.retain(|decision| decision.name.starts_with(DRAWN));
     SeedReport {
         checkpoints: Vec::new(),
         history: BTreeMap::new(),
@@ -620,7 +621,6 @@ fn for_screen(report: SeedReport) -> SeedReport {
         story: Vec::new(),
         fills: Vec::new(),
         curves: Vec::new(),
-        decisions: Vec::new(),
         features: BTreeSet::new(),
         ..report
     }

@@ -34,7 +34,7 @@ fn a_failure_prints_its_drawn_values_and_replays() {
     assert_eq!(first[0]["replay"], "cargo sim replay x --seed 1 --vary");
 
     let plan: toml::Table = std::fs::read_to_string(project.path("out/x@1/plan.toml")).unwrap().parse().unwrap();
-    let screen = project.sim("show out", 0);
+    let screen = project.sim("run x --vary --seeds 1..1", 10);
     for name in plan["drawn"].as_array().unwrap().iter().map(|name| name.as_str().unwrap()) {
         assert!(screen.contains(&format!("{name} = {}", plan["cluster"]["options"][name])), "{screen}");
     }
