@@ -118,6 +118,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "repeat: statistical"]
     fn every_seed_is_a_scenario_that_the_language_takes() {
         for seed in 0..SEEDS {
             let scenario = crate::fuzz::Generator::Long
@@ -140,6 +141,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "repeat: statistical"]
     fn every_feature_is_in_some_scenarios_and_not_in_others() {
         let texts: Vec<String> = (0..SEEDS).map(|seed| crate::fuzz::Generator::Long.file_text(seed)).collect();
         let options = toml::Table::try_from(default_options()).unwrap();

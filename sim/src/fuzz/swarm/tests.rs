@@ -22,8 +22,18 @@ use crate::scenario::overlap::{self, Operation};
 const MANY: u64 = 6_000;
 
 #[test]
+fn the_first_seeds_parse_and_pass_the_sql_check() {
+    assert_valid(0..6);
+}
+
+#[test]
+#[ignore = "repeat: statistical"]
 fn every_seed_parses_and_passes_the_sql_check() {
-    for seed in 0..200 {
+    assert_valid(6..200);
+}
+
+fn assert_valid(seeds: std::ops::Range<u64>) {
+    for seed in seeds {
         crate::scenario::parse(&text(seed), FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{seed}: {err}"));
         let scenario = Scenario::dry_run(&Generator::Short.file_text(seed), FILE, NAME, Path::new("."));
         let plan = Plan::resolve(&scenario.unwrap_or_else(|err| panic!("{seed}: {err}")), seed);
@@ -32,6 +42,7 @@ fn every_seed_parses_and_passes_the_sql_check() {
 }
 
 #[test]
+#[ignore = "repeat: statistical"]
 fn a_scenario_can_be_aimed_at_each_row_and_column_of_the_overlaps() {
     let mut missed = Vec::new();
     // A prime step reaches each row and each column.
@@ -86,12 +97,20 @@ fn a_varied_scenario_differs_and_passes_the_sql_check() {
 }
 
 #[test]
+fn most_runs_have_a_backdrop_and_some_have_none() {
+    let has_backdrop = |seed: &u64| Walk::of(*seed).features.iter().any(|feature| feature.starts_with("backdrop:"));
+    let count = (0..50).filter(has_backdrop).count();
+    assert!((35..50).contains(&count), "{count} of 50");
+}
+
+#[test]
 fn a_seed_is_one_text() {
     assert_eq!(text(7), text(7));
     assert_eq!((0..50).filter(|seed| text(*seed).lines().skip(4).eq(text(7).lines().skip(4))).count(), 1);
 }
 
 #[test]
+#[ignore = "repeat: statistical"]
 fn every_option_message_type_and_fault_is_generated() {
     let mut wanted: Vec<String> = options::usual().keys().map(|name| format!("option:{name}")).collect();
     wanted.extend(Walk::action_names().map(|name| format!("action:{name}")));
@@ -110,6 +129,7 @@ fn every_option_message_type_and_fault_is_generated() {
     wanted.extend(["wait", "pause", "refill", "drop", "late batch"].map(|action| format!("sink:{action}")));
     wanted.extend(["grow", "loss", "forbidden", "shared topic", "two topics"].map(|action| format!("sink:{action}")));
     wanted.extend(["replaced", "refilled", "refilled concurrently", "widened"].map(|how| format!("feeder:{how}")));
+    wanted.extend(["index", "round 1", "round 2", "merge", "absentee", "restart"].map(|it| format!("backdrop:{it}")));
     wanted.push("source:placeholder".to_string());
     wanted.extend(Protocol::WORDS.map(|protocol| format!("client:{protocol}")));
     wanted.extend(["definition", "replica", "partition"].map(|novelty| format!("used at once:{novelty}")));
@@ -142,6 +162,7 @@ fn every_option_message_type_and_fault_is_generated() {
 }
 
 #[test]
+#[ignore = "repeat: statistical"]
 fn every_operator_and_aggregate_is_generated_in_a_view() {
     let mut wanted = vec![
         "count(DISTINCT ",
@@ -175,6 +196,7 @@ fn every_operator_and_aggregate_is_generated_in_a_view() {
 }
 
 #[test]
+#[ignore = "repeat: statistical"]
 fn a_flush_may_be_refused_while_a_job_is_paused() {
     let mut flushes = 0;
     for seed in 0..MANY {
@@ -256,6 +278,7 @@ kinds! {
 }
 
 #[test]
+#[ignore = "repeat: statistical"]
 fn every_kind_of_statement_is_generated() {
     let mut missing: BTreeSet<&str> = KINDS.iter().copied().collect();
     let mut steps = (0..MANY).flat_map(|seed| Walk::of(seed).steps);
