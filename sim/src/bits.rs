@@ -19,7 +19,7 @@ impl Bits {
     }
 
     pub fn contains(&self, number: usize) -> bool {
-        self.0.get(number / 64).is_some_and(|word| word & (1 << (number % 64)) != 0)
+        word_at(&self.0, number / 64) & (1 << (number % 64)) != 0
     }
 
     pub fn is_empty(&self) -> bool {
@@ -33,13 +33,20 @@ impl Bits {
 
     /// Visits the members that `other` lacks.
     pub fn each_except(&self, other: &Bits, mut visit: impl FnMut(usize)) {
-        for (at, word) in self.0.iter().enumerate() {
-            let mut word = word & !other.0.get(at).unwrap_or(&0);
+        let (own, other) = (self.0.as_slice(), other.0.as_slice());
+        for at in 0..own.len() {
+            let mut word = word_at(own, at) & !word_at(other, at);
             while word != 0 {
                 visit(at * 64 + word.trailing_zeros() as usize);
                 word &= word - 1;
             }
         }
+    }
+
+    /// The number of members that `within` has too, and that `other` lacks.
+    pub fn count_except(&self, within: &Bits, other: &Bits) -> u32 {
+        let (own, within, other) = (self.0.as_slice(), within.0.as_slice(), other.0.as_slice());
+        (0..own.len()).map(|at| (own[at] & word_at(within, at) & !word_at(other, at)).count_ones()).sum()
     }
 
     /// The set of `numbers[member]` for each member. Members beyond `numbers` are left out. All numbers are below `end`.
@@ -63,4 +70,9 @@ impl Bits {
         let (words, rest) = bytes.as_chunks::<8>();
         rest.is_empty().then(|| Bits(words.iter().copied().map(u64::from_le_bytes).collect()))
     }
+}
+
+/// The default build would call the unoptimized `get` of a dependency.
+fn word_at(words: &[u64], at: usize) -> u64 {
+    if at < words.len() { words[at] } else { 0 }
 }

@@ -13,6 +13,9 @@ use crate::scenario::trigger::Trigger;
 use crate::scenario::{Unknown, Until};
 use crate::statement::{Kind, kind};
 
+/// Drawn options may swap files every few milliseconds. Scans after each swap would take most of the run.
+const SCAN_PERCENT: u64 = 10;
+
 impl Step {
     /// Whether drawn values may make a correct engine fail this step of a loosened plan.
     pub(crate) fn is_fragile(&self) -> bool {
@@ -31,6 +34,7 @@ impl Plan {
         let written = self.clone();
         relax_and_tell(self);
         self.varied = true;
+        self.expect.scan_percent.get_or_insert(SCAN_PERCENT);
 
         // The run reports what becomes of each claim and fault.
         self.expect.happened.clone_from(&written.expect.happened);

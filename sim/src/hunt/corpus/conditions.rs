@@ -16,9 +16,7 @@ impl Combinations {
     pub fn gain(&self, features: &Features, reached: &Bits) -> f32 {
         let mut gain = 0.0;
         for (condition, weight) in features.conditions.iter().filter(|(condition, _)| reached.contains(*condition)) {
-            let mut lines = 0_u32;
-            let count = |feature| lines += u32::from(features.lines.contains(feature));
-            reached.each_except(self.0.get(condition).unwrap_or(&Bits::default()), count);
+            let lines = reached.count_except(&features.lines, self.0.get(condition).unwrap_or(&Bits::default()));
             gain += weight * lines as f32;
         }
         gain
