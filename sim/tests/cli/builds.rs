@@ -45,6 +45,7 @@ fn wrong_flags_stop_a_build_at_once_and_are_named() {
         ("sim", Some("-D warnings"), &[][..], "the variable RUSTFLAGS replaces that flag"),
         ("sim", None, &of_target, "`target.TRIPLE.rustflags` has replaced that flag"),
         ("seedbed-stamp", Some("--cfg madsim"), &for_the_server, "remove that flag from RUSTFLAGS"),
+        ("seedbed-stamp", None, &[of_target, for_the_server].concat(), ""),
     ] {
         let folder = tempfile::tempdir().unwrap();
         let mut cargo = Command::new(env!("CARGO"));
@@ -55,6 +56,9 @@ fn wrong_flags_stop_a_build_at_once_and_are_named() {
             .envs(flags.map(|flags| ("RUSTFLAGS", flags)));
         let output = cargo.current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
         let told = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && told.contains(message) && !told.contains("arrow"), "{told}");
+        assert!(
+            output.status.success() == message.is_empty() && told.contains(message) && !told.contains("arrow"),
+            "{told}"
+        );
     }
 }
