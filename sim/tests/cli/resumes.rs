@@ -36,13 +36,14 @@ fn a_rule_that_does_not_touch_its_fill_is_named() {
     let late_flush =
         "step = [{ sleep = '2s' }, { sql = 'ADMIN FLUSH TABLE t', one_of = [{ ok = true }, { error = 'io' }] }]";
     for (action, more, code, line) in [
-        ("sql = 'DELETE FROM t WHERE k = 99'", "", 14, "changed no row"),
+        ("sql = 'DELETE FROM t WHERE k = 99; INSERT INTO other VALUES (1)'", "", 14, "changed no row"),
         (
             "disk = { node = 'leader of it', effect = 'eio', files = 'sst', times = 1 }",
             late_flush,
             14,
             "no effect during",
         ),
+        ("transfer_leader = 'other/0'", "", 0, "the fill snapshot omits it"),
         ("sql = 'INSERT INTO other VALUES (1)'", "", 0, "the fill snapshot omits it"),
     ] {
         let told = halfway(action, more).sim("run x --seeds 1..1", code);

@@ -5,6 +5,7 @@
 //!
 //! * The time up to the last *disturbance*: the end of a fault, an election, a start, a repair, or a change of a job.
 //! * As much time again, because timeouts and backoffs double.
+//! * The fill of a feeder, and the chunks of the table's other indexes.
 //! * One page at the rate limit, and a few commits.
 //!
 //! The rest adds up until the next disturbance. It may reach twice `rpc_timeout_ms` and `retry_max_ms`.
@@ -51,6 +52,8 @@ struct Job {
     name: String,
     is_paused: bool,
     rate_limit: Option<u64>,
+    /// It reads a view that is still filling.
+    waits_for_a_feeder: bool,
     /// One for each source region that has begun, and one for the steps of all of them.
     clocks: BTreeMap<Option<RegionId>, Clock>,
 }
@@ -104,6 +107,13 @@ impl Oracle for Idling {
             Event::IndexBackfilled { region, index, .. } => {
                 let subject = Subject::Index(region.table(), index);
                 self.step(at, subject, Some(region))?;
+                // A region fills one index after another.
+                let is_sibling = |other: &Subject| matches!(other, Subject::Index(table, other) if *table == region.table() && *other != index);
+                for (_, job) in self.jobs.iter_mut().filter(|(other, _)| is_sibling(other)) {
+                    for source in [None, Some(region)] {
+                        job.clocks.entry(source).and_modify(|clock| _ = clock.step(at, self.disturbed, Duration::MAX));
+                    }
+                }
                 if context.model.region(region).is_some_and(|model| model.has_indexed(index, None)) {
                     self.end_source(subject, region);
                 }
@@ -217,9 +227,16 @@ impl Idling {
                 ..Job::default()
             });
             if (job.is_paused, job.rate_limit) != (is_paused, rate_limit) {
+                // The leader finishes its wait under the old limit.
+                job.clocks.values_mut().for_each(|clock| clock.backoff += PAGE_AT_THE_LIMIT);
                 (job.is_paused, job.rate_limit) = (is_paused, rate_limit);
                 self.disturbed = at;
             }
+        }
+
+        for (table, _) in meta.views() {
+            let waits = self.jobs.keys().any(|other| matches!(other, Subject::View(feeder) if table.reads(*feeder)));
+            self.jobs.entry(Subject::View(table.id)).and_modify(|job| job.waits_for_a_feeder = waits);
         }
         Ok(())
     }
@@ -239,6 +256,7 @@ impl Idling {
         };
         let mut idle = Duration::ZERO;
         for clock in [source, None] {
+            let allowed = if clock.is_none() && job.waits_for_a_feeder { Duration::MAX } else { allowed };
             let clock = job.clocks.entry(clock).or_insert(Clock { last_step: at, ..Clock::default() });
             idle = idle.max(clock.step(at, self.disturbed, allowed));
         }

@@ -11,9 +11,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use engine::catalog::{TableDef, columns};
+use engine::catalog::TableDef;
 use engine::event::{Event, FillPage, PageReader};
 use engine::options::Options;
+use engine::sql::stage_plan;
 use engine::types::{IndexId, LegId, NodeId, Position, RegionId, Sequence, Source};
 
 use super::text::fill_name;
@@ -144,8 +145,10 @@ impl Rereads {
         let again = window.pages.split_off(window.pages.partition_point(|(end, _)| *end <= start));
         window.pages.push((page.next.cloned().map_or(Place::End, Place::After), page.rows));
 
+        let largest = again.iter().map(|(_, rows)| *rows).max().unwrap_or(0);
+        let is_combined =
+            again.len() as u64 > self.pages_ahead && may_combine(view, largest, self.combine_entries.unwrap_or(0));
         // The regions of a live view may get one window at different times.
-        let is_combined = again.iter().any(|(_, rows)| may_combine(view, *rows, self.combine_entries.unwrap_or(0)));
         rows_and_bound(&again, stored, if is_live || is_combined { u64::MAX } else { self.pages_ahead })
     }
 
@@ -185,10 +188,10 @@ fn rows_and_bound(again: &[(Place, u64)], stored: &Place, pages_max: u64) -> (u6
     (again.iter().map(|(_, rows)| rows).sum(), needed.map(|(_, rows)| rows).sum())
 }
 
-/// Whether a page of so many rows may share its batch. A row adds at most one entry for each column of the view.
+/// Whether a page of so many rows may share its batch. A row adds at most its group, and a value for each aggregate.
 fn may_combine(view: &TableDef, rows: u64, combine_entries: u64) -> bool {
-    let has_groups = view.schema.column(columns::PART).is_some() && view.schema.column(columns::ID).is_none();
-    has_groups && (rows >= COMBINED_PAGE_ROWS || rows * view.schema.columns().len() as u64 >= combine_entries)
+    let Some(aggregate) = view.view.as_ref().and_then(|def| stage_plan(def).ok()?.plan.aggregate) else { return false };
+    rows >= COMBINED_PAGE_ROWS || rows * (1 + aggregate.calls.len() as u64) >= combine_entries
 }
 
 #[cfg(test)]

@@ -5,15 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use engine::catalog::TableDef;
-
 use super::Subject;
 use super::course::Resume;
 use super::impact::{Impact, disrupts};
 use super::outline::{Fixed, Outline, Rounds};
 use super::record::{Fired, Record};
 use super::snapshot::{region, rounds};
-use crate::oracle::model::Model;
+use super::touch::with_feeders;
 use crate::run::hub::Ending;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Rule;
@@ -25,7 +23,7 @@ pub(super) struct Writer<'a> {
     fixed: Fixed<'a>,
     ending: Ending,
     has_punctual_writes: bool,
-    /// The rules that only write tables which no source of this view or index depends on.
+    /// The rules that only write or move tables which this view or index does not depend on.
     unrelated: Vec<&'a str>,
 }
 
@@ -58,11 +56,9 @@ impl<'a> Writer<'a> {
             None if fixed.rounds < Rounds::All && record.id.reads_stage(record.model) => Rounds::None,
             None => fixed.rounds,
         };
-        let sources = record.sources().filter_map(|(id, _)| record.model.table(id.source.table()));
-        let inputs = BTreeSet::from_iter(
-            with_feeders(record.model, sources.collect()).into_iter().map(|table| table.name.as_str()),
-        );
-        let mut unrelated = outline.writers_beside(&inputs);
+        let related = record.journal.related_tables(record.model, record.id);
+        let mut unrelated = outline
+            .rules_beside(&related.into_iter().flat_map(|table| [table.name.as_str(), table.public_name()]).collect());
         unrelated.retain(|rule| record.fill.interruption(rule).is_some());
         Writer { record, fixed, ending, has_punctual_writes: false, unrelated }
     }
@@ -104,7 +100,7 @@ impl<'a> Writer<'a> {
         too_late
     }
 
-    pub fn unrelated_writes(&self) -> &[&'a str] {
+    pub fn unrelated_rules(&self) -> &[&'a str] {
         &self.unrelated
     }
 
@@ -360,17 +356,4 @@ fired.rule.name, self.record.fill.name))
         let most = windows.fold(record.window(), u64::max).saturating_mul(record.scans()).max(record.lost());
         format!("at most {most} {}", if most == 1 { "batch" } else { "batches" })
     }
-}
-
-/// The `pending` tables, and all that feed them.
-fn with_feeders<'a>(model: &'a Model, mut pending: Vec<&'a TableDef>) -> Vec<&'a TableDef> {
-    let mut all: Vec<&TableDef> = Vec::new();
-    while let Some(table) = pending.pop() {
-        if all.iter().all(|known| known.id != table.id) {
-            all.push(table);
-            let legs = table.view.iter().flat_map(|view| &view.legs);
-            pending.extend(legs.filter_map(|leg| model.table(leg.feeder)));
-        }
-    }
-    all
 }

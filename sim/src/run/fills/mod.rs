@@ -7,6 +7,7 @@
 //! * `course`: positions, and what follows from the stored batches.
 //! * `outline`, `impact`: what the scenario fixes, and what the schedule decides.
 //! * `record`, `measure`: the facts of one fill, and the exact figures of its resumes.
+//! * `touch`: whether a rule has touched its fill.
 //! * `snapshot`, `lines`, `former`: the text.
 
 mod course;
@@ -17,6 +18,7 @@ mod measure;
 mod outline;
 mod record;
 mod snapshot;
+mod touch;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +50,7 @@ use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Rule;
 use crate::scenario::target::Region;
 use crate::scenario::trigger::Trigger;
+use crate::statement::{Facts, parse_on_storage};
 
 /// One fill from one source region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,8 +84,10 @@ pub(super) struct Journal {
     links: BTreeMap<(RegionId, RegionId), Link>,
     /// A chunk of an index that a replica has just applied. Only the next event says whether it was stored.
     chunks: BTreeMap<ReplicaId, Chunk>,
-    /// For each rule whose statements were answered: whether one of them changed something.
-    has_changed: BTreeMap<String, bool>,
+    /// For each rule, and each table that it has written: whether that changed a row.
+    has_changed: BTreeMap<(String, String), bool>,
+    /// The nodes that have had a replica of each table, or of meta.
+    hosts: BTreeSet<(TableId, NodeId)>,
 }
 
 struct Leader {
@@ -194,6 +199,7 @@ impl Journal {
             links: BTreeMap::new(),
             chunks: BTreeMap::new(),
             has_changed: BTreeMap::new(),
+            hosts: BTreeSet::new(),
         }
     }
 
@@ -201,6 +207,7 @@ impl Journal {
     pub fn record(&mut self, model: &Model, node: NodeId, event: &Event) -> Vec<FillId> {
         match event {
             Event::NodeStarted { .. } => _ = self.down.remove(&node),
+            Event::ReplicaOpened { region, .. } => _ = self.hosts.insert((region.table(), node)),
             Event::BecameLeader { region, replica, term } => {
                 self.leaders.insert((*region, *term), node);
                 if self.elected.get(region).is_none_or(|known| known.term <= *term) {
@@ -351,9 +358,10 @@ impl Journal {
     }
 
     /// A statement of the rule has returned.
-    pub fn answered(&mut self, rule: &str, output: &Output) {
-        *self.has_changed.entry(rule.to_string()).or_default() |=
-            matches!(output, Output::Done | Output::Affected(1..));
+    pub fn answered(&mut self, rule: &str, sql: &str, output: &Output) {
+        if let Some(table) = parse_on_storage(sql).and_then(|statement| Facts::of(&statement).writes) {
+            *self.has_changed.entry((rule.to_string(), table)).or_default() |= !matches!(output, Output::Affected(0));
+        }
     }
 
     /// The rules that have fired in the fills that `meta` has as ready for the first time.

@@ -8,6 +8,7 @@ use crate::plan::model::Plan;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::{Action, Rule, Step, WorkloadKind};
 use crate::scenario::rule_sql::statements;
+use crate::scenario::target::{Region, Regions};
 use crate::scenario::trigger::Trigger;
 use crate::scenario::{Unknown, Until};
 use crate::statement::{Facts, Kind, parse, parse_on_storage};
@@ -159,14 +160,18 @@ impl<'a> Outline<'a> {
         fixed
     }
 
-    /// The rules whose statements are all writes, and none of them to one of `tables`.
-    pub fn writers_beside(&self, tables: &BTreeSet<&str>) -> Vec<&'a str> {
-        let is_beside = |item: &Item<'_>| matches!(item, Item::Write(write) if !tables.contains(write.table.as_str()));
-        let only_writes_beside = |(rule, items): &&(&Rule, Vec<Item<'_>>)| {
-            matches!(&rule.fault, Fault::Sql(sql) if statements(sql).len() <= items.len())
-                && items.iter().all(is_beside)
+    /// The rules that only write other tables than `tables`, or move the leader of one.
+    pub fn rules_beside(&self, tables: &BTreeSet<&str>) -> Vec<&'a str> {
+        let writes_beside =
+            |item: &Item<'_>| matches!(item, Item::Write(write) if !tables.contains(write.table.as_str()));
+        let is_beside = |(rule, items): &&(&Rule, Vec<Item<'_>>)| match &rule.fault {
+            Fault::Sql(sql) => statements(sql).len() <= items.len() && items.iter().all(writes_beside),
+            Fault::TransferLeader { region: Regions::One(Region::Of(table, _)) | Regions::OfTable(table), .. } => {
+                !tables.contains(table.as_str())
+            }
+            _ => false,
         };
-        self.rules.iter().filter(only_writes_beside).map(|(rule, _)| rule.name.as_str()).collect()
+        self.rules.iter().filter(is_beside).map(|(rule, _)| rule.name.as_str()).collect()
     }
 
     /// The tables that the rules at a place in this fill write. None: the rules with other triggers.

@@ -8,7 +8,7 @@ use super::course::Course;
 use super::lines::Writer;
 use super::outline::{Outline, of_statement};
 use super::record::Record;
-use super::{Fill, FillId, Interruption, Journal, Subject, former, has_snapshot};
+use super::{Fill, FillId, Journal, Subject, former, has_snapshot};
 use crate::oracle::model::Model;
 use crate::oracle::rows_routed_to;
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
@@ -52,7 +52,9 @@ pub(in crate::run) fn snapshot(state: &mut State, plan: &Plan, faults: &[Injecte
             plan.rules.iter().filter_map(|rule| Some((rule.name.clone(), journal.forget_uninjected(rule, faults)?))),
         );
         for rule in &plan.rules {
-            snapshot.too_late.extend(journal.forget_untouched(rule).map(|why| (rule.name.clone(), why)));
+            snapshot
+                .too_late
+                .extend(journal.forget_untouched(&state.model, rule, faults).map(|why| (rule.name.clone(), why)));
         }
         snapshot.write(state, plan, &mut journal);
     }
@@ -110,8 +112,8 @@ impl Snapshot {
                     let writer = Writer::new(&record, &outline, ending);
                     self.too_late.extend(writer.write(&title, &mut self.lines));
                     demand_resumes(&record, &writer.claimed_resumes(), &mut state.account);
-                    for rule in writer.unrelated_writes() {
-                        let remark = format!("it writes no table that {title} reads, so the fill snapshot omits it");
+                    for rule in writer.unrelated_rules() {
+                        let remark = format!("it concerns no table that {title} reads, so the fill snapshot omits it");
                         state.account.entry(&Demand::new(Kind::Rule, rule)).remark = Some(remark);
                     }
                     Writer::new(&record, &guessed, ending).with_punctual_writes().write(&title, &mut self.earlier);
@@ -226,30 +228,6 @@ impl Journal {
             "rule \"{}\" reached its place in the fill of {}, but its fault hit nothing",
             rule.name, fill.name
         ))
-    }
-
-    /// Removes the rule from the fills that it has not touched. Says why, if there are any.
-    fn forget_untouched(&mut self, rule: &Rule) -> Option<String> {
-        let has_missed = self.writers.contains_key(&rule.name) && self.has_changed.get(&rule.name) == Some(&false);
-        let mut name = None;
-        for fill in self.fills.values_mut() {
-            let end = fill.course.len();
-            // A statement that is sent again may find its rows changed already. A rule at the end aims past the rows.
-            let is_untouched = |one: &Interruption| {
-                has_missed && one.written.is_none_or(|written| written >= end) || one.is_too_late && one.position < end
-            };
-            if fill.interruption(&rule.name).is_some_and(is_untouched) {
-                fill.interruptions.retain(|one| one.rule != rule.name);
-                name = Some(&fill.name);
-            }
-        }
-        let why = match has_missed {
-            true => "its statements changed no row",
-            false => {
-                "its fault had no effect during the fill. Aim it at work that the fill does, or set a `fill_rate_limit`"
-            }
-        };
-        Some(format!("rule \"{}\" did not touch the fill of {}: {why}", rule.name, name?))
     }
 
     /// Finds rows that a batch of the first round claims by its positions, but cannot hold.

@@ -294,7 +294,7 @@ impl Injector {
         let refused = |err| before.failure(&self.clients, &sql, &err, format!("{label}: {sql}: {err}"));
         let output = self.clients.execute(&label, &sql, PATIENCE).await.map_err(refused).map_err(of_source)?;
         if let (Source::Rule(rule), Some(journal)) = (&source, &mut self.hub.state().journal) {
-            journal.answered(rule, &output);
+            journal.answered(rule, &sql, &output);
         }
         self.credit(&label, 1);
         self.clients.learn().await.map_err(wrong).map_err(of_source)

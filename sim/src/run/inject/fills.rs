@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use engine::catalog::RegionDef;
+
 use super::{Injector, rule_label};
 use crate::disk::DiskOptions;
 use crate::outcome::account::Skip;
@@ -21,12 +23,22 @@ impl Injector {
             let disk = self.cluster.disk(node);
             self.cluster.is_paused(node) || disk.free_bytes() < disk.total_bytes() / 4
         };
-        let faulty = match self.cluster.ids().into_iter().any(is_held) {
+        let faulty = match self.cluster.ids().into_iter().any(is_held) || self.lacks_a_majority() {
             true => now(),
             false => self.history.pairs(|pairs| pairs.delays_until()),
         };
         let step = self.step_time();
         self.hub.state().idling().set_conditions(now(), faulty, step);
+    }
+
+    /// A batch for a region without a majority keeps its memory, so any other fill may have to wait.
+    fn lacks_a_majority(&self) -> bool {
+        let mut down = self.cluster.ids();
+        down.retain(|node| !self.cluster.is_up(*node) || self.cluster.is_joining(*node));
+        let is_lost = |region: &RegionDef| {
+            2 * region.replicas.values().filter(|node| down.contains(node)).count() >= region.replicas.len()
+        };
+        !down.is_empty() && self.hub.state().catalog().regions().any(is_lost)
     }
 
     /// The time for the work of one step. It has no bound if it depends on bytes, rows or chance.

@@ -1,0 +1,74 @@
+//! Decides whether a rule has touched the fill in which it fired. The snapshot lists it only then.
+
+use engine::catalog::TableDef;
+use engine::types::{NodeId, RegionId};
+
+use super::{FillId, Journal, Subject};
+use crate::oracle::model::Model;
+use crate::outcome::injected::{InjectedFault, Source};
+use crate::scenario::model::Rule;
+
+impl Journal {
+    /// Removes the rule from the fills that it has not touched. Says why, if there are any.
+    pub(super) fn forget_untouched(&mut self, model: &Model, rule: &Rule, faults: &[InjectedFault]) -> Option<String> {
+        let mut sentence = None;
+        for id in Vec::from_iter(self.fills.keys().copied()) {
+            let Some(why) = self.why_untouched(model, id, rule, faults) else { continue };
+            let fill = self.fills.get_mut(&id)?;
+            fill.interruptions.retain(|one| one.rule != rule.name);
+            sentence = Some(format!("rule \"{}\" did not touch the fill of {}: {why}", rule.name, fill.name));
+        }
+        sentence
+    }
+
+    /// The stages of the view or the table of the index, and all that feed them.
+    pub(super) fn related_tables<'a>(&self, model: &'a Model, id: FillId) -> Vec<&'a TableDef> {
+        let siblings = self.fills.keys().filter(|other| self.object(**other) == self.object(id));
+        let filled = siblings.filter_map(|other| match other.subject {
+            Subject::View(leg) => model.table(leg.view),
+            Subject::Index(_) => model.table(other.source.table()),
+        });
+        with_feeders(model, filled.collect())
+    }
+
+    fn why_untouched(&self, model: &Model, id: FillId, rule: &Rule, faults: &[InjectedFault]) -> Option<&'static str> {
+        let fill = &self.fills[&id];
+        let fired = fill.interruption(&rule.name)?;
+        let tables = self.related_tables(model, id);
+
+        let has_changed = |table: &&TableDef| self.has_changed.get(&(rule.name.clone(), table.name.clone()));
+        if tables.iter().filter_map(has_changed).max() == Some(&false) {
+            return Some("its statements changed no row that the fill reads");
+        }
+
+        // A rule at the end aims past the rows.
+        if fired.is_too_late && fired.position < fill.course.len() {
+            return Some(
+                "its fault had no effect during the fill. Aim it at work of the fill, or set a `fill_rate_limit`",
+            );
+        }
+
+        let source = Source::Rule(rule.name.clone());
+        let victims =
+            faults.iter().filter(|fault| fault.source == source && fault.disrupts).flat_map(|fault| &fault.victims);
+        let is_host = |node: &u64| {
+            let mut hosted = tables.iter().map(|table| table.id).chain([RegionId::META.table()]);
+            hosted.any(|table| self.hosts.contains(&(table, NodeId(*node))))
+        };
+        (victims.map(is_host).max() == Some(false))
+            .then_some("its fault hit no node with a replica that the fill needs")
+    }
+}
+
+/// The `pending` tables, and all that feed them.
+pub(super) fn with_feeders<'a>(model: &'a Model, mut pending: Vec<&'a TableDef>) -> Vec<&'a TableDef> {
+    let mut all: Vec<&TableDef> = Vec::new();
+    while let Some(table) = pending.pop() {
+        if all.iter().all(|known| known.id != table.id) {
+            all.push(table);
+            let legs = table.view.iter().flat_map(|view| &view.legs);
+            pending.extend(legs.filter_map(|leg| model.table(leg.feeder)));
+        }
+    }
+    all
+}
