@@ -1,4 +1,6 @@
 //! `.cargo/rustc` avoids a miscompilation of LLVM 22.1. With coverage counters, the program below would print only "23".
+//!
+//! In its loop, one variable takes the previous value of another. Early tail duplication hands over the new value.
 
 use std::process::Command;
 
