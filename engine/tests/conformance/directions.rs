@@ -38,10 +38,11 @@ const UNITS: &[Unit] = &[
     // Encrypts streams in the real server.
     unit("tls", &["error", "net"]),
     // Runs the golden scripts of unit tests.
+    unit("testing", &[]),
     unit("testscripts", &[]),
     // What keeps bytes.
-    unit("log", &["types", "error", "format", "event", "options", "disk"]),
-    unit("storage", &["types", "error", "format", "event", "options", "disk", "testscripts"]),
+    unit("log", &["types", "error", "format", "event", "options", "disk", "testing"]),
+    unit("storage", &["types", "error", "format", "event", "options", "disk", "testscripts", "testing"]),
     // Table definitions and the messages between nodes: plain data.
     unit("access", &["error"]),
     unit("catalog", &["types", "error"]),
@@ -53,7 +54,7 @@ const UNITS: &[Unit] = &[
     // The meaning of a statement. Pure.
     unit("sql", &["types", "error", "access", "catalog", "testscripts"]),
     // How a view turns changes into rows. Pure.
-    unit("view", &["types", "error", "format", "catalog", "sql", "testscripts"]),
+    unit("view", &["types", "error", "format", "catalog", "sql", "testscripts", "testing"]),
     // The state machine of a region.
     unit(
         "region",
@@ -70,6 +71,7 @@ const UNITS: &[Unit] = &[
             "raft",
             "view",
             "testscripts",
+            "testing",
         ],
     ),
     // The state machine of the catalog, and its procedures. It reaches its group and the nodes through its own traits.
@@ -87,6 +89,7 @@ const UNITS: &[Unit] = &[
             "protocol",
             "rpc",
             "testscripts",
+            "testing",
         ],
     ),
     // Names the commands of both state machines, for a listener.

@@ -201,6 +201,7 @@ fn a_line_of_json_has_these_keys_and_no_others() {
             "marks",
             "oracles",
             "outcomes",
+            "resumed",
             "seeds",
             "type",
             "v",
