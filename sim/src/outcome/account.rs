@@ -15,6 +15,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::effect::{Effect, Effects};
 use super::help::linked;
 use crate::text::counted;
 
@@ -55,6 +56,10 @@ worded! {
         Ending = "ending",
         Snapshot = "snapshot",
         Cell = "cell",
+
+        // These only report their effects.
+        Write = "write",
+        View = "view",
     }
 }
 
@@ -166,6 +171,8 @@ pub(crate) struct Entry {
     /// How the run did less than the file asks, with the remedy. It fails nothing, and the sweep prints it once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remark: Option<String>,
+    #[serde(skip_serializing_if = "Effects::is_empty")]
+    pub effects: Effects,
 }
 
 /// All demands of one run. In JSON it is a list.
@@ -228,6 +235,12 @@ impl Entry {
         }
     }
 
+    /// Reports one run of an item, with its effect.
+    pub fn count(&mut self, effect: Effect) {
+        self.checked += 1;
+        self.effects.add(effect);
+    }
+
     pub fn reasons(&self) -> String {
         Vec::from_iter(self.skipped.keys().map(Skip::to_string)).join("; ")
     }
@@ -237,11 +250,8 @@ impl Entry {
         let mut parts = vec![format!("checked {}", counted(self.checked, "time"))];
         parts.extend((self.failed > 0).then(|| format!("failed {}", counted(self.failed, "time"))));
         parts.extend(self.skipped.iter().map(|(skip, times)| format!("skipped {}: {skip}", counted(*times, "time"))));
-        let counts = parts.join(", ");
-        match &self.remark {
-            Some(remark) => format!("{counts}; {remark}"),
-            None => counts,
-        }
+        let effects = self.effects.shown().map(Effect::to_string);
+        Vec::from_iter([parts.join(", ")].into_iter().chain(effects).chain(self.remark.clone())).join("; ")
     }
 }
 
@@ -253,6 +263,12 @@ impl Account {
 
     pub fn entry(&mut self, demand: &Demand) -> &mut Entry {
         self.0.get_mut(demand).unwrap_or_else(|| panic!("{demand} was not listed before the run"))
+    }
+
+    /// The entry of an item that reports only its effects. Such an item is optional, so the plan need not list it.
+    pub fn item(&mut self, demand: Demand) -> &mut Entry {
+        assert!(matches!(demand.kind, Kind::Write | Kind::View), "{demand} must be listed before the run");
+        self.0.entry(demand).or_default()
     }
 
     /// Reports a check that held, or why it did not run.
@@ -309,6 +325,16 @@ impl Account {
         let sentences = Vec::from_iter(unmet.iter().map(sentence));
         let links = BTreeSet::from_iter(unmet.iter().map(|(demand, _)| demand.kind.help()));
         Some(linked(&sentences.join("; "), &Vec::from_iter(links).join(" and ")))
+    }
+
+    /// Demands a check of some oracle, if nothing has checked anything.
+    pub fn demand_any_check(&mut self) {
+        let is_check = |kind| matches!(kind, Kind::Oracle | Kind::Claim | Kind::Reply | Kind::Query | Kind::Workload);
+        // The parts of an exempt oracle still count their comparisons.
+        let is_part = |demand: &Demand| demand.kind == Kind::Oracle && demand.name.contains('/');
+        if self.iter().all(|(demand, entry)| !is_check(demand.kind) || is_part(demand) || entry.is_zero()) {
+            self.list(Demand::oracle(""), Need::EachRun).detail = Some("no oracle checked anything".to_string());
+        }
     }
 
     pub fn has(&self, demand: &Demand) -> bool {

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::oracle::{REGIONS, REGIONS_BESIDE_FAULTS};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Entry, Kind, Need, Skip};
+use crate::outcome::effect::{Effect, Effects};
 use crate::outcome::help::linked;
 use crate::text::{counted, printable_line};
 
@@ -78,11 +79,15 @@ impl Ledger {
             let demand = match demand.kind {
                 _ if scenario.is_some() => demand.clone(),
                 Kind::Oracle | Kind::Ending | Kind::Snapshot => Demand::new(demand.kind, &demand.name),
+                Kind::Write | Kind::View => continue,
                 kind => Demand::new(kind, ""),
             };
             add(run.entry(demand).or_default(), entry);
         }
-        for (demand, sum) in run {
+        for (demand, mut sum) in run {
+            if scenario.is_none() {
+                sum.effects = Effects::default();
+            }
             let key = Key { scenario: scenario.map(String::from), cell: scenario.and(cell).map(String::from), demand };
             let runs_skipped = sum.skipped.keys().map(|skip| (*skip, 1)).collect();
             self.0.entry(key).or_default().merge(Totals { sum, runs: 1, runs_skipped });
@@ -183,10 +188,12 @@ impl Ledger {
     pub fn json(&self) -> Value {
         let object = |(Key { scenario, cell, demand }, totals): (&Key, &Totals)| {
             let sum = totals.entry();
+            let shortfall = sum.effects.shown().find(|effect| effect.falls_short());
+            let remark = sum.remark.clone().or(shortfall.map(Effect::to_string));
             json!({
                 "scenario": scenario, "cell": cell, "kind": demand.kind, "name": demand.name, "place": demand.place,
                 "need": sum.need, "checked": sum.checked, "failed": sum.failed, "skipped": sum.skipped,
-                "runs": totals.runs, "runs_skipped": totals.runs_skipped, "remark": sum.remark,
+                "runs": totals.runs, "runs_skipped": totals.runs_skipped, "remark": remark, "effects": sum.effects,
             })
         };
         self.0.iter().map(object).collect()
@@ -221,11 +228,15 @@ impl Totals {
 fn is_notable(kind: Kind, sum: &Entry) -> bool {
     // A single run may miss such a demand. If all runs do, the file tests less than it says.
     let is_idle = sum.need == Need::Optional && sum.is_zero() && !sum.skipped.keys().all(|skip| skip.is_excuse());
-    let is_written =
-        matches!(kind, Kind::Rule | Kind::Fault | Kind::Source | Kind::Sink | Kind::Environment | Kind::Ending);
+    let is_written = matches!(
+        kind,
+        Kind::Rule | Kind::Fault | Kind::Write | Kind::Source | Kind::Sink | Kind::Environment | Kind::Ending
+    );
     let lacks_answers = kind == Kind::Workload && sum.skipped.contains_key(&Skip::Refused);
     let never_held = kind == Kind::Claim && sum.is_zero() && sum.skipped.contains_key(&Skip::Varied);
     is_idle && is_written
+        // A demand that no run has checked has its own message.
+        || sum.effects.fall_short() && !sum.is_zero()
         || never_held
         || lacks_answers
         || sum.remark.is_some()
@@ -240,6 +251,7 @@ fn add(sum: &mut Entry, part: &Entry) {
     sum.need = sum.need.max(part.need);
     sum.checked += part.checked;
     sum.failed += part.failed;
+    sum.effects.merge(&part.effects);
     part.skipped.iter().for_each(|(skip, times)| sum.skip(*skip, *times));
     // The order in which runs end must not select the example.
     sum.detail = sum.detail.take().max(part.detail.clone());

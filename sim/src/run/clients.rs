@@ -270,8 +270,8 @@ impl Clients {
     }
 
     /// The rows of a load, as rows of the table, in batches.
-    pub fn rows(&self, table: &TableDef, load: &Load) -> Result<Vec<RecordBatch>, String> {
-        super::escapes::allowed(|| data::read(&self.directory, load, table))
+    pub(super) fn rows(&self, table: &TableDef, load: &Load) -> Result<data::Loaded, String> {
+        super::escapes::allowed(|| data::load(&self.directory, load, table))
     }
 
     /// The file name of the scenario; none if the scenario is generated.

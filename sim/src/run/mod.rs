@@ -1,6 +1,6 @@
 //! Runs one plan and returns its report. Start reading at `simulate`, which lists the phases of a run.
 //!
-//! [`run_plan`] is called once per process, on a fresh thread. It reads no environment, no real clock, and no file
+//! `simulate_plan` is called once per process, on a fresh thread. It reads no environment, no real clock, and no file
 //! except the plan's data. Only a run on `real` processes does.
 //!
 //! The modules form six groups. The actors drive the cluster, and the cluster sends its events to the hub. The hub

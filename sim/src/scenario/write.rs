@@ -60,7 +60,10 @@ pub(crate) fn to_toml(scenario: &Scenario) -> Result<String, String> {
     for (at, one) in scenario.storms.iter().enumerate() {
         sections.push(section("[[storm]]", unnamed(storm(one)?, "storm", at)));
     }
-    sections.push(section("[expect]", expect(&scenario.expect)?));
+    let expectations = expect(&scenario.expect)?;
+    if !expectations.is_empty() {
+        sections.push(section("[expect]", expectations));
+    }
     Ok(sections.join("\n"))
 }
 

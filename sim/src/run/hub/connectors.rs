@@ -1,4 +1,5 @@
 //! Sources and sinks as demands. Each must have moved a row and must still work, unless the scenario expects otherwise.
+//! A view only reports its effect.
 //!
 //! A scenario expects a trouble if it names the trouble's event, or if a checked statement shows the trouble.
 
@@ -10,6 +11,7 @@ use engine::sql::{Statement, WaitFor};
 
 use super::{Hub, State};
 use crate::outcome::account::{Demand, Kind, Skip};
+use crate::outcome::effect::{Effect, Unit};
 use crate::plan::model::Plan;
 use crate::run::logbook::mentions;
 use crate::scenario::condition::{Condition, Test};
@@ -50,10 +52,22 @@ impl State {
             let unexpected = self.trouble(kind, table).filter(|trouble| {
                 !self.shown_troubles.contains(&(table.id, trouble.skip)) && !trouble.is_named_in(plan)
             });
-            (Demand::new(kind, &table.name), unexpected.map(|trouble| (trouble.skip, trouble.text(kind))))
+            let regions = table.regions.iter().filter_map(|region| self.model.region(region.id));
+            let keys: usize = regions.map(|region| region.size()).sum();
+            let unexpected = unexpected.map(|trouble| (trouble.skip, trouble.text(kind)));
+            (Demand::new(kind, &table.name), unexpected, keys as u64)
         }));
 
-        for (demand, unexpected) in verdicts {
+        for (demand, unexpected, keys) in verdicts {
+            if demand.kind == Kind::View {
+                let effect = match unexpected {
+                    Some((_, text)) => Effect::new(Unit::ViewRows, 0).or_else(text),
+                    None if self.unready(&demand.name).is_some() => continue,
+                    None => Effect::new(Unit::ViewRows, keys),
+                };
+                self.account.item(demand).count(effect);
+                continue;
+            }
             self.account.list(demand.clone(), plan.need_of_effects());
             match unexpected {
                 Some((skip, text)) => self.account.void(&demand, skip, text),
@@ -62,10 +76,12 @@ impl State {
         }
     }
 
-    /// All sources and sinks, also the dropped ones.
+    /// All sources and sinks, also the dropped ones, and the views that clients can name.
     fn connectors(&self) -> impl Iterator<Item = (Kind, &TableDef)> {
         self.model.tables().filter_map(|table| {
-            let kind = table.schema.source().map(|_| Kind::Source).or(table.schema.sink().map(|_| Kind::Sink))?;
+            let kind = table.schema.source().map(|_| Kind::Source).or(table.schema.sink().map(|_| Kind::Sink));
+            let is_view = || self.meta.table_by_id(table.id).is_some_and(|it| it.view.is_some() && !it.is_hidden());
+            let kind = kind.or_else(|| is_view().then_some(Kind::View))?;
             self.knows_history.then(|| (kind, self.meta.table_by_id(table.id).unwrap_or(table)))
         })
     }
@@ -90,12 +106,14 @@ impl State {
 
         let broken = self.broken_views(table);
         if let Some(cause) = broken.iter().rfind(|view| !view.is_hidden()).or(broken.last()) {
-            let what = format!("cannot send: {}", self.unready(&cause.name).unwrap_or_default());
+            let verb = if kind == Kind::View { "be read" } else { "send" };
+            let error = self.views.error_of(cause).map(|error| format!(": {error}")).unwrap_or_default();
+            let what = format!("cannot {verb}: {}{error}", self.unready(&cause.name).unwrap_or_default());
             let events: &[&str] =
                 if self.views.is_in_error(cause) { &["ViewErrors", "ViewFailed"] } else { &["ViewFailed"] };
             return Some(Trouble { skip: Skip::Halted, what, tables: [vec![table], broken].concat(), events });
         }
-        let has_sent = self.checkers.sinks.has_sent(table.id);
+        let has_sent = kind == Kind::View || self.checkers.sinks.has_sent(table.id);
         if has_sent { None } else { own(Skip::Unmoved, "has sent no message", &["SinkAcknowledged", "SinkSending"]) }
     }
 
