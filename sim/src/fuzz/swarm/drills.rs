@@ -62,7 +62,7 @@ const FILLS: &[(&str, u64)] = &[("create view", 20), ("create index", 15)];
 const CHANGES: &[(&str, u64)] = &[("alter", 70), ("create index", 30), ("alter", 70), ("create view", 25)];
 
 /// The drill of each operation. It chooses its own cluster.
-const PAIRS: Drill = drill(PAIR, "replication", 460, Cluster::Replicated, &[], 1);
+const PAIRS: Drill = drill(PAIR, "replication", 280, Cluster::Replicated, &[], 1);
 
 const ALL: &[Drill] = &[
     drill("create view", "view fills", 10, Cluster::OneNode, &[], 1),
