@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use super::message::Kind;
+use super::message::{Kind, print};
 use super::recipe::Recipe;
 #[cfg(target_os = "linux")]
 use super::watch::Watched;
@@ -193,14 +193,13 @@ impl Case {
         (last >= self.0.steps.load(Ordering::Relaxed)).then_some(last)
     }
 
-    #[expect(clippy::print_stdout, reason = "libtest captures only the print macros")]
     pub(super) fn tell(&self, kind: Kind, text: impl Display) {
         match (self.0.audience, kind) {
-            (Audience::Person, Kind::Event) => println!("{text}"),
-            (Audience::Person, Kind::Step) => println!("-- step {text}"),
-            (Audience::Person, Kind::Warning) => println!("warning: {text}"),
+            (Audience::Person, Kind::Event) => print(text.to_string()),
+            (Audience::Person, Kind::Step) => print(format!("-- step {text}")),
+            (Audience::Person, Kind::Warning) => print(format!("warning: {text}")),
             (Audience::Person, _) | (Audience::Runner, Kind::Event) => {}
-            _ => println!("{}", kind.encode(&text.to_string())),
+            _ => print(kind.encode(&text.to_string())),
         }
     }
 
