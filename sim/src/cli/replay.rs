@@ -24,6 +24,7 @@ use crate::report::full::{FullSummary, Unchecked};
 use crate::report::summary::{Done, Summary};
 use crate::report::text::{counted, seconds};
 use crate::run::breakpoint::Breakpoint;
+use crate::run::invariant;
 use crate::run::{Requests, log};
 use crate::scenario::fault::Profile;
 use crate::scenario::folders::data_file;
@@ -365,6 +366,12 @@ impl Replay {
                 "a run on real processes cannot be replayed; to try it again: {}",
                 repro.command
             )));
+        }
+        if invariant::has_failed(&repro.report) {
+            note(format!(
+                "warning: this program lacks the invariant that failed; to repeat its test: {}",
+                repro.command
+            ));
         }
         repro.advice(&directory, &project.build()).iter().for_each(note);
         let plan = Plan::open(&directory.join(PLAN)).map_err(Failure::usage)?;

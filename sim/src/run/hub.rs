@@ -46,6 +46,7 @@ use self::verdict::Verdict;
 use super::curves::Curves;
 use super::fills::Journal;
 use super::handover::Heard;
+use super::invariant::Invariants;
 use super::logbook::Logbook;
 use super::marks::Marks;
 use super::states::States;
@@ -121,6 +122,7 @@ pub struct State {
     pub(super) account: Account,
     /// The failed checks of the scenario's own statements, in order.
     pub(super) failed_checks: Vec<FailedCheck>,
+    pub(super) invariants: Invariants,
     scenario: String,
     /// The checked statements, each with the number of its line.
     queries: Vec<(u32, String)>,
@@ -190,6 +192,7 @@ impl Hub {
             step: None,
             account: plan.demands(),
             failed_checks: Vec::new(),
+            invariants: Invariants::default(),
             scenario: plan.scenario.clone(),
             queries: plan.queries(),
             shown_troubles: BTreeSet::new(),

@@ -11,9 +11,10 @@ use engine::event::{AnyEvent, Event, LaterEvent};
 use engine::types::NodeId;
 
 use crate::oracle::Violation;
+use crate::outcome::report::SeedReport;
 
 /// Stands for the oracle in a failure's report.
-pub(crate) const NAME: &str = "invariant";
+const NAME: &str = "invariant";
 
 thread_local! {
     /// It is set while an invariant runs, and receives the place of its panic.
@@ -118,6 +119,11 @@ fn call(name: &str, check: &mut Check, moment: Moment<'_>) -> Result<(), Violati
         None => "at the end of the run".to_string(),
     });
     Err(Violation { oracle: NAME, signature: name.to_string(), evidence })
+}
+
+/// Whether an invariant has failed the run. Only its test can repeat that failure.
+pub(crate) fn has_failed(report: &SeedReport) -> bool {
+    report.failure.as_ref().is_some_and(|failure| failure.oracle == NAME)
 }
 
 /// The error has the lines of the panic's message.

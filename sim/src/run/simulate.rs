@@ -32,6 +32,7 @@ use super::clients::{Clients, as_text, quoted};
 use super::ending::{Catalog, Finale};
 use super::hub::{Firing, Hub, now};
 use super::inject::{History, Injector, Listener};
+use super::invariant::Seen;
 use super::leeway::Leeway;
 use super::live::Live;
 use super::model::Setup;
@@ -84,6 +85,7 @@ hub.draws().decide(format_args!("{DRAWN}{name}"), value);
         if let Some(pace) = pace {
             madsim::task::spawn(pace);
         }
+        hub.state().invariants = live.take_invariants();
         if requests.handover {
             hub.keep_history();
         }
@@ -126,6 +128,9 @@ leeway: Leeway::new(plan, &hub),
         };
         if let Some(real) = &real {
             real.kill_all();
+        }
+        if matches!(ended, Ended::Finished { .. }) {
+            hub.check_invariants(Seen::End);
         }
 
         // The run continues for a moment after `until`. A finding in that moment does not count.

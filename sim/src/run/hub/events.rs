@@ -14,6 +14,7 @@ use engine::types::{NodeId, RegionId};
 use super::rules::Firing;
 use super::{Hub, State, now};
 use crate::run::handover::Heard;
+use crate::run::invariant::Seen;
 use crate::run::marks::{Mark, Scene};
 use crate::run::work;
 use crate::scenario::condition::domain::assert_listed;
@@ -33,6 +34,7 @@ impl Listen for Hub {
             meter.on_later_event(event);
         }
         let strikes = self.receive_later(node, event);
+        self.check_invariants(Seen::Later(node, event));
 
         // A wake is part of the schedule. So a new event changes only the runs that ask for it.
         let is_awaited = self.state().rules.waits.iter().any(|(condition, _)| condition.event == event.name());
@@ -52,7 +54,9 @@ impl Listen for Hub {
         } else if work::is_of_a_client(event) {
             self.record_answer();
         }
-        self.inject(self.receive(node, event));
+        let strikes = self.receive(node, event);
+        self.check_invariants(Seen::Event(node, event));
+        self.inject(strikes);
         if let Event::VersionSwapped { region, .. } = event {
             let _ = self.0.swaps.send((node, *region));
         }
@@ -86,6 +90,10 @@ impl Hub {
         let violations = self.state().check_later_event(at, node, event);
         violations.into_iter().for_each(|violation| self.fail(violation));
         self.state().count_later(node, event)
+    }
+
+    pub(in crate::run) fn check_invariants(&self, seen: Seen<'_>) {
+        self.check(|state| state.invariants.check(seen, &state.places.tables));
     }
 
     fn inject(&self, strikes: Vec<Firing>) {
