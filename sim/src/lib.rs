@@ -11,6 +11,8 @@
 //! 5. The worker returns a `FullReport` (`outcome/full.rs`). [`sweep::judge`] compares it with the reviewed snapshots.
 //! 6. A failing seed runs again with all events recorded, and is kept in a run directory ([`report::directory`]).
 //! 7. [`report`] writes the failure screen, the timeline, JSON, JUnit and GitHub's annotations.
+//!
+//! [`test::Simulation`] runs a scenario from a `#[test]`.
 #![warn(missing_docs)]
 
 /// For the harness and its tests. A tenth of a simulation's time went into the system's allocator.
@@ -35,6 +37,7 @@ pub mod run;
 pub mod scenario;
 mod statement;
 pub mod sweep;
+pub mod test;
 pub mod text;
 
 pub use seedbed_world::{clock, determinism, draw, hash, trace};
