@@ -80,7 +80,7 @@ pub enum ClusterChange {
         /// What the regions have reported.
         findings: Box<Findings>,
     },
-    /// As `Reconcile`, unless the findings are outdated. Meta's leader checks that, and logs a `Reconcile`.
+    /// As `Reconcile`, unless the findings are outdated. Meta's leader checks that, and logs a `Recovery`.
     #[non_exhaustive]
     ReconcileIf {
         /// What the regions have reported.
@@ -91,6 +91,15 @@ pub enum ClusterChange {
     /// What meta's leader logs by itself about sinks. It refuses this from anyone else.
     #[non_exhaustive]
     Sinks(SinkChange),
+    /// The successor of `Reconcile`, from format 14 on. It also fences the older sessions, and adopts what an earlier
+    /// recovery of meta has missed.
+    #[non_exhaustive]
+    Recovery {
+        /// What the regions have reported.
+        findings: Box<Findings>,
+        /// The version of the newest roster that meta's survivor has seen. The next one must be newer.
+        seen_roster: u64,
+    },
 }
 
 /// See [`ClusterChange::Sinks`].

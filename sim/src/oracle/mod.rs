@@ -144,7 +144,9 @@ fn fail(oracle: &'static str, signature: &str, evidence: impl Into<Vec<String>>)
 pub(crate) fn recovered_by(change: &ClusterChange) -> Vec<RegionId> {
     match change {
         ClusterChange::Recovered { region, .. } => vec![*region],
-        ClusterChange::Reconcile { findings, .. } => findings.without_majority().collect(),
+        ClusterChange::Reconcile { findings, .. } | ClusterChange::Recovery { findings, .. } => {
+            findings.without_majority().collect()
+        }
         _ => Vec::new(),
     }
 }

@@ -133,6 +133,9 @@ impl fmt::Debug for Simulation {
 
 impl fmt::Debug for Run {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Run").field("seed", &self.seed).field("fingerprint", &self.fingerprint()).finish_non_exhaustive()
+        f.debug_struct("Run")
+            .field("seed", &self.seed)
+            .field("fingerprint", &self.fingerprint())
+            .finish_non_exhaustive()
     }
 }

@@ -38,7 +38,12 @@ struct Runner<'a> {
 }
 
 /// The error is the message of the test's panic.
-pub(super) fn run(host: &Host, source: &Source, seeds: Option<Vec<u64>>, inspect: &mut dyn FnMut(&Run)) -> Result<(), String> {
+pub(super) fn run(
+    host: &Host,
+    source: &Source,
+    seeds: Option<Vec<u64>>,
+    inspect: &mut dyn FnMut(&Run),
+) -> Result<(), String> {
     check_hashers()?;
     call_program_sim();
     let here = std::env::current_dir().map_err(|err| format!("the working directory cannot be read: {err}"))?;
@@ -93,7 +98,9 @@ impl Runner<'_> {
         let mut to_keep = None;
         pool::each(self.sweep.jobs, seeds, work, |(position, ran)| {
             early.insert(position, ran);
-            while !stop.load(Ordering::Relaxed) && let Some((case, report)) = early.remove(&summary.seeds()) {
+            while !stop.load(Ordering::Relaxed)
+                && let Some((case, report)) = early.remove(&summary.seeds())
+            {
                 let report = inspected(Run { seed: case.plan.seed, report }, inspect);
                 println!("seed {}: {}, fingerprint {}", case.plan.seed, report.outcome, report.fingerprint);
                 summary.add(self.sweep.done(&case, report.clone(), None));
@@ -157,7 +164,8 @@ fn inspected(run: Run, inspect: &mut dyn FnMut(&Run)) -> FullReport {
     }
     let Err(evidence) = caught(|| inspect(&run)) else { return run.report };
     let what = "the results fail an assertion of the test";
-    let mut report = run.report.map(|report| report.turned(Outcome::Snapshot, "snapshot: an assertion of the test", what));
+    let mut report =
+        run.report.map(|report| report.turned(Outcome::Snapshot, "snapshot: an assertion of the test", what));
     report.failure.get_or_insert_default().evidence = evidence;
     report
 }

@@ -174,6 +174,7 @@ impl State {
         }
 
         match *event {
+            LaterEvent::EntriesDoubted { replica, first, .. } => self.checkers.raft.doubt(node, replica, first),
             LaterEvent::RegionRecovered { region, replica, .. } => self.accept_loss(at, node, region, replica),
             LaterEvent::BatchRepeated { .. } => self.progress.marks.reached(Mark::BatchSentAgain, true),
             LaterEvent::ScrubFinished { took_ms, .. } => {
