@@ -84,7 +84,8 @@ impl Availability {
         match command {
             Command::View { change: ViewChange::Attach { view, .. }, by } if decode_outcome(outcome).is_ok() => {
                 let rate_limit = view.view.as_ref().and_then(|def| def.rate_limit);
-                self.controls.entry((region, view.id)).or_insert(Control { is_paused: false, rate_limit, by });
+                let is_paused = view.schema.sink().is_some_and(|sink| sink.starts_with_paused_job());
+                self.controls.entry((region, view.id)).or_insert(Control { is_paused, rate_limit, by });
             }
             Command::View { change: ViewChange::Control { view, is_paused, rate_limit }, by } => {
                 if let Some(control) = self.controls.get_mut(&(region, view)).filter(|control| control.by <= by) {
