@@ -40,7 +40,9 @@ impl State {
         *account.entry(&Demand::oracle(REREADS)) = self.checkers.rereads.account.clone();
         *account.entry(&Demand::oracle(IDLING)) = self.checkers.idling.account.clone();
         account.entry(&Demand::oracle(ViewOracle::NAME)).skip(Skip::Uncomputable, self.views.uncomputable);
-        account.entry(&Demand::oracle(sinks::NAME)).skip(Skip::LostByBroker, self.sinks().excused());
+        account
+            .entry(&Demand::oracle(sinks::NAME))
+            .skip(Skip::LostByBroker, self.checkers.sinks.excused(&self.meta, &self.model));
 
         for (name, checks) in self.evaluations() {
             let demand = Demand::oracle(&name);

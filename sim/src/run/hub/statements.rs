@@ -90,7 +90,7 @@ impl Followed {
             let scene =
                 Scene { now: now(), model: &state.model, meta: &state.meta, reference: state.views.reference() };
             let answered = state.checkers.statements.answer(ticket, answer, &scene);
-            let answered = answered.and(state.sinks().end_statement(ticket, now(), answer.ok()));
+            let answered = answered.and(state.checkers.sinks.end_statement(ticket, now(), answer.ok(), &state.model));
             let answered = answered.and(state.check_sinks_advance());
             answered.and(state.views.end_statement(ticket, answer.is_ok(), &state.meta, &state.model, &state.fills))
         });
