@@ -46,14 +46,16 @@ impl Session {
         let Recovery { without, accepts_loss, starts_empty } = recovery;
         let routes = self.frontend().routes();
         let nodes = living_nodes(routes, without, deadline).await?;
-        let opened_by = Instant::now() + (deadline.left() / 4).min(OPENING_MAX);
-        let settle = || Box::pin(settled_survey(routes, &nodes, without, opened_by, deadline));
-        let (mut survey, mut tables) = settle().await?;
+        let soon = || Instant::now() + (deadline.left() / 4).min(OPENING_MAX);
+        let opened_by = soon();
+        let settle = |opened_by| Box::pin(settled_survey(routes, &nodes, without, opened_by, deadline));
+        let (mut survey, mut tables) = settle(opened_by).await?;
         if accepts_loss && open_closed(routes, &survey, &tables, deadline).await? {
-            (survey, tables) = settle().await?;
+            (survey, tables) = settle(opened_by).await?;
         }
         if examine_rivals(routes, &survey, &tables, deadline).await {
-            (survey, tables) = settle().await?;
+            // An error that this has found may pass too.
+            (survey, tables) = settle(soon()).await?;
         }
         if !accepts_loss {
             return preview::rows(&survey, &survey.findings(&tables, starts_empty), &tables);
@@ -101,6 +103,8 @@ async fn living_nodes(routes: &Routes, without: &BTreeSet<NodeId>, deadline: Dea
         match answer {
             Ok(_) => living.push(*node),
             Err(_) if without.contains(node) => silent.push(*node),
+            // The connection may be from before a restart of the node.
+            Err(_) if routes.status(*node, deadline).await.is_ok() => living.push(*node),
             Err(err) => {
                 let what = format!("{node} does not answer. Start it, or name it as lost: {err}");
                 return Err(Error::Busy { what });

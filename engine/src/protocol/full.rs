@@ -14,7 +14,7 @@ use super::trash::TrashStatus;
 use super::{Kind, Request, Response};
 use crate::catalog::{Findings, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::types::{Lineage, LogId, NodeId, ProcedureId, RegionId, ReplicaId, TableId};
+use crate::types::{Lineage, LogId, NodeId, ProcedureId, RegionId, ReplicaId, RequestId, TableId};
 
 /// The successor of [`Request`], whose variants are frozen.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -109,6 +109,9 @@ pub enum FullRequest {
     /// The answer is [`FullResponse::Copied`].
     #[non_exhaustive]
     Copied(ReplicaId),
+    /// Asks a region's leader about a write. The answer is `Done` if it is not applied, and a recovery has fenced it.
+    #[non_exhaustive]
+    ConfirmFenced { region: RegionId, write: RequestId },
 }
 
 /// Declares the kinds from one list, so that a request cannot lack a kind, and a kind cannot lack a name.
@@ -161,7 +164,7 @@ later_kinds! {
     Probe = "probe",
     Release = "release",
     Sink | ConfirmSink | SinkFitness | Lineage = "sink",
-    Roster | StoreRoster = "roster",
+    Roster | StoreRoster | ConfirmFenced = "roster",
     SetAside = "set_aside",
     Trash | DescribeTrash | ScanTrash | LendTrash = "trash",
     Copied = "copied",
@@ -246,7 +249,10 @@ impl FullRequest {
             FullRequest::Probe(Probe { goal: Goal::Newest, .. }) => Kind::Positions,
             FullRequest::Probe(_) | FullRequest::Release { .. } => Kind::Legs,
             FullRequest::LogEntry { .. } => Kind::LentPiece,
-            FullRequest::Roster { .. } | FullRequest::StoreRoster(_) | FullRequest::Copied(_) => Kind::Status,
+            FullRequest::Roster { .. }
+            | FullRequest::StoreRoster(_)
+            | FullRequest::Copied(_)
+            | FullRequest::ConfirmFenced { .. } => Kind::Status,
             FullRequest::SetAside { .. } => Kind::DropReplica,
             FullRequest::Trash => Kind::Files,
             FullRequest::DescribeTrash(_) | FullRequest::ScanTrash { .. } => Kind::Scan,

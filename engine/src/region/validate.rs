@@ -55,9 +55,9 @@ impl Region {
 }
 
 impl Region {
-    /// Whether the region remembers its answer to the request.
-    pub(crate) fn has_answered(&self, request: RequestId) -> bool {
-        matches!(self.state.lock().expect("no panic holds the lock").side.sessions.look(request), Seen::Answered(_))
+    /// Whether the region is sure that it has not applied the request.
+    pub(crate) fn is_new(&self, request: RequestId) -> bool {
+        self.state.lock().expect("no panic holds the lock").side.sessions.look(request) == Seen::New
     }
 
     /// On a sole voter or a damaged leader, reads in advance what applying `write` will read. A committed entry that needs

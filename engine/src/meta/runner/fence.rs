@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use seedbed_io::runtime::Instant;
+use seedbed_io::runtime::{Instant, sleep};
 
 use super::Runner;
 use crate::error::{Error, Invalid, Result};
@@ -19,7 +19,7 @@ use crate::task::join_all;
 use crate::types::NodeId;
 
 /// Allows for timers that run at different rates.
-const MARGIN: Duration = Duration::from_secs(1);
+const MARGIN: Duration = Duration::from_millis(500);
 
 impl Runner {
     /// Fails while `procedure` would publish a name whose earlier owner may still answer.
@@ -50,10 +50,14 @@ impl Runner {
                 return Err(format!("{nodes} may be serving without meta: start them, or remove those that are lost"));
             }
         }
-        match stored.get_or_insert_with(Instant::now).elapsed() >= LEASE + MARGIN {
-            true => Ok(Some(progress)),
-            false => Err("the leases of the nodes that do not answer".to_string()),
-        }
+        let left = stored.map(|at| (LEASE + MARGIN).saturating_sub(at.elapsed()));
+        stored.get_or_insert_with(Instant::now);
+        // The replicas are asked again, unless that could take longer than the leases.
+        let left = left
+            .filter(|left| *left <= self.call + self.retry_max)
+            .ok_or("the leases of the nodes that do not answer")?;
+        sleep(left).await;
+        Ok(Some(progress))
     }
 
     /// Gives the roster to the nodes that answer. Returns the members that may not have stored it.
@@ -77,18 +81,20 @@ impl Runner {
 
     /// A view does without any silent replica, and a table without those of removed nodes.
     fn progress_by_fence(&self, procedure: &Procedure) -> Option<Progress> {
-        let ProcedureState::Unpublished { open, .. } = &procedure.state else { return None };
+        let ProcedureState::Unpublished { open, members } = &procedure.state else { return None };
         let table = procedure.whole();
+        let replicas_on = |fits: &dyn Fn(NodeId) -> bool| {
+            let placed = table.regions.iter().flat_map(|def| &def.replicas);
+            BTreeSet::from_iter(placed.filter(|(id, node)| open.contains(id) && fits(**node)).map(|(id, _)| *id))
+        };
         if table.view.is_some() {
-            let is_stuck = self.watch.known().age(procedure) >= self.call;
+            let health = self.watch.health();
+            let silent = replicas_on(&|node| !health.responds(node));
+            let is_stuck = members.iter().any(|group| 2 * group.intersection(&silent).count() > group.len())
+                || self.watch.known().age(procedure) >= self.call;
             return is_stuck.then(|| Progress::GivenUp(Error::invalid(Invalid::Request, "its leases have ended")));
         }
-        let mut gone = BTreeSet::new();
-        for (replica, node) in table.regions.iter().flat_map(|def| &def.replicas) {
-            if open.contains(replica) && self.is_removed(*node) {
-                gone.insert(*replica);
-            }
-        }
+        let gone = replicas_on(&|node| self.is_removed(node));
         (!gone.is_empty()).then_some(Progress::Replicas(gone))
     }
 
