@@ -181,7 +181,7 @@ pub(crate) fn owed(world: &World) -> Owed {
         let serves = world.serves(group);
         let in_core = serves.and_then(|()| match () {
             () if core.is_empty() => Err(Skip::NoMeta),
-            () if !group.has_majority_in(&core) => Err(Skip::ApartFromMeta),
+            () if !group.has_majority_in(&core) => Err(Skip::NoMeta),
             () => Ok(()),
         });
         let roomy = core.iter().copied().filter(|node| world.nodes[node].room > 0).collect();

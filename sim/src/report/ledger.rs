@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::oracle::{REGIONS, REGIONS_BESIDE_FAULTS};
+use crate::oracle::{LAST_COPY, REGIONS, REGIONS_BESIDE_FAULTS, ledger};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Entry, Kind, Need, Skip};
 use crate::outcome::effect::{Effect, Effects};
@@ -20,6 +20,7 @@ const NOTABLE: &[Skip] = &[
     Skip::ViewNotReady,
     Skip::UnknownTable,
     Skip::ReliesOnSickNode,
+    Skip::GivenUp,
 ];
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -152,20 +153,25 @@ impl Ledger {
         if !lines.is_empty() {
             lines.insert(0, "runs that skipped a check at least once:".to_string());
         }
-        lines.extend(self.judged(REGIONS, "regions"));
-        lines.extend(self.judged(REGIONS_BESIDE_FAULTS, "regions beside a lasting fault"));
+        for (part, what) in [
+            (REGIONS, "regions that were judged on serving, healing and resting"),
+            (REGIONS_BESIDE_FAULTS, "regions beside a lasting fault that were judged on serving, healing and resting"),
+            (LAST_COPY, "removals of a replica that were checked for the last copy"),
+            (ledger::NAME, "acknowledged rows that the ledger decided"),
+        ] {
+            let share = self.of_search(part).and_then(Entry::share);
+            lines.extend(share.map(|(percent, all)| format!("{what}: {percent} % of {all}")));
+        }
+        let given_up = self.of_search(ledger::NAME).and_then(|sum| sum.skipped.get(&Skip::GivenUp));
+        lines.extend(
+            given_up.map(|rows| format!("acknowledged rows that remedies and recoveries gave up unasked: {rows}")),
+        );
         lines
     }
 
-    /// The share of a search's regions that were judged on all three demands.
-    fn judged(&self, part: &str, what: &str) -> Option<String> {
-        let sum = &self.0.get(&Key { scenario: None, cell: None, demand: Demand::oracle(part) })?.sum;
-        // These count runs in which no region was judged.
-        let of_regions =
-            sum.skipped.iter().filter(|(skip, _)| !matches!(skip, Skip::NothingToCheck | Skip::EarlierFailure));
-        let all = sum.checked + of_regions.map(|(_, regions)| regions).sum::<u64>();
-        let percent = (100 * sum.checked).checked_div(all)?;
-        Some(format!("{what} that were judged on serving, healing and resting: {percent} % of {all}"))
+    /// The sum of an oracle over the runs of a search.
+    fn of_search(&self, part: &str) -> Option<&Entry> {
+        Some(&self.0.get(&Key { scenario: None, cell: None, demand: Demand::oracle(part) })?.sum)
     }
 
     /// A line for each demand.
@@ -244,7 +250,11 @@ fn is_notable(kind: Kind, sum: &Entry) -> bool {
 }
 
 fn line((key, totals): (&Key, &Totals)) -> String {
-    printable_line(&format!("  {}: {}: {}", key.subject(), key.demand, totals.entry().text()))
+    let share = match (key.demand.kind, totals.sum.share()) {
+        (Kind::Oracle, Some((percent, _))) => format!(" ({percent} % checked)"),
+        _ => String::new(),
+    };
+    printable_line(&format!("  {}: {}: {}{share}", key.subject(), key.demand, totals.entry().text()))
 }
 
 fn add(sum: &mut Entry, part: &Entry) {

@@ -384,6 +384,7 @@ impl Run {
 
         let listener = Arc::new(Listener::new(hub.clone(), self.records.history.clone()));
         let real = self.real.clone();
+        hub.state().has_wrong_clock = real.is_some();
         let cluster =
             Cluster::start_heard_by(listener.clone(), real, directory, &plan.cluster, hub.draws(), hub.trace(), hub);
         let cluster = cluster.await.map_err(broken)?;
@@ -470,15 +471,15 @@ impl Run {
         calm::converge(cluster, &self.hub).await?;
 
         // Only damage excuses a node that stopped, or that gave up its data.
-        let beyond_repair = self.hub.state().is_beyond_repair();
-        let may_stop = |stop: &Stop| beyond_repair && matches!(stop.0, engine::Error::Damaged { .. });
-        if let Some((node, stop)) = cluster.stopped().iter().find(|(_, stop)| !may_stop(stop)) {
+        let may_stop = |node, stop: &Stop| {
+            matches!(stop.0, engine::Error::Damaged { .. }) && self.hub.excuses_damage(LIVENESS, node)
+        };
+        if let Some((node, stop)) = cluster.stopped().iter().find(|(node, stop)| !may_stop(*node, stop)) {
             return Err(Failed::new(Outcome::Safety, format!("{node} stopped by itself: {stop}")));
         }
-        let judged = self.hub.state().images.judge_given_up(|node| injector.has_damaged(node));
-        clients.fail_on(judged);
+        self.hub.check(|state| state.images.judge_given_up(|node| state.disk(node).was_damaged));
 
-        super::scrub::check(cluster, &self.hub, injector).await;
+        super::scrub::check(cluster, &self.hub).await;
         if finale.uncover_losses(&self.is_judging).await? == Catalog::Lost {
             return Ok(Catalog::Lost);
         }
@@ -497,8 +498,9 @@ impl Run {
         if is_whole {
             check_holds(clients, &plan.expect.holds).await?;
             for query in &plan.expect.result {
-                let rows = rows_of(clients, query).await;
-                account_for(&self.hub, Some(Demand::result(query)), query, rows.map(|rows| result.push(rows)).map(Ok))?;
+                let read = rows_of(clients, query).await.map(|rows| result.push(rows));
+                let worth = self.hub.state().worth_of_query(query);
+                account_for(&self.hub, Some(Demand::result(query)), query, read.map(|()| worth))?;
             }
         }
 
@@ -543,13 +545,6 @@ impl Run {
         }
 
         // Record the last findings.
-        let refused = {
-            let state = &mut *self.hub.state();
-            state.clients.judge_refused(&state.model)
-        };
-        if let Err(violation) = refused {
-            self.hub.fail(violation);
-        }
         let is_whole = matches!(ended, Ended::Finished { is_whole: true }) && self.verdict.get().is_none();
         if let Ended::Failed(Failed { outcome: Outcome::Liveness, what, .. }) = &ended {
             self.hub.state().excuse(&late(what));
@@ -724,7 +719,8 @@ async fn check_holds(clients: &Clients, holds: &[Held]) -> Result<(), Failed> {
     let mut failures = Vec::new();
     for held in holds {
         let checked = check(clients, &held.sql).await.map_err(|failed| failed.at_line(&Line::Own(held.line)));
-        failures.extend(account_for(clients.hub(), Some(held.demand()), &held.sql, checked.map(Ok)).err());
+        let worth = clients.hub().state().worth_of_query(&held.sql);
+        failures.extend(account_for(clients.hub(), Some(held.demand()), &held.sql, checked.map(|()| worth)).err());
         if failures.last().is_some_and(|failed| failed.outcome != Outcome::Safety) {
             break;
         }

@@ -43,6 +43,9 @@ pub(crate) fn to_toml(scenario: &Scenario) -> Result<String, String> {
     if scenario.budget != Scenario::USUAL_BUDGET {
         head.push(entry("budget", &scenario.budget)?);
     }
+    if scenario.accept_data_loss {
+        head.push(entry("accept_data_loss", &true)?);
+    }
     if scenario.wait_for_faults {
         head.push(entry("wait_for_faults", &true)?);
     }

@@ -94,13 +94,6 @@ impl RaftOracle {
             _ => false,
         }
     }
-
-    /// Whether the replica has stored the last entry that its group has committed.
-    pub(crate) fn has_all_committed(&self, id: ReplicaId) -> bool {
-        let last = self.group_of.get(&id).and_then(|key| self.groups.get(key)?.committed.last_key_value());
-        let last = last.map(|(index, term)| LogId { term: *term, index: *index });
-        self.replicas.get(&id).zip(last).is_some_and(|(replica, last)| replica.has_stored(last))
-    }
 }
 
 impl Replica {

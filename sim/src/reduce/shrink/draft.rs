@@ -21,6 +21,7 @@ pub fn draft(kept: &Kept, source: Option<&Scenario>, goal: &Goal, seen: &Seen) -
     let source = source.filter(|source| resolve_like(source, plan) == *plan);
     let cell = source.map(|source| source.of_seed(plan.seed).0);
     draft.wait_for_faults = plan.wait_for_faults;
+    draft.accept_data_loss = plan.accept_data_loss;
     (draft.budget, draft.cluster, draft.steps) = (plan.budget, plan.cluster.clone(), plan.steps.clone());
     draft.rules = plan.rules.iter().map(|rule| DrawnRule { rule: rule.clone(), nth_most: rule.nth }).collect();
     for (at, planned) in plan.workloads.iter().enumerate() {

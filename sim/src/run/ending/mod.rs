@@ -32,7 +32,7 @@ use super::inject::Injector;
 use super::probes::{self, Versions};
 use super::steps::Failed;
 use super::{calm, script};
-use crate::oracle::{LIVENESS, PROGRESS};
+use crate::oracle::{LIVENESS, PROGRESS, excuse};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Skip};
 use crate::outcome::cause::Cause;
@@ -131,10 +131,10 @@ impl Finale {
             return steps.into_iter().try_for_each(|(step, part)| self.end(step, part, Ok(Err(skip))));
         }
         // The other steps are followed by a check of every replica, which such damage would fail.
-        if !self.injector.can_recover() {
+        if let Some(skip) = self.injector.excuse_for_restart() {
             for (step, part) in steps {
                 self.begin(step, part);
-                let ran = if part == Ending::Settle { self.step(part).await } else { Ok(Err(Skip::BeyondRepair)) };
+                let ran = if part == Ending::Settle { self.step(part).await } else { Ok(Err(skip)) };
                 self.end(step, part, ran)?;
             }
             return Ok(());
@@ -157,6 +157,7 @@ impl Finale {
                 )
             {
                 calm::check_replicas(&self.cluster, &self.hub, Versions::One).await;
+                self.clients.audit().await;
             }
             if matches!(
                 part,
@@ -176,6 +177,7 @@ impl Finale {
 
         if !is_checked {
             calm::check_replicas(&self.cluster, &self.hub, Versions::One).await;
+            self.clients.audit().await;
         }
         self.check_leaks().await;
         Ok(())
@@ -349,8 +351,8 @@ impl Finale {
 
     /// The reasons that cover every region.
     fn why_nothing_is_owed(&self) -> Option<Skip> {
-        let has_lied = self.cluster.ids().into_iter().any(|node| self.cluster.disk(node).effects().lies > 0);
-        (has_lied || self.hub.state().is_exempt(LIVENESS)).then_some(Skip::BeyondRepair)
+        let state = self.hub.state();
+        excuse::progress(&state.disks()).or(state.is_exempt(LIVENESS).then_some(Skip::BeyondRepair))
     }
 
     fn note(&self, feature: &str) {

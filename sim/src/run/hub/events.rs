@@ -126,6 +126,7 @@ impl State {
 
         // Update what is known, then check the event against it.
         self.places.on_event(node, event);
+        self.record_event(node, event);
         match event {
             Event::ReplicaDropping { replica, .. } if self.is_lost(node, *replica) => {
                 self.checkers.raft.release(node, *replica)

@@ -267,6 +267,7 @@ impl Injector {
         let Injection { name, it, .. } = injection;
         let nodes = self.nodes(name, node, *it);
         for node in &nodes {
+            self.hub.state().has_wrong_clock = true;
             let clock = self.cluster.clock(*node);
             let before = clock.ahead_ms();
             clock.step(offset_ms);

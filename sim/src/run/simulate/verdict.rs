@@ -54,6 +54,7 @@ impl Run {
         let mut account = state.account_with_oracles(self.idle_oracles.get().map_or(&[], Vec::as_slice));
         account.entry(&Demand::oracle(state.scans.name())).skip(Skip::TooLarge, self.hub.skipped_scans());
         blame_environment(plan, &mut account);
+        state.settle_given_up_rows(plan, &mut account);
         if self.real.is_some() {
             account.list(Demand::oracle(images::NAME), Need::Optional).skip(Skip::OtherMode, 1);
         }
