@@ -129,7 +129,10 @@ leeway: Leeway::new(plan, &hub),
         if let Some(real) = &real {
             real.kill_all();
         }
-        if matches!(ended, Ended::Finished { .. }) {
+
+        // The invariants see the end of each run that may still pass.
+        let is_late = matches!(ended, Ended::Failed(Failed { outcome: Outcome::Liveness, .. }));
+        if matches!(ended, Ended::Finished { .. }) || (is_late && hub.state().is_exempt(LIVENESS)) {
             hub.check_invariants(Seen::End);
         }
 

@@ -93,6 +93,17 @@ fn an_invariant_sees_the_end() {
 }
 
 #[test]
+#[should_panic(expected = "at the end of the run")]
+fn an_invariant_sees_the_end_after_an_exempt_timeout() {
+    let late = r#"
+        budget = "5s"
+        step = [{ sleep = "4s" }]
+        expect.exempt = [{ oracle = "liveness", reason = "the budget is too short" }]
+    "#;
+    Simulation::text([SMALL, late].concat()).invariant("it never ends", |moment| assert!(!moment.is_end())).run(|_| {});
+}
+
+#[test]
 #[should_panic(expected = "with seed 2: snapshot")]
 fn an_assertion_on_the_results_names_its_seed() {
     Simulation::text(SMALL).seeds([2, 1]).run(|run| assert_eq!(run.seed(), 1));
