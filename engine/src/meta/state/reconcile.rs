@@ -25,13 +25,14 @@ type Members = BTreeMap<ReplicaId, NodeId>;
 impl MetaState {
     /// Reconciles, and records what the roster needs to fence all that is older.
     pub(super) fn apply_recovery(&mut self, findings: &Findings, seen_roster: u64) {
+        let first_lost_procedure = self.next.procedure;
         self.next.procedure.0 = self.next.procedure.0.max(seen_roster) + 1;
         let first_lost = self.next.table;
         let interrupted = self.procedures().filter(|one| one.state.is_creating()).map(|one| one.subject.id());
         let interrupted = Vec::from_iter(interrupted.map(|id| (id, TableId(id.0 + 1))));
 
         let forgotten = self.adopt_missed(findings);
-        self.reconcile(findings);
+        self.reconcile(findings, first_lost_procedure);
         if findings.is_of_meta() {
             self.recoveries.lost_ids.extend(interrupted.into_iter().chain([(first_lost, self.next.table)]));
             // A late copy of a lost statement must not run again.
@@ -107,8 +108,7 @@ impl MetaState {
         }
     }
 
-    pub(super) fn reconcile(&mut self, findings: &Findings) {
-        let first_lost_procedure = self.next.procedure;
+    pub(super) fn reconcile(&mut self, findings: &Findings, first_lost_procedure: ProcedureId) {
         let mut forgotten = BTreeSet::new();
         if findings.is_of_meta() {
             let first_lost_table = self.next.table;

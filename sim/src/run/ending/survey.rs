@@ -55,7 +55,8 @@ impl Finale {
         }
 
         // A follower may use up its reserve for the writes of clients, and for nothing else.
-        let (free, reserve) = (disk.free_bytes(), reserve_of(disk.total_bytes()));
+        let (free, reserve) =
+            (disk.free_bytes().saturating_add(bytes_in(files, "trash/")), reserve_of(disk.total_bytes()));
         let is_exhausted = free < reserve / 2 && !self.hub.state().copies().is_filled_by_copies(node, reserve);
         if is_exhausted && health == Health::Works {
             health = if free >= reserve / 4 { Health::Full } else { Health::Impaired };
