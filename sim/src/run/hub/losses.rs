@@ -115,7 +115,8 @@ impl State {
             self.checkers.replicas.forget(region);
         }
         if !self.knows_history {
-            let (table, at) = (self.table_name(region.table().0), self.ledger().now());
+            let table = if region == RegionId::META { None } else { self.table_name(region.table().0) };
+let at = self.ledger().now();
             let proof = Err(Skip::NoHistory);
             return self.losses.writes.push(LostWrites {
                 table,
