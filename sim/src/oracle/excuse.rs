@@ -49,10 +49,9 @@ pub(crate) fn erasure(copy: &Stored) -> Option<Skip> {
     is_damaged.then_some(Skip::Damaged).or(copy.is_given_up.then_some(Skip::GivenUp))
 }
 
-/// A node without room for the trash may erase a last copy, if a damaged replica has its entries.
-pub(crate) fn full_trash(copy: &Stored, peers: &[Stored]) -> Option<Skip> {
-    let was_copied = !copy.has_lost_entries && peers.iter().any(|peer| peer.last >= copy.applied);
-    (copy.has_full_disk && was_copied).then_some(Skip::NoRoom)
+/// The trash may erase a last copy after `trash_keep_ms`, or on a full disk. Rows that are lost with it count as given up.
+pub(crate) fn emptying(copy: &Stored) -> Option<Skip> {
+    copy.set_aside.and(copy.has_expired.then_some(Skip::GivenUp).or(copy.has_full_disk.then_some(Skip::NoRoom)))
 }
 
 /// A recovery may pass over an intact replica that is out of its reach. The replica's files must stay.

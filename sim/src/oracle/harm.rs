@@ -1,6 +1,6 @@
 //! No step of the cluster gives up the last intact copy of a row. These are checks of the oracle `availability`. Pure.
 //!
-//! They do not ask why the engine acts. `copies` are the replicas of one region that the engine has not dropped.
+//! They do not ask why the engine acts. `copies` are the replicas of one region that the engine has not erased.
 
 use engine::types::RegionId;
 
@@ -18,7 +18,7 @@ pub(crate) fn check_erasure(region: RegionId, erased: &Stored, copies: &[Stored]
     }
     let Stored { node, replica, .. } = erased;
     let evidence = format!("region {region}: {node} erases {replica}, and no intact replica has its rows");
-    let skip = excuse::erasure(erased).or(excuse::full_trash(erased, copies));
+    let skip = excuse::erasure(erased).or(excuse::emptying(erased));
     skip.map_or(Verdict::Broken(violation(NAME, REMOVED, [evidence])), Verdict::Excused)
 }
 
@@ -49,7 +49,8 @@ pub(crate) fn check_loss(loss: &Loss, copies: &[Stored]) -> Verdict {
     skip.map_or(Verdict::Broken(violation(NAME, "a recovery loses what a survivor has", [evidence])), Verdict::Excused)
 }
 
-fn is_last(one: &Stored, copies: &[Stored]) -> bool {
+/// Whether no other intact replica has its entries.
+pub(crate) fn is_last(one: &Stored, copies: &[Stored]) -> bool {
     // The log ids after a recovery say nothing about the entries that it has lost.
     let covers = |other: &Stored| other.last >= one.applied && (other.has_lost_entries || !one.has_lost_entries);
     one.applied.is_some()

@@ -7,8 +7,8 @@
 //! * A statement has no effect after its success. One with an unknown outcome may have its effect at any later time.
 //! * A dropped table acknowledges no row.
 //!
-//! Does not check: views, sources, rows that come back, and cells that are NULL, omitted or computed by an UPDATE.
-//! The comparisons with the model check those.
+//! Does not check: views, sources, rows that come back after a TRUNCATE or a DROP, and cells that are NULL, omitted,
+//! computed by an UPDATE, or older than an INSERT with unknown keys. The comparisons with the model check those.
 
 mod audit;
 #[cfg(test)]
@@ -42,6 +42,8 @@ pub(crate) struct Ledger {
     has_recovered: bool,
     /// Counts each acknowledged row once.
     account: Entry,
+    /// The decided rows that a TRUNCATE or a DROP has removed before any read.
+    pub unread: u64,
 }
 
 /// What clients did to one name.
@@ -176,7 +178,7 @@ impl Ledger {
                 // A query without an answer may be endless.
                 if let Some(insert) = insert.filter(|it| answer.is_ok() || matches!(it.source, Source::Values(_))) {
                     *rows = Rows::of_insert(insert, &schema, planner);
-                    rows.take_if(|rows| op.acknowledged > Some(rows.count as u64));
+                    rows.take_if(|rows| op.acknowledged.is_some_and(|told| told != rows.count as u64));
                 }
             }
             (Effect::Put { rows, .. }, None) => *rows = None,
@@ -190,6 +192,7 @@ impl Ledger {
                 let is_over =
                     |_: &Tick, old: &mut Op| old.ended < id && (drops || !matches!(old.effect, Effect::Create));
                 removed = book.ops.extract_if(.., is_over).map(|(_, old)| old.uncounted).sum();
+                book.files.retain(|_, first| book.ops.values().any(|op| op.began == *first));
                 book.ttl_ms.take_if(|_| drops);
             }
             _ => {}
@@ -203,6 +206,7 @@ impl Ledger {
         }
         book.ops.insert(id, op);
         self.account.checked += removed;
+        self.unread += removed;
         Ok(())
     }
 

@@ -109,6 +109,8 @@ pub(crate) const RESTS: &str = "availability/rests";
 pub(crate) const REGIONS: &str = "availability/regions";
 /// The same, for the times at which a node or a link was not usable.
 pub(crate) const REGIONS_BESIDE_FAULTS: &str = "availability/regions_beside_faults";
+/// The rows that the ledger has decided: as checked by a read, or as skipped if their table was emptied before it.
+pub(crate) const READS: &str = "ledger/reads";
 /// The checks of [`harm`].
 pub(crate) const LAST_COPY: &str = "availability/last_copy";
 /// The demand that the scrub removes latent damage.
@@ -118,8 +120,21 @@ pub(crate) const REREADS: &str = "fills/rereads";
 pub(crate) const IDLING: &str = "fills/idling";
 
 /// The parts of oracles that have their own entry in the account of checks.
-pub(crate) const PARTS: &[&str] =
-    &[RESULTS, CUTS, PROGRESS, SERVES, HEALS, RESTS, REGIONS, REGIONS_BESIDE_FAULTS, LAST_COPY, SCRUB, REREADS, IDLING];
+pub(crate) const PARTS: &[&str] = &[
+    RESULTS,
+    CUTS,
+    PROGRESS,
+    SERVES,
+    HEALS,
+    RESTS,
+    REGIONS,
+    REGIONS_BESIDE_FAULTS,
+    LAST_COPY,
+    READS,
+    SCRUB,
+    REREADS,
+    IDLING,
+];
 
 /// The oracles that need every entry since the cluster was created. A run from stored data lacks the early ones.
 pub const NEED_HISTORY: &[&str] =

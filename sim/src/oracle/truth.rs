@@ -1,6 +1,7 @@
 //! What faults, statements and remedies did to each disk, replica and table. Plain data, which `run::hub::truth` builds.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use engine::types::{LogId, NodeId, ReplicaId};
 
@@ -42,8 +43,11 @@ pub(crate) struct Stored {
     pub has_damaged_files: bool,
     pub has_damaged_log: bool,
     pub has_lying_disk: bool,
-    /// Its disk has less than twice its reserve free.
+    /// Its disk has less than twice its reserve free, or has refused a write as full.
     pub has_full_disk: bool,
+    /// When it went to the trash, and whether `trash_keep_ms` may have passed since.
+    pub set_aside: Option<Duration>,
+    pub has_expired: bool,
     /// A statement has given up its node, or its node has discarded it after damage.
     pub is_given_up: bool,
     /// It is closed or stopped, or its disk has failed a call during the last `ADMIN RECOVER`.
@@ -56,8 +60,9 @@ pub(crate) struct LostWrites {
     /// None: any table may have lost them.
     pub table: Option<String>,
     pub at: Tick,
+    /// Several writes of one row count once.
     pub writes: u64,
-    /// The rows that had one of them as their newest version.
+    /// The rows that are gone, older or back without them.
     pub rows: u64,
     /// Ok: faults destroyed each copy, or the scenario's own statement gave up its node.
     pub proof: Result<(), Skip>,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::oracle::{LAST_COPY, REGIONS, REGIONS_BESIDE_FAULTS, ledger};
+use crate::oracle::{LAST_COPY, READS, REGIONS, REGIONS_BESIDE_FAULTS, ledger};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Entry, Kind, Need, Skip};
 use crate::outcome::effect::{Effect, Effects};
@@ -158,6 +158,7 @@ impl Ledger {
             (REGIONS_BESIDE_FAULTS, "regions beside a lasting fault that were judged on serving, healing and resting"),
             (LAST_COPY, "removals of a replica that were checked for the last copy"),
             (ledger::NAME, "acknowledged rows that the ledger decided"),
+            (READS, "decided rows whose table was read before a TRUNCATE or a DROP"),
         ] {
             let share = self.of_search(part).and_then(Entry::share);
             lines.extend(share.map(|(percent, all)| format!("{what}: {percent} % of {all}")));

@@ -453,18 +453,19 @@ impl Clients {
         self.compare_replicas().await
     }
 
-    /// Reads the tables that are owed rows, for the ledger alone. It counts the rows that no read reaches.
-    pub(super) async fn audit(&self) {
+    /// Reads the tables that are owed rows, for the ledger alone.
+    pub(super) async fn audit(&self) -> Result<()> {
         let names = self.hub.state().ledger().names();
         for name in names {
             let began = self.hub.state().ledger().now();
             let batches = match self.look(&format!("SELECT * FROM {}", quoted(&name))).await {
                 Ok(Output::Rows { batches, .. }) => batches,
                 Err(err) if self.was_dropped(&name, &err) => Vec::new(),
-                _ => continue,
+                other => return other.and(Err(Error::Stopped)),
             };
             self.hub.check(|state| state.audit(&name, began, &batches));
         }
+        Ok(())
     }
 
     /// Compares all rows of a table without a key with the model.

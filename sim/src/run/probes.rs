@@ -28,6 +28,9 @@ pub const REPLACED_WITHIN_MS: u64 = 60_000;
 /// Up to this many older versions are all read. Beyond that, only the oldest and one in between are.
 const FEW: u64 = 8;
 
+/// A replica swaps its files while it opens, and answers only afterwards.
+const OPENING: Duration = Duration::from_millis(100);
+
 /// The timeout of a probe. The replica may be paused, or its disk may stall.
 const LOOK: Duration = Duration::from_secs(5);
 
@@ -114,7 +117,18 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
         return;
     }
     let Some(table) = hub.state().model.tables().find(|table| table.id == region.table()).cloned() else { return };
-    let Some(status) = status(cluster, node, region).await else { return skip_scan(hub, Skip::NoAnswer) };
+    let mut answer = status(cluster, node, region).await;
+    if answer.is_none() {
+        let has_rows = hub.state().model.region(region).is_some_and(|rows| rows.size() > 0);
+        if !has_rows || !hub.state().regions_on(node).contains(&region) {
+            return;
+        }
+        if cluster.is_up(node) {
+            madsim::time::sleep(OPENING).await;
+            answer = status(cluster, node, region).await;
+        }
+    }
+    let Some(status) = answer else { return skip_scan(hub, Skip::NoAnswer) };
     let Ok(Response::Files(files)) = cluster.ask(node, Request::Files, LOOK).await else {
         return skip_scan(hub, Skip::NoAnswer);
     };

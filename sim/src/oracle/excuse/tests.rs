@@ -19,6 +19,10 @@ fn intact() -> Stored {
     Stored { has_files: true, ..Stored::default() }
 }
 
+fn set_aside() -> Stored {
+    Stored { set_aside: Some(Default::default()), ..intact() }
+}
+
 fn lost(writes: u64, is_by_remedy: bool) -> [LostWrites; 1] {
     [LostWrites { table: Some("t".into()), at: 5, writes, rows: writes, proof: Ok(()), is_by_remedy }]
 }
@@ -52,8 +56,8 @@ cases! {
     query: [(&lost(1, true), &["t".into()])] but not [(&lost(1, false), &["t".into()]), (&lost(1, true), &["u".into()])];
     erasure: [(&Stored { has_damaged_log: true, ..intact() }), (&Stored { is_given_up: true, ..intact() })]
         but not [(&Stored { is_out_of_reach: true, ..intact() })];
-    full_trash: [(&Stored { has_full_disk: true, ..intact() }, &[Stored::default()])]
-        but not [(&Stored { has_full_disk: true, ..intact() }, &[]), (&intact(), &[Stored::default()])];
+    emptying: [(&Stored { has_expired: true, ..set_aside() }), (&Stored { has_full_disk: true, ..set_aside() })]
+        but not [(&set_aside()), (&Stored { has_full_disk: true, ..intact() })];
     passing_over: [(&Stored { is_out_of_reach: true, ..intact() })] but not [(&intact())];
     scan: [(&corrupted(SST), SST, false, false), (&unreadable(SST), SST, true, true)] but not [
         (&corrupted(SST), SST, true, true),

@@ -14,6 +14,7 @@ use crate::statement::rows::Rows;
 use crate::text::counted;
 
 const MISSING: &str = "an acknowledged row is missing";
+const BACK: &str = "a deleted row is back";
 const STALE: &str = "a row lacks an acknowledged write";
 
 /// A read of all rows of a name.
@@ -108,6 +109,7 @@ impl Book {
         for op in self.ops.values() {
             let touch = Touch { op, row: None, is_certain: op.acknowledged.is_some() && op.ended <= reading.began };
             match &op.effect {
+                Effect::Put { rows: None, .. } if op.acknowledged == Some(0) => {}
                 Effect::Put { rows, .. } => match rows.as_ref().and_then(|rows| keys_of(rows, &columns)) {
                     Some(written) => written.into_iter().enumerate().for_each(|(row, key)| {
                         keys.entry(key).or_default().0.push(Touch { row: Some(row), ..touch });
@@ -192,6 +194,14 @@ impl<'a> Findings<'a> {
         let removed = removals.iter().filter(|one| one.is_certain).map(|one| one.op.ended).max();
         let puts = touches.iter().filter(|one| one.is_certain && one.row.is_some()).map(|one| one.op);
         let mut owed = Vec::from_iter(puts.filter(|put| removed < Some(put.began)));
+
+        let written =
+            touches.iter().filter(|one| matches!(one.op.effect, Effect::Put { .. })).map(|one| one.op.ended).max();
+        if let Some(last) = removals.iter().find(|one| one.is_certain && written < Some(one.op.began))
+            && !found.is_empty()
+        {
+            self.absent.push(Absent { op: last.op, signature: BACK, key: key(), may_be_deleted: false });
+        }
 
         // Each added row is owed, or else the newest one. The rows that were found stand for the newest.
         owed.sort_by_key(|put| std::cmp::Reverse(put.began));

@@ -4,6 +4,7 @@ use super::*;
 
 const KEYED: &str = "CREATE TABLE t (k INT PRIMARY KEY, n INT)";
 const MISSING: Result<(), &str> = Err("an acknowledged row is missing");
+const BACK: Result<(), &str> = Err("a deleted row is back");
 const STALE: Result<(), &str> = Err("a row lacks an acknowledged write");
 
 /// The clients of one table `t`.
@@ -98,9 +99,7 @@ fn an_unknown_outcome_leaves_a_row_undecided_and_a_refusal_does_not() {
 
 #[test]
 fn a_delete_covers_its_keys_or_else_its_count() {
-    for (condition, other) in
-        [("k BETWEEN -1 AND 1", MISSING), ("k % 3 = 1 OR k IN (7, 8)", MISSING), ("n = 1", Ok(()))]
-    {
+    for (condition, other) in [("k BETWEEN -1 AND 1", BACK), ("k % 3 = 1 OR k IN (7, 8)", BACK), ("n = 1", Ok(()))] {
         let delete = format!("DELETE FROM t WHERE {condition}");
         let mut t = Clients::after(KEYED, &[("INSERT INTO t VALUES (1, 1), (2, 2)", 2), (&delete, 1)]);
         assert_eq!(["(2, 2)", "(1, 1)", ""].map(|rows| t.read(rows)), [Ok(()), other, MISSING], "{condition}");
@@ -138,4 +137,10 @@ fn a_table_goes_only_by_a_statement_and_then_takes_no_write() {
     t.run("DROP TABLE t", 0).unwrap();
     assert_eq!(t.read(""), Ok(()));
     assert_eq!(t.run("INSERT INTO t VALUES (1, 1)", 1).unwrap_err().signature, "a dropped table acknowledges a write");
+}
+
+#[test]
+fn an_aggregate_of_chance_is_owed_no_more_rows_than_its_answer_has() {
+    let insert = "INSERT INTO t SELECT avg(random()) FROM generate_series(1, 5)";
+    assert_eq!(Clients::after("CREATE TABLE t (x DOUBLE)", &[(insert, 1)]).read("(0.5)"), Ok(()));
 }

@@ -156,8 +156,7 @@ impl Finale {
                     Ending::LoseMajority | Ending::Rebuild | Ending::Reuse | Ending::Retract | Ending::Drop
                 )
             {
-                calm::check_replicas(&self.cluster, &self.hub, Versions::One).await;
-                self.clients.audit().await;
+                self.check_rows().await?;
             }
             if matches!(
                 part,
@@ -176,10 +175,16 @@ impl Finale {
         }
 
         if !is_checked {
-            calm::check_replicas(&self.cluster, &self.hub, Versions::One).await;
-            self.clients.audit().await;
+            self.check_rows().await?;
         }
         self.check_leaks().await;
+        Ok(())
+    }
+
+    async fn check_rows(&self) -> Result<(), Failed> {
+        calm::check_replicas(&self.cluster, &self.hub, Versions::One).await;
+        let deadline = now() + self.timeout();
+        while self.settle("a read of all rows", self.clients.audit().await.err(), deadline).await?.is_none() {}
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! Reports to the run's [account](crate::outcome::account).
 
 use super::{Hub, State};
-use crate::oracle::{CUTS, IDLING, REREADS, RESULTS, ViewOracle, images, ledger, sinks};
+use crate::oracle::{CUTS, IDLING, Oracle, READS, REREADS, RESULTS, ViewOracle, images, ledger, sinks};
 use crate::outcome::account::{Account, Demand, Need, Skip};
 use crate::outcome::cause::{Cause, Failed};
 use crate::outcome::full::FailedCheck;
@@ -37,6 +37,9 @@ impl State {
         let mut account = self.account.clone();
         *account.entry(&Demand::oracle(RESULTS)) = self.checkers.statements.checked_results();
         *account.entry(&Demand::oracle(ledger::NAME)) = self.checkers.ledger.account();
+        let reads = account.entry(&Demand::oracle(READS));
+        reads.checked = self.ledger().evaluations() - self.ledger().unread;
+        reads.skip(Skip::NotReached, self.ledger().unread);
         for skip in self.checkers.damage.excused.iter().chain(&self.checkers.promises.excused) {
             account.report(&Demand::oracle(images::NAME), Err(*skip));
         }

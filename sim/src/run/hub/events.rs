@@ -177,6 +177,8 @@ impl State {
         match *event {
             LaterEvent::EntriesDoubted { replica, first, .. } => self.checkers.raft.doubt(node, replica, first),
             LaterEvent::RegionRecovered { region, replica, .. } => self.accept_loss(at, node, region, replica),
+            LaterEvent::ReplicaSetAside { region, replica, .. } => self.record_set_aside(node, region, replica),
+            LaterEvent::TrashEmptied { replica, .. } => self.record_erasure(self.stored(node, replica)),
             LaterEvent::BatchRepeated { .. } => self.progress.marks.reached(Mark::BatchSentAgain, true),
             LaterEvent::ScrubFinished { took_ms, .. } => {
                 self.progress.scrubs.insert(node, at.saturating_sub(Duration::from_millis(took_ms)));

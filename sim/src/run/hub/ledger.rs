@@ -72,7 +72,7 @@ impl State {
         let demand = Demand::oracle(NAME);
         let what = match (by_remedy, account.entry(&demand).skipped.get(&Skip::GivenUp)) {
             (0, None) => return,
-            (0, Some(rows)) => format!("a recovery left {} on a replica that it passed over", counted(*rows, "row")),
+            (0, Some(rows)) => format!("a recovery passed over an intact copy of {}", counted(*rows, "row")),
             (rows, _) => format!("the simulator's remedy gave up {}", counted(rows, "row")),
         };
         let entry = account.entry(&demand);

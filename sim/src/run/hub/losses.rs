@@ -2,7 +2,7 @@
 //!
 //! The raft oracle knows that entry from the survivor's own log. The engine only says which replica takes over.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::TableDef;
@@ -10,7 +10,7 @@ use engine::event::Event;
 use engine::meta::view::ViewState;
 use engine::meta::{Entry, MetaState};
 use engine::protocol::region::ReplicaStatus;
-use engine::types::{NodeId, RegionId, ReplicaId, Sequence};
+use engine::types::{Key, MergeMode, NodeId, RegionId, ReplicaId, Sequence};
 
 use super::State;
 use crate::oracle::placement::Placement;
@@ -88,12 +88,17 @@ impl State {
     fn record_lost_writes(&mut self, region: RegionId, kept: Sequence, has_survivor: bool) {
         let table = self.model.table(region.table()).filter(|table| table.view.is_none());
         let Some((table, model)) = table.zip(self.model.region(region)) else { return };
+        let count = |keys: Vec<&Key>| match model.mode() {
+            MergeMode::Append => keys.len() as u64,
+            _ => BTreeSet::from_iter(keys).len() as u64,
+        };
+        let is_given_up = has_survivor || self.losses.is_remedy || self.record.trashed.contains(&region);
         self.losses.writes.push(LostWrites {
             table: Some(table.name.clone()),
             at: self.ledger().now(),
-            writes: model.written(kept, model.sequence()).count() as u64,
-            rows: model.visible(model.sequence()).filter(|(_, sequence, _)| *sequence > kept).count() as u64,
-            proof: if has_survivor || self.losses.is_remedy { Err(Skip::GivenUp) } else { Ok(()) },
+            writes: count(model.written(kept, model.sequence()).collect()),
+            rows: count(model.changes(kept, model.sequence()).iter().map(|(key, ..)| key).collect()),
+            proof: if is_given_up { Err(Skip::GivenUp) } else { Ok(()) },
             is_by_remedy: self.losses.is_remedy,
         });
     }
@@ -106,6 +111,7 @@ impl State {
     /// `survivor` is about to become the only voter of `region`.
     pub(super) fn accept_loss(&mut self, at: Duration, node: NodeId, region: RegionId, survivor: ReplicaId) {
         self.places.leaders.remove(&region);
+        self.record.give_up_named();
         // The model can return to an earlier entry, but not to a branch that it has left.
         if self.knows_history && region != RegionId::META && self.checkers.raft.has_lost_entries(survivor) {
             let remark =
@@ -116,7 +122,7 @@ impl State {
         }
         if !self.knows_history {
             let table = if region == RegionId::META { None } else { self.table_name(region.table().0) };
-let at = self.ledger().now();
+            let at = self.ledger().now();
             let proof = Err(Skip::NoHistory);
             return self.losses.writes.push(LostWrites {
                 table,

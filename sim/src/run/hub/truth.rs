@@ -9,17 +9,16 @@ use engine::meta::{Command, Outcome, ProcedureState};
 use engine::sql::Statement;
 use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 
-use super::State;
+use super::{State, now};
 use crate::disk::SimDisk;
-use crate::oracle::excuse::Verdict;
 use crate::oracle::owed::reserve_of;
 use crate::oracle::truth::{Disk, Stored, TRASH};
-use crate::oracle::{LAST_COPY, Notice, harm};
+use crate::oracle::{LAST_COPY, Notice, excuse, harm, recovered_by};
 use crate::run::inject::replica_of;
 
 #[derive(Default)]
 pub(super) struct Record {
-    /// What events have told of each replica that the engine has not dropped.
+    /// What events have told of each replica that the engine has not erased.
     replicas: BTreeMap<ReplicaId, (RegionId, Stored)>,
     wiped: BTreeSet<(NodeId, ReplicaId)>,
     /// The nodes that have lost a log or a replica, and have kept their disk.
@@ -29,8 +28,12 @@ pub(super) struct Record {
     pub dropped_tables: BTreeSet<TableId>,
     /// For each member that is to leave: the damaged files that are older than its move, or came with a snapshot.
     findable: BTreeMap<ReplicaId, Vec<String>>,
-    /// The verdict on each replica that is being dropped, unless it arrives in the trash.
-    erasures: BTreeMap<ReplicaId, Verdict>,
+    /// The replicas that the last `ADMIN RECOVER` gives up, once it takes effect.
+    named: Vec<ReplicaId>,
+    /// The regions whose last intact copy has gone to the trash. No fault explains a loss there.
+    pub trashed: BTreeSet<RegionId>,
+    /// The least `trash_keep_ms` that a node has had.
+    trash_keep_ms: Option<u64>,
 }
 
 impl State {
@@ -48,24 +51,29 @@ impl State {
         let told = Stored { node, replica, is_wiped: self.record.wiped.contains(&(node, replica)), ..told };
         let Some(disk) = self.copies().disks.get(&node) else { return told };
 
-        let folder = format!("replicas/{}", replica.0);
+        let is_in_trash = told.set_aside.is_some() && disk.durable_list(TRASH).contains(&replica.0.to_string());
+        let folder = format!("{}/{}", if is_in_trash { TRASH } else { "replicas" }, replica.0);
+        // The node reads its clock a few fsyncs before it reports the replica.
+        let is_old =
+            |since| Some(2 * now().saturating_sub(since).as_millis() as u64 + 1_000) >= self.record.trash_keep_ms;
         let is_sound = disk.is_sound(&folder);
         let has_files = is_sound || !disk.durable_list(&folder).is_empty();
         let is_failing = !disk.armed().is_empty() || self.record.failed_calls.get(&node) != Some(&failed_calls(disk));
         Stored {
             has_files,
             has_damaged_files: has_files && !is_sound,
-            has_damaged_log: disk.rotten().iter().any(|path| path.starts_with("log/")),
-            has_lying_disk: disk.effects().lies > 0,
-            has_full_disk: disk.free_bytes() < 2 * reserve_of(disk.total_bytes()),
-            has_lost_entries: self.checkers.raft.has_lost_entries(replica),
+            has_expired: self.has_wrong_clock || told.set_aside.is_some_and(is_old),
+            has_damaged_log: !is_in_trash && disk.rotten().iter().any(|path| path.starts_with("log/")),
+            has_lying_disk: disk.effects().lies > 0 && disk.effects().power_losses > 0,
+            has_full_disk: disk.free_bytes() < 2 * reserve_of(disk.total_bytes()) || disk.effects().full > 0,
+            has_lost_entries: told.has_lost_entries || self.checkers.raft.has_lost_entries(replica),
             is_given_up: told.is_given_up || self.is_removed(node),
             is_out_of_reach: told.is_out_of_reach || is_failing || self.copies().broken.contains(&replica),
             ..told
         }
     }
 
-    /// The replicas of a region that the engine has not dropped, also those outside the catalog.
+    /// The replicas of a region that the engine has not erased, also those outside the catalog.
     pub(super) fn stored_of(&self, region: RegionId) -> Vec<Stored> {
         let of_region = self.record.replicas.iter().filter(|(_, (of, _))| *of == region);
         of_region.map(|(replica, (_, told))| self.stored(told.node, *replica)).collect()
@@ -77,7 +85,8 @@ impl State {
             Recover { without, accepts_loss: true, .. } | RecoverWithEmptyRegions { without, accepts_loss: true, .. },
         ) = statement
         {
-            without.iter().for_each(|node| self.record.give_up(*node));
+            let named = self.record.replicas.iter().filter(|(_, (_, told))| without.contains(&told.node));
+            self.record.named = named.map(|(replica, _)| *replica).collect();
             self.record.failed_calls =
                 self.copies().disks.iter().map(|(node, disk)| (*node, failed_calls(disk))).collect();
         }
@@ -114,43 +123,66 @@ impl State {
             Event::ReplicaClosed { replica, .. } | Event::ReplicaReopening { replica, .. } => {
                 record.update(replica, |it| it.is_out_of_reach = true);
             }
-            Event::NodeRejoined { .. } => record.give_up(node),
+            Event::NodeRejoined { .. } => {
+                record.replicas.values_mut().for_each(|(_, it)| it.is_given_up |= it.node == node)
+            }
             Event::Durable { replica, upto } => record.update(replica, |it| it.last = it.applied.max(Some(upto))),
             Event::Applied { replica, log_id, sequence, .. } => record.update(replica, |it| {
                 (it.applied, it.last, it.has_rows) = (Some(log_id), it.last.max(Some(log_id)), sequence.0 > 0);
             }),
             Event::SnapshotInstalled { replica, last, .. } | Event::ReplicaMended { replica, last, .. } => {
                 record.update(replica, |it| (it.applied, it.last) = (Some(last), it.last.max(Some(last))));
-                if matches!(event, Event::SnapshotInstalled { .. }) {
+                if let Event::SnapshotInstalled { region, .. } = *event {
+                    record.update(replica, |it| {
+                        it.has_rows |= self.model.region(region).is_some_and(|rows| rows.size() > 0)
+                    });
                     let files = self.corrupted_files((&replica, &node));
                     self.record.findable.values_mut().for_each(|findable| findable.extend_from_slice(&files));
                 }
             }
-            Event::ReplicaDropping { replica, .. } => {
-                let erased = self.stored(node, replica);
-                if let Some((region, _)) = self.record.replicas.remove(&replica)
-                    && erased.has_rows
-                    && self.model.table(region.table()).is_some_and(|table| table.view.is_none())
-                    && !self.record.dropped_tables.contains(&region.table())
-                {
-                    let verdict = match self.is_in_trash(node, replica) {
-                        true => Verdict::Held,
-                        false => harm::check_erasure(region, &erased, &self.stored_of(region)),
-                    };
-                    self.record.erasures.insert(replica, verdict);
-                }
-            }
-            Event::ReplicaDropped { replica, .. } => {
-                if let Some(verdict) = record.erasures.remove(&replica) {
-                    self.settle(LAST_COPY, if self.is_in_trash(node, replica) { Verdict::Held } else { verdict });
+            Event::ReplicaDropping { replica, .. } | Event::ReplicaDropped { replica, .. } => {
+                let stored = self.stored(node, replica);
+                if stored.set_aside.is_none() {
+                    self.record_erasure(stored);
+                } else if !stored.has_files {
+                    // It has not arrived in the trash.
+                    self.record_erasure(Stored { has_files: true, ..stored });
                 }
             }
             _ => {}
         }
     }
 
+    /// A node starts with this `trash_keep_ms`.
+    pub(in crate::run) fn allow_trash_time(&mut self, keep_ms: u64) {
+        self.record.trash_keep_ms = self.record.trash_keep_ms.into_iter().chain([keep_ms]).min();
+    }
+
+    pub(super) fn record_set_aside(&mut self, node: NodeId, region: RegionId, replica: ReplicaId) {
+        self.record.update(replica, |it| _ = it.set_aside.get_or_insert(now()));
+        let stored = self.stored(node, replica);
+        self.record.update(replica, |it| it.has_lost_entries = stored.has_lost_entries);
+        if stored.has_rows && excuse::erasure(&stored).is_none() && harm::is_last(&stored, &self.stored_of(region)) {
+            self.record.trashed.insert(region);
+        }
+    }
+
+    /// The engine deletes a replica for good.
+    pub(super) fn record_erasure(&mut self, erased: Stored) {
+        if let Some((region, _)) = self.record.replicas.remove(&erased.replica)
+            && erased.has_rows
+            && self.model.table(region.table()).is_some_and(|table| table.view.is_none())
+            && !self.record.dropped_tables.contains(&region.table())
+        {
+            self.settle(LAST_COPY, harm::check_erasure(region, &erased, &self.stored_of(region)));
+        }
+    }
+
     /// Meta has applied `command`.
     pub(super) fn record_catalog(&mut self, command: &Command, outcome: &Outcome) {
+        if matches!(command, Command::ChangeCluster { change, .. } if !recovered_by(change).is_empty()) {
+            self.record.give_up_named();
+        }
         if let (Command::StartDrop { name, .. }, Outcome::Started { .. }) = (command, outcome) {
             self.record.dropped_tables.extend(self.model.tables().filter(|it| it.name == *name).map(|it| it.id));
         }
@@ -181,11 +213,6 @@ impl State {
     fn corrupted_files(&self, (replica, node): (&ReplicaId, &NodeId)) -> Vec<String> {
         self.disk(*node).corrupted.into_iter().filter(|path| replica_of(path) == Some(*replica)).collect()
     }
-
-    fn is_in_trash(&self, node: NodeId, replica: ReplicaId) -> bool {
-        let mut names = self.copies().disks.get(&node).into_iter().flat_map(|disk| disk.durable_list(TRASH));
-        names.any(|name| name.split('-').next().and_then(|number| number.parse().ok()) == Some(replica.0))
-    }
 }
 
 impl Record {
@@ -193,8 +220,9 @@ impl Record {
         self.replicas.entry(replica).and_modify(|(_, told)| change(told));
     }
 
-    fn give_up(&mut self, node: NodeId) {
-        self.replicas.values_mut().for_each(|(_, told)| told.is_given_up |= told.node == node);
+    /// A recovery takes effect. A refused statement gives nothing up.
+    pub(super) fn give_up_named(&mut self) {
+        std::mem::take(&mut self.named).into_iter().for_each(|id| self.update(id, |it| it.is_given_up = true));
     }
 }
 

@@ -50,7 +50,10 @@ impl State {
         match verdict {
             excuse::Verdict::Held => self.account.report(&Demand::oracle(part), Ok(())),
             excuse::Verdict::Excused(skip) => self.account.report(&Demand::oracle(part), Err(skip)),
-            excuse::Verdict::Broken(violation) => self.fail(now(), violation),
+            excuse::Verdict::Broken(violation) => {
+                self.account.conclude(&Demand::oracle(part), false);
+                self.fail(now(), violation);
+            }
         }
     }
 
