@@ -70,6 +70,10 @@ impl<'a, S, C, V: Debug + PartialEq> Oracle<'a, S, C, V> {
             return;
         }
 
+        if let Some(doubt) = self.case.doubt().get() {
+            raise(format!("`CrashTest::path` cannot test this store: {doubt}\n{}", contrast(self.current(), found)));
+        }
+
         // The store may have created itself again, with another id.
         if let Some(blank) = &self.blank {
             self.case.event("a twin of the store is created, to see whether its content repeats");

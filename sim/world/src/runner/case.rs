@@ -33,6 +33,7 @@ struct Shared {
     fingerprint: Mutex<Hash128>,
     warnings: Mutex<BTreeSet<String>>,
     pending_failure: OnceLock<String>,
+    doubt: OnceLock<&'static str>,
     #[cfg(target_os = "linux")]
     watched: OnceLock<Watched>,
 }
@@ -55,6 +56,7 @@ impl Case {
             fingerprint: Mutex::default(),
             warnings: Mutex::default(),
             pending_failure: OnceLock::new(),
+            doubt: OnceLock::new(),
             #[cfg(target_os = "linux")]
             watched: OnceLock::new(),
         }))
@@ -175,6 +177,11 @@ impl Case {
 
     pub(crate) fn pending_failure(&self) -> Option<String> {
         self.0.pending_failure.get().cloned()
+    }
+
+    /// Why the simulated disk may differ from a real one. A wrong content then proves nothing.
+    pub(crate) fn doubt(&self) -> &OnceLock<&'static str> {
+        &self.0.doubt
     }
 
     /// It is set if the system calls of this run are watched.

@@ -37,13 +37,13 @@ impl Host {
         Ok(Some(Host { program: Program::current("run")?, settings, replayed }))
     }
 
-    /// The seeds to run. The variables override the test's `own`.
+    /// The seeds to run. The variables override the test's `own`, of which a shard may get none.
     pub fn seeds(&self, own: Seeds) -> Result<impl Iterator<Item = u64> + Send + use<>, String> {
         let (all, shard) = match self.replayed {
             Some(seed) => (Seeds::List(vec![seed]), None),
             None => (self.settings.seeds.clone().map_or(own, Seeds::Range), self.settings.shard),
         };
-        if shard.is_some_and(|shard| shard.part > all.len()) {
+        if self.settings.seeds.is_some() && shard.is_some_and(|shard| shard.part > all.len()) {
             return Err(format!("SEEDBED_SHARD: this part has none of the {} seeds", all.len()));
         }
         Ok(seeds::cases(&[all], shard, false).map(|(_, seed)| seed))

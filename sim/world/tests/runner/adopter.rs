@@ -138,7 +138,10 @@ fn picky(folder: Folder, syncs: bool) -> Outcome<Folder> {
 #[test]
 fn a_durable_creation_must_open_during_the_first_step() {
     let test = CrashTest::folder(|folder| picky(folder, true), draw, |folder, value| replace(folder, *value), read);
-    assert_has(&report(seeds(1), |case| test.faults(&[]).run(case, 1)), &["opening fails", "the power fails before"]);
+    assert_has(
+        &report(seeds(1).shrink_runs(0), |case| test.faults(&[]).run(case, 1)),
+        &["opening fails", "the power fails before"],
+    );
 }
 
 #[test]

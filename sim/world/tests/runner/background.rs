@@ -60,6 +60,10 @@ fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
+fn syncfs(path: &Path) -> io::Result<()> {
+    Ok(nix::unistd::syncfs(File::open(path.with_file_name(".."))?)?)
+}
+
 /// Truncates the only copy, and syncs before it has written it again.
 fn compact_in_place(path: &Path) -> io::Result<()> {
     let value = fs::read(path)?;
@@ -92,8 +96,17 @@ fn safe_work_passes_and_a_sample_of_its_syncs_is_named() {
 
 #[test]
 fn a_sync_of_the_file_system_counts_for_the_store_of_its_thread() {
-    let syncfs = |path: &Path| Ok(nix::unistd::syncfs(File::open(path.with_file_name(".."))?)?);
     seeds(2).run(|case| store(|_| Ok(()), syncfs).durable_if(|value| *value == 0).run(case, 8));
+}
+
+#[test]
+fn a_sync_of_the_file_system_by_a_thread_of_unknown_origin_is_refused() {
+    let nested = |path: &Path| thread::scope(|scope| scope.spawn(|| syncfs(path)).join().unwrap());
+    let test = store(|_| Ok(()), nested).durable_if(|value| *value == 0);
+    assert_has(
+        &report(seeds(2).shrink_runs(0), |case| test.run(case, 8)),
+        &["cannot test this store: a thread's sync"],
+    );
 }
 
 #[test]

@@ -16,6 +16,8 @@ use crate::runner::watch::FileHandler;
 /// `None` if the call concerns no mirror. An error means that the simulated folder cannot follow the real one.
 type Routed = io::Result<Option<Answer>>;
 
+const UNKNOWN_OWNER: &str = "a thread's sync of the whole file system may count for another copy of the store; call syncfs on the store's folder";
+
 struct Router<'a> {
     mirrors: &'a Mirrors,
     case: &'a Case,
@@ -67,7 +69,7 @@ impl Router<'_> {
                 // `sync` cannot report an error.
                 let class = if fd.is_some() { Class::Sync } else { Class::ReliableSync };
                 let place = fd.and_then(|fd| self.place_of(fd)).or_else(|| self.of_thread());
-                self.within(place, |mirror, _| mirror.sync_all(class))
+                Ok(self.within(place, |mirror, _| mirror.sync_all(class))?.or(Some(Answer::Return(Ok(0)))))
             }
             Request::WriteBack(fd) => self.within(self.place_of(fd), |_, _| Ok(self.no_sync("sync_file_range"))),
             Request::Unmodelled(what, ref targets) => {
@@ -146,19 +148,18 @@ impl Router<'_> {
         self.place(Target::Descriptor(fd))
     }
 
-    /// The root of the store that the calling thread works for.
+    /// The root of the store that the calling thread works for. `None` if that store has closed.
     fn of_thread(&self) -> Option<Place> {
         let mut state = self.mirrors.state();
         state.owners.adopt(&threads());
         let owner = state.owners.of(self.call.thread());
         let is_open = state.open.contains_key(&owner.mirror);
-        drop(state);
 
         // A thread that outlives its store may belong to a pool that all copies share.
         if owner.is_guess || !is_open {
-            self.case.warn("a thread's sync of the whole file system may count for another copy of the store; call syncfs on the store's folder");
+            self.case.warn(self.case.doubt().get_or_init(|| UNKNOWN_OWNER));
         }
-        if is_open { Some(Place { mirror: owner.mirror, path: "".into() }) } else { self.current() }
+        is_open.then(|| Place { mirror: owner.mirror, path: "".into() })
     }
 
     /// The root of the store that the test has called last, or else of the oldest open one.
