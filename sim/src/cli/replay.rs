@@ -369,7 +369,7 @@ impl Replay {
         }
         if invariant::has_failed(&repro.report) {
             note(format!(
-                "warning: this program lacks the invariant that failed; to repeat its test: {}",
+                "warning: this program lacks the assertion that failed; to repeat its test: {}",
                 repro.command
             ));
         }
@@ -380,7 +380,8 @@ impl Replay {
 
         let is_generated = fuzz::Generator::named(&plan.scenario).is_some();
         let is_in_project = found.scenario.as_ref().is_some_and(|one| !one.directory.starts_with(absolute(&directory)));
-        if !is_in_project && !is_generated {
+        let is_only_copy = absolute(&project.locate(&repro.source)).starts_with(absolute(&directory));
+        if !is_in_project && !is_generated && !is_only_copy {
             note(match found.original.is_none() && project.locate(&repro.source).is_file() {
                 true => format!("the data of {} differs from the kept copy: the copy is used", repro.source),
                 false => format!("{} is gone or differs from the kept plan: the kept plan is replayed", repro.source),

@@ -15,6 +15,8 @@ use crate::outcome::report::SeedReport;
 
 /// Stands for the oracle in a failure's report.
 const NAME: &str = "invariant";
+/// The signature of a run whose results fail an assertion of the test.
+pub(crate) const WRONG_RESULTS: &str = "snapshot: an assertion of the test";
 
 thread_local! {
     /// It is set while an invariant runs, and receives the place of its panic.
@@ -121,9 +123,9 @@ fn call(name: &str, check: &mut Check, moment: Moment<'_>) -> Result<(), Violati
     Err(Violation { oracle: NAME, signature: name.to_string(), evidence })
 }
 
-/// Whether an invariant has failed the run. Only its test can repeat that failure.
+/// Whether an invariant or another assertion has failed the run. Only its test can repeat that failure.
 pub(crate) fn has_failed(report: &SeedReport) -> bool {
-    report.failure.as_ref().is_some_and(|failure| failure.oracle == NAME)
+    report.signature == WRONG_RESULTS || report.failure.as_ref().is_some_and(|failure| failure.oracle == NAME)
 }
 
 /// The error has the lines of the panic's message.

@@ -264,6 +264,10 @@ impl Sweep<'_> {
             (Some(generator), Some(directory)) => {
                 self.project.shown(&super::project::absolute(&directory.join(generator.file())))
             }
+            // A test has given its scenario as text.
+            (None, Some(directory)) if self.host.is_some() && !case.scenario.file().exists() => {
+                self.project.shown(&inputs::scenario_copy(directory, &case.scenario.name))
+            }
             _ => self.source(&case.scenario),
         }
     }

@@ -110,7 +110,14 @@ impl Run {
     }
 
     /// The rows of the scenario's `result` queries, as its result snapshot has them.
+    /// Of more than 2,000 rows, that is a sample and a digest.
+    ///
+    /// # Panics
+    ///
+    /// If the run has no such query. An empty snapshot would check nothing.
+    #[track_caller]
     pub fn rows(&self) -> String {
+        assert!(!self.report.result.is_empty(), "the run has no result; list its queries in `expect.result`");
         Kind::Result.text_of(&self.report)
     }
 
@@ -119,8 +126,17 @@ impl Run {
         self.report.observed.resumes.iter().map(|resumed| resumed.line() + "\n").collect()
     }
 
-    /// The fill snapshot, which is the same for every seed. It is empty if the scenario has none.
+    /// The fill snapshot, which is the same for every seed.
+    ///
+    /// # Panics
+    ///
+    /// If the run has none.
+    #[track_caller]
     pub fn fills(&self) -> String {
+        assert!(
+            !self.report.fills.is_empty(),
+            "the run has no fill snapshot; add a `progress` rule, or `expect.fills`"
+        );
         Kind::Fill.text_of(&self.report)
     }
 }

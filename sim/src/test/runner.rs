@@ -13,17 +13,19 @@ use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::report::directory::{RunDirectory, write};
 use crate::report::full::{FullSummary, Unchecked};
+use crate::report::policy::unreviewed;
+use crate::report::snapshot::required_files;
 use crate::report::summary::{Done, Summary};
-use crate::run::invariant::caught;
+use crate::run::invariant::{WRONG_RESULTS, caught};
 use crate::scenario::fault::Profile;
 use crate::scenario::model::Scenario;
 use crate::sweep::batch::{Recording, SelfTests, Snapshots};
 use crate::sweep::case::Keeper;
 use crate::sweep::model::{Case, Sweep};
-use crate::sweep::pool;
 use crate::sweep::process::Workers;
 use crate::sweep::project::{Project, absolute};
 use crate::sweep::seeds::{self, Seeds};
+use crate::sweep::{inputs, pool};
 use crate::text::{call_program_sim, near, printable};
 
 /// The limit on a worker's address space, as for `sim run`.
@@ -55,10 +57,12 @@ pub(super) fn run(
         Source::File(path) => Scenario::read(&absolute(path), &near(path)),
     };
     let scenario = scenario.map_err(|problems| printable(&problems.to_string()))?;
-    let seeds = host.seeds(own_seeds(seeds, &scenario)?)?;
-    if scenario.is_measured() {
-        println!("note: only `sim run` compares the cost snapshot of {}", scenario.name);
+    let mut seeds = host.seeds(own_seeds(seeds, &scenario)?)?.peekable();
+    if seeds.peek().is_none() {
+        println!("note: other shards have all seeds of this test");
+        return Ok(());
     }
+    note_omissions(&scenario);
 
     let directory = directory_of(&program, &test, &here);
     let project = scenario.project().unwrap_or(Project { root: here });
@@ -138,7 +142,7 @@ impl Runner<'_> {
         RunDirectory::create(&self.sweep.project.root, Some(&self.sweep.directory.path))?;
         let directory = self.sweep.record(case, report, &self.keeper, 1, &AtomicBool::new(false))?;
         if let Source::Text(text) = self.source {
-            write(&directory.join("scenario.toml"), text)?;
+            write(&inputs::scenario_copy(&directory, &self.scenario.name), text)?;
         }
         Ok(directory)
     }
@@ -157,6 +161,23 @@ impl Runner<'_> {
     }
 }
 
+/// Names the checks that this test cannot make.
+fn note_omissions(scenario: &Scenario) {
+    if scenario.is_measured() {
+        println!("note: only `sim run` compares the cost snapshot of {}", scenario.name);
+    }
+    if scenario.expect.outcome != Outcome::Pass {
+        println!("note: {} must fail, so an invariant may not see the end of its run", scenario.name);
+    }
+
+    let Some(project) = scenario.project() else { return };
+    let required = required_files(&project.snapshots(), scenario);
+    let missing = BTreeSet::from_iter(required.iter().filter(|file| !file.exists()).map(|file| near(file)));
+    if !missing.is_empty() {
+        println!("note: {}", unreviewed(&scenario.name, &missing));
+    }
+}
+
 /// Gives a passing run to the test. A panic there counts as a difference from a snapshot.
 fn inspected(run: Run, inspect: &mut dyn FnMut(&Run)) -> FullReport {
     if run.report.outcome != Outcome::Pass {
@@ -164,8 +185,7 @@ fn inspected(run: Run, inspect: &mut dyn FnMut(&Run)) -> FullReport {
     }
     let Err(evidence) = caught(|| inspect(&run)) else { return run.report };
     let what = "the results fail an assertion of the test";
-    let mut report =
-        run.report.map(|report| report.turned(Outcome::Snapshot, "snapshot: an assertion of the test", what));
+    let mut report = run.report.map(|report| report.turned(Outcome::Snapshot, WRONG_RESULTS, what));
     report.failure.get_or_insert_default().evidence = evidence;
     report
 }

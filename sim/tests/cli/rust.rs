@@ -88,8 +88,9 @@ fn a_file_runs_as_under_sim_run() {
 
 #[test]
 #[should_panic(expected = "at the end of the run")]
-fn an_invariant_sees_the_end() {
-    Simulation::text(SMALL).invariant("it never ends", |moment| assert!(!moment.is_end())).run(|_| {});
+fn an_invariant_sees_the_end_and_is_never_the_expected_failure() {
+    let canary = SMALL.replace(r#"result = ["SELECT * FROM t"]"#, r#"outcome = "safety""#);
+    Simulation::text(canary).invariant("it never ends", |moment| assert!(!moment.is_end())).run(|_| {});
 }
 
 #[test]
@@ -105,8 +106,8 @@ fn an_invariant_sees_the_end_after_an_exempt_timeout() {
 
 #[test]
 #[should_panic(expected = "with seed 2: snapshot")]
-fn an_assertion_on_the_results_names_its_seed() {
-    Simulation::text(SMALL).seeds([2, 1]).run(|run| assert_eq!(run.seed(), 1));
+fn asking_for_a_missing_snapshot_fails_its_seed() {
+    Simulation::text(SMALL).seeds([2, 1]).run(|run| assert!(run.seed() == 1 || run.fills().is_empty()));
 }
 
 #[test]
