@@ -56,6 +56,7 @@ impl Session {
             SinkVerb::Create(ref sink) => {
                 let table = frontend.resolve_sink(sink, deadline).await?;
                 frontend.check_broker(&table.schema.sink().expect("it is a sink").broker)?;
+                frontend.check_next_feeder(&table.schema, table.view.as_deref(), deadline).boxed().await?;
                 self.change_table(|request| MetaRequest::CreateTable { table: table.clone(), request }, deadline).await
             }
             SinkVerb::Drop { if_exists } => match frontend.sink(name, deadline).await {
@@ -102,7 +103,9 @@ impl Frontend {
         let is_job_paused = sink.status.is_paused;
         let (reuse_topic, refill) = match occasion {
             Occasion::Statement { reuse_topic } => {
-                (reuse_topic, Refill { sweeps: true, is_job_paused, had_unique_key: false })
+                // It accepts the duplicates that the sink has.
+                let had_unique_key = sink.has_unique_key() && shipping.duplicate_rows == 0;
+                (reuse_topic, Refill { sweeps: true, is_job_paused, had_unique_key })
             }
             Occasion::NewFeeder => {
                 // It only completes a REFILL SINK that it interrupts.
@@ -144,6 +147,8 @@ impl Frontend {
             let mut shipping = self.ask_sink(&sink, None, deadline).await?.shipping;
             if !is_paused {
                 sink.check_alive(Some(&shipping))?;
+                let table = &sink.status.view;
+                self.check_next_feeder(&table.schema, table.view.as_deref(), deadline).boxed().await?;
             }
             loop {
                 let control = SinkControl { after: shipping.controls, is_paused };

@@ -84,12 +84,13 @@ impl Leader<'_> {
         // A batch for the deleted topic of this name may have reached the new one.
         for (partition, extent) in extents.iter_mut().filter(|_| !self.sink.reuses_topic) {
             let mut cursor = Cursor::default();
-            let mut is_foreign = lineage.producers.is_empty() && !extent.offsets.is_empty();
+            // Another producer may have the sink's id by now, so only an admin's refill takes messages over.
+            let mut is_foreign = (lineage.producers.is_empty() || !self.sink.sweeps()) && !extent.offsets.is_empty();
             while !is_foreign && !cursor.has_read(extent) {
                 let mut visit = |origin: Origin, _| is_foreign |= !lineage.producers.contains(&origin.producer);
                 topic.read(found, *partition, extent, &mut cursor, &mut visit).await?.map_err(|cause| match cause {
                     Unreadable::Truncated => busy(format!("partition {partition} has changed while it was read")),
-                    Unreadable::Batch(err) => err,
+                    Unreadable::Failed(err) => err,
                 })?;
             }
             if is_foreign {

@@ -193,7 +193,7 @@ impl Audit {
         };
         if let Err(cause) = topic.read(found, number, extent, cursor, &mut visit).await? {
             self.partitions.remove(&number);
-            if let Unreadable::Batch(err) = cause {
+            if let Unreadable::Failed(err) = cause {
                 self.stuck.insert(number, err);
             }
         }

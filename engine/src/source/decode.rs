@@ -118,7 +118,7 @@ impl<'a> Decoder<'a> {
         let keeps_nulls = self.schema.options().merge_mode == MergeMode::LastNonNull;
         let is_omitted = |at: &usize| {
             // A doubt is reported anyway.
-            let needs_value = doubt.is_none() && self.is_whole_field(*at) || !self.schema.columns()[*at].nullable;
+            let needs_value = doubt.is_none() || !self.schema.columns()[*at].nullable;
             !self.schema.is_key(*at)
                 && (needs_value || !keeps_nulls)
                 && change.available(Image::After, &self.selectors[*at]).is_some_and(|value| value.is_unavailable())
@@ -166,7 +166,10 @@ impl<'a> Decoder<'a> {
 
     /// A part of a large value can be NULL. An added column always has a whole field.
     fn is_whole_field(&self, at: usize) -> bool {
-        matches!(self.selectors[at], Selector::Named(_))
+        match &self.selectors[at] {
+            Selector::Value(path) => path.0.len() == 1,
+            selector => matches!(selector, Selector::Named(_)),
+        }
     }
 
     /// Parses a change event. Returns its doubt too, unless that stops the source.

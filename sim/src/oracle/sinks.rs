@@ -254,9 +254,10 @@ impl Sinks {
         let mut running = self.running.values().filter_map(|(statement, _)| statement.as_ref());
         let is_paused = self.paused.contains_key(name) || running.any(|one| one.name == *name && pauses(&one.verb));
 
-        // A sink refuses a topic that is new to it and has the messages of others.
+        // A sink refuses a topic that is new to it and has the messages of others. Without a statement, any message counts.
         let has_started = self.sinks.values().any(|other| other.line == sink.line && other.topic_ids == topic.ids);
-        let is_used = topic.writers.iter().any(|writer| *writer != Some(sink.line));
+        let follows = self.is_following.get(name) == Some(&true);
+        let is_used = topic.writers.iter().any(|writer| follows || *writer != Some(sink.line));
         let may_refuse =
             sink.epochs.is_empty() && !sink.def.reuses_topic && (sink.is_forgotten || is_used && !has_started);
         !(is_paused || may_refuse || sink.is_stopped || sink.is_lost)

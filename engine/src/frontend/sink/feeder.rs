@@ -8,13 +8,13 @@
 use std::collections::BTreeMap;
 
 use super::Sink;
-use crate::catalog::{TableDef, WrittenView};
+use crate::catalog::{TableDef, ViewDef, WrittenView, successors};
 use crate::error::{Error, Invalid, Result};
 use crate::frontend::deadline::Deadline;
 use crate::frontend::{Frontend, Output, Session};
 use crate::protocol::sink::SinkStatus;
 use crate::sql::{quote_name, row_key};
-use crate::types::{Alteration, ColumnType, Lineage, Schema};
+use crate::types::{Alteration, ColumnType, Lineage, Schema, Value};
 
 impl Session {
     /// Before `view` replaces the view of its name. `schema` has its columns.
@@ -35,17 +35,11 @@ impl Session {
                 continue;
             }
 
-            let loses_rows = if sink.has_unique_key() {
-                key.is_empty()
-                    || frontend.splits(view, key, deadline).await?
-                    || self.finds_duplicates(view, key, deadline).await
-            } else {
-                let status = frontend.ask_sink(&sink, None, frontend.soon(deadline)).await;
-                let sends_all =
-                    sink.status.state == "ready" && status.is_ok_and(|status| status.shipping.duplicate_rows == 0);
-                sends_all && self.finds_duplicates(view, key, deadline).await
+            let loses_rows = match self.has_duplicates(&format!("({})", view.query), key, deadline).await {
+                Some(has_duplicates) => has_duplicates,
+                None => key.is_empty() || frontend.splits(view, key, deadline).await?,
             };
-            if loses_rows {
+            if loses_rows && !self.accepts_duplicates(&sink, &view.name, deadline).await {
                 return Err(
                     sink.refusal(format!("the new query can have several rows for its key ({})", key.join(", ")))
                 );
@@ -54,19 +48,32 @@ impl Session {
         Ok(())
     }
 
-    /// Runs the query of `view`. It may fail where the view would not, for example for lack of memory.
-    async fn finds_duplicates(&self, view: &WrittenView, key: &[String], deadline: Deadline) -> bool {
-        let key = Vec::from_iter(key.iter().map(|name| quote_name(name))).join(", ");
-        let query =
-            format!("SELECT count(*) FROM ({}) AS new_rows GROUP BY {key} HAVING count(*) > 1 LIMIT 1", view.query);
-        let within = deadline.left().min(self.frontend().usual_deadline().left()) / 2;
-        match self.execute_within(&query, within).await {
-            Ok(Output::Rows { batches, .. }) => batches.iter().any(|rows| rows.num_rows() > 0),
-            other => {
-                tracing::warn!(view = %view.name, error = ?other.err(), "a new query is not checked for duplicate keys");
-                false
-            }
+    /// Whether the sink is known to choose among several rows of `feeder` already.
+    async fn accepts_duplicates(&self, sink: &Sink, feeder: &str, deadline: Deadline) -> bool {
+        if sink.has_unique_key() {
+            return false;
         }
+        let status = self.frontend().ask_sink(sink, None, self.frontend().soon(deadline)).await;
+        status.is_ok_and(|status| status.shipping.duplicate_rows > 0)
+            || self.has_duplicates(&quote_name(feeder), &sink.def.key, deadline).await == Some(true)
+    }
+
+    /// Whether several of `rows` have one key. None: there is no row or key, or the query fails, for example for lack of memory.
+    async fn has_duplicates(&self, rows: &str, key: &[String], deadline: Deadline) -> Option<bool> {
+        if key.is_empty() {
+            return None;
+        }
+        let key = Vec::from_iter(key.iter().map(|name| format!("r.{}", quote_name(name)))).join(", ");
+        let query = format!(
+            "SELECT max(copies) > 1 FROM (SELECT count(*) AS copies FROM {rows} AS r GROUP BY {key}) AS counted"
+        );
+        let within = deadline.left().min(self.frontend().usual_deadline().left()) / 2;
+        let answer = self.execute_within(&query, within).await;
+        let answer =
+            answer.inspect_err(|error| tracing::warn!(%error, "a sink's feeder is not checked for duplicate keys"));
+        let Ok(Output::Rows { batches, .. }) = answer else { return None };
+        let cell = Value::of_cell(batches.iter().find(|rows| rows.num_rows() > 0)?.column(0), 0);
+        (!cell.is_null()).then_some(cell == Value::Boolean(true))
     }
 }
 
@@ -85,6 +92,29 @@ impl Frontend {
             }
         }
         Ok(())
+    }
+
+    /// Before the sink with this `schema` and `def` begins to send: refuses a feeder that is about to respell its key.
+    pub(super) async fn check_next_feeder(
+        &self,
+        schema: &Schema,
+        def: Option<&ViewDef>,
+        deadline: Deadline,
+    ) -> Result<()> {
+        let Some(feeder) = def.and_then(|def| def.legs.first()).filter(|leg| leg.reads_view()) else { return Ok(()) };
+        let views = self.routes().views(deadline).await?;
+        let successors = successors(views.iter().map(|status| &status.view));
+        let next = views.iter().find(|status| status.view.name == feeder.name && successors.contains(&status.view.id));
+        let mut key = schema.sink().into_iter().flat_map(|sink| &sink.key);
+        let Some(column) = next.and_then(|next| key.find(|name| respelling(name, schema, &next.view.schema).is_some()))
+        else {
+            return Ok(());
+        };
+        let name = &feeder.name;
+        let message = format!(
+            "{name} is being replaced, and key column {column:?} gets other JSON; WAIT FOR MATERIALIZED VIEW {name} first"
+        );
+        Err(Error::invalid(Invalid::HasDependants, message))
     }
 
     /// Allows other bytes only if the sink has sent no key, and is not about to.

@@ -48,8 +48,8 @@ struct Sink {
     is_fragile: bool,
     /// Retention may have removed its keys.
     may_have_expired: bool,
-    /// A producer of the scenario has written to its topic.
-    has_neighbour: bool,
+    /// Its topic has got another id.
+    has_new_topic: bool,
 }
 
 impl Sink {
@@ -117,7 +117,7 @@ impl Walk {
                 is_respelled: false,
                 keys: Vec::new(),
                 may_have_expired: false,
-                has_neighbour: false,
+                has_new_topic: false,
                 brokers,
                 reuses_topic: is_shared,
                 is_paused: false,
@@ -270,7 +270,6 @@ impl Walk {
     fn meet_neighbour(&mut self, sink: &mut Sink) {
         // A sink refuses a topic that has messages when it starts.
         self.wait_for_sink(sink);
-        sink.has_neighbour = true;
         for round in 0..self.dice.range(2, 5) {
             let message = |_| {
                 let number = self.data.first + self.dice.range(0, 2 * self.data.rows) as i64;
@@ -443,7 +442,8 @@ impl Walk {
     fn disturb_topic(&mut self, sink: &mut Sink, effect: BrokerEffect) {
         let mut fault = self.fault_of_brokers(effect, sink.brokers);
         fault.topic = effect.keys().contains(&"topic").then(|| sink.topic.to_string());
-        sink.is_fragile |= matches!(effect, BrokerEffect::ChangeId | BrokerEffect::Recreate);
+        sink.has_new_topic |= matches!(effect, BrokerEffect::ChangeId | BrokerEffect::Recreate);
+        sink.is_fragile |= sink.has_new_topic;
         sink.may_have_expired |= matches!(effect, BrokerEffect::Expire | BrokerEffect::ExpireAll);
         self.source.iter_mut().for_each(|source| source.was_stale |= effect == BrokerEffect::Stale);
         self.inject(Fault::Broker(fault));
@@ -463,8 +463,8 @@ impl Walk {
             self.control_sink(sink, false);
         }
         self.job_of(&sink.base.name).into_iter().for_each(|job| self.wait_for(&job));
-        // The sink may refuse a new topic because of the neighbour's messages.
-        let may_refuse = sink.is_fragile && sink.has_neighbour && !sink.reuses_topic;
+        // The sink may refuse a new topic that has messages.
+        let may_refuse = sink.has_new_topic && !sink.reuses_topic;
         let wait =
             Statement::new(format!("WAIT FOR SINK {} TIMEOUT '{}'", sink.name, if may_refuse { "20s" } else { "8m" }));
         self.push_to_sink(sink, wait.or_if(sink.may_have_expired, &["view_failed"]).or_if(may_refuse, &["deadline"]));

@@ -335,7 +335,7 @@ impl Entry<'_> {
 /// Whether a message has given `stored` the value that a placeholder stands for. Only a part of that can be NULL.
 fn has_value(schema: &Schema, stored: &Row, id: ColumnId) -> bool {
     let selector = schema.source().and_then(|source| source.selectors.get(&id));
-    !matches!(selector, None | Some(Selector::Named(_)))
+    matches!(selector, Some(Selector::Value(path)) if path.0.len() != 1)
         || stored.get(&id).is_some_and(|cell| !cell.is_null() && *cell != schema.absent(id))
 }
 

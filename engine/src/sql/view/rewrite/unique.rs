@@ -52,6 +52,9 @@ impl Keys {
                 let given = Vec::from_iter(projection.input.schema().columns().iter().map(|one| used.contains(one)));
                 self.has_finer_groups(&projection.input, &given)
             }
+            LogicalPlan::Distinct(Distinct::All(_)) => {
+                self.positions(plan).is_some_and(|key| key.into_iter().any(|at| !given[at]))
+            }
             LogicalPlan::Aggregate(groups) if !given[groups.group_expr.len()..].contains(&true) => {
                 let known = determined(&used(&groups.group_expr), &self.dependencies(&groups.input));
                 groups.group_expr.iter().flat_map(Expr::column_refs).any(|column| !known.contains(column))
