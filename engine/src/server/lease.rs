@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use seedbed_io::runtime::{Instant, sleep, timeout};
-use tokio::sync::{Mutex as AsyncMutex, Notify};
+use tokio::sync::{Mutex as AsyncMutex, Notify, watch};
 
 use self::tally::Tally;
 use super::follower::Moment;
@@ -44,7 +44,7 @@ pub(super) struct Lease {
     /// The version in the file. The lock admits one write at a time.
     stored: AsyncMutex<Option<u64>>,
     /// Asks for a renewal.
-    due: Notify,
+    due: watch::Sender<()>,
     /// Wakes the requests that wait for the lease.
     answered: Notify,
 }
@@ -77,7 +77,7 @@ impl Lease {
             events,
             tally,
             stored,
-            due: Notify::new(),
+            due: watch::Sender::new(()),
             answered: Notify::new(),
         })
     }
@@ -93,7 +93,7 @@ impl Lease {
             };
             // A recovery can bring back what has ended.
             if has_ended || age >= LEASE / 2 {
-                self.due.notify_one();
+                self.due.send_replace(());
             }
             if has_ended {
                 return Err(Error::RegionNotFound { region });
@@ -112,7 +112,7 @@ impl Lease {
         if !self.tally().roster().has_ended(procedure) {
             return Ok(());
         }
-        self.due.notify_one();
+        self.due.send_replace(());
         Err(Error::Busy { what: format!("procedure {procedure} has ended, as far as node {} knows", self.node) })
     }
 
@@ -147,41 +147,34 @@ impl Lease {
         to_its_end(self.clone().write()).await
     }
 
-    /// Renews the lease whenever that is due.
+    /// Renews the lease whenever that is due. Each node is asked by itself, so that a silent one delays no other.
     pub async fn renew(self: &Arc<Self>, around: &Surroundings) -> Infallible {
-        let options = &around.options;
-        let within = Duration::from_millis(options.rpc_timeout_ms.max(options.election_min_ms));
-        let mut backoff = options.pauses();
-        loop {
-            let was_void = self.vouch().is_void;
-            if !was_void {
-                self.due.notified().await;
-            }
-            let mut asked = Vec::new();
-            for node in around.nodes.iter() {
-                asked.push(self.ask(around, *node, within));
-            }
-            join_all(asked).await;
+        let mut asking = Vec::new();
+        for node in around.nodes.iter() {
+            asking.push(self.keep_asking(around, *node));
+        }
+        join_all(asking).await;
+        std::future::pending().await
+    }
 
+    async fn keep_asking(self: &Arc<Self>, around: &Surroundings, node: NodeId) {
+        let options = &around.options;
+        let within = Duration::from_millis(options.rpc_timeout_ms.max(options.election_min_ms)).min(LEASE);
+        let interval = Duration::from_millis(options.heartbeat_ms).min(LEASE / 10);
+        let (mut due, mut backoff) = (self.due.subscribe(), options.pauses());
+        while self.vouch().is_void || due.changed().await.is_ok() {
+            let asked = Moment::now(self.clock.as_ref());
+            let answer = around.router.ask(node, FullRequest::Roster { of_leader: false }, within).await;
+            let was_void = self.vouch().is_void;
+            if let Ok(FullResponse::Roster(answer)) = answer {
+                self.tally().record_answer(node, asked, *answer);
+                self.answered.notify_waiters();
+            }
             if was_void && !self.vouch().is_void {
                 // The lease must not wait for the disk. If the write fails, the next start asks again.
                 crate::task::spawn(self.clone().write());
             }
-            sleep(if was_void {
-                backoff.next_pause()
-            } else {
-                Duration::from_millis(options.heartbeat_ms).min(LEASE / 10)
-            })
-            .await;
-        }
-    }
-
-    async fn ask(&self, around: &Surroundings, node: NodeId, within: Duration) {
-        let asked = Moment::now(self.clock.as_ref());
-        let answer = around.router.ask(node, FullRequest::Roster { of_leader: false }, within).await;
-        if let Ok(FullResponse::Roster(answer)) = answer {
-            self.tally().record_answer(node, asked, *answer);
-            self.answered.notify_waiters();
+            sleep(if self.vouch().is_void { backoff.next_pause() } else { interval }).await;
         }
     }
 
@@ -209,6 +202,6 @@ impl Vouches for Lease {
 
     fn record(&self, peer: NodeId, (timer, wall): (Instant, Timestamp), vouch: Vouch) {
         let is_behind = !self.tally().record_vouch(peer, Moment { timer, wall }, vouch);
-        if is_behind { self.due.notify_one() } else { self.answered.notify_waiters() }
+        if is_behind { self.due.send_replace(()) } else { self.answered.notify_waiters() }
     }
 }

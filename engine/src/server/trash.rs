@@ -121,7 +121,8 @@ impl Trash {
     pub async fn delete_oldest_if(&self, is_needed: &(dyn Fn() -> bool + Sync)) -> bool {
         let before = self.bytes();
         let _changing = self.changing.lock().await;
-        let rank = |item: &Item| (item.until, item.status.label.as_ref().map(|label| label.at), item.status.replica);
+        let rank =
+            |item: &Item| (!item.is_going, item.status.label.as_ref().map(|label| label.at), item.status.replica);
         let mut oldest_first = Vec::from_iter(self.items().values().map(rank));
         oldest_first.sort_unstable();
         for (.., replica) in oldest_first {

@@ -41,13 +41,12 @@ impl Runner {
     ) -> Result<Option<Progress>, String> {
         let Some(progress) = self.progress_by_fence(procedure) else { return Ok(None) };
         if stored.is_none() {
-            let mut unaware = self.spread_roster().await;
-            // The operator's word stands for that of a silent node.
-            let health = self.watch.health();
-            unaware.retain(|node| !health.is_overdue(*node) || self.machine.read(|state| state.is_active(*node)));
+            let unaware = self.spread_roster().await;
             if self.machine.read(|state| state.could_serve_alone(&unaware)) {
                 let nodes = Vec::from_iter(unaware.iter().map(NodeId::to_string)).join(", ");
-                return Err(format!("{nodes} may be serving without meta: start them, or remove those that are lost"));
+                return Err(format!(
+                    "{nodes} cannot store the roster, and may be serving: repair them, or remove them all"
+                ));
             }
         }
         let left = stored.map(|at| (LEASE + MARGIN).saturating_sub(at.elapsed()));

@@ -25,11 +25,12 @@ impl MetaState {
         }
     }
 
-    /// Whether these `nodes` could go on serving without any other.
+    /// Whether these `nodes` could go on serving without any other. An operator who removes them all says that they do not.
     pub(in crate::meta) fn could_serve_alone(&self, nodes: &BTreeSet<NodeId>) -> bool {
         self.cluster.as_ref().is_some_and(|cluster| {
             let has_joined = nodes.iter().any(|node| cluster.joined.contains_key(node));
             sustain_leases(nodes.len(), has_joined, cluster.nodes.len())
+                && nodes.iter().any(|node| self.is_active(*node))
         })
     }
 

@@ -199,8 +199,16 @@ impl Store {
         region.close().await;
         for name in names_in(disk, &folder).await? {
             if name.strip_prefix(ENTRIES).is_some_and(|index| index.parse::<u64>().is_ok()) {
-                let entries: Option<Entries> = load(disk, &format!("{folder}/{name}")).await?;
-                region.replay_closed(entries.unwrap_or_default()).await?;
+                let replayed = async {
+                    let entries: Option<Entries> = load(disk, &format!("{folder}/{name}")).await?;
+                    region.replay_closed(entries.unwrap_or_default()).await
+                };
+                replayed.await.map_err(|mut err| {
+                    if let Error::Damaged { message, .. } = &mut err {
+                        *message += &format!("; without {folder}/{ENTRIES}*, its flushed rows can be read");
+                    }
+                    err
+                })?;
             }
         }
         Ok(Some(region))

@@ -103,9 +103,11 @@ impl Store {
         label: Option<Label>,
     ) -> Result<()> {
         let _changing = self.changing.lock().await;
+        let is_aside = label.is_some();
         match label {
             Some(label) => Box::pin(self.write_label(replica, label)).await?,
-            None => self.trash.delete(replica).await?,
+            // What an error leaves in the trash goes when its time is over.
+            None => _ = self.trash.delete(replica).await,
         }
         let mut dropped = self.replicas().dropped();
         if dropped.insert(replica) {
@@ -118,12 +120,12 @@ impl Store {
             // The closing store has taken the replica, which may still write. The next store completes the drop.
             return Err(Error::Stopped);
         }
-        self.finish_drop(replica, Some(region)).await
+        let is_kept = is_aside && self.is_going_aside(replica).await?;
+        self.finish_drop(replica, Some(region), is_kept).await
     }
 
-    pub(super) async fn finish_drop(&self, replica: ReplicaId, region: Option<RegionId>) -> Result<()> {
+    pub(super) async fn finish_drop(&self, replica: ReplicaId, region: Option<RegionId>, is_kept: bool) -> Result<()> {
         let told = region.unwrap_or_default();
-        let is_kept = self.is_going_aside(replica).await?;
         if is_kept {
             Box::pin(self.save_entries(replica)).await?;
         }

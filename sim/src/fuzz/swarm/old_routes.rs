@@ -24,17 +24,30 @@ impl Walk {
         }
         self.is_loose = true;
         self.join_all();
+        // Nodes that join have no replica of meta, so its majority may be on the smaller side.
+        let is_uneven = self.nodes == 3 && self.dice.percent(70);
+        if is_uneven {
+            (self.nodes, self.scenario.cluster.nodes) = (5, 5);
+            [4, 5].into_iter().for_each(|node| self.inject(Fault::AddNode(Target::Node(node))));
+            self.sleep(3_000);
+        }
         let mut majority = self.dice.shuffled(Vec::from_iter(1..=self.nodes));
-        let minority = majority.split_off(majority.len() / 2 + 1);
+        if is_uneven {
+            majority.sort_by_key(|node| *node > 3);
+        }
+        let minority = majority.split_off(if is_uneven { 2 } else { majority.len() / 2 + 1 });
         let targets = |nodes: &[u64]| Vec::from_iter(nodes.iter().map(|node| Target::Node(*node as u32)));
         let beside = targets(&minority).pop();
         self.scenario.cluster.clients.insert(APART.to_string(), Client { beside, ..Client::default() });
 
-        // The minority gets a majority of the old owner, and the client learns its route.
-        let replicas = self.dice.pick(&[1, 2 * minority.len() - 1]);
+        // Meta's minority gets a majority of the old owner, and the client learns its route.
+        let replicas = self.dice.pick(&[1, (2 * minority.len() - 1).min(3)]);
         let is_view = self.nodes < 4 || self.dice.percent(50);
-        let Reuse { name, before, meanwhile, probe } =
-            if is_view { self.reuse_of_view(replicas) } else { self.reuse_of_table(replicas, &minority) };
+        let Reuse { name, before, meanwhile, probe } = if is_view {
+            self.reuse_of_view(replicas)
+        } else {
+            self.reuse_of_table(replicas, &minority[..minority.len().min(2)])
+        };
         before.into_iter().for_each(|sql| _ = self.send_sql(sql));
         for to in &minority {
             for from in &majority {
