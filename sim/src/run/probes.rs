@@ -7,6 +7,7 @@ use std::time::Duration;
 use arrow::array::AsArray;
 use arrow::datatypes::{DataType, Field, Int8Type, Schema as ArrowSchema};
 use engine::catalog::TableDef;
+use engine::error::Invalid;
 use engine::protocol::region::{ReplicaStatus, ScanRequest};
 use engine::protocol::{Request, Response};
 use engine::storage::changes::SIGN_COLUMN;
@@ -144,7 +145,9 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
         return;
     }
 
-    compare_at(cluster, hub, node, &table, &status, status.sequence, None).await;
+    if !compare_at(cluster, hub, node, &table, &status, status.sequence, None).await {
+        return;
+    }
     compare_indexes(cluster, hub, node, &status).await;
     compare_some(cluster, hub, node, &status).await;
     compare_column(cluster, hub, node, &status).await;
@@ -306,7 +309,7 @@ async fn pages(
     }
 }
 
-/// Compares the replica's rows at `sequence`: all of them, or the changes after `since`.
+/// Compares the replica's rows at `sequence`: all of them, or the changes after `since`. False: further scans are futile.
 async fn compare_at(
     cluster: &Cluster,
     hub: &Hub,
@@ -315,7 +318,7 @@ async fn compare_at(
     status: &ReplicaStatus,
     sequence: Sequence,
     since: Option<Sequence>,
-) {
+) -> bool {
     let region = status.region;
     let mut rows: Vec<(Key, Row)> = Vec::new();
     let sign = Arc::new(Field::new(SIGN_COLUMN, DataType::Int8, false));
@@ -348,18 +351,28 @@ async fn compare_at(
                     excuse::scan(&state.disk(node), &file, status.members.len() > 1, awaits_repair)
                 };
                 if hub.excuses(SCANS, excuse) || hub.excuses_damage(SCANS, node) {
-                    return;
+                    return false;
                 }
                 let violation = hub.state().scans.unreadable(region, node, &format!("{file}: {message}"));
-                return hub.fail(violation);
+                hub.fail(violation);
+                return false;
+            }
+            // The oracle `views` checks the rows of a view that is filling or has failed.
+            Err(engine::Error::Invalid { code: Invalid::ViewNotReady | Invalid::ViewFailed, .. }) => {
+                skip_scan(hub, Skip::Refused);
+                return false;
             }
             // The replica is stopping or waits for its disk, or a compaction or an ALTER has overtaken the read.
-            _ => return skip_scan(hub, Skip::NoAnswer),
+            _ => {
+                skip_scan(hub, Skip::NoAnswer);
+                return true;
+            }
         };
         for batch in &page.batches {
             let Ok(batch) = decode_batch(batch, &schema) else {
                 let violation = hub.state().scans.unreadable(region, node, "it answers with something else than rows");
-                return hub.fail(violation);
+                hub.fail(violation);
+                return false;
             };
             if let Some(column) = batch.column_by_name(SIGN_COLUMN) {
                 signs.extend(column.as_primitive::<Int8Type>().values());
@@ -377,6 +390,7 @@ async fn compare_at(
         None => state.scans.judge(&state.model, &scanned),
         Some(since) => state.scans.judge_changes(&state.model, since, &scanned, &signs),
     });
+    true
 }
 
 /// At calm: checks that views equal their queries, and that `regions` have no stray legs.

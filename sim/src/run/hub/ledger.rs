@@ -77,6 +77,9 @@ impl State {
         };
         let entry = account.entry(&demand);
         entry.remark = Some(what.clone());
+        // No table is read once the remedy has given up the catalog.
+        let unread = entry.skipped.remove(&Skip::NotReached).unwrap_or(0);
+        entry.skip(if self.losses.has_lost_all { Skip::GivenUp } else { Skip::NotReached }, unread);
 
         let is_as_written = crate::fuzz::Generator::named(&plan.scenario).is_none() && plan.branches.is_empty();
         if is_as_written && !plan.accept_data_loss {

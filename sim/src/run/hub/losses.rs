@@ -26,6 +26,7 @@ pub(super) struct Losses {
     times: BTreeMap<(RegionId, u64), Duration>,
     accepted: Vec<Loss>,
     pub writes: Vec<LostWrites>,
+    pub has_lost_all: bool,
     /// The last `ADMIN RECOVER` is the simulator's remedy, and not the scenario's own.
     is_remedy: bool,
     /// The tables that a recovery of meta has taken out of the catalog. It may adopt them again.
@@ -73,6 +74,7 @@ impl State {
         let mut tables = std::mem::take(&mut self.losses.unlisted);
         tables.retain(|it| self.meta.table_by_id(it.id).is_none() && !self.record.dropped_tables.contains(&it.id));
         if all {
+            self.losses.has_lost_all = true;
             tables.extend(self.meta.tables().cloned());
         }
         for def in tables.iter().flat_map(|table| &table.regions) {
