@@ -22,7 +22,8 @@
 //! A lost or expired message is excused only until a broker can report that, and at calm if the sink has reported the
 //! expiry. Another producer, and a late batch at a broker that has forgotten the fence, excuse a key until its next
 //! message or the next refill. A new epoch may delete a key that an earlier one can have in flight. A recovery that has
-//! lost entries excuses the sink. The account counts all these as skipped.
+//! lost entries excuses the sink. A refill may miss a foreign key that a deposed broker lacks.
+//! The account counts all these as skipped.
 
 mod decode;
 mod feeder;
@@ -105,9 +106,9 @@ impl Sinks {
         self.topics.entry(topic.to_string()).or_default().ids += 1;
     }
 
-    /// A producer of the scenario has appended these messages.
-    pub fn record_write(&mut self, at: Duration, topic: &str, partition: u32, messages: Vec<Message>) {
-        self.topics.entry(topic.to_string()).or_default().record_foreign(at, partition, messages);
+    /// A producer of the scenario has appended these messages. `is_hidden`: a deposed broker serves a log without them.
+    pub fn record_write(&mut self, at: Duration, topic: &str, partition: u32, messages: Vec<Message>, is_hidden: bool) {
+        self.topics.entry(topic.to_string()).or_default().record_foreign(at, partition, messages, is_hidden);
     }
 
     /// After a fault, the partition has only the offsets from `start` to `end`. It had ended at `old_end`.

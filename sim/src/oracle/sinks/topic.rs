@@ -67,6 +67,8 @@ struct Stored {
     sender: Option<Sender>,
     /// The cells, under the columns of the sender.
     decoded: Option<(Key, Row)>,
+    /// Another producer wrote it while a deposed broker served an older log. A refill may take that end for the real one.
+    is_hidden: bool,
 }
 
 /// Which differences between a topic and a sink a check accepts.
@@ -83,7 +85,7 @@ pub(super) enum Excuses {
 
 impl Topic {
     /// A producer of the scenario has appended these messages.
-    pub fn record_foreign(&mut self, at: Duration, partition: u32, messages: Vec<Message>) {
+    pub fn record_foreign(&mut self, at: Duration, partition: u32, messages: Vec<Message>, is_hidden: bool) {
         self.writers.insert(None);
         for Message { offset, key, value, .. } in messages {
             let Some(key) = key else { continue };
@@ -91,7 +93,7 @@ impl Topic {
             if value.is_some() {
                 slot.senders.entry(None).or_insert(at);
             }
-            slot.messages.push(Stored { at, offset, value, sender: None, decoded: None });
+            slot.messages.push(Stored { at, offset, value, sender: None, decoded: None, is_hidden });
         }
     }
 
@@ -208,7 +210,7 @@ impl Topic {
                 slot.senders.entry(Some(sender)).or_insert(at);
             }
             let (offset, value) = (message.offset, message.value.clone());
-            slot.messages.push(Stored { at, offset, value, sender: Some(sender), decoded });
+            slot.messages.push(Stored { at, offset, value, sender: Some(sender), decoded, is_hidden: false });
         }
         Ok(())
     }
@@ -294,7 +296,9 @@ impl Slot {
     }
 
     fn is_excused(&self, sink: &Sink, partition: u32, excuses: Excuses) -> bool {
-        let is_foreign = |last: &Stored| last.at >= sink.born && last.sender.is_none_or(|one| one.line != sink.line);
+        let is_foreign = |last: &Stored| {
+            (last.at >= sink.born || last.is_hidden) && last.sender.is_none_or(|one| one.line != sink.line)
+        };
         let is_spoiled = self.spoiled_at >= Some(sink.born) || self.messages.last().is_some_and(is_foreign);
         let lost_at = self.shaken_at.max(self.emptied_at);
         match excuses {
