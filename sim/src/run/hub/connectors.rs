@@ -25,7 +25,7 @@ const STATUS: [&str; 2] = ["state", "last_error"];
 /// Why a source or a sink has not done its work.
 struct Trouble<'a> {
     skip: Skip,
-    /// The rest of a sentence that begins with its name.
+    /// The rest of a sentence that begins with its name. For a view, the whole sentence.
     what: String,
     /// Itself, and the views whose errors hold it up.
     tables: Vec<&'a TableDef>,
@@ -106,9 +106,9 @@ impl State {
 
         let broken = self.broken_views(table);
         if let Some(cause) = broken.iter().rfind(|view| !view.is_hidden()).or(broken.last()) {
-            let verb = if kind == Kind::View { "be read" } else { "send" };
+            let verb = if kind == Kind::View { "" } else { "cannot send: " };
             let error = self.views.error_of(cause).map(|error| format!(": {error}")).unwrap_or_default();
-            let what = format!("cannot {verb}: {}{error}", self.unready(&cause.name).unwrap_or_default());
+            let what = format!("{verb}{}{error}", self.unready(&cause.name).unwrap_or_default());
             let events: &[&str] =
                 if self.views.is_in_error(cause) { &["ViewErrors", "ViewFailed"] } else { &["ViewFailed"] };
             return Some(Trouble { skip: Skip::Halted, what, tables: [vec![table], broken].concat(), events });
@@ -147,7 +147,8 @@ impl Trouble<'_> {
             (Skip::Unmoved, _) => format!("SinkAcknowledged with region = {name}/* exactly 0 times"),
             _ => self.events[0].to_string(),
         };
-        format!("{kind} {name} {}. If that is intended, add \"{claim}\" to `happened`", self.what)
+        let subject = if kind == Kind::View { String::new() } else { format!("{kind} {name} ") };
+        format!("{subject}{}. If that is intended, add \"{claim}\" to `happened`", self.what)
     }
 
     fn concerns(&self, name: &str) -> bool {
