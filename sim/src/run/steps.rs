@@ -454,7 +454,7 @@ async fn run_statement(
     let told =
         if is_one_of { format!("{}: one of {} accepted answers", head(&statement.sql), accepted.len()) } else { told };
     hub.state().story.step(line.number(), told);
-    if clients.written_scenario().is_some() && !accepted.iter().any(Answer::is_expectation) {
+    if clients.written_scenario().is_some() && accepted.iter().all(|one| one.rows.is_none()) {
         let demand = || Demand::write(&statement.sql, line);
         match &answer {
             Ok(Output::Affected(rows)) => hub.state().account.item(demand()).count(Effect::new(Unit::Rows, *rows)),

@@ -3,13 +3,18 @@
 //!
 //! A scenario expects a trouble if it names the trouble's event, or if a checked statement shows the trouble.
 
+use std::collections::BTreeSet;
+
 use engine::Error;
 use engine::catalog::TableDef;
 use engine::frontend::Output;
 use engine::meta::view::ViewState;
 use engine::sql::{Statement, WaitFor};
+use engine::types::Sequence;
 
 use super::{Hub, State};
+use crate::oracle::is_shown;
+use crate::oracle::model::RegionModel;
 use crate::outcome::account::{Demand, Kind, Skip};
 use crate::outcome::effect::{Effect, Unit};
 use crate::plan::model::Plan;
@@ -53,7 +58,7 @@ impl State {
                 !self.shown_troubles.contains(&(table.id, trouble.skip)) && !trouble.is_named_in(plan)
             });
             let regions = table.regions.iter().filter_map(|region| self.model.region(region.id));
-            let keys: usize = regions.map(|region| region.size()).sum();
+            let keys: usize = regions.filter(|_| kind == Kind::View).map(|region| shown_keys(table, region)).sum();
             let unexpected = unexpected.map(|trouble| (trouble.skip, trouble.text(kind)));
             (Demand::new(kind, &table.name), unexpected, keys as u64)
         }));
@@ -135,6 +140,13 @@ impl State {
         }
         broken
     }
+}
+
+/// The number of keys at which a view has ever had a row for its readers.
+fn shown_keys(view: &TableDef, region: &RegionModel) -> usize {
+    let mut keys = BTreeSet::from_iter(region.written(Sequence(0), Sequence(u64::MAX)));
+    keys.retain(|key| region.history(key).any(|(_, row)| row.is_some_and(|row| is_shown(&view.schema, row))));
+    keys.len()
 }
 
 impl Trouble<'_> {
