@@ -94,7 +94,7 @@ fn each_excuse_has_both_cases() {
 #[test]
 fn the_manual_lists_each_excuse() {
     const HEAD: &str = "| Excuse | Rule |\n|---|---|\n";
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/oracle-rules.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../", "sim/docs/oracle-rules.md");
     let page = std::fs::read_to_string(path).unwrap();
     let (before, rest) = page.split_once(HEAD).unwrap();
     let rows = Vec::from_iter(excuses().iter().map(|(name, rule)| format!("| `{name}` | {rule} |"))).join("\n");
