@@ -56,7 +56,6 @@ mod stream;
 mod system;
 #[cfg(test)]
 pub(crate) mod testing;
-mod trash;
 mod users;
 mod view;
 mod write;

@@ -22,7 +22,7 @@ use crate::sql::{invalid, suggest};
 use crate::task::join_all;
 use crate::types::{IndexId, NodeId, ROW_ID, RegionId, ReplicaId};
 
-const TABLES: [&str; 16] = [
+const TABLES: [&str; 15] = [
     "tables",
     "views",
     "indexes",
@@ -38,7 +38,6 @@ const TABLES: [&str; 16] = [
     "users",
     "nodes",
     "sinks",
-    "trash",
 ];
 
 impl Frontend {
@@ -58,11 +57,7 @@ impl Frontend {
 
     /// The table `sys.name`.
     pub(super) async fn system_table(&self, name: &str, deadline: Deadline) -> Result<Arc<dyn TableProvider>> {
-        if let Some(replica) = name.strip_prefix("trash_").and_then(|number| number.parse().ok()) {
-            return self.rows_in_trash(ReplicaId(replica), deadline).await;
-        }
         let (schema, batch) = match name {
-            "trash" => self.trash(deadline).await?,
             "tables" => tables(&self.public_tables(deadline).await?)?,
             "regions" => self.regions(deadline).await?,
             "nodes" => self.nodes(deadline).await?,

@@ -12,10 +12,8 @@ pub mod inventory;
 pub mod load;
 pub mod meta;
 pub mod region;
-pub mod roster;
 pub mod sink;
 pub mod source;
-pub mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -17,7 +17,6 @@ mod fills;
 mod follower;
 mod identity;
 mod inspect;
-mod lease;
 mod membership;
 mod meta_replica;
 mod node;
@@ -31,7 +30,6 @@ mod store;
 mod switch;
 #[cfg(test)]
 mod tests;
-mod trash;
 
 pub use identity::stored_cluster;
 pub use inspect::Inspector;

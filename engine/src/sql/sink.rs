@@ -132,14 +132,7 @@ impl CreateSink {
         let topic = required("topic")?;
         check_topic(&topic).map_err(|legal| wrong("topic", &topic, legal))?;
         let key = self.key(feeder)?;
-        Ok(SinkDef {
-            broker,
-            topic,
-            key,
-            reuses_topic: is_set("reuse_topic")?,
-            starts_paused: is_set("paused")?,
-            refill: None,
-        })
+        Ok(SinkDef { broker, topic, key, reuses_topic: is_set("reuse_topic")?, starts_paused: is_set("paused")? })
     }
 
     fn key(&self, feeder: &TableDef) -> Result<Vec<String>> {

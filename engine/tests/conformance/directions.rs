@@ -149,7 +149,6 @@ const UNITS: &[Unit] = &[
             "disk",
             "net",
             "log",
-            "storage",
             "metrics",
             "access",
             "catalog",

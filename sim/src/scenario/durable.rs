@@ -91,11 +91,7 @@ impl FileKind {
     /// What is at `path`, and whose it is; none: nothing that the engine keeps.
     fn of(path: &str) -> Option<(FileKind, Option<ReplicaId>)> {
         let path = path.strip_suffix(".tmp").unwrap_or(path);
-        let mut parts: Vec<&str> = path.split('/').collect();
-        // A replica keeps its layout in the trash.
-        if parts[0] == "trash" {
-            parts[0] = "replicas";
-        }
+        let parts: Vec<&str> = path.split('/').collect();
         let (kind, replica) = match parts.as_slice() {
             [""] => (FileKind::StoreFolder, None),
             ["identity"] => (FileKind::Identity, None),

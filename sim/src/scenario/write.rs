@@ -43,9 +43,6 @@ pub(crate) fn to_toml(scenario: &Scenario) -> Result<String, String> {
     if scenario.budget != Scenario::USUAL_BUDGET {
         head.push(entry("budget", &scenario.budget)?);
     }
-    if scenario.accept_data_loss {
-        head.push(entry("accept_data_loss", &true)?);
-    }
     if scenario.wait_for_faults {
         head.push(entry("wait_for_faults", &true)?);
     }
@@ -63,10 +60,7 @@ pub(crate) fn to_toml(scenario: &Scenario) -> Result<String, String> {
     for (at, one) in scenario.storms.iter().enumerate() {
         sections.push(section("[[storm]]", unnamed(storm(one)?, "storm", at)));
     }
-    let expectations = expect(&scenario.expect)?;
-    if !expectations.is_empty() {
-        sections.push(section("[expect]", expectations));
-    }
+    sections.push(section("[expect]", expect(&scenario.expect)?));
     Ok(sections.join("\n"))
 }
 

@@ -4,7 +4,6 @@
 
 pub(crate) mod job;
 mod kind;
-pub(crate) mod rows;
 mod sink;
 #[cfg(test)]
 mod tests;
@@ -77,17 +76,12 @@ pub(crate) fn facts(sql: &str) -> Option<Facts> {
     }
 }
 
-/// The kind alone.
+/// The kind alone. An INSERT or a SELECT may be long, and is known by its first word.
 pub(crate) fn kind(sql: &str) -> Option<Kind> {
-    kind_by_verb(sql).or_else(|| facts(sql).map(|facts| facts.kind))
-}
-
-/// An INSERT or a SELECT may be long, and is known by its first word. None: it is neither.
-pub(crate) fn kind_by_verb(sql: &str) -> Option<Kind> {
     match without_comment(sql).split_whitespace().next()? {
         verb if verb.eq_ignore_ascii_case("insert") => Some(Kind::Insert),
         verb if verb.eq_ignore_ascii_case("select") => Some(Kind::Query),
-        _ => None,
+        _ => facts(sql).map(|facts| facts.kind),
     }
 }
 

@@ -28,7 +28,6 @@ mod question;
 mod real;
 mod resumes;
 mod review;
-mod rust;
 mod screen;
 mod short;
 mod shrink;

@@ -104,15 +104,8 @@ impl<'a> Comparison<'a> {
             return Err(Skip::TooLarge);
         }
         tally.has_budget()?;
-        let facts = crate::statement::Facts::of(statement);
-        if facts.is_volatile() {
+        if crate::statement::Facts::of(statement).is_volatile() {
             return Err(Skip::Volatile);
-        }
-        if let Some(table) = facts.writes.and_then(|name| self.table(&name).ok())
-            && self.is_complete
-            && self.writes.iter().any(|write| write.region.table() < table.id)
-        {
-            return Ok(Some(Difference::of("it wrote to a table that had lost its name before the statement began")));
         }
         match (statement, output) {
             (Statement::Query(query), Some(Output::Rows { schema, batches })) => {
@@ -309,7 +302,7 @@ impl<'a> Comparison<'a> {
             prepared.scans().iter().enumerate().map(rows_of).collect()
         };
         match prepared.check(if total > STATES { 2 } else { total }, &inputs, found, tally)? {
-            Some(_) if total > STATES => Err(Skip::TooLarge),
+            Some(_) if total > STATES => Err(Skip::TooManyStates),
             verdict => Ok(verdict),
         }
     }

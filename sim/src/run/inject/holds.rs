@@ -15,7 +15,6 @@ use super::disks::replica_of;
 use super::{Injection, Injector};
 use crate::disk::{Class, Effect, Op, Rule};
 use crate::net::{Frame, FrameFate};
-use crate::run::exposure::Payee;
 use crate::run::hub::now;
 use crate::scenario::fault::{Activity, Hold};
 use crate::scenario::overlap::{Operation, Row};
@@ -69,7 +68,7 @@ enum Place {
 /// A hold that was injected.
 pub(super) struct Holding {
     hold: Hold,
-    payee: Payee,
+    label: String,
     nodes: Vec<NodeId>,
     /// Nothing more is held from this time on. The first catch sets it to its own end.
     until: Duration,
@@ -90,7 +89,7 @@ impl Injector {
         let number = self.shared().holds.len();
         self.shared().holds.push(Holding {
             hold: hold.clone(),
-            payee: self.payee(&injection.label),
+            label: injection.label.clone(),
             nodes: nodes.clone(),
             until: now() + hold.within.duration(),
             counts: BTreeMap::new(),
@@ -197,9 +196,9 @@ impl Injector {
             holding.caught.notify_one();
         }
         holding.catches.push(process);
-        let payee = holding.payee.clone();
+        let label = holding.label.clone();
         drop(shared);
-        self.pay(&payee, 1);
+        self.credit(&label, 1);
         true
     }
 

@@ -180,7 +180,6 @@ impl Kafka {
         let mut has_changed = false;
         for (number, partition) in (0..).zip(&mut topic.partitions) {
             let log = &mut partition.log;
-            let old_end = log.end();
             has_changed |= match effect {
                 BrokerEffect::MoveLeaders | BrokerEffect::UncleanElection => {
                     let lost = if effect == BrokerEffect::MoveLeaders { 0 } else { fault.times.unwrap_or(1) };
@@ -216,7 +215,7 @@ impl Kafka {
                 now(),
                 name,
                 number,
-                [partition.log.start, partition.log.end(), old_end],
+                [partition.log.start, partition.log.end()],
                 !stale.is_empty(),
             );
         }

@@ -52,8 +52,7 @@ impl TableRole {
             "SourceResumed" | "SourceRetried" | "SourceStopped" | "DeliveryStored" | "DeliveryRefused" => {
                 TableRole::Source
             }
-            "SinkResumed" | "SinkSending" | "SinkAcknowledged" | "SinkRetried" | "SinkStopped" | "SinkLossFound"
-            | "SinkKeysExpired" => TableRole::Sink,
+            "SinkResumed" | "SinkSending" | "SinkAcknowledged" | "SinkRetried" | "SinkStopped" => TableRole::Sink,
             _ => return None,
         })
     }

@@ -7,7 +7,6 @@ use engine::types::{ColumnDefault, Value};
 use super::cells::Converter;
 use super::columns::{Names, absent};
 use super::{Mistake, TEXT_VALUES_MAX, cast, check_rows, shown};
-use crate::outcome::effect::Effect;
 use crate::scenario::Load;
 
 /// A split text file.
@@ -61,12 +60,12 @@ impl Sheet {
     }
 
     /// The rows that the step asks for, with the table's columns and types.
-    pub(super) fn into_rows(mut self, load: &Load, table: &TableDef) -> Result<(RecordBatch, Effect), Mistake> {
+    pub(super) fn into_rows(mut self, load: &Load, table: &TableDef) -> Result<RecordBatch, Mistake> {
         let count = self.count(load.rows)?;
         let names = Names::new(table, &load.dialect)?;
         let file: Vec<&str> = self.names.iter().map(String::as_str).filter(|name| !name.is_empty()).collect();
         let of_header = |message| Mistake { line: self.header_line, message };
-        let filled = names.check(&file, &load.dialect).map_err(of_header)?;
+        names.check(&file, &load.dialect).map_err(of_header)?;
         let columns = table.schema.columns();
         if count.saturating_mul(columns.len()) > TEXT_VALUES_MAX {
             return Err(too_many_values(self.rows[TEXT_VALUES_MAX / columns.len()].line));
@@ -107,7 +106,7 @@ impl Sheet {
                 wrong(self.rows[row.unwrap_or(0)].line, err.to_string())
             })?);
         }
-        Ok((RecordBatch::try_new(table.schema.to_arrow(), arrays).map_err(Mistake::of_file)?, filled))
+        RecordBatch::try_new(table.schema.to_arrow(), arrays).map_err(Mistake::of_file)
     }
 
     /// How many rows are loaded.

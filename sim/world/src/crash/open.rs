@@ -50,9 +50,8 @@ impl<'a, S, C, V> Open<'a, S, C, V> {
         self.guarded("closing", |store| *store = None);
     }
 
-    #[must_use = "the syncs since the last phase need their power losses"]
-    pub fn begin_phase(&self, phase: Phase) -> Phase {
-        self.folder.device().begin_phase(phase)
+    pub fn begin_phase(&self, phase: Phase) {
+        self.folder.device().begin_phase(phase);
     }
 
     pub fn end_phase(&self) -> Phase {

@@ -3,8 +3,6 @@
 
 #[cfg(target_os = "linux")]
 mod adopter;
-#[cfg(target_os = "linux")]
-mod background;
 #[cfg(madsim)]
 mod cluster;
 mod crash;
