@@ -275,7 +275,7 @@ pub mod columns {
     pub const VALUE: &str = "__value";
     /// BINARY: the state of a group (part 1), or the number of occurrences of a value or a chunk of values (parts 2 and up).
     pub const STATE: &str = "__state";
-    /// The last part of a sink. It has one row for each key whose newest value the topic may lack.
+    /// A part of a sink. It has one row for each key whose newest value the topic may lack.
     pub const MARKS: u8 = 3;
 
     /// Whether a column belongs to the engine and is hidden from users.

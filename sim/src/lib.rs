@@ -3,14 +3,16 @@
 //!
 //! The path of one seed:
 //!
-//! 1. [`scenario::read`] decodes the TOML file, or reports the line and column of each mistake.
-//! 2. [`plan::Plan::resolve`] draws the seed's faults and workload. The plan is plain data.
-//! 3. [`sweep::pool`] gives the plan to a worker process ([`sweep::process`]). Each seed has its own process.
-//! 4. [`sweep::worker::main`] calls [`run::run_plan`] on a fresh thread. The run starts a [`run::cluster`] of unchanged
+//! 1. `Scenario::read` in `scenario/file.rs` decodes the TOML file, or reports the line and column of each mistake.
+//! 2. `Plan::resolve` in `plan/model.rs` draws the seed's faults and workload. The plan is plain data.
+//! 3. `run_cases` in `sweep/batch.rs` gives the plan to a worker process ([`sweep::process`]). Each seed has its own process.
+//! 4. [`sweep::worker::main`] calls `run::simulate_plan` on a fresh thread. The run starts a [`run::cluster`] of unchanged
 //!    nodes on a simulated [`disk`], [`net`] and [`clock`], with clients, faults and [`oracle`]s.
-//! 5. The worker returns an [`outcome::report::SeedReport`]. [`sweep::judge`] compares it with the reviewed snapshots.
+//! 5. The worker returns a `FullReport` (`outcome/full.rs`). [`sweep::judge`] compares it with the reviewed snapshots.
 //! 6. A failing seed runs again with all events recorded, and is kept in a run directory ([`report::directory`]).
 //! 7. [`report`] writes the failure screen, the timeline, JSON, JUnit and GitHub's annotations.
+//!
+//! [`test::Simulation`] runs a scenario from a `#[test]`.
 #![warn(missing_docs)]
 
 /// For the harness and its tests. A tenth of a simulation's time went into the system's allocator.
@@ -35,6 +37,7 @@ pub mod run;
 pub mod scenario;
 mod statement;
 pub mod sweep;
+pub mod test;
 pub mod text;
 
 pub use seedbed_world::{clock, determinism, draw, hash, trace};

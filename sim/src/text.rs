@@ -5,8 +5,8 @@ mod shell;
 use std::collections::BTreeMap;
 
 pub use seedbed_world::sweep::without_numbers;
+pub(crate) use shell::{call_program_sim, in_repository, repository_of};
 pub use shell::{called_from, command, near, printable, printable_line, program, quoted, recalled, without_program};
-pub(crate) use shell::{in_repository, repository_of};
 
 /// Region `t5/0` by the name of its table: `flights/0`.
 pub fn region_name(tables: &BTreeMap<u32, String>, region: &str) -> Option<String> {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{CreateTable, Findings};
-use crate::types::{Lineage, NodeId, RegionId, ReplicaId, TableId};
+use crate::types::{NodeId, RegionId, ReplicaId, StoredLineage, TableId};
 
 /// A new goal for the cluster. Meta logs it, and then works toward it in the background.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +80,7 @@ pub enum ClusterChange {
         /// What the regions have reported.
         findings: Box<Findings>,
     },
-    /// As `Reconcile`, unless the findings are outdated. Meta's leader checks that, and logs a `Reconcile`.
+    /// As `Reconcile`, unless the findings are outdated. Meta's leader checks that, and logs a `Recovery`.
     #[non_exhaustive]
     ReconcileIf {
         /// What the regions have reported.
@@ -91,6 +91,15 @@ pub enum ClusterChange {
     /// What meta's leader logs by itself about sinks. It refuses this from anyone else.
     #[non_exhaustive]
     Sinks(SinkChange),
+    /// The successor of `Reconcile`, from format 14 on. It also fences the older sessions, and adopts what an earlier
+    /// recovery of meta has missed.
+    #[non_exhaustive]
+    Recovery {
+        /// What the regions have reported.
+        findings: Box<Findings>,
+        /// The version of the newest roster that meta's survivor has seen. The next one must be newer.
+        seen_roster: u64,
+    },
 }
 
 /// See [`ClusterChange::Sinks`].
@@ -103,11 +112,13 @@ pub(crate) enum SinkStep {
     /// From now on, sinks have lineages and follow their feeders.
     Track,
     /// Replaces the lineage of `sink`, if that is still `was`.
-    Lineage { sink: TableId, was: Lineage, is: Lineage },
+    Lineage { sink: TableId, was: StoredLineage, is: StoredLineage },
     /// Refills the view `of` with a new definition, if it is still outdated.
     Renew { of: TableId, table: Box<CreateTable> },
     /// An outdated view cannot be planned over its feeders, whose greatest id is `newest_feeder`.
     Abandon { view: TableId, newest_feeder: TableId, reason: String },
+    /// As `Lineage`. It also sets the Kafka cluster of the lineage, if that is known.
+    BoundLineage { sink: TableId, was: StoredLineage, is: StoredLineage, cluster: Option<String> },
 }
 
 impl ClusterChange {

@@ -17,7 +17,7 @@ pub struct Findings {
     pub(crate) regions: BTreeMap<RegionId, FoundRegion>,
     /// The replicas that are closed or await a repair.
     pub(crate) idle: BTreeSet<ReplicaId>,
-    /// Empty unless meta has lost its majority.
+    /// If meta has its majority, only what an earlier recovery of it has missed.
     pub(crate) traces: Traces,
     /// Whether a region of a table starts empty if none of its replicas survives.
     pub(crate) starts_empty: bool,

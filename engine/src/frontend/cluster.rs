@@ -70,7 +70,7 @@ impl Frontend {
         status.ok().and_then(|status| status.health).unwrap_or_default().fills
     }
 
-    async fn cluster(&self, request: FullRequest, deadline: Deadline) -> Result<ClusterStatus> {
+    pub(super) async fn cluster(&self, request: FullRequest, deadline: Deadline) -> Result<ClusterStatus> {
         match self.routes().leader_of_meta(request, deadline).await.result? {
             MetaAnswer::Cluster(status) => Ok(status),
             other => Err(mismatch(&other)),

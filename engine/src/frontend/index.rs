@@ -65,6 +65,7 @@ impl Session {
         if alterations.is_empty() {
             return Ok(Output::Done);
         }
+        Box::pin(self.frontend().check_alter_for_sinks(&table, &alterations, deadline)).await?;
         self.all_can_follow(&table, deadline).await?;
         let of = (table.id, table.schema.version);
         let request = |request| {

@@ -56,6 +56,7 @@ mod stream;
 mod system;
 #[cfg(test)]
 pub(crate) mod testing;
+mod trash;
 mod users;
 mod view;
 mod write;

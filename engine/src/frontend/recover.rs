@@ -3,8 +3,9 @@
 //! 1. Each node reports its replicas ([`survey`]), because meta may be one of those regions. Where several replicas
 //!    survive, they verify their files first.
 //! 2. Meta logs the findings, and makes the catalog agree with them (`meta::state::reconcile`).
-//! 3. Each survivor becomes its region's only voter. With that entry it detaches its views, or fails as a view.
-//! 4. The statement returns when no view can be read that may have lost rows.
+//! 3. The nodes store meta's roster. They then refuse the late requests of ended procedures and of older sessions.
+//! 4. Each survivor becomes its region's only voter. With that entry it detaches its views, or fails as a view.
+//! 5. The statement returns when no view can be read that may have lost rows.
 //!
 //! The statement can be repeated after any failure.
 
@@ -25,6 +26,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::meta::MetaAnswer;
 use crate::protocol::region::{ReplicaStatus, ViewChange};
+use crate::protocol::roster::Roster;
 use crate::protocol::{ProcedureRef, Request, Response};
 use crate::task::join_all;
 use crate::types::{NodeId, ProcedureId, RegionId};
@@ -44,14 +46,16 @@ impl Session {
         let Recovery { without, accepts_loss, starts_empty } = recovery;
         let routes = self.frontend().routes();
         let nodes = living_nodes(routes, without, deadline).await?;
-        let opened_by = Instant::now() + (deadline.left() / 4).min(OPENING_MAX);
-        let settle = || Box::pin(settled_survey(routes, &nodes, without, opened_by, deadline));
-        let (mut survey, mut tables) = settle().await?;
+        let soon = || Instant::now() + (deadline.left() / 4).min(OPENING_MAX);
+        let opened_by = soon();
+        let settle = |opened_by| Box::pin(settled_survey(routes, &nodes, without, opened_by, deadline));
+        let (mut survey, mut tables) = settle(opened_by).await?;
         if accepts_loss && open_closed(routes, &survey, &tables, deadline).await? {
-            (survey, tables) = settle().await?;
+            (survey, tables) = settle(opened_by).await?;
         }
         if examine_rivals(routes, &survey, &tables, deadline).await {
-            (survey, tables) = settle().await?;
+            // An error that this has found may pass too.
+            (survey, tables) = settle(soon()).await?;
         }
         if !accepts_loss {
             return preview::rows(&survey, &survey.findings(&tables, starts_empty), &tables);
@@ -73,14 +77,16 @@ impl Session {
         deadline: Deadline,
     ) -> Result<()> {
         let routes = self.frontend().routes();
+        prepare_adoptions(routes, survey, &findings, tables, deadline).await?;
         if findings.is_of_meta() {
-            recover_meta(routes, survey, &findings, tables, deadline).await?;
-        } else if !findings.regions.is_empty() {
+            recover_meta(routes, survey, &findings, deadline).await?;
+        } else if !findings.regions.is_empty() || !findings.traces.tables.is_empty() {
             let defs = tables.iter().flat_map(|table| &table.regions);
             let placed = defs.filter(|def| findings.regions.contains_key(&def.id)).cloned().collect();
             let change = ClusterChange::ReconcileIf { findings: Box::new(findings.clone()), placed };
             self.change_cluster(&change, deadline).await?;
         }
+        fence(routes, &findings, deadline).await?;
         let recovered = recover_regions(routes, survey, &findings, deadline).await;
         recovered.and(fail_views(routes, deadline).await)
     }
@@ -97,6 +103,8 @@ async fn living_nodes(routes: &Routes, without: &BTreeSet<NodeId>, deadline: Dea
         match answer {
             Ok(_) => living.push(*node),
             Err(_) if without.contains(node) => silent.push(*node),
+            // The connection may be from before a restart of the node.
+            Err(_) if routes.status(*node, deadline).await.is_ok() => living.push(*node),
             Err(err) => {
                 let what = format!("{node} does not answer. Start it, or name it as lost: {err}");
                 return Err(Error::Busy { what });
@@ -142,7 +150,11 @@ async fn settled_survey(
             true => routes.tables(deadline).await?,
             false => local_tables(routes, &meta.status, deadline).await?,
         };
-        let later = take_survey(routes, nodes, without, deadline).await?;
+        if earlier.has_majority(RegionId::META) {
+            earlier.recoveries = roster(routes, deadline).await?.recoveries;
+        }
+        let mut later = take_survey(routes, nodes, without, deadline).await?;
+        later.recoveries = earlier.recoveries.clone();
 
         let agree = earlier.losses(&tables) == later.losses(&tables) && later.best(RegionId::META).is_some();
         if agree && (Instant::now() >= opened_by || !later.awaits_opening(&tables)) {
@@ -208,7 +220,26 @@ async fn open_closed(routes: &Routes, survey: &Survey, tables: &[TableDef], dead
     Ok(has_opened)
 }
 
-async fn recover_meta(
+async fn roster(routes: &Routes, deadline: Deadline) -> Result<Roster> {
+    match routes.ask_meta(FullRequest::Roster { of_leader: true }, deadline).await.result? {
+        FullResponse::Roster(answer) => Ok(answer.roster),
+        other => Err(mismatch(&other)),
+    }
+}
+
+/// Gives the roster to the surveyed nodes. One that cannot store it learns it from its peers' beats.
+async fn fence(routes: &Routes, findings: &Findings, deadline: Deadline) -> Result<()> {
+    let request = FullRequest::StoreRoster(Box::new(roster(routes, deadline).await?));
+    let soon = Deadline::after(deadline.left() / 4);
+    let mut asked = Vec::new();
+    for node in findings.stores.keys() {
+        asked.push(routes.node(format!("node {node}"), *node, request.clone(), soon));
+    }
+    let answers = join_all(asked).await;
+    answers.into_iter().reduce(Result::or).transpose().map(drop)
+}
+
+async fn prepare_adoptions(
     routes: &Routes,
     survey: &Survey,
     findings: &Findings,
@@ -224,6 +255,10 @@ async fn recover_meta(
         }
     }
 
+    Ok(())
+}
+
+async fn recover_meta(routes: &Routes, survey: &Survey, findings: &Findings, deadline: Deadline) -> Result<()> {
     let meta = &survey.best(RegionId::META).expect("the findings have its survivor").status;
     let (surveyed, findings) = (survey.last_entry(RegionId::META), Some(Box::new(findings.clone())));
     let request = FullRequest::Force { replica: meta.replica, surveyed, findings };

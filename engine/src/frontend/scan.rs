@@ -32,13 +32,15 @@ use super::route::mismatch;
 use super::snapshot::Snapshot;
 use crate::catalog::{RegionDef, TableDef, columns};
 use crate::error::{Error, Invalid, Result};
+use crate::protocol::full::FullRequest;
 use crate::protocol::region::{ScanAnswer, ScanRequest};
 use crate::protocol::{Request, Response};
 use crate::sql::lookup::SEQUENCE;
 use crate::sql::to_value;
 use crate::task::try_join_all;
 use crate::types::{
-    Column, ColumnType, Condition, IndexId, Key, Predicate, ReadOrder, Value, decode_batch, decode_key, encode_keys,
+    Column, ColumnType, Condition, IndexId, Key, NodeId, Predicate, ReadOrder, ReplicaId, Value, decode_batch,
+    decode_key, encode_keys,
 };
 
 /// The most values of a key column that a predicate lists.
@@ -54,6 +56,8 @@ pub(super) struct RegionTable {
     keys: Option<Arc<BTreeSet<Key>>>,
     /// How old the rows may be. Zero reads the current rows.
     staleness: Duration,
+    /// Read this replica in a node's trash. The table has only its region.
+    trash: Option<(NodeId, ReplicaId)>,
     /// Which moment of each region is read.
     snapshot: Arc<Snapshot>,
     deadline: Deadline,
@@ -81,7 +85,7 @@ impl RegionTable {
         staleness: Duration,
         deadline: Deadline,
     ) -> RegionTable {
-        RegionTable { frontend, table, schema, keys: None, staleness, snapshot, deadline }
+        RegionTable { frontend, table, schema, keys: None, staleness, trash: None, snapshot, deadline }
     }
 
     /// `table` as UPDATE and DELETE read it: with the ids and sequences of its rows; all rows, or those with these keys.
@@ -96,7 +100,12 @@ impl RegionTable {
         fields.push(sequence_field());
         let schema = Arc::new(ArrowSchema::new(fields));
         let (keys, staleness) = (keys.map(Arc::new), Duration::ZERO);
-        RegionTable { frontend, table, schema, keys, staleness, snapshot, deadline }
+        RegionTable { frontend, table, schema, keys, staleness, trash: None, snapshot, deadline }
+    }
+
+    /// The same, but it reads a replica in the trash of `node`.
+    pub fn in_trash(self, node: NodeId, replica: ReplicaId) -> RegionTable {
+        RegionTable { trash: Some((node, replica)), ..self }
     }
 
     fn predicates(&self, filter: &Expr) -> Option<Vec<Predicate>> {
@@ -186,7 +195,7 @@ impl RegionTable {
 
     fn into_scan(self, schema: SchemaRef, mut predicates: Vec<Predicate>, limit: Option<usize>) -> RegionScan {
         predicates.extend(shown(&self.table));
-        let regions = prune(&self.table, &predicates);
+        let regions = if self.trash.is_some() { vec![0] } else { prune(&self.table, &predicates) };
         regions.iter().for_each(|at| self.snapshot.planned(&self.table, &self.table.regions[*at]));
         RegionScan::new(self, schema, predicates, regions, limit)
     }
@@ -444,12 +453,16 @@ impl RegionScan {
             stale_ms: None,
         };
         let (routes, deadline) = (self.source.frontend.routes(), self.source.deadline.renewed());
-        let answer = match self.source.staleness {
-            Duration::ZERO => {
+        let answer = match (self.source.trash, self.source.staleness) {
+            (Some((node, replica)), _) => {
+                let request = FullRequest::ScanTrash { replica, scan: Box::new(scan) };
+                Box::pin(routes.node(format!("node {node}"), node, request, deadline)).await
+            }
+            (None, Duration::ZERO) => {
                 let request = Request::Scan { region: region.id, scan };
                 routes.region(region, &request, deadline).await.result
             }
-            staleness => routes.scan_anywhere(region, scan, staleness, deadline).await,
+            (None, staleness) => routes.scan_anywhere(region, scan, staleness, deadline).await,
         };
         match answer? {
             Response::Scan(page) => {

@@ -1,10 +1,11 @@
 //! The statements of sinks. A view stores a sink's rows, so CREATE, REFILL and DROP are its procedures.
 
+mod feeder;
 mod guard;
 mod leader;
 mod status;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::FutureExt as _;
 use seedbed_io::runtime::Instant;
@@ -18,7 +19,7 @@ use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::meta::{MetaRequest, ViewStatus};
 use crate::protocol::sink::{Shipping, SinkControl, SinkStatus};
 use crate::sql::{CreateSink, SinkStatement, SinkVerb, suggest};
-use crate::types::{RegionId, Sequence, SinkDef, TableId};
+use crate::types::{Refill, RegionId, Sequence, SinkDef, TableId};
 
 /// A sink as meta knows it.
 struct Sink {
@@ -32,6 +33,18 @@ struct Goal {
     sequence: Sequence,
     /// Since when the brokers have acknowledged it. Only a later report can confirm that they still have it.
     shipped_at: Option<Instant>,
+    /// The end of each partition in the first such report. Later messages of other producers do not move it.
+    ends: BTreeMap<u32, u64>,
+}
+
+/// Why a sink is refilled.
+#[derive(Clone, Copy)]
+enum Occasion {
+    /// `REFILL SINK`
+    Statement {
+        reuse_topic: Option<bool>,
+    },
+    NewFeeder,
 }
 
 impl Session {
@@ -43,6 +56,7 @@ impl Session {
             SinkVerb::Create(ref sink) => {
                 let table = frontend.resolve_sink(sink, deadline).await?;
                 frontend.check_broker(&table.schema.sink().expect("it is a sink").broker)?;
+                frontend.check_next_feeder(&table.schema, table.view.as_deref(), deadline).boxed().await?;
                 self.change_table(|request| MetaRequest::CreateTable { table: table.clone(), request }, deadline).await
             }
             SinkVerb::Drop { if_exists } => match frontend.sink(name, deadline).await {
@@ -55,7 +69,7 @@ impl Session {
             SinkVerb::Refill { reuse_topic } => {
                 let sink = frontend.sink(name, deadline).await?;
                 frontend.check_broker(&sink.def.broker)?;
-                let table = frontend.plan_refill(&sink, reuse_topic, deadline).boxed().await?;
+                let table = frontend.plan_refill(&sink, Occasion::Statement { reuse_topic }, deadline).boxed().await?;
                 let of = sink.status.view.id;
                 let request = |request| MetaRequest::RedefineView { of, table: table.clone(), request };
                 self.change_table(request, deadline).await.inspect_err(|_| frontend.routes().forget(name))
@@ -71,29 +85,54 @@ impl Session {
 impl Frontend {
     /// The sink that takes the place of the one called `name`, when its feeder has changed.
     pub(super) async fn plan_following(&self, name: &str, deadline: Deadline) -> Result<CreateTable> {
-        self.plan_refill(&self.sink(name, deadline).await?, None, deadline).await
+        self.plan_refill(&self.sink(name, deadline).await?, Occasion::NewFeeder, deadline).await
     }
 
     /// The sink that takes the place of `sink`, with the columns that its feeder has now.
-    async fn plan_refill(&self, sink: &Sink, reuse_topic: Option<bool>, deadline: Deadline) -> Result<CreateTable> {
+    async fn plan_refill(&self, sink: &Sink, occasion: Occasion, deadline: Deadline) -> Result<CreateTable> {
         let table = &sink.status.view;
-        let shipping = match self.ask_sink(sink, None, self.soon(deadline)).await {
-            Ok(status) => status.shipping,
+        let status = match self.ask_sink(sink, None, self.soon(deadline)).await {
+            Ok(status) => Some(status),
             // A recovery may have left its region without a replica.
-            Err(_) if sink.failure(None).is_some() => Shipping::default(),
-            Err(_) => self.ask_sink(sink, None, deadline).await?.shipping,
+            Err(_) if sink.failure(None).is_some() => None,
+            Err(_) => Some(self.ask_sink(sink, None, deadline).await?),
         };
+        let shipping = status.as_ref().map(|status| status.shipping).unwrap_or_default();
         let lineage = self.lineage_until(table, shipping.attempt, deadline).await?;
 
+        let is_job_paused = sink.status.is_paused;
+        let (reuse_topic, refill) = match occasion {
+            Occasion::Statement { reuse_topic } => {
+                // It accepts the duplicates that the sink has.
+                let had_unique_key = sink.has_unique_key() && shipping.duplicate_rows == 0;
+                (reuse_topic, Refill { sweeps: true, is_job_paused, had_unique_key })
+            }
+            Occasion::NewFeeder => {
+                // It only completes a REFILL SINK that it interrupts.
+                let sweeps = sink.def.sweeps() && status.as_ref().is_some_and(SinkStatus::is_starting);
+                (None, Refill { sweeps, is_job_paused, had_unique_key: sink.has_unique_key() })
+            }
+        };
         let ends_reuse = sink.def.reuses_topic && reuse_topic == Some(false);
         if ends_reuse && lineage.is_shared && shipping.has_sent && sink.failure(Some(&shipping)).is_none() {
             let (name, topic) = (&table.name, &sink.def.topic);
             let message = format!("sink {name} shares topic {topic:?} with other producers, so it needs reuse_topic");
             return Err(Error::invalid(Invalid::Option, message));
         }
-        let again = CreateSink::of(table).expect("it is a sink");
+
+        let mut again = CreateSink::of(table).expect("it is a sink");
+        again.options.retain(|(name, _)| name != "fill_rate_limit");
+        if let Some(rows) = sink.status.rate_limit {
+            again = again.with("fill_rate_limit", rows);
+        }
         let again = again.with("reuse_topic", reuse_topic.unwrap_or(sink.def.reuses_topic));
-        self.resolve_sink(&again.with("paused", shipping.is_paused(&sink.def)), deadline).await
+        let new = self.resolve_sink(&again.with("paused", shipping.is_paused(&sink.def)), deadline).await?;
+        // The change may have come through another view, or at the same time as the sink's first message.
+        if feeder::may_have_keys(status.as_ref(), &lineage) {
+            sink.check_spelling(&new.schema)?;
+        }
+        let def = SinkDef { refill: Some(refill), ..new.schema.sink().expect("it is a sink").clone() };
+        Ok(CreateTable { schema: new.schema.with_sink(def), ..new })
     }
 
     async fn resolve_sink(&self, sink: &CreateSink, deadline: Deadline) -> Result<CreateTable> {
@@ -108,6 +147,8 @@ impl Frontend {
             let mut shipping = self.ask_sink(&sink, None, deadline).await?.shipping;
             if !is_paused {
                 sink.check_alive(Some(&shipping))?;
+                let table = &sink.status.view;
+                self.check_next_feeder(&table.schema, table.view.as_deref(), deadline).boxed().await?;
             }
             loop {
                 let control = SinkControl { after: shipping.controls, is_paused };
@@ -176,8 +217,12 @@ impl Frontend {
     async fn lag_of(&self, sink: &Sink, goal: &mut Option<Goal>, deadline: Deadline) -> Result<Option<String>> {
         let table = &sink.status.view;
         if goal.is_none() && sink.status.state == "ready" {
-            *goal =
-                Some(Goal { sink: table.id, sequence: self.sink_sequence(table, deadline).await?, shipped_at: None });
+            *goal = Some(Goal {
+                sink: table.id,
+                sequence: self.sink_sequence(table, deadline).await?,
+                shipped_at: None,
+                ends: BTreeMap::new(),
+            });
         }
         let mut status = self.ask_sink(sink, None, deadline).await?;
         sink.check_alive(Some(&status.shipping))?;
@@ -188,7 +233,7 @@ impl Frontend {
             status = self.ask_region_of(sink, request, deadline).await?;
             sink.check_alive(Some(&status.shipping))?;
             match &status.confirmation {
-                Some(Ok(())) if status.has_shipped(goal.sequence) => return Ok(None),
+                Some(Ok(ends)) if status.has_shipped(goal.sequence) => return goal.lag(sink, &status, ends),
                 Some(Err(err)) => return Ok(Some(format!("the brokers have not confirmed the topic: {err}"))),
                 _ => {}
             }
@@ -225,6 +270,30 @@ impl Frontend {
         }
         let others = suggest(name, sinks.iter().map(|sink| sink.status.view.name.as_str()));
         Err(Error::invalid(Invalid::UnknownTable, format!("there is no sink {name:?}{others}")))
+    }
+}
+
+impl Goal {
+    /// Why the topic may lack rows, although the brokers have confirmed it with these `ends`.
+    fn lag(&mut self, sink: &Sink, status: &SinkStatus, ends: &BTreeMap<u32, u64>) -> Result<Option<String>> {
+        for (partition, end) in ends {
+            let first = self.ends.entry(*partition).or_insert(*end);
+            *first = (*first).min(*end);
+        }
+        if let Some((partition, _)) =
+            self.ends.iter().find(|(partition, end)| status.ledger.is_unread(**partition, **end))
+        {
+            let unread = || format!("partition {partition} has new messages, and needs an audit");
+            return Ok(Some(status.error.clone().unwrap_or_else(unread)));
+        }
+
+        let Some(lack) = sink.lack(status) else { return Ok(None) };
+        let shipped = self.sequence.min(status.shipping.done);
+        if status.retained.values().any(|found| found.expired_keys > 0 && found.done >= shipped) {
+            let message = format!("the topic of sink {} lacks rows: {lack}", sink.status.view.name);
+            return Err(Error::invalid(Invalid::ViewFailed, message));
+        }
+        Ok(Some(lack))
     }
 }
 

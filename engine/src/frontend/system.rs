@@ -22,7 +22,7 @@ use crate::sql::{invalid, suggest};
 use crate::task::join_all;
 use crate::types::{IndexId, NodeId, ROW_ID, RegionId, ReplicaId};
 
-const TABLES: [&str; 15] = [
+const TABLES: [&str; 16] = [
     "tables",
     "views",
     "indexes",
@@ -38,6 +38,7 @@ const TABLES: [&str; 15] = [
     "users",
     "nodes",
     "sinks",
+    "trash",
 ];
 
 impl Frontend {
@@ -57,7 +58,11 @@ impl Frontend {
 
     /// The table `sys.name`.
     pub(super) async fn system_table(&self, name: &str, deadline: Deadline) -> Result<Arc<dyn TableProvider>> {
+        if let Some(replica) = name.strip_prefix("trash_").and_then(|number| number.parse().ok()) {
+            return self.rows_in_trash(ReplicaId(replica), deadline).await;
+        }
         let (schema, batch) = match name {
+            "trash" => self.trash(deadline).await?,
             "tables" => tables(&self.public_tables(deadline).await?)?,
             "regions" => self.regions(deadline).await?,
             "nodes" => self.nodes(deadline).await?,

@@ -52,8 +52,8 @@ pub(crate) struct Producer {
     queues: Vec<Queue>,
     /// Half of the smallest batch of several messages that was too large.
     batch_bytes_max: usize,
-    /// The messages that were too large alone, each with the broker's error.
-    oversized: Vec<(Outgoing, Error)>,
+    /// The messages that were too large alone, each with its partition and the broker's error.
+    oversized: Vec<(Outgoing, u32, Error)>,
     is_out_of_step: bool,
 }
 
@@ -108,6 +108,11 @@ impl Producer {
         (0..).zip(&self.queues).filter(|(_, queue)| !queue.messages.is_empty()).map(batch).collect()
     }
 
+    /// Whether the partition's next batch may be stored already.
+    pub fn is_in_doubt(&self, partition: u32) -> bool {
+        self.queues[partition as usize].in_doubt > 0
+    }
+
     /// Returns the verdict's error, unless the next batch can follow at once.
     pub fn record(&mut self, batch: &Batch, verdict: Verdict) -> Result<()> {
         let queue = &mut self.queues[batch.partition as usize];
@@ -119,7 +124,7 @@ impl Producer {
                 queue.in_doubt = 0;
             }
             Verdict::TooLarge(err) if queue.in_doubt == 0 && count == 1 => {
-                self.oversized.extend(queue.messages.pop_front().map(|message| (message, err)));
+                self.oversized.extend(queue.messages.pop_front().map(|message| (message, batch.partition, err)));
             }
             Verdict::TooLarge(_) if queue.in_doubt == 0 => {
                 let bytes: usize = batch.messages.iter().map(Outgoing::bytes).sum();
@@ -138,7 +143,7 @@ impl Producer {
     }
 
     /// Takes the messages that were left out because of their size.
-    pub fn take_oversized(&mut self) -> Vec<(Outgoing, Error)> {
+    pub fn take_oversized(&mut self) -> Vec<(Outgoing, u32, Error)> {
         std::mem::take(&mut self.oversized)
     }
 

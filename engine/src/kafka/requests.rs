@@ -61,6 +61,8 @@ pub enum Fetched {
 pub(crate) struct Metadata {
     /// See [`Topic::id`].
     pub id: u128,
+    /// The id of the Kafka cluster. None: the broker reports none.
+    pub cluster: Option<String>,
     /// By partition.
     pub leaders: Vec<Leader>,
     /// The addresses of the cluster's brokers, sorted.
@@ -102,6 +104,11 @@ pub(crate) struct EpochEnd {
 }
 
 impl Metadata {
+    /// Whether it is known to come from another Kafka cluster than `cluster`.
+    pub fn is_outside(&self, cluster: Option<&String>) -> bool {
+        self.cluster.as_ref().zip(cluster).is_some_and(|(own, other)| own != other)
+    }
+
     /// The partitions, by the address of their leader.
     pub fn by_leader(&self) -> BTreeMap<Option<String>, Vec<Led>> {
         let mut groups: BTreeMap<_, Vec<Led>> = BTreeMap::new();
@@ -179,7 +186,8 @@ impl Connection {
 
         let mut brokers: Vec<String> = answer.brokers.iter().map(address).collect();
         brokers.sort();
-        Ok(Metadata { id: found.topic_id.as_u128(), leaders, brokers })
+        let cluster = answer.cluster_id.as_ref().map(|id| id.to_string());
+        Ok(Metadata { id: found.topic_id.as_u128(), cluster, leaders, brokers })
     }
 
     /// One end of each of `partitions`, which this broker leads.

@@ -7,6 +7,7 @@
 //!
 //! * A healthy cluster logs nothing. An outage logs its start, its end, and each tenth of `node_dead_ms`.
 //! * The leader counts time only while a majority of meta's nodes answers it, because otherwise it may be cut off itself.
+//! * A good moment does not clear the count toward `node_dead_ms`. Usable time takes twice as much off it.
 //! * No wall clock decides anything.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +33,7 @@ pub struct NodeRecord {
     pub(crate) trouble: Option<Trouble>,
     /// When that began, by the clock of meta's leader. It is only displayed.
     pub(crate) since: Timestamp,
-    /// For how long the trouble had lasted when this was logged.
+    /// Its downtime when this was logged. That includes what is left of earlier trouble.
     pub(crate) lasted_ms: u64,
     /// The last free space that it had reported by then.
     pub(crate) free_bytes: Option<u64>,
@@ -54,6 +55,8 @@ pub(super) struct ClusterHealth {
     pub timeouts: Timeouts,
     nodes: BTreeMap<NodeId, NodeHealth>,
     has_majority: bool,
+    /// The downtime of usable nodes at the start of this leader's term.
+    pub inherited: BTreeMap<NodeId, Duration>,
     pub fitness: Arc<Fitness>,
 }
 
@@ -61,6 +64,8 @@ pub(super) struct ClusterHealth {
 struct NodeHealth {
     trouble: Option<Trouble>,
     lasted: Duration,
+    /// As `lasted`, with what is left of earlier trouble.
+    downtime: Duration,
     /// It has not answered the leader's last request.
     has_missed: bool,
     /// Its beats show that it would not answer one.
@@ -98,7 +103,8 @@ impl ClusterHealth {
             let pulse = beats.pulses.get(&node).unwrap_or(&unknown);
             let logged = state.node_record(node).filter(|record| record.trouble.is_some());
             // A logged trouble goes on until the node has answered this leader.
-            let new = || NodeHealth { has_missed: logged.is_some(), ..NodeHealth::default() };
+            let downtime = self.inherited.remove(&node).unwrap_or_default();
+            let new = || NodeHealth { has_missed: logged.is_some(), downtime, ..NodeHealth::default() };
             let health = self.nodes.entry(node).or_insert_with(new);
 
             let counted = match health.trouble {
@@ -107,8 +113,13 @@ impl ClusterHealth {
             };
             let by_beats = pulse.sick_for.min(self.timeouts.overdue);
             let by_log = logged.map_or(Duration::ZERO, |record| Duration::from_millis(record.lasted_ms) + age(node));
+            let downtime = match health.trouble {
+                Some(_) => health.downtime + (counted - health.lasted),
+                None => health.downtime.saturating_sub(2 * elapsed),
+            };
             health.trouble = trouble(pulse, health.has_missed);
             health.lasted = health.trouble.map_or(Duration::ZERO, |_| counted.max(by_beats).max(by_log));
+            health.downtime = downtime.max(health.lasted).min(self.timeouts.dead.unwrap_or_default());
             health.is_stuck = pulse.is_silent || pulse.report.disk.state.is_stuck();
             health.report = pulse.report.clone();
         }
@@ -142,7 +153,7 @@ impl ClusterHealth {
             let logged = state.node_record(*node).filter(|record| record.trouble.is_some());
             let is_due = match (health.trouble, logged.map(|record| Duration::from_millis(record.lasted_ms))) {
                 (None, logged) => logged.is_some(),
-                (Some(_), None) => self.is_overdue(*node),
+                (Some(_), None) => self.downtime(*node) >= self.timeouts.overdue,
                 // A replica that restarts knows only the logged duration.
                 (Some(_), Some(logged)) => {
                     self.timeouts.dead.is_some_and(|dead| logged < dead && health.lasted >= logged + dead / 10)
@@ -150,7 +161,8 @@ impl ClusterHealth {
             };
             let NodeCondition { trouble, since, free_bytes, .. } = self.condition(state, *node, now);
             let since = if trouble.is_some() { since? } else { now };
-            is_due.then_some((*node, NodeRecord { trouble, since, lasted_ms: millis(health.lasted), free_bytes }))
+            is_due
+                .then_some((*node, NodeRecord { trouble, since, lasted_ms: millis(self.downtime(*node)), free_bytes }))
         })
     }
 
@@ -169,7 +181,10 @@ impl ClusterHealth {
     pub fn is_calm(&self, state: &MetaState, beats: &Sickness) -> bool {
         let is_member = |node: &NodeId| state.nodes().is_some_and(|nodes| nodes.contains(node));
         beats.pulses.iter().all(|(node, pulse)| trouble(pulse, false).is_none() || !is_member(node))
-            && self.nodes.values().all(|health| health.trouble.is_none() && !health.has_missed)
+            && self
+                .nodes
+                .values()
+                .all(|health| health.trouble.is_none() && !health.has_missed && health.downtime.is_zero())
             && state.node_records().all(|(_, record)| record.trouble.is_none())
             && self.fitness.failed().is_empty()
     }
@@ -203,7 +218,7 @@ impl ClusterHealth {
     }
 
     pub fn is_dead(&self, node: NodeId) -> bool {
-        self.has_majority && !self.is_usable(node) && self.timeouts.dead.is_some_and(|dead| self.lasted(node) >= dead)
+        self.has_majority && !self.is_usable(node) && self.timeouts.dead.is_some_and(|dead| self.downtime(node) >= dead)
     }
 
     /// The nodes that get a replica of a new table only if there are too few others.
@@ -264,6 +279,14 @@ impl ClusterHealth {
     /// The size of one replica of the region, by the last survey.
     pub fn bytes(&self, region: RegionId) -> u64 {
         self.fitness.bytes(region)
+    }
+
+    /// The time that counts toward the node's death. One lost beat does not bring back its earlier trouble.
+    fn downtime(&self, node: NodeId) -> Duration {
+        match self.nodes.get(&node) {
+            Some(health) if health.lasted > self.timeouts.overdue / 4 => health.downtime.max(health.lasted),
+            _ => self.lasted(node),
+        }
     }
 
     fn report(&self, node: NodeId) -> Option<&Report> {

@@ -16,6 +16,7 @@
 //!
 //! * Ids are never reused.
 //! * A table is visible only from the end of its creation to the start of its drop.
+//! * A name gets a new table or view only when the regions of the old one cannot answer.
 //! * A statement runs at most once, however often it is sent.
 //! * All progress is logged and every request is idempotent, so a new leader resumes every procedure.
 //!
@@ -50,7 +51,7 @@ pub use procedure::{Action, Move, Next, Procedure, ProcedureState, Subject, Targ
 pub use runner::Runner;
 pub use service::Service;
 pub use state::{Answer, MetaState};
-pub(crate) use state::{Phase, Renewal, SwitchStep};
+pub(crate) use state::{Phase, Renewal, SwitchStep, first_doubtful};
 pub use watch::Obstacles;
 
 use crate::error::Result;

@@ -18,7 +18,7 @@
 //! background, where a dead node delays no client.
 //!
 //! * A creation is decided at `Published` or `Undoing`.
-//! * A drop is decided at `Dropping`, when no region has a majority. Until then a stale frontend could still write.
+//! * A drop is decided at `Dropping`, when no region has a majority or a lease. Until then an old route still works.
 //! * TRUNCATE and ALTER are decided at their end, and need only each region's leader. The catalog gets the new schema
 //!   after all regions have it. An ALTER that adds an index then starts `Indexing`.
 //! * A move is decided at `Leaving` or `Withdrawing`. It is aborted if its target refuses or dies, if the region has

@@ -11,8 +11,7 @@ use super::Options;
 use crate::error::{Error, Invalid};
 use crate::types::ViewReads;
 
-/// A year.
-const SCRUB_PERIOD_MS_MAX: u64 = 365 * 24 * 3_600_000;
+const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
 /// All options of a node. A new option is a field here. In a file, its key stands among those of `base`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -40,6 +39,9 @@ pub struct FullOptions {
     /// Time for which a sink collects changes after it has sent the earlier ones.
     #[serde(default = "sink_interval_ms")]
     pub sink_interval_ms: u64,
+    /// A replica that has left its region stays in the node's trash for this long, unless the disk needs the room. 0: it is deleted.
+    #[serde(default = "trash_keep_ms")]
+    pub trash_keep_ms: u64,
 }
 
 fn sink_batch_bytes() -> u64 {
@@ -48,6 +50,10 @@ fn sink_batch_bytes() -> u64 {
 
 fn sink_interval_ms() -> u64 {
     100
+}
+
+fn trash_keep_ms() -> u64 {
+    24 * 3_600_000
 }
 
 fn scrub_period_ms() -> u64 {
@@ -78,6 +84,7 @@ impl From<Options> for FullOptions {
             view_reads: ViewReads::default(),
             sink_batch_bytes: sink_batch_bytes(),
             sink_interval_ms: sink_interval_ms(),
+            trash_keep_ms: trash_keep_ms(),
         }
     }
 }
@@ -102,9 +109,12 @@ impl FullOptions {
         if self.view_switch_ms == 0 {
             return Err(Error::invalid(Invalid::Option, "view_switch_ms = 0: must be at least 1"));
         }
-        if !matches!(self.scrub_period_ms, 0 | 100..=SCRUB_PERIOD_MS_MAX) {
-            let message =
-                format!("scrub_period_ms = {}: must be 0, or 100 to {SCRUB_PERIOD_MS_MAX}", self.scrub_period_ms);
+        if !matches!(self.scrub_period_ms, 0 | 100..=YEAR_MS) {
+            let message = format!("scrub_period_ms = {}: must be 0, or 100 to {YEAR_MS}", self.scrub_period_ms);
+            return Err(Error::invalid(Invalid::Option, message));
+        }
+        if self.trash_keep_ms > YEAR_MS {
+            let message = format!("trash_keep_ms = {}: must be 0 to {YEAR_MS}", self.trash_keep_ms);
             return Err(Error::invalid(Invalid::Option, message));
         }
         for (name, value, most) in [

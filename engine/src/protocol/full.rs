@@ -7,12 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use super::cut::{CutAnswer, CutId, Goal, Probe, Probed};
 use super::inventory::Inventory;
-use super::region::Absorb;
+use super::region::{Absorb, ScanRequest};
+use super::roster::{Roster, RosterAnswer};
 use super::sink::{SinkControl, SinkStatus};
+use super::trash::TrashStatus;
 use super::{Kind, Request, Response};
-use crate::catalog::Findings;
+use crate::catalog::{Findings, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::types::{Lineage, LogId, NodeId, ProcedureId, RegionId, ReplicaId, TableId};
+use crate::types::{Lineage, LogId, NodeId, ProcedureId, RegionId, ReplicaId, RequestId, TableId};
 
 /// The successor of [`Request`], whose variants are frozen.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -22,7 +24,7 @@ pub enum FullRequest {
     /// A request that released clients know. It keeps its encoding.
     #[non_exhaustive]
     Base(Request),
-    /// Reads all files of the replica, once for each procedure. The answer is `Done` if they are intact.
+    /// Reads all files of the replica, unless it has just done so. The answer is `Done` if they are intact.
     #[non_exhaustive]
     Verify { replica: ReplicaId, by: ProcedureId },
     /// The answer is `ReadIndex`, with the last entry in the replica's log.
@@ -71,7 +73,7 @@ pub enum FullRequest {
     /// the survey. So a late or repeated request does nothing. Only meta gets `findings`.
     #[non_exhaustive]
     Force { replica: ReplicaId, surveyed: LogId, findings: Option<Box<Findings>> },
-    /// As `Verify`, but the verdict is always recent.
+    /// As `Verify`, for no procedure.
     #[non_exhaustive]
     Examine(ReplicaId),
     /// As `Sink`. The brokers must also confirm the topic, in reports that are at most this old.
@@ -84,6 +86,32 @@ pub enum FullRequest {
     /// it equals the first one.
     #[non_exhaustive]
     Lineage { sink: TableId, change: Option<Box<[Lineage; 2]>> },
+    /// The answer is [`FullResponse::Roster`]. With `of_leader`, only meta's leader gives it.
+    #[non_exhaustive]
+    Roster { of_leader: bool },
+    /// The answer is `Done` when the node has stored this roster or a newer one.
+    #[non_exhaustive]
+    StoreRoster(Box<Roster>),
+    /// As [`Request::DropReplica`], but the replica goes to the node's trash.
+    #[non_exhaustive]
+    SetAside { region: RegionId, replica: ReplicaId, table: String, by: ProcedureId },
+    /// The answer is [`FullResponse::Trash`].
+    Trash,
+    /// The answer is [`FullResponse::Definition`], as of the last entry of a replica in the trash.
+    #[non_exhaustive]
+    DescribeTrash(ReplicaId),
+    /// As [`Request::Scan`], of a replica in the trash.
+    #[non_exhaustive]
+    ScanTrash { replica: ReplicaId, scan: Box<ScanRequest> },
+    /// As [`Request::Lend`], for one SST in the trash.
+    #[non_exhaustive]
+    LendTrash { region: RegionId, bytes: u64, checksum: u32 },
+    /// The answer is [`FullResponse::Copied`].
+    #[non_exhaustive]
+    Copied(ReplicaId),
+    /// Asks a region's leader about a write. The answer is `Done` if it is not applied, and a recovery has fenced it.
+    #[non_exhaustive]
+    ConfirmFenced { region: RegionId, write: RequestId },
 }
 
 /// Declares the kinds from one list, so that a request cannot lack a kind, and a kind cannot lack a name.
@@ -136,6 +164,10 @@ later_kinds! {
     Probe = "probe",
     Release = "release",
     Sink | ConfirmSink | SinkFitness | Lineage = "sink",
+    Roster | StoreRoster | ConfirmFenced = "roster",
+    SetAside = "set_aside",
+    Trash | DescribeTrash | ScanTrash | LendTrash = "trash",
+    Copied = "copied",
 }
 
 /// The successor of [`Response`], whose variants are frozen.
@@ -163,6 +195,18 @@ pub enum FullResponse {
     /// What a sink keeps across refills.
     #[non_exhaustive]
     Lineage(Lineage),
+    /// What a node knows to have ended.
+    #[non_exhaustive]
+    Roster(Box<RosterAnswer>),
+    /// The replicas in a node's trash.
+    #[non_exhaustive]
+    Trash(Vec<TrashStatus>),
+    /// A table, with only the region that was asked for.
+    #[non_exhaustive]
+    Definition(Box<TableDef>),
+    /// The last applied entry and the bytes of a new replica. None: it has its copy.
+    #[non_exhaustive]
+    Copied(Option<(Option<LogId>, u64)>),
 }
 
 impl FullResponse {
@@ -205,6 +249,14 @@ impl FullRequest {
             FullRequest::Probe(Probe { goal: Goal::Newest, .. }) => Kind::Positions,
             FullRequest::Probe(_) | FullRequest::Release { .. } => Kind::Legs,
             FullRequest::LogEntry { .. } => Kind::LentPiece,
+            FullRequest::Roster { .. }
+            | FullRequest::StoreRoster(_)
+            | FullRequest::Copied(_)
+            | FullRequest::ConfirmFenced { .. } => Kind::Status,
+            FullRequest::SetAside { .. } => Kind::DropReplica,
+            FullRequest::Trash => Kind::Files,
+            FullRequest::DescribeTrash(_) | FullRequest::ScanTrash { .. } => Kind::Scan,
+            FullRequest::LendTrash { .. } => Kind::Lend,
         }
     }
 
@@ -213,6 +265,25 @@ impl FullRequest {
         match self {
             FullRequest::Base(Request::Beat { .. }) => "beat",
             request => request.later_kind().map_or(request.kind().name(), LaterKind::name),
+        }
+    }
+
+    /// The procedure of meta that has sent it.
+    pub(crate) fn procedure(&self) -> Option<ProcedureId> {
+        match self {
+            FullRequest::Base(
+                Request::CreateReplica { by, .. }
+                | Request::DropReplica { by, .. }
+                | Request::Alter { by, .. }
+                | Request::Truncate { by, .. }
+                | Request::AddLearner { by, .. }
+                | Request::ChangeMembers { by, .. }
+                | Request::RemoveLearner { by, .. }
+                | Request::View { by, .. },
+            ) => Some(by.procedure),
+            FullRequest::SetAside { by, .. } => Some(*by),
+            FullRequest::Gate { gate, .. } => Some(gate.step),
+            _ => None,
         }
     }
 

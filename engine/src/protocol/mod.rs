@@ -12,8 +12,10 @@ pub mod inventory;
 pub mod load;
 pub mod meta;
 pub mod region;
+pub mod roster;
 pub mod sink;
 pub mod source;
+pub mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -58,10 +58,34 @@ pub(crate) enum Due {
     Refill,
 }
 
+/// What a sink's region stores about the keys in its topic: which it may delete, and which retention has removed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Custody {
+    /// Whether each key that the region may have sent has a claim. Format 13 had none.
+    pub has_claims: bool,
+    /// The end of each partition at an admin's refill. Only before it may an audit delete the keys of other producers.
+    pub swept: BTreeMap<u32, Tail>,
+    /// By partition.
+    pub retained: BTreeMap<u32, Retained>,
+}
+
+/// What the last audit of a whole partition has found.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Retained {
+    /// The sink needs no message before this offset.
+    pub oldest: u64,
+    /// The start of the partition has passed `oldest` since.
+    pub is_passed: bool,
+    /// The number of rows that had no message.
+    pub expired_keys: u64,
+    /// [`Shipping::done`] at the time. A later pass may have sent or deleted those rows.
+    pub done: Sequence,
+}
+
 /// An entry of a sink's region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Ship {
-    /// Starts `attempt`, if the newest one is still `after`.
+    /// In logs up to format 13: as `Begin`, in a region without claims.
     Start {
         after: Option<Attempt>,
         attempt: Attempt,
@@ -75,8 +99,7 @@ pub(crate) enum Ship {
     Control(SinkControl),
     /// The topic was deleted and created again.
     Stop,
-    /// Removes the `marks` that were not written again after the sequence `read_at`, and adds `news` to the ledger. The
-    /// last page of a pass has `done`.
+    /// In logs of format 13: as `Page`, without claims.
     Sent {
         marks: Vec<Key>,
         read_at: Sequence,
@@ -88,6 +111,30 @@ pub(crate) enum Ship {
         audited: BTreeMap<u32, Due>,
         news: Ledger,
     },
+    /// Starts `attempt`, if the newest one is still `after`.
+    Begin {
+        after: Option<Attempt>,
+        attempt: Attempt,
+    },
+    /// Writes these claims, before their keys are sent.
+    Claim(Vec<Key>),
+    /// Removes the `marks` that were not written again after the sequence `read_at`, and the `released` claims. Adds
+    /// `news` to the ledger. The last page of a pass has `done`.
+    Page {
+        marks: Vec<Key>,
+        released: Vec<Key>,
+        read_at: Sequence,
+        done: Option<Sequence>,
+        news: Ledger,
+    },
+    /// As `Note`. It also replaces these entries of [`Custody::retained`].
+    Findings {
+        audited: BTreeMap<u32, Due>,
+        news: Ledger,
+        retained: BTreeMap<u32, Retained>,
+    },
+    /// Adds to [`Custody::swept`].
+    Sweep(BTreeMap<u32, Tail>),
 }
 
 /// PAUSE SINK or RESUME SINK.
@@ -106,10 +153,11 @@ pub struct SinkStatus {
     pub(crate) shipping: Shipping,
     /// The error that it is retrying.
     pub(crate) error: Option<String>,
-    /// See [`Ledger::due`].
-    pub(crate) due: BTreeMap<u32, Due>,
-    /// Whether the brokers have confirmed the topic. None: the request did not ask for that.
-    pub(crate) confirmation: Option<Result<()>>,
+    pub(crate) ledger: Ledger,
+    /// See [`Custody::retained`].
+    pub(crate) retained: BTreeMap<u32, Retained>,
+    /// The end of each partition, if the brokers have confirmed the topic. None: the request did not ask for that.
+    pub(crate) confirmation: Option<Result<BTreeMap<u32, u64>>>,
 }
 
 impl Shipping {
@@ -122,7 +170,13 @@ impl SinkStatus {
     /// Whether the brokers have acknowledged every change up to `sequence`, which the region has reached.
     pub(crate) fn has_shipped(&self, sequence: Sequence) -> bool {
         let Shipping { attempt, unsent_keys, done, .. } = self.shipping;
-        attempt.is_some() && self.due.is_empty() && (unsent_keys == 0 || done >= sequence)
+        let is_audited = !self.ledger.due.values().any(|due| due.is_whole());
+        attempt.is_some() && is_audited && (unsent_keys == 0 || done >= sequence)
+    }
+
+    /// Whether the region has yet to start, or to end the audit of its refill.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.shipping.attempt.is_none() || self.ledger.due.values().any(|due| *due == Due::Refill)
     }
 }
 
@@ -142,9 +196,17 @@ impl Ledger {
         doubts.iter().all(|(partition, due)| self.due.get(partition).is_some_and(|known| known.widest(*due) == *known))
     }
 
-    /// A leader of `epoch` has stored a batch of the sink at these offsets.
-    pub fn extend(&mut self, partition: u32, offsets: Range<u64>, epoch: Option<u32>) {
-        let epoch = epoch.map(|number| Epoch { number, since: offsets.start });
+    /// Whether the partition may have a late batch before the offset `end` that no audit has read.
+    pub fn is_unread(&self, partition: u32, end: u64) -> bool {
+        match self.due.get(&partition) {
+            Some(Due::After(offset)) => *offset < end,
+            Some(Due::Loss | Due::Refill) => true,
+            None => self.tails.get(&partition).is_some_and(|tail| !tail.is_fenced && tail.end < end),
+        }
+    }
+
+    /// The log of `epoch` has a batch of the sink at these offsets.
+    pub fn extend(&mut self, partition: u32, offsets: Range<u64>, epoch: Option<Epoch>) {
         match self.tails.insert(partition, Tail { end: offsets.end, epoch, is_fenced: true }) {
             Some(old) if offsets.start < old.end => self.doubt(partition, Due::Loss),
             Some(old) if offsets.start > old.end && !old.is_fenced => self.doubt(partition, Due::After(old.end)),
@@ -174,7 +236,19 @@ impl Ledger {
     }
 }
 
+impl Tail {
+    /// The end of a log whose leader has `epoch`. That epoch need not have a message.
+    pub fn at(end: u64, epoch: Option<u32>, is_fenced: bool) -> Tail {
+        Tail { end, epoch: epoch.map(|number| Epoch { number, since: end }), is_fenced }
+    }
+}
+
 impl Due {
+    /// Whether its audit reads the partition from the start.
+    pub fn is_whole(self) -> bool {
+        !matches!(self, Due::After(_))
+    }
+
     /// The audit that settles both.
     pub fn widest(self, other: Due) -> Due {
         match (self, other) {

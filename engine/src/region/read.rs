@@ -11,12 +11,13 @@ use crate::catalog::TableDef;
 use crate::disk::Disk;
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::region::{ScanAnswer, ScanRequest};
+use crate::raft::{Change, Machine as _};
 use crate::storage::merge::{Limit, uncomputable};
 use crate::storage::rows::Rows;
 use crate::storage::scan::Scan;
 use crate::storage::sst::{BlockCache, Sst};
 use crate::storage::version::Version;
-use crate::types::{ReadOrder, Sequence, encode_batch};
+use crate::types::{LogId, ReadOrder, Sequence, encode_batch};
 
 /// Batches on one page of a scan.
 const PAGE_BATCHES: usize = 16;
@@ -51,6 +52,29 @@ impl Region {
             *sst = Arc::new(opened.unwrap_or_else(|err| Sst::unreadable(meta, err)));
         }
         self.page_of(Arc::new(version), visible, ScanRequest { index: None, ..request }).await
+    }
+
+    /// Applies entries to a closed replica, in memory only. It skips those that it has.
+    pub(crate) async fn replay_closed(&self, entries: Vec<(LogId, Option<Bytes>)>) -> Result<()> {
+        let damaged = |message| Error::Damaged { file: self.spec.folder.clone(), message };
+        for (id, command) in entries {
+            let next = self.status().applied.map_or(0, |applied| applied.index + 1);
+            if id.index > next {
+                return Err(damaged(format!("entry {next} is missing")));
+            } else if id.index == next {
+                match self.apply(id, command.map_or(Change::Blank, Change::Command)).await {
+                    // A closed replica reports damage in this way.
+                    Err(Error::Stopped) => return Err(damaged(format!("entry {id} needs a damaged file"))),
+                    applied => drop(applied?),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads one page of a closed replica, even of a view that is not ready.
+    pub(crate) async fn scan_closed(&self, request: ScanRequest) -> Result<ScanAnswer> {
+        self.page_of(self.version(), self.visible(), ScanRequest { index: None, ..request }).await
     }
 
     /// The table as of the last applied entry.

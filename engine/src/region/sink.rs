@@ -1,4 +1,4 @@
-//! The region of a sink: reads its marks and its rows, and applies the entries of the sink's leader.
+//! The region of a sink: reads its marks, claims and rows, and applies the entries of the sink's leader.
 //!
 //! Not here: how a batch marks keys (`view::keyed`), and how they are sent (`sink`).
 
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::{RecordBatch, new_null_array};
+use arrow::array::{BinaryArray, RecordBatch, new_null_array};
 use bytes::Bytes;
 
 use super::Region;
@@ -16,7 +16,7 @@ use crate::catalog::columns;
 use crate::error::{Error, Result};
 use crate::format;
 use crate::protocol::region::WriteAnswer;
-use crate::protocol::sink::{Ledger, Ship, Shipping};
+use crate::protocol::sink::{Custody, Ledger, Ship, Shipping};
 use crate::storage::merge::Merge;
 use crate::storage::scan::Scan;
 use crate::storage::version::Version;
@@ -27,6 +27,10 @@ use crate::view::Writes;
 
 /// The marks that are read together. Each of their rows may have a megabyte.
 const BATCH_KEYS: usize = 128;
+
+/// The part after the marks. It has one row, a *claim*, for each key whose value the region may have sent and has not
+/// deleted since.
+const CLAIMS: u8 = columns::MARKS + 1;
 
 /// A key that the topic may lack.
 pub(crate) struct Marked {
@@ -75,8 +79,22 @@ impl Region {
         (state.sections.shipping, state.sections.ledger.clone())
     }
 
-    pub(crate) fn has_due_audit(&self) -> bool {
-        !self.state.lock().expect("no panic holds the lock").sections.ledger.due.is_empty()
+    pub(crate) fn custody(&self) -> Custody {
+        self.state.lock().expect("no panic holds the lock").sections.custody.clone()
+    }
+
+    /// For each of these keys of the sink: the row key of its claim, and whether the region has that claim now.
+    pub(crate) async fn claims(&self, keys: Vec<&[Value]>) -> Result<Vec<(Key, bool)>> {
+        let version = self.version();
+        let types = key_types(version.schema());
+        let (part, id) = ([Value::UInt(CLAIMS.into())], [Value::Binary(Vec::new())]);
+        let claims = Vec::from_iter(keys.iter().map(|key| encode_key(&[&part[..], key, &id[..]].concat(), &types)));
+        let newest = version.newest(&claims, Sequence(u64::MAX)).await?;
+        Ok(claims
+            .into_iter()
+            .zip(newest)
+            .map(|(claim, newest)| (claim, matches!(newest, Some((_, Op::Put)))))
+            .collect())
     }
 
     /// Whether its fill has begun. The catalog has the view by then.
@@ -110,34 +128,47 @@ impl Region {
     }
 
     pub(super) async fn apply_ship(&self, id: LogId, command: Bytes, ship: Ship) -> Result<Bytes> {
-        let ship = match ship {
-            Ship::Clear { marks, read_at, done } => Ship::Sent { marks, read_at, done, news: Ledger::default() },
-            ship => ship,
-        };
         let removal = match &ship {
-            Ship::Sent { marks, read_at, .. } => self.removal(marks, *read_at).await?,
+            Ship::Clear { marks, read_at, .. }
+            | Ship::Sent { marks, read_at, .. }
+            | Ship::Page { marks, read_at, .. } => self.removal(marks, *read_at).await?,
             _ => None,
         };
-        let rows = removal.as_ref().map_or(0, |removal| removal.ops.len() as u64);
+        let claims = match &ship {
+            Ship::Claim(claims) => hidden_rows(self.version().schema(), claims, Op::Put)?,
+            Ship::Page { released, .. } => hidden_rows(self.version().schema(), released, Op::Delete)?,
+            _ => None,
+        };
+        let unmarked = removal.as_ref().map_or(0, |removal| removal.ops.len() as u64);
+        let writes = Vec::from_iter(removal.into_iter().chain(claims));
+        let rows = writes.iter().map(|writes| writes.ops.len() as u64).sum();
 
         let mut written = Vec::new();
         let outcome = self.finish(id, command, |state| {
-            let Sections { shipping, ledger, .. } = &mut state.sections;
+            let Sections { shipping, ledger, custody, .. } = &mut state.sections;
+            shipping.unsent_keys = shipping.unsent_keys.saturating_sub(unmarked);
+            if let Ship::Clear { marks: keys, .. } | Ship::Sent { marks: keys, .. } | Ship::Claim(keys) = &ship {
+                shipping.has_sent |= !keys.is_empty();
+            }
+            if let Ship::Findings { retained, .. } = &ship {
+                custody.retained.extend(retained);
+            }
             match ship {
-                Ship::Start { after, attempt } if after == shipping.attempt => shipping.attempt = Some(attempt),
-                Ship::Start { .. } => {
+                Ship::Start { after, .. } | Ship::Begin { after, .. } if after != shipping.attempt => {
                     return encode_outcome(&Err(Error::Conflict { region: self.id, rows: Vec::new() }));
                 }
-                Ship::Clear { .. } => unreachable!("it was converted above"),
-                Ship::Note { audited, news } => {
+                Ship::Start { attempt, .. } => shipping.attempt = Some(attempt),
+                Ship::Begin { attempt, .. } => (shipping.attempt, custody.has_claims) = (Some(attempt), true),
+                Ship::Claim(_) => {}
+                Ship::Sweep(ends) => custody.swept.extend(ends),
+                Ship::Note { audited, news } | Ship::Findings { audited, news, .. } => {
                     ledger.due.retain(|partition, due| audited.get(partition) != Some(due));
                     ledger.add(news);
                 }
-                Ship::Sent { marks, done, news, .. } => {
+                Ship::Clear { done, .. } => shipping.done = shipping.done.max(done.unwrap_or_default()),
+                Ship::Sent { done, news, .. } | Ship::Page { done, news, .. } => {
                     ledger.add(news);
-                    shipping.unsent_keys = shipping.unsent_keys.saturating_sub(rows);
                     shipping.done = shipping.done.max(done.unwrap_or_default());
-                    shipping.has_sent |= !marks.is_empty();
                 }
                 Ship::Control(control) if control.after == shipping.controls => {
                     shipping.controls += 1;
@@ -146,7 +177,7 @@ impl Region {
                 Ship::Control(_) => {}
                 Ship::Stop => shipping.is_stopped = true,
             }
-            written = state.put(Vec::from_iter(removal));
+            written = state.put(writes);
             encode_outcome(&Ok(WriteAnswer { rows, sequence: state.side.sequence }))
         });
         self.emit_written(id, written);
@@ -160,20 +191,24 @@ impl Region {
             Err(err) => return Err(self.until_repaired(err).await),
             Ok(newest) => newest,
         };
-        let mut unchanged: Vec<&[u8]> = Vec::new();
+        let mut unchanged = Vec::new();
         for (mark, newest) in marks.iter().zip(newest) {
             if newest.is_some_and(|(sequence, op)| op == Op::Put && sequence <= read_at) {
-                unchanged.push(&mark.0);
+                unchanged.push(mark.clone());
             }
         }
-        if unchanged.is_empty() { Ok(None) } else { deletions(version.schema(), &unchanged).map(Some) }
+        hidden_rows(version.schema(), &unchanged, Op::Delete)
     }
 }
 
 impl Marks {
     /// The next keys. Empty at the end.
     pub async fn next_batch(&mut self) -> Result<Vec<Marked>> {
-        let Some(marks) = self.marks.next().await? else { return Ok(Vec::new()) };
+        let Some(mut marks) = self.marks.next().await? else { return Ok(Vec::new()) };
+        marks.keys.retain(|key| key.0.starts_with(&Key::of_byte(columns::MARKS)));
+        if marks.keys.is_empty() {
+            return Ok(Vec::new());
+        }
         let schema = self.version.schema();
         let types = key_types(schema);
         let keys = marks.keys.iter().map(|mark| group_of(mark, &types)).collect::<Result<Vec<_>>>()?;
@@ -232,8 +267,12 @@ fn winner_range(group: &[Value], types: &[ColumnType]) -> Range<Key> {
     start..end
 }
 
-fn deletions(schema: &Schema, row_keys: &[&[u8]]) -> Result<Writes> {
-    let keys = decode_columns(row_keys.iter().copied(), &key_types(schema));
+/// Writes or deletes marks or claims. None: there are none.
+fn hidden_rows(schema: &Schema, row_keys: &[Key], op: Op) -> Result<Option<Writes>> {
+    if row_keys.is_empty() {
+        return Ok(None);
+    }
+    let keys = decode_columns(row_keys.iter().map(|key| &key.0[..]), &key_types(schema));
     let keys = keys.map_err(|err| format::unknown("a mark of a sink", err))?;
     let arrow = schema.to_arrow();
     let mut cells: Vec<_> =
@@ -241,6 +280,9 @@ fn deletions(schema: &Schema, row_keys: &[&[u8]]) -> Result<Writes> {
     for (at, column) in schema.key().into_iter().zip(keys) {
         cells[at] = column;
     }
+    if let (Op::Put, Some((at, _))) = (op, schema.column(columns::STATE)) {
+        cells[at] = Arc::new(BinaryArray::from_iter_values(vec![b""; row_keys.len()]));
+    }
     let rows = RecordBatch::try_new(arrow, cells).expect("the columns of the sink");
-    Ok(Writes { rows, ops: vec![Op::Delete; row_keys.len()] })
+    Ok(Some(Writes { rows, ops: vec![op; row_keys.len()] }))
 }

@@ -9,7 +9,7 @@ use super::command::Command;
 use super::sessions::Seen;
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::region::WriteRequest;
-use crate::types::{MergeMode, Op, Schema, Sequence, decode_batch, encode_keys};
+use crate::types::{MergeMode, Op, RequestId, Schema, Sequence, decode_batch, encode_keys};
 
 impl Region {
     /// The command to propose for `write`, and how many rows it has.
@@ -55,13 +55,18 @@ impl Region {
 }
 
 impl Region {
-    /// On a replica without peers, reads in advance what applying `write` will read. A committed entry that needs a
-    /// damaged file would stop the replica for good. Refusing the write keeps the other files readable.
+    /// Whether the region is sure that it has not applied the request.
+    pub(crate) fn is_new(&self, request: RequestId) -> bool {
+        self.state.lock().expect("no panic holds the lock").side.sessions.look(request) == Seen::New
+    }
+
+    /// On a sole voter or a damaged leader, reads in advance what applying `write` will read. A committed entry that needs
+    /// a damaged file could stop the region for good. Refusing the write keeps the other files readable.
     pub async fn rehearse(&self, write: &WriteRequest) -> Result<()> {
         let version = self.version();
         let schema = version.schema();
         let reads = !write.expected.is_empty() || !schema.indexes().is_empty();
-        if !reads || write.schema_version != schema.version || self.has_others() {
+        if !reads || write.schema_version != schema.version || self.has_other_voters() && !self.is_damaged() {
             return Ok(());
         }
         let wrong = |message: String| Error::invalid(Invalid::Request, message);

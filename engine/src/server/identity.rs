@@ -318,6 +318,7 @@ mod tests {
         let disk = MemoryDisk::default();
         Identity::create(&disk, "some", NodeId(2), &members()).await.unwrap();
         let golden = Golden::default().of::<Identity>().of::<Incarnation>().of::<super::super::meta_replica::Stored>();
+        let golden = golden.of::<crate::protocol::roster::Roster>().of::<crate::protocol::trash::Label>();
         golden.bytes("file identity", &read_whole(&disk, IDENTITY).await.unwrap()).check("server");
     }
 

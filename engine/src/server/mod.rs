@@ -17,6 +17,7 @@ mod fills;
 mod follower;
 mod identity;
 mod inspect;
+mod lease;
 mod membership;
 mod meta_replica;
 mod node;
@@ -30,6 +31,7 @@ mod store;
 mod switch;
 #[cfg(test)]
 mod tests;
+mod trash;
 
 pub use identity::stored_cluster;
 pub use inspect::Inspector;

@@ -46,10 +46,12 @@ impl DiskAdmission {
         request: &FullRequest,
         disk: &dyn Disk,
         node: NodeId,
+        in_trash: impl FnOnce() -> u64,
         largest_pinned: impl FnOnce() -> u64,
     ) -> Result<Option<Admitted<'_>>> {
         let Some(bytes) = added_bytes(request) else { return Ok(None) };
-        let Some(space) = disk.space() else { return Ok(None) };
+        let Some(mut space) = disk.space() else { return Ok(None) };
+        space.free_bytes += in_trash();
         let for_compaction = (space.total_bytes / 4).min(COMPACTION_BYTES_MAX);
         let reserve = match request {
             FullRequest::Base(Request::Meta(MetaRequest::OpenSession)) => SESSION_BYTES,

@@ -1,7 +1,7 @@
 //! Step 1: takes the next producer epoch of the sink's lineage, and decides how its keys are spread over the topic.
 
 use super::Leader;
-use super::topic::Topic;
+use super::topic::{Cursor, Origin, Topic, Unreadable};
 use crate::error::{Error, Invalid, Result};
 use crate::event::LaterEvent;
 use crate::kafka::Metadata;
@@ -27,14 +27,29 @@ impl Leader<'_> {
             Some(last) if after.is_none() && found.id != last.topic_id => topic.describe_anew(last.topic_id).await?,
             _ => found,
         };
-        let (topic_id, partitions) = match last.filter(|last| after.is_some() || is_same_topic(last, &found)) {
+        let has_moved = found.is_outside(was.cluster.as_ref());
+        if has_moved && after.is_some() {
+            self.stop().await?;
+            return Err(busy("the topic is in another Kafka cluster now".into()));
+        }
+        let same = last.filter(|last| after.is_some() || !has_moved && is_same_topic(last, &found));
+        let (topic_id, partitions) = match same {
             Some(last) => (if last.topic_id == 0 { found.id } else { last.topic_id }, last.partitions),
-            None => (found.id, self.adopt(topic, &found, &mut is).await?),
+            None => {
+                // A rebuilt cluster gives out the same producer ids again, even if it has kept its own id.
+                if has_moved || was.cluster.is_none() || self.sink.reuses_topic {
+                    is.producers.clear();
+                }
+                (found.id, self.adopt(topic, &found, &mut is).await?)
+            }
         };
-        let (producer, epoch) = match was.attempt {
-            Some(last) if last.epoch < i16::MAX - 1 => (last.producer, last.epoch + 1),
-            _ => (topic.new_producer_id(&found).await?, 0),
+
+        let own = was.attempt.filter(|last| is.producers.contains(&last.producer) && last.epoch < i16::MAX - 1);
+        let (producer, epoch) = match own {
+            Some(last) => (last.producer, last.epoch + 1),
+            None => (topic.new_producer_id(&found).await?, 0),
         };
+        is.cluster = found.cluster.clone().or(is.cluster);
         let attempt = Attempt { producer, epoch, topic_id, partitions };
         is.record(attempt);
         if !frontend.change_lineage(self.table, &was, &is).await? {
@@ -46,7 +61,10 @@ impl Leader<'_> {
             let due = (0..found.leaders.len() as u32).map(|partition| (partition, Due::Refill)).collect();
             self.log(Ship::note(Ledger { due, ..Ledger::default() })).await?;
         }
-        let sequence = self.log(Ship::Start { after, attempt }).await?;
+        if after.is_some() && !self.region.custody().has_claims {
+            self.claim_all().await.map_err(|err| self.region.noticed(err))?;
+        }
+        let sequence = self.log(Ship::Begin { after, attempt }).await?;
         self.sinks.events.emit_later(LaterEvent::SinkResumed {
             region: self.region.region(),
             producer: producer as u64,
@@ -59,26 +77,38 @@ impl Leader<'_> {
     /// Accepts a topic that is new to the sink. Returns the number of partitions that its keys are spread over.
     async fn adopt(&self, topic: &mut Topic<'_>, found: &Metadata, lineage: &mut Lineage) -> Result<u32> {
         let count = found.leaders.len() as u32;
-        let extents = topic.extents(found, &(0..count).collect(), &Ledger::default()).await?;
+        let mut extents = topic.extents(found, &(0..count).collect(), &Ledger::default()).await?;
         let is_empty = extents.values().all(|extent| extent.offsets.is_empty());
         lineage.is_shared = !is_empty && self.sink.reuses_topic;
 
         // A batch for the deleted topic of this name may have reached the new one.
-        for (partition, extent) in extents.iter().filter(|_| !self.sink.reuses_topic) {
-            let mut next = extent.offsets.start;
-            let mut is_foreign = lineage.producers.is_empty() && !extent.offsets.is_empty();
-            while !is_foreign && next < extent.offsets.end {
-                let mut visit = |producer, _| is_foreign |= !lineage.producers.contains(&producer);
-                topic.read(found, *partition, extent, &mut next, &mut visit).await??;
+        for (partition, extent) in extents.iter_mut().filter(|_| !self.sink.reuses_topic) {
+            let mut cursor = Cursor::default();
+            // Another producer may have the sink's id by now, so only an admin's refill takes messages over.
+            let mut is_foreign = (lineage.producers.is_empty() || !self.sink.sweeps()) && !extent.offsets.is_empty();
+            while !is_foreign && !cursor.has_read(extent) {
+                let mut visit = |origin: Origin, _| is_foreign |= !lineage.producers.contains(&origin.producer);
+                topic.read(found, *partition, extent, &mut cursor, &mut visit).await?.map_err(|cause| match cause {
+                    Unreadable::Truncated => busy(format!("partition {partition} has changed while it was read")),
+                    Unreadable::Failed(err) => err,
+                })?;
             }
             if is_foreign {
                 let message = format!(
                     "topic {:?} has messages, and the sink would not delete their keys; delete the topic and create it \
-                     again, or REFILL SINK .. WITH (reuse_topic = true)",
+                     again, or keep those keys in the topic by REFILL SINK .. WITH (reuse_topic = true)",
                     self.sink.topic
                 );
                 return Err(Error::invalid(Invalid::Option, message));
             }
+        }
+
+        // A cluster that counts its ids from the start again would give the sink's id to another producer.
+        if let Some(&newest) = lineage.producers.last()
+            && is_empty
+            && topic.new_producer_id(found).await? <= newest
+        {
+            lineage.producers.clear();
         }
         let earlier = lineage.attempt.map(|last| last.partitions).filter(|earlier| !is_empty && *earlier <= count);
         Ok(earlier.unwrap_or(count))

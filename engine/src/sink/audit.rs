@@ -1,31 +1,39 @@
 //! Reads partitions of the topic back, and corrects each key that differs from the sink's rows.
 //!
 //! For each [`Slice`] of the keys, an audit reads the topic, compares it with the rows at a cut, and deletes the keys
-//! that are left. It compares bytes, so it also deletes a key whose columns have changed or that is in a wrong partition.
+//! that are left. It compares bytes, so it also deletes a key that is in a wrong partition.
 //! The sink recognizes its own messages by their producer id.
 //!
-//! Nothing of an audit is stored before its end. A new leader starts it again, and finds less to correct.
+//! Passes continue while an audit reads. A partition that cannot be read is left to a later audit. An audit stores no
+//! position: a new leader starts it again, and finds less to correct.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Leader;
 use super::json::Encoder;
 use super::shipper::PageLimit;
-use super::slice::{Author, Slice};
-use super::topic::{Extent, Topic};
+use super::slice::{Author, Found, Slice};
+use super::topic::{Cursor, Extent, Origin, Topic, Unreadable};
 use crate::error::{Error, Result};
 use crate::kafka::{Message, Metadata, Outgoing, Producer};
-use crate::protocol::sink::{Due, Ledger, Tail};
-use crate::protocol::source::Epoch;
+use crate::protocol::sink::{Due, Ledger, Retained, Ship, Tail};
 use crate::types::{Attempt, Key, Sequence};
 
 /// One step compares at most this many batches of rows, so that it keeps no old files for long.
 const STEP_BATCHES: usize = 64;
 
+/// What an audit does in one partition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Task {
+    Repair(Due),
+    /// Counts the keys that retention has removed, and sends nothing.
+    Count,
+}
+
 pub(super) struct Audit {
-    /// The entries of the ledger that it settles.
-    pub due: BTreeMap<u32, Due>,
     partitions: BTreeMap<u32, Partition>,
+    /// The partitions that stay due, each with the cause.
+    pub stuck: BTreeMap<u32, Error>,
     /// The producer ids of the sink's lineage.
     producers: BTreeSet<i64>,
     slice: Slice,
@@ -33,18 +41,23 @@ pub(super) struct Audit {
 }
 
 struct Partition {
+    task: Task,
     extent: Extent,
-    /// The next offset to read for this slice.
-    next: u64,
-    /// False: only the end of the partition is in doubt.
-    is_whole: bool,
-    /// What other producers are to the sink.
-    others: Author,
+    /// For this slice.
+    cursor: Cursor,
+    /// The keys of other producers before this end are deleted.
+    swept: Option<Tail>,
+    retained: Retained,
 }
 
 enum Phase {
     Read,
-    Compare { at: Sequence, after: Option<Key> },
+    /// Reads what the passes have sent meanwhile.
+    CatchUp,
+    Compare {
+        at: Sequence,
+        after: Option<Key>,
+    },
     Delete,
 }
 
@@ -53,47 +66,76 @@ pub(super) enum Stepped {
     /// The producer got this many corrections.
     Queued(u64),
     Ended,
-    /// The log has changed under the audit, so another one must start.
-    Outdated(Error),
 }
 
 impl Audit {
-    /// Starts to audit the partitions that are due. Their tails in `ledger` move to the ends that it will read. Those
-    /// must be logged only at its end, because the old ones may be the only evidence of a loss.
+    /// Starts these tasks. The tails of the partitions to repair move to the ends that it will read.
     pub async fn begin(
         leader: &Leader<'_>,
         topic: &mut Topic<'_>,
         found: &Metadata,
         attempt: Attempt,
+        tasks: BTreeMap<u32, Task>,
         ledger: &mut Ledger,
     ) -> Result<Audit> {
-        let due = leader.region.ledger().due;
-        let extents = topic.extents(found, &due.keys().copied().collect(), ledger).await?;
+        let extents = topic.extents(found, &tasks.keys().copied().collect(), ledger).await?;
         // After the ends, so that a second sink with a message before them is known.
         let lineage = leader.sinks.frontend.lineage(leader.table, Some(attempt)).await?;
-        let owns_topic = !leader.sink.reuses_topic && !lineage.is_shared;
 
+        // An old tail may be the only evidence of a loss.
+        extents
+            .iter()
+            .filter(|(_, extent)| extent.is_truncated)
+            .for_each(|(number, _)| ledger.doubt(*number, Due::Loss));
+        leader.log_doubts(ledger).await?;
+        ledger.due.clear();
+        let due = leader.region.ledger().due;
+        let may_sweep = leader.sink.sweeps() && !leader.sink.reuses_topic && !lineage.is_shared;
+        let swept = if may_sweep { bound_sweep(leader, &extents, &due).await? } else { BTreeMap::new() };
+
+        let done = leader.region.shipping().done;
         let mut partitions = BTreeMap::new();
         for (number, mut extent) in extents {
-            let due = if extent.is_truncated { due[&number].widest(Due::Loss) } else { due[&number] };
-            if let Due::After(offset) = due {
+            let task = match due.get(&number) {
+                Some(due) if due.is_whole() || tasks[&number] != Task::Count => Task::Repair(*due),
+                _ => Task::Count,
+            };
+            if let Task::Repair(Due::After(offset)) = task {
                 extent.offsets.start = offset.clamp(extent.offsets.start, extent.offsets.end);
             }
-
-            // A loss may have taken the batch that fenced the older epochs.
-            let has_fence = ledger.tails.get(&number).is_some_and(|tail| tail.is_fenced) && !extent.is_truncated;
-            let is_fenced = has_fence && due != Due::Loss || number >= attempt.partitions;
-            let end = extent.offsets.end;
-            let epoch = extent.epoch.map(|number| Epoch { number, since: end });
-            ledger.tails.insert(number, Tail { end, epoch, is_fenced });
-
-            let (next, is_whole) = (extent.offsets.start, !matches!(due, Due::After(_)));
-            // A loss may have taken a refill's deletion of another producer's key.
-            let others = if is_whole && owns_topic { Author::Intruder } else { Author::Neighbour };
-            partitions.insert(number, Partition { extent, next, is_whole, others });
+            if let Task::Repair(due) = task {
+                // A loss may have taken the batch that fenced the older epochs.
+                let has_fence = ledger.tails.get(&number).is_some_and(|tail| tail.is_fenced) && !extent.is_truncated;
+                let is_fenced = has_fence && due != Due::Loss || number >= attempt.partitions;
+                ledger.tails.insert(number, Tail::at(extent.offsets.end, extent.epoch, is_fenced));
+            }
+            let swept = swept.get(&number).copied();
+            // Later messages of the sink follow its tail.
+            let oldest = ledger.tails.get(&number).map_or(0, |tail| tail.end).max(extent.offsets.start);
+            let retained = Retained { oldest, done, ..Retained::default() };
+            partitions.insert(number, Partition { task, extent, cursor: Cursor::default(), swept, retained });
         }
         let slice = Slice::first((leader.sinks.options.fill_buffer() / 2) as usize);
-        Ok(Audit { due, partitions, producers: lineage.producers, slice, phase: Phase::Read })
+        Ok(Audit { partitions, stuck: BTreeMap::new(), producers: lineage.producers, slice, phase: Phase::Read })
+    }
+
+    /// Whether a pass may run before the next step. Otherwise a correction could take a key back.
+    pub fn allows_a_pass(&self) -> bool {
+        matches!(self.phase, Phase::Read)
+    }
+
+    /// The entry that ends it.
+    pub fn findings(&self, news: Ledger) -> Ship {
+        let (mut audited, mut retained) = (BTreeMap::new(), BTreeMap::new());
+        for (number, partition) in self.partitions.iter().filter(|(number, _)| !self.stuck.contains_key(number)) {
+            if let Task::Repair(due) = partition.task {
+                audited.insert(*number, due);
+            }
+            if partition.is_whole() {
+                retained.insert(*number, partition.retained);
+            }
+        }
+        Ship::Findings { audited, news, retained }
     }
 
     /// Takes the next step. The producer must have sent the corrections of the last one.
@@ -103,9 +145,13 @@ impl Audit {
         topic: &mut Topic<'_>,
         found: &Metadata,
         producer: &mut Producer,
+        ledger: &Ledger,
     ) -> Result<Stepped> {
         match self.phase {
-            Phase::Read => self.read(leader, topic, found).await,
+            Phase::Read | Phase::CatchUp => {
+                let read = self.read(leader, topic, found, ledger).await;
+                read.inspect_err(|_| self.phase = Phase::Read).map(|()| Stepped::Queued(0))
+            }
             Phase::Compare { .. } => match self.compare(leader, producer).await {
                 Err(Error::TooOld { .. }) => {
                     let newer = leader.take_cut().await?;
@@ -121,31 +167,53 @@ impl Audit {
     }
 
     /// Fetches once from the first partition that the slice has not read to its end.
-    async fn read(&mut self, leader: &Leader<'_>, topic: &mut Topic<'_>, found: &Metadata) -> Result<Stepped> {
+    async fn read(
+        &mut self,
+        leader: &Leader<'_>,
+        topic: &mut Topic<'_>,
+        found: &Metadata,
+        ledger: &Ledger,
+    ) -> Result<()> {
         let Audit { partitions, producers, slice, .. } = self;
-        let unread = partitions.iter_mut().find(|(number, one)| slice.touches(**number) && one.is_unread());
-        let Some((&number, Partition { extent, next, is_whole, others })) = unread else {
-            let needs_rows = !self.slice.is_empty() || self.partitions.values().any(|partition| partition.is_whole);
-            self.phase = match needs_rows {
-                true => Phase::Compare { at: leader.take_cut().await?, after: None },
-                false => Phase::Delete,
-            };
-            return Ok(Stepped::Queued(0));
-        };
+        let unread =
+            partitions.iter_mut().find(|(number, one)| slice.touches(**number) && !one.cursor.has_read(&one.extent));
+        let Some((&number, partition)) = unread else { return self.end_reading(leader, ledger).await };
 
-        let (is_whole, others) = (*is_whole, *others);
-        let mut visit = |producer, Message { key, value, .. }| {
-            let author = if producers.contains(&producer) { Author::Sink } else { others };
-            // An audit of the end alone sends only the keys that it has seen. So a deletion counts as a wrong value.
-            let deletion = (!is_whole && author == Author::Sink).then_some(&b""[..]);
+        let own = if partition.is_whole() { Author::Sink } else { Author::LateSink };
+        let Partition { task, extent, cursor, swept, .. } = partition;
+        let mut visit = |origin: Origin, Message { offset, key, value, .. }| {
+            let author = match *swept {
+                _ if producers.contains(&origin.producer) => own,
+                Some(swept) if is_swept(swept, *task, offset, origin.epoch) => Author::Intruder,
+                _ => Author::Neighbour,
+            };
             if let Some(key) = key {
-                slice.record((number, key), value.as_deref().or(deletion), author);
+                slice.record((number, key), offset, value.as_deref(), author);
             }
         };
-        Ok(match topic.read(found, number, extent, next, &mut visit).await? {
-            Ok(()) => Stepped::Queued(0),
-            Err(err) => Stepped::Outdated(err),
-        })
+        if let Err(cause) = topic.read(found, number, extent, cursor, &mut visit).await? {
+            self.partitions.remove(&number);
+            if let Unreadable::Failed(err) = cause {
+                self.stuck.insert(number, err);
+            }
+        }
+        Ok(())
+    }
+
+    async fn end_reading(&mut self, leader: &Leader<'_>, ledger: &Ledger) -> Result<()> {
+        self.phase = match self.phase {
+            _ if self.slice.is_empty() && !self.partitions.values().any(Partition::is_whole) => Phase::Delete,
+            Phase::Read => {
+                for (number, Partition { extent, .. }) in &mut self.partitions {
+                    if let Some(tail) = ledger.tails.get(number).filter(|tail| tail.end > extent.offsets.end) {
+                        (extent.offsets.end, extent.epoch) = (tail.end, tail.epoch.map(|epoch| epoch.number));
+                    }
+                }
+                Phase::CatchUp
+            }
+            _ => Phase::Compare { at: leader.take_cut().await?, after: None },
+        };
+        Ok(())
     }
 
     /// Queues a page of the rows that the topic lacks.
@@ -161,13 +229,21 @@ impl Audit {
                 self.phase = Phase::Delete;
                 break;
             }
-            for shown in batch {
-                let message = encoder.message(&shown.key, Some(&shown.row));
-                let place = (producer.partition_of(&message.key), message.key.clone());
-                let value = message.value.as_deref().expect("a row has a value");
-                let partition = self.partitions.get(&place.0);
+            let claims = leader.region.claims(batch.iter().map(|shown| &shown.key[..]).collect()).await?;
+            let messages = Vec::from_iter(batch.iter().map(|shown| encoder.message(&shown.key, Some(&shown.row))));
+            let places = Vec::from_iter(messages.iter().map(|one| (producer.partition_of(&one.key), one.key.clone())));
+
+            // An earlier region has sent these keys. This one must delete them when their rows go.
+            let inherited =
+                claims.iter().zip(&places).filter(|((_, exists), place)| !exists && self.slice.contains(place));
+            let inherited = Vec::from_iter(inherited.map(|((claim, _), _)| claim.clone()));
+            leader.claim(inherited).await?;
+
+            for (((shown, (_, is_claimed)), message), place) in batch.iter().zip(claims).zip(messages).zip(places) {
                 *after = Some(shown.row_key.detached());
-                if partition.is_some_and(|partition| self.slice.take_row(&place, value, partition.is_whole)) {
+                let Some(partition) = self.partitions.get_mut(&place.0) else { continue };
+                let value = message.value.as_deref().expect("a row has a value");
+                if self.slice.covers(&place) && partition.check_row(self.slice.remove(&place), value, is_claimed) {
                     limit.add(message.bytes());
                     producer.push(message);
                     queued += 1;
@@ -187,6 +263,9 @@ impl Audit {
         while !limit.is_reached()
             && let Some((partition, key)) = self.slice.take_leftover()
         {
+            if self.partitions.get(&partition).is_none_or(|partition| partition.task == Task::Count) {
+                continue;
+            }
             limit.add(key.len());
             producer.push_to(partition, Outgoing { key, value: None });
             queued += 1;
@@ -194,14 +273,53 @@ impl Audit {
         if queued == 0 {
             let Some(next) = self.slice.next() else { return Stepped::Ended };
             (self.slice, self.phase) = (next, Phase::Read);
-            self.partitions.values_mut().for_each(|partition| partition.next = partition.extent.offsets.start);
+            self.partitions.values_mut().for_each(|partition| partition.cursor = Cursor::default());
         }
         Stepped::Queued(queued)
     }
 }
 
 impl Partition {
-    fn is_unread(&self) -> bool {
-        self.next < self.extent.offsets.end
+    fn is_whole(&self) -> bool {
+        !matches!(self.task, Task::Repair(Due::After(_)))
     }
+
+    /// Notes what the partition has of a row. Returns whether the audit must send the row.
+    fn check_row(&mut self, found: Option<Found>, value: &[u8], is_claimed: bool) -> bool {
+        let repairs = self.task != Task::Count;
+        // Retention may have removed the message since it was read.
+        match found.filter(|found| found.offset >= self.extent.offsets.start) {
+            Some(found) if repairs && !found.has(value) => return true,
+            Some(found) => self.retained.oldest = self.retained.oldest.min(found.offset),
+            // A row without a claim has a mark.
+            None if !is_claimed || !self.is_whole() => {}
+            None if repairs => return true,
+            None => self.retained.expired_keys += 1,
+        }
+        false
+    }
+}
+
+/// Logs the ends of the partitions at the refill's first audit, and returns them.
+async fn bound_sweep(
+    leader: &Leader<'_>,
+    extents: &BTreeMap<u32, Extent>,
+    due: &BTreeMap<u32, Due>,
+) -> Result<BTreeMap<u32, Tail>> {
+    let swept = leader.region.custody().swept;
+    let new = extents.iter().filter(|(number, _)| due.get(number) == Some(&Due::Refill) && !swept.contains_key(number));
+    let new = BTreeMap::from_iter(new.map(|(number, log)| (*number, Tail::at(log.offsets.end, log.epoch, false))));
+    if !new.is_empty() {
+        leader.log(Ship::Sweep(new)).await?;
+    }
+    Ok(leader.region.custody().swept)
+}
+
+/// Whether a message was in the partition at the refill. After a loss, only its epoch tells it from a new one.
+fn is_swept(swept: Tail, task: Task, offset: u64, epoch: Option<u32>) -> bool {
+    let is_older = match swept.epoch.zip(epoch) {
+        Some((then, epoch)) => epoch <= then.number,
+        None => task == Task::Repair(Due::Refill),
+    };
+    offset < swept.end && is_older
 }

@@ -19,6 +19,8 @@ type Digest = [u8; 16];
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Author {
     Sink,
+    /// The sink, in a batch that may be late. Its deletions may be wrong too.
+    LateSink,
     /// Another producer, whose keys the sink deletes.
     Intruder,
     /// Another producer, whose keys stay.
@@ -29,10 +31,25 @@ pub(super) struct Slice {
     after: Option<Place>,
     /// None: the slice reaches the end of the topic.
     upto: Option<Place>,
-    /// The keys that the sink must delete unless it has their rows. No digest: another producer wrote the last message.
-    live: BTreeMap<Place, Option<Digest>>,
+    /// The keys that the sink must compare with its rows.
+    live: BTreeMap<Place, Found>,
     bytes: usize,
     bytes_max: usize,
+}
+
+/// The last message of a key.
+pub(super) struct Found {
+    pub offset: u64,
+    /// Of its value. None: it has none, or another producer has written it.
+    digest: Option<Digest>,
+    /// The sink has deleted the key already.
+    is_deleted: bool,
+}
+
+impl Found {
+    pub fn has(&self, value: &[u8]) -> bool {
+        self.digest == Some(digest_of(value))
+    }
 }
 
 impl Slice {
@@ -55,41 +72,42 @@ impl Slice {
     }
 
     /// Follows the next message of a partition.
-    pub fn record(&mut self, place: Place, value: Option<&[u8]>, author: Author) {
+    pub fn record(&mut self, place: Place, offset: u64, value: Option<&[u8]>, author: Author) {
         if !self.covers(&place) {
             return;
         }
         // The message of another producer may be aborted, so it never proves that a key is gone or right.
         match (author, value) {
             (Author::Sink, None) => _ = self.remove(&place),
-            (Author::Sink, Some(value)) => self.insert(place, Some(digest_of(value))),
-            (Author::Intruder, Some(_)) => self.insert(place, None),
-            _ => _ = self.live.entry(place).and_modify(|digest| *digest = None),
+            (Author::Sink | Author::LateSink, _) => {
+                self.insert(place, Found { offset, digest: value.map(digest_of), is_deleted: value.is_none() });
+            }
+            (Author::Intruder, Some(_)) => self.insert(place, Found { offset, digest: None, is_deleted: false }),
+            _ => _ = self.live.entry(place).and_modify(|found| found.digest = None),
         }
     }
 
-    /// Whether the sink must send this row. `is_whole`: its partition was read from the start.
-    pub fn take_row(&mut self, place: &Place, value: &[u8], is_whole: bool) -> bool {
-        match self.remove(place) {
-            Some(found) => found != Some(digest_of(value)),
-            None => is_whole && self.covers(place),
-        }
+    pub fn contains(&self, place: &Place) -> bool {
+        self.live.contains_key(place)
     }
 
-    /// A key that no row has claimed.
+    /// A key with a value, once those of all rows are removed.
     pub fn take_leftover(&mut self) -> Option<Place> {
-        let place = self.live.keys().next()?.clone();
-        self.remove(&place);
-        Some(place)
+        loop {
+            let place = self.live.keys().next()?.clone();
+            if self.remove(&place).is_some_and(|found| !found.is_deleted) {
+                return Some(place);
+            }
+        }
     }
 
-    fn covers(&self, place: &Place) -> bool {
+    pub fn covers(&self, place: &Place) -> bool {
         self.after.as_ref().is_none_or(|after| after < place) && self.upto.as_ref().is_none_or(|upto| place <= upto)
     }
 
-    fn insert(&mut self, (partition, key): Place, digest: Option<Digest>) {
+    fn insert(&mut self, (partition, key): Place, found: Found) {
         // A copy, because the key is a part of a whole answer.
-        if self.live.insert((partition, Bytes::copy_from_slice(&key)), digest).is_none() {
+        if self.live.insert((partition, Bytes::copy_from_slice(&key)), found).is_none() {
             self.bytes += key.len() + KEY_OVERHEAD;
         }
         while self.bytes > self.bytes_max && self.live.len() > 1 {
@@ -99,10 +117,10 @@ impl Slice {
         }
     }
 
-    fn remove(&mut self, place: &Place) -> Option<Option<Digest>> {
-        let digest = self.live.remove(place)?;
+    pub fn remove(&mut self, place: &Place) -> Option<Found> {
+        let found = self.live.remove(place)?;
         self.bytes -= place.1.len() + KEY_OVERHEAD;
-        Some(digest)
+        Some(found)
     }
 }
 
@@ -125,6 +143,7 @@ mod tests {
             (0, "deleted", Some("1"), Sink),
             (0, "deleted", None, Sink),
             (0, "right", Some("new"), Sink),
+            (0, "theirs", None, LateSink),
             (0, "theirs", Some("1"), Neighbour),
             (1, "junk", Some("1"), Intruder),
             (1, "right", Some("new"), Sink),
@@ -138,9 +157,13 @@ mod tests {
             let mut next = Some(Slice::first(bytes_max));
             while let Some(mut slice) = next {
                 for (partition, key, value, author) in log {
-                    slice.record(place(partition, key), value.map(str::as_bytes), author);
+                    slice.record(place(partition, key), 0, value.map(str::as_bytes), author);
                 }
-                sent.extend(rows.iter().filter(|row| slice.take_row(row, b"new", true)).cloned());
+                sent.extend(
+                    rows.iter()
+                        .filter(|row| slice.covers(row) && !slice.remove(row).is_some_and(|found| found.has(b"new")))
+                        .cloned(),
+                );
                 deleted.extend(std::iter::from_fn(|| slice.take_leftover()));
                 next = slice.next();
             }

@@ -24,8 +24,8 @@ pub(super) struct Chunk {
     covered: Covered,
     /// The positions of the key columns, if a later message may need an earlier row.
     key: Option<Vec<usize>>,
-    /// The position of each key's last row.
-    last: BTreeMap<Vec<Value>, usize>,
+    /// The positions of each key's rows.
+    positions: BTreeMap<Vec<Value>, Vec<usize>>,
 }
 
 /// Which messages a chunk holds.
@@ -56,13 +56,14 @@ impl Chunk {
     pub fn new(schema: &Schema) -> Chunk {
         let columns = vec![Vec::new(); schema.columns().len()];
         let key = (schema.source_reading().format == Format::Debezium).then(|| schema.key());
-        Chunk { columns, bytes: 0, covered: Covered::default(), key, last: BTreeMap::new() }
+        Chunk { columns, bytes: 0, covered: Covered::default(), key, positions: BTreeMap::new() }
     }
 
     /// Adds a row of a message.
     pub fn push(&mut self, partition: u32, offset: u64, row: Decoded) {
         if let Some(key) = &self.key {
-            self.last.insert(key.iter().map(|at| row.cells[*at].clone()).collect(), self.covered.rows.len());
+            let key = key.iter().map(|at| row.cells[*at].clone()).collect();
+            self.positions.entry(key).or_default().push(self.covered.rows.len());
         }
         self.bytes += row.bytes();
         self.covered.rows.push((partition, offset, row.op));
@@ -71,9 +72,21 @@ impl Chunk {
 
     /// The cells of the key's last row, or None if that is a deletion. The outer None: the chunk lacks the key.
     pub fn last_row(&self, key: &[Value]) -> Option<Option<Vec<Value>>> {
-        let at = *self.last.get(key)?;
+        let at = *self.positions.get(key)?.last()?;
         let (.., op) = self.covered.rows[at];
         Some((op == Op::Put).then(|| self.columns.iter().map(|column| column[at].clone()).collect()))
+    }
+
+    /// The key's row after the chunk, in a table with `merge_mode = last_non_null` that has `stored` before it.
+    pub fn merged_row(&self, key: &[Value], stored: Option<Vec<Value>>) -> Option<Vec<Value>> {
+        let Some(all) = self.positions.get(key) else { return stored };
+        let puts = all.rsplit(|at| self.covered.rows[*at].2 == Op::Delete).next().filter(|puts| !puts.is_empty())?;
+        let stored = if puts.len() == all.len() { stored } else { None };
+        let cell = |(number, column): (usize, &Vec<Value>)| {
+            let mut versions = puts.iter().rev().map(|at| &column[*at]).chain(stored.as_ref().map(|row| &row[number]));
+            versions.find(|cell| !cell.is_null()).cloned().unwrap_or(Value::Null)
+        };
+        Some(self.columns.iter().enumerate().map(cell).collect())
     }
 
     /// Notes a message that could not be decoded.

@@ -109,14 +109,18 @@ impl<'a> Decoder<'a> {
         self.check_size(&rows).map(|()| (rows, doubt))
     }
 
-    /// The row of a message that only lacks values of the stored row. [`Decoder::rows`] refuses such a message.
+    /// The row of a message that only lacks values of the stored row. [`Decoder::rows`] refuses such a message, or
+    /// gives NULL for those values if the table has `merge_mode = last_non_null`.
     pub fn omitted(&self, partition: u32, message: &Message) -> Option<Omitted> {
         let (mut parts, doubt) = self.parts(partition, message).ok()?;
         // Only a table that replaces its rows has one row for each key. A new key has none.
         let change = parts.change.as_ref().filter(|one| self.can_delete() && !one.is_delete && !self.has_moved(one))?;
         let keeps_nulls = self.schema.options().merge_mode == MergeMode::LastNonNull;
         let is_omitted = |at: &usize| {
-            !(self.schema.is_key(*at) || keeps_nulls && self.schema.columns()[*at].nullable)
+            // A doubt is reported anyway.
+            let needs_value = doubt.is_none() || !self.schema.columns()[*at].nullable;
+            !self.schema.is_key(*at)
+                && (needs_value || !keeps_nulls)
                 && change.available(Image::After, &self.selectors[*at]).is_some_and(|value| value.is_unavailable())
         };
         let columns = Vec::from_iter((0..self.selectors.len()).filter(is_omitted));
@@ -137,8 +141,35 @@ impl<'a> Decoder<'a> {
                 self.schema.columns()[columns[0]].name
             ));
         };
+        if let Some(at) = columns.iter().find(|at| self.is_unstored(**at, &stored[**at])) {
+            return Err(format!(
+                "the change event omits the unchanged value of column {:?}, which the source has not stored for this row; \
+                 create the source again, or give the upstream table REPLICA IDENTITY FULL",
+                self.schema.columns()[*at].name
+            ));
+        }
         columns.into_iter().for_each(|at| row.cells[at] = stored[at].clone());
         self.check_size(std::slice::from_ref(&row)).map(|()| row)
+    }
+
+    /// Whether `rows` may have a NULL in the place of an omitted value.
+    pub(super) fn may_hide_omission(&self, rows: &[Decoded]) -> bool {
+        self.reading.format == Format::Debezium
+            && self.schema.options().merge_mode == MergeMode::LastNonNull
+            && rows.iter().any(|row| row.op == Op::Put && row.cells.iter().any(Value::is_null))
+    }
+
+    /// Whether a stored cell cannot be the large value that a placeholder stands for. The row may be older than the column.
+    fn is_unstored(&self, at: usize, cell: &Value) -> bool {
+        self.is_whole_field(at) && (cell.is_null() || *cell == self.schema.absent(self.schema.columns()[at].id))
+    }
+
+    /// A part of a large value can be NULL. An added column always has a whole field.
+    fn is_whole_field(&self, at: usize) -> bool {
+        match &self.selectors[at] {
+            Selector::Value(path) => path.0.len() == 1,
+            selector => matches!(selector, Selector::Named(_)),
+        }
     }
 
     /// Parses a change event. Returns its doubt too, unless that stops the source.

@@ -19,7 +19,7 @@ use crate::frontend::split;
 use crate::kafka::Message;
 use crate::protocol::source::Progress;
 use crate::task::try_join_all;
-use crate::types::Value;
+use crate::types::{MergeMode, Value};
 
 /// One lookup covers the keys of this many messages. Each row may have a megabyte.
 const LOOKUP_MESSAGES: usize = 128;
@@ -29,14 +29,14 @@ const LOOKUP_MESSAGES: usize = 128;
 pub(super) struct Lookup {
     /// By the cells of the key. None: the table has no such row.
     rows: BTreeMap<Vec<Value>, Option<Vec<Value>>>,
-    /// By region, from after the rows were read. Empty unless a row is missing.
+    /// By region, from after the rows were read. Empty until a row or a value is missing.
     progress: Vec<Progress>,
 }
 
 /// What becomes of an event that omits values.
 pub(super) enum Completed {
     Row(Decoded),
-    /// Its region has it already, and has deleted the row since.
+    /// Its region has it already, and has deleted the row or the value since.
     Applied,
     /// The cause why it cannot be applied.
     Refused(String),
@@ -54,23 +54,26 @@ impl Lookup {
         omitted: Omitted,
     ) -> Result<Completed> {
         let key = omitted.row.key(&reader.table.schema);
-        let stored = match chunk.last_row(&key) {
-            Some(pending) => pending,
-            None => {
-                if !self.rows.contains_key(&key) {
-                    let next = messages.iter().take(LOOKUP_MESSAGES).filter_map(|one| decoder.omitted(partition, one));
-                    *self = Lookup::of(reader, next.map(|one| one.row.key(&reader.table.schema)).collect()).await?;
-                }
-                let stored = self.rows[&key].clone();
-                if stored.is_none()
-                    && self.progress[region_of(&omitted.row, &reader.table)?].next(partition) > Some(messages[0].offset)
-                {
-                    return Ok(Completed::Applied);
-                }
-                stored
-            }
+        let merges = reader.table.schema.options().merge_mode == MergeMode::LastNonNull;
+        if !merges && let Some(pending) = chunk.last_row(&key) {
+            return Ok(decoder.complete(omitted, pending.as_deref()).map_or_else(Completed::Refused, Completed::Row));
+        }
+        if !self.rows.contains_key(&key) {
+            let next = messages.iter().take(LOOKUP_MESSAGES).filter_map(|one| decoder.omitted(partition, one));
+            *self = Lookup::of(reader, next.map(|one| one.row.key(&reader.table.schema)).collect()).await?;
+        }
+        let stored = chunk.merged_row(&key, self.rows[&key].clone());
+        let cause = match decoder.complete(omitted.clone(), stored.as_deref()) {
+            Ok(row) => return Ok(Completed::Row(row)),
+            Err(cause) => cause,
         };
-        Ok(decoder.complete(omitted, stored.as_deref()).map_or_else(Completed::Refused, Completed::Row))
+
+        if self.progress.is_empty() {
+            self.progress = try_join_all(reader.table.regions.iter().map(|region| reader.progress(region))).await?;
+        }
+        let is_applied =
+            self.progress[region_of(&omitted.row, &reader.table)?].next(partition) > Some(messages[0].offset);
+        Ok(if is_applied { Completed::Applied } else { Completed::Refused(cause) })
     }
 
     async fn of(reader: &Reader<'_>, keys: BTreeSet<Vec<Value>>) -> Result<Lookup> {
@@ -79,12 +82,7 @@ impl Lookup {
         let key = reader.table.schema.key();
         let mut rows = BTreeMap::from_iter(keys.into_iter().map(|key| (key, None)));
         rows.extend(found.into_iter().map(|row| (key.iter().map(|at| row[*at].clone()).collect(), Some(row))));
-
-        let progress = match rows.values().any(Option::is_none) {
-            true => try_join_all(reader.table.regions.iter().map(|region| reader.progress(region))).await?,
-            false => Vec::new(),
-        };
-        Ok(Lookup { rows, progress })
+        Ok(Lookup { rows, progress: Vec::new() })
     }
 }
 

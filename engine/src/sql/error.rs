@@ -51,6 +51,12 @@ fn classify(err: &DataFusionError) -> Error {
             let message = "a subquery in this place, or one that compares outer columns in this way, is not supported; use it in WHERE, alone or under AND, compare outer columns with =, or write a join";
             Error::invalid(Invalid::Unsupported, message)
         }
+        DataFusionError::NotImplemented(message) if message.starts_with("Could not plan array literal") => {
+            Error::invalid(
+                Invalid::Unsupported,
+                "an array is not supported; write IN (..) for = ANY, and NOT IN (..) for <> ALL",
+            )
+        }
         DataFusionError::NotImplemented(message) => Error::invalid(Invalid::Unsupported, message.clone()),
         DataFusionError::Plan(message) => match plan(message) {
             Invalid::WrongType => {

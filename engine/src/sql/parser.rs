@@ -265,6 +265,14 @@ fn statement(parser: &mut Parser) -> Result<Statement> {
             ast::Statement::Delete(delete) => self::delete(delete),
             other => Err(unsupported(first_words(&other), "")),
         },
+        Keyword::REFRESH => {
+            let instead =
+                "a view is kept up to date; FLUSH waits for that, and REFILL MATERIALIZED VIEW computes it again";
+            Err(unsupported("REFRESH", instead))
+        }
+        Keyword::COPY => {
+            Err(unsupported("COPY in this place", "use `seedbed ingest` for Parquet files, and psql's \\copy for CSV"))
+        }
         keyword => {
             const KNOWN: [&str; 19] = [
                 "SELECT", "INSERT", "UPDATE", "DELETE", "TRUNCATE", "CREATE", "ALTER", "DROP", "EXPLAIN", "SHOW",

@@ -132,7 +132,14 @@ impl CreateSink {
         let topic = required("topic")?;
         check_topic(&topic).map_err(|legal| wrong("topic", &topic, legal))?;
         let key = self.key(feeder)?;
-        Ok(SinkDef { broker, topic, key, reuses_topic: is_set("reuse_topic")?, starts_paused: is_set("paused")? })
+        Ok(SinkDef {
+            broker,
+            topic,
+            key,
+            reuses_topic: is_set("reuse_topic")?,
+            starts_paused: is_set("paused")?,
+            refill: None,
+        })
     }
 
     fn key(&self, feeder: &TableDef) -> Result<Vec<String>> {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::options::{MergeMode, TableOptions};
-use super::sink::SinkDef;
+use super::sink::{Refill, SinkDef};
 use super::source::{Reading, SourceControl, SourceDef, StartAt};
 
 /// The options of a table, and its source or sink.
@@ -61,6 +61,7 @@ enum StoredMode {
     Source(MergeMode, SourceDef),
     SourceWith(MergeMode, SourceDef, Reading),
     Sink(SinkDef),
+    RefilledSink(SinkDef, Refill),
 }
 
 impl From<Settings> for StoredOptions {
@@ -69,7 +70,10 @@ impl From<Settings> for StoredOptions {
             merge_mode: match (options.merge_mode, source) {
                 (mode, Some(source)) if reading == Reading::default() => StoredMode::Source(mode, source),
                 (mode, Some(source)) => StoredMode::SourceWith(mode, source, reading),
-                (MergeMode::LastRow, None) => sink.map_or(StoredMode::LastRow, StoredMode::Sink),
+                (MergeMode::LastRow, None) => match sink {
+                    Some(sink @ SinkDef { refill: Some(refill), .. }) => StoredMode::RefilledSink(sink, refill),
+                    sink => sink.map_or(StoredMode::LastRow, StoredMode::Sink),
+                },
                 (MergeMode::LastNonNull, None) => StoredMode::LastNonNull,
                 (MergeMode::Append, None) => StoredMode::Append,
             },
@@ -88,9 +92,13 @@ impl From<StoredOptions> for Settings {
     fn from(stored: StoredOptions) -> Settings {
         let reading =
             if let StoredMode::SourceWith(.., reading) = stored.merge_mode { reading } else { Reading::default() };
-        let sink = if let StoredMode::Sink(sink) = &stored.merge_mode { Some(sink.clone()) } else { None };
+        let sink = match &stored.merge_mode {
+            StoredMode::Sink(sink) => Some(sink.clone()),
+            StoredMode::RefilledSink(sink, refill) => Some(SinkDef { refill: Some(*refill), ..sink.clone() }),
+            _ => None,
+        };
         let (merge_mode, source) = match stored.merge_mode {
-            StoredMode::LastRow | StoredMode::Sink(_) => (MergeMode::LastRow, None),
+            StoredMode::LastRow | StoredMode::Sink(_) | StoredMode::RefilledSink(..) => (MergeMode::LastRow, None),
             StoredMode::LastNonNull => (MergeMode::LastNonNull, None),
             StoredMode::Append => (MergeMode::Append, None),
             StoredMode::Source(mode, source) | StoredMode::SourceWith(mode, source, _) => (mode, Some(source)),

@@ -18,6 +18,19 @@ pub struct SinkDef {
     pub reuses_topic: bool,
     /// Whether it sends nothing before the first RESUME.
     pub starts_paused: bool,
+    /// None: CREATE SINK or an earlier release has made this table. It is stored beside the other fields.
+    #[serde(skip)]
+    pub(crate) refill: Option<Refill>,
+}
+
+/// What the new table of a sink takes from the old one, and from the statement that refills it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Refill {
+    /// An admin's REFILL SINK has asked for it, so its first audit may delete the keys of other producers.
+    pub sweeps: bool,
+    pub is_job_paused: bool,
+    /// An earlier feeder could have only one row for each key. So the topic's readers expect every row.
+    pub had_unique_key: bool,
 }
 
 /// One leader's right to produce. No two attempts of a sink are equal.
@@ -41,9 +54,46 @@ pub struct Lineage {
     pub(crate) producers: BTreeSet<i64>,
     /// The topic had messages when the sink accepted it, or has had a second sink.
     pub(crate) is_shared: bool,
+    /// The id of the Kafka cluster that has given out `producers`. None: it is unknown.
+    pub(crate) cluster: Option<String>,
+}
+
+/// A [`Lineage`] as format 13 has it. Its cluster is stored beside it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "Lineage")]
+pub(crate) struct StoredLineage {
+    attempt: Option<Attempt>,
+    producers: BTreeSet<i64>,
+    pub is_shared: bool,
+}
+
+impl SinkDef {
+    /// Whether its job is paused from the start, because that of the sink's previous table was.
+    pub fn starts_with_paused_job(&self) -> bool {
+        self.refill.is_some_and(|refill| refill.is_job_paused)
+    }
+
+    pub(crate) fn sweeps(&self) -> bool {
+        self.refill.is_some_and(|refill| refill.sweeps)
+    }
+
+    pub(crate) fn had_unique_key(&self) -> bool {
+        self.refill.is_some_and(|refill| refill.had_unique_key)
+    }
+}
+
+impl StoredLineage {
+    pub fn with_cluster(self, cluster: Option<String>) -> Lineage {
+        let StoredLineage { attempt, producers, is_shared } = self;
+        Lineage { attempt, producers, is_shared, cluster }
+    }
 }
 
 impl Lineage {
+    pub(crate) fn stored(&self) -> StoredLineage {
+        StoredLineage { attempt: self.attempt, producers: self.producers.clone(), is_shared: self.is_shared }
+    }
+
     pub(crate) fn record(&mut self, attempt: Attempt) {
         self.attempt = Some(attempt);
         self.producers.insert(attempt.producer);

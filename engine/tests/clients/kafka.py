@@ -15,6 +15,7 @@ from kafka_tests import rig
 from kafka_tests.debezium import Debezium
 from kafka_tests.failures import Failures
 from kafka_tests.logins import Logins
+from kafka_tests.ownership import Ownership
 from kafka_tests.pipeline import Pipeline
 from kafka_tests.rate import Rate
 from kafka_tests.sinks import Sinks
@@ -22,7 +23,7 @@ from kafka_tests.sources import Sources
 
 
 def select(names):
-    classes = [Sources, Logins, Sinks, Failures, Debezium, Pipeline] + ([Rate] if "Rate" in names else [])
+    classes = [Sources, Logins, Sinks, Ownership, Failures, Debezium, Pipeline] + ([Rate] if "Rate" in names else [])
     tests = [(case, method) for case in classes for method in unittest.defaultTestLoader.getTestCaseNames(case)]
     if not names:
         return [case(method) for case, method in tests if not hasattr(getattr(case, method), "is_nightly")]

@@ -149,6 +149,7 @@ const UNITS: &[Unit] = &[
             "disk",
             "net",
             "log",
+            "storage",
             "metrics",
             "access",
             "catalog",

@@ -329,6 +329,7 @@ fn varied<'a>(sweep: &'a Sweep<'a>, condition: Condition, elsewhere: &Path) -> S
         scenarios: (&*sweep.scenarios).into(),
         generated: sweep.generated,
         workers,
+        host: None,
         jobs: if condition == Condition::AtOnce { 2 * sweep.jobs } else { sweep.jobs },
         memory_mb: sweep.memory_mb,
         self_tests: sweep.self_tests.clone(),

@@ -396,6 +396,7 @@ impl Work {
             scenarios: scenarios.into(),
             generated: false,
             workers: Workers::new(program, Duration::from_millis(self.wall.ms)),
+            host: None,
             jobs: self.jobs(),
             memory_mb: self.memory_mb,
             self_tests: self.self_test.clone().unwrap_or_default(),

@@ -24,6 +24,7 @@ use crate::report::full::{FullSummary, Unchecked};
 use crate::report::summary::{Done, Summary};
 use crate::report::text::{counted, seconds};
 use crate::run::breakpoint::Breakpoint;
+use crate::run::invariant;
 use crate::run::{Requests, log};
 use crate::scenario::fault::Profile;
 use crate::scenario::folders::data_file;
@@ -366,6 +367,12 @@ impl Replay {
                 repro.command
             )));
         }
+        if invariant::has_failed(&repro.report) {
+            note(format!(
+                "warning: this program lacks the assertion that failed; to repeat its test: {}",
+                repro.command
+            ));
+        }
         repro.advice(&directory, &project.build()).iter().for_each(note);
         let plan = Plan::open(&directory.join(PLAN)).map_err(Failure::usage)?;
         let found = inputs::find(project, &directory, &repro, &plan).map_err(Failure::usage)?;
@@ -373,7 +380,8 @@ impl Replay {
 
         let is_generated = fuzz::Generator::named(&plan.scenario).is_some();
         let is_in_project = found.scenario.as_ref().is_some_and(|one| !one.directory.starts_with(absolute(&directory)));
-        if !is_in_project && !is_generated {
+        let is_only_copy = absolute(&project.locate(&repro.source)).starts_with(absolute(&directory));
+        if !is_in_project && !is_generated && !is_only_copy {
             note(match found.original.is_none() && project.locate(&repro.source).is_file() {
                 true => format!("the data of {} differs from the kept copy: the copy is used", repro.source),
                 false => format!("{} is gone or differs from the kept plan: the kept plan is replayed", repro.source),

@@ -11,6 +11,7 @@ use crate::report::directory::{REPRO, RunFile, read_repro, read_run, seed_direct
 use crate::report::index::INDEX;
 use crate::report::text::{FailureScreen, seconds};
 use crate::report::timeline::TIMELINE;
+use crate::run::invariant;
 use crate::sweep::project::{Project, absolute};
 use crate::text::{command, near, recalled, without_program};
 
@@ -67,7 +68,7 @@ impl Show {
                     cell: last.cell.as_deref(),
                     report: &last.report,
                     directory: Some(&shown),
-                    replay: &replay,
+                    replay: if invariant::has_failed(&last.report) { &last.command } else { &replay },
                     alike: 1,
                 };
                 screen.lines().iter().for_each(say);

@@ -10,6 +10,7 @@ pub(crate) mod fault;
 pub(crate) mod fuzz;
 pub(crate) mod hunt;
 pub(crate) mod message;
+mod oracle;
 pub(crate) mod plan;
 pub(crate) mod reduce;
 pub(crate) mod report;

@@ -269,6 +269,7 @@ impl From<&Plan> for working::Plan {
             profile: old.profile,
             budget: old.budget,
             wait_for_faults: false,
+            accept_data_loss: false,
             expect: old.expect.clone(),
             cell: old.cell.clone(),
             list_points: old.list_points,

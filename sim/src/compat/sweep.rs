@@ -110,6 +110,7 @@ impl<'a> Sweep<'a> {
             project: self.project,
             generated: self.generated,
             workers: self.workers.clone(),
+            host: None,
             jobs: self.jobs,
             memory_mb: self.memory_mb,
             self_tests: self.self_tests.clone(),

@@ -84,7 +84,8 @@ impl Availability {
         match command {
             Command::View { change: ViewChange::Attach { view, .. }, by } if decode_outcome(outcome).is_ok() => {
                 let rate_limit = view.view.as_ref().and_then(|def| def.rate_limit);
-                self.controls.entry((region, view.id)).or_insert(Control { is_paused: false, rate_limit, by });
+                let is_paused = view.schema.sink().is_some_and(|sink| sink.starts_with_paused_job());
+                self.controls.entry((region, view.id)).or_insert(Control { is_paused, rate_limit, by });
             }
             Command::View { change: ViewChange::Control { view, is_paused, rate_limit }, by } => {
                 if let Some(control) = self.controls.get_mut(&(region, view)).filter(|control| control.by <= by) {
@@ -233,5 +234,43 @@ impl Oracle for Availability {
             return Ok(());
         }
         Command::decode(command).map_or(Ok(()), |command| self.check_command(context, *region, command, outcome))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::oracle::testing::{BY, FEEDER, PLACE, absorb, leg};
+
+    /// A fill has this control. A leader takes it over as `leg`, and has read so many `rows` one second later.
+    fn check(is_paused: bool, rate_limit: Option<u64>, leg: Leg, rows: u64) -> Result<(), String> {
+        let (mut oracle, view) = (Availability::default(), PLACE.table());
+        oracle.controls.insert((FEEDER, view), Control { is_paused, rate_limit, by: BY });
+        let taken = oracle.check_takeover(Duration::ZERO, FEEDER, LegId { view, leg: 0 }, &leg);
+        let batches =
+            [0, rows].map(|read| Absorb { read, ..absorb(0, FillPosition::default(), FillPosition::default()) });
+        let stored = batches.iter().try_for_each(|batch| oracle.check_batch(Duration::from_secs(1), view, batch));
+        taken.and(stored).map_err(|violation| violation.signature)
+    }
+
+    #[test]
+    fn a_takeover_keeps_the_control() {
+        for (is_paused, rate_limit) in [(true, None), (false, Some(10))] {
+            assert_eq!(
+                check(is_paused, rate_limit, leg(), 1).unwrap_err(),
+                "a takeover changes the pause or the rate limit of a fill"
+            );
+        }
+    }
+
+    #[test]
+    fn a_paused_fill_stores_no_batch() {
+        assert_eq!(check(true, None, Leg { is_paused: true, ..leg() }, 1).unwrap_err(), "a paused fill goes on");
+    }
+
+    #[test]
+    fn a_fill_may_be_two_seconds_ahead_of_its_limit() {
+        let read = |rows| check(false, Some(10), Leg { rate_limit: Some(10), ..leg() }, rows);
+        assert_eq!([30, 31].map(read), [Ok(()), Err("a fill exceeds its rate limit".to_string())]);
     }
 }

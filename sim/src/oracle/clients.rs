@@ -4,8 +4,7 @@
 //!
 //! * A read returns an applied version, no older than any that was acknowledged or read before the read began.
 //!   `read_staleness` moves that moment back.
-//! * An acknowledged write is in the log, and a refused one is not. No write is applied more often than it was sent.
-//! * A statement reports no more rows than were committed while it ran.
+//! * An acknowledged write is in the log.
 //! * At the end, each table equals the model.
 //!
 //! Workloads must write distinct versions of a key, with one open statement per key. Across an ALTER, only the common
@@ -24,7 +23,7 @@ use super::model::{Model, Row, agree};
 use super::{Notice, Violation, fail};
 use crate::text::counted;
 
-pub(super) const NAME: &str = "clients";
+pub(crate) const NAME: &str = "clients";
 
 /// Evidence lists this many of a key's latest versions.
 const VERSIONS: usize = 4;
@@ -36,11 +35,11 @@ pub struct ClientOracle {
     floors: BTreeMap<(RegionId, Key), Vec<(Duration, Sequence)>>,
     /// The regions that have lost entries.
     rewound: BTreeSet<RegionId>,
-    /// Rows whose write was refused.
-    refused: Vec<(TableId, Key, Row)>,
+    /// Rows whose write was refused. Only the released methods in `compat` use this field and the next.
+    pub(crate) refused: Vec<(TableId, Key, Row)>,
     /// How often each row was sent.
-    sent: BTreeMap<(RegionId, Key), Vec<(Row, usize)>>,
-    evaluations: u64,
+    pub(crate) sent: BTreeMap<(RegionId, Key), Vec<(Row, usize)>>,
+    pub(crate) evaluations: u64,
 }
 
 impl super::Oracle for ClientOracle {
@@ -91,51 +90,6 @@ impl ClientOracle {
         };
         self.raise(now, region, key, sequence);
         Ok(())
-    }
-
-    /// A statement reported `rows` written rows. All clients together `committed` this many while it ran.
-    pub fn counted(&mut self, sql: &str, rows: u64, committed: u64) -> Result<(), Violation> {
-        self.evaluations += 1;
-        if rows <= committed {
-            return Ok(());
-        }
-        let evidence = vec![format!("{rows} rows acknowledged, {committed} committed since it began"), sql.to_string()];
-        fail(NAME, "an acknowledged statement did not write its rows", evidence)
-    }
-
-    /// A write of `row` was sent, whatever came of it.
-    pub fn sent(&mut self, region: RegionId, key: &Key, row: Option<&Row>) {
-        let Some(row) = row else { return };
-        let rows = self.sent.entry((region, key.clone())).or_insert_with(|| Vec::with_capacity(1));
-        match rows.iter_mut().find(|(known, _)| known == row) {
-            Some((_, times)) => *times += 1,
-            None => rows.push((row.clone(), 1)),
-        }
-    }
-
-    /// Checks that no row was applied more often than it was sent. A late copy would undo a newer write.
-    pub fn judge_sent(&mut self, model: &Model, region: RegionId, key: &Key, mode: MergeMode) -> Result<(), Violation> {
-        self.evaluations += 1;
-        let Some(rows) = self.sent.get(&(region, key.clone())) else { return Ok(()) };
-        let history: Vec<Option<&Row>> =
-            model.region(region).into_iter().flat_map(|region| region.history(key)).map(|(_, row)| row).collect();
-        for (row, times) in rows {
-            let is_it = |at: usize| history[at].is_some_and(|version| agree(version, row));
-            let came = |at: &usize| is_it(*at) && (mode == MergeMode::Append || *at == 0 || !is_it(at - 1));
-            let found = (0..history.len()).filter(came).count();
-            if found > *times {
-                let sent = counted(*times as u64, "time");
-                let row = row_text(schema_of(model, region), row);
-                let evidence = about_key(model, region, key, [format!("sent {sent}, applied {found} times: {row}")]);
-                return fail(NAME, "a write was applied again", evidence);
-            }
-        }
-        Ok(())
-    }
-
-    /// A write was refused as not applied. A refused delete is ignored, because all tombstones look alike.
-    pub fn refused(&mut self, table: TableId, key: &Key, row: Option<&Row>) {
-        self.refused.extend(row.map(|row| (table, key.clone(), row.clone())));
     }
 
     /// A read of `key` that began when its floor was `floor` found `rows`.
@@ -248,36 +202,9 @@ impl ClientOracle {
         Ok(())
     }
 
-    /// Checks that no refused row is in a log. It is called however the run ends.
-    pub fn judge_refused(&mut self, model: &Model) -> Result<(), Violation> {
-        for (table, key, row) in &self.refused {
-            self.evaluations += 1;
-            // The region of a key that was never written is unknown, so all are searched.
-            let is_in_log = model.histories(*table, key).any(|(_, version)| same(version, Some(row)));
-            if is_in_log && !self.has_another_sender(*table, key, row) {
-                let known = model.table(*table);
-                let name = known.map_or(table.to_string(), |one| one.name.clone());
-                let schema = known.map(|one| &one.schema);
-                let refused = format!("refused, but in the log: {}", row_text(schema, row));
-                let evidence = vec![format!("table {name}, key {}", key_text(schema, key)), refused];
-                return fail(NAME, "a refused write was applied", evidence);
-            }
-        }
-        Ok(())
-    }
-
     /// The number of checks that it made.
     pub fn evaluations(&self) -> u64 {
         self.evaluations
-    }
-
-    /// Whether a statement that was not refused sent the same row. An update can draw the value that its row was
-    /// inserted with.
-    fn has_another_sender(&self, table: TableId, key: &Key, row: &Row) -> bool {
-        let of_key = self.sent.iter().filter(|((region, known), _)| region.table() == table && known == key);
-        let rows = of_key.flat_map(|(_, rows)| rows);
-        let sent: usize = rows.filter(|(known, _)| known == row).map(|(_, times)| *times).sum();
-        sent > self.refused.iter().filter(|(of, at, known)| *of == table && at == key && known == row).count()
     }
 
     fn raise(&mut self, now: Duration, region: RegionId, key: &Key, sequence: Sequence) {
@@ -297,7 +224,7 @@ fn are_same(mode: MergeMode, expected: &[(Key, Row)], found: &[(Key, Row)]) -> b
 }
 
 /// Whether a version equals the client's row, which may have an older schema. None is a tombstone.
-fn same(version: Option<&Row>, known: Option<&Row>) -> bool {
+pub(crate) fn same(version: Option<&Row>, known: Option<&Row>) -> bool {
     match (version, known) {
         (Some(version), Some(known)) => agree(version, known),
         (version, known) => version.is_none() && known.is_none(),
@@ -305,7 +232,12 @@ fn same(version: Option<&Row>, known: Option<&Row>) -> bool {
 }
 
 /// The key, `lines`, and the key's latest versions in the log.
-fn about_key(model: &Model, region: RegionId, key: &Key, lines: impl IntoIterator<Item = String>) -> Vec<String> {
+pub(crate) fn about_key(
+    model: &Model,
+    region: RegionId,
+    key: &Key,
+    lines: impl IntoIterator<Item = String>,
+) -> Vec<String> {
     let schema = schema_of(model, region);
     let history: Vec<_> = model.region(region).into_iter().flat_map(|region| region.history(key)).collect();
     let older = history.len().saturating_sub(VERSIONS);
@@ -338,17 +270,6 @@ mod tests {
         }
         let floors: Vec<u64> = (0..5).map(|time| oracle.floor(region, &key, at(time)).0).collect();
         assert_eq!(floors, [0, 5, 9, 9, 9]);
-    }
-
-    #[test]
-    fn a_refused_row_is_excused_only_by_a_statement_that_was_not_refused() {
-        let (region, key, row) = (RegionId::META, Key(vec![1].into()), Row::default());
-        let mut oracle = ClientOracle::default();
-        oracle.sent(region, &key, Some(&row));
-        oracle.refused.push((region.table(), key.clone(), row.clone()));
-        assert!(!oracle.has_another_sender(region.table(), &key, &row));
-        oracle.sent(region, &key, Some(&row));
-        assert!(oracle.has_another_sender(region.table(), &key, &row));
     }
 
     #[test]

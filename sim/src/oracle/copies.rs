@@ -35,12 +35,10 @@ pub(crate) struct Disturbance {
 
 #[derive(Default)]
 pub(crate) struct Copies {
-    disks: BTreeMap<NodeId, SimDisk>,
+    pub disks: BTreeMap<NodeId, SimDisk>,
     pub closed: BTreeSet<ReplicaId>,
     /// The replicas whose damage a read has met, until they are repaired.
     pub broken: BTreeSet<ReplicaId>,
-    /// The replicas of meta that have opened since their last wipe. A complete log replaces a lost catalog file.
-    pub catalogs: BTreeSet<(NodeId, ReplicaId)>,
     /// The newest membership of each replica.
     pub voters: BTreeMap<ReplicaId, (LogId, Vec<Vec<ReplicaId>>)>,
     /// The last entry in each replica's state.
@@ -92,9 +90,6 @@ impl Oracle for Copies {
     }
 
     fn on_event(&mut self, at: Duration, node: NodeId, event: &Event) -> Result<(), Violation> {
-        if let Event::ReplicaOpened { region: RegionId::META, replica, .. } = *event {
-            self.catalogs.insert((node, replica));
-        }
         self.note_work(at, node, event.name(), event.region());
         let mut note = |region, kind, replica| {
             self.unrest.entry(region).or_default().push(Disturbance { at, kind, node, replica: Some(replica) })
@@ -142,11 +137,8 @@ impl Oracle for Copies {
     }
 
     fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
-        match notice {
-            Notice::ReplicaWiped(node, replica) => _ = self.catalogs.remove(&(node, replica)),
-            Notice::DiskWiped(node) => self.catalogs.retain(|(place, _)| *place != node),
-            Notice::Started(node, disk) => _ = self.disks.insert(node, disk.clone()),
-            _ => {}
+        if let Notice::Started(node, disk) = notice {
+            self.disks.insert(node, disk.clone());
         }
         Ok(())
     }

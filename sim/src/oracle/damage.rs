@@ -32,8 +32,10 @@ use engine::types::{NodeId, ReplicaId};
 
 use super::images::{DiskImageOracle, NAME, Suspect};
 use super::placement::Placement;
-use super::{Context, Notice, Oracle, Violation, fail, violation};
+use super::truth::Disk;
+use super::{Context, Notice, Oracle, Violation, excuse, fail, violation};
 use crate::disk::{Class, Harm, SimDisk};
+use crate::outcome::account::Skip;
 
 /// Evidence lists this many of the files that faults have hit.
 const LISTED: usize = 5;
@@ -54,6 +56,7 @@ enum Report<'a> {
 pub struct Damage {
     disks: BTreeMap<NodeId, SimDisk>,
     has_faults: bool,
+    pub(crate) excused: Vec<Skip>,
     /// The reads that had failed on each disk when its process started.
     old_read_errors: BTreeMap<NodeId, u64>,
     /// The latest copy for each reported file.
@@ -62,11 +65,14 @@ pub struct Damage {
 
 impl Damage {
     /// Checks a file that the node has replaced from its memory. A read error may have made it look damaged.
-    fn check_rewritten(&self, node: NodeId, file: &str) -> Result<(), Violation> {
+    fn check_rewritten(&mut self, node: NodeId, file: &str) -> Result<(), Violation> {
         let Some(disk) = self.disks.get(&node) else { return Ok(()) };
-        let (report, harms, effects) = (Report::Damaged(file), disk.harms(), disk.effects());
+        let (report, harms) = (Report::Damaged(file), disk.harms());
         let explains = |(path, harm): &(String, Harm)| *harm != Harm::Failed && report.follows(path, Harm::Changed);
-        if effects.lies > 0 || harms.iter().any(explains) { Ok(()) } else { Err(report.unexplained(node, &harms)) }
+        if !harms.iter().any(explains) {
+            self.excused.push(excuse::damage_report(&Disk::of(disk)).ok_or_else(|| report.unexplained(node, &harms))?);
+        }
+        Ok(())
     }
 
     /// The copies that are still to be checked.
@@ -107,7 +113,11 @@ impl Oracle for Damage {
         let effects = disk.effects();
         let harms = disk.harms();
         let is_explained = |by: Harm| harms.iter().any(|(path, harm)| *harm == by && report.follows(path, by));
-        if effects.lies > 0 && effects.power_losses > 0 || is_explained(Harm::Changed) || is_explained(Harm::Failed) {
+        if is_explained(Harm::Changed) || is_explained(Harm::Failed) {
+            return Ok(());
+        }
+        if let Some(skip) = excuse::damage_report(&Disk::of(disk)) {
+            self.excused.push(skip);
             return Ok(());
         }
         let is_recent = self.old_read_errors.get(&node) < Some(&effects.reads_failed);

@@ -7,6 +7,7 @@
 //! * After a flush, a manifest names only files that its replica reads.
 //! * The log has only the replicas that the catalog places on the node, and no more segments than its options allow.
 //! * Before its last flush, a replica keeps at most `raft_keep_entries` entries.
+//! * Each file in the trash belongs to a labelled replica whose time is not over.
 //! * The write buffer counts exactly the memtables. Fills and queries have reserved nothing.
 //! * Each place in the engine that spawns tasks has no more of them than the node's replicas need.
 //!
@@ -37,6 +38,24 @@ pub(crate) struct Leaks {
     pub(crate) evaluations: u64,
     /// The index of each replica's last flush since it was opened. A crash may undo the purge of an earlier one.
     pub(crate) flushed: BTreeMap<ReplicaId, u64>,
+    /// When each replica was dropped, and when each node last opened its store. Either starts the time in the trash.
+    dropped: BTreeMap<ReplicaId, Duration>,
+    opened: BTreeMap<NodeId, Duration>,
+}
+
+impl Leaks {
+    /// Those of a node's `paths` that its trash should no longer have at the time `now`.
+    pub(crate) fn stale_trash(&self, node: NodeId, paths: &[String], keep: Duration, now: Duration) -> Vec<String> {
+        let is_stale = |path: &&String| {
+            let Some((name, _)) = path.strip_prefix("trash/").and_then(|rest| rest.split_once('/')) else {
+                return false;
+            };
+            let dropped = name.parse().ok().and_then(|id| self.dropped.get(&ReplicaId(id)));
+            let since = dropped.max(self.opened.get(&node));
+            !paths.contains(&format!("trash/{name}/label")) || since.is_some_and(|since| *since + keep < now)
+        };
+        paths.iter().filter(is_stale).cloned().collect()
+    }
 }
 
 impl Oracle for Leaks {
@@ -44,8 +63,10 @@ impl Oracle for Leaks {
         NAME
     }
 
-    fn on_event(&mut self, _: Duration, _: NodeId, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, at: Duration, node: NodeId, event: &Event) -> Result<(), Violation> {
         match event {
+            Event::ReplicaDropped { replica, .. } => _ = self.dropped.insert(*replica, at),
+            Event::LogOpened { .. } => _ = self.opened.insert(node, at),
             Event::FlushFinished { replica, upto, .. } => _ = self.flushed.insert(*replica, upto.index),
             Event::ReplicaOpened { replica, .. } => _ = self.flushed.remove(replica),
             _ => {}

@@ -6,23 +6,25 @@
 //!   are in `run/scrub.rs` and `run/ending/judge.rs`.
 //! * It receives each [`Event`], each [`LaterEvent`] and each [`Notice`] synchronously and in order.
 //! * It never awaits, draws or calls the cluster. The run's probes and clients bring it what they read.
-//! * Expected rows come from the [`model`], never from the engine's storage or view code.
+//! * Expected rows come from the [`model`] or from clients' statements, never from the engine's storage or view code.
 //! * An oracle that applies to a run and checks nothing makes the run vacuous.
 //!
 //! Each module lists what it does not check. *At calm* means after all faults are lifted. [`engine::fill`] defines the
 //! terms of fills.
 
 pub(crate) mod availability;
-mod clients;
+pub(crate) mod clients;
 pub(crate) mod copies;
 pub(crate) mod damage;
 pub mod evidence;
+pub(crate) mod excuse;
 mod fills;
 pub(crate) mod harm;
 pub(crate) mod ids;
 pub mod images;
 mod indexes;
 pub(crate) mod leaks;
+pub(crate) mod ledger;
 mod liveness;
 mod meaning;
 pub mod model;
@@ -32,6 +34,7 @@ pub(crate) mod placement;
 pub(crate) mod promises;
 mod raft;
 pub(crate) mod reference;
+pub(crate) mod remedy;
 mod replicas;
 mod scans;
 pub(crate) mod sinks;
@@ -40,6 +43,7 @@ pub(crate) mod statements;
 mod stored;
 #[cfg(test)]
 pub(crate) mod testing;
+pub(crate) mod truth;
 mod views;
 
 use std::any::Any;
@@ -67,6 +71,7 @@ pub use promises::Promise;
 pub(crate) use raft::Loss;
 pub use raft::RaftOracle;
 pub use replicas::{ReplicaOracle, SILENT, judge_checksums};
+pub(crate) use scans::NAME as SCANS;
 pub use scans::{ScanOracle, Scanned};
 pub use sources::SourceOracle;
 pub use views::ViewOracle;
@@ -80,6 +85,7 @@ pub const NAMES: &[&str] = &[
     fills::NAME,
     indexes::NAME,
     leaks::NAME,
+    ledger::NAME,
     LIVENESS,
     raft::NAME,
     replicas::NAME,
@@ -103,6 +109,10 @@ pub(crate) const RESTS: &str = "availability/rests";
 pub(crate) const REGIONS: &str = "availability/regions";
 /// The same, for the times at which a node or a link was not usable.
 pub(crate) const REGIONS_BESIDE_FAULTS: &str = "availability/regions_beside_faults";
+/// The rows that the ledger has decided: as checked by a read, or as skipped if their table was emptied before it.
+pub(crate) const READS: &str = "ledger/reads";
+/// The checks of [`harm`].
+pub(crate) const LAST_COPY: &str = "availability/last_copy";
 /// The demand that the scrub removes latent damage.
 pub(crate) const SCRUB: &str = "disk_images/scrub";
 /// The bounds on the rows that a fill reads again, and on the time that it idles.
@@ -110,8 +120,21 @@ pub(crate) const REREADS: &str = "fills/rereads";
 pub(crate) const IDLING: &str = "fills/idling";
 
 /// The parts of oracles that have their own entry in the account of checks.
-pub(crate) const PARTS: &[&str] =
-    &[RESULTS, CUTS, PROGRESS, SERVES, HEALS, RESTS, REGIONS, REGIONS_BESIDE_FAULTS, SCRUB, REREADS, IDLING];
+pub(crate) const PARTS: &[&str] = &[
+    RESULTS,
+    CUTS,
+    PROGRESS,
+    SERVES,
+    HEALS,
+    RESTS,
+    REGIONS,
+    REGIONS_BESIDE_FAULTS,
+    LAST_COPY,
+    READS,
+    SCRUB,
+    REREADS,
+    IDLING,
+];
 
 /// The oracles that need every entry since the cluster was created. A run from stored data lacks the early ones.
 pub const NEED_HISTORY: &[&str] =
@@ -136,7 +159,7 @@ fn violation(oracle: &'static str, signature: &str, evidence: impl Into<Vec<Stri
 }
 
 /// The result of a check that has failed.
-fn fail(oracle: &'static str, signature: &str, evidence: impl Into<Vec<String>>) -> Result<(), Violation> {
+pub(crate) fn fail(oracle: &'static str, signature: &str, evidence: impl Into<Vec<String>>) -> Result<(), Violation> {
     Err(violation(oracle, signature, evidence))
 }
 
@@ -144,7 +167,9 @@ fn fail(oracle: &'static str, signature: &str, evidence: impl Into<Vec<String>>)
 pub(crate) fn recovered_by(change: &ClusterChange) -> Vec<RegionId> {
     match change {
         ClusterChange::Recovered { region, .. } => vec![*region],
-        ClusterChange::Reconcile { findings, .. } => findings.without_majority().collect(),
+        ClusterChange::Reconcile { findings, .. } | ClusterChange::Recovery { findings, .. } => {
+            findings.without_majority().collect()
+        }
         _ => Vec::new(),
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! | demand | owed when |
 //! |---|---|
-//! | serves | A majority of intact replicas is on usable nodes that reach each other. |
+//! | serves | A majority of intact replicas is on usable nodes that reach each other, and meta or most nodes. |
 //! | works: writes, fills and DDL | That majority is in the *core*, and has room. |
 //! | heals | It has a majority in the core or on full disks, and a node of the core has room for each replica that is gone, behind or unreadable. |
 //! | rests | It serves, or would without its damage. Lossy links and retries get a rate. |
@@ -181,7 +181,7 @@ pub(crate) fn owed(world: &World) -> Owed {
         let serves = world.serves(group);
         let in_core = serves.and_then(|()| match () {
             () if core.is_empty() => Err(Skip::NoMeta),
-            () if !group.has_majority_in(&core) => Err(Skip::ApartFromMeta),
+            () if !group.has_majority_in(&core) => Err(Skip::NoMeta),
             () => Ok(()),
         });
         let roomy = core.iter().copied().filter(|node| world.nodes[node].room > 0).collect();
@@ -334,8 +334,12 @@ impl World {
     }
 
     fn serves(&self, group: &Group) -> Result<(), Skip> {
-        if self.cliques().any(|clique| group.has_majority_in(&clique)) {
-            return Ok(());
+        let mut able = self.cliques().filter(|clique| group.has_majority_in(clique)).peekable();
+        if able.peek().is_some() {
+            let has_meta =
+                |clique: &_| self.regions.get(&RegionId::META).is_some_and(|meta| meta.has_majority_in(clique));
+            let has_leases = able.any(|clique| 2 * clique.len() > self.nodes.len() || has_meta(&clique));
+            return if has_leases { Ok(()) } else { Err(Skip::NoMeta) };
         }
         let undamaged = group.replicas.values().filter(|one| matches!(one, Replica::Intact | Replica::Closed)).count();
         Err(if 2 * undamaged > group.replicas.len() { Skip::ReliesOnSickNode } else { Skip::BeyondRepair })

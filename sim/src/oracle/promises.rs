@@ -17,8 +17,10 @@ use engine::event::Event;
 use engine::types::{LogId, NodeId, ReplicaId};
 
 use super::images::NAME;
-use super::{Notice, Oracle, Violation, fail};
-use crate::disk::{Class, SimDisk};
+use super::truth::Disk;
+use super::{Notice, Oracle, Violation, excuse, fail};
+use crate::disk::SimDisk;
+use crate::outcome::account::Skip;
 
 /// The length of a record without its payload. `engine/src/log/record.rs` has the layout.
 const HEADER: usize = 48;
@@ -56,6 +58,7 @@ pub struct Promises {
     /// The index up to which a replica needs no log.
     flushed: BTreeMap<ReplicaId, u64>,
     dropped: BTreeSet<ReplicaId>,
+    pub(crate) excused: Vec<Skip>,
 }
 
 /// What has been read of a node's log.
@@ -126,8 +129,9 @@ impl Promises {
         if needs_no_log || log.keeps(replica, promise) || log.read(disk).keeps(replica, promise) {
             return Ok(());
         }
-        let is_corrupted = || disk.rotten().iter().any(|path| Class::of(path) == Class::Log);
-        if self.dropped.contains(&replica) || disk.effects().lies > 0 || is_corrupted() {
+        let excuse = excuse::promise(&Disk::of(disk));
+        self.excused.extend(excuse);
+        if self.dropped.contains(&replica) || excuse.is_some() {
             return Ok(());
         }
         // The node may have cut off a torn tail since the last read, so read the log again.

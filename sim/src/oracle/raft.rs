@@ -65,6 +65,8 @@ struct Replica {
     is_lost: bool,
     /// A recovery drops it, although it has a vote.
     is_given_up: bool,
+    /// The index from which its recovery gives up its own entries.
+    doubted: Option<u64>,
     /// The committed entries that recoveries have given up with it.
     lost_entries: Vec<RangeInclusive<LogId>>,
     /// A fault has cut entries up to this one off its log.

@@ -350,7 +350,7 @@ impl Prepared<'_> {
         match of_engine.iter().find_map(|result| result.as_ref().err()) {
             _ if plain_decides => wrong(&plain, false),
             Some(skip) => Err(*skip),
-            None if is_rounded => Err(Skip::Rounding),
+            None if is_rounded => Err(Skip::Unordered),
             None => wrong(&of_engine, false),
         }
     }

@@ -19,7 +19,7 @@ use super::evidence::{key_text, list, row_text, rows_diff, schema_of, value_text
 use super::model::{Model, RegionModel, Row};
 use super::{Violation, fail, indexes, violation};
 
-pub(super) const NAME: &str = "replicas_scan";
+pub(crate) const NAME: &str = "replicas_scan";
 
 /// See the module.
 #[derive(Debug, Default)]

@@ -1,4 +1,4 @@
-//! Checks each topic against the rows of its sinks. The oracle `views` checks those rows against the feeders.
+//! Reads each topic as a consumer would, and compares it with the feeders of its sinks.
 //!
 //! A topic has one history. A refill gives a sink a new table, a *fill*. The fills from CREATE to DROP are a *line*.
 //!
@@ -7,21 +7,26 @@
 //! * Each message that reaches a broker has its key's value at a cut. That cut lies within the message's producer epoch.
 //! * Within a line, a key stays in one partition, and never goes back to an older value.
 //! * A fill spreads its values as Kafka's default partitioner does, for some number of partitions.
-//! * A sink that shares its topic deletes only keys that its line has sent.
+//! * A sink deletes only keys that its line has sent. A REFILL SINK without `reuse_topic` may delete earlier ones too.
 //! * For each key without a mark, the last message of the fill is the sink's row.
 //! * When `WAIT FOR SINK` returns, a new reader gets the rows of a cut that was taken after its start, or later ones.
-//!   The same holds if `sys.sinks` shows a running sink without an unsent key or an error.
-//! * At calm, a new reader gets exactly the rows of each sink that can send.
-//! * A sink stops only if its topic has got another id, and `sys.sinks` shows no failure without a cause.
+//!   The same holds if `sys.sinks` shows a running sink without an unsent key or an error. A new feeder does not
+//!   hide rows behind one key.
+//! * At calm, a new reader gets exactly the feeder of each sink that can send.
+//! * A sink stops only if its topic has got another id, and `sys.sinks` shows no failure without a cause. Each loss
+//!   that it reports has a cause too.
 //! * In a run without faults, a sink keeps sending under steady writes.
 //!
 //! # Excuses
 //!
-//! A lost message is excused only until a broker can report the loss. Retention, another producer, and a late batch at
-//! a broker that has forgotten the fence excuse a key until its next message or the next refill. The account counts the
-//! excused keys as skipped.
+//! A lost or expired message is excused only until a broker can report that, and at calm if the sink has reported the
+//! expiry. Another producer, and a late batch at a broker that has forgotten the fence, excuse a key until its next
+//! message or the next refill. A new epoch may delete a key that an earlier one can have in flight. A recovery that has
+//! lost entries excuses the sink. A refill may miss a foreign key that a deposed broker lacks.
+//! The account counts all these as skipped.
 
 mod decode;
+mod feeder;
 mod sink;
 mod spread;
 mod topic;
@@ -34,13 +39,15 @@ use engine::catalog::TableDef;
 use engine::event::{Event, LaterEvent};
 use engine::frontend::Output;
 use engine::kafka::Message;
-use engine::meta::MetaState;
 use engine::meta::view::ViewState;
+use engine::meta::{Command, MetaState, Outcome};
 use engine::sql::{SinkStatement, SinkVerb};
 use engine::types::{RegionId, TableId, Value};
 
+use self::feeder::Expected;
 use self::sink::Sink;
 use self::topic::{Excuses, Topic};
+use super::model::Model;
 use super::statements::Ticket;
 use super::{Contents, Context, Notice, Oracle, Violation, fail};
 use crate::statement::parse_sink;
@@ -77,6 +84,8 @@ pub(crate) struct Sinks {
     topics: BTreeMap<String, Topic>,
     /// The line that has each name.
     lines: BTreeMap<String, TableId>,
+    /// By name: whether meta has begun the newest fill by itself, and no statement has.
+    is_following: BTreeMap<String, bool>,
     /// The statements without an answer, each with its start.
     running: BTreeMap<Ticket, (Option<SinkStatement>, Duration)>,
     /// By name: when the last statement ended that may have paused the sink.
@@ -97,16 +106,21 @@ impl Sinks {
         self.topics.entry(topic.to_string()).or_default().ids += 1;
     }
 
-    /// A producer of the scenario has appended these messages.
-    pub fn record_write(&mut self, at: Duration, topic: &str, partition: u32, messages: Vec<Message>) {
-        self.topics.entry(topic.to_string()).or_default().record_foreign(at, partition, messages);
+    /// A producer of the scenario has appended these messages. `is_hidden`: a deposed broker serves a log without them.
+    pub fn record_write(&mut self, at: Duration, topic: &str, partition: u32, messages: Vec<Message>, is_hidden: bool) {
+        self.topics.entry(topic.to_string()).or_default().record_foreign(at, partition, messages, is_hidden);
     }
 
-    /// After a fault, the partition has only these offsets. `is_hidden`: a deposed broker still serves its old log.
-    pub fn record_bounds(&mut self, at: Duration, topic: &str, partition: u32, bounds: [u64; 2], is_hidden: bool) {
-        let [start, end] = bounds;
+    /// After a fault, the partition has only the offsets from `start` to `end`. It had ended at `old_end`.
+    /// `is_hidden`: a deposed broker still serves its old log.
+    pub fn record_bounds(&mut self, at: Duration, topic: &str, partition: u32, bounds: [u64; 3], is_hidden: bool) {
+        let [start, end, old_end] = bounds;
         self.sinks.values_mut().filter(|sink| sink.def.topic == topic).for_each(|sink| sink.truncate(partition, end));
-        self.topics.entry(topic.to_string()).or_default().record_bounds(at, partition, start, end, is_hidden);
+        let topic = self.topics.entry(topic.to_string()).or_default();
+        topic.record_bounds(at, partition, start, end, is_hidden);
+        if end < old_end {
+            topic.record_truncation(at, partition, is_hidden);
+        }
     }
 
     /// The brokers have forgotten all producers.
@@ -130,7 +144,7 @@ impl Sinks {
 
         let sink = self.sinks.get_mut(&id).expect("it was just found");
         sink.silence = None;
-        sink.excused += if sink.is_lost { arrival.messages.len() as u64 } else { 0 };
+        sink.excused += if sink.is_lost || sink.is_forgotten { arrival.messages.len() as u64 } else { 0 };
         self.topics.entry(arrival.topic.clone()).or_default().check_batch(at, sink, newest, arrival)
     }
 
@@ -141,12 +155,18 @@ impl Sinks {
     }
 
     /// `output` is None after an error.
-    pub fn end_statement(&mut self, ticket: Ticket, at: Duration, output: Option<&Output>) -> Result<(), Violation> {
+    pub fn end_statement(
+        &mut self,
+        ticket: Ticket,
+        at: Duration,
+        output: Option<&Output>,
+        model: &Model,
+    ) -> Result<(), Violation> {
         let Some((statement, since)) = self.running.remove(&ticket) else { return Ok(()) };
         if let Some(Output::Rows { schema, batches }) = output
             && schema.fields().iter().map(|field| field.name()).eq(STATUS)
         {
-            return batches.iter().try_for_each(|rows| self.check_status(rows, since));
+            return batches.iter().try_for_each(|rows| self.check_status(rows, [since, at], model));
         }
 
         let Some(SinkStatement { name, verb, .. }) = statement else { return Ok(()) };
@@ -156,21 +176,20 @@ impl Sinks {
             SinkVerb::Resume => self.paused.retain(|sink, paused_at| *sink != name || *paused_at > since),
             SinkVerb::Wait { .. } => {
                 let early = "WAIT FOR SINK returns before the topic has a write";
-                return self.check_claim(&name, since, Excuses::Unreported(since), early);
+                return self.check_claim(&name, [since, at], model, Excuses::Unreported(since), early);
             }
             _ => {}
         }
         Ok(())
     }
 
-    /// Why the topic of a ready sink differs from its rows. None: it does not, or the sink need not send.
-    pub fn lag(&self, table: &TableDef) -> Option<String> {
+    /// Why the topic of a ready sink differs from its feeder. None: it does not, or the sink need not send.
+    pub fn lag(&self, table: &TableDef, model: &Model) -> Option<String> {
         let sink = self.sinks.get(&table.id).filter(|sink| self.must_send(sink))?;
         if let Some(key) = sink.first_marked() {
             return Some(format!("{key} is not acknowledged"));
         }
-        let topic = self.topics.get(&sink.def.topic).filter(|_| !sink.is_forgotten)?;
-        topic.compare(sink, sink.sequence(), Excuses::Lasting).err()
+        self.compare_now(sink, model, Excuses::Lasting).err()
     }
 
     /// Checks that the `serving` sinks advance. The others cannot get a cut.
@@ -191,11 +210,9 @@ impl Sinks {
         self.sinks.is_empty()
     }
 
-    /// Whether a new reader of the topic gets exactly the sink's rows.
-    pub fn is_topic_current(&self, sink: TableId) -> bool {
-        let Some(sink) = self.sinks.get(&sink) else { return true };
-        let topic = self.topics.get(&sink.def.topic).filter(|_| !sink.is_lost);
-        topic.is_some_and(|topic| topic.compare(sink, sink.sequence(), Excuses::None).is_ok())
+    /// Whether a new reader of the topic gets exactly the feeder's rows.
+    pub fn is_topic_current(&self, sink: TableId, model: &Model) -> bool {
+        self.sinks.get(&sink).is_none_or(|sink| self.compare_now(sink, model, Excuses::None) == Ok(0))
     }
 
     /// Whether a broker has stored a message of the sink's line.
@@ -213,8 +230,23 @@ impl Sinks {
         self.sinks.values().map(|sink| sink.repeated).sum()
     }
 
-    pub fn excused(&self) -> u64 {
-        self.sinks.values().map(|sink| sink.excused).sum()
+    /// The number of excused checks, with those of the final comparison.
+    pub fn excused(&self, meta: &MetaState, model: &Model) -> u64 {
+        let live = self.sinks.values().filter(|sink| meta.table_by_id(sink.table.id).is_some());
+        let at_calm = live.map(|sink| self.compare_now(sink, model, Excuses::Lasting).unwrap_or(1));
+        self.sinks.values().map(|sink| sink.excused).chain(at_calm).sum()
+    }
+
+    fn compare_now(&self, sink: &Sink, model: &Model, excuses: Excuses) -> Result<u64, String> {
+        self.compare(sink, sink.expected(model, sink.sequence(), &BTreeMap::new()).as_ref(), excuses)
+    }
+
+    fn compare(&self, sink: &Sink, expected: Option<&Expected>, excuses: Excuses) -> Result<u64, String> {
+        let topic = self.topics.get(&sink.def.topic).ok_or_else(|| format!("there is no topic {}", sink.def.topic))?;
+        match expected {
+            Some(expected) if !sink.is_lost && !sink.is_forgotten => topic.compare(sink, expected, excuses),
+            _ => Ok(1),
+        }
     }
 
     fn must_send(&self, sink: &Sink) -> bool {
@@ -223,28 +255,36 @@ impl Sinks {
         let mut running = self.running.values().filter_map(|(statement, _)| statement.as_ref());
         let is_paused = self.paused.contains_key(name) || running.any(|one| one.name == *name && pauses(&one.verb));
 
-        // A sink refuses a topic that is new to it and has the messages of others.
+        // A sink refuses a topic that is new to it and has the messages of others. Without a statement, any message counts.
         let has_started = self.sinks.values().any(|other| other.line == sink.line && other.topic_ids == topic.ids);
-        let is_used = topic.writers.iter().any(|writer| *writer != Some(sink.line));
+        let follows = self.is_following.get(name) == Some(&true);
+        let is_used = topic.writers.iter().any(|writer| follows || *writer != Some(sink.line));
         let may_refuse =
             sink.epochs.is_empty() && !sink.def.reuses_topic && (sink.is_forgotten || is_used && !has_started);
         !(is_paused || may_refuse || sink.is_stopped || sink.is_lost)
     }
 
     /// Checks the answer that the topic of the sink `name` has every write from before `since`.
-    fn check_claim(&mut self, name: &str, since: Duration, excuses: Excuses, signature: &str) -> Result<(), Violation> {
+    fn check_claim(
+        &mut self,
+        name: &str,
+        [since, now]: [Duration; 2],
+        model: &Model,
+        excuses: Excuses,
+        signature: &str,
+    ) -> Result<(), Violation> {
         // A refill may have given the name to another fill meanwhile.
         let mut finding = format!("sink {name} was in no cut during the statement");
-        for sink in self.sinks.values_mut().filter(|sink| sink.table.name == name) {
-            let Some(cut) = sink.cut_since(since) else { continue };
-            sink.checked += 1;
-            let compared = match self.topics.get(&sink.def.topic) {
-                _ if sink.is_lost || sink.is_forgotten => Ok(1),
-                Some(topic) => topic.compare(sink, cut, excuses),
-                None => Err(format!("there is no topic {}", sink.def.topic)),
-            };
-            match compared {
+        for sink in self.sinks.values().filter(|sink| sink.table.name == name) {
+            let Some((cut, sequences)) = sink.cut_since(since) else { continue };
+            let expected = sink.expected(model, cut, sequences);
+            let compared = self.compare(sink, expected.as_ref(), excuses);
+            match expected.and_then(|expected| sink.hidden_rows(model, &expected)).map_or(compared, Err) {
                 Ok(excused) => {
+                    let id = sink.table.id;
+                    let sink = self.sinks.get_mut(&id).expect("it was just found");
+                    sink.sweeps_until = sink.sweeps_until.min(Some(now));
+                    sink.checked += 1;
                     sink.excused += excused;
                     return Ok(());
                 }
@@ -254,15 +294,21 @@ impl Sinks {
         fail(NAME, signature, [finding])
     }
 
-    /// Checks rows of `sys.sinks`, from a statement that began at `since`.
-    fn check_status(&mut self, rows: &RecordBatch, since: Duration) -> Result<(), Violation> {
+    /// Checks rows of `sys.sinks`, from a statement that ran `during` this time.
+    fn check_status(&mut self, rows: &RecordBatch, during: [Duration; 2], model: &Model) -> Result<(), Violation> {
         for row in 0..rows.num_rows() {
             let [name, state, unsent, error] = [0, 4, 5, 7].map(|column| Value::of_cell(rows.column(column), row));
             let (Value::String(name), Value::String(state)) = (name, state) else { continue };
             let mut named = self.sinks.values().filter(|sink| sink.table.name == name);
             match state.as_str() {
                 "running" if unsent == Value::UInt(0) && error.is_null() => {
-                    self.check_claim(&name, since, Excuses::Unasked, "sys.sinks hides that a topic lacks a write")?;
+                    self.check_claim(
+                        &name,
+                        during,
+                        model,
+                        Excuses::Unasked,
+                        "sys.sinks hides that a topic lacks a write",
+                    )?;
                 }
                 "failed" if !named.any(|sink| sink.is_stopped || sink.has_failed || sink.is_lost) => {
                     return fail(NAME, "sys.sinks shows a failure without a cause", [format!("sink {name}: {error}")]);
@@ -284,8 +330,17 @@ impl Sinks {
                 let earlier = Vec::from_iter(self.sinks.values().filter(|other| other.line == line));
                 sink.neighbours.extend(earlier.iter().flat_map(|other| &other.neighbours));
                 sink.is_forgotten = earlier.iter().any(|other| other.is_forgotten);
-                sink.must_clear_topic = earlier.iter().any(|other| !other.epochs.is_empty())
-                    && !def.reuses_topic
+                match earlier.last() {
+                    Some(last) if self.is_following.get(&table.name) == Some(&true) => {
+                        sink.owes_every_row = last.owes_every_row || last.has_unique_key();
+                        sink.sweeps_until = last.sweeps_until.filter(|until| *until == Duration::MAX);
+                    }
+                    Some(_) if !def.reuses_topic => {
+                        (sink.sweeps_until, sink.must_clear_topic) = (Some(Duration::MAX), true)
+                    }
+                    _ => {}
+                }
+                sink.must_clear_topic &= earlier.iter().any(|other| !other.epochs.is_empty())
                     && earlier.iter().all(|other| !other.def.reuses_topic);
                 self.sinks.insert(table.id, sink);
             }
@@ -322,15 +377,40 @@ impl Oracle for Sinks {
         match event {
             LaterEvent::CutTaken { sequences, .. } => {
                 for (region, sequence) in sequences {
-                    self.sinks.entry(region.table()).and_modify(|sink| sink.record_cut(context.at, *sequence));
+                    self.sinks
+                        .entry(region.table())
+                        .and_modify(|sink| sink.record_cut(context.at, *sequence, sequences));
                 }
             }
             LaterEvent::SinkResumed { region, producer, epoch, sequence, .. } => {
+                let has_id = |other: &&Sink| other.epochs.keys().any(|(id, _)| *id == *producer as i64);
+                let line = self.sinks.values().rfind(has_id).map(|other| other.line);
                 let Some(sink) = self.sinks.get_mut(&region.table()) else { return Ok(()) };
                 if sink.epochs.is_empty() {
                     sink.topic_ids = self.topics.get(&sink.def.topic).map_or(0, |topic| topic.ids);
+                    // With `reuse_topic`, all messages of a new topic count as those of others.
+                    if sink.def.reuses_topic && sink.topic_ids > 1 {
+                        sink.line = line.unwrap_or(sink.table.id);
+                    }
                 }
                 sink.epochs.insert((*producer as i64, *epoch as i16), *sequence);
+            }
+            LaterEvent::SinkLossFound { region, partition, .. }
+            | LaterEvent::SinkKeysExpired { region, partition, .. } => {
+                let Some(sink) = self.sinks.get_mut(&region.table()) else { return Ok(()) };
+                let (topic, partition) = (&self.topics[&sink.def.topic], *partition as u32);
+                let has_cause = match event {
+                    LaterEvent::SinkKeysExpired { keys, .. } => {
+                        sink.expired.insert(partition);
+                        *keys <= topic.expired_keys(sink, partition)
+                    }
+                    _ => topic.explains_loss(sink, partition),
+                };
+                if !(has_cause || sink.is_lost || sink.is_forgotten) {
+                    let report = format!("sink {}, partition {partition} of topic {}", sink.table.name, sink.def.topic);
+                    return fail(NAME, "a sink reports a loss without a cause", [report]);
+                }
+                *(if has_cause { &mut sink.checked } else { &mut sink.excused }) += 1;
             }
             LaterEvent::SinkStopped { region, .. } => {
                 let Some(sink) = self.sinks.get_mut(&region.table()) else { return Ok(()) };
@@ -347,12 +427,22 @@ impl Oracle for Sinks {
 
     fn on_notice(&mut self, at: Duration, notice: Notice<'_>) -> Result<(), Violation> {
         match notice {
-            Notice::MetaApplied(.., meta) => self.follow_catalog(at, meta),
+            Notice::MetaApplied(command, outcome, meta) => {
+                if let Outcome::Started { procedure, .. } = outcome
+                    && let Some(started) = meta.procedure(*procedure).filter(|one| one.state.is_creating())
+                {
+                    self.is_following
+                        .insert(started.subject.name().to_string(), matches!(command, Command::ChangeCluster { .. }));
+                }
+                self.follow_catalog(at, meta);
+            }
             Notice::EntriesLost(rewind) if rewind.region == RegionId::META => {
                 self.sinks.values_mut().for_each(|sink| sink.is_forgotten = true);
             }
             Notice::EntriesLost(rewind) => {
-                self.sinks.entry(rewind.region.table()).and_modify(|sink| sink.is_lost = true);
+                for sink in self.sinks.values_mut() {
+                    sink.is_lost |= [sink.table.id, sink.feeder().feeder].contains(&rewind.region.table());
+                }
             }
             Notice::Fault => self.faults += 1,
             _ => {}

@@ -51,7 +51,7 @@ use crate::statement::{Facts, facts};
 use crate::text::counted;
 
 /// The codes of errors after which a statement may have been applied, from `engine/docs/errors.md`.
-const UNCERTAIN: [&str; 4] = ["unknown_outcome", "partial", "session_expired", "io"];
+pub(super) const UNCERTAIN: [&str; 4] = ["unknown_outcome", "partial", "session_expired", "io"];
 
 /// The client that reads all tables at the end of a run. Its results have their own comparison.
 const FINAL_READER: &str = "oracle";

@@ -295,7 +295,9 @@ impl ViewOracle {
         let judged = self.regions.get_mut(&region).filter(|judged| judged.is_new);
         let Some((judged, view)) = judged.zip(model.table(region.table())) else { return Ok(()) };
         match *event {
-            Event::ViewErrors { errors, sources, .. } => judged.reported.record(errors, sources, judged.sequences.0),
+            Event::ViewErrors { errors, sources, ref reason, .. } => {
+                judged.reported.record(errors, sources, reason, judged.sequences.0)
+            }
             Event::BatchDeferred { chunks, .. } => {
                 judged.has_backlog = true;
                 if let (Some(_), Ok(Command::Absorb(batch))) =

@@ -15,17 +15,18 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::effect::{Effect, Effects};
 use super::help::linked;
 use crate::text::counted;
 
 /// Declares an enum whose variants have words for people, and their names in JSON.
 macro_rules! worded {
-    ($(#[$doc:meta])* $name:ident { $($variant:ident = $words:literal,)* }) => {
+    ($(#[$doc:meta])* $name:ident { $($(#[$alias:meta])* $variant:ident = $words:literal,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[serde(rename_all = "snake_case")]
         pub(crate) enum $name {
-            $($variant,)*
+            $($(#[$alias])* $variant,)*
         }
 
         impl fmt::Display for $name {
@@ -55,16 +56,21 @@ worded! {
         Ending = "ending",
         Snapshot = "snapshot",
         Cell = "cell",
+
+        // These only report their effects.
+        Write = "write",
+        View = "view",
     }
 }
 
 worded! {
-    /// Why a check did not run.
+    /// Why a check did not run. An alias is a reason in the files of earlier releases.
     Skip {
         NotReached = "the run did not reach it",
         EarlierFailure = "the run failed before it",
         Stopped = "the run was stopped before it",
         NotSelected = "the sweep has no seed for it",
+        #[serde(alias = "no_table")]
         NothingToCheck = "the run had nothing for it to check",
         Exempt = "it is exempt",
         Relaxed = "an added fault may legally break it",
@@ -92,35 +98,36 @@ worded! {
         NoLastingFault = "no fault of a node, a link or a disk is left to outlast",
         HarshEnvironment = "the environment exceeds the limits of a usable link or disk",
         NoRoom = "the disks have too little room",
-        NoTable = "there is no table",
+        #[serde(alias = "no_whole_node")]
         NoSpareNode = "the cluster cannot do without a node",
-        NoWholeNode = "no intact node has a replica of every region",
-        OpenChange = "a change of the cluster waits for a lost node",
+        #[serde(alias = "still_responds")]
+        #[serde(alias = "open_change")]
         ReliesOnSickNode = "a region needs the sick node for its majority",
         OtherFaults = "other faults were in effect",
 
         // What a region is not owed.
-        NoMeta = "meta has no usable majority",
-        ApartFromMeta = "its majority does not reach that of meta",
+        #[serde(alias = "apart_from_meta")]
+        NoMeta = "it reaches no usable majority of meta",
         NoFreeNode = "no usable node is free for another replica",
-        // Only in the files of earlier releases.
-        StillResponds = "the node of its unusable replica still responds",
         Closed = "an operator has closed one of its replicas",
         LatentDamage = "no read has met its damage",
-        RepairIsLate = "node_dead_ms is 0 or above five minutes",
+        #[serde(alias = "scrub_is_late")]
+        RepairIsLate = "node_dead_ms or scrub_period_ms is 0, or too long to wait for",
 
-        // The scrub.
-        ScrubIsLate = "scrub_period_ms is 0 or above ten minutes",
+        // Damage and losses.
+        Damaged = "a fault has damaged what it reads",
+        GivenUp = "a recovery has given up its rows",
+        NoHistory = "the model lacks a part of the history",
 
         // The oracles' own queries.
         Volatile = "it depends on time or chance",
+        #[serde(alias = "rounding")]
         Unordered = "it depends on the order of rows",
-        Rounding = "it depends on rounding",
         LostByBroker = "a broker or a recovery has lost what the sink relies on",
         NotInModel = "its table is not in the model",
         Redefined = "its table was redefined meanwhile",
+        #[serde(alias = "too_many_states")]
         TooLarge = "it is too large",
-        TooManyStates = "it may have read too many states",
         OverBudget = "the run's budget is used up",
         Uncomputable = "the reference cannot compute it",
         Unattributed = "its writes cannot be identified",
@@ -166,6 +173,8 @@ pub(crate) struct Entry {
     /// How the run did less than the file asks, with the remedy. It fails nothing, and the sweep prints it once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remark: Option<String>,
+    #[serde(skip_serializing_if = "Effects::is_empty")]
+    pub effects: Effects,
 }
 
 /// All demands of one run. In JSON it is a list.
@@ -228,6 +237,22 @@ impl Entry {
         }
     }
 
+    /// Reports one run of an item, with its effect.
+    pub fn count(&mut self, effect: Effect) {
+        self.checked += 1;
+        self.effects.add(effect);
+    }
+
+    /// The percentage of its checks that ran, and the number of all. None: it had nothing to check.
+    pub fn share(&self) -> Option<(u64, u64)> {
+        // These two count runs, and not checks.
+        let skipped =
+            self.skipped.iter().filter(|(skip, _)| !matches!(skip, Skip::NothingToCheck | Skip::EarlierFailure));
+        let ran = self.checked + self.failed;
+        let all = ran + skipped.map(|(_, times)| times).sum::<u64>();
+        Some(((100 * ran).checked_div(all)?, all))
+    }
+
     pub fn reasons(&self) -> String {
         Vec::from_iter(self.skipped.keys().map(Skip::to_string)).join("; ")
     }
@@ -237,11 +262,8 @@ impl Entry {
         let mut parts = vec![format!("checked {}", counted(self.checked, "time"))];
         parts.extend((self.failed > 0).then(|| format!("failed {}", counted(self.failed, "time"))));
         parts.extend(self.skipped.iter().map(|(skip, times)| format!("skipped {}: {skip}", counted(*times, "time"))));
-        let counts = parts.join(", ");
-        match &self.remark {
-            Some(remark) => format!("{counts}; {remark}"),
-            None => counts,
-        }
+        let effects = self.effects.shown().map(Effect::to_string);
+        Vec::from_iter([parts.join(", ")].into_iter().chain(effects).chain(self.remark.clone())).join("; ")
     }
 }
 
@@ -253,6 +275,12 @@ impl Account {
 
     pub fn entry(&mut self, demand: &Demand) -> &mut Entry {
         self.0.get_mut(demand).unwrap_or_else(|| panic!("{demand} was not listed before the run"))
+    }
+
+    /// The entry of an item that reports only its effects. Such an item is optional, so the plan need not list it.
+    pub fn item(&mut self, demand: Demand) -> &mut Entry {
+        assert!(matches!(demand.kind, Kind::Write | Kind::View), "{demand} must be listed before the run");
+        self.0.entry(demand).or_default()
     }
 
     /// Reports a check that held, or why it did not run.
@@ -296,6 +324,13 @@ impl Account {
         self.0.values_mut().for_each(|entry| entry.need = Need::Optional);
     }
 
+    /// Makes the demands of a kind optional that were skipped for this reason.
+    pub fn waive_skipped(&mut self, kind: Kind, skip: Skip) {
+        let skipped =
+            self.0.iter_mut().filter(|(demand, entry)| demand.kind == kind && entry.skipped.contains_key(&skip));
+        skipped.for_each(|(_, entry)| entry.need = Need::Optional);
+    }
+
     /// A sentence for each demand that makes the run vacuous, and the links to their edits. None if all are met.
     pub fn why_vacuous(&self) -> Option<String> {
         let unmet = Vec::from_iter(self.iter().filter(|(_, entry)| entry.need == Need::EachRun && entry.is_zero()));
@@ -309,6 +344,16 @@ impl Account {
         let sentences = Vec::from_iter(unmet.iter().map(sentence));
         let links = BTreeSet::from_iter(unmet.iter().map(|(demand, _)| demand.kind.help()));
         Some(linked(&sentences.join("; "), &Vec::from_iter(links).join(" and ")))
+    }
+
+    /// Demands a check of some oracle, if nothing has checked anything.
+    pub fn demand_any_check(&mut self) {
+        let is_check = |kind| matches!(kind, Kind::Oracle | Kind::Claim | Kind::Reply | Kind::Query | Kind::Workload);
+        // The parts of an exempt oracle still count their comparisons.
+        let is_part = |demand: &Demand| demand.kind == Kind::Oracle && demand.name.contains('/');
+        if self.iter().all(|(demand, entry)| !is_check(demand.kind) || is_part(demand) || entry.is_zero()) {
+            self.list(Demand::oracle(""), Need::EachRun).detail = Some("no oracle checked anything".to_string());
+        }
     }
 
     pub fn has(&self, demand: &Demand) -> bool {

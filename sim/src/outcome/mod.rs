@@ -4,6 +4,7 @@ pub(crate) mod account;
 pub(crate) mod cause;
 pub(crate) mod costs;
 pub mod curve;
+pub(crate) mod effect;
 pub(crate) mod full;
 pub(crate) mod help;
 pub mod injected;

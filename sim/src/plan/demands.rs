@@ -101,6 +101,11 @@ impl Held {
 }
 
 impl Demand {
+    /// A step's write or load, which reports its effect.
+    pub(crate) fn write(text: &str, line: &Line) -> Demand {
+        of_statement(Kind::Write, text).at(line)
+    }
+
     /// A query of `result` returns its rows.
     pub(crate) fn result(query: &str) -> Demand {
         of_statement(Kind::Query, query).at("result")

@@ -45,6 +45,9 @@ pub(crate) struct Plan {
     /// The calm waits for the written ends of the faults.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wait_for_faults: bool,
+    /// Rows that the simulator's remedy gives up do not make the run vacuous.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_data_loss: bool,
     /// Claims, and steps that depend on drawn settings, cannot fail the run. See [`Plan::loosen`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub varied: bool,
@@ -221,6 +224,7 @@ impl Plan {
             profile,
             budget: scenario.budget,
             wait_for_faults: scenario.wait_for_faults,
+            accept_data_loss: scenario.accept_data_loss,
             cluster: scenario.cluster.clone(),
             expect,
             steps: scenario.steps.clone(),

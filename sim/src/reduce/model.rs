@@ -6,6 +6,7 @@ use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
 use crate::plan::model::Plan;
 use crate::report::directory::{PLAN, Repro, only_seed, read_repro};
+use crate::run::invariant;
 use crate::run::model::Setup;
 use crate::scenario::period::Period;
 use crate::sweep::inputs;
@@ -39,6 +40,9 @@ impl Kept {
         let repro = read_repro(&directory)?;
         if let Some(reason) = unsuitable(repro.report.outcome) {
             return Err(format!("{} with seed {} {reason}", repro.scenario, repro.seed));
+        }
+        if invariant::has_failed(&repro.report) {
+            return Err(format!("this program lacks the invariant that failed; to repeat its test: {}", repro.command));
         }
         let plan = Plan::open(&directory.join(PLAN)).map_err(|problems| problems.to_string())?;
         let data = inputs::find(project, &directory, &repro, &plan)?.data;

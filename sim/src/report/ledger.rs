@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::oracle::{REGIONS, REGIONS_BESIDE_FAULTS};
+use crate::oracle::{LAST_COPY, READS, REGIONS, REGIONS_BESIDE_FAULTS, ledger};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Entry, Kind, Need, Skip};
+use crate::outcome::effect::{Effect, Effects};
 use crate::outcome::help::linked;
 use crate::text::{counted, printable_line};
 
@@ -19,6 +20,7 @@ const NOTABLE: &[Skip] = &[
     Skip::ViewNotReady,
     Skip::UnknownTable,
     Skip::ReliesOnSickNode,
+    Skip::GivenUp,
 ];
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -78,11 +80,15 @@ impl Ledger {
             let demand = match demand.kind {
                 _ if scenario.is_some() => demand.clone(),
                 Kind::Oracle | Kind::Ending | Kind::Snapshot => Demand::new(demand.kind, &demand.name),
+                Kind::Write | Kind::View => continue,
                 kind => Demand::new(kind, ""),
             };
             add(run.entry(demand).or_default(), entry);
         }
-        for (demand, sum) in run {
+        for (demand, mut sum) in run {
+            if scenario.is_none() {
+                sum.effects = Effects::default();
+            }
             let key = Key { scenario: scenario.map(String::from), cell: scenario.and(cell).map(String::from), demand };
             let runs_skipped = sum.skipped.keys().map(|skip| (*skip, 1)).collect();
             self.0.entry(key).or_default().merge(Totals { sum, runs: 1, runs_skipped });
@@ -147,20 +153,26 @@ impl Ledger {
         if !lines.is_empty() {
             lines.insert(0, "runs that skipped a check at least once:".to_string());
         }
-        lines.extend(self.judged(REGIONS, "regions"));
-        lines.extend(self.judged(REGIONS_BESIDE_FAULTS, "regions beside a lasting fault"));
+        for (part, what) in [
+            (REGIONS, "regions that were judged on serving, healing and resting"),
+            (REGIONS_BESIDE_FAULTS, "regions beside a lasting fault that were judged on serving, healing and resting"),
+            (LAST_COPY, "removals of a replica that were checked for the last copy"),
+            (ledger::NAME, "acknowledged rows that the ledger decided"),
+            (READS, "decided rows whose table was read before a TRUNCATE or a DROP"),
+        ] {
+            let share = self.of_search(part).and_then(Entry::share);
+            lines.extend(share.map(|(percent, all)| format!("{what}: {percent} % of {all}")));
+        }
+        let given_up = self.of_search(ledger::NAME).and_then(|sum| sum.skipped.get(&Skip::GivenUp));
+        lines.extend(
+            given_up.map(|rows| format!("acknowledged rows that remedies and recoveries gave up unasked: {rows}")),
+        );
         lines
     }
 
-    /// The share of a search's regions that were judged on all three demands.
-    fn judged(&self, part: &str, what: &str) -> Option<String> {
-        let sum = &self.0.get(&Key { scenario: None, cell: None, demand: Demand::oracle(part) })?.sum;
-        // These count runs in which no region was judged.
-        let of_regions =
-            sum.skipped.iter().filter(|(skip, _)| !matches!(skip, Skip::NothingToCheck | Skip::EarlierFailure));
-        let all = sum.checked + of_regions.map(|(_, regions)| regions).sum::<u64>();
-        let percent = (100 * sum.checked).checked_div(all)?;
-        Some(format!("{what} that were judged on serving, healing and resting: {percent} % of {all}"))
+    /// The sum of an oracle over the runs of a search.
+    fn of_search(&self, part: &str) -> Option<&Entry> {
+        Some(&self.0.get(&Key { scenario: None, cell: None, demand: Demand::oracle(part) })?.sum)
     }
 
     /// A line for each demand.
@@ -183,10 +195,12 @@ impl Ledger {
     pub fn json(&self) -> Value {
         let object = |(Key { scenario, cell, demand }, totals): (&Key, &Totals)| {
             let sum = totals.entry();
+            let shortfall = sum.effects.shown().find(|effect| effect.falls_short());
+            let remark = sum.remark.clone().or(shortfall.map(Effect::to_string));
             json!({
                 "scenario": scenario, "cell": cell, "kind": demand.kind, "name": demand.name, "place": demand.place,
                 "need": sum.need, "checked": sum.checked, "failed": sum.failed, "skipped": sum.skipped,
-                "runs": totals.runs, "runs_skipped": totals.runs_skipped, "remark": sum.remark,
+                "runs": totals.runs, "runs_skipped": totals.runs_skipped, "remark": remark, "effects": sum.effects,
             })
         };
         self.0.iter().map(object).collect()
@@ -221,11 +235,15 @@ impl Totals {
 fn is_notable(kind: Kind, sum: &Entry) -> bool {
     // A single run may miss such a demand. If all runs do, the file tests less than it says.
     let is_idle = sum.need == Need::Optional && sum.is_zero() && !sum.skipped.keys().all(|skip| skip.is_excuse());
-    let is_written =
-        matches!(kind, Kind::Rule | Kind::Fault | Kind::Source | Kind::Sink | Kind::Environment | Kind::Ending);
+    let is_written = matches!(
+        kind,
+        Kind::Rule | Kind::Fault | Kind::Write | Kind::Source | Kind::Sink | Kind::Environment | Kind::Ending
+    );
     let lacks_answers = kind == Kind::Workload && sum.skipped.contains_key(&Skip::Refused);
     let never_held = kind == Kind::Claim && sum.is_zero() && sum.skipped.contains_key(&Skip::Varied);
     is_idle && is_written
+        // A demand that no run has checked has its own message.
+        || sum.effects.fall_short() && !sum.is_zero()
         || never_held
         || lacks_answers
         || sum.remark.is_some()
@@ -233,13 +251,18 @@ fn is_notable(kind: Kind, sum: &Entry) -> bool {
 }
 
 fn line((key, totals): (&Key, &Totals)) -> String {
-    printable_line(&format!("  {}: {}: {}", key.subject(), key.demand, totals.entry().text()))
+    let share = match (key.demand.kind, totals.sum.share()) {
+        (Kind::Oracle, Some((percent, _))) => format!(" ({percent} % checked)"),
+        _ => String::new(),
+    };
+    printable_line(&format!("  {}: {}: {}{share}", key.subject(), key.demand, totals.entry().text()))
 }
 
 fn add(sum: &mut Entry, part: &Entry) {
     sum.need = sum.need.max(part.need);
     sum.checked += part.checked;
     sum.failed += part.failed;
+    sum.effects.merge(&part.effects);
     part.skipped.iter().for_each(|(skip, times)| sum.skip(*skip, *times));
     // The order in which runs end must not select the example.
     sum.detail = sum.detail.take().max(part.detail.clone());

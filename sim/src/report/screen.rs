@@ -5,6 +5,7 @@ use super::faults;
 use super::timeline::TIMELINE;
 use crate::outcome::Outcome;
 use crate::outcome::report::{DRAWN, Failure, SeedReport, Stall};
+use crate::run::invariant;
 use crate::text::{command, printable, seconds};
 
 /// A shorter time without progress is no stall. A fill with a rate limit may store only one batch a second.
@@ -103,7 +104,9 @@ impl FailureScreen<'_> {
             if self.report.outcome != Outcome::Harness {
                 tail.extend(labelled("timeline", [format!("{directory}/{TIMELINE}")]));
             }
-            if matches!(self.report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Panic) {
+            if matches!(self.report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Panic)
+                && !invariant::has_failed(self.report)
+            {
                 tail.extend(
                     ["shrink", "why"].into_iter().flat_map(|tool| labelled(tool, [command(&[tool, directory])])),
                 );

@@ -178,7 +178,6 @@ impl Clients {
     pub async fn execute(&self, client: &str, sql: &str, within: Duration) -> Result<Output> {
         let asked = self.asks(client, sql);
         super::script::sent(client, sql);
-        let before = self.hub.state().rows();
         let (session, followed) = (self.session(client), self.hub.statement(client, None, sql));
         let until = now() + within;
         let mut output = followed.run(&session, session.execute_within(sql, within)).await;
@@ -198,12 +197,6 @@ impl Clients {
         }
         if let Ok(Output::Done) = &output {
             self.shared().sessions.done(client, sql);
-        }
-        if let Ok(Output::Affected(rows)) = &output {
-            self.hub.check(|state| {
-                let committed = state.rows() - before;
-                state.clients.counted(sql, *rows, committed)
-            });
         }
         followed.answered(output.as_ref());
         output
@@ -270,8 +263,8 @@ impl Clients {
     }
 
     /// The rows of a load, as rows of the table, in batches.
-    pub fn rows(&self, table: &TableDef, load: &Load) -> Result<Vec<RecordBatch>, String> {
-        super::escapes::allowed(|| data::read(&self.directory, load, table))
+    pub(super) fn rows(&self, table: &TableDef, load: &Load) -> Result<data::Loaded, String> {
+        super::escapes::allowed(|| data::load(&self.directory, load, table))
     }
 
     /// The file name of the scenario; none if the scenario is generated.
@@ -365,7 +358,7 @@ impl Clients {
         inserted
     }
 
-    /// As [`Clients::insert`], for rows that other statements may have written too. Only their number is checked.
+    /// As [`Clients::insert`], for rows that other statements may have written too.
     pub(super) async fn load(
         &self,
         client: &str,
@@ -377,7 +370,8 @@ impl Clients {
         let (began, rows) = (now(), batch.num_rows() as u64);
         let asked = self.asks(client, &format!("insert {rows} rows into {}", table.name));
         let session = self.session(client);
-        let followed = self.hub.load(client, &table.name, rows, file.is_some());
+        let mut followed = self.hub.load(client, &table.name, rows, file.is_some());
+        followed.pending = Some(self.hub.state().begin_load(&table.name, std::slice::from_ref(&batch), file));
         let inserted = match file {
             Some(file) => followed.run(&session, session.ingest_within(&table.name, file, batch, within)).await,
             None => followed.run(&session, session.insert_within(&table.name, batch, within)).await,
@@ -392,29 +386,11 @@ impl Clients {
         inserted
     }
 
-    /// Checks that no old write of `key` reappeared. Call it when the key's only writer has finished.
-    pub fn judge_own(&self, table: &TableDef, key: &Key) {
-        self.hub.check(|state| {
-            let region = place(&state.model, table, key);
-            state.clients.judge_sent(&state.model, region, key, table.schema.options().merge_mode)
-        });
-    }
-
     /// Reports the answer to a write of `row` under `key`. A delete has no row.
     pub fn told(&self, table: &TableDef, key: &Key, row: Option<&Row>, answer: &Result<()>) {
         self.hub.check(|state| {
             let region = place(&state.model, table, key);
-            // The oracle keeps each sent row. Sharing an equal one with the model saves a copy.
-            let applied = state.model.region(region).and_then(|region| region.newest_row(key));
-            state.clients.sent(region, key, if applied == row { applied } else { row });
-            match answer {
-                Ok(()) => state.clients.acknowledged(&state.model, now(), region, key, row),
-                Err(err) if err.may_have_applied() => Ok(()),
-                Err(_) => {
-                    state.clients.refused(table.id, key, row);
-                    Ok(())
-                }
-            }
+            if answer.is_ok() { state.clients.acknowledged(&state.model, now(), region, key, row) } else { Ok(()) }
         });
     }
 
@@ -432,7 +408,7 @@ impl Clients {
         });
     }
 
-    /// Reads each whole table at the end, and compares it with the model.
+    /// Reads each whole table at the end, and compares it with the ledger and the model.
     pub async fn compare_all(&self) -> Result<()> {
         // Of several tables of one name only the newest can be there.
         let tables: BTreeMap<String, TableDef> = {
@@ -443,6 +419,7 @@ impl Clients {
             let columns: Vec<String> = table.schema.visible_columns().map(|column| quoted(&column.name)).collect();
             let sql = format!("SELECT {} FROM {}", columns.join(", "), quoted(&table.name));
             let mut rest = Rest::default();
+            let began = self.hub.state().ledger().now();
             let output = loop {
                 rest.begin(&self.hub.state().model, &table);
                 let output = match self.execute("oracle", &sql, Duration::from_secs(60)).await {
@@ -456,6 +433,7 @@ impl Clients {
                     break Some(output);
                 }
             };
+            self.hub.check(|state| state.audit(&table.name, began, output.as_deref().unwrap_or_default()));
             let Some(output) = output else { continue };
             if table.schema.row_id().is_some() {
                 self.compare_keyless(&table, &output);
@@ -475,6 +453,21 @@ impl Clients {
         self.compare_replicas().await
     }
 
+    /// Reads the tables that are owed rows, for the ledger alone.
+    pub(super) async fn audit(&self) -> Result<()> {
+        let names = self.hub.state().ledger().names();
+        for name in names {
+            let began = self.hub.state().ledger().now();
+            let batches = match self.look(&format!("SELECT * FROM {}", quoted(&name))).await {
+                Ok(Output::Rows { batches, .. }) => batches,
+                Err(err) if self.was_dropped(&name, &err) => Vec::new(),
+                other => return other.and(Err(Error::Stopped)),
+            };
+            self.hub.check(|state| state.audit(&name, began, &batches));
+        }
+        Ok(())
+    }
+
     /// Compares all rows of a table without a key with the model.
     fn compare_keyless(&self, table: &TableDef, batches: &[RecordBatch]) {
         let row = |batch: &RecordBatch, at: usize| {
@@ -489,7 +482,8 @@ impl Clients {
     /// Compares the checksums of the replicas of each table and view.
     async fn compare_replicas(&self) -> Result<()> {
         let tables: BTreeSet<String> = self.hub.state().model.tables().map(|table| table.name.clone()).collect();
-        let beyond_repair = self.hub.state().is_beyond_repair();
+        // One damaged node can keep its peers from a majority.
+        let is_beyond_repair = || self.cluster.ids().into_iter().any(|node| self.hub.excuses_damage("replicas", node));
         let is_gone = |node: &str| node.parse().is_ok_and(|node| self.cluster.is_gone(NodeId(node)));
         for name in tables {
             let mut attempts = 0;
@@ -501,7 +495,7 @@ impl Clients {
                     Err(err) => return Err(err),
                 };
                 let rows = rows.map_err(|err| Error::Unknown { message: err.to_string() })?;
-                match judge_checksums(&name, &rows, |node| beyond_repair || is_gone(node)) {
+                match judge_checksums(&name, &rows, |node| is_gone(node) || is_beyond_repair()) {
                     // The replica may still be starting.
                     Err(silent) if silent.signature == SILENT && attempts < 20 => attempts += 1,
                     judged => break judged,

@@ -397,6 +397,7 @@ impl Cluster {
         let config = self.config(node);
         let options = self.full_options();
         self.0.hub.state().allow_fill_options(&config.options);
+        self.0.hub.state().allow_trash_time(options.trash_keep_ms);
         self.0.hub.state().views.allow_options(&options);
         let mut state = machine.state();
         if state.up || state.store == Store::Spare {

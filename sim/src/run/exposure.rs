@@ -23,11 +23,19 @@ pub(super) enum Spot {
     Topic(String),
 }
 
+/// The injection that an effect is credited to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Payee {
+    /// The fault's account.
+    pub label: String,
+    /// Its index in the history.
+    pub injection: Option<usize>,
+}
+
 /// The time in which a fault waits for work.
 #[derive(Clone, Debug)]
 pub(super) struct Window {
-    /// The fault's account.
-    pub label: String,
+    pub payee: Payee,
     pub meets: Meets,
     pub spot: Spot,
     /// None: the change stays, even after the calm.
@@ -44,7 +52,7 @@ pub(super) struct Exposure(Arc<Mutex<State>>);
 struct State {
     /// The windows that no work has been reported for.
     waiting: Vec<Window>,
-    met: BTreeSet<String>,
+    met: BTreeSet<Payee>,
 }
 
 impl Window {
@@ -69,17 +77,19 @@ impl Exposure {
     pub fn report(&self, work: Meets, spot: impl Fn() -> Spot) {
         let State { waiting, met } = &mut *self.state();
         let is_met = |window: &mut Window| window.meets == work && window.is_open_at(now()) && window.spot == spot();
-        met.extend(waiting.extract_if(.., is_met).map(|window| window.label));
+        met.extend(waiting.extract_if(.., is_met).map(|window| window.payee));
     }
 
     pub fn waits_for(&self, work: Meets) -> bool {
         self.state().waiting.iter().any(|window| window.meets == work)
     }
 
-    pub fn has_met(&self, label: &str) -> bool {
+    /// The injections on this account that have met work.
+    pub fn met(&self, label: &str) -> BTreeSet<Option<usize>> {
         let state = self.state();
-        let has_met_timer = |window: &Window| window.timer.is_some_and(|due| due <= now() && window.is_open_at(due));
-        state.met.contains(label) || state.waiting.iter().any(|window| window.label == label && has_met_timer(window))
+        let has_met_timer = |window: &&Window| window.timer.is_some_and(|due| due <= now() && window.is_open_at(due));
+        let met = state.waiting.iter().filter(has_met_timer).map(|window| &window.payee).chain(&state.met);
+        met.filter(|payee| payee.label == label).map(|payee| payee.injection).collect()
     }
 
     /// The node's clock, which reports each read.

@@ -11,6 +11,7 @@ mod events;
 mod explain;
 mod history;
 mod jobs;
+mod ledger;
 mod losses;
 mod oracles;
 mod places;
@@ -21,6 +22,7 @@ mod sinks;
 mod sources;
 mod stall;
 mod statements;
+mod truth;
 mod verdict;
 mod work;
 
@@ -46,6 +48,7 @@ use self::verdict::Verdict;
 use super::curves::Curves;
 use super::fills::Journal;
 use super::handover::Heard;
+use super::invariant::Invariants;
 use super::logbook::Logbook;
 use super::marks::Marks;
 use super::states::States;
@@ -121,6 +124,7 @@ pub struct State {
     pub(super) account: Account,
     /// The failed checks of the scenario's own statements, in order.
     pub(super) failed_checks: Vec<FailedCheck>,
+    pub(super) invariants: Invariants,
     scenario: String,
     /// The checked statements, each with the number of its line.
     queries: Vec<(u32, String)>,
@@ -133,6 +137,9 @@ pub struct State {
     knows_history: bool,
     history: History,
     losses: Losses,
+    record: truth::Record,
+    /// A node's wall clock has differed from virtual time.
+    pub(super) has_wrong_clock: bool,
     checkers: Checkers,
     places: Places,
     rules: Rules,
@@ -190,12 +197,15 @@ impl Hub {
             step: None,
             account: plan.demands(),
             failed_checks: Vec::new(),
+            invariants: Invariants::default(),
             scenario: plan.scenario.clone(),
             queries: plan.queries(),
             shown_troubles: BTreeSet::new(),
             meta: MetaState::new(),
             history: History::default(),
             losses: Losses::default(),
+            record: truth::Record::default(),
+            has_wrong_clock: false,
             checkers: Checkers::new(plan),
             places: Places::new(plan),
             rules: Rules::new(plan),
@@ -285,6 +295,7 @@ impl Hub {
     }
 
     fn notify(&self, notice: Notice<'_>) {
+        self.state().record_fault(notice);
         let violations = self.state().check_notice(now(), notice);
         violations.into_iter().for_each(|violation| self.fail(violation));
     }
@@ -411,6 +422,7 @@ impl State {
             violations.extend(self.views.check_causes(&meta).err());
         }
         self.meta = meta;
+        self.record_catalog(&command, &outcome);
         // The survivor's last entries were written for regions that have gone on since.
         if !self.losses.is_reconciling {
             violations.into_iter().for_each(|violation| self.fail(at, violation));
@@ -510,7 +522,7 @@ mod tests {
         let where_there_is_one = [FillOracle::NAME, IndexOracle::NAME, ViewOracle::NAME];
         let always = |oracle: &&str| {
             !where_there_is_one.contains(oracle)
-                && !["availability", "leaks", "raft", "sinks", "sources"].contains(oracle)
+                && !["availability", "leaks", "ledger", "raft", "sinks", "sources"].contains(oracle)
         };
         assert_eq!(idle(), NAMES.iter().copied().filter(always).collect::<Vec<_>>());
         one.state().asks_for_convergence();

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::sync::{Mutex, PoisonError};
 
 use super::fork::Trunk;
+use super::invariant::Invariants;
 use super::message::Message;
 use crate::outcome::report::SeedReport;
 use crate::trace::Seen;
@@ -17,13 +18,23 @@ pub struct Live {
     record: Option<Mutex<Box<dyn Write + Send>>>,
     known: Mutex<Option<Known>>,
     trunk: Option<Trunk>,
+    invariants: Mutex<Invariants>,
 }
 
 impl Live {
     /// Records events to `record`, if there is one.
     pub fn new(record: Option<Box<dyn Write + Send>>) -> Live {
         let record = record.map(Mutex::new);
-        Live { record, known: Mutex::new(None), trunk: None }
+        Live { record, known: Mutex::new(None), trunk: None, invariants: Mutex::default() }
+    }
+
+    /// Gives the run the invariants of a test.
+    pub(crate) fn with_invariants(self, invariants: Invariants) -> Live {
+        Live { invariants: Mutex::new(invariants), ..self }
+    }
+
+    pub(super) fn take_invariants(&self) -> Invariants {
+        std::mem::take(&mut self.invariants.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Makes the run a trunk.

@@ -1,6 +1,6 @@
 //! Runs one plan and returns its report. Start reading at `simulate`, which lists the phases of a run.
 //!
-//! [`run_plan`] is called once per process, on a fresh thread. It reads no environment, no real clock, and no file
+//! `simulate_plan` is called once per process, on a fresh thread. It reads no environment, no real clock, and no file
 //! except the plan's data. Only a run on `real` processes does.
 //!
 //! The modules form six groups. The actors drive the cluster, and the cluster sends its events to the hub. The hub
@@ -10,7 +10,7 @@
 //! |---|---|---|
 //! | Cluster | Runs the system under test | [`cluster`], [`kafka`], `cpu`, `first_leaders`, `real`, `handover` |
 //! | Actors | Send statements, inject faults and check answers | `steps`, `leeway`, `workload`, `clients`, `answers`, `refusal`, `inject`, `exposure`, `branch`, `calm`, `ending` |
-//! | Hub | Gives events, disks and replicas to the oracles | [`hub`], [`probes`], `scans`, `scrub`, `work` |
+//! | Hub | Gives events, disks and replicas to the oracles | [`hub`], [`probes`], `scans`, `scrub`, `work`, `invariant` |
 //! | Fills | Follow each fill, for its snapshot and the timeline | `fills`, `curves` |
 //! | Records | Collect the rest of the report | `story`, [`script`], `logbook`, [`log`], `cells`, [`marks`], `meter`, `magnitudes`, `states`, `blocks` |
 //! | Process | Connects the run to its worker, and tests that link | [`live`], [`message`], `fork`, `breakpoint`, `escapes`, `self_test`, [`leak`] |
@@ -33,6 +33,7 @@ pub(crate) mod fork;
 pub(crate) mod handover;
 pub mod hub;
 mod inject;
+pub(crate) mod invariant;
 pub mod kafka;
 pub mod leak;
 mod leeway;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use arrow::array::AsArray;
 use arrow::datatypes::{DataType, Field, Int8Type, Schema as ArrowSchema};
 use engine::catalog::TableDef;
+use engine::error::Invalid;
 use engine::protocol::region::{ReplicaStatus, ScanRequest};
 use engine::protocol::{Request, Response};
 use engine::storage::changes::SIGN_COLUMN;
@@ -18,7 +19,8 @@ use engine::types::{
 use super::hub::{Hub, State};
 use crate::disk::{FileInfo, Keep};
 use crate::oracle::model::{Row, scanned_rows};
-use crate::oracle::{IndexOracle, ReplicaOracle, Scanned, images, or_nothing};
+use crate::oracle::{IndexOracle, LIVENESS, ReplicaOracle, SCANS, Scanned, excuse, images, or_nothing};
+use crate::outcome::account::{Demand, Skip};
 use crate::run::cluster::Cluster;
 
 /// Convergence waits for the rebuild of lost replicas only if `node_dead_ms` is at most this.
@@ -26,6 +28,9 @@ pub const REPLACED_WITHIN_MS: u64 = 60_000;
 
 /// Up to this many older versions are all read. Beyond that, only the oldest and one in between are.
 const FEW: u64 = 8;
+
+/// A replica swaps its files while it opens, and answers only afterwards.
+const OPENING: Duration = Duration::from_millis(100);
 
 /// The timeout of a probe. The replica may be paused, or its disk may stall.
 const LOOK: Duration = Duration::from_secs(5);
@@ -113,10 +118,23 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
         return;
     }
     let Some(table) = hub.state().model.tables().find(|table| table.id == region.table()).cloned() else { return };
-    let Some(status) = status(cluster, node, region).await else { return };
-    let Ok(Response::Files(files)) = cluster.ask(node, Request::Files, LOOK).await else { return };
+    let mut answer = status(cluster, node, region).await;
+    if answer.is_none() {
+        let has_rows = hub.state().model.region(region).is_some_and(|rows| rows.size() > 0);
+        if !has_rows || !hub.state().regions_on(node).contains(&region) {
+            return;
+        }
+        if cluster.is_up(node) {
+            madsim::time::sleep(OPENING).await;
+            answer = status(cluster, node, region).await;
+        }
+    }
+    let Some(status) = answer else { return skip_scan(hub, Skip::NoAnswer) };
+    let Ok(Response::Files(files)) = cluster.ask(node, Request::Files, LOOK).await else {
+        return skip_scan(hub, Skip::NoAnswer);
+    };
     if hub.state().has_lost_entries(&status) {
-        return;
+        return skip_scan(hub, Skip::NoHistory);
     }
     let is_consistent = hub.check(|state| {
         state.scans.judge_columns(&state.model, &status)?;
@@ -127,7 +145,9 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
         return;
     }
 
-    compare_at(cluster, hub, node, &table, &status, status.sequence, None).await;
+    if !compare_at(cluster, hub, node, &table, &status, status.sequence, None).await {
+        return;
+    }
     compare_indexes(cluster, hub, node, &status).await;
     compare_some(cluster, hub, node, &status).await;
     compare_column(cluster, hub, node, &status).await;
@@ -156,6 +176,10 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
     }
 }
 
+pub(super) fn skip_scan(hub: &Hub, skip: Skip) {
+    hub.account(&Demand::oracle(SCANS), Err(skip));
+}
+
 /// Compares the replica's complete indexes with its rows, and a lookup by each index with the model.
 async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &ReplicaStatus) {
     let (region, replica) = (status.region, status.replica);
@@ -174,7 +198,9 @@ async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Re
         let some = IndexOracle::value_of(&hub.state().model, region, column.id, status.sequence);
         for value in [Some(Value::Null), some].into_iter().flatten() {
             let found = find(cluster, node, status, &schema, (column, &value), Some(index.id)).await;
-            let Some(scanned) = found else { return };
+            let Some(scanned) = found else {
+                return hub.account(&Demand::oracle(IndexOracle::NAME), Err(Skip::NoAnswer));
+            };
             if !hub.check(|state| state.indexes.judge_read(&state.model, &index.name, (column.id, &value), &scanned)) {
                 return;
             }
@@ -195,7 +221,9 @@ async fn compare_some(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Repli
     let fields: Vec<&Column> = fields.map(|(_, column)| column).filter(can_be_asked).collect();
     let Some(field) = fields.get(sequence.0 as usize % fields.len().max(1)) else { return };
     let Some(value) = IndexOracle::value_of(&hub.state().model, region, field.id, sequence) else { return };
-    let Some(scanned) = find(cluster, node, status, &schema, (field, &value), None).await else { return };
+    let Some(scanned) = find(cluster, node, status, &schema, (field, &value), None).await else {
+        return skip_scan(hub, Skip::NoAnswer);
+    };
     hub.check(|state| state.scans.judge_some(&state.model, (&field.name, field.id, &value), &scanned));
 }
 
@@ -221,7 +249,7 @@ async fn compare_column(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Rep
     loop {
         let Ok(Response::Scan(page)) = cluster.ask(node, Request::Scan { region, scan: scan.clone() }, LOOK).await
         else {
-            return;
+            return skip_scan(hub, Skip::NoAnswer);
         };
         for batch in page.batches.iter().filter_map(|batch| decode_batch(batch, &projected).ok()) {
             cells.extend((0..batch.num_rows()).map(|row| Value::of_cell(batch.column(0), row)));
@@ -281,7 +309,7 @@ async fn pages(
     }
 }
 
-/// Compares the replica's rows at `sequence`: all of them, or the changes after `since`.
+/// Compares the replica's rows at `sequence`: all of them, or the changes after `since`. False: further scans are futile.
 async fn compare_at(
     cluster: &Cluster,
     hub: &Hub,
@@ -290,7 +318,7 @@ async fn compare_at(
     status: &ReplicaStatus,
     sequence: Sequence,
     since: Option<Sequence>,
-) {
+) -> bool {
     let region = status.region;
     let mut rows: Vec<(Key, Row)> = Vec::new();
     let sign = Arc::new(Field::new(SIGN_COLUMN, DataType::Int8, false));
@@ -317,31 +345,34 @@ async fn compare_at(
         };
         let page = match cluster.ask(node, Request::Scan { region, scan }, LOOK).await {
             Ok(Response::Scan(page)) => page,
-            // This is the right answer for damage beyond repair.
-            Err(engine::Error::Damaged { .. }) if hub.state().is_beyond_repair() => return,
-            // A replica without peers may report a failed read as damage until it reopens. Convergence demands that.
-            Err(engine::Error::Damaged { .. })
-                if cluster.has_failed_to_read(node) && (status.damaged.is_some() || !hub.state().is_calm()) =>
-            {
-                return;
-            }
-            // The only member of a region has no other copy to repair from. The calm applies the operator's remedy.
-            Err(engine::Error::Damaged { file, .. })
-                if status.members.len() <= 1 && cluster.disk(node).rotten().contains(&file) =>
-            {
-                return;
-            }
             Err(engine::Error::Damaged { file, message }) => {
+                let excuse = |state: &State| {
+                    let awaits_repair = status.damaged.is_some() || !state.is_calm();
+                    excuse::scan(&state.disk(node), &file, status.members.len() > 1, awaits_repair)
+                };
+                if hub.excuses(SCANS, excuse) || hub.excuses_damage(SCANS, node) {
+                    return false;
+                }
                 let violation = hub.state().scans.unreadable(region, node, &format!("{file}: {message}"));
-                return hub.fail(violation);
+                hub.fail(violation);
+                return false;
+            }
+            // The oracle `views` checks the rows of a view that is filling or has failed.
+            Err(engine::Error::Invalid { code: Invalid::ViewNotReady | Invalid::ViewFailed, .. }) => {
+                skip_scan(hub, Skip::Refused);
+                return false;
             }
             // The replica is stopping or waits for its disk, or a compaction or an ALTER has overtaken the read.
-            _ => return,
+            _ => {
+                skip_scan(hub, Skip::NoAnswer);
+                return true;
+            }
         };
         for batch in &page.batches {
             let Ok(batch) = decode_batch(batch, &schema) else {
                 let violation = hub.state().scans.unreadable(region, node, "it answers with something else than rows");
-                return hub.fail(violation);
+                hub.fail(violation);
+                return false;
             };
             if let Some(column) = batch.column_by_name(SIGN_COLUMN) {
                 signs.extend(column.as_primitive::<Int8Type>().values());
@@ -359,6 +390,7 @@ async fn compare_at(
         None => state.scans.judge(&state.model, &scanned),
         Some(since) => state.scans.judge_changes(&state.model, since, &scanned, &signs),
     });
+    true
 }
 
 /// At calm: checks that views equal their queries, and that `regions` have no stray legs.
@@ -470,7 +502,9 @@ pub async fn apart(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) -> Option
             if status.leader.is_none() {
                 return Some(format!("replica {replica} of {region} on {node} knows no leader"));
             }
-            if let Some(file) = status.damaged.as_ref().filter(|_| !hub.state().is_beyond_repair()) {
+            if let Some(file) = &status.damaged
+                && !hub.excuses_damage(LIVENESS, node)
+            {
                 return Some(format!("replica {replica} of {region} on {node} has a damaged file: {file}"));
             }
             if status.members != members || status.voters != voters {

@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use super::cluster::Cluster;
 use super::hub::Hub;
 use super::probes::{self, Versions};
+use crate::outcome::account::Skip;
 
 /// A scan with more events than these is followed by a pause of [`READ`] for each. Reads take no virtual time, so a replica with a
 /// page for each row would otherwise leave no time for anything else.
@@ -53,6 +54,7 @@ pub(super) async fn after_swaps(
         for (node, region) in due {
             let before = hub.trace().events();
             if !budget.allows(before) {
+                probes::skip_scan(&hub, Skip::OverBudget);
                 continue;
             }
             let sequence = hub.state().model.region(region).map_or(0, |model| model.sequence().0);

@@ -14,9 +14,8 @@ use engine::types::NodeId;
 use super::calm::recovery_time;
 use super::cluster::Cluster;
 use super::hub::{Hub, now};
-use super::inject::{Injector, replica_of};
-use crate::disk::Class;
-use crate::oracle::{SCRUB, Violation, images};
+use super::inject::replica_of;
+use crate::oracle::{SCRUB, Violation, excuse, images};
 use crate::outcome::account::{Demand, Skip};
 use crate::scenario::period::Period;
 
@@ -25,19 +24,19 @@ const PERIOD_MAX: Duration = Duration::from_secs(600);
 
 const POLL: Duration = Duration::from_millis(500);
 
-pub(super) async fn check(cluster: &Cluster, hub: &Hub, injector: &Injector) {
+pub(super) async fn check(cluster: &Cluster, hub: &Hub) {
     let options = cluster.full_options();
     let period = Duration::from_millis(options.scrub_period_ms);
     let mut nodes = cluster.members();
-    nodes.retain(|node| cluster.is_up(*node) && !cluster.disk(*node).rotten().is_empty());
+    nodes.retain(|node| cluster.is_up(*node) && !hub.state().disk(*node).corrupted.is_empty());
     if cluster.real().is_some() {
         return;
     }
     if nodes.is_empty() || period.is_zero() || period > PERIOD_MAX {
         return report_skip(cluster, hub, !nodes.is_empty());
     }
-    if cluster.ids().into_iter().any(|node| cluster.disk(node).effects().lies > 0) {
-        return hub.account(&Demand::oracle(SCRUB), Err(Skip::BeyondRepair));
+    if hub.excuses(SCRUB, |state| excuse::progress(&state.disks())) {
+        return;
     }
 
     let since = now();
@@ -58,7 +57,7 @@ pub(super) async fn check(cluster: &Cluster, hub: &Hub, injector: &Injector) {
         loop {
             let image = disk.power_failure_image();
             let promises = hub.state().images.promises(node);
-            let excused = without_a_copy(cluster, hub, injector, node);
+            let excused = without_a_copy(hub, node);
             match images::check(node, image.mount(), &excused, &options, &promises).await {
                 Ok(()) => break hub.account(&Demand::oracle(SCRUB), Ok(())),
                 Err(found) if now() > deadline => {
@@ -78,7 +77,7 @@ fn report_skip(cluster: &Cluster, hub: &Hub, has_damage: bool) {
 
     let mut state = hub.state();
     let entry = state.account.entry(&Demand::oracle(SCRUB));
-    entry.skip(Skip::ScrubIsLate, u64::from(has_damage));
+    entry.skip(Skip::RepairIsLate, u64::from(has_damage));
     if is_written && (has_damage || !has_run) {
         let missing = if has_damage { "damage is left at the calm" } else { "no scrub has run" };
         entry.remark =
@@ -93,12 +92,17 @@ fn slow_reads(cluster: &Cluster, node: NodeId) -> Duration {
 }
 
 /// The node's damaged SSTs whose region has no other intact replica.
-fn without_a_copy(cluster: &Cluster, hub: &Hub, injector: &Injector, node: NodeId) -> BTreeSet<String> {
-    let mut files = cluster.disk(node).rotten();
+fn without_a_copy(hub: &Hub, node: NodeId) -> BTreeSet<String> {
+    let mut files = hub.state().disk(node).corrupted;
     files.retain(|path| {
-        let region = replica_of(path).and_then(|replica| hub.state().region_of(replica));
-        let replicas = region.map(|region| hub.state().replicas_of(region)).unwrap_or_default();
-        Class::of(path) == Class::Sst && !replicas.iter().any(|other| other.0 != node && injector.is_whole(other))
+        hub.excuses(SCRUB, |state| {
+            let region = replica_of(path).and_then(|replica| state.region_of(replica));
+            let peers = region
+                .into_iter()
+                .flat_map(|region| state.replicas_of(region))
+                .filter(|peer| peer.0 != node && !state.is_lost(peer.0, peer.1));
+            excuse::latent_file(path, &Vec::from_iter(peers.map(|(node, replica)| state.stored(node, replica))))
+        })
     });
     files
 }

@@ -175,6 +175,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         profile: Profile::Default,
         budget: Period::ms(120_000),
         wait_for_faults: false,
+        accept_data_loss: false,
         cluster: Cluster {
             nodes: 1,
             options: default_options().into(),

@@ -32,6 +32,7 @@ use super::clients::{Clients, as_text, quoted};
 use super::ending::{Catalog, Finale};
 use super::hub::{Firing, Hub, now};
 use super::inject::{History, Injector, Listener};
+use super::invariant::Seen;
 use super::leeway::Leeway;
 use super::live::Live;
 use super::model::Setup;
@@ -84,6 +85,7 @@ hub.draws().decide(format_args!("{DRAWN}{name}"), value);
         if let Some(pace) = pace {
             madsim::task::spawn(pace);
         }
+        hub.state().invariants = live.take_invariants();
         if requests.handover {
             hub.keep_history();
         }
@@ -126,6 +128,12 @@ leeway: Leeway::new(plan, &hub),
         };
         if let Some(real) = &real {
             real.kill_all();
+        }
+
+        // The invariants see the end of each run that may still pass.
+        let is_late = matches!(ended, Ended::Failed(Failed { outcome: Outcome::Liveness, .. }));
+        if matches!(ended, Ended::Finished { .. }) || (is_late && hub.state().is_exempt(LIVENESS)) {
+            hub.check_invariants(Seen::End);
         }
 
         // The run continues for a moment after `until`. A finding in that moment does not count.
@@ -379,6 +387,7 @@ impl Run {
 
         let listener = Arc::new(Listener::new(hub.clone(), self.records.history.clone()));
         let real = self.real.clone();
+        hub.state().has_wrong_clock = real.is_some();
         let cluster =
             Cluster::start_heard_by(listener.clone(), real, directory, &plan.cluster, hub.draws(), hub.trace(), hub);
         let cluster = cluster.await.map_err(broken)?;
@@ -465,15 +474,15 @@ impl Run {
         calm::converge(cluster, &self.hub).await?;
 
         // Only damage excuses a node that stopped, or that gave up its data.
-        let beyond_repair = self.hub.state().is_beyond_repair();
-        let may_stop = |stop: &Stop| beyond_repair && matches!(stop.0, engine::Error::Damaged { .. });
-        if let Some((node, stop)) = cluster.stopped().iter().find(|(_, stop)| !may_stop(stop)) {
+        let may_stop = |node, stop: &Stop| {
+            matches!(stop.0, engine::Error::Damaged { .. }) && self.hub.excuses_damage(LIVENESS, node)
+        };
+        if let Some((node, stop)) = cluster.stopped().iter().find(|(node, stop)| !may_stop(*node, stop)) {
             return Err(Failed::new(Outcome::Safety, format!("{node} stopped by itself: {stop}")));
         }
-        let judged = self.hub.state().images.judge_given_up(|node| injector.has_damaged(node));
-        clients.fail_on(judged);
+        self.hub.check(|state| state.images.judge_given_up(|node| state.disk(node).was_damaged));
 
-        super::scrub::check(cluster, &self.hub, injector).await;
+        super::scrub::check(cluster, &self.hub).await;
         if finale.uncover_losses(&self.is_judging).await? == Catalog::Lost {
             return Ok(Catalog::Lost);
         }
@@ -492,8 +501,9 @@ impl Run {
         if is_whole {
             check_holds(clients, &plan.expect.holds).await?;
             for query in &plan.expect.result {
-                let rows = rows_of(clients, query).await;
-                account_for(&self.hub, Some(Demand::result(query)), query, rows.map(|rows| result.push(rows)).map(Ok))?;
+                let read = rows_of(clients, query).await.map(|rows| result.push(rows));
+                let worth = self.hub.state().worth_of_query(query);
+                account_for(&self.hub, Some(Demand::result(query)), query, read.map(|()| worth))?;
             }
         }
 
@@ -538,13 +548,6 @@ impl Run {
         }
 
         // Record the last findings.
-        let refused = {
-            let state = &mut *self.hub.state();
-            state.clients.judge_refused(&state.model)
-        };
-        if let Err(violation) = refused {
-            self.hub.fail(violation);
-        }
         let is_whole = matches!(ended, Ended::Finished { is_whole: true }) && self.verdict.get().is_none();
         if let Ended::Failed(Failed { outcome: Outcome::Liveness, what, .. }) = &ended {
             self.hub.state().excuse(&late(what));
@@ -719,7 +722,8 @@ async fn check_holds(clients: &Clients, holds: &[Held]) -> Result<(), Failed> {
     let mut failures = Vec::new();
     for held in holds {
         let checked = check(clients, &held.sql).await.map_err(|failed| failed.at_line(&Line::Own(held.line)));
-        failures.extend(account_for(clients.hub(), Some(held.demand()), &held.sql, checked.map(Ok)).err());
+        let worth = clients.hub().state().worth_of_query(&held.sql);
+        failures.extend(account_for(clients.hub(), Some(held.demand()), &held.sql, checked.map(|()| worth)).err());
         if failures.last().is_some_and(|failed| failed.outcome != Outcome::Safety) {
             break;
         }

@@ -22,6 +22,8 @@ use super::refusal::Before;
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Skip};
 pub(super) use crate::outcome::cause::Failed;
+use crate::outcome::effect::{Effect, Unit};
+use crate::outcome::line::Line;
 use crate::run::cluster::Cluster;
 use crate::scenario::answer::Answer;
 use crate::scenario::clients::{CHECK, STEPS, of_checks};
@@ -235,14 +237,14 @@ impl Steps {
         }
         let (line, demand, sent) = (step.line.clone(), step.demand(), statement.clone());
         let task = async move {
-            let checked = run_statement(clients, hub.clone(), line.number(), &sent, node).await;
+            let checked = run_statement(clients, hub.clone(), &line, &sent, node).await;
             account_for(&hub, demand, &sent.sql, checked.map_err(|failed| failed.at_line(&line)))
         };
         self.run_or_start(step, statement.start.as_ref(), operation, task).await
     }
 
     async fn load(&mut self, step: &Step, load: &Load, operation: Option<Operation>) -> Result<(), Failed> {
-        let task = run_load(self.clients.clone(), self.hub.clone(), step.id(), load.clone());
+        let task = run_load(self.clients.clone(), self.hub.clone(), step.line.clone(), load.clone());
         let line = step.line.clone();
         let task = async move { task.await.map_err(|failed| failed.at_line(&line)) };
         self.run_or_start(step, load.start.as_ref(), operation, task).await
@@ -420,7 +422,7 @@ pub(super) fn account_for(
 async fn run_statement(
     clients: Clients,
     hub: Hub,
-    line: u32,
+    line: &Line,
     statement: &Statement,
     node: Option<NodeId>,
 ) -> Result<Result<(), Skip>, Failed> {
@@ -451,7 +453,17 @@ async fn run_statement(
     let is_one_of = accepted.len() > 1 && mismatches.is_none();
     let told =
         if is_one_of { format!("{}: one of {} accepted answers", head(&statement.sql), accepted.len()) } else { told };
-    hub.state().story.step(line, told);
+    hub.state().story.step(line.number(), told);
+    if clients.written_scenario().is_some() && accepted.iter().all(|one| one.rows.is_none()) {
+        let demand = || Demand::write(&statement.sql, line);
+        match &answer {
+            Ok(Output::Affected(rows)) => hub.state().account.item(demand()).count(Effect::new(Unit::Rows, *rows)),
+            Err(err) if has_timed_out(err) && kind(&statement.sql).is_some_and(Kind::is_write) => {
+                hub.state().account.item(demand()).skip(Skip::NoAnswer, 1);
+            }
+            _ => {}
+        }
+    }
     let is_ignored = statement.unknown == Unknown::Ignore && accepted.iter().any(|one| one.error.is_none());
     let describe = |mismatches: Vec<String>| match mismatches.as_slice() {
         [only] => only.clone(),
@@ -477,14 +489,14 @@ async fn run_statement(
     Ok(Ok(()))
 }
 
-async fn run_load(clients: Clients, hub: Hub, line: u32, load: Load) -> Result<(), Failed> {
+async fn run_load(clients: Clients, hub: Hub, line: Line, load: Load) -> Result<(), Failed> {
     let Some(table) = clients.table(&load.table) else {
         return Err(wrong(format!("there is no table {}", load.table)));
     };
     // Data that does not fit the table is the scenario's mistake.
     let unfit = |what: String| Failed::new(Outcome::Harness, what);
-    let mut batches = clients.rows(&table, &load).map_err(unfit)?;
-    super::script::loaded(line, &batches);
+    let (mut batches, columns) = clients.rows(&table, &load).map_err(unfit)?;
+    super::script::loaded(line.number(), &batches);
     let client = load.client.as_deref().unwrap_or(STEPS);
     let deadline = now() + deadline_of(&clients, client, load.within, load.unknown);
     let mut rows = 0;
@@ -509,7 +521,11 @@ async fn run_load(clients: Clients, hub: Hub, line: u32, load: Load) -> Result<(
     }
     let told = format!("load of {}: {rows} rows", load.table);
     hub.note("answer", &told);
-    hub.state().story.step(line, told);
+    let mut state = hub.state();
+    state.story.step(line.number(), told);
+    let entry = state.account.item(Demand::write(&format!("load of {}", load.table), &line));
+    entry.count(Effect::new(Unit::Rows, rows));
+    entry.effects.add(columns);
     Ok(())
 }
 

@@ -32,6 +32,7 @@ impl Scenario {
             seeds: Vec::new(),
             budget: Scenario::USUAL_BUDGET,
             wait_for_faults: false,
+            accept_data_loss: false,
             cluster: Cluster {
                 nodes,
                 options,

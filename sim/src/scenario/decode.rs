@@ -141,6 +141,7 @@ impl Decoder<'_> {
             seeds,
             budget: raw.get("budget")?,
             wait_for_faults: raw.get("wait_for_faults")?,
+            accept_data_loss: raw.get("accept_data_loss")?,
             cluster: self.cluster.clone(),
             stated_options: stated.map(|option| option.name.get_ref().clone()).collect(),
             steps,

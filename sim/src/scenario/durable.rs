@@ -91,7 +91,11 @@ impl FileKind {
     /// What is at `path`, and whose it is; none: nothing that the engine keeps.
     fn of(path: &str) -> Option<(FileKind, Option<ReplicaId>)> {
         let path = path.strip_suffix(".tmp").unwrap_or(path);
-        let parts: Vec<&str> = path.split('/').collect();
+        let mut parts: Vec<&str> = path.split('/').collect();
+        // A replica keeps its layout in the trash.
+        if parts[0] == "trash" {
+            parts[0] = "replicas";
+        }
         let (kind, replica) = match parts.as_slice() {
             [""] => (FileKind::StoreFolder, None),
             ["identity"] => (FileKind::Identity, None),

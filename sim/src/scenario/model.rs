@@ -32,6 +32,8 @@ pub(crate) struct Scenario {
     pub budget: Period,
     /// The calm waits for the written ends of the faults.
     pub wait_for_faults: bool,
+    /// Rows that the simulator's remedy gives up do not make the run vacuous.
+    pub accept_data_loss: bool,
     /// The nodes.
     pub cluster: Cluster,
     /// What is done, in order; each step waits for the one before.

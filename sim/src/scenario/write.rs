@@ -43,6 +43,9 @@ pub(crate) fn to_toml(scenario: &Scenario) -> Result<String, String> {
     if scenario.budget != Scenario::USUAL_BUDGET {
         head.push(entry("budget", &scenario.budget)?);
     }
+    if scenario.accept_data_loss {
+        head.push(entry("accept_data_loss", &true)?);
+    }
     if scenario.wait_for_faults {
         head.push(entry("wait_for_faults", &true)?);
     }
@@ -60,7 +63,10 @@ pub(crate) fn to_toml(scenario: &Scenario) -> Result<String, String> {
     for (at, one) in scenario.storms.iter().enumerate() {
         sections.push(section("[[storm]]", unnamed(storm(one)?, "storm", at)));
     }
-    sections.push(section("[expect]", expect(&scenario.expect)?));
+    let expectations = expect(&scenario.expect)?;
+    if !expectations.is_empty() {
+        sections.push(section("[expect]", expectations));
+    }
     Ok(sections.join("\n"))
 }
 

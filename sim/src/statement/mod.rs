@@ -4,6 +4,7 @@
 
 pub(crate) mod job;
 mod kind;
+pub(crate) mod rows;
 mod sink;
 #[cfg(test)]
 mod tests;
@@ -76,12 +77,17 @@ pub(crate) fn facts(sql: &str) -> Option<Facts> {
     }
 }
 
-/// The kind alone. An INSERT or a SELECT may be long, and is known by its first word.
+/// The kind alone.
 pub(crate) fn kind(sql: &str) -> Option<Kind> {
+    kind_by_verb(sql).or_else(|| facts(sql).map(|facts| facts.kind))
+}
+
+/// An INSERT or a SELECT may be long, and is known by its first word. None: it is neither.
+pub(crate) fn kind_by_verb(sql: &str) -> Option<Kind> {
     match without_comment(sql).split_whitespace().next()? {
         verb if verb.eq_ignore_ascii_case("insert") => Some(Kind::Insert),
         verb if verb.eq_ignore_ascii_case("select") => Some(Kind::Query),
-        _ => facts(sql).map(|facts| facts.kind),
+        _ => None,
     }
 }
 

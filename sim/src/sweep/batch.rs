@@ -220,7 +220,13 @@ impl model::Sweep<'_> {
         let job = self.job(self.work_of(plan, directory, recording), recording);
         let events = recording.directory.map(|directory| directory.join(EVENTS));
         let log = recording.directory.map(|directory| directory.join(LOG));
-        self.workers.run_job(&job, requests, &Keep { events: events.as_deref(), log: log.as_deref() }, stop)
+        self.workers.run_hosted(
+            self.host,
+            &job,
+            requests,
+            &Keep { events: events.as_deref(), log: log.as_deref() },
+            stop,
+        )
     }
 }
 

@@ -161,7 +161,7 @@ impl Sweep<'_> {
         (self.done(case, report, directory), kept.and(listed))
     }
 
-    pub(super) fn done(
+    pub(crate) fn done(
         &self,
         case: &model::Case<'_>,
         report: FullReport,
@@ -180,6 +180,9 @@ impl Sweep<'_> {
 
     /// The command that repeats a case. A variant without a run directory can only be found by exploring again.
     pub fn command(&self, case: &model::Case<'_>, directory: Option<&Path>) -> String {
+        if let Some(host) = self.host {
+            return host.replay(case.plan.seed);
+        }
         let name = match case.generator {
             Some(generator) => generator.name().to_string(),
             None => self.project.selector(&case.scenario),
@@ -209,6 +212,18 @@ impl Sweep<'_> {
         let Some(number) = keeper.count(&report.signature).filter(|number| *number <= keeper.written) else {
             return Ok(None);
         };
+        self.record(case, report, keeper, number, stop).map(Some)
+    }
+
+    /// Writes the run directory of any run. `number` counts the runs with its signature, from 1.
+    pub(crate) fn record(
+        &self,
+        case: &model::Case<'_>,
+        report: &mut FullReport,
+        keeper: &Keeper,
+        number: u64,
+        stop: &AtomicBool,
+    ) -> Result<PathBuf, String> {
         let data = &case.scenario.directory;
         let written = case.generator.is_none().then_some(&*case.scenario);
         let directory = inputs::seed_directory(self.directory, &case.plan, case.variant.as_deref(), data, written)?;
@@ -241,13 +256,17 @@ impl Sweep<'_> {
         }
         let (source, command) = (self.file(case, Some(&directory)), self.command(case, Some(&directory)));
         self.write(&directory, &source, &command, &case.plan, report)?;
-        Ok(Some(directory))
+        Ok(directory)
     }
 
     fn file(&self, case: &model::Case<'_>, directory: Option<&Path>) -> String {
         match (case.generator, directory) {
             (Some(generator), Some(directory)) => {
                 self.project.shown(&super::project::absolute(&directory.join(generator.file())))
+            }
+            // A test has given its scenario as text.
+            (None, Some(directory)) if self.host.is_some() && !case.scenario.file().exists() => {
+                self.project.shown(&inputs::scenario_copy(directory, &case.scenario.name))
             }
             _ => self.source(&case.scenario),
         }

@@ -111,7 +111,7 @@ impl Process {
         let (sender, heard) = sync_channel(4);
         // A worker gets its death signal when the thread that started it ends. This thread lasts as long as the trunk.
         let listen = move || {
-            let Ok(mut child) = workers.start(Stdio::null()) else { return };
+            let Ok(mut child) = workers.start(None, Stdio::null()) else { return };
             let stdout = child.stdout.take();
             if let (Ok(()), Some(stdout)) = (give.send(child), stdout) {
                 hear(stdout, &sender);

@@ -39,6 +39,11 @@ pub(crate) struct Inputs {
     pub original: Option<PathBuf>,
 }
 
+/// The copy of a scenario in the directory of a seed.
+pub(crate) fn scenario_copy(directory: &Path, name: &str) -> PathBuf {
+    absolute(&directory.join(INPUTS).join(SCENARIOS).join(format!("{name}.toml")))
+}
+
 /// Finds the inputs of the seed in `directory`. The project's data replaces copies that are missing or changed.
 pub(crate) fn find(project: &Project, directory: &Path, repro: &Repro, plan: &Plan) -> Result<Inputs, String> {
     let source = absolute(&project.locate(&repro.source));
@@ -76,7 +81,7 @@ pub(crate) fn find(project: &Project, directory: &Path, repro: &Repro, plan: &Pl
     }
 
     // The project's snapshots describe the project's data.
-    let copy = kept.join(format!("{}.toml", plan.scenario));
+    let copy = scenario_copy(directory, &plan.scenario);
     let sources = (is_home_intact || data == home).then_some(&source).into_iter().chain([&copy]);
     let scenario = sources
         .filter_map(|file| Scenario::read_quickly(file, &repro.source).ok())

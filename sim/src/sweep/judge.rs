@@ -10,6 +10,7 @@ use crate::outcome::{Outcome, help};
 use crate::plan::model::Plan;
 use crate::report::diff::{bounded, diff, is_same};
 use crate::report::snapshot::{self, Kind, Snapshot, Stored};
+use crate::run::invariant;
 use crate::scenario::fault::Profile;
 use crate::scenario::model::Scenario;
 use crate::text::near;
@@ -111,6 +112,7 @@ fn canary(report: SeedReport, expected: Outcome) -> SeedReport {
     // A safety failure counts only if an oracle found it. Any other is a mistake in the scenario.
     let is_found = report.failure.as_ref().is_some_and(|failure| !failure.oracle.is_empty());
     match report.outcome {
+        _ if invariant::has_failed(&report) => report,
         outcome if outcome == expected && (is_found || expected != Outcome::Safety) => {
             SeedReport { outcome: Outcome::Pass, signature: String::new(), ..report }
         }

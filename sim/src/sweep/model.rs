@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use seedbed_world::Host;
 use serde::{Deserialize, Serialize};
 
 use super::batch::{SelfTests, Snapshots};
@@ -26,6 +27,8 @@ pub(crate) struct Sweep<'a> {
     pub generated: bool,
     /// The settings of the worker processes.
     pub workers: Workers,
+    /// The test in Rust whose program is the worker.
+    pub host: Option<&'a Host>,
     /// The number of workers that run at a time.
     pub jobs: usize,
     /// The memory limit of each worker.

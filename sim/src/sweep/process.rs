@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use nix::sys::resource::{Usage, UsageWho, getrusage};
 use nix::sys::signal::Signal;
 use nix::sys::time::TimeValLike;
+use seedbed_world::Host;
 pub(super) use seedbed_world::sweep::process::signal;
 use seedbed_world::sweep::process::{kill, start, tail_of, wait_or_kill};
 
@@ -25,7 +26,7 @@ use crate::outcome::report::SeedReport;
 use crate::run::Requests;
 use crate::run::message::FullMessage;
 use crate::sweep::model::Job;
-use crate::sweep::worker::{self, ARGUMENT, WALL_LIMIT};
+use crate::sweep::worker::{self, ARGUMENT, GREETING, WALL_LIMIT};
 
 /// The settings of a sweep's workers. Only `doctor` varies them, to check that no run depends on them.
 #[derive(Clone, Debug)]
@@ -57,6 +58,13 @@ const GRACE: Duration = Duration::from_secs(5);
 pub const NO_WORKER: &str = "harness: no worker";
 /// The variable that tells a program built with `-C instrument-coverage` where to write its counters.
 const PROFILE_FILE: &str = "LLVM_PROFILE_FILE";
+/// The variables for a worker's allocator.
+const ALLOCATOR: [(&str, &str); 2] = [
+    // Reserve address space in steps of 64 MiB. The default of 1 GiB may exceed the worker's limit.
+    ("MIMALLOC_ARENA_RESERVE", "65536"),
+    // Raft's queues are large and mostly empty. Huge pages would make all of them resident.
+    ("MIMALLOC_ALLOW_THP", "0"),
+];
 /// How often a waiting runner checks the stop flag.
 pub(super) const GLANCE: Duration = Duration::from_millis(50);
 
@@ -89,14 +97,32 @@ impl Workers {
     }
 
     pub(crate) fn run_job(&self, job: &Job, requests: &Requests, keep: &Keep<'_>, stop: &AtomicBool) -> FullReport {
-        let ran = worker::input(job, requests).and_then(|input| self.try_run(input, keep, stop));
+        self.run_hosted(None, job, requests, keep, stop)
+    }
+
+    /// With a `host`, the worker is that test. It inherits the environment and the directory, which the test's own code may need.
+    pub(super) fn run_hosted(
+        &self,
+        host: Option<&Host>,
+        job: &Job,
+        requests: &Requests,
+        keep: &Keep<'_>,
+        stop: &AtomicBool,
+    ) -> FullReport {
+        let ran = worker::input(job, requests).and_then(|input| self.try_run(host, input, keep, stop));
         ran.unwrap_or_else(|message| SeedReport::failed(Outcome::Harness, NO_WORKER, message).into())
     }
 
-    fn try_run(&self, job: Vec<u8>, keep: &Keep<'_>, stop: &AtomicBool) -> Result<FullReport, String> {
+    fn try_run(
+        &self,
+        host: Option<&Host>,
+        job: Vec<u8>,
+        keep: &Keep<'_>,
+        stop: &AtomicBool,
+    ) -> Result<FullReport, String> {
         let mut events = keep.events.map(create).transpose()?;
         let mut log = keep.log.map(LogFiles::create).transpose()?;
-        let mut child = self.start(Stdio::piped())?;
+        let mut child = self.start(host, Stdio::piped())?;
         let died = std::thread::scope(|scope| {
             let stdin = child.stdin.take();
             // The write fails if the worker has died. Its exit status then gives the cause.
@@ -112,7 +138,15 @@ impl Workers {
             // The channel is bounded, so a fast worker blocks instead of filling the runner's memory.
             let (sender, messages) = sync_channel(256);
             let stdout = child.stdout.take();
-            scope.spawn(move || stdout.map(|pipe| hear(pipe, &sender)));
+            let greeted = scope.spawn(move || {
+                let mut pipe = BufReader::new(stdout?);
+                // libtest and the test print first.
+                if host.is_some() {
+                    (&mut pipe).split(b'\n').map_while(Result::ok).find(|line| line == GREETING.as_bytes())?;
+                }
+                hear(pipe, &sender);
+                Some(())
+            });
 
             let heard = self.attend(&mut child, &messages, events.as_mut(), stop);
             if heard.is_err() {
@@ -121,6 +155,12 @@ impl Workers {
                 let _ = child.wait();
             }
             let tail = tail.join().unwrap_or_default();
+            drop(messages);
+            if matches!(greeted.join(), Ok(None)) {
+                return Err(format!(
+                    "a worker did not reach `run`; call it on the test's own thread, each time that the test runs\n{tail}"
+                ));
+            }
             heard.map(|heard| (heard, tail))
         });
         let (Attended { death, status, report, noise }, tail) = died?;
@@ -198,13 +238,16 @@ impl Workers {
     }
 
     /// Starts a worker. It is killed when the calling thread ends.
-    pub(super) fn start(&self, stderr: Stdio) -> Result<Child, String> {
+    pub(super) fn start(&self, host: Option<&Host>, stderr: Stdio) -> Result<Child, String> {
         if let Err(err) = set_aslr(self.aslr) {
             warn(format!(
                 "address randomisation cannot be switched off ({err}); `sim doctor` checks that no run depends on it"
             ));
         }
-        start(&mut self.command(), stderr)
+        match host {
+            Some(host) => start(host.worker().envs(ALLOCATOR), stderr),
+            None => start(&mut self.command(), stderr),
+        }
     }
 
     /// The program, argument, environment and directory of a worker.
@@ -214,10 +257,7 @@ impl Workers {
             .arg0("sim")
             .arg(ARGUMENT)
             .env_clear()
-            // Reserve address space in steps of 64 MiB. The default of 1 GiB may exceed the worker's limit.
-            .env("MIMALLOC_ARENA_RESERVE", "65536")
-            // Raft's queues are large and mostly empty. Huge pages would make all of them resident.
-            .env("MIMALLOC_ALLOW_THP", "0")
+            .envs(ALLOCATOR)
             .envs(std::env::var(PROFILE_FILE).ok().map(|pattern| (PROFILE_FILE, shared_profile(&pattern))))
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .current_dir(&self.directory);

@@ -25,6 +25,7 @@ pub use crate::compat::sweep::{Job, Work};
 use crate::outcome::Outcome;
 use crate::outcome::full::{FullReport, Observed};
 use crate::outcome::report::SeedReport;
+use crate::run::invariant::{self, Invariants};
 use crate::run::live::Live;
 use crate::run::message::FullMessage;
 pub use crate::run::message::Message;
@@ -34,6 +35,9 @@ pub use crate::text::without_numbers;
 
 /// The only argument of a worker.
 pub const ARGUMENT: &str = "worker";
+
+/// The line before the first message of a worker that is a test in Rust.
+pub(super) const GREETING: &str = "\u{1e}seedbed worker";
 
 /// The signature of a run that exceeded its limit of real time.
 pub const WALL_LIMIT: &str = "harness: wall limit";
@@ -55,19 +59,32 @@ struct Panicked {
 
 /// The entry point of a worker. An error outside the run goes to the standard error, with exit code 16.
 pub fn main() -> ExitCode {
-    match work() {
-        Ok(()) => ExitCode::SUCCESS,
+    ExitCode::from(serve(None))
+}
+
+/// The entry point of a worker that is a test in Rust.
+pub(crate) fn serve_test(invariants: Invariants) -> ! {
+    std::process::exit(serve(Some(invariants)).into())
+}
+
+fn serve(invariants: Option<Invariants>) -> u8 {
+    match work(invariants) {
+        Ok(()) => 0,
         Err(message) => {
             // The standard error is the log that the runner keeps.
             let _ = writeln!(io::stderr(), "worker: {message}");
-            ExitCode::from(Outcome::Harness.exit_code())
+            Outcome::Harness.exit_code()
         }
     }
 }
 
-fn work() -> Result<(), String> {
-    crate::determinism::settle().map_err(|err| err.to_string())?;
+fn work(invariants: Option<Invariants>) -> Result<(), String> {
     let mut messages = take_stdout()?;
+    let is_test = invariants.is_some();
+    if is_test {
+        writeln!(messages, "\n{GREETING}").map_err(|err| format!("the greeting cannot be sent: {err}"))?;
+    }
+    crate::determinism::settle().map_err(|err| err.to_string())?;
     let mut warnings = Vec::new();
     if let Err(err) = die_with_parent() {
         warnings.push(format!("workers may outlive a killed runner: the death signal was refused ({err})"));
@@ -82,12 +99,16 @@ fn work() -> Result<(), String> {
         return trunk::serve(job.work, messages);
     }
     std::panic::set_hook(Box::new(note_panic));
-    if let Some(filter) = &job.trace {
+    // A test may have installed its own subscriber, which then writes the log.
+    if let Some(filter) = &job.trace
+        && !(is_test && tracing::dispatcher::has_been_set())
+    {
         log::to_stderr(filter)?;
     }
 
     let record = if job.record { Some(messages.try_clone().map_err(|err| err.to_string())?) } else { None };
-    let live = Arc::new(Live::new(record.map(|file| Box::new(file) as Box<dyn Write + Send>)));
+    let live = Live::new(record.map(|file| Box::new(file) as Box<dyn Write + Send>));
+    let live = Arc::new(live.with_invariants(invariants.unwrap_or_default()));
     if let Some(blocks) = &requests.blocks {
         crate::run::blocks::watch(blocks);
     }
@@ -257,6 +278,9 @@ fn limit(memory_mb: u64) -> Vec<String> {
 }
 
 fn note_panic(info: &PanicHookInfo<'_>) {
+    if invariant::claims(info) {
+        return;
+    }
     let Panicked { place, message } = keep_panic(info);
     let backtrace = escapes::allowed(|| std::backtrace::Backtrace::force_capture().to_string());
     let _ = writeln!(io::stderr(), "panic at {place}: {message}\n{backtrace}");

@@ -2,22 +2,32 @@
 
 use std::fmt::Write;
 use std::path::Path;
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 
 /// The program's name under Cargo, by its alias.
 const UNDER_CARGO: &str = "cargo sim";
 
+static PROGRAM: OnceLock<String> = OnceLock::new();
+
 /// The program as it was called: `cargo sim` under Cargo, else the first word of its command line, quoted.
 pub fn program() -> &'static str {
-    static PROGRAM: LazyLock<String> = LazyLock::new(|| {
-        let is_own_package = std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == env!("CARGO_PKG_NAME"));
-        if is_own_package && std::env::var_os("CARGO").is_some() {
+    PROGRAM.get_or_init(|| {
+        if is_under_cargo() {
             return UNDER_CARGO.to_string();
         }
         let called = std::env::args_os().next().filter(|called| !called.is_empty());
         called.map_or_else(|| "sim".to_string(), |called| quoted(&called.to_string_lossy()))
-    });
-    &PROGRAM
+    })
+}
+
+/// Makes commands name `sim`, although the running program is a test.
+pub(crate) fn call_program_sim() {
+    PROGRAM.get_or_init(|| if is_under_cargo() { UNDER_CARGO } else { "sim" }.to_string());
+}
+
+fn is_under_cargo() -> bool {
+    let is_own_package = std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == env!("CARGO_PKG_NAME"));
+    is_own_package && std::env::var_os("CARGO").is_some()
 }
 
 /// What calls this program from another folder, where a relative path or Cargo's alias may not work.

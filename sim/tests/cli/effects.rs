@@ -75,6 +75,58 @@ fn an_unreached_count_gets_a_line_and_a_written_restart_gets_none() {
 }
 
 #[test]
+fn an_item_without_its_effect_gets_a_line_and_the_others_get_none() {
+    let sql = [
+        TABLE,
+        "CREATE MATERIALIZED VIEW broken WITH (on_error = 'heal') AS SELECT k, 1 / n AS r FROM t",
+        "CREATE MATERIALIZED VIEW empty AS SELECT k FROM t WHERE n = 7",
+        VIEW,
+    ];
+    let lines = [
+        r#"workload = [{ ops = 2, sql = "UPDATE t SET n = 1 WHERE k = 1; UPDATE t SET n = 1 WHERE k = 900 + :op" }]"#,
+        r#"on = [{ event = "ViewReady", do.sql = "DELETE FROM t WHERE k = 900" }]"#,
+        r#"step = [
+            { sql = "WAIT FOR MATERIALIZED VIEW v; WAIT FOR MATERIALIZED VIEW empty" },
+            { repeat = 2, steps = [{ isolate = "n3" }, { sql = "INSERT INTO t VALUES (1, 1)" }, { heal = true }] },
+            { repeat = 3, steps = [{ crash = "n3" }] },
+            { heal = true },
+            { resume = "n1" },
+            { sql = "DELETE FROM t WHERE k = 901" },
+            { sql = "DELETE FROM t WHERE k = 902", rows = 0 },
+            { load = { table = "t", file = "a.csv", content = "k,amount\n50,1\n" } },
+            { load = { table = "t", file = "b.csv", content = "k,amount\n51,1\n", columns.n = "" } },
+        ]"#,
+    ];
+    let output = project(&sql, &lines).sim(RUN, 0);
+    let expected = [
+        "statement 2 changed no row",
+        "statement 1 changed no row",
+        "1 of 3 injections had an effect",
+        "`heal` ends no other",
+        "`resume` ends no other",
+        "it changed no row",
+        r#"the file lacks "n", and "amount" is not loaded"#,
+        "view broken has an error: ",
+        r#"view "empty""#,
+    ];
+    expected.iter().for_each(|words| assert_lines(&output, words, 1));
+    assert_lines(&output, "; it changed", 1);
+    assert_lines(&output, "had an effect", 3);
+    assert_lines(&output, "to read", 2);
+}
+
+#[test]
+fn a_file_may_rely_on_the_oracles_if_they_check_something() {
+    project(&[TABLE], &[ALONE]).sim(RUN, 0);
+    project(&["CREATE TABLE t (k INT PRIMARY KEY)"], &[ALONE]).sim(RUN, 14);
+
+    let exempt =
+        Vec::from_iter(sim::oracle::NAMES.iter().map(|name| format!("{{ oracle = '{name}', reason = 'a test' }}")));
+    let output = project(&[TABLE], &[ALONE, &format!("expect.exempt = [{}]", exempt.join(", "))]).sim(RUN, 14);
+    assert_lines(&output, "no oracle checked anything", 1);
+}
+
+#[test]
 fn a_stopped_source_passes_only_if_the_file_expects_that() {
     let produce = r#"{ produce = { topic = "topic", messages = [{ value = '{"k": 1}' }, { value = '{"k": 1.5}' }] } }"#;
     for (step, claims, code) in [

@@ -28,6 +28,7 @@ mod question;
 mod real;
 mod resumes;
 mod review;
+mod rust;
 mod screen;
 mod short;
 mod shrink;

@@ -38,7 +38,7 @@ const SIM: Layers = &[
     &["sweep"],
     &["explore", "reduce"],
     &["hunt"],
-    &["cli"],
+    &["cli", "test"],
     // Other modules only re-export its items, at their released paths.
     &["compat"],
 ];

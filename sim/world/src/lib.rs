@@ -36,6 +36,9 @@ pub mod net;
 mod world;
 
 #[cfg(unix)]
+#[doc(hidden)]
+pub use runner::Host;
+#[cfg(unix)]
 pub use runner::{Case, Check, Failed, Passed, check};
 #[cfg(madsim)]
 pub use {

@@ -31,7 +31,8 @@ pub(super) fn rows(survey: &Survey, findings: &Findings, tables: &[TableDef]) ->
     // The tables of the catalog, and those that only the regions know.
     let unknown = findings.traces.tables.values().filter(|found| tables.iter().all(|known| known.id != found.id));
     for table in tables.iter().chain(unknown) {
-        let is_dropped = table.regions.is_empty() && !findings.can_adopt(table);
+        let is_taken = !findings.is_of_meta() && tables.iter().any(|known| known.name == table.name);
+        let is_dropped = table.regions.is_empty() && (is_taken || !findings.can_adopt(table));
         for number in 0..table.partition.regions() {
             let region = RegionId::new(table.id, number as u32);
             let survivor = survey.best(region);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::catalog::{Fate, Findings, FoundRegion, RegionDef, TableDef, Traces};
 use crate::protocol::inventory::{Inventory, OpenReplica};
 use crate::protocol::region::ReplicaStatus;
+use crate::protocol::roster::Recoveries;
 use crate::types::{LogId, NodeId, RegionId, ReplicaId, Sequence, TableId};
 
 pub(super) struct Survey {
@@ -16,6 +17,8 @@ pub(super) struct Survey {
     /// The replicas that their nodes are trying to open. They have no vote until then.
     opening: BTreeSet<ReplicaId>,
     traces: Traces,
+    /// What meta knows of earlier recoveries, if it has its majority.
+    pub recoveries: Recoveries,
 }
 
 impl Survey {
@@ -28,6 +31,7 @@ impl Survey {
             idle: BTreeSet::new(),
             opening: BTreeSet::new(),
             traces: Traces::default(),
+            recoveries: Recoveries::default(),
         };
         for (node, inventory) in inventories {
             survey.stores.insert(node, inventory.first);
@@ -69,17 +73,23 @@ impl Survey {
     pub fn losses(&self, tables: &[TableDef]) -> BTreeMap<RegionId, Fate> {
         let defs = regions_of(tables);
         let mut regions = BTreeSet::from_iter(defs.keys().copied());
-        if !self.has_majority(RegionId::META) {
-            regions.extend(self.open.keys());
-        }
+        let is_meta_lost = !self.has_majority(RegionId::META);
+        regions.extend(self.open.keys().filter(|region| is_meta_lost || self.recoveries.has_missed(region.table())));
         let fates = regions.into_iter().map(|region| (region, self.fate(region, defs.get(&region).copied())));
         fates.filter(|(_, fate)| *fate != Fate::Intact).collect()
     }
 
-    /// Whether a region without a majority has a replica that may open soon.
+    /// Whether a replica that cannot open or read now may have rows that the recovery would lose.
     pub fn awaits_opening(&self, tables: &[TableDef]) -> bool {
+        // It may belong to a table that the catalog has lost.
+        if !self.has_majority(RegionId::META) && !self.opening.is_empty() {
+            return true;
+        }
         let defs = regions_of(tables);
         self.losses(tables).into_keys().any(|region| {
+            if self.newest(region).map(|one| one.last) > self.best(region).map(|one| one.last) {
+                return true;
+            }
             let known = self.newest(region).map(|newest| &newest.status.members);
             let placed = defs.get(&region).map(|def| &def.replicas);
             known.into_iter().chain(placed).flatten().any(|(replica, _)| self.opening.contains(replica))
@@ -120,6 +130,7 @@ impl Survey {
         if self.has_majority(RegionId::META) {
             let all = defs.iter().map(|(id, def)| (*id, self.found(*id, Some(def))));
             findings.regions = all.filter(|(_, found)| found.fate != Fate::Intact).collect();
+            self.add_missed(tables, &mut findings);
             return findings;
         }
 
@@ -135,6 +146,30 @@ impl Survey {
         findings.traces.tables.retain(|_, found| is_news(found));
         findings.traces.origins.retain(|id, _| tables.iter().all(|known| known.id != *id));
         findings
+    }
+
+    /// Adds the tables and schemas that an earlier recovery of meta did not see.
+    fn add_missed(&self, tables: &[TableDef], findings: &mut Findings) {
+        if self.recoveries.lost_ids.is_empty() {
+            return;
+        }
+        let is_missed = |table: TableId| self.recoveries.has_missed(table);
+        for region in self.open.keys().filter(|region| is_missed(region.table())) {
+            findings.regions.insert(*region, self.found(*region, None));
+        }
+        let is_newer = |found: &TableDef| {
+            tables.iter().any(|known| known.id == found.id && known.schema.version < found.schema.version)
+        };
+        let Traces { mut tables, mut origins, mut feeders, .. } = self.traces.clone();
+        tables.retain(|id, found| is_missed(*id) || is_newer(found));
+        for table in tables.values().filter(|table| is_missed(table.id) && table.view.is_none()) {
+            for number in 0..table.partition.regions() {
+                findings.regions.entry(RegionId::new(table.id, number as u32)).or_default();
+            }
+        }
+        origins.retain(|id, _| is_missed(*id));
+        feeders.retain(|id, _| is_missed(*id));
+        findings.traces = Traces { tables, origins, feeders, ..Traces::default() };
     }
 
     /// `def` is the region in a catalog that has lost nothing.

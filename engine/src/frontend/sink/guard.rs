@@ -3,14 +3,28 @@
 use super::Sink;
 use crate::access::Role;
 use crate::catalog::{ClusterChange, successors};
-use crate::error::Result;
+use crate::error::{Error, Invalid, Result};
 use crate::frontend::Session;
 use crate::frontend::deadline::Deadline;
 use crate::sql::{JobVerb, Statement};
 
 impl Session {
-    /// Demands the role `admin` if `statement` would stop, slow or drop a sink that it does not name.
+    /// Refuses a statement that would harm a sink that it does not name.
     pub(in crate::frontend) async fn guard_sinks(&self, statement: &Statement, deadline: Deadline) -> Result<()> {
+        self.require_admin_for_sinks(statement, deadline).await?;
+        let Statement::Job { id, verb: JobVerb::Cancel } = statement else { return Ok(()) };
+
+        // A cancelled fill drops its table. No later sink could delete the keys of this one.
+        let sinks = Sink::all(&self.frontend().routes().views(deadline).await?);
+        let is_refilling = |sink: &&Sink| sink.def.refill.is_some() && sink.status.state == "filling";
+        let Some(sink) = sinks.iter().filter(is_refilling).find(|sink| sink.status.job.0 == *id) else { return Ok(()) };
+        let name = &sink.status.view.name;
+        let message = format!("the refill of sink {name} cannot be cancelled; PAUSE JOB {id}, or DROP SINK {name}");
+        Err(Error::invalid(Invalid::Unsupported, message))
+    }
+
+    /// Demands the role `admin` if `statement` would stop, slow or drop a sink that it does not name.
+    async fn require_admin_for_sinks(&self, statement: &Statement, deadline: Deadline) -> Result<()> {
         let changed = match statement {
             _ if self.login().is_none() => return Ok(()),
             Statement::DropTable { name, cascade: true, .. } | Statement::DropView { name, cascade: true, .. } => {

@@ -87,22 +87,42 @@ impl Sink {
             (None, Err(err)) => return ("unknown", Some(err.to_string())),
             (None, Ok(status)) => status,
         };
-        let lost = status.due.iter().find(|(_, due)| **due == Due::Loss);
+        let lost = status.ledger.due.iter().find(|(_, due)| **due == Due::Loss);
         let lost =
             lost.map(|(partition, _)| format!("partition {partition} has lost messages, which the sink sends again"));
         if status.shipping.is_paused(&self.def) {
-            return ("paused", lost);
+            return ("paused", lost.or_else(|| self.lack(status)));
         }
 
         // A refill ends with its audit.
-        let is_filled = self.status.state == "ready"
-            && status.shipping.attempt.is_some()
-            && !status.due.values().any(|due| *due == Due::Refill);
+        let is_filled = self.status.state == "ready" && !status.is_starting();
         let state = if is_filled { "running" } else { "filling" };
         match (status.error.clone().or(lost), hindrance) {
             (_, Some(Hindrance::Blocked(cause))) | (Some(cause), _) => ("retrying", Some(cause)),
-            (None, Some(Hindrance::Slow(cause))) => (state, Some(cause)),
-            (None, None) => (state, None),
+            (None, Some(Hindrance::Slow(cause))) => (state, self.lack(status).or(Some(cause))),
+            (None, None) => (state, self.lack(status)),
         }
+    }
+
+    /// Why the topic may lack rows that the sink will not send by itself.
+    pub(super) fn lack(&self, status: &SinkStatus) -> Option<String> {
+        let name = &self.status.view.name;
+        let expired_keys: u64 = status.retained.values().map(|found| found.expired_keys).sum();
+        if expired_keys > 0 {
+            return Some(format!(
+                "retention has removed {expired_keys} of its keys; give the topic cleanup.policy = compact, and REFILL SINK {name}"
+            ));
+        }
+        if let Some((partition, _)) = status.retained.iter().find(|(_, found)| found.is_passed) {
+            return Some(format!(
+                "retention has removed messages of partition {partition}, which may include live keys"
+            ));
+        }
+        (self.def.had_unique_key() && status.shipping.duplicate_rows > 0).then(|| {
+            format!(
+                "its new feeder has several rows for one key, and only one is sent; replace the feeder again, or accept \
+                 that by REFILL SINK {name}"
+            )
+        })
     }
 }

@@ -1,8 +1,7 @@
-//! Decides whether a replica that has left its region may be erased.
+//! Decides when a replica that has left its region goes to the trash.
 //!
-//! A region's leader verifies a copy before any voter leaves (`server::store::peers`). A recovery takes replicas out
-//! of a region without a leader. Meta keeps those survivors until the region has verified copies again. A late drop
-//! and the removal of a node demand a verified copy too.
+//! The trash keeps its rows, so no check here has to be final. A replica stays only while it is of more use outside: it
+//! can repair a member, or survive another recovery. A removed node takes its trash along, so a removal checks too.
 
 use std::collections::BTreeSet;
 
@@ -13,21 +12,10 @@ use crate::meta::procedure::{Move, Procedure, ProcedureState};
 use crate::protocol::full::FullRequest;
 use crate::protocol::region::ReplicaStatus;
 use crate::protocol::{Request, Response};
-use crate::task::join_all;
 use crate::types::{LogId, NodeId, RegionId, ReplicaId};
 
-/// What a survivor of a recovery is to its region.
-enum Worth {
-    /// It may have intact rows.
-    Spare,
-    /// It cannot open, or cannot read a file. That may pass, so it stays until one member is verified.
-    Doubtful,
-    /// It could form a second group, alone or with a better survivor.
-    Harmful,
-}
-
 impl Runner {
-    /// Fails while `procedure` would erase a replica that its region may still need. `is_prompt`: the earlier step has
+    /// Fails while `procedure` would stop a replica that its region may still need. `is_prompt`: the earlier step has
     /// just ended.
     pub(super) async fn check_not_needed(&self, procedure: &Procedure, is_prompt: bool) -> Result<()> {
         let ProcedureState::Leaving(Move { region, change }) = &procedure.state else { return Ok(()) };
@@ -40,21 +28,21 @@ impl Runner {
         let Some(def) = self.region_left_by(procedure) else { return Ok(()) };
 
         let kept = |what: &str| Error::Busy { what: format!("replica {replica} is kept until region {region} {what}") };
-        match is_of_recovery {
-            true => match self.worth(*region, replica, node).await? {
-                Worth::Spare => self.awaited_copies(procedure, def.clone()).await.map(kept).map_or(Ok(()), Err)?,
-                Worth::Doubtful => {}
-                Worth::Harmful => return Ok(()),
-            },
-            false if self.responding(def.replicas.clone()).is_empty() => {
-                return Err(kept("has a replica that answers"));
-            }
-            false if is_prompt => return Ok(()),
-            // No member reads its files for a drop that cannot arrive.
-            false => drop(self.status_of(replica, node).await?),
+        if is_prompt && !is_of_recovery {
+            return Ok(());
         }
-
-        // A copy that was verified earlier may be damaged by now.
+        // No member reads its files for a request that cannot arrive.
+        let status = self.status_of(replica, node).await?;
+        if is_of_recovery {
+            if let Some(status) = status
+                && self.could_form_a_group(&status).await
+            {
+                return Ok(());
+            }
+            if def.replicas.len() == 1 && self.plan(|planner| planner.can_grow(&def)) {
+                return Err(kept("has a new replica"));
+            }
+        }
         self.verify_a_member(&def).await.map_err(|cause| kept(&format!("has verified a replica ({cause})")))
     }
 
@@ -132,6 +120,7 @@ impl Runner {
             }
             let is_late = self.watch.known().age(procedure) >= self.call;
             if is_late {
+                self.spread_roster().await;
                 let surveyed = LogId { term: status.term, index: 0 };
                 self.nodes
                     .ask(node, FullRequest::Force { replica: member, surveyed, findings: None }, self.call)
@@ -141,8 +130,9 @@ impl Runner {
         Err(Error::Busy { what: format!("replica {outcast} is kept until region {region} is recovered") })
     }
 
-    async fn worth(&self, region: RegionId, replica: ReplicaId, node: NodeId) -> Result<Worth> {
-        let status = self.status_of(replica, node).await?;
+    /// Whether a survivor of a recovery could elect a leader, alone or with a better survivor.
+    async fn could_form_a_group(&self, status: &ReplicaStatus) -> bool {
+        let ReplicaStatus { region, replica, .. } = *status;
         let leaves = |procedure: &Procedure| match &procedure.state {
             ProcedureState::Leaving(of) if of.region == region => Some(of.change.leaves),
             _ => None,
@@ -151,16 +141,14 @@ impl Runner {
         let mut kept = self.responding(leaving.iter().copied());
         kept.insert(replica);
 
-        let Some(status) = status else { return Ok(if kept.len() == 1 { Worth::Spare } else { Worth::Doubtful }) };
         let is_minority = |of: &BTreeSet<ReplicaId>| {
             status.voters.iter().any(|voters| 2 * voters.intersection(of).count() <= voters.len())
         };
         if !is_minority(&BTreeSet::from([replica])) {
-            return Ok(Worth::Harmful);
+            return true;
         }
-        let worth = if status.damaged.is_none() { Worth::Spare } else { Worth::Doubtful };
         if is_minority(&kept) {
-            return Ok(worth);
+            return false;
         }
 
         // Together they are a majority, so only the best one stays.
@@ -170,30 +158,10 @@ impl Runner {
                 && let Ok(Some(rival)) = self.status_of(other, node).await
                 && (rival.damaged.is_none(), rival.applied, other) > (status.damaged.is_none(), status.applied, replica)
             {
-                return Ok(Worth::Harmful);
+                return true;
             }
         }
-        Ok(worth)
-    }
-
-    /// What a recovered region must do before it can spare a survivor.
-    async fn awaited_copies(&self, procedure: &Procedure, def: RegionDef) -> Option<&'static str> {
-        // The recovered replica is one copy. A second one is demanded, unless the region cannot get it.
-        if def.replicas.len() == 1 && self.plan(|planner| planner.can_grow(&def)) {
-            return Some("has a new replica");
-        }
-
-        let needed = def.replicas.len().min(2);
-        (self.verified_copies(procedure, def).await < needed).then_some("has verified its replicas")
-    }
-
-    /// The number of the region's members that have read all their files.
-    async fn verified_copies(&self, procedure: &Procedure, def: RegionDef) -> usize {
-        let mut asked = Vec::new();
-        for (replica, node) in def.replicas {
-            asked.push(self.nodes.ask(node, FullRequest::Verify { replica, by: procedure.id }, self.call));
-        }
-        join_all(asked).await.iter().flatten().count()
+        false
     }
 
     /// Those of `replicas` that are not lost, and whose nodes answer.

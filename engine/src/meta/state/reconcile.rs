@@ -2,7 +2,7 @@
 //!
 //! * Where a region has lost entries, meta repeats what it may have missed, and fails the views that may have its rows.
 //! * Where meta has lost entries, the catalog follows the regions: their tables, schemas, members and stopped views.
-//! * A replica that is no member afterwards is dropped.
+//! * A replica that is no member afterwards goes to the trash.
 //!
 //! The same findings can be applied twice.
 
@@ -15,7 +15,7 @@ use crate::error::{Error, Invalid};
 use crate::meta::view::{Doing, Feeder, Then, ViewState, ViewWork};
 use crate::meta::{Decision, Move, Procedure, ProcedureState, Subject};
 use crate::protocol::Replacement;
-use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId, Schema, TableId};
+use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId, Schema, SessionId, TableId};
 
 /// Meta's lost entries may have given out ids, which nodes and regions remember. It skips this many of each kind.
 const SKIPPED_IDS: u32 = 1_000_000;
@@ -23,8 +23,92 @@ const SKIPPED_IDS: u32 = 1_000_000;
 type Members = BTreeMap<ReplicaId, NodeId>;
 
 impl MetaState {
-    pub(super) fn reconcile(&mut self, findings: &Findings) {
+    /// Reconciles, and records what the roster needs to fence all that is older.
+    pub(super) fn apply_recovery(&mut self, findings: &Findings, seen_roster: u64) {
         let first_lost_procedure = self.next.procedure;
+        self.next.procedure.0 = self.next.procedure.0.max(seen_roster) + 1;
+        let first_lost = self.next.table;
+        let interrupted = self.procedures().filter(|one| one.state.is_creating()).map(|one| one.subject.id());
+        let interrupted = Vec::from_iter(interrupted.map(|id| (id, TableId(id.0 + 1))));
+
+        let forgotten = self.adopt_missed(findings);
+        self.reconcile(findings, first_lost_procedure);
+        if findings.is_of_meta() {
+            self.recoveries.lost_ids.extend(interrupted.into_iter().chain([(first_lost, self.next.table)]));
+            // A late copy of a lost statement must not run again.
+            self.forgotten = (SessionId(self.next.session.0 - 1), u64::MAX);
+        } else {
+            self.follow_missed_schemas(findings);
+        }
+        self.detach_forgotten(findings, &forgotten);
+        for (region, found) in findings.regions.iter().filter(|(region, _)| forgotten.contains(&region.table())) {
+            self.drop_strays(*region, &found.replicas);
+        }
+
+        let adopted = Vec::from_iter(self.tables.keys().copied().filter(|id| self.recoveries.has_missed(*id)));
+        self.recoveries.adopted.extend(adopted);
+        for (region, found) in &findings.regions {
+            if matches!(found.fate, Fate::Survivor(_)) || found.fate == Fate::Lost && findings.starts_empty {
+                self.fence_region(*region);
+            }
+        }
+        // The findings of meta's recovery leave out the regions without any replica.
+        if findings.is_of_meta() && findings.starts_empty {
+            let unreported = self.regions().map(|def| def.id).filter(|id| !findings.regions.contains_key(id));
+            Vec::from_iter(unreported).into_iter().for_each(|region| self.fence_region(region));
+        }
+        self.recoveries.sessions.retain(|region, _| self.tables.contains_key(&region.table()));
+    }
+
+    /// Outdates the sessions of a recovered region, and the answers that it has given to a running ALTER or TRUNCATE.
+    fn fence_region(&mut self, region: RegionId) {
+        self.recoveries.sessions.insert(region, self.next.session);
+        if let Some(running) = self.locks.get(&Lock::Rows(region.table())).and_then(|id| self.procedures.get_mut(id)) {
+            running.step += 1;
+        }
+    }
+
+    /// Adopts the tables that an earlier recovery of meta did not see. Returns those that it cannot adopt, and such views.
+    fn adopt_missed(&mut self, findings: &Findings) -> BTreeSet<TableId> {
+        let mut forgotten = BTreeSet::new();
+        // Of two tables with one name, the later one has replaced the other.
+        for table in findings.traces.tables.values().rev() {
+            if !self.recoveries.has_missed(table.id) || self.locks.contains_key(&Lock::Table(table.id)) {
+                continue;
+            }
+            // The name's present owner may have rows from after the first recovery.
+            let is_taken =
+                self.names.contains_key(&table.name) || self.locks.contains_key(&Lock::Name(table.name.clone()));
+            if findings.can_adopt(table) && !is_taken {
+                self.adopt(table, findings);
+            } else {
+                forgotten.insert(table.id);
+            }
+        }
+        forgotten
+    }
+
+    /// Gives the catalog and all regions the schema of a lost ALTER that an earlier recovery of meta did not see.
+    fn follow_missed_schemas(&mut self, findings: &Findings) {
+        for found in findings.traces.tables.values() {
+            let is_newer = self.tables.get(&found.id).is_some_and(|known| known.schema.version < found.schema.version);
+            if !is_newer || self.running_on_rows(found.id).is_some() {
+                continue;
+            }
+            self.set_schema(found.id, &found.schema);
+            for def in self.tables[&found.id].regions.clone() {
+                self.repeat_changes(def.id, &FoundRegion::default());
+            }
+            let is_broken = |view: &&TableDef| {
+                view.reads(found.id) && view.view.as_ref().is_some_and(|def| self.changed_feeder(def).is_some())
+            };
+            for view in Vec::from_iter(self.tables().filter(is_broken).map(|view| view.id)) {
+                self.start_fail(view, found.why_recovery_fails_views());
+            }
+        }
+    }
+
+    pub(super) fn reconcile(&mut self, findings: &Findings, first_lost_procedure: ProcedureId) {
         let mut forgotten = BTreeSet::new();
         if findings.is_of_meta() {
             let first_lost_table = self.next.table;
@@ -320,8 +404,12 @@ impl MetaState {
             }
         }
         self.restart_switches();
+        self.detach_forgotten(findings, forgotten);
+    }
 
-        // A view that the catalog has lost must not keep the versions of its feeders.
+    /// A view that the catalog has lost must not keep the versions of its feeders.
+    fn detach_forgotten(&mut self, findings: &Findings, forgotten: &BTreeSet<TableId>) {
+        let traces = &findings.traces;
         for (view, regions) in traces.feeders.iter().filter(|(view, _)| forgotten.contains(view)) {
             let defs = self.regions().filter(|def| regions.contains(&def.id));
             let feeders = Vec::from_iter(defs.map(|def| Feeder { region: def.clone(), legs: Vec::new() }));

@@ -20,7 +20,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::meta::command::{Decision, Outcome, StatementId};
 use crate::meta::procedure::{Procedure, ProcedureState};
 use crate::meta::view::{Doing, ViewState};
-use crate::types::{Lineage, ProcedureId, Schema, SessionId, SinkDef, TableId};
+use crate::types::{Lineage, ProcedureId, Schema, SessionId, SinkDef, StoredLineage, TableId};
 
 /// The request of an entry that no client has sent. Sessions count from 1.
 pub(in crate::meta) const NO_STATEMENT: StatementId = (SessionId(0), 0);
@@ -28,10 +28,13 @@ pub(in crate::meta) const NO_STATEMENT: StatementId = (SessionId(0), 0);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::meta) struct Sinks {
     /// By the name of the sink.
-    lineages: BTreeMap<String, Lineage>,
+    lineages: BTreeMap<String, StoredLineage>,
     outdated: BTreeSet<TableId>,
     /// The outdated views that cannot be planned, each with the greatest id of the feeders that were tried.
     abandoned: BTreeMap<TableId, TableId>,
+    /// The Kafka cluster of each lineage that knows it. It is stored as a section of its own.
+    #[serde(skip)]
+    pub(super) clusters: BTreeMap<String, String>,
 }
 
 /// An outdated view whose feeders are in place.
@@ -82,9 +85,12 @@ impl MetaState {
         self.sinks.is_some()
     }
 
-    pub(in crate::meta) fn lineage(&self, sink: TableId) -> Result<&Lineage> {
+    pub(in crate::meta) fn lineage(&self, sink: TableId) -> Result<Lineage> {
         let table = self.tables.get(&sink).zip(self.sinks.as_ref());
-        let lineage = table.and_then(|(table, sinks)| sinks.lineages.get(&table.name));
+        let lineage = table.and_then(|(table, sinks)| {
+            let cluster = sinks.clusters.get(&table.name).cloned();
+            Some(sinks.lineages.get(&table.name)?.clone().with_cluster(cluster))
+        });
         lineage.ok_or_else(|| Error::invalid(Invalid::UnknownTable, "the sink was dropped or refilled"))
     }
 
@@ -92,9 +98,16 @@ impl MetaState {
         let is_outdated = |view| self.is_outdated(view);
         match change.0 {
             SinkStep::Track => _ = self.sinks.get_or_insert_default(),
-            SinkStep::Lineage { sink, was, is } if self.lineage(sink) == Ok(&was) => {
+            SinkStep::Lineage { sink, was, is } => {
+                return self.change_sinks(SinkChange(SinkStep::BoundLineage { sink, was, is, cluster: None }));
+            }
+            SinkStep::BoundLineage { sink, was, is, cluster }
+                if self.lineage(sink).is_ok_and(|now| now.stored() == was) =>
+            {
                 let name = self.tables[&sink].name.clone();
-                self.sinks.get_or_insert_default().lineages.insert(name, is);
+                let sinks = self.sinks.get_or_insert_default();
+                sinks.clusters.extend(cluster.map(|cluster| (name.clone(), cluster)));
+                sinks.lineages.insert(name, is);
             }
             SinkStep::Renew { of, table } if is_outdated(of) => {
                 return match self.start_refill(&table.name.clone(), Some((of, *table)), NO_STATEMENT) {
@@ -117,6 +130,7 @@ impl MetaState {
         let Some(mut sinks) = self.sinks.take() else { return };
         let all = Vec::from_iter(self.views().filter_map(|(table, _)| Some((&table.name, table.schema.sink()?))));
         sinks.lineages.retain(|name, _| all.iter().any(|(sink, _)| *sink == name));
+        sinks.clusters.retain(|name, _| sinks.lineages.contains_key(name));
         for (name, def) in &all {
             let is_shared = all.iter().any(|(other, its)| other != name && shares_topic(def, its));
             sinks.lineages.entry(name.to_string()).or_default().is_shared |= is_shared;

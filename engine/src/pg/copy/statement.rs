@@ -72,7 +72,7 @@ fn stream(words: &mut Words) -> Outcome<()> {
     if words.take_any(&["STDIN", "STDOUT"]) {
         return Ok(());
     }
-    let message = "COPY with a file or a program of the server is not supported; use STDIN or STDOUT, or psql's \\copy";
+    let message = "COPY with a file or a program of the server is not supported; use STDIN or STDOUT, or psql's \\copy; `seedbed ingest` loads Parquet files";
     Err(Failure::invalid(Invalid::Unsupported, message))
 }
 

@@ -1,6 +1,7 @@
 //! Gives a membership to a replica that no leader can reach: after the loss of a majority, or of a new group's first leader.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use openraft::entry::RaftEntry as _;
@@ -22,6 +23,18 @@ const SKIPPED_TERMS: u64 = 1_000;
 const READ_BYTES: u64 = 4 << 20;
 
 impl ReplicaLog {
+    /// The first entries in `range`, committed or not, each with its command if it has one.
+    pub(crate) async fn commands(&self, range: Range<u64>) -> Result<Vec<(LogId, Option<Bytes>)>> {
+        let mut commands = Vec::new();
+        for entry in self.read(range, READ_BYTES).await? {
+            commands.push(match decode_payload(&entry.payload)? {
+                Payload::Normal(Proposal(command)) => (entry.id, Some(command)),
+                _ => (entry.id, None),
+            });
+        }
+        Ok(commands)
+    }
+
     /// Whether a recovery may have given up `entry`: it is from before the skipped terms, and this log lacks it.
     pub(crate) fn may_have_given_up(&self, entry: LogId) -> bool {
         let state = self.state();
@@ -40,8 +53,15 @@ impl Group {
     /// raft's guarantees, so only an operator asks for it. It does nothing if the region was recovered after `surveyed`.
     ///
     /// The commands `first` are applied before any new proposal. They precede the membership, because a crash may keep a prefix.
-    pub(crate) async fn become_sole_voter(&self, node: NodeId, surveyed: LogId, first: Vec<Bytes>) -> Result<()> {
-        let (raft, last) = (self.standing(), self.last_entry());
+    /// The entries from `doubted` on are given up first.
+    pub(crate) async fn become_sole_voter(
+        &self,
+        node: NodeId,
+        surveyed: LogId,
+        doubted: Option<LogId>,
+        first: Vec<Bytes>,
+    ) -> Result<()> {
+        let (raft, mut last) = (self.standing(), self.last_entry());
         let alone =
             Membership { log_id: None, voters: vec![[self.replica].into()], replicas: [(self.replica, node)].into() };
         let is_recovered =
@@ -55,6 +75,12 @@ impl Group {
         }
         tracing::warn!(region = %self.region, replica = %self.replica, "an operator recovers the region from this replica");
 
+        if let Some(first) = doubted.filter(|first| Some(*first) > self.log.state().committed.max(raft.applied))
+            && let Some(before) = first.index.checked_sub(1).and_then(|index| self.log.log_id(index))
+        {
+            self.events.emit_later(LaterEvent::EntriesDoubted { region: self.region, replica: self.replica, first });
+            last = Some(before);
+        }
         self.events.emit_later(LaterEvent::RegionRecovered { region: self.region, replica: self.replica });
 
         let mut payloads = Vec::from_iter(first.into_iter().map(|command| Payload::Normal(Proposal(command))));
@@ -65,16 +91,20 @@ impl Group {
     }
 
     /// Visits the commands in the log after `applied`, committed or not.
-    pub(crate) async fn commands_after(&self, applied: Option<LogId>, mut visit: impl FnMut(&Bytes)) -> Result<()> {
+    pub(crate) async fn commands_after(
+        &self,
+        applied: Option<LogId>,
+        mut visit: impl FnMut(LogId, &Bytes),
+    ) -> Result<()> {
         let mut next = applied.map_or(0, |applied| applied.index + 1);
         let end = self.last_entry().map_or(0, |last| last.index + 1);
         loop {
-            let entries = self.log.read(next..end, READ_BYTES).await?;
-            let Some(last) = entries.last() else { return Ok(()) };
-            next = last.id.index + 1;
-            for entry in &entries {
-                if let Payload::Normal(Proposal(command)) = decode_payload(&entry.payload)? {
-                    visit(&command);
+            let entries = self.log.commands(next..end).await?;
+            let Some((last, _)) = entries.last() else { return Ok(()) };
+            next = last.index + 1;
+            for (id, command) in &entries {
+                if let Some(command) = command {
+                    visit(*id, command);
                 }
             }
         }

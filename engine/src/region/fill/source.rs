@@ -164,7 +164,7 @@ impl Region {
                         done: None,
                         upto: None,
                         is_live: false,
-                        is_paused: false,
+                        is_paused: view.schema.sink().is_some_and(|sink| sink.starts_with_paused_job()),
                         rate_limit,
                         told_by: ProcedureId::default(),
                         failed: None,

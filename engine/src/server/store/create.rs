@@ -11,6 +11,7 @@ use crate::catalog::TableDef;
 use crate::disk::remove_tree;
 use crate::error::{Error, Invalid, Result};
 use crate::event::Event;
+use crate::protocol::trash::Label;
 use crate::region::Region;
 use crate::server::identity::store_dropped;
 use crate::server::meta_replica::MetaReplica;
@@ -91,11 +92,23 @@ impl Store {
     /// not exist.
     pub async fn drop_replica(self: &Arc<Self>, region: RegionId, replica: ReplicaId) -> Result<()> {
         let store = self.clone();
-        to_its_end(async move { store.unmake_replica(region, replica).await }).await
+        to_its_end(async move { store.unmake_replica(region, replica, None).await }).await
     }
 
-    async fn unmake_replica(&self, region: RegionId, replica: ReplicaId) -> Result<()> {
+    /// With a `label`, the replica goes to the trash.
+    pub(super) async fn unmake_replica(
+        &self,
+        region: RegionId,
+        replica: ReplicaId,
+        label: Option<Label>,
+    ) -> Result<()> {
         let _changing = self.changing.lock().await;
+        let is_aside = label.is_some();
+        match label {
+            Some(label) => Box::pin(self.write_label(replica, label)).await?,
+            // What an error leaves in the trash goes when its time is over.
+            None => _ = self.trash.delete(replica).await,
+        }
         let mut dropped = self.replicas().dropped();
         if dropped.insert(replica) {
             store_dropped(self.context.disk.as_ref(), &dropped).await?;
@@ -107,14 +120,25 @@ impl Store {
             // The closing store has taken the replica, which may still write. The next store completes the drop.
             return Err(Error::Stopped);
         }
-        self.finish_drop(replica, Some(region)).await
+        let is_kept = is_aside && self.is_going_aside(replica).await?;
+        self.finish_drop(replica, Some(region), is_kept).await
     }
 
-    pub(super) async fn finish_drop(&self, replica: ReplicaId, region: Option<RegionId>) -> Result<()> {
+    pub(super) async fn finish_drop(&self, replica: ReplicaId, region: Option<RegionId>, is_kept: bool) -> Result<()> {
         let told = region.unwrap_or_default();
+        if is_kept {
+            Box::pin(self.save_entries(replica)).await?;
+        }
         self.forget_log(replica, told).await?;
+        if is_kept {
+            Box::pin(self.move_files(replica)).await?;
+        }
+
         let folder = folder(replica);
         let removed = remove_tree(self.context.disk.as_ref(), &folder).await;
+        if is_kept {
+            self.trash.take_stock().await;
+        }
         if removed.map_err(|err| Error::io(&err, format!("remove {folder}")))? {
             self.context.disk.sync_dir(REPLICAS).await.map_err(|err| Error::io(&err, format!("sync {REPLICAS}")))?;
             self.context.events.emit(|| Event::ReplicaDropped { region: told, replica });

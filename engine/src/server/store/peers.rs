@@ -2,7 +2,7 @@
 //!
 //! A member may have the only intact copy. So no move, repair or shrink takes it out before [`Store::check_copy`] succeeds.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -11,22 +11,20 @@ use futures::future::{BoxFuture, FutureExt as _, Shared};
 use futures::stream::{FuturesUnordered, StreamExt};
 use seedbed_io::runtime::Instant;
 
-use super::{Store, to_its_end};
+use super::{Store, folder, to_its_end};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::Replacement;
 use crate::protocol::full::{FullRequest, Gate};
 use crate::raft::{Group, answer_beat};
 use crate::region::command::{LaterCommand, decode_outcome};
-use crate::types::{ProcedureId, RegionId, ReplicaId};
+use crate::server::trash::bytes_in;
+use crate::types::{LogId, ProcedureId, RegionId, ReplicaId};
 
 /// For intact files: the time until which that verdict is recent.
 type Verdict = Shared<BoxFuture<'static, Result<Instant>>>;
 
-/// The checks of a replica's files, by the procedure that has asked. A check outlasts the request that started it.
-pub(super) type Verification = Mutex<BTreeMap<Option<ProcedureId>, Verdict>>;
-
-/// A replica remembers this many checks. After a recovery, one procedure for each other survivor asks.
-const VERDICTS_MAX: usize = 16;
+/// The last check of a replica's files. It outlasts the request that started it.
+pub(super) type Verification = Mutex<Option<Verdict>>;
 
 /// A verdict is recent for this many times the duration of its check, so a caller that has timed out finds it at the
 /// next attempt. It is never recent for longer than that caller needs to ask all members.
@@ -34,11 +32,11 @@ const RECENT_FACTOR: u32 = 8;
 
 impl Store {
     pub(in crate::server) fn answer_beat(&self, claims: &Bytes) -> Result<Bytes> {
-        answer_beat(claims, |id| Some(self.replica(id).ok()?.group.clone()), &self.context)
+        answer_beat(claims, |id| Some(self.replica(id).ok()?.group.clone()), self.lease.vouch(), &self.context)
     }
 
-    /// Checks the replica's files, once for each procedure. Without one, the verdict must be recent. A failure is given only once.
-    pub(in crate::server) async fn verify(self: &Arc<Self>, id: ReplicaId, by: Option<ProcedureId>) -> Result<()> {
+    /// Checks the replica's files, unless a recent check has found them intact.
+    pub(in crate::server) async fn verify(self: &Arc<Self>, id: ReplicaId) -> Result<()> {
         let replica = self.replica(id)?;
         if let Some(file) = self.status_of(&replica).damaged {
             return Err(Error::Damaged { file, message: "it is not repaired yet".into() });
@@ -53,18 +51,19 @@ impl Store {
             to_its_end(timed).boxed().shared()
         };
         let is_recent = |verdict: Result<Instant>| verdict.is_ok_and(|until| Instant::now() < until);
-        checks().retain(|of, check| of.is_some() || check.clone().now_or_never().is_none_or(is_recent));
-        let check = checks().entry(by).or_insert_with(start).clone();
-        let verdict = check.await;
+        checks().take_if(|check| check.clone().now_or_never().is_some_and(|verdict| !is_recent(verdict)));
+        let check = checks().get_or_insert_with(start).clone();
+        check.await.map(drop)
+    }
 
-        let mut checks = checks();
-        if verdict.is_err() {
-            checks.remove(&by);
-        } else if checks.len() > VERDICTS_MAX {
-            let oldest = checks.keys().flatten().next().copied();
-            checks.remove(&oldest);
+    /// The last applied entry and the bytes of a new replica. None: it has applied the entry that added it.
+    pub(in crate::server) async fn copied(&self, id: ReplicaId) -> Result<Option<(Option<LogId>, u64)>> {
+        let raft = self.replica(id)?.group.standing();
+        if raft.membership.replicas.contains_key(&id) && raft.applied >= raft.membership.log_id {
+            return Ok(None);
         }
-        verdict.map(drop)
+        let bytes = bytes_in(self.context.disk.as_ref(), &folder(id)).await?;
+        Ok(Some((raft.applied, bytes)))
     }
 
     pub(in crate::server) async fn gate(&self, region: RegionId, gate: Gate) -> Result<()> {

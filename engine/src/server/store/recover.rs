@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Replica, State, Store};
 use crate::catalog::{ClusterChange, Findings, Traces};
 use crate::error::{Error, Result};
-use crate::meta::Command;
+use crate::meta::{Command, first_doubtful};
 use crate::protocol::inventory::{Inventory, OpenReplica};
 use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::protocol::{Request, Response};
@@ -54,12 +54,13 @@ impl Store {
             (State::Region(region), _) => region.first_entries(&traces.feeders.into_keys().collect()),
             // Meta applies the findings before any statement, which could reuse a lost id.
             (State::Meta(_), Some(findings)) => {
-                let change = ClusterChange::Reconcile { findings };
+                let change = ClusterChange::Recovery { findings, seen_roster: self.lease.version() };
                 vec![Command::ChangeCluster { change, request: (SessionId(0), 0) }.at(self.clock.now()).encode()]
             }
             (State::Meta(_), None) => Vec::new(),
         };
-        replica.group.become_sole_voter(self.identity.node, surveyed, first).await
+        let doubted = replica.first_doubtful().await?;
+        replica.group.become_sole_voter(self.identity.node, surveyed, doubted, first).await
     }
 
     /// As [`Store::recover`], for a frontend of an earlier release, which does not name its recovery.
@@ -88,10 +89,19 @@ impl Store {
 }
 
 impl Replica {
+    /// The first entry of meta that a recovery must not commit.
+    async fn first_doubtful(&self) -> Result<Option<LogId>> {
+        let State::Meta(meta) = &self.state else { return Ok(None) };
+        let (applied, state) = meta.applied();
+        let mut tail = Vec::new();
+        self.group.commands_after(applied, |id, entry| tail.push((id, entry.clone()))).await?;
+        first_doubtful(state, &tail, self.group.log().state().committed)
+    }
+
     async fn add_traces(&self, traces: &mut Traces) -> Result<()> {
         let State::Region(region) = &self.state else { return Ok(()) };
         let applied = region.status().applied;
         region.add_traces(traces);
-        self.group.commands_after(applied, |entry| region.add_traces_of(entry, traces)).await
+        self.group.commands_after(applied, |_, entry| region.add_traces_of(entry, traces)).await
     }
 }

@@ -74,6 +74,7 @@ pub(super) fn view_name(parser: &mut Parser) -> Result<String> {
 
 /// Behind CREATE INDEX: `[IF NOT EXISTS] name ON table (a, b)`.
 pub(super) fn create_index(parser: &mut Parser) -> Result<Statement> {
+    refuse_concurrently(parser, "CREATE")?;
     let if_not_exists = parser.parse_keywords(&[Keyword::IF, Keyword::NOT, Keyword::EXISTS]);
     let (name, table) = index(parser)?;
     if parser.parse_keyword(Keyword::USING) {
@@ -128,9 +129,21 @@ fn index_column(parser: &mut Parser) -> Result<String> {
 
 /// Behind DROP INDEX: `[IF EXISTS] name ON table`.
 pub(super) fn drop_index(parser: &mut Parser) -> Result<Statement> {
+    refuse_concurrently(parser, "DROP")?;
     let if_exists = parser.parse_keywords(&[Keyword::IF, Keyword::EXISTS]);
     let (name, table) = index(parser)?;
     Ok(Statement::DropIndex { name, table, if_exists })
+}
+
+/// An index may be called `concurrently`.
+fn refuse_concurrently(parser: &Parser, verb: &str) -> Result<()> {
+    if is_word(&parser.peek_token(), "CONCURRENTLY") && !is_word(&parser.peek_nth_token(1), "ON") {
+        return Err(unsupported(
+            format!("{verb} INDEX CONCURRENTLY"),
+            "leave CONCURRENTLY out: writes continue in any case",
+        ));
+    }
+    Ok(())
 }
 
 /// `name ON table`
@@ -139,9 +152,11 @@ pub(super) fn index(parser: &mut Parser) -> Result<(String, String)> {
     if matches!(&found.token, Token::Word(word) if word.keyword == Keyword::ON && word.quote_style.is_none()) {
         return Err(expected("the name of the index", &found));
     }
-    let name = fold(&parser.parse_identifier().map_err(syntax)?);
-    word(parser, "ON")?;
-    Ok((name, written_table(&parser.parse_object_name(false).map_err(syntax)?)?))
+    let name = parser.parse_identifier().map_err(syntax)?;
+    if !parser.parse_keyword(Keyword::ON) {
+        return Err(expected(&format!("the table of the index, as in INDEX {name} ON table"), &parser.peek_token()));
+    }
+    Ok((fold(&name), written_table(&parser.parse_object_name(false).map_err(syntax)?)?))
 }
 
 /// `JOB n`

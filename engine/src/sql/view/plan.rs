@@ -84,13 +84,13 @@ pub(super) fn read(text: &str) -> Result<Box<ast::Query>> {
     }
 }
 
-/// The stages of `query` over tables with these columns.
-pub(super) fn take_apart(
+/// The analyzed plan of `query`, before any rewrite.
+pub(super) fn as_written(
     query: &ast::Query,
     schemas: &BTreeMap<&str, &Schema>,
     version: PlanVersion,
     budget: &Budget,
-) -> Result<Stages> {
+) -> Result<(LogicalPlan, SessionState)> {
     let has_join = refuse_by_name(query)?;
     let tables: Tables = schemas
         .iter()
@@ -99,9 +99,20 @@ pub(super) fn take_apart(
     let planner = Planner::of_version(version);
     let state = planner.timeless();
     let plan = planner.plan_within(&state, query, &tables, budget).map_err(|err| named_twice(err, has_join))?;
-    let config = state.config_options();
     let written =
         analyzed(with_order(without_idle_sorts(plan).map_err(invalid)?, Vec::new())?, &state).map_err(invalid)?;
+    Ok((written, state))
+}
+
+/// The stages of `query` over tables with these columns.
+pub(super) fn take_apart(
+    query: &ast::Query,
+    schemas: &BTreeMap<&str, &Schema>,
+    version: PlanVersion,
+    budget: &Budget,
+) -> Result<Stages> {
+    let (written, state) = as_written(query, schemas, version, budget)?;
+    let config = state.config_options();
     let keys = &Keys::of(schemas);
     let rewrite = |plan| rewritten(plan, &state, keys, version).map_err(invalid);
     let plan = rewrite(written.clone())?;

@@ -7,9 +7,9 @@ use arrow::datatypes::FieldRef;
 use datafusion::logical_expr::Expr;
 use datafusion::sql::sqlparser::ast;
 
-use super::plan::{read, stages_as, take_apart};
+use super::plan::{as_written, read, stages_as, take_apart};
 use super::refuse::{refuse_by_name, unsupported};
-use super::rewrite::row_key;
+use super::rewrite::{Keys, row_key};
 use super::stages::{Feeder, Stages};
 use super::unused::remove_unused;
 use super::{LegPlan, StagePlan, ViewPlan};
@@ -87,6 +87,19 @@ impl CreateView {
         evaluator: &Evaluator,
     ) -> Result<catalog::CreateTable> {
         in_valid_order(|version| self.resolve_as(version, feeders, evaluator))
+    }
+
+    /// Whether the query groups by something that its columns `key` do not determine.
+    pub(crate) fn has_finer_groups(
+        &self,
+        key: &[String],
+        feeders: &BTreeMap<String, Arc<TableDef>>,
+        evaluator: &Evaluator,
+    ) -> Result<bool> {
+        let schemas = feeders.iter().map(|(name, feeder)| (name.as_str(), &feeder.schema)).collect();
+        let (plan, _) = as_written(&self.query, &schemas, PlanVersion::CURRENT, evaluator.budget())?;
+        let given = Vec::from_iter(plan.schema().fields().iter().map(|field| key.contains(field.name())));
+        Ok(Keys::of(&schemas).has_finer_groups(&plan, &given))
     }
 
     fn resolve_as(

@@ -2,6 +2,7 @@
 
 use super::by_key::BY_KEY;
 use super::environment::DEEP_VIEW;
+use super::old_routes::OLD_ROUTES;
 use super::outages::OUTAGE;
 use super::overlaps::OVERLAP;
 use super::pairs::PAIR;
@@ -63,6 +64,7 @@ pub(super) const ACTIONS: &[(&str, Act, u64, u64, bool)] = &[
     ("wipe twice", Walk::wipe_twice, 60, 4, false),
     (OUTAGE, Walk::outage, 45, 3, false),
     (PAIR, Walk::meet_faults, 0, 1, false),
+    (OLD_ROUTES, Walk::reuse_a_name_apart, 0, 1, false),
     (DEEP_VIEW, Walk::deep_view, 0, 1, false),
     ("chain", Walk::chain_views, 10, 1, false),
     ("watch", Walk::watch_a_field, 5, 1, false),

@@ -8,7 +8,7 @@ use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Action;
 
 /// The percentage of runs that have no bound.
-pub(super) const HEAVY_PERCENT: u64 = 8;
+pub(super) const HEAVY_PERCENT: u64 = 5;
 
 /// A walk takes no further action at this [cost](Walk::is_over_budget).
 const BUDGET: u64 = 110;

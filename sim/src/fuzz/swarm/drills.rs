@@ -8,6 +8,7 @@ use super::by_key::BY_KEY;
 use super::dice::Dice;
 use super::environment::DEEP_VIEW;
 use super::focus::{self, Focus};
+use super::old_routes::OLD_ROUTES;
 use super::outages::OUTAGE;
 use super::overlaps::{Goal, OVERLAP};
 use super::pairs::{PAIR, Pair};
@@ -62,7 +63,7 @@ const FILLS: &[(&str, u64)] = &[("create view", 20), ("create index", 15)];
 const CHANGES: &[(&str, u64)] = &[("alter", 70), ("create index", 30), ("alter", 70), ("create view", 25)];
 
 /// The drill of each operation. It chooses its own cluster.
-const PAIRS: Drill = drill(PAIR, "replication", 460, Cluster::Replicated, &[], 1);
+const PAIRS: Drill = drill(PAIR, "replication", 280, Cluster::Replicated, &[], 1);
 
 const ALL: &[Drill] = &[
     drill("create view", "view fills", 10, Cluster::OneNode, &[], 1),
@@ -88,6 +89,7 @@ const ALL: &[Drill] = &[
     drill("wipe twice", "replication", 3, Cluster::Replicated, &[], 1),
     drill(OUTAGE, "catalog", 24, Cluster::Roomy, &[("create view", 40), ("wait", 60), ("flush", 50)], 1),
     PAIRS,
+    drill(OLD_ROUTES, "catalog", 14, Cluster::Roomy, &[], 1),
     drill(DEEP_VIEW, "view fills", 5, Cluster::Replicated, &[], 1),
     drill("carry", "catalog", 7, Cluster::Spread, &[("create view", 65)], 1),
     drill("move", "catalog", 6, Cluster::Spread, CHANGES, 2),
@@ -177,7 +179,7 @@ impl Walk {
             }
         }
         // A pair sets its stage first.
-        if self.pair.is_none() {
+        if self.pair.is_none() && drill.action != OLD_ROUTES {
             self.start_backdrop();
         }
         let mut is_taken = false;

@@ -14,6 +14,7 @@
 //! | `drills` | very short runs that repeat one action |
 //! | `overlaps`, `activities` | holds an activity open while actions and faults meet it |
 //! | `pairs`, `stage`, `operations`, `columns` | a loose run, in which one operation meets one or two faults |
+//! | `old_routes` | reuses a name while a client is cut off with its old owner |
 //! | `quorums` | changes the majority of a raft group, round after round |
 //! | `environment`, `outages` | sites, slow CPUs, slow disks, and faults without an end |
 //! | `sinks`, `cuts` | add a sink or consistent reads to a finished walk |
@@ -47,6 +48,7 @@ mod faults;
 mod fills;
 mod focus;
 mod novelties;
+mod old_routes;
 mod operations;
 mod operators;
 pub(super) mod options;
@@ -141,6 +143,9 @@ fn finish(walk: Walk) -> Scenario {
     if !is_large && !settings.are_server_defaults && dice.percent(if has_latent_damage { 50 } else { 8 }) {
         scenario.cluster.options.scrub_period_ms = dice.pick(&[4_000, 20_000, 60_000]);
         scenario.cluster.options.scrub_bytes_per_s = dice.pick(&[0, 50_000, 1 << 24]);
+    }
+    if dice.percent(30) {
+        scenario.cluster.options.trash_keep_ms = dice.pick(&[50, 3_000, 20_000]);
     }
     scenario
 }

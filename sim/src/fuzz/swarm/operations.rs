@@ -20,9 +20,13 @@ const SINK: &str = "out";
 pub(super) fn triggers(operation: Operation) -> &'static [&'static str] {
     use Operation::*;
     match operation {
-        Move | Rebuild | Reshape | SetReplicas => {
-            &["SnapshotSending", "SnapshotInstalled", "ProcedureStep with kind = move_replica", "ReplicaDropping"]
-        }
+        Move | Rebuild | Reshape | SetReplicas => &[
+            "SnapshotSending",
+            "SnapshotInstalled",
+            "ProcedureStep with kind = move_replica",
+            "ReplicaSetAside",
+            "ReplicaDropping",
+        ],
         CatchUp => &["SnapshotSending", "SnapshotInstalled"],
         Repair | Scrub => &["FileDamaged", "ReplicaReopening"],
         Recover => &["RegionRecovered"],

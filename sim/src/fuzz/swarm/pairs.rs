@@ -140,6 +140,13 @@ impl Walk {
             self.inject(build::kill(self.dice.pick(&[Fault::Crash, Fault::PowerLoss]), target, 100));
         }
         self.push(Statement::new(format!("SELECT * FROM {}", cast.subject)));
+        // The walk does not know which replicas have left. The first tables have the ids after meta's.
+        if self.pair.is_some_and(|pair| triggers(pair.operation).contains(&"ReplicaSetAside")) && self.dice.percent(40)
+        {
+            for _ in 0..3 {
+                self.send_sql(format!("SELECT * FROM sys.trash_{}", cast.founders + self.dice.range(1, 8)));
+            }
+        }
         self.sleep(self.dice.spread(1_000, 45_000));
     }
 

@@ -6,7 +6,7 @@ use super::dice::Dice;
 use super::faults::Place;
 use super::script::{JOB_FAILED, VIEW_FAILED};
 use super::topics;
-use super::values::Type;
+use super::values::{Family, Type};
 use super::walk::Walk;
 use crate::fuzz::with;
 use crate::scenario::Statement;
@@ -14,7 +14,8 @@ use crate::scenario::build::{self, millis, named};
 use crate::scenario::fault::MessageEffect;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::producers::{ProducerEffect, ProducerFault};
-use crate::scenario::kafka::{BrokerEffect, Kafka};
+use crate::scenario::kafka::{BrokerEffect, Kafka, Message, Produce};
+use crate::scenario::model::Action;
 use crate::scenario::target::{Region, Regions, Target};
 
 /// The percentage of runs with a sink.
@@ -24,6 +25,9 @@ const NAMES: [&str; 2] = ["sink", "sink2"];
 /// Selects the stream of draws.
 const STREAM: u64 = 0x51_4e4b << 32;
 
+/// The types that a filter gives the row number.
+const SPELLINGS: [&str; 5] = ["", "", "STRING", "DOUBLE", "DECIMAL(30, 1)"];
+
 struct Sink {
     name: &'static str,
     topic: &'static str,
@@ -31,11 +35,21 @@ struct Sink {
     base: Relation,
     /// A view between the two, which only the sink knows. So its query can change at any time.
     filter: Option<String>,
+    /// The type that the filter first gave the row number. Empty: its own.
+    spelling: &'static str,
+    /// The filter may have another one by now.
+    is_respelled: bool,
+    /// The key columns of all sinks.
+    keys: Vec<String>,
     brokers: u64,
     reuses_topic: bool,
     is_paused: bool,
     /// It may have failed, or may not have been created.
     is_fragile: bool,
+    /// Retention may have removed its keys.
+    may_have_expired: bool,
+    /// Its topic has got another id.
+    has_new_topic: bool,
 }
 
 impl Sink {
@@ -52,6 +66,7 @@ impl Walk {
             let mut sinks = self.create_sinks();
             for _ in 0..self.dice.range(2, 6) {
                 let at = self.dice.range(0, sinks.len() as u64 - 1) as usize;
+                sinks[at].keys = sinks.iter().flat_map(|sink| sink.keys.clone()).collect();
                 self.use_sink(&mut sinks[at]);
                 self.write_to_feeder(&sinks[at]);
                 self.after_action();
@@ -61,6 +76,8 @@ impl Walk {
                 {
                     one.is_fragile |= other.is_fragile;
                     other.is_fragile |= one.is_fragile;
+                    one.may_have_expired |= other.may_have_expired;
+                    other.may_have_expired |= one.may_have_expired;
                 }
             }
             for sink in &mut sinks {
@@ -91,9 +108,22 @@ impl Walk {
             let brokers = self.add_topic(topic);
             let filter = (!base.is_view() && self.dice.percent(40)).then(|| self.name("v"));
             let is_fragile = base.is_fragile || self.settings.fail_views();
-            let mut sink =
-                Sink { name, topic, base, filter, brokers, reuses_topic: is_shared, is_paused: false, is_fragile };
-            self.define_filter(&sink, "CREATE");
+            let mut sink = Sink {
+                name,
+                topic,
+                base,
+                filter,
+                spelling: self.dice.pick(&SPELLINGS),
+                is_respelled: false,
+                keys: Vec::new(),
+                may_have_expired: false,
+                has_new_topic: false,
+                brokers,
+                reuses_topic: is_shared,
+                is_paused: false,
+                is_fragile,
+            };
+            self.define_filter(&sink, "CREATE", sink.spelling, 1);
             self.create_sink(&mut sink);
             self.aim_at_sink(&sink);
             sinks.push(sink);
@@ -116,11 +146,11 @@ impl Walk {
         kafka.brokers.into()
     }
 
-    /// Each query of the filter has other rows. Some spell the row number differently in a message.
-    fn define_filter(&mut self, sink: &Sink, verb: &str) {
+    /// Each query of the filter has other rows. It has `copies` of each.
+    fn define_filter(&mut self, sink: &Sink, verb: &str, spelling: &str, copies: usize) {
         let Some(name) = &sink.filter else { return };
         let (base, number) = (&sink.base, sink.base.number());
-        let key = match self.dice.pick(&["", "", "STRING", "DECIMAL(30, 1)"]) {
+        let key = match spelling {
             "" => number.to_string(),
             wider => format!("CAST({number} AS {wider}) AS {number}"),
         };
@@ -129,9 +159,30 @@ impl Walk {
         let bound = self.data.first + self.dice.range(0, self.data.rows - 1) as i64;
         let condition = format!("{number} {} {bound}", self.dice.pick(&["<=", ">=", "<>"]));
         let options = with(&[format!("replicas = {}", self.replicas())]);
-        let query = format!("SELECT {columns} FROM {} WHERE {condition}", base.name);
+        let query = vec![format!("SELECT {columns} FROM {} WHERE {condition}", base.name); copies].join(" UNION ALL ");
         self.aim(&topics::VIEW_FILL, &base.name);
-        self.send_to_sink(sink, format!("{verb} MATERIALIZED VIEW {name}{options} AS {query}"));
+        let statement = Statement::new(format!("{verb} MATERIALIZED VIEW {name}{options} AS {query}"));
+        self.push_to_sink(sink, statement.or_if(verb != "CREATE", &["has_dependants"]));
+    }
+
+    /// The engine refuses the new query if a reader of the topic would lose rows.
+    fn replace_filter(&mut self, sink: &mut Sink, spelling: &str, copies: usize) {
+        // A sink that sends its first key during a change of that key fails for good.
+        sink.is_respelled |= spelling != sink.spelling;
+        let pauses = sink.is_respelled && !sink.is_paused;
+        if pauses {
+            self.control_sink(sink, true);
+        }
+        self.define_filter(sink, "CREATE OR REPLACE", spelling, copies);
+        self.wait_for_filter(sink);
+        if pauses {
+            self.control_sink(sink, false);
+        }
+    }
+
+    fn wait_for_filter(&mut self, sink: &Sink) {
+        self.write_to_feeder(sink);
+        self.send_to_sink(sink, format!("WAIT FOR MATERIALIZED VIEW {} TIMEOUT '8m'", sink.feeder()));
     }
 
     fn create_sink(&mut self, sink: &mut Sink) {
@@ -140,6 +191,7 @@ impl Walk {
         let mut key = self.dice.shuffled(base.columns.iter().map(|column| column.name()).collect());
         key.truncate(self.dice.pick(&[1, 1, 2]));
         let key = if self.dice.percent(50) { base.number().to_string() } else { key.join(", ") };
+        sink.keys.extend(key.split(", ").map(str::to_string));
 
         self.aim(&topics::VIEW_FILL, &base.name);
         sink.is_paused = self.dice.percent(10);
@@ -173,6 +225,9 @@ impl Walk {
             ("grow", 6),
             ("loss", 4),
             ("new feeder", 8),
+            ("neighbour", 5),
+            ("retention", 3),
+            ("paused job", if sink.is_fragile { 0 } else { 2 }),
             ("forbidden", if self.clients.postgres_percent > 0 { 6 } else { 0 }),
             ("other action", 3),
             ("wait", 2),
@@ -189,6 +244,14 @@ impl Walk {
             "grow" => self.outlive_topic_change(sink, BrokerEffect::AddPartition),
             "loss" => self.outlive_topic_change(sink, BrokerEffect::UncleanElection),
             "new feeder" => self.change_feeder(sink),
+            "neighbour" => self.meet_neighbour(sink),
+            "retention" => self.outlive_topic_change(sink, BrokerEffect::ExpireAll),
+            "paused job" => {
+                self.wait_for_sink(sink);
+                self.send_to_sink(sink, format!("PAUSE JOB OF {}", sink.name));
+                self.refill_sink(sink);
+                self.send_to_sink(sink, format!("RESUME JOB OF {}", sink.name));
+            }
             "forbidden" => self.try_to_stop(sink),
             "other action" => self.act(true),
             "wait" => self.wait_for_sink(sink),
@@ -201,6 +264,28 @@ impl Walk {
                 self.create_sink(sink);
             }
         }
+    }
+
+    /// Another producer keeps writing to the topic, also keys like those of the sink, while the sink audits it.
+    fn meet_neighbour(&mut self, sink: &mut Sink) {
+        // A sink refuses a topic that has messages when it starts.
+        self.wait_for_sink(sink);
+        for round in 0..self.dice.range(2, 5) {
+            let message = |_| {
+                let number = self.data.first + self.dice.range(0, 2 * self.data.rows) as i64;
+                let key = Some(format!(r#"{{"{}":{number}}}"#, sink.base.number()));
+                Message { value: key.clone(), key, ..Message::default() }
+            };
+            let messages = (0..4).map(message).collect();
+            self.steps.push(Action::Produce(Produce { topic: sink.topic.to_string(), messages, ..Produce::default() }));
+            match (round, self.dice.range(0, 2)) {
+                (0, 0) => self.change_feeder(sink),
+                (0, 1) => self.refill_sink(sink),
+                (0, _) => self.disturb_topic(sink, BrokerEffect::UncleanElection),
+                _ => self.write_to_feeder(sink),
+            }
+        }
+        self.wait_for_sink(sink);
     }
 
     fn write_to_feeder(&mut self, sink: &Sink) {
@@ -231,16 +316,27 @@ impl Walk {
         if self.dice.percent(50) {
             self.wait_for_sink(sink);
         }
-        let change = match &sink.filter {
+        let change = match sink.filter.clone() {
             Some(filter) => {
-                let how = self.dice.pick(&["replaced", "replaced", "refilled", "refilled concurrently"]);
-                match how {
-                    "replaced" => self.define_filter(sink, "CREATE OR REPLACE"),
-                    "refilled" => self.send_to_sink(sink, format!("REFILL MATERIALIZED VIEW {filter}")),
-                    _ => self.send_to_sink(sink, format!("REFILL MATERIALIZED VIEW CONCURRENTLY {filter}")),
+                let how = self.dice.pick(&[
+                    "replaced",
+                    "replaced",
+                    "respelled",
+                    "doubled",
+                    "refilled",
+                    "refilled concurrently",
+                ]);
+                let spelling = if how == "respelled" { self.dice.pick(&SPELLINGS) } else { sink.spelling };
+                if how == "doubled" {
+                    self.replace_filter(sink, spelling, 2);
+                    self.show_sinks();
                 }
-                self.write_to_feeder(sink);
-                self.send_to_sink(sink, format!("WAIT FOR MATERIALIZED VIEW {filter} TIMEOUT '8m'"));
+                if let Some(manner) = how.strip_prefix("refilled") {
+                    self.send_to_sink(sink, format!("REFILL MATERIALIZED VIEW{} {filter}", manner.to_uppercase()));
+                    self.wait_for_filter(sink);
+                } else {
+                    self.replace_filter(sink, spelling, 1);
+                }
                 Some(how)
             }
             None if sink.base.is_view() => self.on_base(sink, Walk::refill).then_some("refilled"),
@@ -260,10 +356,19 @@ impl Walk {
         };
         let Some(at) = self.dice.any((0..table.columns.len()).filter(is_free)) else { return false };
         let wider = Type::named(self.dice.pick(table.columns[at].term.of.wider));
-        table.columns[at].term.of = wider;
+        let column = &table.columns[at];
+        let sql = format!("ALTER TABLE {} ALTER COLUMN {} TYPE {}", table.name, column.name(), wider.sql);
         table.last_load = None;
-
-        let sql = format!("ALTER TABLE {} ALTER COLUMN {} TYPE {}", table.name, table.columns[at].name(), wider.sql);
+        if sink.keys.iter().any(|key| key == column.name())
+            && !matches!(wider.family, Family::Signed | Family::Unsigned)
+        {
+            // The key would get other JSON. The walk's values fit both types.
+            table.is_frozen = true;
+            self.catalog.put(table);
+            self.push_to_sink(sink, Statement::new(sql).or(&["has_dependants"]));
+            return true;
+        }
+        table.columns[at].term.of = wider;
         self.aim(&topics::ALTER, &table.name);
         self.catalog.put(table);
         self.define(Statement::new(sql));
@@ -337,7 +442,9 @@ impl Walk {
     fn disturb_topic(&mut self, sink: &mut Sink, effect: BrokerEffect) {
         let mut fault = self.fault_of_brokers(effect, sink.brokers);
         fault.topic = effect.keys().contains(&"topic").then(|| sink.topic.to_string());
-        sink.is_fragile |= matches!(effect, BrokerEffect::ChangeId | BrokerEffect::Recreate);
+        sink.has_new_topic |= matches!(effect, BrokerEffect::ChangeId | BrokerEffect::Recreate);
+        sink.is_fragile |= sink.has_new_topic;
+        sink.may_have_expired |= matches!(effect, BrokerEffect::Expire | BrokerEffect::ExpireAll);
         self.source.iter_mut().for_each(|source| source.was_stale |= effect == BrokerEffect::Stale);
         self.inject(Fault::Broker(fault));
     }
@@ -356,13 +463,21 @@ impl Walk {
             self.control_sink(sink, false);
         }
         self.job_of(&sink.base.name).into_iter().for_each(|job| self.wait_for(&job));
-        self.send_to_sink(sink, format!("WAIT FOR SINK {} TIMEOUT '8m'", sink.name));
+        // The sink may refuse a new topic that has messages.
+        let may_refuse = sink.has_new_topic && !sink.reuses_topic;
+        let wait =
+            Statement::new(format!("WAIT FOR SINK {} TIMEOUT '{}'", sink.name, if may_refuse { "20s" } else { "8m" }));
+        self.push_to_sink(sink, wait.or_if(sink.may_have_expired, &["view_failed"]).or_if(may_refuse, &["deadline"]));
     }
 
     fn send_to_sink(&mut self, sink: &Sink, sql: String) {
+        self.push_to_sink(sink, Statement::new(sql));
+    }
+
+    fn push_to_sink(&mut self, sink: &Sink, statement: Statement) {
         if self.settings.forget_results() {
             self.join_all();
         }
-        self.push(Statement::new(sql).or_if(sink.is_fragile, VIEW_FAILED));
+        self.push(statement.or_if(sink.is_fragile, VIEW_FAILED));
     }
 }

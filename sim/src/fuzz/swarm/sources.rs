@@ -363,7 +363,9 @@ impl Walk {
         source.may_have_gap |= loses;
         source.may_have_gap |= effect == Expire && source.was_stale;
         self.note("broker", &effect.to_string());
-        self.inject(Fault::Broker(self.fault_of_brokers(effect, source.brokers)));
+        // The walk of a sink draws the retention of its own topic, and then expects the report.
+        let topic = matches!(effect, Expire | ExpireAll).then(|| SOURCE.to_string());
+        self.inject(Fault::Broker(BrokerFault { topic, ..self.fault_of_brokers(effect, source.brokers) }));
     }
 
     pub(super) fn fault_of_brokers(&self, effect: BrokerEffect, brokers: u64) -> BrokerFault {

@@ -128,6 +128,7 @@ fn every_option_message_type_and_fault_is_generated() {
     );
     wanted.extend(["wait", "pause", "refill", "drop", "late batch"].map(|action| format!("sink:{action}")));
     wanted.extend(["grow", "loss", "forbidden", "shared topic", "two topics"].map(|action| format!("sink:{action}")));
+    wanted.extend(["neighbour", "retention", "paused job"].map(|action| format!("sink:{action}")));
     wanted.extend(["replaced", "refilled", "refilled concurrently", "widened"].map(|how| format!("feeder:{how}")));
     wanted.extend(["index", "round 1", "round 2", "merge", "absentee", "restart"].map(|it| format!("backdrop:{it}")));
     wanted.push("source:placeholder".to_string());

@@ -21,6 +21,7 @@ pub(crate) fn varied(scenario: &Scenario, seed: u64) -> Option<Scenario> {
     let dice = Dice::new(seed);
     let mut scenario = scenario.clone();
     scenario.expect.may_idle = true;
+    scenario.accept_data_loss = true;
     let mut is_changed = false;
     for _ in 0..dice.pick(&[1, 1, 2, 3]) {
         is_changed |= (0..8).any(|_| change_a_step(&dice, &mut scenario).is_some());

@@ -16,6 +16,7 @@ use super::drills::{self, Deal};
 use super::environment;
 use super::faults::Faults;
 use super::focus::Focus;
+use super::old_routes::OLD_ROUTES;
 use super::options::Settings;
 use super::overlaps::Goal;
 use super::pairs::Pair;
@@ -165,7 +166,7 @@ impl Walk {
         let has_expiry = dice.percent(12);
         let mut settings = match deal.is_drill_of(LARGE) {
             true => Settings::for_large_tables(&dice),
-            false if pair.is_some() => Settings::for_pairs(&dice),
+            false if pair.is_some() || deal.is_drill_of(OLD_ROUTES) => Settings::for_pairs(&dice),
             false => Settings::draw(&dice, focus, has_expiry),
         };
         if let Some(goal) = goal {
@@ -259,6 +260,11 @@ impl Walk {
         }
         if self.pair.is_some() {
             self.leave_faults_to_pair();
+        }
+        if deal.is_drill_of(OLD_ROUTES) {
+            self.leave_faults_to_pair();
+            // A table on all nodes would forbid their removal.
+            self.usual_replicas = 3;
         }
         self.create_users();
         let needs_source = deal.is_drill_of(SOURCE) || self.goal.is_some_and(Goal::needs_source);

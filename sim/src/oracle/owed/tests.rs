@@ -79,8 +79,7 @@ fn a_cut_link_excuses_only_the_work_across_it() {
     let mut world = world(3, &[&[1], &[2], &[2], &[1, 2], &[1, 2, 3]]);
     world.links.remove(&(NodeId(1), NodeId(2)));
     let demands = [1, 2, 4, 5].map(|table| (world.of(table).serves.is_ok(), world.of(table).works));
-    let apart =
-        [(true, Err(Skip::ApartFromMeta)), (true, Ok(())), (false, Err(Skip::ReliesOnSickNode)), (true, Ok(()))];
+    let apart = [(true, Err(Skip::NoMeta)), (true, Ok(())), (false, Err(Skip::ReliesOnSickNode)), (true, Ok(()))];
     assert_eq!(demands, apart);
 }
 
@@ -213,4 +212,19 @@ fn only_a_lossy_link_of_its_own_gives_a_region_a_rate() {
     let mut world = world(4, &[&[1, 2, 3], &[2, 3, 4]]);
     world.links.iter_mut().filter(|((_, b), _)| *b == NodeId(4)).for_each(|(_, link)| link.loss = 0.1);
     assert_eq!([1, 2].map(|table| world.of(table).rests.unwrap().allowed), [0, 1]);
+}
+
+#[test]
+fn a_remedy_loses_rows_only_after_the_harmless_ones() {
+    use crate::oracle::remedy::Remedy::*;
+    use crate::oracle::remedy::next;
+
+    let mut world = world(3, &[&[1]]);
+    assert_eq!(next(&world, false, &[]), None);
+    world.set(1, Replica::Closed);
+    assert_eq!(next(&world, false, &[]), Some(OpenReplicas));
+    world.set(1, Replica::Broken);
+    assert_eq!([&[][..], &[ResumeFills]].map(|tried| next(&world, true, tried)), [Some(ResumeFills), Some(Recover)]);
+    world.node(1).room = 0;
+    assert_eq!([&[][..], &[EnlargeDisks]].map(|tried| next(&world, false, tried)), [Some(EnlargeDisks), Some(Recover)]);
 }

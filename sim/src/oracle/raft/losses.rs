@@ -16,13 +16,19 @@ pub(crate) struct Loss {
 }
 
 impl RaftOracle {
+    /// The recovery that follows gives up the survivor's entries from `first` on.
+    pub(crate) fn doubt(&mut self, node: NodeId, survivor: ReplicaId, first: LogId) {
+        self.replica(node, survivor).doubted = Some(first.index);
+    }
+
     /// An operator gives up all replicas of the region but `survivor`. None: it has every committed entry.
     pub(crate) fn accept_loss(&mut self, node: NodeId, region: RegionId, survivor: ReplicaId) -> Option<Loss> {
         let key = *self.group_of.get(&survivor)?;
+        let doubted = self.replica(node, survivor).doubted.take().unwrap_or(u64::MAX);
         let is_empty = self.replica(node, survivor).log.is_empty() && self.replicas[&survivor].flushed.is_none();
         let group = self.groups.entry(key).or_default();
         let mut committed = group.committed.iter().map(|(index, term)| LogId { term: *term, index: *index });
-        let first = committed.find(|entry| !self.replicas[&survivor].has_stored(*entry));
+        let first = committed.find(|entry| entry.index >= doubted || !self.replicas[&survivor].has_stored(*entry));
         let last = group.committed.last_key_value().map(|(index, term)| LogId { term: *term, index: *index });
         if is_empty {
             // The group begins again, at any term.
@@ -44,7 +50,10 @@ impl RaftOracle {
         let mut holders = Vec::new();
         for (id, replica) in &mut self.replicas {
             if *id != survivor && self.group_of.get(id) == Some(&key) {
-                if !replica.is_lost && !replica.is_given_up && first.is_some_and(|first| replica.has_stored(first)) {
+                if !replica.is_lost
+                    && !replica.is_given_up
+                    && first.is_some_and(|first| first.index < doubted && replica.has_stored(first))
+                {
                     holders.push((replica.node, *id));
                 }
                 replica.is_given_up = true;
@@ -84,13 +93,6 @@ impl RaftOracle {
             Event::ViewWritten { replica, log_id, .. } => self.is_lost_entry(replica, log_id),
             _ => false,
         }
-    }
-
-    /// Whether the replica has stored the last entry that its group has committed.
-    pub(crate) fn has_all_committed(&self, id: ReplicaId) -> bool {
-        let last = self.group_of.get(&id).and_then(|key| self.groups.get(key)?.committed.last_key_value());
-        let last = last.map(|(index, term)| LogId { term: *term, index: *index });
-        self.replicas.get(&id).zip(last).is_some_and(|(replica, last)| replica.has_stored(last))
     }
 }
 

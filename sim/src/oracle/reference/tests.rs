@@ -68,7 +68,7 @@ fn what_cannot_be_decided_is_skipped() {
     for (sql, skip) in [
         ("SELECT max(k) FROM (SELECT k FROM t LIMIT 1)", Skip::Unordered),
         ("SELECT row_number() OVER (ORDER BY n) FROM t", Skip::Unordered),
-        ("SELECT sum(n / 3.0) FROM t", Skip::Rounding),
+        ("SELECT sum(n / 3.0) FROM t", Skip::Unordered),
         ("SELECT count(*) FROM generate_series(1, 1000000)", Skip::TooLarge),
         ("SELECT k / 0 FROM t", Skip::Uncomputable),
     ] {

@@ -19,6 +19,20 @@ pub(super) fn cells<'a>(json: &[u8], columns: impl Iterator<Item = &'a Column>) 
     cells.filter(|_| fields.is_empty())
 }
 
+/// The key that a reader with these columns takes `json` for. It converts `1`, `1.0` and `"1"` alike.
+pub(super) fn as_read<'a>(json: &[u8], columns: impl Iterator<Item = &'a Column>) -> Option<Vec<Value>> {
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
+    let read = |column: &Column| {
+        let json = fields.get(&column.name)?.get();
+        cell(json, column.column_type).or_else(|| {
+            let text = json.trim_matches('"');
+            cast(text, column.column_type)
+                .or_else(|| cast(text.trim_end_matches('0').strip_suffix('.')?, column.column_type))
+        })
+    };
+    columns.map(read).collect()
+}
+
 /// JSON has one NaN.
 pub(super) fn as_sent(cell: &Value) -> Value {
     match cell {
@@ -57,10 +71,11 @@ fn cell(json: &str, column_type: ColumnType) -> Option<Value> {
             json.parse().ok().filter(has_no_text).map(Value::Timestamp)
         }
         (_, string) if !has_documented_form(string.as_deref(), column_type) => None,
-        (_, string) => {
-            let text = StringArray::from(vec![string.as_deref().unwrap_or(json)]);
-            let cell = Value::of_cell(&arrow::compute::cast(&text, &column_type.to_arrow()).ok()?, 0);
-            (cell != Value::Null).then(|| as_sent(&cell))
-        }
+        (_, string) => cast(string.as_deref().unwrap_or(json), column_type),
     }
+}
+
+fn cast(text: &str, column_type: ColumnType) -> Option<Value> {
+    let cell = Value::of_cell(&arrow::compute::cast(&StringArray::from(vec![text]), &column_type.to_arrow()).ok()?, 0);
+    (cell != Value::Null).then(|| as_sent(&cell))
 }

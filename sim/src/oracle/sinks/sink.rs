@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use engine::catalog::{TableDef, columns};
 use engine::kafka::Message;
-use engine::types::{Sequence, SinkDef, TableId, Value, decode_key, encode_key};
+use engine::types::{Column, RegionId, Sequence, SinkDef, TableId, Value, decode_key, encode_key};
 
-use super::decode::{as_sent, cells};
+use super::decode::{as_read, as_sent, cells};
 use super::spread::Spread;
 use super::{Arrival, NAME, Stamp};
 use crate::oracle::model::{RegionModel, key_types};
@@ -30,6 +30,12 @@ pub(super) struct Sink {
     pub neighbours: BTreeSet<TableId>,
     /// It refills a topic that only its line may use, so it must also delete the keys of other producers.
     pub must_clear_topic: bool,
+    /// A REFILL SINK lets it delete the keys that other producers wrote before this time.
+    pub sweeps_until: Option<Duration>,
+    /// It follows a feeder that had one row for each key, so a reader expects every row.
+    pub owes_every_row: bool,
+    /// The partitions for which it has reported expired keys.
+    pub expired: BTreeSet<u32>,
     /// The number of ids that the topic had had at its first epoch.
     pub topic_ids: u32,
     /// A recovery has lost entries of meta, which may have held what its line had sent.
@@ -41,13 +47,13 @@ pub(super) struct Sink {
     /// The sequence at which each epoch of a producer was logged.
     pub epochs: BTreeMap<(i64, i16), Sequence>,
     pub is_stopped: bool,
-    /// A recovery has lost entries of its region, so it must fail.
+    /// A recovery has lost entries of its region or its feeder, so it must fail.
     pub is_lost: bool,
     pub checked: u64,
     pub excused: u64,
     pub repeated: u64,
-    /// The sequences of its cuts, each with the last time that it was taken.
-    cuts: BTreeMap<Sequence, Duration>,
+    /// The sequences of its cuts, each with the last time that it was taken, and the feeder's sequences then.
+    cuts: BTreeMap<Sequence, (Duration, BTreeMap<RegionId, Sequence>)>,
     keys: BTreeMap<Key, History>,
     /// `keys` has the region's rows up to here.
     sequence: Sequence,
@@ -89,6 +95,9 @@ impl Sink {
             born,
             neighbours: BTreeSet::new(),
             must_clear_topic: false,
+            sweeps_until: None,
+            owes_every_row: false,
+            expired: BTreeSet::new(),
             topic_ids: 0,
             is_forgotten: false,
             has_failed: false,
@@ -110,8 +119,9 @@ impl Sink {
         self.sequence
     }
 
-    pub fn record_cut(&mut self, at: Duration, sequence: Sequence) {
-        self.cuts.insert(sequence, at);
+    pub fn record_cut(&mut self, at: Duration, sequence: Sequence, all: &[(RegionId, Sequence)]) {
+        let feeder = all.iter().filter(|(region, _)| region.table() == self.feeder().feeder).copied().collect();
+        self.cuts.insert(sequence, (at, feeder));
     }
 
     pub fn truncate(&mut self, partition: u32, end: u64) {
@@ -181,26 +191,30 @@ impl Sink {
 
     /// Whether the key has `row` at a cut in the epoch of `stamp`.
     pub fn may_send(&self, key: &Key, row: &Row, stamp: Stamp) -> bool {
-        if self.knows(key) { self.cuts_with(key, row, &self.epoch_of(stamp)).next().is_some() } else { row.is_none() }
+        if self.keys.contains_key(key) {
+            self.cuts_with(key, row, &self.epoch_of(stamp)).next().is_some()
+        } else {
+            row.is_none()
+        }
     }
 
-    pub fn knows(&self, key: &Key) -> bool {
-        self.keys.contains_key(key)
+    /// Whether an epoch before that of `stamp` can have sent a value of the key. Its batch may still arrive.
+    pub fn may_have_sent(&self, key: &Key, stamp: Stamp) -> bool {
+        let mut cuts = self.cuts.range(..=*self.epoch_of(stamp).start());
+        self.epochs.keys().next() < Some(&(stamp.producer, stamp.epoch))
+            && self.keys.get(key).is_some_and(|history| cuts.any(|(cut, _)| history.row_at(*cut).is_some()))
     }
 
-    /// Whether the key has `row` at `sequence` or later.
-    pub fn has_had(&self, key: &Key, row: &Row, sequence: Sequence) -> bool {
-        self.keys.get(key).map_or(row.is_none(), |history| history.has_had(row, sequence))
-    }
-
-    /// The keys that have had a row ever since `sequence`.
-    pub fn lasting_keys(&self, sequence: Sequence) -> impl Iterator<Item = &Key> {
-        self.keys.iter().filter(move |(_, history)| !history.has_had(&None, sequence)).map(|(key, _)| key)
+    /// Whether the key has got `row` after `sequence`.
+    pub fn has_got(&self, key: &Key, row: &Row, sequence: Sequence) -> bool {
+        self.keys
+            .get(key)
+            .is_some_and(|history| history.rows.range(Sequence(sequence.0 + 1)..).any(|(_, later)| later == row))
     }
 
     /// The first cut that was taken at `time` or later. It has every write from before then.
-    pub fn cut_since(&self, time: Duration) -> Option<Sequence> {
-        self.cuts.iter().find(|(_, at)| **at >= time).map(|(cut, _)| *cut)
+    pub fn cut_since(&self, time: Duration) -> Option<(Sequence, &BTreeMap<RegionId, Sequence>)> {
+        self.cuts.iter().find(|(_, (at, _))| *at >= time).map(|(cut, (_, feeder))| (*cut, feeder))
     }
 
     pub fn first_marked(&self) -> Option<String> {
@@ -219,7 +233,7 @@ impl Sink {
 
         // A cut may be slow. But the sink must use one that is there, and must get one in the end.
         let lasted = (now - silence.since).saturating_sub(interval);
-        let cuts = self.cuts.values().filter(|at| **at > silence.since).count();
+        let cuts = self.cuts.values().filter(|(at, _)| *at > silence.since).count();
         if cuts >= 3 && lasted > Duration::from_secs(60) || silence.moves >= 10 && lasted > Duration::from_secs(900) {
             let waited = format!("{key} has waited for {lasted:?}, and the sink was in {cuts} cuts meanwhile");
             return fail(NAME, "a sink sends nothing under steady writes", [waited]);
@@ -277,7 +291,16 @@ impl Sink {
     }
 
     pub fn decode_key(&self, key: &[u8]) -> Option<Key> {
-        cells(key, self.def.key.iter().filter_map(|name| Some(self.table.schema.column(name)?.1)))
+        cells(key, self.key_columns())
+    }
+
+    /// As [`Sink::decode_key`], also for the key of an earlier fill.
+    pub fn read_key(&self, key: &[u8]) -> Option<Key> {
+        as_read(key, self.key_columns())
+    }
+
+    fn key_columns(&self) -> impl Iterator<Item = &Column> {
+        self.def.key.iter().filter_map(|name| Some(self.table.schema.column(name)?.1))
     }
 
     pub fn key_text(&self, key: &Key) -> String {

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::kafka::Message;
-use engine::types::{Sequence, TableId};
+use engine::types::TableId;
 
+use super::feeder::Expected;
 use super::sink::{Key, Row, Sink};
 use super::{Arrival, NAME, Stamp};
 use crate::oracle::{Violation, fail};
@@ -27,6 +28,8 @@ pub(super) struct Topic {
     forgot_at: Option<Duration>,
     /// When the brokers last forgot all producers. Unlike a loss, no broker reports that.
     expired_at: Option<Duration>,
+    /// When each partition last lost its end. A deposed broker can show the old one at any later time.
+    truncated_at: BTreeMap<u32, Duration>,
 }
 
 /// One key in one partition.
@@ -34,15 +37,17 @@ pub(super) struct Topic {
 struct Slot {
     /// The messages that the broker has. Compaction removes none here, because it keeps the last one.
     messages: Vec<Stored>,
-    /// All that ever wrote here.
-    senders: BTreeSet<Option<Sender>>,
-    /// The fills that have stored a value here.
-    filled_by: BTreeSet<TableId>,
+    /// All that ever stored a value here, each with its first time.
+    senders: BTreeMap<Option<Sender>, Duration>,
     /// When it lost a message, or got a late one. The sink has to repair that by itself.
     shaken_at: Option<Duration>,
     /// A deposed broker still has the lost message, and so may not report the loss.
     is_loss_hidden: bool,
-    /// When retention emptied it, or a batch passed a forgotten fence. Only a later refill has to repair that.
+    /// When retention emptied it. The sink has to report that.
+    emptied_at: Option<Duration>,
+    /// Retention has ever removed one of its messages.
+    has_expired: bool,
+    /// When a batch passed a forgotten fence. Only a later refill has to repair that.
     spoiled_at: Option<Duration>,
     /// This fill has deleted the slot, although an equal key had a row.
     suspect: Option<TableId>,
@@ -62,15 +67,17 @@ struct Stored {
     sender: Option<Sender>,
     /// The cells, under the columns of the sender.
     decoded: Option<(Key, Row)>,
+    /// Another producer wrote it while a deposed broker served an older log. A refill may take that end for the real one.
+    is_hidden: bool,
 }
 
 /// Which differences between a topic and a sink a check accepts.
 #[derive(Clone, Copy)]
 pub(super) enum Excuses {
     None,
-    /// Those that only a refill repairs.
+    /// Those that only a refill repairs. The sink must have reported expired keys.
     Lasting,
-    /// Also the losses that no broker could report to a statement that began at this time.
+    /// No expired keys, but the losses that no broker could report to a statement that began at this time.
     Unreported(Duration),
     /// Also all losses, because the sink has not asked the brokers.
     Unasked,
@@ -78,13 +85,15 @@ pub(super) enum Excuses {
 
 impl Topic {
     /// A producer of the scenario has appended these messages.
-    pub fn record_foreign(&mut self, at: Duration, partition: u32, messages: Vec<Message>) {
+    pub fn record_foreign(&mut self, at: Duration, partition: u32, messages: Vec<Message>, is_hidden: bool) {
         self.writers.insert(None);
         for Message { offset, key, value, .. } in messages {
             let Some(key) = key else { continue };
             let slot = self.slots.entry((partition, key)).or_default();
-            slot.senders.insert(None);
-            slot.messages.push(Stored { at, offset, value, sender: None, decoded: None });
+            if value.is_some() {
+                slot.senders.entry(None).or_insert(at);
+            }
+            slot.messages.push(Stored { at, offset, value, sender: None, decoded: None, is_hidden });
         }
     }
 
@@ -96,10 +105,28 @@ impl Topic {
                 slot.is_loss_hidden |= is_hidden;
                 self.forgot_at = Some(at);
             }
-            if slot.messages.extract_if(.., |stored| stored.offset < start).count() > 0 && slot.messages.is_empty() {
-                slot.spoiled_at = Some(at);
+            if slot.messages.extract_if(.., |stored| stored.offset < start).count() > 0 {
+                slot.has_expired = true;
+                slot.emptied_at = slot.messages.is_empty().then_some(at);
+                slot.is_loss_hidden |= is_hidden && slot.messages.is_empty();
             }
         }
+    }
+
+    pub fn record_truncation(&mut self, at: Duration, partition: u32, is_hidden: bool) {
+        let last = self.truncated_at.entry(partition).or_default();
+        *last = if is_hidden { Duration::MAX } else { at.max(*last) };
+    }
+
+    /// Whether the partition can lack a batch of `sink`, or the numbers of its batches.
+    pub fn explains_loss(&self, sink: &Sink, partition: u32) -> bool {
+        self.truncated_at.get(&partition).copied().max(self.expired_at) >= Some(sink.born) || self.ids > sink.topic_ids
+    }
+
+    /// The number of keys of the sink's line that retention can have removed from the partition.
+    pub fn expired_keys(&self, sink: &Sink, partition: u32) -> u64 {
+        let slots = self.slots.iter().filter(|((number, _), _)| *number == partition);
+        slots.filter(|(_, slot)| slot.has_expired && slot.is_sent_by(sink.line)).count() as u64
     }
 
     pub fn record_forgetting(&mut self, at: Duration) {
@@ -133,16 +160,24 @@ impl Topic {
 
             // The key of a leftover need not fit the sink's columns.
             let is_leftover =
-                message.value.is_none() && !slot.senders.is_empty() && !slot.filled_by.contains(&sender.fill);
+                message.value.is_none() && !slot.senders.is_empty() && !slot.senders.contains_key(&Some(sender));
             let decoded = match is_leftover {
                 _ if sink.is_lost => None,
-                true => slot.check_removal(sink, &bytes, arrival).map(|()| None)?,
+                true => {
+                    if sink.decode_key(&bytes).is_some_and(|key| !sink.may_send(&key, &None, stamp)) {
+                        slot.suspect = Some(sender.fill);
+                    }
+                    None
+                }
                 false => Some(sink.check_message(arrival, message, is_unfenced)?),
             };
             if !is_stored {
                 continue;
             }
 
+            if message.value.is_none() && !sink.is_lost {
+                slot.check_deletion(sink, &bytes, stamp)?;
+            }
             if message.value.is_some() && !sink.is_forgotten {
                 let home = *self.homes.entry((sender.line, sink.topic_ids, bytes.clone())).or_insert(partition);
                 if home != partition {
@@ -170,41 +205,70 @@ impl Topic {
             slot.spoiled_at = is_unnoticed.then_some(at);
             slot.shaken_at = (is_unfenced || sender.fill < newest_fill).then_some(at);
             slot.is_loss_hidden = false;
-            slot.senders.insert(Some(sender));
-            slot.filled_by.extend(message.value.is_some().then_some(sender.fill));
+            slot.emptied_at = None;
+            if message.value.is_some() {
+                slot.senders.entry(Some(sender)).or_insert(at);
+            }
             let (offset, value) = (message.offset, message.value.clone());
-            slot.messages.push(Stored { at, offset, value, sender: Some(sender), decoded });
+            slot.messages.push(Stored { at, offset, value, sender: Some(sender), decoded, is_hidden: false });
         }
         Ok(())
     }
 
-    /// Compares what a new reader gets with the sink's rows at `cut` or later. Returns the number of excused keys.
-    pub fn compare(&self, sink: &Sink, cut: Sequence, excuses: Excuses) -> Result<u64, String> {
+    /// Compares what a new reader gets with the feeder's rows. Returns the number of excused keys.
+    pub fn compare(&self, sink: &Sink, expected: &Expected, excuses: Excuses) -> Result<u64, String> {
         let sender = Sender { line: sink.line, fill: sink.table.id };
-        let (mut found, mut excused) = (BTreeSet::new(), BTreeSet::new());
+        let (mut found, mut deleted, mut excused) = (BTreeMap::new(), Vec::new(), BTreeSet::new());
         for ((partition, bytes), slot) in &self.slots {
-            if slot.is_excused(sink, excuses) {
-                excused.extend(sink.decode_key(bytes));
+            let last = slot.messages.last();
+            let is_own = last.is_none_or(|last| last.sender.is_some_and(|one| one.line == sink.line));
+            let must_go = sink.must_clear_topic && last.is_some_and(|last| last.at < sink.born);
+            if !(slot.is_sent_by(sink.line) || must_go) {
                 continue;
             }
-            let Some(last @ Stored { value: Some(value), .. }) = slot.messages.last() else { continue };
-            if last.sender.is_none_or(|one| one.line != sink.line) && !sink.must_clear_topic {
+            if slot.is_excused(sink, *partition, excuses) {
+                excused.insert(sink.read_key(bytes).ok_or(bytes));
                 continue;
             }
-
+            let Some(last) = last.filter(|_| is_own || must_go) else { continue };
             let own = last.decoded.clone().filter(|_| last.sender == Some(sender));
-            let decoded = own.or_else(|| sink.decode(bytes, Some(value)));
-            if !decoded.is_some_and(|(key, row)| sink.has_had(&key, &row, cut) && found.insert(key)) {
+            let Some(value) = &last.value else {
+                deleted.extend((own.is_none() && slot.is_sent_by(sink.line)).then_some((
+                    bytes,
+                    partition,
+                    last.offset,
+                )));
+                continue;
+            };
+
+            let is_right = |(key, row): (Key, Row)| {
+                let has_it = expected.rows.get(&key).zip(row.as_ref()).is_some_and(|(rows, row)| rows.contains(row));
+                (has_it || sink.has_got(&key, &row, expected.sequence))
+                    && found.insert(key, (bytes, partition, last.offset)).is_none()
+            };
+            if !own.or_else(|| sink.decode(bytes, Some(value))).is_some_and(is_right) {
                 let [key, value] = [bytes, value].map(|bytes| String::from_utf8_lossy(bytes));
                 let place = format!("partition {partition}, offset {}", last.offset);
-                return Err(format!(
-                    "a reader gets {key} = {value} from {place}, which sink {} lacks",
-                    sink.table.name
-                ));
+                return Err(format!("a reader gets {key} = {value} from {place}, which {} lacks", sink.feeder().name));
             }
         }
 
-        match sink.lasting_keys(cut).find(|key| !found.contains(*key) && !excused.contains(*key)) {
+        // A reader parses keys, and reads partitions in any order.
+        for (bytes, partition, offset) in deleted {
+            if let Some((key, live)) = sink.read_key(bytes).and_then(|key| found.get_key_value(&key))
+                && live.0 != bytes
+                && (live.1 != partition || live.2 < offset)
+            {
+                return Err(format!(
+                    "a reader loses {} by the deletion of {}",
+                    sink.key_text(key),
+                    String::from_utf8_lossy(bytes)
+                ));
+            }
+        }
+        let mut missing =
+            expected.rows.keys().filter(|key| !found.contains_key(*key) && !excused.contains(&Ok(key.to_vec())));
+        match missing.find(|key| !sink.has_got(key, &None, expected.sequence)) {
             Some(key) => Err(format!("a reader gets no value of {}", sink.key_text(key))),
             None => Ok(excused.len() as u64),
         }
@@ -212,31 +276,36 @@ impl Topic {
 }
 
 impl Slot {
-    /// Checks the deletion of a message that this fill of the sink has not sent.
-    fn check_removal(&mut self, sink: &mut Sink, bytes: &Bytes, arrival: &Arrival) -> Result<(), Violation> {
-        sink.checked += 1;
-        let key = sink.decode_key(bytes);
-        let is_own = self.senders.iter().flatten().any(|one| one.line == sink.line);
-        let is_neighbours = self.senders.iter().flatten().any(|one| sink.neighbours.contains(&one.line));
-        let had_row = key.as_ref().is_some_and(|key| sink.knows(key));
-        if !(is_own || had_row) && (sink.def.reuses_topic || is_neighbours) {
+    fn is_sent_by(&self, line: TableId) -> bool {
+        self.senders.keys().flatten().any(|one| one.line == line)
+    }
+
+    /// Checks that the key is the sink's own, or that a REFILL SINK may delete it.
+    fn check_deletion(&self, sink: &mut Sink, bytes: &Bytes, stamp: Stamp) -> Result<(), Violation> {
+        let is_swept = self.senders.values().any(|at| Some(*at) < sink.sweeps_until)
+            && !sink.neighbours.iter().any(|line| self.is_sent_by(*line));
+        if self.is_sent_by(sink.line) || is_swept {
+            sink.checked += 1;
+        } else if sink.decode_key(bytes).is_some_and(|key| sink.may_have_sent(&key, stamp)) {
+            sink.excused += 1;
+        } else {
             let deleted = format!("sink {} deletes the key {}", sink.table.name, String::from_utf8_lossy(bytes));
             return fail(NAME, "a sink deletes a key that it has not sent", [deleted]);
-        }
-        if key.is_some_and(|key| !sink.may_send(&key, &None, arrival.stamp)) {
-            self.suspect = Some(sink.table.id);
         }
         Ok(())
     }
 
-    fn is_excused(&self, sink: &Sink, excuses: Excuses) -> bool {
-        let is_foreign = |last: &Stored| last.at >= sink.born && last.sender.is_none_or(|one| one.line != sink.line);
+    fn is_excused(&self, sink: &Sink, partition: u32, excuses: Excuses) -> bool {
+        let is_foreign = |last: &Stored| {
+            (last.at >= sink.born || last.is_hidden) && last.sender.is_none_or(|one| one.line != sink.line)
+        };
         let is_spoiled = self.spoiled_at >= Some(sink.born) || self.messages.last().is_some_and(is_foreign);
+        let lost_at = self.shaken_at.max(self.emptied_at);
         match excuses {
             Excuses::None => false,
-            Excuses::Lasting => is_spoiled,
-            Excuses::Unreported(since) => is_spoiled || self.shaken_at > Some(since) || self.is_loss_hidden,
-            Excuses::Unasked => is_spoiled || self.shaken_at.is_some(),
+            Excuses::Lasting => is_spoiled || self.emptied_at.is_some() && sink.expired.contains(&partition),
+            Excuses::Unreported(since) => is_spoiled || lost_at > Some(since) || self.is_loss_hidden,
+            Excuses::Unasked => is_spoiled || lost_at.is_some(),
         }
     }
 }

@@ -8,8 +8,11 @@ use engine::frontend::split;
 use engine::kafka::Message;
 use engine::options::Options;
 use engine::protocol::source::{Epoch, Seek, Span, Stopped};
-use engine::source::{Decoded, Decoder};
-use engine::types::{ColumnId, Key, OnError, Op, RegionId, Schema, Sequence, StartAt, Value, encode_key, encode_keys};
+use engine::source::{Decoded, Decoder, Omitted};
+use engine::types::{
+    ColumnId, Key, MergeMode, OnError, Op, RegionId, Schema, Selector, Sequence, StartAt, Value, encode_key,
+    encode_keys,
+};
 
 use super::topics::{Partition, Topic, Version};
 use super::{Position, Source, plain, violation};
@@ -181,7 +184,7 @@ impl Entry<'_> {
                 if self.complete(&table.schema, &mut one, next, has_raced) {
                     expected.push(one);
                 } else {
-                    causes.push(format!("offset {} omits a value, and its key has no row", one.offset));
+                    causes.push(format!("offset {} omits a value, which the source has not stored", one.offset));
                 }
             }
             let may_skip = table.schema.source().is_some_and(|source| source.on_error == OnError::Skip);
@@ -219,10 +222,12 @@ impl Entry<'_> {
             let cell = |id: &ColumnId| if one.omitted.contains(id) { stored[id].clone() } else { partial[id].clone() };
             row(schema, schema.columns().iter().map(|column| cell(&column.id)))
         };
-        let earlier = self.model.history(&one.key).take_while(|(at, _)| *at < sequence).map(|(_, stored)| stored);
+        let has_values = |stored: &Row| one.omitted.iter().all(|id| has_value(schema, stored, *id));
+        let earlier = self.model.states(&one.key).take_while(|(at, _)| *at < sequence);
+        let earlier = earlier.map(|(_, stored)| stored.filter(has_values).as_ref().map(over));
         let completed = match has_raced {
-            true => earlier.flatten().map(over).find(|row| self.model.version(&one.key, sequence) == Some(row)),
-            false => earlier.last().flatten().map(over),
+            true => earlier.flatten().find(|row| self.model.version(&one.key, sequence) == Some(row)),
+            false => earlier.last().flatten(),
         };
         one.row = completed;
         one.row.is_some()
@@ -235,16 +240,15 @@ impl Entry<'_> {
         let mut decoded = Vec::new();
         let mut causes = Vec::new();
         for (offset, message) in log.messages.range(span.from..span.to) {
-            match decoder
-                .rows(span.partition, message)
-                .map_err(|cause| (cause, decoder.omitted(span.partition, message)))
-            {
-                Ok(rows) => decoded.extend(rows.into_iter().map(|mut row| {
+            let rows = decoder.rows(span.partition, message);
+            let may_omit = rows.is_err() || schema.options().merge_mode == MergeMode::LastNonNull;
+            match (rows, may_omit.then(|| decoder.omitted(span.partition, message)).flatten()) {
+                (Ok(rows), None) => decoded.extend(rows.into_iter().map(|mut row| {
                     plain::overwrite(&mut row, schema, span.partition, *offset, message);
                     (*offset, row, Vec::new())
                 })),
-                Err((_, Some(omitted))) => decoded.push((*offset, omitted.row, omitted.columns)),
-                Err((cause, None)) => causes.push(format!("offset {offset} cannot be decoded: {cause}")),
+                (_, Some(omitted)) => decoded.push((*offset, omitted.row, omitted.columns)),
+                (Err(cause), None) => causes.push(format!("offset {offset} cannot be decoded: {cause}")),
             }
         }
         let omitting = decoded.iter().filter(|(.., omitted)| !omitted.is_empty()).count() as u64;
@@ -275,18 +279,22 @@ impl Entry<'_> {
         self.source.stopped = Some(resumes);
         self.source.stop_reason.clone_from(reason);
         // The reader may have had an earlier definition.
-        let has_row = |cells: &[Value], schema: &Schema| {
-            let key = Vec::from_iter(schema.key().into_iter().map(|at| cells[at].clone()));
+        let has_row = |omitted: Omitted, schema: &Schema| {
+            let key = Vec::from_iter(schema.key().into_iter().map(|at| omitted.row.cells[at].clone()));
             let is_certain = self.topic.now.partitions.len() == 1 && self.topic.earlier.is_empty();
-            is_certain && self.model.newest_row(&encode_key(&key, &key_types(self.table))).is_some()
+            let stored = self.model.row_at(&encode_key(&key, &key_types(self.table)), self.model.sequence());
+            let mut ids = omitted.columns.iter().map(|at| schema.columns()[*at].id);
+            is_certain && stored.is_some_and(|stored| ids.all(|id| has_value(schema, &stored, id)))
         };
         let refuses = |message: &Message| {
             (1..).map_while(|version| self.model.schema(version)).any(|schema| {
                 let table = self.table_with(schema);
                 let decoder = Decoder::new(&table, self.options);
                 schema.source().is_some_and(|source| source.on_error == OnError::Stop)
-                    && decoder.rows(partition, message).is_err()
-                    && !decoder.omitted(partition, message).is_some_and(|one| has_row(&one.row.cells, schema))
+                    && match decoder.omitted(partition, message) {
+                        Some(omitted) => !has_row(omitted, schema),
+                        None => decoder.rows(partition, message).is_err(),
+                    }
             })
         };
         let has_cause = |log: &Partition| {
@@ -322,6 +330,13 @@ impl Entry<'_> {
         let partition = self.table.partition.renamed(&self.table.schema, schema);
         TableDef { schema: schema.clone(), partition, ..self.table.clone() }
     }
+}
+
+/// Whether a message has given `stored` the value that a placeholder stands for. Only a part of that can be NULL.
+fn has_value(schema: &Schema, stored: &Row, id: ColumnId) -> bool {
+    let selector = schema.source().and_then(|source| source.selectors.get(&id));
+    matches!(selector, Some(Selector::Value(path)) if path.0.len() != 1)
+        || stored.get(&id).is_some_and(|cell| !cell.is_null() && *cell != schema.absent(id))
 }
 
 fn span_text(Span { partition, from, to, .. }: &Span) -> String {

@@ -104,8 +104,15 @@ impl<'a> Comparison<'a> {
             return Err(Skip::TooLarge);
         }
         tally.has_budget()?;
-        if crate::statement::Facts::of(statement).is_volatile() {
+        let facts = crate::statement::Facts::of(statement);
+        if facts.is_volatile() {
             return Err(Skip::Volatile);
+        }
+        if let Some(table) = facts.writes.and_then(|name| self.table(&name).ok())
+            && self.is_complete
+            && self.writes.iter().any(|write| write.region.table() < table.id)
+        {
+            return Ok(Some(Difference::of("it wrote to a table that had lost its name before the statement began")));
         }
         match (statement, output) {
             (Statement::Query(query), Some(Output::Rows { schema, batches })) => {
@@ -302,7 +309,7 @@ impl<'a> Comparison<'a> {
             prepared.scans().iter().enumerate().map(rows_of).collect()
         };
         match prepared.check(if total > STATES { 2 } else { total }, &inputs, found, tally)? {
-            Some(_) if total > STATES => Err(Skip::TooManyStates),
+            Some(_) if total > STATES => Err(Skip::TooLarge),
             verdict => Ok(verdict),
         }
     }

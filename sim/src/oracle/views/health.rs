@@ -19,6 +19,7 @@ const EXACT_FLIPS: usize = 128;
 pub(super) struct Reported {
     errors: u64,
     sources: u64,
+    reason: String,
     /// The sequences at which it came to be in error, and ceased to be, in turn.
     flips: Vec<Sequence>,
 }
@@ -27,10 +28,11 @@ pub(super) struct Reported {
 pub(super) type Owed = VecDeque<(Source, Sequence)>;
 
 impl Reported {
-    pub(super) fn record(&mut self, errors: u64, sources: u64, at: Sequence) {
+    pub(super) fn record(&mut self, errors: u64, sources: u64, reason: &str, at: Sequence) {
         if (errors + sources > 0) != self.is_in_error(at) {
             self.flips.push(at);
         }
+        self.reason = reason.to_string();
         self.errors = errors;
         self.sources = sources;
     }
@@ -44,6 +46,12 @@ impl ViewOracle {
     /// Whether some region of the view refuses reads because of an error.
     pub(crate) fn is_in_error(&self, view: &TableDef) -> bool {
         view.regions.iter().any(|region| self.was_in_error(region.id, Sequence(u64::MAX)))
+    }
+
+    /// The reason that its readers get.
+    pub(crate) fn error_of(&self, view: &TableDef) -> Option<&str> {
+        let regions = view.regions.iter().filter_map(|region| self.regions.get(&region.id));
+        regions.map(|judged| judged.reported.reason.as_str()).find(|reason| !reason.is_empty())
     }
 
     pub(super) fn was_in_error(&self, region: RegionId, at: Sequence) -> bool {

@@ -13,18 +13,15 @@ use crate::scenario::steps::each_step;
 use crate::scenario::{Statement, Unknown};
 use crate::sweep::vary::resolve_like;
 
-/// What `[expect]` claims where only the oracles are to check: it must claim something.
-pub const ALWAYS: &str = "NodeStarted";
-
 /// The scenario, and whether it runs exactly as the seed's plan did.
 pub fn draft(kept: &Kept, source: Option<&Scenario>, goal: &Goal, seen: &Seen) -> Result<(Scenario, bool), String> {
     let plan = &kept.plan;
     let mut draft = Scenario { name: plan.scenario.clone(), directory: kept.data.clone(), ..Scenario::blank(1) };
     (draft.goal, draft.title) = ("A draft.".to_string(), "a draft".to_string());
-    draft.expect.happened.push(ALWAYS.parse()?);
     let source = source.filter(|source| resolve_like(source, plan) == *plan);
     let cell = source.map(|source| source.of_seed(plan.seed).0);
     draft.wait_for_faults = plan.wait_for_faults;
+    draft.accept_data_loss = plan.accept_data_loss;
     (draft.budget, draft.cluster, draft.steps) = (plan.budget, plan.cluster.clone(), plan.steps.clone());
     draft.rules = plan.rules.iter().map(|rule| DrawnRule { rule: rule.clone(), nth_most: rule.nth }).collect();
     for (at, planned) in plan.workloads.iter().enumerate() {

@@ -5,7 +5,6 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use super::draft::ALWAYS;
 use super::goal::Goal;
 use super::parts::{Size, faults};
 use super::passes::without_faults;
@@ -166,11 +165,7 @@ fn claim_deaths(scenario: &mut Scenario) {
         Some(Fault::Crash(death)) if is_certain(death) => "a process crashed",
         _ => "",
     };
-    let expect = &mut scenario.expect;
-    expect.happened.extend(claim.parse().ok());
-    if expect.happened.len() + expect.holds.len() > 1 {
-        expect.happened.retain(|claim| claim.text != ALWAYS);
-    }
+    scenario.expect.happened.extend(claim.parse().ok());
 }
 
 /// Runs the scenario past its failure, and exempts the oracles that would then have nothing to check.

@@ -70,6 +70,7 @@ impl Clients {
         let content =
             parquet(batches).map_err(|err| Error::Unknown { message: format!("cannot encode the rows: {err}") })?;
         let began = now();
+        let pending = self.hub.state().begin_load(&table.name, batches, Some(name));
         let asked = self.asks(client, &format!("ingest {name} into {} in pieces", table.name));
         let sender =
             Sender { clients: self, client, deadline: now() + within, was_interrupted: AtomicBool::new(false) };
@@ -83,6 +84,10 @@ impl Clients {
         };
         let told = rows.as_ref().map_or_else(|err| err.code().to_string(), |rows| format!("{rows} rows"));
         self.answered_with(asked, &told, &rows);
+        // After any error, some pieces may be written.
+        if let Ok(rows) = rows {
+            self.hub.check(|state| state.end_in_ledger(pending, Ok(&Output::Affected(rows))));
+        }
         rows.inspect(|rows| self.hub.ingested_since(began, table.id, name, *rows))
     }
 }

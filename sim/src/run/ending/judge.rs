@@ -14,11 +14,11 @@ use super::work::Work;
 use super::{ASK, Finale, late};
 use crate::oracle::copies::Unrest;
 use crate::oracle::owed::{Health, Machine, Owed, Replica, World, owed};
-use crate::oracle::{HEALS, REGIONS, REGIONS_BESIDE_FAULTS, RESTS, SERVES, availability};
+use crate::oracle::{HEALS, REGIONS, REGIONS_BESIDE_FAULTS, RESTS, SERVES, availability, excuse};
 use crate::outcome::account::{Demand, Entry, Skip};
 use crate::outcome::cause::Cause;
 use crate::run::cluster::CLIENTS;
-use crate::run::hub::now;
+use crate::run::hub::{State, now};
 use crate::run::probes;
 use crate::run::steps::Failed;
 
@@ -73,7 +73,7 @@ impl Watch {
 
 /// An excuse, if every region has one.
 pub(super) fn any_owed(verdicts: &Verdicts) -> Result<(), Skip> {
-    verdicts.values().copied().reduce(Result::or).unwrap_or(Err(Skip::NoTable))
+    verdicts.values().copied().reduce(Result::or).unwrap_or(Err(Skip::NothingToCheck))
 }
 
 fn have_same_conditions(a: &World, b: &World) -> bool {
@@ -190,9 +190,14 @@ impl Finale {
 
     /// A node of the core that cannot say which replicas it has, although its files are intact.
     async fn closed_store(&self, watch: &Watch) -> Option<NodeId> {
-        for node in watch.owed.core.iter().copied().filter(|node| self.cluster.disk(*node).rotten().is_empty()) {
-            let is_rebuilt = self.replicas_on(node).iter().any(|(.., replica)| self.injector.is_erased(node, *replica));
-            if !is_rebuilt && !self.has_store(node).await {
+        for node in watch.owed.core.iter().copied() {
+            let replicas = self.replicas_on(node);
+            let excuse = |state: &State| {
+                let is_wiped =
+                    replicas.iter().any(|(.., id)| state.stored(node, *id).is_wiped || state.is_lost(node, *id));
+                excuse::closed_store(&state.disk(node), is_wiped)
+            };
+            if !self.has_store(node).await && !self.hub.excuses(availability::NAME, excuse) {
                 return Some(node);
             }
         }

@@ -21,8 +21,6 @@ use crate::scenario::Until;
 use crate::scenario::clients::STEPS;
 use crate::scenario::fault::Death;
 use crate::scenario::fault::model::Fault;
-use crate::scenario::fault::properties::{End, Part};
-use crate::scenario::fault::wear::SlowCpu;
 use crate::scenario::model::{Action, Step};
 use crate::scenario::target::Target;
 use crate::statement::{Kind, facts};
@@ -38,7 +36,9 @@ impl Finale {
 
     /// The ending `outlast`. It judges the cluster in any case, but counts only beside a fault.
     pub(super) async fn outlast_own_faults(&self, plan: &Plan, step: &Step, writes: bool) -> Ran {
-        if let Some((fault, demand)) = plan.all_faults().find(|fault| cannot_stay(fault)).zip(step.demand()) {
+        if let Some((fault, demand)) =
+            plan.all_faults().find(|fault| fault.properties().cannot_stay()).zip(step.demand())
+        {
             let remark = format!("it lifts \"{fault}\": wait for the work in a step before it");
             self.hub.state().account.entry(&demand).remark = Some(remark);
         }
@@ -223,11 +223,4 @@ impl Finale {
         }
         Ok(())
     }
-}
-
-/// Whether the fault has no written end, and `outlast` lifts it nevertheless.
-fn cannot_stay(fault: &Fault) -> bool {
-    let properties = fault.properties();
-    let is_slowness = matches!(fault, Fault::Slow { lasts: None, .. } | Fault::SlowCpu(SlowCpu { lasts: None, .. }));
-    is_slowness || properties.meets.part() == Part::Kafka && properties.awaits == Some(End::Calm)
 }

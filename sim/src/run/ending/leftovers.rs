@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use engine::event::Events;
 use engine::log::Log;
-use engine::options::Options;
+use engine::options::{FullOptions, Options};
 use engine::protocol::region::{ReplicaStatus, SstStatus};
 use engine::protocol::{Request, Response};
 use engine::storage::manifest::{self, Manifest};
@@ -43,7 +43,7 @@ impl Finale {
         }
     }
 
-    async fn check_node(&self, node: NodeId, options: &Options) -> Result<(), Violation> {
+    async fn check_node(&self, node: NodeId, options: &FullOptions) -> Result<(), Violation> {
         // A node that does not answer is a matter of convergence.
         let silent = || {
             self.hub.account(&Demand::oracle(leaks::NAME), Err(Skip::NoAnswer));
@@ -58,6 +58,10 @@ impl Finale {
         self.hub.state().leaks().evaluations += 1;
         let flushed = self.hub.state().leaks().flushed.clone();
 
+        let paths = Vec::from_iter(copy.files().into_iter().map(|file| file.path));
+        let keep = Duration::from_millis(options.trash_keep_ms);
+        let stale = self.hub.state().leaks().stale_trash(node, &paths, keep, now());
+        leaks::check_files(node, disk, stale)?;
         leaks::check_memory(node, &samples)?;
         leaks::check_tasks(
             node,

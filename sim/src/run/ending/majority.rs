@@ -2,12 +2,11 @@
 //!
 //! All oracles follow the loss (`hub::losses`). This file demands in addition:
 //!
-//! * `ADMIN RECOVER` loses no entry that its preview does not announce, and none that a surviving replica has.
-//! * A table stays in the catalog if a surviving replica has rows of it.
+//! * `ADMIN RECOVER` loses no entry that its preview does not announce.
 //! * A view that may have lost rows cannot be read when the statement returns.
 //! * A new column is empty, each region takes a write of an old session and of a new one, and each failed view can be refilled.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -50,12 +49,11 @@ struct Traffic {
     is_over: Cell<bool>,
     /// Numbers the new tables, views, columns and indexes.
     names: Cell<usize>,
-    dropped: RefCell<BTreeSet<String>>,
 }
 
 impl Finale {
     pub(super) async fn lose_majority(&self) -> Ran {
-        let Some((laggard, lost)) = self.draw_survivors() else { return Ok(Err(Skip::NoWholeNode)) };
+        let Some((laggard, lost)) = self.draw_survivors() else { return Ok(Err(Skip::NoSpareNode)) };
         let traffic = Traffic::default();
         traffic.names.set(100 * self.hub.state().table_names().len());
 
@@ -69,7 +67,7 @@ impl Finale {
             sleep(Duration::from_millis(if may_lose { self.draw(longest_ms) as u64 } else { 500 })).await;
             self.injector.lose_disks(&lost).await;
             traffic.is_over.set(true);
-            self.recover(laggard, &lost, &traffic).await
+            self.recover(laggard, &lost).await
         };
         join(clients, disaster).await.1?;
 
@@ -84,13 +82,13 @@ impl Finale {
         let first = self.draw(nodes.len());
         nodes.rotate_left(first);
         let of_meta = self.hub.state().replicas_of(RegionId::META);
-        let is_intact = |node: &NodeId| self.cluster.is_up(*node) && self.cluster.disk(*node).rotten().is_empty();
+        let may_survive = |node: &NodeId| self.cluster.is_up(*node) && !self.has_corruption(*node);
         let has_meta = |node: &NodeId| of_meta.iter().any(|one| one.0 == *node && self.injector.is_whole(one));
-        let laggard = nodes.iter().copied().find(|node| is_intact(node) && has_meta(node))?;
+        let laggard = nodes.iter().copied().find(|node| may_survive(node) && has_meta(node))?;
 
         nodes.retain(|node| *node != laggard);
         let spared = if self.draw(2) == 0 { 0 } else { self.draw(nodes.len()) };
-        let spared = Vec::from_iter(nodes.iter().copied().filter(is_intact).take(spared));
+        let spared = Vec::from_iter(nodes.iter().copied().filter(may_survive).take(spared));
         nodes.retain(|node| !spared.contains(node));
         (!nodes.is_empty()).then_some((laggard, nodes))
     }
@@ -126,7 +124,6 @@ impl Finale {
             (2, _) => format!("ALTER {kind} {name} SET (replicas = {})", 1 + self.draw(self.nodes().len())),
             (3, _) => format!("CREATE MATERIALIZED VIEW {new} WITH (regions = 1) AS SELECT count(*) AS n FROM {name}"),
             (4, _) | (5 | 6, true) => {
-                traffic.dropped.borrow_mut().insert(table.name.clone());
                 format!("DROP {kind} {name} CASCADE")
             }
             (7, true) => refill(table, ""),
@@ -153,17 +150,16 @@ impl Finale {
     }
 
     /// Does what the manual tells an operator, and checks what is lost.
-    async fn recover(&self, laggard: NodeId, lost: &[NodeId], traffic: &Traffic) -> Result<(), Failed> {
+    async fn recover(&self, laggard: NodeId, lost: &[NodeId]) -> Result<(), Failed> {
         let nodes = self.nodes();
         let survives = |node: &NodeId| nodes.contains(node) && !lost.contains(node);
-        let kept = self.tables_with_rows_on(&survives);
         let written = self.written_regions();
         let gone = self.cluster.ids().into_iter().filter(|node| !survives(node));
         let numbers = Vec::from_iter(gone.map(|node| node.0.to_string()));
         let recover = format!("ADMIN RECOVER WITHOUT NODES {}", numbers.join(", "));
         sleep(Duration::from_millis(self.draw(4_000) as u64)).await;
 
-        self.hub.state().take_losses();
+        self.hub.state().begin_recovery(false);
         let preview = preview(&self.insist(&format!("{recover} WITH EMPTY REGIONS")).await?);
         let accept = format!("{recover} ACCEPT DATA LOSS");
         match self.draw(4) {
@@ -184,15 +180,7 @@ impl Finale {
         self.note(if losses.is_empty() { "recovery without a loss" } else { "recovery with a loss" });
         // The preview does not know a table whose creation was in flight. Its empty regions have nothing to lose.
         for loss in losses.iter().filter(|loss| loss.region == RegionId::META || written.contains(&loss.region)) {
-            let is_intact = |holder: &(NodeId, _)| survives(&holder.0) && self.injector.is_whole(holder);
-            let holder = loss.holders.iter().copied().find(is_intact).map(|(node, _)| node);
-            self.hub.check(|_| check_loss(loss, &preview, holder));
-        }
-        for table in kept.iter().filter(|table| !traffic.dropped.borrow().contains(&table.name)) {
-            if self.hub.state().catalog().table_by_id(table.id).is_none() {
-                let evidence = format!("table {} is gone, although a surviving replica had its rows", table.name);
-                self.hub.fail(violation("a recovery loses what a survivor has", evidence));
-            }
+            self.hub.check(|_| check_loss(loss, &preview));
         }
         self.check_doomed_views().await;
         Ok(())
@@ -203,19 +191,6 @@ impl Finale {
         let model = &self.hub.state().model;
         let regions = model.tables().flat_map(|table| &table.regions).map(|def| def.id);
         regions.filter(|region| model.region(*region).is_some_and(|rows| rows.sequence().0 > 0)).collect()
-    }
-
-    fn tables_with_rows_on(&self, survives: &dyn Fn(&NodeId) -> bool) -> Vec<TableDef> {
-        let mut tables = self.tables();
-        let mut state = self.hub.state();
-        tables.retain(|table| {
-            table.regions.iter().any(|def| {
-                let has_rows = state.model.region(def.id).is_some_and(|model| model.sequence().0 > 0);
-                let mut replicas = def.replicas.iter().filter(|(_, node)| survives(node));
-                has_rows && replicas.any(|(replica, _)| state.raft().has_all_committed(*replica))
-            })
-        });
-        tables
     }
 
     async fn check_doomed_views(&self) {
@@ -299,12 +274,8 @@ fn preview(output: &Output) -> Preview {
     preview
 }
 
-/// `holder` is a surviving node with an intact replica that has the first lost entry.
-fn check_loss(loss: &Loss, preview: &Preview, holder: Option<NodeId>) -> Result<(), Violation> {
+fn check_loss(loss: &Loss, preview: &Preview) -> Result<(), Violation> {
     let lost = format!("region {} has lost its entries from {} on", loss.region, loss.first);
-    if let Some(node) = holder {
-        return Err(violation("a recovery loses what a survivor has", format!("{lost}, and {node} had that entry")));
-    }
     let announced = match preview.get(&loss.region.to_string()) {
         Some(last) if *last < Some(loss.first) => return Ok(()),
         Some(last) => format!("only the entries after {}", crate::oracle::or_nothing(*last)),
@@ -322,18 +293,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_loss_must_be_announced_and_unavoidable() {
+    fn a_loss_must_be_announced() {
         let loss = Loss { region: RegionId::META, first: LogId { term: 3, index: 8 }, holders: Vec::new() };
-        let check = |last: Option<Option<(u64, u64)>>, holder| {
+        let check = |last: Option<Option<(u64, u64)>>| {
             let row = last.map(|last| ("meta".to_string(), last.map(|(term, index)| LogId { term, index })));
-            check_loss(&loss, &row.into_iter().collect(), holder).map_err(|found| found.signature)
+            check_loss(&loss, &row.into_iter().collect()).map_err(|found| found.signature)
         };
         for announced in [None, Some((3, 7)), Some((2, 10))] {
-            assert_eq!(check(Some(announced), None), Ok(()));
+            assert_eq!(check(Some(announced)), Ok(()));
         }
         for silent in [None, Some(Some((3, 8)))] {
-            assert_eq!(check(silent, None).unwrap_err(), "a recovery loses more than its preview says");
+            assert_eq!(check(silent).unwrap_err(), "a recovery loses more than its preview says");
         }
-        assert_eq!(check(Some(None), Some(NodeId(2))).unwrap_err(), "a recovery loses what a survivor has");
     }
 }

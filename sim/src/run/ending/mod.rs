@@ -32,7 +32,7 @@ use super::inject::Injector;
 use super::probes::{self, Versions};
 use super::steps::Failed;
 use super::{calm, script};
-use crate::oracle::{LIVENESS, PROGRESS};
+use crate::oracle::{LIVENESS, PROGRESS, excuse};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Skip};
 use crate::outcome::cause::Cause;
@@ -131,10 +131,10 @@ impl Finale {
             return steps.into_iter().try_for_each(|(step, part)| self.end(step, part, Ok(Err(skip))));
         }
         // The other steps are followed by a check of every replica, which such damage would fail.
-        if !self.injector.can_recover() {
+        if let Some(skip) = self.injector.excuse_for_restart() {
             for (step, part) in steps {
                 self.begin(step, part);
-                let ran = if part == Ending::Settle { self.step(part).await } else { Ok(Err(Skip::BeyondRepair)) };
+                let ran = if part == Ending::Settle { self.step(part).await } else { Ok(Err(skip)) };
                 self.end(step, part, ran)?;
             }
             return Ok(());
@@ -156,7 +156,7 @@ impl Finale {
                     Ending::LoseMajority | Ending::Rebuild | Ending::Reuse | Ending::Retract | Ending::Drop
                 )
             {
-                calm::check_replicas(&self.cluster, &self.hub, Versions::One).await;
+                self.check_rows().await?;
             }
             if matches!(
                 part,
@@ -175,9 +175,16 @@ impl Finale {
         }
 
         if !is_checked {
-            calm::check_replicas(&self.cluster, &self.hub, Versions::One).await;
+            self.check_rows().await?;
         }
         self.check_leaks().await;
+        Ok(())
+    }
+
+    async fn check_rows(&self) -> Result<(), Failed> {
+        calm::check_replicas(&self.cluster, &self.hub, Versions::One).await;
+        let deadline = now() + self.timeout();
+        while self.settle("a read of all rows", self.clients.audit().await.err(), deadline).await?.is_none() {}
         Ok(())
     }
 
@@ -349,8 +356,8 @@ impl Finale {
 
     /// The reasons that cover every region.
     fn why_nothing_is_owed(&self) -> Option<Skip> {
-        let has_lied = self.cluster.ids().into_iter().any(|node| self.cluster.disk(node).effects().lies > 0);
-        (has_lied || self.hub.state().is_exempt(LIVENESS)).then_some(Skip::BeyondRepair)
+        let state = self.hub.state();
+        excuse::progress(&state.disks()).or(state.is_exempt(LIVENESS).then_some(Skip::BeyondRepair))
     }
 
     fn note(&self, feature: &str) {

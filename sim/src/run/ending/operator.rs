@@ -9,7 +9,8 @@
 //! | A fill is paused, and `outlast` or a fault may have cut off the step that resumes it. | Resume it. |
 //!
 //! The engine first gets its usual time to converge, unless only an operator can help. So a remedy changes no run that
-//! would pass without it. The oracles follow each loss (`hub::losses`), and the account names each remedy.
+//! would pass without it. The oracles follow each loss (`hub::losses`), and the account names each remedy and
+//! counts the rows that it gives up.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,6 +24,7 @@ use futures::future::join_all;
 use super::{ASK, Finale};
 use crate::oracle::LIVENESS;
 use crate::oracle::owed::{Group, Replica, World};
+use crate::oracle::remedy::{self, Remedy};
 use crate::outcome::account::Demand;
 use crate::run::calm;
 use crate::run::clients::quoted;
@@ -48,31 +50,27 @@ impl Finale {
     /// Applies the remedies that the cluster needs. It does not wait if the disks show no need. `is_judging` extends
     /// the budget.
     pub(in crate::run) async fn apply_remedies(&self, is_judging: &AtomicBool) -> Result<Catalog, Failed> {
-        let mut may_resume_first = true;
-        let mut enlarges = false;
-        for _ in 0..ROUNDS {
-            if !self.may_need_remedy() || self.recovers_alone().await || !self.may_need_remedy() {
-                break;
-            }
+        let mut tried = Vec::new();
+        while tried.len() < ROUNDS && self.next_remedy(&tried).is_some() && !self.recovers_alone().await {
+            let Some(remedy) = self.next_remedy(&tried) else { break };
             is_judging.store(true, Ordering::Relaxed);
-            let world = self.survey_with_lag();
-            // Never twice in a row: a node that is lost for good stays without room, and needs another remedy.
-            enlarges = !enlarges && world.lacks_room();
-            if enlarges {
-                self.make_room();
-                self.report_remedy("enlarged the disks, because a crowded disk left no room");
-            } else if !self.paused_fills().is_empty() && std::mem::take(&mut may_resume_first) {
-                // The pause may be the only obstacle. If a lost majority refuses this, a later round tries again.
-                let _ = self.resume_fills().await;
-            } else if !world.without_majority().is_empty() {
-                if self.recover_losses(&world).await? == Catalog::Lost {
-                    return Ok(Catalog::Lost);
+            match remedy {
+                Remedy::EnlargeDisks => {
+                    self.make_room();
+                    self.report_remedy("enlarged the disks, because a crowded disk left no room");
                 }
-            } else if !self.paused_fills().is_empty() {
-                self.resume_fills().await?;
-            } else {
-                self.open_replicas().await?;
+                // If a lost majority refuses this, a later round tries again.
+                Remedy::ResumeFills if !tried.contains(&remedy) => _ = self.resume_fills().await,
+                Remedy::ResumeFills => self.resume_fills().await?,
+                Remedy::OpenReplicas => self.open_replicas().await?,
+                Remedy::Recover => {
+                    if self.recover_losses(&self.survey_with_lag()).await? == Catalog::Lost {
+                        self.hub.state().record_lost_tables(true);
+                        return Ok(Catalog::Lost);
+                    }
+                }
             }
+            tried.push(remedy);
         }
         Ok(Catalog::Kept)
     }
@@ -100,13 +98,8 @@ impl Finale {
         can_follow && self.is_to_pass && self.cluster.real().is_none() && self.why_nothing_is_owed().is_none()
     }
 
-    fn may_need_remedy(&self) -> bool {
-        self.has_operator() && {
-            let world = self.survey_with_lag();
-            let mut replicas = world.regions.values().flat_map(|group| group.replicas.values());
-            let is_held = replicas.any(|one| *one == Replica::Closed) || !self.paused_fills().is_empty();
-            world.lacks_room() || !world.without_majority().is_empty() || is_held
-        }
+    fn next_remedy(&self, tried: &[Remedy]) -> Option<Remedy> {
+        self.has_operator().then(|| remedy::next(&self.survey_with_lag(), !self.paused_fills().is_empty(), tried))?
     }
 
     /// The paused jobs, while a procedure is open. A scenario without `outlast` must resume them itself.
@@ -144,11 +137,10 @@ impl Finale {
 
     /// Whether a replica is closed, or a majority is erased. Damaged files may still be repaired.
     fn needs_operator(&self, group: &Group) -> bool {
-        let is_erased = |(node, replica): &(&NodeId, &Replica)| {
-            **replica == Replica::Broken && self.cluster.disk(**node).rotten().is_empty()
-        };
+        let is_wiped =
+            |(node, replica): &(&NodeId, &Replica)| **replica == Replica::Broken && !self.has_corruption(**node);
         group.replicas.values().any(|replica| *replica == Replica::Closed)
-            || 2 * group.replicas.iter().filter(is_erased).count() > group.replicas.len()
+            || 2 * group.replicas.iter().filter(is_wiped).count() > group.replicas.len()
     }
 
     /// Whether the cluster converges in its time, and each region serves.
@@ -169,6 +161,7 @@ impl Finale {
     }
 
     async fn recover_losses(&self, world: &World) -> Result<Catalog, Failed> {
+        self.hub.state().begin_recovery(true);
         let regions = world.without_majority();
         let mut named = BTreeSet::new();
         for region in &regions {
@@ -190,7 +183,8 @@ impl Finale {
         // A node whose log is damaged waits for the majorities that are lost.
         madsim::time::sleep(ASK).await;
         for node in self.nodes() {
-            if !self.cluster.is_joining(node) && self.injector.has_damaged(node) && !self.has_store(node).await {
+            if !self.cluster.is_joining(node) && self.hub.state().disk(node).was_damaged && !self.has_store(node).await
+            {
                 self.injector.discard_disk(node).await;
             }
         }
@@ -212,7 +206,7 @@ impl Finale {
     fn nodes_to_name(&self, group: &Group) -> Vec<NodeId> {
         let lost = group.replicas.iter().filter(|(_, replica)| is_lost(replica));
         let (damaged, mut named): (Vec<NodeId>, Vec<NodeId>) =
-            lost.map(|(node, _)| *node).partition(|node| !self.cluster.disk(*node).rotten().is_empty());
+            lost.map(|(node, _)| *node).partition(|node| self.has_corruption(*node));
         let count = damaged.len().saturating_sub(group.replicas.len() / 2).max(usize::from(named.is_empty()));
         named.extend(damaged.into_iter().take(count));
         named

@@ -16,7 +16,7 @@ use super::{Finale, Ran};
 use crate::oracle::model::{Model, Row};
 use crate::oracle::{ClientOracle, Violation};
 use crate::outcome::account::Skip;
-use crate::run::clients::{as_rows, keyed, quoted};
+use crate::run::clients::quoted;
 use crate::run::hub::now;
 use crate::run::steps::Failed;
 
@@ -85,11 +85,6 @@ impl Finale {
         let mut refusals = Vec::new();
         let Some(table) = self.current(name) else { return Ok(refusals) };
         if let Some(Content { rows, file, piece_rows }) = content {
-            // A client's write of the same row may have been refused.
-            for (key, row) in as_rows(&table, rows).iter().flat_map(|rows| keyed(&table, rows)) {
-                self.hub.state().clients.sent(table.regions[0].id, &key, Some(&row));
-            }
-
             let what = format!("an ingest into {name}");
             let client = self.draw_client();
             let ingest = async || match piece_rows {

@@ -27,7 +27,7 @@ struct Minority {
 impl Finale {
     pub(super) async fn sick_minority(&self) -> Ran {
         let (tables, mut nodes) = (self.tables(), self.nodes());
-        let Some(table) = tables.get(self.draw(tables.len())) else { return Ok(Err(Skip::NoTable)) };
+        let Some(table) = tables.get(self.draw(tables.len())) else { return Ok(Err(Skip::NothingToCheck)) };
         if nodes.len() < 3 {
             return Ok(Err(Skip::NoSpareNode));
         }
@@ -139,7 +139,7 @@ impl Finale {
             })
         };
         if is_unreachable(&self.survey()) {
-            self.account(Err(Skip::OpenChange));
+            self.account(Err(Skip::ReliesOnSickNode));
             return Ok(());
         }
 

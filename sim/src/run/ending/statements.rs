@@ -6,14 +6,13 @@ use arrow::array::RecordBatch;
 use engine::Error;
 use engine::catalog::TableDef;
 use engine::error::Invalid;
-use engine::frontend::Output;
 use engine::meta::view::ViewState;
 use engine::types::{Column, MergeMode, Sequence, Value};
 
 use super::Finale;
 use crate::oracle::model::{Model, Row};
 use crate::outcome::account::Skip;
-use crate::run::clients::{as_rows, keyed, quoted};
+use crate::run::clients::quoted;
 use crate::run::hub::now;
 use crate::run::steps::{Failed, failed};
 
@@ -32,18 +31,9 @@ impl Finale {
         for table in self.tables().iter().filter(|table| table.schema.source().is_none()) {
             let choice = self.draw(1 << 16);
             let Some(rows) = changed_rows(&self.hub.state().model, table, choice) else { continue };
-            // A client's write of the same row may have been refused.
-            for (key, row) in as_rows(table, &rows).iter().flat_map(|rows| keyed(table, rows)) {
-                self.hub.state().clients.sent(table.regions[0].id, &key, Some(&row));
-            }
-
             let deadline = now() + self.timeout();
             loop {
-                let session = self.clients.session(client);
-                let followed = self.hub.load(client, &table.name, rows.num_rows() as u64, false);
-                let insert = session.insert_within(&table.name, rows.clone(), self.timeout());
-                let answer = followed.run(&session, insert).await.map(Output::Affected);
-                followed.answered(answer.as_ref());
+                let answer = self.clients.load(client, table, rows.clone(), None, self.timeout()).await;
                 if self.settle(&format!("a write to {}", table.name), answer.err(), deadline).await?.is_some() {
                     break;
                 }

@@ -55,7 +55,8 @@ impl Finale {
         }
 
         // A follower may use up its reserve for the writes of clients, and for nothing else.
-        let (free, reserve) = (disk.free_bytes(), reserve_of(disk.total_bytes()));
+        let (free, reserve) =
+            (disk.free_bytes().saturating_add(bytes_in(files, "trash/")), reserve_of(disk.total_bytes()));
         let is_exhausted = free < reserve / 2 && !self.hub.state().copies().is_filled_by_copies(node, reserve);
         if is_exhausted && health == Health::Works {
             health = if free >= reserve / 4 { Health::Full } else { Health::Impaired };
@@ -122,26 +123,21 @@ impl Finale {
     }
 
     fn replica(&self, node: NodeId, replica: ReplicaId) -> Replica {
-        let disk = self.cluster.disk(node);
-        let has_reopened = {
-            let state = self.hub.state();
-            state.copies().catalogs.contains(&(node, replica)) && !state.is_lost(node, replica)
-        };
         let has_no_disk = self.cluster.is_wiped(node) || self.cluster.is_joining(node);
-        let is_gone = has_no_disk || self.injector.is_erased(node, replica) && !has_reopened;
-        let folder = format!("replicas/{}", replica.0);
-        // A replica that was created without this node has no folder yet.
-        let has_damage = !disk.is_sound(&folder) && !disk.durable_list(&folder).is_empty();
-        let has_damaged_log = disk.rotten().iter().any(|path| path.starts_with("log/"));
-
         let state = self.hub.state();
+        let stored = state.stored(node, replica);
         match () {
-            () if is_gone => Replica::Broken,
+            () if has_no_disk || stored.is_wiped || state.is_lost(node, replica) => Replica::Broken,
             () if state.copies().closed.contains(&replica) => Replica::Closed,
-            () if has_damage && state.copies().broken.contains(&replica) => Replica::Broken,
-            () if has_damage || has_damaged_log => Replica::Latent,
-            () => Replica::Intact,
+            () if stored.is_intact() => Replica::Intact,
+            () if stored.has_damaged_files && state.copies().broken.contains(&replica) => Replica::Broken,
+            () => Replica::Latent,
         }
+    }
+
+    /// Whether the node has a file whose bytes a fault has changed.
+    pub(super) fn has_corruption(&self, node: NodeId) -> bool {
+        !self.hub.state().disk(node).corrupted.is_empty()
     }
 
     fn timers(&self, members: &[NodeId]) -> Timers {

@@ -94,7 +94,7 @@ fn resumed(record: &Record<'_>, fired: &Fired<'_>, resume: Resume, is_exact: boo
     let Record { plan, fill, .. } = record;
     let fires_once = fired.rule.each.is_none() || record.table().is_some_and(|table| table.regions.len() == 1);
     let has_steps_with_faults =
-        all_steps(&plan.steps).into_iter().filter_map(fault_of).any(super::impact::blurs_as_step);
+        all_steps(&plan.steps).into_iter().filter_map(fault_of).any(|fault| !fault.properties().keeps_fills_exact);
     let is_alone = fires_once && plan.rules.len() == 1 && plan.faults.is_empty() && !has_steps_with_faults;
     let who = match fired.impact {
         Impact::Uncertain => "went on",

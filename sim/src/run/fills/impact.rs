@@ -52,8 +52,3 @@ pub(super) fn disrupts(fault: &Fault) -> bool {
     let properties = fault.properties();
     properties.role == Role::Disruption || properties.kills.is_some() || matches!(fault, Fault::RemoveNode(_))
 }
-
-/// Whether a step with this fault makes a fill snapshot less exact. Reviewed snapshots depend on the exceptions.
-pub(super) fn blurs_as_step(fault: &Fault) -> bool {
-    !matches!(fault, Fault::Corrupt(_) | Fault::Crowd(_) | Fault::SlowCpu(_) | Fault::Producers(_))
-}

@@ -229,7 +229,7 @@ fn follow<'a>(steps: &'a [Step], read: Read, items: &mut Vec<Item<'a>>) {
             },
             // Twice, because its end comes before its start.
             Action::Repeat { times, steps } => (0..(*times).min(2)).for_each(|_| follow(steps, read, items)),
-            Action::Fault(fault) if super::impact::blurs_as_step(fault) => items.push(Item::Fault(fault)),
+            Action::Fault(fault) if !fault.properties().keeps_fills_exact => items.push(Item::Fault(fault)),
             _ => {}
         }
     }

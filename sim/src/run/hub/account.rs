@@ -1,7 +1,7 @@
 //! Reports to the run's [account](crate::outcome::account).
 
 use super::{Hub, State};
-use crate::oracle::{CUTS, IDLING, REREADS, RESULTS, ViewOracle, sinks};
+use crate::oracle::{CUTS, IDLING, Oracle, READS, REREADS, RESULTS, ViewOracle, images, ledger, sinks};
 use crate::outcome::account::{Account, Demand, Need, Skip};
 use crate::outcome::cause::{Cause, Failed};
 use crate::outcome::full::FailedCheck;
@@ -36,18 +36,28 @@ impl State {
     pub(in crate::run) fn account_with_oracles(&mut self, idle: &[String]) -> Account {
         let mut account = self.account.clone();
         *account.entry(&Demand::oracle(RESULTS)) = self.checkers.statements.checked_results();
+        *account.entry(&Demand::oracle(ledger::NAME)) = self.checkers.ledger.account();
+        let reads = account.entry(&Demand::oracle(READS));
+        reads.checked = self.ledger().evaluations() - self.ledger().unread;
+        reads.skip(Skip::NotReached, self.ledger().unread);
+        for skip in self.checkers.damage.excused.iter().chain(&self.checkers.promises.excused) {
+            account.report(&Demand::oracle(images::NAME), Err(*skip));
+        }
         *account.entry(&Demand::oracle(CUTS)) = self.views.checked_cuts();
         *account.entry(&Demand::oracle(REREADS)) = self.checkers.rereads.account.clone();
         *account.entry(&Demand::oracle(IDLING)) = self.checkers.idling.account.clone();
         account.entry(&Demand::oracle(ViewOracle::NAME)).skip(Skip::Uncomputable, self.views.uncomputable);
-        account.entry(&Demand::oracle(sinks::NAME)).skip(Skip::LostByBroker, self.sinks().excused());
+        account
+            .entry(&Demand::oracle(sinks::NAME))
+            .skip(Skip::LostByBroker, self.checkers.sinks.excused(&self.meta, &self.model));
 
         for (name, checks) in self.evaluations() {
             let demand = Demand::oracle(&name);
             if idle.contains(&name) {
                 account.void(&demand, Skip::NotReached, format!("the oracle {name} checked nothing"));
             } else if self.is_exempt(&name) {
-                account.list(demand, Need::Optional).skip(Skip::Exempt, checks.max(1));
+                let skip = if self.lacks_history_for(&name) { Skip::NoHistory } else { Skip::Exempt };
+                account.list(demand, Need::Optional).skip(skip, checks.max(1));
             } else if checks == 0 {
                 account.entry(&demand).need = Need::Optional;
             } else {

@@ -1,15 +1,22 @@
 //! Sources and sinks as demands. Each must have moved a row and must still work, unless the scenario expects otherwise.
+//! A view only reports its effect.
 //!
 //! A scenario expects a trouble if it names the trouble's event, or if a checked statement shows the trouble.
+
+use std::collections::BTreeSet;
 
 use engine::Error;
 use engine::catalog::TableDef;
 use engine::frontend::Output;
 use engine::meta::view::ViewState;
 use engine::sql::{Statement, WaitFor};
+use engine::types::Sequence;
 
 use super::{Hub, State};
+use crate::oracle::is_shown;
+use crate::oracle::model::RegionModel;
 use crate::outcome::account::{Demand, Kind, Skip};
+use crate::outcome::effect::{Effect, Unit};
 use crate::plan::model::Plan;
 use crate::run::logbook::mentions;
 use crate::scenario::condition::{Condition, Test};
@@ -23,7 +30,7 @@ const STATUS: [&str; 2] = ["state", "last_error"];
 /// Why a source or a sink has not done its work.
 struct Trouble<'a> {
     skip: Skip,
-    /// The rest of a sentence that begins with its name.
+    /// The rest of a sentence that begins with its name. For a view, the whole sentence.
     what: String,
     /// Itself, and the views whose errors hold it up.
     tables: Vec<&'a TableDef>,
@@ -50,10 +57,22 @@ impl State {
             let unexpected = self.trouble(kind, table).filter(|trouble| {
                 !self.shown_troubles.contains(&(table.id, trouble.skip)) && !trouble.is_named_in(plan)
             });
-            (Demand::new(kind, &table.name), unexpected.map(|trouble| (trouble.skip, trouble.text(kind))))
+            let regions = table.regions.iter().filter_map(|region| self.model.region(region.id));
+            let keys: usize = regions.filter(|_| kind == Kind::View).map(|region| shown_keys(table, region)).sum();
+            let unexpected = unexpected.map(|trouble| (trouble.skip, trouble.text(kind)));
+            (Demand::new(kind, &table.name), unexpected, keys as u64)
         }));
 
-        for (demand, unexpected) in verdicts {
+        for (demand, unexpected, keys) in verdicts {
+            if demand.kind == Kind::View {
+                let effect = match unexpected {
+                    Some((_, text)) => Effect::new(Unit::ViewRows, 0).or_else(text),
+                    None if self.unready(&demand.name).is_some() => continue,
+                    None => Effect::new(Unit::ViewRows, keys),
+                };
+                self.account.item(demand).count(effect);
+                continue;
+            }
             self.account.list(demand.clone(), plan.need_of_effects());
             match unexpected {
                 Some((skip, text)) => self.account.void(&demand, skip, text),
@@ -62,10 +81,12 @@ impl State {
         }
     }
 
-    /// All sources and sinks, also the dropped ones.
+    /// All sources and sinks, also the dropped ones, and the views that clients can name.
     fn connectors(&self) -> impl Iterator<Item = (Kind, &TableDef)> {
         self.model.tables().filter_map(|table| {
-            let kind = table.schema.source().map(|_| Kind::Source).or(table.schema.sink().map(|_| Kind::Sink))?;
+            let kind = table.schema.source().map(|_| Kind::Source).or(table.schema.sink().map(|_| Kind::Sink));
+            let is_view = || self.meta.table_by_id(table.id).is_some_and(|it| it.view.is_some() && !it.is_hidden());
+            let kind = kind.or_else(|| is_view().then_some(Kind::View))?;
             self.knows_history.then(|| (kind, self.meta.table_by_id(table.id).unwrap_or(table)))
         })
     }
@@ -90,12 +111,14 @@ impl State {
 
         let broken = self.broken_views(table);
         if let Some(cause) = broken.iter().rfind(|view| !view.is_hidden()).or(broken.last()) {
-            let what = format!("cannot send: {}", self.unready(&cause.name).unwrap_or_default());
+            let verb = if kind == Kind::View { "" } else { "cannot send: " };
+            let error = self.views.error_of(cause).map(|error| format!(": {error}")).unwrap_or_default();
+            let what = format!("{verb}{}{error}", self.unready(&cause.name).unwrap_or_default());
             let events: &[&str] =
                 if self.views.is_in_error(cause) { &["ViewErrors", "ViewFailed"] } else { &["ViewFailed"] };
             return Some(Trouble { skip: Skip::Halted, what, tables: [vec![table], broken].concat(), events });
         }
-        let has_sent = self.checkers.sinks.has_sent(table.id);
+        let has_sent = kind == Kind::View || self.checkers.sinks.has_sent(table.id);
         if has_sent { None } else { own(Skip::Unmoved, "has sent no message", &["SinkAcknowledged", "SinkSending"]) }
     }
 
@@ -119,6 +142,13 @@ impl State {
     }
 }
 
+/// The number of keys at which a view has ever had a row for its readers.
+fn shown_keys(view: &TableDef, region: &RegionModel) -> usize {
+    let mut keys = BTreeSet::from_iter(region.written(Sequence(0), Sequence(u64::MAX)));
+    keys.retain(|key| region.history(key).any(|(_, row)| row.is_some_and(|row| is_shown(&view.schema, row))));
+    keys.len()
+}
+
 impl Trouble<'_> {
     fn text(&self, kind: Kind) -> String {
         let name = &self.tables[0].name;
@@ -129,7 +159,8 @@ impl Trouble<'_> {
             (Skip::Unmoved, _) => format!("SinkAcknowledged with region = {name}/* exactly 0 times"),
             _ => self.events[0].to_string(),
         };
-        format!("{kind} {name} {}. If that is intended, add \"{claim}\" to `happened`", self.what)
+        let subject = if kind == Kind::View { String::new() } else { format!("{kind} {name} ") };
+        format!("{subject}{}. If that is intended, add \"{claim}\" to `happened`", self.what)
     }
 
     fn concerns(&self, name: &str) -> bool {

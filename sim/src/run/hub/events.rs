@@ -14,6 +14,7 @@ use engine::types::{NodeId, RegionId};
 use super::rules::Firing;
 use super::{Hub, State, now};
 use crate::run::handover::Heard;
+use crate::run::invariant::Seen;
 use crate::run::marks::{Mark, Scene};
 use crate::run::work;
 use crate::scenario::condition::domain::assert_listed;
@@ -33,6 +34,7 @@ impl Listen for Hub {
             meter.on_later_event(event);
         }
         let strikes = self.receive_later(node, event);
+        self.check_invariants(Seen::Later(node, event));
 
         // A wake is part of the schedule. So a new event changes only the runs that ask for it.
         let is_awaited = self.state().rules.waits.iter().any(|(condition, _)| condition.event == event.name());
@@ -52,7 +54,9 @@ impl Listen for Hub {
         } else if work::is_of_a_client(event) {
             self.record_answer();
         }
-        self.inject(self.receive(node, event));
+        let strikes = self.receive(node, event);
+        self.check_invariants(Seen::Event(node, event));
+        self.inject(strikes);
         if let Event::VersionSwapped { region, .. } = event {
             let _ = self.0.swaps.send((node, *region));
         }
@@ -88,6 +92,10 @@ impl Hub {
         self.state().count_later(node, event)
     }
 
+    pub(in crate::run) fn check_invariants(&self, seen: Seen<'_>) {
+        self.check(|state| state.invariants.check(seen, &state.places.tables));
+    }
+
     fn inject(&self, strikes: Vec<Firing>) {
         for strike in strikes {
             let executor = self.0.executor.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -118,6 +126,7 @@ impl State {
 
         // Update what is known, then check the event against it.
         self.places.on_event(node, event);
+        self.record_event(node, event);
         match event {
             Event::ReplicaDropping { replica, .. } if self.is_lost(node, *replica) => {
                 self.checkers.raft.release(node, *replica)
@@ -166,7 +175,10 @@ impl State {
         }
 
         match *event {
+            LaterEvent::EntriesDoubted { replica, first, .. } => self.checkers.raft.doubt(node, replica, first),
             LaterEvent::RegionRecovered { region, replica, .. } => self.accept_loss(at, node, region, replica),
+            LaterEvent::ReplicaSetAside { region, replica, .. } => self.record_set_aside(node, region, replica),
+            LaterEvent::TrashEmptied { replica, .. } => self.record_erasure(self.stored(node, replica)),
             LaterEvent::BatchRepeated { .. } => self.progress.marks.reached(Mark::BatchSentAgain, true),
             LaterEvent::ScrubFinished { took_ms, .. } => {
                 self.progress.scrubs.insert(node, at.saturating_sub(Duration::from_millis(took_ms)));

@@ -2,19 +2,21 @@
 //!
 //! The raft oracle knows that entry from the survivor's own log. The engine only says which replica takes over.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use engine::catalog::TableDef;
 use engine::event::Event;
 use engine::meta::view::ViewState;
 use engine::meta::{Entry, MetaState};
 use engine::protocol::region::ReplicaStatus;
-use engine::types::{NodeId, RegionId, ReplicaId, Sequence};
+use engine::types::{Key, MergeMode, NodeId, RegionId, ReplicaId, Sequence};
 
 use super::State;
 use crate::oracle::placement::Placement;
-use crate::oracle::{ClientOracle, Loss, Notice, Oracle};
-use crate::outcome::account::Demand;
+use crate::oracle::truth::{LostWrites, Stored};
+use crate::oracle::{LAST_COPY, Loss, Notice, Oracle, excuse, harm};
+use crate::outcome::account::{Demand, Skip};
 
 #[derive(Default)]
 pub(super) struct Losses {
@@ -23,6 +25,12 @@ pub(super) struct Losses {
     /// When each of those entries was applied.
     times: BTreeMap<(RegionId, u64), Duration>,
     accepted: Vec<Loss>,
+    pub writes: Vec<LostWrites>,
+    pub has_lost_all: bool,
+    /// The last `ADMIN RECOVER` is the simulator's remedy, and not the scenario's own.
+    is_remedy: bool,
+    /// The tables that a recovery of meta has taken out of the catalog. It may adopt them again.
+    unlisted: Vec<TableDef>,
     /// Meta has lost entries, and has not yet applied the one that makes it agree with the regions.
     pub is_reconciling: bool,
 }
@@ -55,6 +63,48 @@ impl State {
         std::mem::take(&mut self.losses.accepted)
     }
 
+    /// The harness is about to send `ADMIN RECOVER`, as a remedy or for an ending.
+    pub(in crate::run) fn begin_recovery(&mut self, is_remedy: bool) {
+        self.losses.accepted.clear();
+        self.losses.is_remedy = is_remedy;
+    }
+
+    /// Records the loss of each table that no recovery has adopted, or of `all` tables.
+    pub(in crate::run) fn record_lost_tables(&mut self, all: bool) {
+        let mut tables = std::mem::take(&mut self.losses.unlisted);
+        tables.retain(|it| self.meta.table_by_id(it.id).is_none() && !self.record.dropped_tables.contains(&it.id));
+        if all {
+            self.losses.has_lost_all = true;
+            tables.extend(self.meta.tables().cloned());
+        }
+        for def in tables.iter().flat_map(|table| &table.regions) {
+            let mut survivors = self.stored_of(def.id);
+            survivors.retain(|copy| copy.has_rows && excuse::erasure(copy).is_none());
+            if all || survivors.iter().all(|copy| excuse::passing_over(copy).is_some()) {
+                self.record_lost_writes(def.id, Sequence(0), !survivors.is_empty());
+            }
+        }
+    }
+
+    /// The region loses its writes after `kept`. The model still has them.
+    fn record_lost_writes(&mut self, region: RegionId, kept: Sequence, has_survivor: bool) {
+        let table = self.model.table(region.table()).filter(|table| table.view.is_none());
+        let Some((table, model)) = table.zip(self.model.region(region)) else { return };
+        let count = |keys: Vec<&Key>| match model.mode() {
+            MergeMode::Append => keys.len() as u64,
+            _ => BTreeSet::from_iter(keys).len() as u64,
+        };
+        let is_given_up = has_survivor || self.losses.is_remedy || self.record.trashed.contains(&region);
+        self.losses.writes.push(LostWrites {
+            table: Some(table.name.clone()),
+            at: self.ledger().now(),
+            writes: count(model.written(kept, model.sequence()).collect()),
+            rows: count(model.changes(kept, model.sequence()).iter().map(|(key, ..)| key).collect()),
+            proof: if is_given_up { Err(Skip::GivenUp) } else { Ok(()) },
+            is_by_remedy: self.losses.is_remedy,
+        });
+    }
+
     /// Whether a kept survivor has applied an entry that a recovery has given up. The model lacks its rows.
     pub(in crate::run) fn has_lost_entries(&self, status: &ReplicaStatus) -> bool {
         status.applied.is_some_and(|entry| self.checkers.raft.is_lost_entry(status.replica, entry))
@@ -63,23 +113,34 @@ impl State {
     /// `survivor` is about to become the only voter of `region`.
     pub(super) fn accept_loss(&mut self, at: Duration, node: NodeId, region: RegionId, survivor: ReplicaId) {
         self.places.leaders.remove(&region);
-        if !self.knows_history {
-            return;
-        }
+        self.record.give_up_named();
         // The model can return to an earlier entry, but not to a branch that it has left.
-        if region != RegionId::META && self.checkers.raft.has_lost_entries(survivor) {
-            let remark = "a recovery has brought back entries that an earlier one lost, so no later row is checked";
-            self.account.entry(&Demand::oracle(ClientOracle::NAME)).remark = Some(remark.to_string());
-            self.forget_history(remark);
-            return self.checkers.replicas.forget(region);
+        if self.knows_history && region != RegionId::META && self.checkers.raft.has_lost_entries(survivor) {
+            let remark =
+                "a recovery has brought back entries that an earlier one lost, so only the ledger checks later rows";
+            self.account.entry(&Demand::oracle(LAST_COPY)).remark = Some(remark.to_string());
+            self.knows_history = false;
+            self.checkers.replicas.forget(region);
+        }
+        if !self.knows_history {
+            let table = if region == RegionId::META { None } else { self.table_name(region.table().0) };
+            let at = self.ledger().now();
+            let proof = Err(Skip::NoHistory);
+            return self.losses.writes.push(LostWrites {
+                table,
+                at,
+                writes: u64::MAX,
+                rows: 0,
+                proof,
+                is_by_remedy: false,
+            });
         }
         self.views.note_recovery(region.table());
         let Some(loss) = self.checkers.raft.accept_loss(node, region, survivor) else { return };
         let first = loss.first.index;
         self.logbook.note(at, node.0, "fault", &format!("region {region} loses its entries from {} on", loss.first));
-        if let Err(violation) = self.checkers.harm.check_loss(&loss) {
-            self.fail(at, violation);
-        }
+        let copies = self.stored_of(region);
+        self.settle(LAST_COPY, harm::check_loss(&loss, &copies));
         self.losses.accepted.push(loss);
 
         let mut log = self.losses.logs.remove(&region).unwrap_or_default();
@@ -91,6 +152,12 @@ impl State {
         if region == RegionId::META {
             self.rewind_catalog(at, &log);
         } else {
+            let kept = log.iter().rev().find_map(|(_, event)| match event {
+                Event::Applied { sequence, .. } => Some(*sequence),
+                _ => None,
+            });
+            let has_survived = |copy: &Stored| copy.has_lost_entries && excuse::erasure(copy).is_none();
+            self.record_lost_writes(region, kept.unwrap_or_default(), copies.iter().any(has_survived));
             self.rewind_rows(region, &log);
         }
 
@@ -121,6 +188,7 @@ impl State {
         }
         self.views.rewind_catalog(&self.model, &meta);
         self.checkers.placement = placement;
+        self.losses.unlisted.extend(self.meta.tables().filter(|it| meta.table_by_id(it.id).is_none()).cloned());
         self.meta = meta;
         self.losses.is_reconciling = true;
         self.moved();

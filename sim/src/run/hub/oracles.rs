@@ -15,10 +15,10 @@ use super::{State, now};
 use crate::oracle::availability::Availability;
 use crate::oracle::copies::Copies;
 use crate::oracle::damage::Damage;
-use crate::oracle::harm::Harm;
 use crate::oracle::ids::Ids;
 use crate::oracle::images::Suspect;
 use crate::oracle::leaks::Leaks;
+use crate::oracle::ledger::Ledger;
 use crate::oracle::model::Model;
 use crate::oracle::order::Order;
 use crate::oracle::placement::Placement;
@@ -43,7 +43,7 @@ pub(super) struct Checkers {
     pub(super) replicas: ReplicaOracle,
     pub(super) placement: Placement,
     pub(super) damage: Damage,
-    promises: Promises,
+    pub(super) promises: Promises,
     liveness: LivenessOracle,
     leaks: Leaks,
     order: Order,
@@ -52,7 +52,7 @@ pub(super) struct Checkers {
     ids: Ids,
     pub(super) rereads: Rereads,
     pub(super) idling: Idling,
-    pub(super) harm: Harm,
+    pub(super) ledger: Ledger,
     pub(super) sinks: Sinks,
     #[cfg(test)]
     pub(super) witness: super::events::tests::Witness,
@@ -95,7 +95,7 @@ macro_rules! register {
 register! {
     images, checkers.raft, checkers.replicas, sources, indexes, fills, views, clients, scans, checkers.liveness,
     checkers.placement, checkers.damage, checkers.promises, checkers.statements, checkers.leaks, checkers.availability,
-    checkers.order, checkers.copies, checkers.harm, checkers.sinks, checkers.ids, checkers.rereads, checkers.idling,
+    checkers.order, checkers.copies, checkers.ledger, checkers.sinks, checkers.ids, checkers.rereads, checkers.idling,
     #[cfg(test)] checkers.witness
 }
 

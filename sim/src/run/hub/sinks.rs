@@ -26,9 +26,9 @@ impl State {
         &mut self.checkers.sinks
     }
 
-    /// Whether a new reader of the sink's topic gets exactly the sink's rows.
+    /// Whether a new reader of the sink's topic gets exactly the feeder's rows.
     pub(in crate::run) fn is_topic_current(&self, sink: TableId) -> bool {
-        self.checkers.sinks.is_topic_current(sink)
+        self.checkers.sinks.is_topic_current(sink, &self.model)
     }
 
     /// A sink whose topic is behind, and why.
@@ -48,7 +48,7 @@ impl State {
         if let Some(sink) = outdated.find(|sink| has_feeder(sink)) {
             return Some((vec![sink.id], format!("sink {} has not followed its feeder", sink.name)));
         }
-        serving.into_iter().find_map(|table| Some((vec![table.id], self.checkers.sinks.lag(table)?)))
+        serving.into_iter().find_map(|table| Some((vec![table.id], self.checkers.sinks.lag(table, &self.model)?)))
     }
 
     /// Checks that the sinks keep sending while statements run.

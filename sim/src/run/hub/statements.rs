@@ -1,4 +1,4 @@
-//! Follows each statement of a client from its start to its answer, for the oracle `clients`.
+//! Follows each statement of a client from its start to its answer, for the oracles `clients` and `ledger`.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -9,6 +9,7 @@ use engine::frontend::{Output, Session};
 use engine::types::{NodeId, TableId, ViewReads};
 
 use super::{Hub, now};
+use crate::oracle::ledger::Pending;
 use crate::oracle::statements::{Scene, Ticket};
 
 /// A statement that a client has begun. Without an answer its outcome is unknown.
@@ -16,19 +17,20 @@ pub struct Followed {
     hub: Hub,
     /// None: the run started from stores, so no model exists.
     ticket: Option<Ticket>,
+    pub(in crate::run) pending: Option<Pending>,
 }
 
 impl Hub {
     /// `client` begins `sql`, in a session of its own or in one of `node`.
     pub fn statement(&self, client: &str, node: Option<NodeId>, sql: &str) -> Followed {
         let state = &mut *self.state();
-        state.checkers.harm.begin_statement(sql);
+        let pending = state.begin_in_ledger(sql);
         let ticket = state.knows_history.then(|| state.checkers.statements.begin(now(), client, node, sql));
         if let Some(ticket) = ticket {
             state.views.begin_statement(ticket, sql, &state.meta, &state.model, &state.fills);
             state.sinks().begin_statement(ticket, now(), sql);
         }
-        Followed { hub: self.clone(), ticket }
+        Followed { hub: self.clone(), ticket, pending }
     }
 
     /// `client` begins to insert `rows` rows into `table` below the parser. A file may have been ingested before.
@@ -36,7 +38,7 @@ impl Hub {
         let mut state = self.state();
         let ticket =
             state.knows_history.then(|| state.checkers.statements.begin_load(now(), client, table, rows, is_file));
-        Followed { hub: self.clone(), ticket }
+        Followed { hub: self.clone(), ticket, pending: None }
     }
 
     /// The nodes get this `view_reads` at their next start.
@@ -85,12 +87,16 @@ impl Followed {
 
     /// The client has its answer.
     pub fn answered(self, answer: Result<&Output, &Error>) {
+        if let Some(pending) = self.pending {
+            self.hub.check(|state| state.end_in_ledger(pending, answer));
+        }
         let Some(ticket) = self.ticket else { return };
         self.hub.check(|state| {
             let scene =
                 Scene { now: now(), model: &state.model, meta: &state.meta, reference: state.views.reference() };
             let answered = state.checkers.statements.answer(ticket, answer, &scene);
-            let answered = answered.and(state.sinks().end_statement(ticket, now(), answer.ok()));
+            let answered = answered.and(state.checkers.sinks.end_statement(ticket, now(), answer.ok(), &state.model));
+            state.clients.evaluations += u64::from(matches!(answer, Ok(Output::Affected(_))));
             let answered = answered.and(state.check_sinks_advance());
             answered.and(state.views.end_statement(ticket, answer.is_ok(), &state.meta, &state.model, &state.fills))
         });

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::catalog::TableDef;
+use engine::types::NodeId;
 
-use super::State;
-use crate::oracle::{NEED_HISTORY, Violation, meaning};
+use super::{Hub, State, now};
+use crate::oracle::{NEED_HISTORY, Violation, excuse, meaning};
+use crate::outcome::account::{Demand, Skip};
 use crate::outcome::report::{Exempted, Failure};
 use crate::plan::model::Plan;
 use crate::scenario::fault::Profile;
@@ -29,14 +31,35 @@ impl Verdict {
     }
 }
 
+impl Hub {
+    /// Whether a check of `part` has an excuse. The account counts it.
+    pub(in crate::run) fn excuses(&self, part: &str, excuse: impl FnOnce(&State) -> Option<Skip>) -> bool {
+        let state = &mut *self.state();
+        excuse(state).map(|skip| state.settle(part, excuse::Verdict::Excused(skip))).is_some()
+    }
+
+    /// As [`Hub::excuses`], with [`excuse::lasting_damage`].
+    pub(in crate::run) fn excuses_damage(&self, part: &str, node: NodeId) -> bool {
+        self.excuses(part, |state| excuse::lasting_damage(&state.disk(node), state.is_beyond_repair()))
+    }
+}
+
 impl State {
-    /// Goes on as a run from stored data does. The report lists the oracles that are off, with `reason`.
-    pub(super) fn forget_history(&mut self, reason: &str) {
-        self.knows_history = false;
-        for oracle in NEED_HISTORY {
-            let exempted = Exempted { reason: reason.to_string(), ..Exempted::default() };
-            self.verdict.exempted.entry(oracle.to_string()).or_insert(exempted);
+    /// Counts a check of `part`, or fails the run.
+    pub(super) fn settle(&mut self, part: &str, verdict: excuse::Verdict) {
+        match verdict {
+            excuse::Verdict::Held => self.account.report(&Demand::oracle(part), Ok(())),
+            excuse::Verdict::Excused(skip) => self.account.report(&Demand::oracle(part), Err(skip)),
+            excuse::Verdict::Broken(violation) => {
+                self.account.conclude(&Demand::oracle(part), false);
+                self.fail(now(), violation);
+            }
         }
+    }
+
+    /// Whether the oracle is off, because the model lacks entries.
+    pub(super) fn lacks_history_for(&self, oracle: &str) -> bool {
+        !self.knows_history && NEED_HISTORY.contains(&oracle)
     }
 
     pub(super) fn fail(&mut self, at: Duration, violation: Violation) {
@@ -58,7 +81,9 @@ impl State {
 
     /// Records a violation if its oracle is exempt. Returns whether it is.
     pub fn excuse(&mut self, violation: &Violation) -> bool {
-        let Some(exempted) = self.verdict.exempted.get_mut(violation.oracle) else { return false };
+        let Some(exempted) = self.verdict.exempted.get_mut(violation.oracle) else {
+            return self.lacks_history_for(violation.oracle);
+        };
         exempted.findings += 1;
         if exempted.first.is_empty() {
             exempted.first.push(violation.signature.clone());
@@ -72,9 +97,9 @@ impl State {
         self.verdict.failure.as_ref()
     }
 
-    /// Whether the scenario exempts this oracle.
+    /// Whether the scenario exempts this oracle, or the run lacks its history.
     pub fn is_exempt(&self, oracle: &str) -> bool {
-        self.verdict.exempted.contains_key(oracle)
+        self.verdict.exempted.contains_key(oracle) || self.lacks_history_for(oracle)
     }
 
     /// What the exemptions have excused so far.

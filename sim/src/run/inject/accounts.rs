@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use super::{Injection, Injector};
 use crate::outcome::account::Skip;
+use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::injected::Source;
 use crate::outcome::report::Effect as Did;
 use crate::plan::model::PlannedFault;
-use crate::run::exposure::{Spot, Window};
+use crate::run::exposure::{Payee, Spot, Window};
 use crate::run::hub::now;
 use crate::scenario::fault::properties::{Meets, Part};
 use crate::scenario::period::Period;
@@ -25,9 +26,15 @@ pub(super) struct Account {
     injections: u64,
     did: u64,
     meets: Meets,
-    /// Read the effects that another part counts.
-    gauges: Vec<Box<dyn Fn() -> u64 + Send>>,
+    /// The work that it meets, in words.
+    needs: &'static str,
+    /// The injections that `did` counts an effect of.
+    credited: BTreeSet<Option<usize>>,
+    gauges: Vec<(Option<usize>, Gauge)>,
 }
+
+/// Reads the effects of an injection that another part counts.
+type Gauge = Box<dyn Fn() -> u64 + Send>;
 
 impl Injector {
     /// Counts an injection on its account.
@@ -39,6 +46,7 @@ impl Injector {
             account.fault =
                 if matches!(source, Source::Step(_)) { label.clone() } else { format!("{label} ({fault})") };
             account.meets = fault.properties().meets;
+            account.needs = fault.properties().needs();
         }
     }
 
@@ -81,18 +89,10 @@ impl Injector {
         };
         let idle =
             shared.accounts.iter().filter(|(label, account)| !self.has_met(label, account) && !is_excused(label));
-        let mut idle: Vec<(String, String)> = idle
-            .map(|(label, Account { fault, injections, meets, .. })| {
-                (
-                    label.clone(),
-                    format!(
-                        "{fault} was injected {} without effect: it needs {}",
-                        counted(*injections, "time"),
-                        meets.words()
-                    ),
-                )
-            })
-            .collect();
+        let mut idle = Vec::from_iter(idle.map(|(label, Account { fault, injections, needs, .. })| {
+            let times = counted(*injections, "time");
+            (label.clone(), format!("{fault} was injected {times} without effect: it needs {needs}"))
+        }));
         let declared = planned.iter().map(PlannedFault::label).chain(met.iter().map(String::as_str));
         let late: BTreeSet<&str> =
             declared.filter(|label| !shared.accounts.contains_key(*label) && !shared.muted.contains(*label)).collect();
@@ -103,10 +103,23 @@ impl Injector {
     }
 
     fn has_met(&self, label: &str, account: &Account) -> bool {
-        account.meets == Meets::Nothing
-            || account.did > 0
-            || account.gauges.iter().any(|read| read() > 0)
-            || self.cluster.exposure().has_met(label)
+        account.meets == Meets::Nothing || self.met(label, account) > 0
+    }
+
+    /// The number of injections that have met work.
+    fn met(&self, label: &str, account: &Account) -> u64 {
+        let mut met = self.cluster.exposure().met(label);
+        met.extend(&account.credited);
+        met.extend(account.gauges.iter().filter(|(_, read)| read() > 0).map(|(injection, _)| injection));
+        met.len() as u64
+    }
+
+    /// The same as an effect, beside the number that the file `asked` for. None: nothing was injected.
+    pub(in crate::run) fn effect_of(&self, label: &str, asked: Option<u64>) -> Option<Effect> {
+        let shared = self.shared();
+        let account = shared.accounts.get(label).filter(|_| !shared.muted.contains(label))?;
+        let effect = Effect { asked, ..Effect::new(Unit::Injections, self.met(label, account)) };
+        Some(effect.or_else(format_args!("it needs {}", account.needs)))
     }
 
     /// Whether the fault was injected, and is not still waiting for a disk call, a message or a row.
@@ -126,26 +139,27 @@ impl Injector {
             until = until.saturating_add(CATCH_UP);
             timer = Some(now() + Duration::from_millis(self.cluster.full_options().heartbeat_ms));
         }
-        self.cluster.exposure().open(Window { label: injection.label.clone(), meets, spot, until: Some(until), timer });
+        let payee = self.payee(&injection.label);
+        self.cluster.exposure().open(Window { payee, meets, spot, until: Some(until), timer });
     }
 
     /// As [`Injector::expose`], for a change that the calm does not undo.
     pub(super) fn expose_for_good(&self, injection: &Injection, spot: Spot) {
-        let (label, meets) = (injection.label.clone(), injection.fault.properties().meets);
-        self.cluster.exposure().open(Window { label, meets, spot, until: None, timer: None });
+        let (payee, meets) = (self.payee(&injection.label), injection.fault.properties().meets);
+        self.cluster.exposure().open(Window { payee, meets, spot, until: None, timer: None });
     }
 
     /// The fault counts if `counter` grows from now on.
     pub(super) fn gauge(&self, label: &str, counter: impl Fn() -> u64 + Send + 'static) {
         let before = counter();
         if let Some(account) = self.shared().accounts.get_mut(label) {
-            account.gauges.push(Box::new(move || counter() - before));
+            account.gauges.push((self.current, Box::new(move || counter() - before)));
         }
     }
 
     /// The number of effects on the account of `label`.
     pub(super) fn effects_of(&self, label: &str) -> u64 {
-        let count = |account: &Account| account.did + account.gauges.iter().map(|read| read()).sum::<u64>();
+        let count = |account: &Account| account.did + account.gauges.iter().map(|(_, read)| read()).sum::<u64>();
         self.shared().accounts.get(label).map_or(0, count)
     }
 
@@ -176,8 +190,18 @@ impl Injector {
     }
 
     pub(super) fn credit(&self, label: &str, amount: u64) {
-        if let Some(account) = self.shared().accounts.get_mut(label) {
+        self.pay(&self.payee(label), amount);
+    }
+
+    /// The current injection, for an effect that comes later.
+    pub(super) fn payee(&self, label: &str) -> Payee {
+        Payee { label: label.to_string(), injection: self.current }
+    }
+
+    pub(super) fn pay(&self, payee: &Payee, amount: u64) {
+        if let (1.., Some(account)) = (amount, self.shared().accounts.get_mut(&payee.label)) {
             account.did += amount;
+            account.credited.insert(payee.injection);
         }
     }
 }

@@ -7,7 +7,9 @@ use super::links::Cut;
 use super::wipes::Part;
 use super::{Injection, Injector};
 use crate::net::SimNet;
+use crate::outcome::account::{Demand, Kind};
 use crate::outcome::cause::Cause;
+use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::injected::Source;
 use crate::outcome::report::Effect as Did;
 use crate::run::cluster::Still;
@@ -21,6 +23,7 @@ use crate::scenario::fault::{Death, Side, Stay};
 use crate::scenario::period::Period;
 use crate::scenario::rule_sql;
 use crate::scenario::target::Target;
+use engine::frontend::Output;
 use engine::types::NodeId;
 
 impl Injector {
@@ -107,12 +110,12 @@ impl Injector {
                     Some(target) => self.nodes(name, target, it).first().copied().map(Some),
                 };
                 let (Some(from), Some(to)) = (one(from), one(to)) else { return false };
-                let (label, answer) = (label.to_string(), *side == Side::Answer);
+                let (payee, answer) = (self.payee(label), *side == Side::Answer);
                 if answer {
                     self.hub.state().story.answers_are_lost();
                 }
                 let late = late.map(|late| late.duration());
-                let cut = Cut { label, kind: *kind, answer, late, from, to, nth: *nth, times: *times, met: 0 };
+                let cut = Cut { payee, kind: *kind, answer, late, from, to, nth: *nth, times: *times, met: 0 };
                 self.shared().cuts.push(cut);
                 true
             }
@@ -151,9 +154,13 @@ impl Injector {
                 }
                 let send = |sql| self.clone().send_statement(injection.source.clone(), label.to_string(), sql);
                 let sends: Vec<_> = rule_sql::statements(sql).into_iter().map(send).collect();
+                let (hub, source) = (self.hub.clone(), injection.source.clone());
                 let statement = madsim::task::spawn(async move {
-                    for send in sends {
-                        send.await?;
+                    for (number, send) in (1..).zip(sends) {
+                        if let (Output::Affected(rows), Source::Rule(rule)) = (send.await?, &source) {
+                            let effect = Effect::new(Unit::Rows, rows).by(format!("statement {number}"));
+                            hub.state().account.entry(&Demand::new(Kind::Rule, rule)).effects.add(effect);
+                        }
                     }
                     Ok::<(), Failed>(())
                 });
@@ -260,6 +267,7 @@ impl Injector {
         let Injection { name, it, .. } = injection;
         let nodes = self.nodes(name, node, *it);
         for node in &nodes {
+            self.hub.state().has_wrong_clock = true;
             let clock = self.cluster.clock(*node);
             let before = clock.ahead_ms();
             clock.step(offset_ms);
@@ -282,7 +290,7 @@ impl Injector {
         !nodes.is_empty()
     }
 
-    pub(super) async fn send_statement(self, source: Source, label: String, sql: String) -> Result<(), Failed> {
+    pub(super) async fn send_statement(self, source: Source, label: String, sql: String) -> Result<Output, Failed> {
         let sql = self.hub.with_job_id(&sql, PATIENCE).await;
         let of_source = |failed| match &source {
             Source::Rule(name) => Failed { cause: Cause::Rule(name.clone()), ..failed },
@@ -297,7 +305,7 @@ impl Injector {
             journal.answered(rule, &sql, &output);
         }
         self.credit(&label, 1);
-        self.clients.learn().await.map_err(wrong).map_err(of_source)
+        self.clients.learn().await.map_err(wrong).map_err(of_source).map(|()| output)
     }
 
     /// Waits for the answers to the statements that rules have sent so far.

@@ -153,13 +153,13 @@ impl Injector {
         region != RegionId::META && !others.is_empty() && others.iter().all(|replica| self.is_whole(replica))
     }
 
-    /// Whether the replica is intact on its node's disk. A replaced disk has none of the old replicas.
+    /// Whether the replica is an intact copy, and is not about to go.
     pub(in crate::run) fn is_whole(&self, (node, replica): &(NodeId, ReplicaId)) -> bool {
-        !self.is_erased(*node, *replica) && self.cluster.disk(*node).is_sound(&format!("replicas/{}", replica.0))
+        !self.is_doomed(*node, *replica) && self.hub.state().stored(*node, *replica).is_a_copy()
     }
 
-    /// Whether the replica's files or its log are gone.
-    pub(in crate::run) fn is_erased(&self, node: NodeId, replica: ReplicaId) -> bool {
+    /// Whether a wipe has chosen the replica, or meta replaces it.
+    pub(super) fn is_doomed(&self, node: NodeId, replica: ReplicaId) -> bool {
         let is_wiped = self.shared().wiped.get(&node).is_some_and(|wiped| wiped.contains(&replica));
         let is_wiping = self.shared().wiping.contains(&node);
         is_wiped || is_wiping || self.hub.state().is_lost(node, replica)

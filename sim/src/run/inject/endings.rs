@@ -3,7 +3,8 @@
 use engine::types::{NodeId, ReplicaId};
 
 use super::{Injection, Injector, It, Reach, Source};
-use crate::oracle::LIVENESS;
+use crate::oracle::excuse;
+use crate::outcome::account::Skip;
 use crate::run::cluster::Still;
 use crate::scenario::fault::Direction;
 use crate::scenario::fault::model::Fault;
@@ -29,14 +30,13 @@ impl Outage {
 }
 
 impl Injector {
-    /// Whether the cluster must survive a restart, and a read of any file. Damage that nothing has found yet must be
-    /// on one node that the others can replace.
-    pub(in crate::run) fn can_recover(&self) -> bool {
-        let is_exempt = self.hub.state().is_exempt(LIVENESS);
-        let has_lied = self.cluster.ids().into_iter().any(|node| self.cluster.disk(node).effects().lies > 0);
-        let damaged = self.damaged_nodes();
-        let is_repairable = damaged.len() <= 1 && damaged.iter().all(|node| self.can_lose(*node));
-        !is_exempt && !has_lied && is_repairable
+    /// Why the cluster need not survive a restart, or a read of any file.
+    pub(in crate::run) fn excuse_for_restart(&self) -> Option<Skip> {
+        let disks = self.cluster.ids().into_iter().map(|node| {
+            let is_spare = self.can_lose(node);
+            (self.hub.state().disk(node), is_spare)
+        });
+        excuse::restart(&Vec::from_iter(disks))
     }
 
     /// Whether a node, a link, a disk or a clock has a fault that [`Injector::freeze`] keeps.
@@ -109,7 +109,7 @@ impl Injector {
 
     /// Kills all nodes and starts them again. False: the cluster might not recover.
     pub(in crate::run) async fn restart_all(&self, power: bool) -> bool {
-        if !self.can_recover() {
+        if self.excuse_for_restart().is_some() {
             return false;
         }
         let nodes: Vec<NodeId> = self.cluster.ids().into_iter().filter(|node| self.cluster.is_up(*node)).collect();
@@ -137,7 +137,7 @@ impl Injector {
 
     /// Deletes the folder of a damaged replica, between a stop and a start of its node.
     pub(in crate::run) async fn erase_replica(&self, node: NodeId, replica: ReplicaId) {
-        if self.is_erased(node, replica) || self.cluster.is_wiped(node) || self.cluster.is_joining(node) {
+        if self.is_doomed(node, replica) || self.cluster.is_wiped(node) || self.cluster.is_joining(node) {
             return;
         }
         self.hub.note("fault", &format!("fault ending: the damaged replica {replica} on {node} is deleted"));
@@ -146,13 +146,6 @@ impl Injector {
         self.hub.replica_wiped(node, replica);
         self.cluster.disk(node).wipe_folder(&format!("replicas/{}", replica.0));
         self.cluster.boot(node);
-    }
-
-    /// The nodes with a corrupted file that they may still read.
-    fn damaged_nodes(&self) -> Vec<NodeId> {
-        let is_damaged =
-            |node: &NodeId| self.cluster.disk(*node).rotten().iter().any(|path| !path.starts_with("damaged/"));
-        self.cluster.ids().into_iter().filter(is_damaged).collect()
     }
 
     pub(in crate::run) fn is_stopped(&self, node: NodeId) -> bool {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Injection, Injector};
+use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::injected::Source;
 use crate::run::hub::now;
 use crate::scenario::fault::model::Fault;
@@ -28,8 +29,8 @@ pub(super) struct Ends {
     spells: Vec<Spell>,
     /// The sum of the written counts of each account.
     counts: BTreeMap<String, u64>,
-    /// A sentence for each account whose fault was lifted early.
-    shortfalls: BTreeMap<String, String>,
+    /// The effect of each account whose fault was lifted early.
+    shortfalls: BTreeMap<String, Effect>,
     /// Each task that has yet to inject something holds a clone.
     tasks: Arc<()>,
 }
@@ -99,42 +100,39 @@ impl Injector {
     }
 
     /// The real figure and the remedy, if the fault of this account was lifted before its written end.
-    pub(in crate::run) fn shortfall_of(&self, label: &str) -> Option<String> {
+    pub(in crate::run) fn shortfall_of(&self, label: &str) -> Option<Effect> {
         self.shared().ends.shortfalls.get(label).cloned()
     }
 
     /// None: the injection has reached its end.
-    fn shortfall(&self, spell: &Spell) -> Option<String> {
+    fn shortfall(&self, spell: &Spell) -> Option<Effect> {
         let done = self.effects_of(&spell.label);
         let wanted = self.shared().ends.counts.get(&spell.label).copied();
         if wanted.is_some_and(|wanted| done >= wanted) {
             return None;
         }
         if let Some(lasts) = spell.lasts {
-            let real = Period::ms((now() - spell.since).as_millis() as u64);
-            return (real < lasts).then(|| format!("it was lifted after {real} of {lasts}: {WAIT_FOR_IT}"));
+            let real = Effect::new(Unit::Ms, (now() - spell.since).as_millis() as u64);
+            return Some(real.of(lasts.ms).or_else(WAIT_FOR_IT)).filter(Effect::falls_short);
         }
 
         let needs_no_work = spell.fault.properties().meets == Meets::Process;
-        let (unit, remedy) =
-            if needs_no_work { ("crashes", WAIT_FOR_IT) } else { ("hits", "add work after it, or lower `times`") };
+        let (unit, remedy) = if needs_no_work {
+            (Unit::Crashes, WAIT_FOR_IT)
+        } else {
+            (Unit::Hits, "add work after it, or lower `times`")
+        };
         // A fault without any effect has its own line.
         let wanted = wanted?;
-        (done > 0).then(|| format!("it was lifted after {done} of {wanted} {unit}: {remedy}"))
+        (done > 0).then(|| Effect::new(unit, done).of(wanted).or_else(remedy))
     }
 }
 
 impl Spell {
     /// Whether the scenario itself ends it, with a verb that has hit `nodes`.
     fn is_ended_by(&self, end: End, nodes: &[u64]) -> bool {
-        let properties = self.fault.properties();
-        let has_victims = self.victims.iter().all(|victim| nodes.contains(victim));
-        match end {
-            End::Heal => properties.meets == Meets::Traffic || matches!(self.fault, Fault::IsolateFromBrokers(_)),
-            End::Restart => has_victims && properties.kills.is_some() && self.lasts.is_some(),
-            End::Resume => has_victims && matches!(self.fault, Fault::Pause(_)),
-            End::Calm => false,
-        }
+        let has_victims = end == End::Heal || self.victims.iter().all(|victim| nodes.contains(victim));
+        has_victims && self.fault.properties().ended_by == Some(end)
     }
 }
 

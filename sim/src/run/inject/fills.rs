@@ -25,7 +25,7 @@ impl Injector {
         };
         let faulty = match self.cluster.ids().into_iter().any(is_held) || self.lacks_a_majority() {
             true => now(),
-            false => self.history.pairs(|pairs| pairs.delays_until()),
+            false => self.history.pairs(|pairs| pairs.delays_until(|label| self.has_taken_effect(label))),
         };
         let step = self.step_time();
         self.hub.state().idling().set_conditions(now(), faulty, step);
@@ -41,19 +41,25 @@ impl Injector {
         !down.is_empty() && self.hub.state().catalog().regions().any(is_lost)
     }
 
-    /// The time for the work of one step. It has no bound if it depends on bytes, rows or chance.
+    /// The time for the work of one step. It has no bound if it depends on chance.
     fn step_time(&self) -> Result<Duration, Skip> {
         let environment = self.cluster.environment();
-        let disk = self.cluster.disk(self.cluster.ids()[0]).options();
-        let has_slow_disks =
-            disk.bytes_per_second != DiskOptions::default().bytes_per_second || !disk.read_page.is_zero();
         if self.cluster.real().is_some() {
-            Err(Skip::OtherMode)
-        } else if has_slow_disks || environment.cpu_per_row.is_some() || environment.loss_percent.is_some() {
-            Err(Skip::Volatile)
-        } else {
-            Ok(COMMITS_OF_A_STEP * (environment.round_trip_time() + 2 * disk.sync_max))
+            return Err(Skip::OtherMode);
+        } else if environment.loss_percent.is_some() {
+            return Err(Skip::Volatile);
         }
+
+        // With a price for rows or bytes, a commit may wait for work on all of them.
+        let disk = self.cluster.disk(self.cluster.ids()[0]).options();
+        let mut work = environment.apply_time().mul_f64(1.0 + self.hub.state().rows() as f64 / 100.0);
+        if disk.bytes_per_second != DiskOptions::default().bytes_per_second || !disk.read_page.is_zero() {
+            let bytes =
+                self.cluster.ids().into_iter().map(|node| self.cluster.disk(node).used()).max().unwrap_or(0) as f64;
+            work += Duration::from_secs_f64(disk.bytes_per_second.map_or(0.0, |rate| bytes / rate.max(1) as f64))
+                + disk.read_page.mul_f64(bytes / 4096.0);
+        }
+        Ok(COMMITS_OF_A_STEP * (environment.round_trip_time() + 2 * disk.sync_max + work))
     }
 
     /// For each fill that has just become ready: reports the faults of its rules that have done nothing so far.

@@ -15,6 +15,7 @@ use super::disks::replica_of;
 use super::{Injection, Injector};
 use crate::disk::{Class, Effect, Op, Rule};
 use crate::net::{Frame, FrameFate};
+use crate::run::exposure::Payee;
 use crate::run::hub::now;
 use crate::scenario::fault::{Activity, Hold};
 use crate::scenario::overlap::{Operation, Row};
@@ -68,7 +69,7 @@ enum Place {
 /// A hold that was injected.
 pub(super) struct Holding {
     hold: Hold,
-    label: String,
+    payee: Payee,
     nodes: Vec<NodeId>,
     /// Nothing more is held from this time on. The first catch sets it to its own end.
     until: Duration,
@@ -89,7 +90,7 @@ impl Injector {
         let number = self.shared().holds.len();
         self.shared().holds.push(Holding {
             hold: hold.clone(),
-            label: injection.label.clone(),
+            payee: self.payee(&injection.label),
             nodes: nodes.clone(),
             until: now() + hold.within.duration(),
             counts: BTreeMap::new(),
@@ -196,9 +197,9 @@ impl Injector {
             holding.caught.notify_one();
         }
         holding.catches.push(process);
-        let label = holding.label.clone();
+        let payee = holding.payee.clone();
         drop(shared);
-        self.credit(&label, 1);
+        self.pay(&payee, 1);
         true
     }
 

@@ -183,7 +183,7 @@ impl Injector {
             return self.missed(node, by);
         }
         match &by {
-            Killer::Aims(aims) => aims.iter().for_each(|aim| self.credit(&aim.label, 1)),
+            Killer::Aims(aims) => aims.iter().for_each(|aim| self.working_on(aim.injection).credit(&aim.label, 1)),
             Killer::Rule(fired) => self.credit(&rule_label(&fired.rule), 1),
             Killer::Branch(label) => self.credit(label, 1),
         }

@@ -10,6 +10,7 @@ use super::Injector;
 use crate::net::{Frame, FrameFate, Obstacle, SimNet, Slowness};
 use crate::outcome::report::Effect as Did;
 use crate::run::cluster::CLIENTS;
+use crate::run::exposure::Payee;
 use crate::scenario::fault::network::FrameKind;
 use crate::scenario::fault::{Direction, SlowLink};
 use crate::scenario::target::Target;
@@ -17,15 +18,15 @@ use crate::scenario::target::Target;
 /// A node and those at the other ends of its links.
 type Ends = (NodeId, Vec<NodeId>);
 
-/// An obstacle in the network, with the label of its account.
+/// An obstacle in the network, with its injection.
 pub(super) struct Placed {
-    label: String,
+    payee: Payee,
     obstacle: Obstacle,
 }
 
 /// Frames that are to be lost or late.
 pub(super) struct Cut {
-    pub(super) label: String,
+    pub(super) payee: Payee,
     pub(super) kind: FrameKind,
     pub(super) answer: bool,
     /// The delay of the frames.
@@ -118,7 +119,7 @@ impl Injector {
     pub(super) fn fate(&self, frame: &Frame, later: Option<LaterKind>) -> FrameFate {
         // An answer travels the other way; the scenario names the ends of the call.
         let (asker, asked) = if frame.answer { (frame.to, frame.from) } else { (frame.from, frame.to) };
-        let hit: Vec<(String, Option<Duration>)> = {
+        let hit: Vec<(Payee, Option<Duration>)> = {
             let mut shared = self.shared();
             let aimed = |cut: &&mut Cut| {
                 cut.kind.covers(frame.kind, later)
@@ -128,11 +129,11 @@ impl Injector {
             };
             let met = shared.cuts.iter_mut().filter(aimed).map(|cut| {
                 cut.met += 1;
-                (cut.nth..cut.nth + cut.times).contains(&cut.met).then(|| (cut.label.clone(), cut.late))
+                (cut.nth..cut.nth + cut.times).contains(&cut.met).then(|| (cut.payee.clone(), cut.late))
             });
             met.flatten().collect()
         };
-        hit.iter().for_each(|(label, _)| self.credit(label, 1));
+        hit.iter().for_each(|(payee, _)| self.pay(payee, 1));
         match hit.first() {
             None => self.held_fate(frame, asker, asked).unwrap_or(FrameFate::Deliver),
             Some((_, Some(late))) => FrameFate::Strand(*late),
@@ -166,7 +167,7 @@ impl Injector {
         for obstacle in obstacles {
             shared.last_obstacle += 1;
             let number = shared.last_obstacle;
-            shared.obstacles.insert(number, Placed { label: label.to_string(), obstacle });
+            shared.obstacles.insert(number, Placed { payee: self.payee(label), obstacle });
             numbers.push(number);
         }
         numbers
@@ -198,9 +199,9 @@ impl Injector {
     /// Lifts an obstacle that is still there, and credits the traffic that it held to its account.
     pub(super) fn lift(&self, number: u64) {
         let placed = self.shared().obstacles.remove(&number);
-        if let Some(Placed { label, obstacle }) = placed {
+        if let Some(Placed { payee, obstacle }) = placed {
             let held = self.cluster.net().lift(obstacle);
-            self.credit(&label, held);
+            self.pay(&payee, held);
         }
     }
 }

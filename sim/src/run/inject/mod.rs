@@ -226,7 +226,7 @@ impl Injector {
         }
         let missed = if hit { "" } else { ": no target" };
         self.hub.note("fault", &format!("fault {name}: {fault}{missed}"));
-        if matches!(fault, Fault::SlowCpu(_)) {
+        if fault.properties().meets.is_only_delayed() {
             self.hub.state().sinks().discount_fault();
         }
         let events = self.hub.trace().events();

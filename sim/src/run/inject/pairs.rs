@@ -94,9 +94,10 @@ impl Pairs {
         self.end_faults(at, |_| true);
     }
 
-    /// The last moment at which a fault so far may delay a fill.
-    pub(super) fn delays_until(&self) -> Duration {
-        let ends = self.faults.iter().filter_map(|fault| Some(fault.span.end().saturating_add(fault.tail?)));
+    /// The last moment at which a fault so far may delay a fill. One that has met no work has delayed none.
+    pub(super) fn delays_until(&self, has_met_work: impl Fn(&str) -> bool) -> Duration {
+        let felt = self.faults.iter().filter(|fault| fault.tail.is_some() && has_met_work(&fault.label));
+        let ends = felt.filter_map(|fault| Some(fault.span.end().saturating_add(fault.tail?)));
         ends.fold(self.ending_until, Duration::max)
     }
 

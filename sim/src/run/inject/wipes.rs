@@ -121,11 +121,4 @@ impl Injector {
         let (_, replica) = (!here.is_empty()).then(|| self.draw(name, "wiped", &here))??;
         Some((format!("replicas/{}", replica.0), vec![replica]))
     }
-
-    /// Whether any fault may have changed or taken what the node had stored.
-    pub fn has_damaged(&self, node: NodeId) -> bool {
-        let disk = self.cluster.disk(node).effects();
-        disk.rotted + disk.misdirected + disk.bad_sectors + disk.reads_failed + disk.lies > 0
-            || self.shared().wiped.contains_key(&node)
-    }
 }

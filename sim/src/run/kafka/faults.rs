@@ -180,6 +180,7 @@ impl Kafka {
         let mut has_changed = false;
         for (number, partition) in (0..).zip(&mut topic.partitions) {
             let log = &mut partition.log;
+            let old_end = log.end();
             has_changed |= match effect {
                 BrokerEffect::MoveLeaders | BrokerEffect::UncleanElection => {
                     let lost = if effect == BrokerEffect::MoveLeaders { 0 } else { fault.times.unwrap_or(1) };
@@ -215,7 +216,7 @@ impl Kafka {
                 now(),
                 name,
                 number,
-                [partition.log.start, partition.log.end()],
+                [partition.log.start, partition.log.end(), old_end],
                 !stale.is_empty(),
             );
         }

@@ -138,6 +138,7 @@ impl Kafka {
     pub(super) fn produce(&self, produce: &Produce) -> Result<(), String> {
         let Produce { topic: name, gzip, transaction, .. } = produce;
         let mut state = self.state();
+        let is_hidden = !state.stale.is_empty();
         let topic = state.topics.get_mut(name).ok_or_else(|| format!("there is no topic {name}"))?;
         let mut batches: BTreeMap<u32, Vec<&Message>> = BTreeMap::new();
         for (at, message) in (0..).zip(&produce.messages) {
@@ -163,7 +164,7 @@ impl Kafka {
                 });
             }
             self.0.hub.state().sources.produced(name, number, appended, log.stable());
-            self.0.hub.state().sinks().record_write(now(), name, number, log.messages_from(first));
+            self.0.hub.state().sinks().record_write(now(), name, number, log.messages_from(first), is_hidden);
         }
         self.0.changed.send_replace(());
         Ok(())

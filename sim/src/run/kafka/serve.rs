@@ -170,7 +170,10 @@ impl State {
             described.topic_id = format!("{:032x}", topic.id).parse().expect("32 hex digits are a UUID");
             described.with_partitions((0..).zip(&topic.partitions).map(partition).collect())
         });
-        MetadataResponse::default().with_brokers(self.up.iter().map(broker).collect()).with_topics(topics.collect())
+        MetadataResponse::default()
+            .with_cluster_id(Some("simulated".into()))
+            .with_brokers(self.up.iter().map(broker).collect())
+            .with_topics(topics.collect())
     }
 
     fn offsets(&self, broker: u32, request: &ListOffsetsRequest) -> ListOffsetsResponse {

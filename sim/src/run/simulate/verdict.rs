@@ -7,9 +7,10 @@ use crate::oracle::{LIVENESS, Oracle, images};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::cause::Cause;
+use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::full::{FailedCheck, FullReport};
 use crate::outcome::injected::{InjectedFault, Source};
-use crate::outcome::report::{Effect, Failure};
+use crate::outcome::report::{Effect as Did, Failure};
 use crate::plan::model::Plan;
 use crate::run::hub::State;
 use crate::run::inject::{WAIT_FOR_IT, rule_label, step_label};
@@ -53,6 +54,7 @@ impl Run {
         let mut account = state.account_with_oracles(self.idle_oracles.get().map_or(&[], Vec::as_slice));
         account.entry(&Demand::oracle(state.scans.name())).skip(Skip::TooLarge, self.hub.skipped_scans());
         blame_environment(plan, &mut account);
+        state.settle_given_up_rows(plan, &mut account);
         if self.real.is_some() {
             account.list(Demand::oracle(images::NAME), Need::Optional).skip(Skip::OtherMode, 1);
         }
@@ -72,6 +74,7 @@ impl Run {
             account.waive();
         } else {
             // Nothing failed. The run passes if it has checked what it demands.
+            account.demand_any_check();
             account.close(Skip::NotReached);
             if plan.varied {
                 account.waive();
@@ -115,7 +118,7 @@ fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: FullRepo
     // A refusal proves that a disk was full. An upper bound counts only failed disk operations.
     let effects = parts.injector.effects();
     let mut proofs = effects.clone();
-    *proofs.entry(Effect::DiskFull).or_default() += parts.clients.refused_as_full();
+    *proofs.entry(Did::DiskFull).or_default() += parts.clients.refused_as_full();
 
     let signature = format!("safety: `happened` of {}", plan.scenario);
     let mut exceeded = Vec::new();
@@ -153,10 +156,12 @@ fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(S
         let (demand, fired) = (Demand::new(Kind::Rule, &rule.name), state.struck(&rule.name));
         let entry = state.account.entry(&demand);
         entry.checked = fired;
-        if (1..rule.times).contains(&fired) {
-            entry.remark = Some(format!("it fired {fired} of {} times: add work, or lower `times`", rule.times));
+        if fired > 0 {
+            entry
+                .effects
+                .add(Effect::new(Unit::Firings, fired).of(rule.times.max(fired)).or_else("add work, or lower `times`"));
+            labels.push((rule_label(&rule.name), demand));
         }
-        labels.extend((fired > 0).then(|| (rule_label(&rule.name), demand)));
     }
     let fired: Vec<String> = labels.iter().map(|(label, _)| label.clone()).collect();
     for fault in &plan.faults {
@@ -169,14 +174,16 @@ fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(S
         labels.extend(step.demand().map(|demand| (step_label(step.id(), fault), demand)));
     }
 
-    // The ends of a storm's faults are drawn, and not written.
+    // The numbers and the ends of a storm's faults are drawn, and not written.
+    let idle = parts.injector.idle(&plan.faults, &fired);
     let drawn = plan.storm_kinds();
-    for (label, demand) in labels.iter().filter(|(label, _)| !drawn.contains(label.as_str())) {
-        if let Some(shortfall) = parts.injector.shortfall_of(label) {
-            state.account.entry(demand).remark = Some(shortfall);
-        }
+    for (label, demand) in BTreeSet::from_iter(labels.iter().filter(|(label, _)| !drawn.contains(label.as_str()))) {
+        let entry = state.account.entry(demand);
+        let met = parts.injector.effect_of(label, (!plan.expect.may_idle).then_some(entry.checked));
+        entry.checked = met.as_ref().map_or(entry.checked, |met| met.done.max(1));
+        met.into_iter().chain(parts.injector.shortfall_of(label)).for_each(|effect| entry.effects.add(effect));
     }
-    for (label, why) in parts.injector.idle(&plan.faults, &fired) {
+    for (label, why) in idle {
         let demand = labels.iter().find(|(known, _)| *known == label).map(|(_, demand)| demand.clone());
         let demand = demand.unwrap_or_else(|| {
             // A branch has added the fault.
@@ -194,7 +201,9 @@ fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(S
 /// Reports each kind of fault in a storm, and each storm that the calm has ended before its last fault.
 fn settle_storms(plan: &Plan, parts: &Parts, injected: &[InjectedFault], account: &mut Account) {
     for label in plan.storm_kinds() {
-        account.report(&Demand::new(Kind::Fault, label), parts.injector.verdict_on(label));
+        let demand = Demand::new(Kind::Fault, label);
+        account.report(&demand, parts.injector.verdict_on(label));
+        parts.injector.effect_of(label, None).into_iter().for_each(|met| account.entry(&demand).effects.add(met));
     }
 
     let begun = BTreeSet::from_iter(
@@ -206,9 +215,9 @@ fn settle_storms(plan: &Plan, parts: &Parts, injected: &[InjectedFault], account
         *done += u64::from(begun.contains(&fault.name));
         *planned += 1;
     }
-    for (storm, (done, planned)) in storms.into_iter().filter(|(_, (done, planned))| done < planned) {
-        let remark = format!("the calm came after {done} of its {planned} faults: {WAIT_FOR_IT}");
-        account.entry(&Demand::new(Kind::Fault, storm)).remark = Some(remark);
+    for (storm, (done, planned)) in storms {
+        let effect = Effect::new(Unit::StormFaults, done).of(planned).or_else(WAIT_FOR_IT);
+        account.entry(&Demand::new(Kind::Fault, storm)).effects.add(effect);
     }
 }
 

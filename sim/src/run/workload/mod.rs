@@ -35,6 +35,7 @@ use crate::oracle::{ClientOracle, Violation};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Kind, Skip};
 use crate::outcome::cause::Cause;
+use crate::outcome::effect::{Effect, Unit};
 use crate::plan::model::PlannedWorkload;
 use crate::run::steps::{Beside, Failed, failed, has_timed_out};
 use crate::scenario::Mix;
@@ -267,13 +268,20 @@ impl Client {
     /// Checks that the statement affected exactly `rows` rows.
     fn affected(&self, op: u64, rows: u64, output: Result<Output>) -> Result<(), Failed> {
         match output.map_err(|err| self.failed(op, &err))? {
-            Output::Affected(affected) if affected == rows => Ok(()),
+            Output::Affected(affected) if affected == rows => {
+                self.count(Effect::new(Unit::Rows, rows));
+                Ok(())
+            }
             other => Err(self.wrong(
                 op,
                 "a statement affected other rows than it must",
                 vec![format!("expected {rows}: {other:?}")],
             )),
         }
+    }
+
+    fn count(&self, effect: Effect) {
+        self.clients.hub().state().account.entry(&self.demand).effects.add(effect);
     }
 
     fn failed(&self, op: u64, err: &Error) -> Failed {

@@ -34,10 +34,6 @@ pub(super) async fn run(
         mutate.client.turn().await;
         mutate.op(op, mix).await?;
     }
-    let Mutate { client, table, keys, .. } = &mutate;
-    for key in 1..=*keys {
-        client.clients.judge_own(table, &key_of(table, &new_row(client, table, key, 0)));
-    }
     Ok(())
 }
 

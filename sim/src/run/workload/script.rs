@@ -7,6 +7,7 @@ use engine::frontend::Output;
 
 use super::overtime::Allowed;
 use super::{Client, unfit};
+use crate::outcome::effect::{Effect, Unit};
 use crate::run::refusal::Before;
 use crate::run::script::literal;
 use crate::run::steps::Failed;
@@ -50,8 +51,10 @@ pub(super) async fn run(client: Client, sql: &str, staleness: Option<Period>, op
             }
         };
         statements = script.statements.iter().map(|statement| statement.with(value_of)).collect();
-        for sql in &statements {
-            execute(&client, op, sql).await?;
+        for (number, sql) in (1..).zip(&statements) {
+            if let Some(Output::Affected(rows)) = execute(&client, op, sql).await? {
+                client.count(Effect::new(Unit::Rows, rows).by(format!("statement {number}")));
+            }
         }
     }
 

@@ -52,7 +52,8 @@ impl TableRole {
             "SourceResumed" | "SourceRetried" | "SourceStopped" | "DeliveryStored" | "DeliveryRefused" => {
                 TableRole::Source
             }
-            "SinkResumed" | "SinkSending" | "SinkAcknowledged" | "SinkRetried" | "SinkStopped" => TableRole::Sink,
+            "SinkResumed" | "SinkSending" | "SinkAcknowledged" | "SinkRetried" | "SinkStopped" | "SinkLossFound"
+            | "SinkKeysExpired" => TableRole::Sink,
             _ => return None,
         })
     }

@@ -7,6 +7,7 @@ use engine::catalog::TableDef;
 use engine::types::{Column, ColumnDefault, Value};
 
 use super::{Dialect, Mistake, shown};
+use crate::outcome::effect::{Effect, Unit};
 use crate::text::{nearest, one_of};
 
 /// The names that a table's columns have in a file. Letter case, spaces and punctuation do not count: `Order ID` is `order_id`.
@@ -48,18 +49,13 @@ impl<'a> Names<'a> {
         self.exact.contains_key(name)
     }
 
-    /// Refuses a file that lacks a column by mistake: all of its values would be NULL.
-    pub(super) fn check(&self, file: &[&str], dialect: &Dialect) -> Result<(), String> {
+    /// Refuses a file that lacks a column by mistake: all of its values would be NULL. Returns the filled columns.
+    pub(super) fn check(&self, file: &[&str], dialect: &Dialect) -> Result<Effect, String> {
         let found: Vec<usize> = file.iter().filter_map(|name| self.position(name)).collect();
         let unused: Vec<&str> = file.iter().copied().filter(|name| self.position(name).is_none()).collect();
-        let has = || {
-            let more = if file.len() > 20 { ", .." } else { "" };
-            format!(
-                "its columns are {}{more}",
-                file.iter().take(20).map(|name| shown(name)).collect::<Vec<_>>().join(", ")
-            )
-        };
+        let has = || format!("its columns are {}", listed(file));
         let table = &self.table.name;
+        let mut unfilled: Vec<&str> = Vec::new();
         for (at, (column, wanted)) in self.table.schema.columns().iter().zip(&self.wanted).enumerate() {
             let name = &column.name;
             if found.contains(&at) {
@@ -81,12 +77,25 @@ impl<'a> Names<'a> {
                     has()
                 ));
             }
+            if !wanted.is_empty() {
+                unfilled.push(name);
+            }
         }
-        match found.is_empty() {
-            true => Err(format!("the file has no column of table {table}; {}", has())),
-            false => Ok(()),
+        if found.is_empty() {
+            return Err(format!("the file has no column of table {table}; {}", has()));
         }
+
+        // A file may have fewer columns than its table, or more. Both together suggest another name.
+        let misnamed = unfilled.len().min(unused.len());
+        let hint =
+            format!("the file lacks {}, and {} is not loaded; set `columns`", listed(&unfilled), listed(&unused));
+        Ok(Effect::new(Unit::Columns, found.len() as u64).of((found.len() + misnamed) as u64).or_else(hint))
     }
+}
+
+fn listed(names: &[&str]) -> String {
+    let more = if names.len() > 20 { ", .." } else { "" };
+    Vec::from_iter(names.iter().take(20).map(|name| shown(name))).join(", ") + more
 }
 
 fn fold(name: &str) -> String {

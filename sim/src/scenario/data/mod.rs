@@ -33,6 +33,7 @@ use engine::types::ColumnType;
 
 use super::Load;
 use super::position::beside;
+use crate::outcome::effect::Effect;
 use crate::text::counted;
 pub(super) use cells::value_of;
 pub use dialect::{Charset, DateFormat, DecimalMark, Delimiter, Dialect, Format};
@@ -75,6 +76,13 @@ impl Mistake {
 /// # Errors
 /// The message names the file and the cause, and the line and the column of a wrong value.
 pub fn read(directory: &Path, load: &Load, table: &TableDef) -> Result<Vec<RecordBatch>, String> {
+    self::load(directory, load, table).map(|(batches, _)| batches)
+}
+
+/// The batches of a load, and the number of columns that its file fills.
+pub(crate) type Loaded = (Vec<RecordBatch>, Effect);
+
+pub(crate) fn load(directory: &Path, load: &Load, table: &TableDef) -> Result<Loaded, String> {
     let (format, content) = match &load.dialect.content {
         Some(text) => {
             let format = Format::of(Path::new(&load.file), text.as_bytes(), load.dialect.format);
@@ -166,7 +174,7 @@ fn open(directory: &Path, file: &str, format: Option<Format>) -> Result<(Format,
     Ok((format, content))
 }
 
-fn read_text(format: Format, content: &[u8], load: &Load, table: &TableDef) -> Result<Vec<RecordBatch>, Mistake> {
+fn read_text(format: Format, content: &[u8], load: &Load, table: &TableDef) -> Result<Loaded, Mistake> {
     let text = encoding::decode(content, load.dialect.encoding).map_err(|wrong| {
         let message = format!("{}; save the file as UTF-8, or set `encoding`, like \"shift_jis\"", wrong.cause);
         Mistake::at(wrong.line(), message)
@@ -175,10 +183,10 @@ fn read_text(format: Format, content: &[u8], load: &Load, table: &TableDef) -> R
         Format::Jsonl => json::split(&text),
         _ => delimited::split(&text, format, load, table)?,
     };
-    let rows = sheet.into_rows(load, table)?;
+    let (rows, filled) = sheet.into_rows(load, table)?;
     let batch = usize::try_from(load.batch).unwrap_or(usize::MAX).max(1);
     let starts = (0..rows.num_rows()).step_by(batch);
-    Ok(starts.map(|start| rows.slice(start, batch.min(rows.num_rows() - start))).collect())
+    Ok((starts.map(|start| rows.slice(start, batch.min(rows.num_rows() - start))).collect(), filled))
 }
 
 /// A value that the type cannot hold is an error, not a NULL.

@@ -7,7 +7,7 @@ use engine::frontend::parquet_reader;
 use engine::types::Column;
 
 use super::columns::{Names, absent};
-use super::{Mistake, PARQUET_VALUES_MAX, cast, check_rows, shown};
+use super::{Loaded, Mistake, PARQUET_VALUES_MAX, cast, check_rows, shown};
 use crate::scenario::Load;
 
 fn unreadable(err: impl std::fmt::Display) -> Mistake {
@@ -20,7 +20,7 @@ pub(super) fn describe(content: Vec<u8>) -> Result<(SchemaRef, u64), Mistake> {
     Ok((reader.schema().clone(), reader.metadata().file_metadata().num_rows().unsigned_abs()))
 }
 
-pub(super) fn read(content: Vec<u8>, load: &Load, table: &TableDef) -> Result<Vec<RecordBatch>, Mistake> {
+pub(super) fn read(content: Vec<u8>, load: &Load, table: &TableDef) -> Result<Loaded, Mistake> {
     let reader = parquet_reader(content.into()).map_err(unreadable)?;
     let schema = reader.schema().clone();
     let found = reader.metadata().file_metadata().num_rows().unsigned_abs();
@@ -33,7 +33,7 @@ pub(super) fn read(content: Vec<u8>, load: &Load, table: &TableDef) -> Result<Ve
     }
     let file: Vec<&str> = schema.fields().iter().map(|field| field.name().as_str()).collect();
     let names = Names::new(table, &load.dialect)?;
-    names.check(&file, &load.dialect).map_err(Mistake::of_file)?;
+    let filled = names.check(&file, &load.dialect).map_err(Mistake::of_file)?;
     let mut sources = Vec::new();
     for position in 0..table.schema.columns().len() {
         let alike: Vec<usize> = (0..file.len()).filter(|at| names.position(file[*at]) == Some(position)).collect();
@@ -62,7 +62,7 @@ pub(super) fn read(content: Vec<u8>, load: &Load, table: &TableDef) -> Result<Ve
         batches.push(RecordBatch::try_new(table.schema.to_arrow(), arrays).map_err(Mistake::of_file)?);
         before += batch.num_rows();
     }
-    Ok(batches)
+    Ok((batches, filled))
 }
 
 /// The values of the file's column `name` as `column` holds them. `before` rows of the file precede them.

@@ -7,6 +7,7 @@ use engine::types::{ColumnDefault, Value};
 use super::cells::Converter;
 use super::columns::{Names, absent};
 use super::{Mistake, TEXT_VALUES_MAX, cast, check_rows, shown};
+use crate::outcome::effect::Effect;
 use crate::scenario::Load;
 
 /// A split text file.
@@ -60,12 +61,12 @@ impl Sheet {
     }
 
     /// The rows that the step asks for, with the table's columns and types.
-    pub(super) fn into_rows(mut self, load: &Load, table: &TableDef) -> Result<RecordBatch, Mistake> {
+    pub(super) fn into_rows(mut self, load: &Load, table: &TableDef) -> Result<(RecordBatch, Effect), Mistake> {
         let count = self.count(load.rows)?;
         let names = Names::new(table, &load.dialect)?;
         let file: Vec<&str> = self.names.iter().map(String::as_str).filter(|name| !name.is_empty()).collect();
         let of_header = |message| Mistake { line: self.header_line, message };
-        names.check(&file, &load.dialect).map_err(of_header)?;
+        let filled = names.check(&file, &load.dialect).map_err(of_header)?;
         let columns = table.schema.columns();
         if count.saturating_mul(columns.len()) > TEXT_VALUES_MAX {
             return Err(too_many_values(self.rows[TEXT_VALUES_MAX / columns.len()].line));
@@ -106,7 +107,7 @@ impl Sheet {
                 wrong(self.rows[row.unwrap_or(0)].line, err.to_string())
             })?);
         }
-        RecordBatch::try_new(table.schema.to_arrow(), arrays).map_err(Mistake::of_file)
+        Ok((RecordBatch::try_new(table.schema.to_arrow(), arrays).map_err(Mistake::of_file)?, filled))
     }
 
     /// How many rows are loaded.

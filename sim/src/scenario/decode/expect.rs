@@ -12,18 +12,7 @@ impl Decoder<'_> {
         let absent = Node::absent(scenario.key.key("expect"));
         let raw = scenario.child("expect").unwrap_or(&absent);
 
-        // Any other check is enough of an expectation.
-        let has_fill_snapshot = raw.has("fills") || scenario.items("on").iter().any(|rule| rule.has("fill"));
-        let has_check =
-            has_fill_snapshot || !scenario.items("workload").is_empty() || scenario.items("step").iter().any(checks);
-        if !has_check && !scenario.has("expect") {
-            return self.refuse(0..0, "expected `[expect]`: what must be true at the end of a run");
-        }
         let passes = raw.get("outcome") == Some(Outcome::Pass);
-        if passes && !has_check && ["result", "holds", "happened"].iter().all(|key| raw.items(key).is_empty()) {
-            self.source.wrong(raw.span(), "expected at least one of `result`, `holds` and `happened`");
-        }
-
         for query in raw.items("result") {
             if !passes {
                 let message = "`result` needs `outcome = \"pass\"`: a run that fails does not reach its end";
@@ -45,12 +34,6 @@ impl Decoder<'_> {
         let fields = with(raw.table(&raw.key.names()), "holds", toml::value::Array::new());
         Some(Expect { holds: raw.items("holds").iter().map(held).collect(), ..self.build(raw, fields)? })
     }
-}
-
-/// Whether the step demands more than its own end.
-fn checks(step: &Node) -> bool {
-    let keys = ["measure", "ending", "check", "rows", "returns", "error", "one_of"];
-    keys.iter().any(|key| step.has(key)) || step.items("steps").iter().any(checks)
 }
 
 /// A reviewed result is one file for every seed: refuses queries whose rows the seed, the time or the plan decides.

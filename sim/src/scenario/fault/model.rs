@@ -200,7 +200,7 @@ impl Fault {
             Fault::Resume(target) => {
                 Properties { role: Role::Ends(Resume), ..hits("resume", Meets::Nothing, [target]) }
             }
-            Fault::Slow { target, .. } => hits("slow", Meets::Task, [target]),
+            Fault::Slow { target, lasts, .. } => hits("slow", Meets::Task, [target]).slowing(*lasts),
             Fault::TransferLeader { region, to, back_after } => {
                 Properties { outage: Handover(region, *back_after), ..hits("transfer_leader", Meets::Leader, to) }
             }
@@ -231,10 +231,15 @@ impl Fault {
             Fault::Corrupt(it) => {
                 Properties { destroys: Loss::Durable, ..hits("corrupt", Meets::FileRead, [&it.node]) }
                     .causing("flipped bit on", Uncertain)
+                    .keeping_fills_exact()
             }
             Fault::Crowd(it) => Properties { refuses_statements: true, ..hits("crowd", Meets::DiskWrite, [&it.node]) }
-                .causing("crowded disk of", Uncertain),
-            Fault::SlowCpu(it) => hits("slow_cpu", Meets::Row, [&it.node]).causing("slow CPU of", Uncertain),
+                .causing("crowded disk of", Uncertain)
+                .keeping_fills_exact(),
+            Fault::SlowCpu(it) => hits("slow_cpu", Meets::Row, [&it.node])
+                .causing("slow CPU of", Uncertain)
+                .slowing(it.lasts)
+                .keeping_fills_exact(),
             Fault::Hold(hold) => hits("hold", Meets::Activity, &hold.node),
             Fault::Clock { node, .. } => hits("clock", Meets::ClockRead, [node]),
             // An effect on single brokers is an outage. The other effects happen once.
@@ -242,7 +247,7 @@ impl Fault {
                 hits("broker", Meets::BrokerRequest, []).until(fault.lasts, Calm)
             }
             Fault::Broker(_) => hits("broker", Meets::BrokerRequest, []),
-            Fault::Producers(_) => hits("producers", Meets::SinkBatch, []),
+            Fault::Producers(_) => hits("producers", Meets::SinkBatch, []).keeping_fills_exact(),
             Fault::IsolateFromBrokers(stay) => hits("isolate_from_brokers", Meets::BrokerRequest, [&stay.target])
                 .causing("loss of the brokers on", Uncertain)
                 .until(stay.lasts, Heal),

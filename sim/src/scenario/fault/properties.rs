@@ -23,6 +23,12 @@ pub(crate) struct Properties<'a> {
     pub outage: Outage<'a>,
     /// It may block statements until this end. None: it ends by itself, or blocks nothing.
     pub awaits: Option<End>,
+    /// What can end it before its timer does.
+    pub ended_by: Option<End>,
+    /// It slows a node down, and has no timer.
+    pub slows_for_good: bool,
+    /// As a step, it leaves a fill snapshot exact. Reviewed snapshots depend on this.
+    pub keeps_fills_exact: bool,
 }
 
 /// The work that a fault has to meet. Until then it has tested nothing, and does not count.
@@ -64,6 +70,11 @@ impl Meets {
     /// The words for a report.
     pub(crate) fn words(self) -> &'static str {
         self.row().0
+    }
+
+    /// Whether a fault can only delay such work. It then explains no repeated message of a sink.
+    pub(crate) fn is_only_delayed(self) -> bool {
+        self == Meets::Row
     }
 
     pub(crate) fn part(self) -> Part {
@@ -175,8 +186,30 @@ impl<'a> Properties<'a> {
         self.kills == Some(Kill::Power)
     }
 
+    /// What it needs for an effect, in words.
+    pub(crate) fn needs(&self) -> &'static str {
+        match self.role {
+            Role::Ends(End::Heal) => "a fault of a link, because `heal` ends no other",
+            Role::Ends(End::Resume) => "a paused node, because `resume` ends no other fault",
+            _ => self.meets.words(),
+        }
+    }
+
+    /// Whether it has no written end, and `outlast` lifts it nevertheless.
+    pub(crate) fn cannot_stay(&self) -> bool {
+        self.slows_for_good || self.meets.part() == Part::Kafka && self.awaits == Some(End::Calm)
+    }
+
+    pub(super) fn slowing(self, timer: Option<Period>) -> Self {
+        Properties { slows_for_good: timer.is_none(), ..self }
+    }
+
+    pub(super) fn keeping_fills_exact(self) -> Self {
+        Properties { keeps_fills_exact: true, ..self }
+    }
+
     pub(super) fn until(self, timer: Option<Period>, end: End) -> Self {
-        Properties { awaits: timer.is_none().then_some(end), ..self }
+        Properties { awaits: timer.is_none().then_some(end), ended_by: Some(end), ..self }
     }
 
     pub(super) fn causing(self, noun: &'static str, outage: Outage<'a>) -> Self {

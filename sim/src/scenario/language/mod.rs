@@ -55,6 +55,8 @@ pub(super) static SCENARIO: LazyLock<Key> = LazyLock::new(|| {
             .or(Scenario::USUAL_BUDGET.to_string()),
         flag("wait_for_faults", "The calm waits for the written ends of faults: each `for` and `restart_after`, all \
             crashes of a `crash_loop`, and all faults of each storm.").or(false),
+        flag("accept_data_loss", "The run may pass although the simulator's remedy gives rows up, or a recovery leaves \
+            them on a replica that it passes over. A loss without a proof still fails.").or(false),
         cluster(),
         step::steps("step", "The steps, in order. Each has one action and waits for the step before it."),
         list("on", "Rules. Each injects a fault or sends a statement when its trigger occurs.", rule()),

@@ -42,7 +42,7 @@ pub(super) struct Device {
     phase: Phase,
 }
 
-/// The record of one step, opening or closing.
+/// The record of one step, opening or closing, or of the time between two of them.
 pub(super) struct Phase {
     luck: Draws,
     /// The operation that fails, counted from 1 in its class.
@@ -81,14 +81,14 @@ impl Device {
         Device { image, promises, case: case.clone(), phase }
     }
 
-    pub fn begin_phase(&mut self, phase: Phase) {
-        self.phase = phase;
+    /// Returns the record since the last phase ended.
+    pub fn begin_phase(&mut self, phase: Phase) -> Phase {
+        std::mem::replace(&mut self.phase, phase)
     }
 
     /// Returns the record so far. No later operation fails.
     pub fn end_phase(&mut self) -> Phase {
-        let next = Phase::new(&self.phase.luck, None);
-        std::mem::replace(&mut self.phase, next)
+        self.begin_phase(Phase::new(&self.phase.luck, None))
     }
 
     pub fn moment(&self, name: impl fmt::Display) -> Moment {

@@ -3,8 +3,8 @@
 //! After a crash, the store must show what it showed before or after the interrupted step. After a finished step, it must
 //! show the result of that step. The test does not check that this result is right, so assert that in `apply`.
 //!
-//! The power fails on copies of the disk: before each sync, before one other change of each step, after each step, and
-//! during recovery. Some steps also get a [`Fault`], after which the run continues on the recovered store.
+//! The power fails on copies of the disk: before each sync of any thread, before one other change of each step, after each
+//! step, and during recovery. Some steps also get a [`Fault`], after which the run continues on the recovered store.
 
 mod device;
 mod files;

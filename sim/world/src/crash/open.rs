@@ -50,8 +50,9 @@ impl<'a, S, C, V> Open<'a, S, C, V> {
         self.guarded("closing", |store| *store = None);
     }
 
-    pub fn begin_phase(&self, phase: Phase) {
-        self.folder.device().begin_phase(phase);
+    #[must_use = "the syncs since the last phase need their power losses"]
+    pub fn begin_phase(&self, phase: Phase) -> Phase {
+        self.folder.device().begin_phase(phase)
     }
 
     pub fn end_phase(&self) -> Phase {

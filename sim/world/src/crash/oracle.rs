@@ -13,6 +13,12 @@ use crate::panics::{caught, raise};
 use crate::runner::Case;
 
 pub(super) const LOSES_DATA: &str = "a power loss discards an unsynced change";
+pub(super) const WRONG_CONTENT: &str = "the store has lost a finished step, or holds a part of one";
+
+/// Up to this many syncs between two steps get several power losses each.
+const FEW_IDLE_SYNCS: usize = 8;
+/// A thread that writes on a timer goes on while its syncs are checked. Without a limit, each pause could outlast the one before.
+const IDLE_SYNCS_MAX: usize = 64;
 
 pub(super) struct Oracle<'a, S, C, V> {
     pub test: &'a CrashTest<'a, S, C, V>,
@@ -21,6 +27,8 @@ pub(super) struct Oracle<'a, S, C, V> {
     pub allowed: Vec<V>,
     /// Whether the creation is complete. From then on, the store must open after any crash.
     pub is_created: bool,
+    /// The empty disk, as long as a crash may undo the creation.
+    pub blank: Option<Image>,
 }
 
 /// A disk after a fault.
@@ -49,18 +57,32 @@ impl<'a, S, C, V: Debug + PartialEq> Oracle<'a, S, C, V> {
 
     /// From now on, no crash may lose the current content.
     pub fn make_durable(&mut self) {
-        self.is_created |= self.allowed[0] != *self.current();
+        if self.allowed[0] != *self.current() {
+            self.is_created = true;
+            self.blank = None;
+        }
         self.allowed.drain(..self.allowed.len() - 1);
     }
 
     pub fn verify(&self, found: &V) {
         let is_partial = |step: &[V]| (self.test.is_between)(&step[0], found, &step[1]);
-        if !self.allowed.contains(found) && !self.allowed.windows(2).any(is_partial) {
-            raise(format!(
-                "the store has lost a finished step, or holds a part of one\n{}",
-                contrast(self.current(), found)
-            ));
+        if self.allowed.contains(found) || self.allowed.windows(2).any(is_partial) {
+            return;
         }
+
+        if let Some(doubt) = self.case.doubt().get() {
+            raise(format!("`CrashTest::path` cannot test this store: {doubt}\n{}", contrast(self.current(), found)));
+        }
+
+        // The store may have created itself again, with another id.
+        if let Some(blank) = &self.blank {
+            self.case.event("a twin of the store is created, to see whether its content repeats");
+            let (_twin, created) = Open::on(self.test, self.case, blank.clone(), Phase::new(&self.case.draws(), None));
+            if let Some(difference) = created.ok().and_then(|created| unrepeatable(&self.allowed[0], &created)) {
+                raise(difference);
+            }
+        }
+        raise(format!("{WRONG_CONTENT}\n{}", contrast(self.current(), found)));
     }
 
     /// Opens the store, which must show an allowed content. `None` if it is half created, and does not open.
@@ -96,20 +118,40 @@ impl<'a, S, C, V: Debug + PartialEq> Oracle<'a, S, C, V> {
     }
 
     /// Cuts the power several times at each moment of a step, and again during the recoveries.
-    pub fn crash_during_step(&self, phase: &Phase, luck: &Draws) {
+    pub fn crash_during_step(&self, phase: &Phase, story: &str, luck: &Draws) {
         for (position, moment) in phase.moments().into_iter().enumerate() {
-            self.crash_twice(moment, None, "", &luck.split(format_args!("drawn/{position}")));
+            self.crash_twice(moment, None, story, &luck.split(format_args!("drawn/{position}")));
         }
 
         // Most is unsynced just before a sync.
         for (position, moment) in phase.before_syncs.iter().filter(|moment| has_unsynced(moment)).enumerate() {
-            self.recover(&self.power_loss(moment, None, "", &luck.split(format_args!("sync/{position}"))));
+            self.recover(&self.power_loss(moment, None, story, &luck.split(format_args!("sync/{position}"))));
 
             // Torn writes need the most repair, so their recovery is interrupted at every moment.
-            let wreck = self.power_loss(moment, Some(Style::Sectors), "", &luck.split(format_args!("torn/{position}")));
+            let wreck =
+                self.power_loss(moment, Some(Style::Sectors), story, &luck.split(format_args!("torn/{position}")));
             let Some(recovery) = self.recovery(&wreck) else { continue };
             self.crash_during(&recovery, &in_recovery(&wreck), &wreck.luck);
         }
+    }
+
+    /// Cuts the power at the moments between two steps, which come from the store's threads and from `read`.
+    pub fn crash_between_steps(&self, mut idle: Phase, story: &str, luck: &Draws) {
+        let story = format!("{story}between two steps, ");
+        let luck = luck.split("between steps");
+
+        // Two syncs in a row that have nothing to write see the same disk.
+        let syncs = &mut idle.before_syncs;
+        syncs.dedup_by(|next, last| next.image.0.is_durable() && last.image.0.is_durable());
+        if syncs.len() <= FEW_IDLE_SYNCS {
+            return self.crash_during_step(&idle, &story, &luck);
+        }
+
+        while syncs.len() > IDLE_SYNCS_MAX {
+            self.case.warn(format_args!("the store synced more than {IDLE_SYNCS_MAX} times between two steps; the power failed before {IDLE_SYNCS_MAX} drawn ones"));
+            syncs.swap_remove(luck.range(format_args!("left out/{}", syncs.len()), 0..syncs.len() as u64) as usize);
+        }
+        self.crash_during(&idle, &story, &luck);
     }
 
     /// Cuts the power of a store that is idle.
@@ -161,6 +203,14 @@ impl<'a, S, C, V: Debug + PartialEq> Oracle<'a, S, C, V> {
 /// The start of the story of a fault during the recovery of `wreck`.
 pub(super) fn in_recovery(wreck: &Wreck) -> String {
     format!("{}in the recovery, ", wreck.story)
+}
+
+/// The failure of a store whose twin shows another content.
+pub(super) fn unrepeatable<V: Debug + PartialEq>(first: &V, second: &V) -> Option<String> {
+    let advice = "Leave drawn ids and times out of what `read` returns, or draw them as a part of the command.";
+    (first != second).then(|| {
+        format!("two runs of the same commands gave different contents\n{}\n{advice}", contrast(first, second))
+    })
 }
 
 fn has_unsynced(moment: &Moment) -> bool {

@@ -7,11 +7,11 @@ pub(crate) mod request;
 pub(crate) mod seccomp;
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 
 pub(crate) use self::call::{Answer, Call};
 
 /// The ids of the threads of this process.
-pub(crate) fn threads() -> BTreeSet<OsString> {
-    std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten().map(|entry| entry.file_name()).collect()
+pub(crate) fn threads() -> BTreeSet<libc::pid_t> {
+    let entries = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }

@@ -63,7 +63,7 @@ pub(crate) enum Target {
 type Row = (c_long, When, fn(&Call) -> Option<Request>);
 
 const CHANGING: u32 = (O_WRONLY | O_RDWR | O_CREAT | O_TRUNC) as u32;
-/// The listener prints, so it must never stop a thread that holds the lock of a standard stream.
+/// The listener prints, so it must never stop another thread in the middle of a line.
 const NO_STREAM: When = When::Above(0, STDERR_FILENO as u32);
 /// `FS_SYNC_FL` and `FS_DIRSYNC_FL`.
 const SYNC_ATTRIBUTES: u32 = 0x8 | 0x1_0000;

@@ -83,7 +83,13 @@ fn install(mut filter: Vec<sock_filter>, answer: impl FnMut(&Call) -> Answer + S
         listener = set(SECCOMP_FILTER_FLAG_NEW_LISTENER);
     }
     if listener < 0 {
-        return Err(io::Error::last_os_error());
+        let err = io::Error::last_os_error();
+        if err.raw_os_error() != Some(EBUSY) {
+            return Err(err);
+        }
+        let cause =
+            "this process already has a listener, as under WSL2 with `networkingMode=mirrored` and in some containers";
+        return Err(io::Error::new(err.kind(), format!("EBUSY: {cause}")));
     }
     // SAFETY: the call has returned a new descriptor.
     send.send(unsafe { OwnedFd::from_raw_fd(listener as RawFd) }).map_err(io::Error::other)

@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use super::message::Kind;
+use super::message::{Kind, print};
 use super::recipe::Recipe;
 #[cfg(target_os = "linux")]
 use super::watch::Watched;
@@ -33,6 +33,7 @@ struct Shared {
     fingerprint: Mutex<Hash128>,
     warnings: Mutex<BTreeSet<String>>,
     pending_failure: OnceLock<String>,
+    doubt: OnceLock<&'static str>,
     #[cfg(target_os = "linux")]
     watched: OnceLock<Watched>,
 }
@@ -55,6 +56,7 @@ impl Case {
             fingerprint: Mutex::default(),
             warnings: Mutex::default(),
             pending_failure: OnceLock::new(),
+            doubt: OnceLock::new(),
             #[cfg(target_os = "linux")]
             watched: OnceLock::new(),
         }))
@@ -177,6 +179,11 @@ impl Case {
         self.0.pending_failure.get().cloned()
     }
 
+    /// Why the simulated disk may differ from a real one. A wrong content then proves nothing.
+    pub(crate) fn doubt(&self) -> &OnceLock<&'static str> {
+        &self.0.doubt
+    }
+
     /// It is set if the system calls of this run are watched.
     #[cfg(target_os = "linux")]
     pub(crate) fn watched(&self) -> &OnceLock<Watched> {
@@ -193,14 +200,13 @@ impl Case {
         (last >= self.0.steps.load(Ordering::Relaxed)).then_some(last)
     }
 
-    #[expect(clippy::print_stdout, reason = "libtest captures only the print macros")]
     pub(super) fn tell(&self, kind: Kind, text: impl Display) {
         match (self.0.audience, kind) {
-            (Audience::Person, Kind::Event) => println!("{text}"),
-            (Audience::Person, Kind::Step) => println!("-- step {text}"),
-            (Audience::Person, Kind::Warning) => println!("warning: {text}"),
+            (Audience::Person, Kind::Event) => print(text.to_string()),
+            (Audience::Person, Kind::Step) => print(format!("-- step {text}")),
+            (Audience::Person, Kind::Warning) => print(format!("warning: {text}")),
             (Audience::Person, _) | (Audience::Runner, Kind::Event) => {}
-            _ => println!("{}", kind.encode(&text.to_string())),
+            _ => print(kind.encode(&text.to_string())),
         }
     }
 

@@ -1,5 +1,9 @@
 //! What a worker tells the runner. Each message is a line of the standard output, among the test's own prints.
 
+use std::sync::{Mutex, PoisonError};
+
+use nix::errno::Errno;
+
 /// Starts a message. It may follow a print that has no line break.
 const MARK: &str = "\u{1e}seedbed ";
 /// Replaces a line break inside a message.
@@ -42,5 +46,23 @@ impl Kind {
         let (number, text) = message.split_once(' ')?;
         let number: u8 = number.parse().ok()?;
         Some((all.into_iter().find(|kind| *kind as u8 == number)?, text.replace(BREAK, "\n")))
+    }
+}
+
+/// Writes a line to the standard output, without the lock of `std`. The holder of that lock may be waiting for the listener,
+/// which prints too, and also waits for other threads that print.
+pub(super) fn print(mut line: String) {
+    static WHOLE_LINES: Mutex<()> = Mutex::new(());
+    line.push('\n');
+    let _turn = WHOLE_LINES.lock().unwrap_or_else(PoisonError::into_inner);
+
+    let mut rest = line.as_bytes();
+    while !rest.is_empty() {
+        match nix::unistd::write(std::io::stdout(), rest) {
+            Ok(written @ 1..) => rest = &rest[written..],
+            Err(Errno::EINTR | Errno::EAGAIN) => std::thread::yield_now(),
+            // The reader is gone.
+            _ => return,
+        }
     }
 }

@@ -8,6 +8,7 @@
 
 mod case;
 mod escape;
+mod host;
 mod launch;
 mod message;
 mod program;
@@ -26,8 +27,12 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 pub use self::case::Case;
+pub use self::host::Host;
 pub use self::report::{Failed, Passed};
 use self::settings::{Settings, variable};
+
+/// The variable that names the one run to repeat.
+const REPLAY: &str = "SEEDBED_REPLAY";
 
 /// Runs `test` at seeds 1 to 100, each in its own process, until three have failed. [`Check`] has the options.
 ///
@@ -116,18 +121,22 @@ impl Check {
     }
 
     fn dispatch(self, test: impl FnOnce(&Case)) -> Result<Passed, String> {
-        // The workers of a second call would stop at the first, and run the wrong test.
-        thread_local!(static WAS_CALLED: Cell<bool> = const { Cell::new(false) });
-        if WAS_CALLED.replace(true) {
+        if is_second_call() {
             return Err("a test can call `check` only once; move this call into a test of its own".to_string());
         }
 
         if let Some(recipe) = variable(worker::RECIPE)? {
             worker::serve(recipe, &self.settings, test);
         }
-        match variable("SEEDBED_REPLAY")? {
+        match variable(REPLAY)? {
             Some(recipe) => worker::replay(recipe, &self.settings, test),
             None => survey::run(&self.settings.with_environment()?),
         }
     }
+}
+
+/// The workers of a second call would stop at the first, and run the wrong test.
+fn is_second_call() -> bool {
+    thread_local!(static WAS_CALLED: Cell<bool> = const { Cell::new(false) });
+    WAS_CALLED.replace(true)
 }

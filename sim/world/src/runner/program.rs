@@ -1,11 +1,13 @@
 //! The commands that reach the same call of `check` again.
 
 use std::env;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::recipe::Recipe;
+use super::REPLAY;
 
+#[derive(Debug)]
 pub(super) struct Program {
     path: PathBuf,
     /// The name of the test. `None` if `main` has called `check`.
@@ -13,11 +15,12 @@ pub(super) struct Program {
 }
 
 impl Program {
-    pub fn current() -> Result<Program, String> {
+    /// `entry` is the function that the test has called.
+    pub fn current(entry: &str) -> Result<Program, String> {
         let path = env::current_exe().map_err(|err| format!("the test program cannot be found: {err}"))?;
         // libtest names a thread after its test.
         match std::thread::current().name() {
-            None => Err("call `check` on the test's own thread, outside any simulation".to_string()),
+            None => Err(format!("call `{entry}` on the test's own thread, outside any simulation")),
             Some("main") => Ok(Program { path, test: None }),
             Some(test) => Ok(Program { path, test: Some(test.to_string()) }),
         }
@@ -33,9 +36,9 @@ impl Program {
     }
 
     /// The line for a shell that replays `recipe`.
-    pub fn replay(&self, recipe: &Recipe) -> String {
+    pub fn replay(&self, recipe: &dyn Display) -> String {
         let start = self.through_cargo().unwrap_or_else(|| quoted(&self.path.to_string_lossy()));
-        let mut words = vec![format!("SEEDBED_REPLAY={recipe}"), start];
+        let mut words = vec![format!("{REPLAY}={recipe}"), start];
         words.extend(self.command().get_args().map(|word| quoted(&word.to_string_lossy())));
         words.join(" ")
     }
@@ -60,7 +63,13 @@ impl Program {
         };
 
         let flags = build_variables();
-        let profile = if folder.parent()?.ends_with("release") { " --release" } else { "" };
+        let profile = match folder.parent()?.file_name()?.to_str()? {
+            "release" => " --release".to_string(),
+            custom if custom != "debug" && (folder.ends_with("deps") || folder.ends_with("examples")) => {
+                format!(" --profile {}", quoted(custom))
+            }
+            _ => String::new(),
+        };
         Some(format!("{flags}cargo {verb}{profile} -p {package}{target} --"))
     }
 }

@@ -40,7 +40,7 @@ struct Group {
 
 /// Sweeps the calling test. The error is the report.
 pub(super) fn run(settings: &Settings) -> Result<Passed, String> {
-    let program = Program::current()?;
+    let program = Program::current("check")?;
     let launcher =
         Launcher { program: &program, timeout: settings.timeout, records_events: false, updates_snapshots: false };
     let mut survey = Survey::take(launcher, settings, settings.jobs)?;

@@ -138,7 +138,10 @@ fn picky(folder: Folder, syncs: bool) -> Outcome<Folder> {
 #[test]
 fn a_durable_creation_must_open_during_the_first_step() {
     let test = CrashTest::folder(|folder| picky(folder, true), draw, |folder, value| replace(folder, *value), read);
-    assert_has(&report(seeds(1), |case| test.faults(&[]).run(case, 1)), &["opening fails", "the power fails before"]);
+    assert_has(
+        &report(seeds(1).shrink_runs(0), |case| test.faults(&[]).run(case, 1)),
+        &["opening fails", "the power fails before"],
+    );
 }
 
 #[test]
@@ -182,4 +185,29 @@ fn a_failed_sync_of_a_folder_names_its_option() {
 #[test]
 fn syncs_of_files_still_fail_if_those_of_folders_are_reliable() {
     few().run(|case| ignores_a_failed_sync_of_its_folder().reliable_folder_syncs().run(case, 4));
+}
+
+fn drawn_id() -> u8 {
+    RandomState::new().hash_one(0) as u8
+}
+
+#[test]
+fn an_id_that_a_step_draws_is_no_loss() {
+    let apply = |folder: &mut Folder, _: &u8| replace(folder, drawn_id()).and_then(|()| Ok(folder.sync_dir("")?));
+    let test = CrashTest::folder(Ok, draw, apply, read).faults(&[Fault::FailedSyncAndReboot]);
+    let report = report(few().shrink_runs(0), |case| test.run(case, 12));
+    assert!(report.contains("gave different contents") && !report.contains("has lost"), "{report}");
+}
+
+#[test]
+fn an_id_that_the_creation_draws_is_no_loss() {
+    let open = |folder: Folder| {
+        if !folder.exists("value") {
+            replace(&folder, drawn_id())?;
+            folder.sync_dir("")?;
+        }
+        Ok(folder)
+    };
+    let test = CrashTest::folder(open, draw, |_, _| Ok(()), read).crash_creation();
+    assert_has(&report(seeds(1), |case| test.run(case, 0)), &["gave different contents"]);
 }

@@ -15,6 +15,7 @@ enum Flaw {
     HidesReadError,
     RewritesInRecovery,
     RewritesInClosing,
+    RenamesUnsyncedInClosing,
     SkipsRetry,
 }
 
@@ -68,6 +69,10 @@ impl Drop for Toy {
     fn drop(&mut self) {
         if self.flaw == Flaw::RewritesInClosing {
             self.write("value", &self.value).unwrap();
+        }
+        if self.flaw == Flaw::RenamesUnsyncedInClosing {
+            self.folder.create("next").and_then(|mut file| file.write_all(&self.value)).unwrap();
+            self.folder.rename("next", "value").unwrap();
         }
     }
 }
@@ -136,6 +141,11 @@ fn the_power_fails_in_a_recovery() {
 #[test]
 fn the_power_fails_as_the_store_closes() {
     assert_found(Flaw::RewritesInClosing, &[Fault::Restart], &["as the store closes, the power fails"]);
+}
+
+#[test]
+fn the_power_fails_after_the_store_has_closed() {
+    assert_found(Flaw::RenamesUnsyncedInClosing, &[Fault::PowerLoss], &["the power fails after the store has closed"]);
 }
 
 #[test]

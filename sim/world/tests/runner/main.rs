@@ -3,6 +3,8 @@
 
 #[cfg(target_os = "linux")]
 mod adopter;
+#[cfg(target_os = "linux")]
+mod background;
 #[cfg(madsim)]
 mod cluster;
 mod crash;

@@ -257,5 +257,5 @@ fn a_system_that_refuses_seccomp_does_not_pass() {
         seedbed_world::sweep::escapes::watch().unwrap();
     }
     let report = report(seeds(1), |case| cell(|_, _| Ok(())).run(case, 1));
-    assert_has(&report, &["cannot run on this system", "seccomp was refused", "getrandom is not seeded"]);
+    assert_has(&report, &["cannot run on this system", "already has a listener", "getrandom is not seeded"]);
 }

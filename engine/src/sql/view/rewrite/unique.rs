@@ -39,6 +39,41 @@ impl Keys {
         self.key(plan)?.iter().map(|column| plan.schema().maybe_index_of_column(column)).collect()
     }
 
+    /// Whether `plan` ends in groups that its `given` columns do not determine. In doubt, the answer is no.
+    pub fn has_finer_groups(&self, plan: &LogicalPlan, given: &[bool]) -> bool {
+        let used = |outputs: &[Expr]| {
+            let outputs = outputs.iter().zip(given).filter(|(_, is_given)| **is_given);
+            Vec::from_iter(outputs.flat_map(|(output, _)| output.column_refs()).cloned())
+        };
+        match plan {
+            LogicalPlan::Filter(_) | LogicalPlan::SubqueryAlias(_) => self.has_finer_groups(plan.inputs()[0], given),
+            LogicalPlan::Projection(projection) => {
+                let used = used(&projection.expr);
+                let given = Vec::from_iter(projection.input.schema().columns().iter().map(|one| used.contains(one)));
+                self.has_finer_groups(&projection.input, &given)
+            }
+            LogicalPlan::Distinct(Distinct::All(_)) => {
+                self.positions(plan).is_some_and(|key| key.into_iter().any(|at| !given[at]))
+            }
+            LogicalPlan::Aggregate(groups) if !given[groups.group_expr.len()..].contains(&true) => {
+                let known = determined(&used(&groups.group_expr), &self.dependencies(&groups.input));
+                groups.group_expr.iter().flat_map(Expr::column_refs).any(|column| !known.contains(column))
+            }
+            _ => false,
+        }
+    }
+
+    /// What the keys and the equalities in `plan` imply.
+    fn dependencies(&self, plan: &LogicalPlan) -> Vec<Dependency> {
+        let conditions = match plan {
+            LogicalPlan::Filter(filter) => vec![filter.predicate.clone()],
+            LogicalPlan::Join(join) => conditions_of(join),
+            _ => return Vec::from_iter(self.key(plan).map(|key| (key, plan.schema().columns()))),
+        };
+        let below = plan.inputs().into_iter().flat_map(|input| self.dependencies(input));
+        below.chain(equated(conditions, plan.schema())).collect()
+    }
+
     fn key(&self, plan: &LogicalPlan) -> Option<Vec<Column>> {
         let columns = plan.schema().columns();
         let named = |name: &String| columns.iter().find(|column| column.name == *name).cloned();

@@ -9,12 +9,14 @@ use super::mirror::{Mirror, utf8};
 use super::{Mirrors, Place, refuse, unmodelled};
 use crate::crash::device::Class;
 use crate::kernel::request::{Request, Target, mapped_files};
-use crate::kernel::{Answer, Call};
+use crate::kernel::{Answer, Call, threads};
 use crate::runner::Case;
 use crate::runner::watch::FileHandler;
 
 /// `None` if the call concerns no mirror. An error means that the simulated folder cannot follow the real one.
 type Routed = io::Result<Option<Answer>>;
+
+const UNKNOWN_OWNER: &str = "a thread's sync of the whole file system may count for another copy of the store; call syncfs on the store's folder";
 
 struct Router<'a> {
     mirrors: &'a Mirrors,
@@ -45,8 +47,11 @@ impl Router<'_> {
             }
             Request::Rename { from, to } => self.rename(from, to),
             Request::Write(ref write) => {
-                // The next comparison finds any other write.
+                // The next comparison finds any other write. It only shows which store its thread works for.
                 if !write.is_synced(call) && !self.mirrors.state().open.values().any(Mirror::has_dropped_sectors) {
+                    if !self.mirrors.state().owners.is_test(call.thread()) {
+                        self.place_of(write.fd);
+                    }
                     return Ok(None);
                 }
                 self.within(self.place_of(write.fd), |mirror, path| mirror.write(call, path, write))
@@ -63,8 +68,8 @@ impl Router<'_> {
             Request::SyncAll(fd) => {
                 // `sync` cannot report an error.
                 let class = if fd.is_some() { Class::Sync } else { Class::ReliableSync };
-                let place = fd.and_then(|fd| self.place_of(fd)).or_else(|| self.current());
-                self.within(place, |mirror, _| mirror.sync_all(class))
+                let place = fd.and_then(|fd| self.place_of(fd)).or_else(|| self.of_thread());
+                Ok(self.within(place, |mirror, _| mirror.sync_all(class))?.or(Some(Answer::Return(Ok(0)))))
             }
             Request::WriteBack(fd) => self.within(self.place_of(fd), |_, _| Ok(self.no_sync("sync_file_range"))),
             Request::Unmodelled(what, ref targets) => {
@@ -132,18 +137,35 @@ impl Router<'_> {
         }
     }
 
+    /// Also notes that the calling thread works for the store of that place.
     fn place(&self, target: Target) -> Option<Place> {
-        self.mirrors.place(&target.resolve(self.call)?)
+        let place = self.mirrors.place(&target.resolve(self.call)?)?;
+        self.mirrors.state().owners.touch(self.call.thread(), place.mirror);
+        Some(place)
     }
 
     fn place_of(&self, fd: RawFd) -> Option<Place> {
         self.place(Target::Descriptor(fd))
     }
 
+    /// The root of the store that the calling thread works for. `None` if that store has closed.
+    fn of_thread(&self) -> Option<Place> {
+        let mut state = self.mirrors.state();
+        state.owners.adopt(&threads());
+        let owner = state.owners.of(self.call.thread());
+        let is_open = state.open.contains_key(&owner.mirror);
+
+        // A thread that outlives its store may belong to a pool that all copies share.
+        if owner.is_guess || !is_open {
+            self.case.warn(self.case.doubt().get_or_init(|| UNKNOWN_OWNER));
+        }
+        is_open.then(|| Place { mirror: owner.mirror, path: "".into() })
+    }
+
     /// The root of the store that the test has called last, or else of the oldest open one.
     fn current(&self) -> Option<Place> {
         let state = self.mirrors.state();
-        let (mirror, _) = state.open.get_key_value(&state.current).or(state.open.first_key_value())?;
+        let (mirror, _) = state.open.get_key_value(&state.owners.current).or(state.open.first_key_value())?;
         Some(Place { mirror: *mirror, path: "".into() })
     }
 }

@@ -10,6 +10,7 @@ use nix::errno::Errno;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::unistd::{Whence, lseek};
 
+use super::unreadable;
 use crate::crash::File;
 use crate::image::SECTOR_BYTES_MAX;
 
@@ -20,7 +21,7 @@ pub(super) struct RealFile(fs::File);
 
 impl RealFile {
     pub fn open(path: &Path) -> io::Result<RealFile> {
-        let file = fs::File::open(path)?;
+        let file = fs::File::open(path).map_err(|err| unreadable(path, &err))?;
         // Reading ahead would make preallocated space count as data. It is only advice, and some file systems refuse it.
         _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
         Ok(RealFile(file))

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::content::RealFile;
-use super::unmodelled;
+use super::{unmodelled, unreadable};
 use crate::crash::device::Class;
 use crate::crash::{File, Folder};
 use crate::kernel::request::Write;
@@ -59,7 +59,8 @@ impl Mirror {
         let folders = self.folder.device().image.0.folders();
         for path in std::iter::once(String::new()).chain(folders) {
             let mut real = BTreeSet::new();
-            for entry in fs::read_dir(self.root.join(&path))? {
+            let folder = self.root.join(&path);
+            for entry in fs::read_dir(&folder).map_err(|err| unreadable(&folder, &err))? {
                 real.insert(entry?.file_name().to_string_lossy().into_owned());
             }
             if let Some(name) = real.symmetric_difference(&BTreeSet::from_iter(self.folder.list(&path)?)).next() {

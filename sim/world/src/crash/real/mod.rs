@@ -10,10 +10,10 @@
 mod answer;
 mod content;
 mod mirror;
+mod owners;
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,6 +23,7 @@ use std::{fmt, fs, io};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use self::mirror::Mirror;
+use self::owners::Owners;
 use super::Folder;
 use crate::kernel::{request, threads};
 use crate::runner::Case;
@@ -39,13 +40,11 @@ struct Mirrors {
     state: Mutex<State>,
 }
 
-#[derive(Default)]
 struct State {
     open: BTreeMap<u64, Mirror>,
-    /// The mirror of the store that the test has called last.
-    current: u64,
+    owners: Owners,
     /// The folder of each closed store, with the threads that started while it was open.
-    closed: Vec<(PathBuf, BTreeSet<OsString>)>,
+    closed: Vec<(PathBuf, BTreeSet<libc::pid_t>)>,
 }
 
 /// The real folder of one open store.
@@ -54,7 +53,7 @@ pub(super) struct RealFolder {
     case: Case,
     number: u64,
     path: PathBuf,
-    earlier_threads: BTreeSet<OsString>,
+    earlier_threads: BTreeSet<libc::pid_t>,
 }
 
 /// A path in a mirror, which may be closed.
@@ -66,7 +65,11 @@ struct Place {
 impl Mirrors {
     /// The first opening of a run creates them.
     fn of(watched: &Watched) -> Arc<Mirrors> {
-        let new = || Mirrors { scratch: watched.scratch.clone(), count: AtomicU64::new(0), state: Mutex::default() };
+        let new = || {
+            let owners = Owners::new(nix::unistd::gettid().as_raw(), &threads());
+            let state = State { open: BTreeMap::new(), owners, closed: Vec::new() };
+            Mirrors { scratch: watched.scratch.clone(), count: AtomicU64::new(0), state: Mutex::new(state) }
+        };
         let handler: Arc<dyn Any + Send + Sync> = watched.handler.get_or_init(|| Arc::new(new())).clone();
         handler.downcast().expect("there is no other handler")
     }
@@ -117,9 +120,13 @@ impl RealFolder {
         &self.path
     }
 
-    /// From now on, a call that names no file counts as this store's.
+    /// From now on, the test's thread and new threads work for this store.
     pub fn enter(&self) {
-        self.mirrors.state().current = self.number;
+        let owners = &mut self.mirrors.state().owners;
+        if owners.current != self.number {
+            owners.adopt(&threads());
+            owners.current = self.number;
+        }
     }
 
     /// Brings the simulated folder up to date.
@@ -152,6 +159,10 @@ impl Drop for RealFolder {
 
 fn unmodelled(what: impl fmt::Display) -> io::Error {
     io::Error::other(format!("{what} is not modelled"))
+}
+
+fn unreadable(path: &Path, err: &io::Error) -> io::Error {
+    io::Error::new(err.kind(), format!("the test must read {}, and cannot: {err}", path.display()))
 }
 
 fn refuse(case: &Case, reason: &io::Error) {

@@ -1,0 +1,207 @@
+//! A node serves clients only while it can be sure that its [`Roster`] is recent. That is its *lease*.
+//!
+//! The lease lasts for [`LEASE`] from a question that meta's leader has answered, or for which most nodes have vouched.
+//! Meta stores a roster on so many nodes that the others cannot vouch for each other, and then waits that long. Every
+//! node then knows the roster, or has no lease.
+//!
+//! The vouches come with the answers to beats, so a node among most others sends nothing. Any other node asks while
+//! it has clients, from the middle of its lease on.
+//!
+//! A request is checked once, after it has arrived. If the node then pauses, the request still began before the name
+//! was free.
+
+mod tally;
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use seedbed_io::runtime::{Instant, sleep, timeout};
+use tokio::sync::{Mutex as AsyncMutex, Notify, watch};
+
+use self::tally::Tally;
+use super::follower::Moment;
+use super::identity::{Identity, load, store};
+use super::store::to_its_end;
+use crate::clock::Clock;
+use crate::disk::Disk;
+use crate::error::{Error, Result};
+use crate::event::{Events, LaterEvent};
+use crate::protocol::full::{FullRequest, FullResponse};
+use crate::protocol::roster::{LEASE, Roster, RosterAnswer, Vouch};
+use crate::raft::{Group, Surroundings, Vouches};
+use crate::task::join_all;
+use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId, SessionId, Timestamp};
+
+const ROSTER: &str = "roster";
+
+pub(super) struct Lease {
+    node: NodeId,
+    disk: Arc<dyn Disk>,
+    clock: Arc<dyn Clock>,
+    events: Events,
+    tally: Mutex<Tally>,
+    /// The version in the file. The lock admits one write at a time.
+    stored: AsyncMutex<Option<u64>>,
+    /// Asks for a renewal.
+    due: watch::Sender<()>,
+    /// Wakes the requests that wait for the lease.
+    answered: Notify,
+}
+
+impl Lease {
+    /// `nodes` are those of the configuration.
+    pub async fn load(
+        identity: &Identity,
+        nodes: Vec<NodeId>,
+        disk: Arc<dyn Disk>,
+        clock: Arc<dyn Clock>,
+        events: Events,
+    ) -> Arc<Lease> {
+        let has_joined = identity.first > ReplicaId(0);
+        let found = match load::<Roster>(disk.as_ref(), ROSTER).await {
+            // The node may have had a roster on an earlier store.
+            Ok(None) if has_joined => None,
+            Ok(found) => Some(found.unwrap_or_default()),
+            Err(err) => {
+                tracing::warn!(%err, "cannot read the roster: the node asks meta for it");
+                None
+            }
+        };
+        let stored = AsyncMutex::new(found.as_ref().map(Roster::version));
+        let tally = Mutex::new(Tally::new(identity.node, nodes, has_joined, found));
+        Arc::new(Lease {
+            node: identity.node,
+            disk,
+            clock,
+            events,
+            tally,
+            stored,
+            due: watch::Sender::new(()),
+            answered: Notify::new(),
+        })
+    }
+
+    /// Fails unless the replica may answer a client that accepts this `staleness`. It waits for the lease for `within`.
+    pub async fn admit(&self, group: &Group, staleness: Duration, within: Duration) -> Result<()> {
+        let (region, began) = (group.region(), Instant::now());
+        loop {
+            let answered = self.answered.notified();
+            let (has_ended, age) = {
+                let tally = self.tally();
+                (tally.has_ended(region, group.replica()), tally.age(Moment::now(self.clock.as_ref())))
+            };
+            // A recovery can bring back what has ended.
+            if has_ended || age >= LEASE / 2 {
+                self.due.send_replace(());
+            }
+            if has_ended {
+                return Err(Error::RegionNotFound { region });
+            }
+            if age.saturating_sub(staleness) < LEASE {
+                return Ok(());
+            }
+            if timeout(within.saturating_sub(began.elapsed()), answered).await.is_err() {
+                return Err(Error::Busy { what: format!("node {} reaches neither meta nor most nodes", self.node) });
+            }
+        }
+    }
+
+    /// Refuses a late request of a procedure that has ended, or that a recovery has lost.
+    pub fn admit_procedure(&self, procedure: ProcedureId) -> Result<()> {
+        if !self.tally().roster().has_ended(procedure) {
+            return Ok(());
+        }
+        self.due.send_replace(());
+        Err(Error::Busy { what: format!("procedure {procedure} has ended, as far as node {} knows", self.node) })
+    }
+
+    /// Whether `session` was opened before the last recovery of `region`.
+    pub fn is_fenced(&self, region: RegionId, session: SessionId) -> bool {
+        self.tally().roster().recoveries.sessions.get(&region).is_some_and(|first| session < *first)
+    }
+
+    pub fn vouch(&self) -> Vouch {
+        self.tally().vouch()
+    }
+
+    /// The version of the newest roster that the node has seen.
+    pub fn version(&self) -> u64 {
+        self.tally().roster().version()
+    }
+
+    /// `current` is the roster of meta's leader, if that is on this node.
+    pub fn answer(&self, current: Option<Roster>) -> RosterAnswer {
+        let tally = self.tally();
+        let is_current = current.is_some();
+        RosterAnswer { roster: current.unwrap_or_else(|| tally.roster().clone()), vouch: tally.vouch(), is_current }
+    }
+
+    /// Afterwards the node never vouches for an older roster, even after a restart.
+    pub async fn store(self: &Arc<Self>, roster: Roster) -> Result<()> {
+        self.tally().promise(roster);
+        // This roster may be late, and older than one that the node has forgotten.
+        if self.vouch().is_void {
+            return Err(Error::Busy { what: format!("node {} has yet to ask meta for the roster", self.node) });
+        }
+        to_its_end(self.clone().write()).await
+    }
+
+    /// Renews the lease whenever that is due. Each node is asked by itself, so that a silent one delays no other.
+    pub async fn renew(self: &Arc<Self>, around: &Surroundings) -> Infallible {
+        let mut asking = Vec::new();
+        for node in around.nodes.iter() {
+            asking.push(self.keep_asking(around, *node));
+        }
+        join_all(asking).await;
+        std::future::pending().await
+    }
+
+    async fn keep_asking(self: &Arc<Self>, around: &Surroundings, node: NodeId) {
+        let options = &around.options;
+        let within = Duration::from_millis(options.rpc_timeout_ms.max(options.election_min_ms)).min(LEASE);
+        let interval = Duration::from_millis(options.heartbeat_ms).min(LEASE / 10);
+        let (mut due, mut backoff) = (self.due.subscribe(), options.pauses());
+        while self.vouch().is_void || due.changed().await.is_ok() {
+            let asked = Moment::now(self.clock.as_ref());
+            let answer = around.router.ask(node, FullRequest::Roster { of_leader: false }, within).await;
+            let was_void = self.vouch().is_void;
+            if let Ok(FullResponse::Roster(answer)) = answer {
+                self.tally().record_answer(node, asked, *answer);
+                self.answered.notify_waiters();
+            }
+            if was_void && !self.vouch().is_void {
+                // The lease must not wait for the disk. If the write fails, the next start asks again.
+                crate::task::spawn(self.clone().write());
+            }
+            sleep(if self.vouch().is_void { backoff.next_pause() } else { interval }).await;
+        }
+    }
+
+    async fn write(self: Arc<Self>) -> Result<()> {
+        let mut stored = self.stored.lock().await;
+        let roster = self.tally().roster().clone();
+        let version = roster.version();
+        if *stored < Some(version) {
+            store(self.disk.as_ref(), ROSTER, &roster).await?;
+            *stored = Some(version);
+            self.events.emit_later(LaterEvent::RosterStored { version });
+        }
+        Ok(())
+    }
+
+    fn tally(&self) -> MutexGuard<'_, Tally> {
+        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Vouches for Lease {
+    fn now(&self) -> Timestamp {
+        self.clock.now()
+    }
+
+    fn record(&self, peer: NodeId, (timer, wall): (Instant, Timestamp), vouch: Vouch) {
+        let is_behind = !self.tally().record_vouch(peer, Moment { timer, wall }, vouch);
+        if is_behind { self.due.send_replace(()) } else { self.answered.notify_waiters() }
+    }
+}

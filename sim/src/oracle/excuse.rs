@@ -1,0 +1,107 @@
+//! Every reason for which damage lets a run pass without a check. Pure.
+//!
+//! An excuse gets [facts](super::truth), and returns the reason that the account counts. Its first doc line is its row
+//! in `oracle-rules.md`. It needs two tests: a case that it covers, and the nearest one that it does not.
+//!
+//! Not here: what a region is [owed](super::owed) beside a sick node, and the limits of the reference.
+
+#[cfg(test)]
+mod tests;
+
+use super::Violation;
+use super::ledger::Tick;
+use super::truth::{Disk, LostWrites, Stored};
+use crate::disk::Class;
+use crate::outcome::account::Skip;
+
+/// How a check ended.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Held,
+    Excused(Skip),
+    Broken(Violation),
+}
+
+/// A row may be missing if a later recovery lost it, or if a disk has lied. Each lost write covers one row.
+pub(crate) fn missing_row(
+    losses: &mut [LostWrites],
+    disks: &[Disk],
+    table: &str,
+    written: Tick,
+) -> Option<Result<(), Skip>> {
+    let covers = |loss: &&mut LostWrites| {
+        loss.writes > 0 && written <= loss.at && loss.table.as_ref().is_none_or(|name| name == table)
+    };
+    let Some(loss) = losses.iter_mut().find(covers) else { return disks.iter().find_map(damage_report).map(Err) };
+    loss.writes -= 1;
+    Some(loss.proof)
+}
+
+/// A query proves nothing if it reads a table whose rows the simulator's remedy gave up.
+pub(crate) fn query(losses: &[LostWrites], tables: &[String]) -> Option<Skip> {
+    let mut given_up = losses.iter().filter(|loss| loss.is_by_remedy && loss.rows > 0).flat_map(|loss| &loss.table);
+    given_up.any(|table| tables.contains(table)).then_some(Skip::GivenUp)
+}
+
+/// The engine may erase a last copy that is damaged, or whose node a statement has given up.
+pub(crate) fn erasure(copy: &Stored) -> Option<Skip> {
+    let is_damaged = !copy.is_a_copy() || copy.has_lying_disk;
+    is_damaged.then_some(Skip::Damaged).or(copy.is_given_up.then_some(Skip::GivenUp))
+}
+
+/// The trash may erase a last copy after `trash_keep_ms`, or on a full disk. Rows that are lost with it count as given up.
+pub(crate) fn emptying(copy: &Stored) -> Option<Skip> {
+    copy.set_aside.and(copy.has_expired.then_some(Skip::GivenUp).or(copy.has_full_disk.then_some(Skip::NoRoom)))
+}
+
+/// A recovery may pass over an intact replica that is out of its reach. The replica's files must stay.
+pub(crate) fn passing_over(copy: &Stored) -> Option<Skip> {
+    copy.is_out_of_reach.then_some(Skip::Damaged)
+}
+
+/// A scan may fail at a corrupted file of an only replica. It may fail at a file with a read error until the repair.
+pub(crate) fn scan(disk: &Disk, file: &str, has_peers: bool, awaits_repair: bool) -> Option<Skip> {
+    let is_same = |path: &String| path == file || [Class::of(path), Class::of(file)] == [Class::Log; 2];
+    let is_excused =
+        !has_peers && disk.corrupted.contains(file) || awaits_repair && disk.unreadable.iter().any(is_same);
+    is_excused.then_some(Skip::Damaged)
+}
+
+/// Under the profile `unbounded`, a node with a damaged disk may stop, and its replicas may stay unreadable.
+pub(crate) fn lasting_damage(disk: &Disk, is_unbounded: bool) -> Option<Skip> {
+    (is_unbounded && disk.was_damaged).then_some(Skip::BeyondRepair)
+}
+
+/// A promised vote or entry need not be in a log that is corrupted, or on a disk that has lied.
+pub(crate) fn promise(disk: &Disk) -> Option<Skip> {
+    (disk.has_lied || disk.corrupted.iter().any(|path| Class::of(path) == Class::Log)).then_some(Skip::Damaged)
+}
+
+/// A node may report any damage after its disk has lied and lost power.
+pub(crate) fn damage_report(disk: &Disk) -> Option<Skip> {
+    (disk.has_lied && disk.has_lost_power).then_some(Skip::BeyondRepair)
+}
+
+/// A node need not open its store while it has a corrupted file other than an SST, or a wiped replica.
+pub(crate) fn closed_store(disk: &Disk, has_wiped_replica: bool) -> Option<Skip> {
+    (has_wiped_replica || disk.corrupted.iter().any(|path| Class::of(path) != Class::Sst)).then_some(Skip::Damaged)
+}
+
+/// The scrub may leave a corrupted SST if no peer is intact.
+pub(crate) fn latent_file(file: &str, peers: &[Stored]) -> Option<Skip> {
+    (Class::of(file) == Class::Sst && !peers.iter().any(Stored::is_a_copy)).then_some(Skip::BeyondRepair)
+}
+
+/// The endings, the remedies and the demand on the scrub are left out once a disk has lied.
+pub(crate) fn progress(disks: &[Disk]) -> Option<Skip> {
+    disks.iter().any(|disk| disk.has_lied).then_some(Skip::BeyondRepair)
+}
+
+/// Only the ending `settle` runs beside corrupted files, unless they are on one node that the others can replace.
+///
+/// Each disk comes with whether they can.
+pub(crate) fn restart(disks: &[(Disk, bool)]) -> Option<Skip> {
+    let may_read = |path: &String| !path.starts_with("damaged/");
+    let damaged = Vec::from_iter(disks.iter().filter(|(disk, _)| disk.corrupted.iter().any(may_read)));
+    (!matches!(damaged[..], [] | [(_, true)])).then_some(Skip::BeyondRepair)
+}

@@ -1,0 +1,123 @@
+use super::*;
+
+const SST: &str = "replicas/4/sst/7.parquet";
+const SEGMENT: &str = "log/00000000000000000002.seg";
+
+fn corrupted(path: &str) -> Disk {
+    Disk { corrupted: [path.to_string()].into(), was_damaged: true, ..Disk::default() }
+}
+
+fn unreadable(path: &str) -> Disk {
+    Disk { unreadable: [path.to_string()].into(), was_damaged: true, ..Disk::default() }
+}
+
+fn liar(has_lost_power: bool) -> Disk {
+    Disk { has_lied: true, has_lost_power, ..Disk::default() }
+}
+
+fn intact() -> Stored {
+    Stored { has_files: true, ..Stored::default() }
+}
+
+fn set_aside() -> Stored {
+    Stored { set_aside: Some(Default::default()), ..intact() }
+}
+
+fn lost(writes: u64, is_by_remedy: bool) -> [LostWrites; 1] {
+    [LostWrites { table: Some("t".into()), at: 5, writes, rows: writes, proof: Ok(()), is_by_remedy }]
+}
+
+/// For each excuse: the arguments that it covers, and the nearest ones that it does not.
+macro_rules! cases {
+    ($($excuse:ident: [$($covered:tt),+] but not [$($bare:tt),+];)*) => {
+        const TESTED: &[&str] = &[$(stringify!($excuse)),*];
+        $(mod $excuse {
+            use super::*;
+
+            #[test]
+            fn covers_its_case() {
+                $(assert!($excuse $covered.is_some(), "{}", stringify!($covered));)+
+            }
+
+            #[test]
+            fn does_not_cover_the_nearest_case() {
+                $(assert!($excuse $bare.is_none(), "{}", stringify!($bare));)+
+            }
+        })*
+    };
+}
+
+cases! {
+    missing_row: [(&mut lost(1, false), &[], "t", 5), (&mut [], &[liar(true)], "t", 5)] but not [
+        (&mut lost(1, false), &[], "t", 6),
+        (&mut lost(1, false), &[], "u", 5),
+        (&mut lost(0, false), &[liar(false)], "t", 5)
+    ];
+    query: [(&lost(1, true), &["t".into()])] but not [(&lost(1, false), &["t".into()]), (&lost(1, true), &["u".into()])];
+    erasure: [(&Stored { has_damaged_log: true, ..intact() }), (&Stored { is_given_up: true, ..intact() })]
+        but not [(&Stored { is_out_of_reach: true, ..intact() })];
+    emptying: [(&Stored { has_expired: true, ..set_aside() }), (&Stored { has_full_disk: true, ..set_aside() })]
+        but not [(&set_aside()), (&Stored { has_full_disk: true, ..intact() })];
+    passing_over: [(&Stored { is_out_of_reach: true, ..intact() })] but not [(&intact())];
+    scan: [(&corrupted(SST), SST, false, false), (&unreadable(SST), SST, true, true)] but not [
+        (&corrupted(SST), SST, true, true),
+        (&unreadable(SST), SST, false, false),
+        (&unreadable(SEGMENT), SST, false, true)
+    ];
+    lasting_damage: [(&corrupted(SST), true)] but not [(&corrupted(SST), false), (&Disk::default(), true)];
+    promise: [(&corrupted(SEGMENT)), (&liar(false))] but not [(&corrupted(SST)), (&unreadable(SEGMENT))];
+    damage_report: [(&liar(true))] but not [(&liar(false))];
+    closed_store: [(&corrupted(SEGMENT), false), (&Disk::default(), true)] but not [(&corrupted(SST), false)];
+    latent_file: [(SST, &[Stored { is_wiped: true, ..intact() }])] but not [(SST, &[intact()]), (SEGMENT, &[])];
+    progress: [(&[Disk::default(), liar(false)])] but not [(&[corrupted(SEGMENT)])];
+    restart: [(&[(corrupted(SST), false)]), (&[(corrupted(SST), true), (corrupted(SST), true)])]
+        but not [(&[(corrupted(SST), true), (corrupted("damaged/log/2.seg"), false)])];
+}
+
+/// The name of each excuse, and the first line of its doc comment.
+fn excuses() -> Vec<(&'static str, &'static str)> {
+    let excuse = |item: &'static str| {
+        let name = item.split_once("\npub(crate) fn ")?.1.split_once('(')?.0;
+        Some((name, item.lines().next()?.strip_prefix("/// ")?))
+    };
+    let source = include_str!("../excuse.rs");
+    let all = Vec::from_iter(source.split("\n\n").filter_map(excuse));
+    assert_eq!(all.len(), source.matches("fn ").count(), "each function is a documented excuse");
+    all
+}
+
+#[test]
+fn each_excuse_has_both_cases() {
+    assert_eq!(Vec::from_iter(excuses().into_iter().map(|(name, _)| name)), TESTED);
+}
+
+#[test]
+fn the_manual_lists_each_excuse() {
+    const HEAD: &str = "| Excuse | Rule |\n|---|---|\n";
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../", "sim/docs/oracle-rules.md");
+    let page = std::fs::read_to_string(path).unwrap();
+    let (before, rest) = page.split_once(HEAD).unwrap();
+    let rows = Vec::from_iter(excuses().iter().map(|(name, rule)| format!("| `{name}` | {rule} |"))).join("\n");
+    let wanted = format!("{before}{HEAD}{rows}\n\n{}", rest.split_once("\n\n").unwrap().1);
+    if std::env::var_os("UPDATE_MANUAL").is_some() {
+        return std::fs::write(path, wanted).unwrap();
+    }
+    assert!(page == wanted, "the table of excuses is out of date: run this test with UPDATE_MANUAL=1");
+}
+
+#[test]
+fn no_check_asks_a_disk_about_damage() {
+    // The record itself, the reader of disk images, and the injector's choice and count of faults.
+    let readers = ["truth.rs", "images.rs", "inject/wear.rs", "inject/accounts.rs", "excuse/tests.rs"];
+    let root = glob::Pattern::escape(env!("CARGO_MANIFEST_DIR"));
+    let files = ["oracle", "run"].map(|folder| glob::glob(&format!("{root}/src/{folder}/**/*.rs")).unwrap());
+    for path in
+        files.into_iter().flatten().map(Result::unwrap).filter(|it| !readers.iter().any(|one| it.ends_with(one)))
+    {
+        let text = std::fs::read_to_string(&path).unwrap();
+        for line in text.lines().filter(|line| !line.contains("images::check(")) {
+            let asks = [".rotten()", "::rotten", ".is_sound(&", ".is_sound(\"", ".lies", "has_damaged(", "is_erased("];
+            assert!(!asks.iter().any(|ask| line.contains(ask)), "{}: use `hub::truth` in: {line}", path.display());
+        }
+    }
+}

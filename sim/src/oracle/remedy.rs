@@ -1,0 +1,26 @@
+//! Chooses what an operator does next for a cluster that does not converge. Pure.
+
+use super::owed::{Replica, World};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Remedy {
+    EnlargeDisks,
+    ResumeFills,
+    Recover,
+    OpenReplicas,
+}
+
+/// None: the engine needs no help. `tried` has the earlier remedies in order.
+pub(crate) fn next(world: &World, has_paused_fills: bool, tried: &[Remedy]) -> Option<Remedy> {
+    let mut replicas = world.regions.values().flat_map(|group| group.replicas.values());
+    let needed = [
+        // Never twice in a row: a node that is lost for good stays without room, and needs another remedy.
+        (Remedy::EnlargeDisks, world.lacks_room() && tried.last() != Some(&Remedy::EnlargeDisks)),
+        // The pause may be the only obstacle.
+        (Remedy::ResumeFills, has_paused_fills && !tried.contains(&Remedy::ResumeFills)),
+        (Remedy::Recover, !world.without_majority().is_empty()),
+        (Remedy::ResumeFills, has_paused_fills),
+        (Remedy::OpenReplicas, replicas.any(|one| *one == Replica::Closed)),
+    ];
+    needed.into_iter().find_map(|(remedy, is_needed)| is_needed.then_some(remedy))
+}

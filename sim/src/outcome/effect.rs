@@ -1,0 +1,168 @@
+//! The effect of one item of a scenario, as a number. One rule decides whether the summary names the item. Pure.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::scenario::period::Period;
+use crate::text::counted;
+
+/// What an effect counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Unit {
+    /// The rows that writes have changed.
+    Rows,
+    /// The columns that a load has filled.
+    Columns,
+    /// The keys that a readable view has ever had.
+    ViewRows,
+    Firings,
+    /// The injections that have met work.
+    Injections,
+    /// The faults of a storm that began before the calm.
+    StormFaults,
+    /// The milliseconds, hits or crashes of a fault with a written end.
+    Ms,
+    Hits,
+    Crashes,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Effect {
+    pub unit: Unit,
+    /// The statement, if the item may have several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub part: Option<String>,
+    pub done: u64,
+    /// The number that the file states. None: any effect will do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub asked: Option<u64>,
+    /// The cause of a shortfall, or its remedy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+}
+
+/// The effects of one item. It has at most one for each unit and part.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Effects(Vec<Effect>);
+
+impl Effect {
+    pub fn new(unit: Unit, done: u64) -> Effect {
+        Effect { unit, part: None, done, asked: None, hint: None }
+    }
+
+    pub fn of(self, asked: u64) -> Effect {
+        Effect { asked: Some(asked), ..self }
+    }
+
+    pub fn by(self, part: String) -> Effect {
+        Effect { part: Some(part), ..self }
+    }
+
+    /// Keeps `hint` if the effect falls short.
+    pub fn or_else(self, hint: impl ToString) -> Effect {
+        Effect { hint: self.falls_short().then(|| hint.to_string()), ..self }
+    }
+
+    /// Whether the item had no effect, or less than the file states.
+    pub fn falls_short(&self) -> bool {
+        self.done < self.asked.unwrap_or(1)
+    }
+
+    fn missing(&self) -> u64 {
+        self.asked.unwrap_or(0).saturating_sub(self.done)
+    }
+}
+
+impl fmt::Display for Effect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (done, asked) = (self.done, self.asked.unwrap_or(self.done));
+        let rows = if done == 0 { "no row".to_string() } else { counted(done, "row") };
+        let share = |noun| match self.asked {
+            Some(asked) => format!("{done} of {}", counted(asked, noun)),
+            None => counted(done, noun),
+        };
+        match self.unit {
+            Unit::Rows => write!(f, "{} changed {rows}", self.part.as_deref().unwrap_or("it")),
+            Unit::Columns => write!(f, "it filled {}", share("column")),
+            Unit::ViewRows => write!(f, "it had {rows} to read"),
+            Unit::Firings => write!(f, "it fired {}", share("time")),
+            Unit::Injections => write!(f, "{} had an effect", share("injection")),
+            Unit::StormFaults => write!(f, "the calm came after {done} of its {}", counted(asked, "fault")),
+            Unit::Ms => write!(f, "it was lifted after {} of {}", Period::ms(done), Period::ms(asked)),
+            Unit::Hits => write!(f, "it was lifted after {}", share("hit")),
+            Unit::Crashes => write!(f, "it was lifted after {done} of {asked} crashes"),
+        }?;
+        self.hint.iter().try_for_each(|hint| write!(f, ": {hint}"))
+    }
+}
+
+impl Effects {
+    /// Adds an effect of the same run.
+    pub fn add(&mut self, effect: Effect) {
+        match self.find(&effect) {
+            Ok(at) => {
+                let sum = &mut self.0[at];
+                sum.done += effect.done;
+                sum.asked = sum.asked.zip(effect.asked).map(|(one, other)| one + other);
+            }
+            Err(at) => self.0.insert(at, effect),
+        }
+    }
+
+    /// Adds another run. The run that misses most of a stated number stands for both, or else the one that did most.
+    pub fn merge(&mut self, other: &Effects) {
+        let rank = |effect: &Effect| (effect.missing(), effect.done, effect.hint.clone());
+        for effect in &other.0 {
+            match self.find(effect) {
+                Ok(at) if rank(effect) > rank(&self.0[at]) => self.0[at] = effect.clone(),
+                Ok(_) => {}
+                Err(at) => self.0.insert(at, effect.clone()),
+            }
+        }
+    }
+
+    pub fn fall_short(&self) -> bool {
+        self.0.iter().any(Effect::falls_short)
+    }
+
+    /// The effects that fall short. If none does, all.
+    pub fn shown(&self) -> impl Iterator<Item = &Effect> {
+        let has_shortfall = self.fall_short();
+        self.0.iter().filter(move |effect| effect.falls_short() == has_shortfall)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn find(&self, effect: &Effect) -> Result<usize, usize> {
+        self.0.binary_search_by(|known| (known.unit, &known.part).cmp(&(effect.unit, &effect.part)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sweep_shows_a_stated_number_that_one_run_misses_and_an_effect_that_all_lack() {
+        let rows = |done| Effect::new(Unit::Rows, done);
+        let crashes = |done| Effect::new(Unit::Injections, done).of(5);
+        for (runs, falls_short, text) in [
+            ([rows(0), rows(0)], true, "it changed no row"),
+            ([rows(0), rows(3)], false, "it changed 3 rows"),
+            ([rows(0).by("statement 2".into()), rows(3)], true, "statement 2 changed no row"),
+            ([crashes(5), crashes(4)], true, "4 of 5 injections had an effect"),
+            ([crashes(5), crashes(5)], false, "5 of 5 injections had an effect"),
+        ] {
+            for order in [[0, 1], [1, 0]] {
+                let mut sweep = Effects::default();
+                order.iter().for_each(|at| sweep.merge(&Effects(vec![runs[*at].clone()])));
+                assert_eq!(sweep.fall_short(), falls_short, "{text}");
+                assert_eq!(Vec::from_iter(sweep.shown().map(Effect::to_string)), [text]);
+            }
+        }
+    }
+}
