@@ -264,8 +264,13 @@ impl State {
     }
 }
 
-/// The folder with the engine's sources: the project, or else the one that this program was built in.
+/// The folder with the engine's sources: the project, or the one that this program is installed in, or was built in.
 pub(crate) fn checkout(project: &Project) -> Option<PathBuf> {
-    let candidates = [project.root.clone(), Path::new(env!("CARGO_MANIFEST_DIR")).join("..")];
-    candidates.into_iter().find(|root| root.join(ENGINE).join("region").is_dir())
+    let program = std::env::current_exe().and_then(std::fs::canonicalize).unwrap_or_default();
+    let installed = program.ancestors().nth(2).map(Path::to_path_buf);
+    let built = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    [Some(project.root.clone()), installed, Some(built)]
+        .into_iter()
+        .flatten()
+        .find(|root| root.join(ENGINE).join("region").is_dir())
 }

@@ -31,8 +31,13 @@ impl CodeMap {
 
         let mut line_at: Vec<Vec<Option<usize>>> = vec![Vec::new(); tables.files.len()];
         for (path, (file, built_from)) in &tables.files {
-            let source = if path.starts_with(OPENRAFT) { built_from } else { &Path::new(ENGINE).join(path) };
-            let text = std::fs::read_to_string(checkout.join(source)).unwrap_or_default();
+            let read = |source: &Path| std::fs::read_to_string(checkout.join(source));
+            let text = match path.strip_prefix(OPENRAFT) {
+                // `.ci/pack` has copied them, or they are in Cargo's registry.
+                Some(below) => read(&Path::new(OPENRAFT).join("src").join(below)).or_else(|_| read(built_from)),
+                None => read(&Path::new(ENGINE).join(path)),
+            };
+            let text = text.unwrap_or_default();
             for name in SourceFile::new(path, &text).names() {
                 line_at[*file].push(name.is_some().then_some(map.lines.len()));
                 map.lines.extend(name);
