@@ -1,4 +1,4 @@
-//! Names the compiler and its settings for `repro.json`: a seed repeats its fingerprint only where they are the same.
+//! Names the compiler and its settings, for `repro.json` and for the digest of the program.
 //!
 //! Each run of this script makes Cargo compile the library again. So the commit comes from `sim/stamp`.
 
@@ -11,7 +11,8 @@ fn main() {
     let version = Command::new(variable("RUSTC")).arg("--version").output().expect("the compiler runs");
     println!("cargo::rustc-env=SIM_COMPILER={}", String::from_utf8_lossy(&version.stdout).trim());
     println!("cargo::rustc-env=SIM_TARGET={}", variable("TARGET"));
-    println!("cargo::rustc-env=SIM_CODEGEN={} {}", variable("OPT_LEVEL"), variable("CARGO_CFG_TARGET_FEATURE"));
+    // They select hash functions, and so the order of hash maps.
+    println!("cargo::rustc-env=SIM_CPU_FEATURES={}", variable("CARGO_CFG_TARGET_FEATURE"));
 
     // Cargo names a custom profile only in the path `PROFILE/build/PACKAGE/out`.
     let out = variable("OUT_DIR");

@@ -15,15 +15,13 @@ permissions:
   actions: read
   contents: read
 
-# A seed repeats only in the same program. To upgrade, copy the commit and the Rust version from `sim --version`.
+# A seed repeats with the same commit and Rust version. To upgrade, copy both from `sim --version`.
 # Write the values here: pull requests from forks get no repository variables.
 # If Seedbed's repository is private, store a token that can read it as the secret SEEDBED_TOKEN.
 env:
   SEEDBED_GIT: __URL__
   SEEDBED_REF: __COMMIT__
   SEEDBED_RUST: __TOOLCHAIN__
-  # The profile `sweep` takes longer to build, and runs faster.
-  SEEDBED_PROFILE: ${{ github.event_name == 'schedule' && 'sweep' || 'dev' }}
 
 defaults:
   run:
@@ -32,7 +30,8 @@ defaults:
 jobs:
   scenarios:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    # Most of this is for a build, if no release fits.
+    timeout-minutes: 240
     steps:
       # A pull request is checked out as a merge commit. Its first parent is the base.
       - uses: actions/checkout@v7
@@ -54,29 +53,27 @@ jobs:
             commit=$(git -C "$RUNNER_TEMP/seedbed" rev-parse 'FETCH_HEAD^{commit}')
           fi
           echo "commit=$commit" >> "$GITHUB_OUTPUT"
-      # The build takes many minutes, so the program is cached. Forks can read this cache, and then need no token.
+      # A build can take over an hour, so the program is cached. Forks can read this cache, and then need no token.
       - uses: actions/cache/restore@v6
         id: cache
         with:
-          path: ~/.cargo/bin/sim
-          key: sim-${{ runner.os }}-${{ runner.arch }}-${{ steps.seedbed.outputs.commit }}-${{ env.SEEDBED_RUST }}-${{ env.SEEDBED_PROFILE }}
-      - name: Install the simulator
+          path: ~/seedbed
+          key: sim-${{ runner.os }}-${{ runner.arch }}-${{ steps.seedbed.outputs.commit }}-${{ env.SEEDBED_RUST }}
+      - name: Download the simulator, or build it if no release fits
         if: steps.cache.outputs.cache-hit != 'true'
         env:
-          RUSTFLAGS: __RUSTFLAGS__
-          CARGO_NET_GIT_FETCH_WITH_CLI: "true"
           COMMIT: ${{ steps.seedbed.outputs.commit }}
           SEEDBED_TOKEN: ${{ secrets.SEEDBED_TOKEN }}
         run: |
-          rustup toolchain install "$SEEDBED_RUST" --profile minimal
-          cargo "+$SEEDBED_RUST" install --locked --profile "$SEEDBED_PROFILE" \
-            --git "${SEEDBED_GIT:?write the git URL into this workflow}" --rev "$COMMIT" sim
+          bash "$GITHUB_WORKSPACE/.github/install-sim.sh" --prefix ~/seedbed --rev "$COMMIT" --rust "$SEEDBED_RUST" \
+            "${SEEDBED_GIT:?write the git URL into this workflow}"
       # Saved here and not at the end of the job, so that a failing scenario does not cost another build.
       - uses: actions/cache/save@v6
         if: steps.cache.outputs.cache-hit != 'true'
         with:
-          path: ~/.cargo/bin/sim
+          path: ~/seedbed
           key: ${{ steps.cache.outputs.cache-primary-key }}
+      - run: echo ~/seedbed/bin >> "$GITHUB_PATH"
       - name: Run the scenarios
         run: sim run --seeds 20 --pinned --cells --deny unchecked --deny unreviewed --allow vacuous --format github --junit target/report.xml
       - name: Run them with other options and leaders

@@ -57,6 +57,7 @@ impl Init {
         }
         let mut files: Vec<_> = files.into_iter().map(|(name, content)| (root.join(name), content)).collect();
         files.push((workflow.path.clone(), workflow.text.as_str()));
+        files.push((workflow.installer.clone(), include_str!("../../install.sh")));
 
         let folders = ["scenarios", "snapshots"].map(|folder| root.join(folder));
         for path in folders.iter().cloned().chain(files.iter().filter_map(|(path, _)| Some(path.parent()?.into()))) {

@@ -105,6 +105,8 @@ struct Subject {
     scenario: Option<Scenario>,
     /// The run directory that it must repeat, and its record.
     before: Option<(PathBuf, Repro)>,
+    /// The warning that another build recorded it, unless that was printed already.
+    other_build: Vec<String>,
 }
 
 impl Replay {
@@ -122,6 +124,10 @@ impl Replay {
         }
         if let Some(until) = &self.until {
             subject.command.push_str(&format!("{UNTIL}{}", quoted(&until.to_string())));
+        }
+        // Only a whole run of the same plan can show that another build makes no difference.
+        if subject.before.is_none() || self.until.is_some() {
+            subject.other_build.drain(..).for_each(note);
         }
 
         let stop = stop_on_signals()?;
@@ -323,6 +329,7 @@ impl Replay {
                 plan,
                 text: None,
                 before: None,
+                other_build: Vec::new(),
             });
         }
         // Run directories are printed relative to the project, also in its subfolders.
@@ -355,6 +362,7 @@ impl Replay {
             plan,
             scenario: Some(scenario),
             before: None,
+            other_build: Vec::new(),
         })
     }
 
@@ -373,8 +381,9 @@ impl Replay {
                 repro.command
             ));
         }
-        repro.advice(&directory, &project.build()).iter().for_each(note);
-        let plan = Plan::open(&directory.join(PLAN)).map_err(Failure::usage)?;
+        let other_build = repro.advice(&directory, &project.build());
+        let plan = Plan::open(&directory.join(PLAN));
+        let plan = plan.inspect_err(|_| other_build.iter().for_each(note)).map_err(Failure::usage)?;
         let found = inputs::find(project, &directory, &repro, &plan).map_err(Failure::usage)?;
         found.changed.iter().for_each(note);
 
@@ -406,6 +415,7 @@ impl Replay {
             scenario: found.scenario,
             plan,
             before: is_comparable.then_some((directory, repro)),
+            other_build,
         })
     }
 
@@ -456,8 +466,11 @@ impl Subject {
                 compared(report, &before.report)
             };
         }
-        if !report.fingerprint.is_empty() && report.fingerprint == before.report.fingerprint {
+        let has_same_events = !report.fingerprint.is_empty() && report.fingerprint == before.report.fingerprint;
+        if has_same_events && report.signature == before.report.signature {
             note("this build repeats the recorded run exactly");
+        } else {
+            self.other_build.iter().for_each(note);
         }
         report
     }

@@ -1,6 +1,7 @@
 //! Identifies the `sim` program, and says how to install it. A seed repeats its fingerprint only in the same program.
 //!
-//! Two programs are the same if their sources, compiler, target and profile are. No commit counts, nor the machine.
+//! Two programs are the same if their sources, compiler and target are. The commit, the machine and the profile do not
+//! count. `.ci/fingerprints` tests that two profiles agree.
 
 pub(crate) mod remote;
 
@@ -12,10 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use super::directory::{COMPILER, TARGET};
 use crate::hash::Hash128;
-use crate::text::quoted;
+use crate::text::{near, quoted};
 
-/// The flags that an installation needs, because `cargo install --git` ignores the folder `.cargo`.
-pub(crate) const RUSTFLAGS: &str = "--cfg madsim -Cllvm-args=-disable-early-taildup";
+/// Where `sim init` puts its copy of `sim/install.sh`, from the top of the repository.
+pub(crate) const INSTALLER: &str = ".github/install-sim.sh";
 
 const PROFILE: &str = env!("SIM_PROFILE");
 
@@ -72,33 +73,33 @@ impl Program {
         if self.sources != this.sources {
             lines.push(format!("Seedbed: recorded with {}, now {}", self.revision(), this.revision()));
         }
-        if self.profile != this.profile {
-            lines.push(format!("profile: recorded with {}, now {}", self.profile, this.profile));
-        }
-        if self.profile != this.profile && self.profile == "sweep" {
-            lines.push("in a checkout of Seedbed, `cargo sim-fast` is that profile".to_string());
-        }
         if self.commit.is_empty() {
             lines.push("that program was built outside git, so only a copy of it can be used".to_string());
             return lines;
         }
 
         let url = [&self.url, &this.url].into_iter().find_map(|url| remote::public_url(url));
-        let toolchain = quoted(toolchain(compiler));
         lines.push(format!(
             "to install that program{}{}:",
             if self.modified { ", without its uncommitted changes" } else { "" },
             if url.is_none() { " (URL is the git URL of Seedbed)" } else { "" },
         ));
-        lines.push(format!("  rustup toolchain install {toolchain} --profile minimal"));
         lines.push(format!(
-            "  RUSTFLAGS=\"{RUSTFLAGS}\" cargo +{toolchain} install --locked --force --profile {} --git {} --rev {} sim",
-            quoted(&self.profile),
-            url.as_deref().unwrap_or("URL"),
+            "  bash {} --rev {} --rust {} {}",
+            quoted(&installer()),
             quoted(&self.commit),
+            quoted(toolchain(compiler)),
+            url.as_deref().unwrap_or("URL"),
         ));
         lines
     }
+}
+
+/// The nearest install script: a project's, or that of a checkout.
+fn installer() -> String {
+    let here = std::env::current_dir().unwrap_or_default();
+    let mut places = here.ancestors().flat_map(|folder| [folder.join(INSTALLER), folder.join("sim/install.sh")]);
+    places.find(|path| path.is_file()).map_or("SEEDBED_CHECKOUT/sim/install.sh".to_string(), |path| near(&path))
 }
 
 /// What `sim --version` prints after the name.
@@ -118,7 +119,7 @@ pub(crate) fn digest() -> String {
             let file = std::env::current_exe().and_then(std::fs::metadata);
             file.map(|file| format!("{} {} {}", file.len(), file.mtime(), file.mtime_nsec())).unwrap_or_default()
         }
-        sources => format!("{sources} {COMPILER} {TARGET} {PROFILE} {}", env!("SIM_CODEGEN")),
+        sources => format!("{sources} {COMPILER} {TARGET} {}", env!("SIM_CPU_FEATURES")),
     };
     format!("{:08x}", Hash128::of(facts.as_bytes()) as u32)
 }

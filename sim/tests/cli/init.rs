@@ -16,7 +16,11 @@ fn a_new_project_passes_at_once_and_its_fill_snapshot_follows_the_fault() {
     let read = |name: &str| fs::read_to_string(root.join(name)).unwrap();
     assert_eq!(read("scenario.schema.json").trim_end(), installed(&root, &["schema"], 0).trim_end());
     assert!(read(".github/workflows/sim.yml").contains("--deny unreviewed --allow vacuous"));
-    installed(&root, &["run", "--deny", "unreviewed", "--seeds", "1..3"], 0);
+    installed(&root, &["run", "--deny", "unreviewed", "--seeds", "1..2"], 0);
+    let snapshots = || [".snap", ".fill.snap"].map(|end| read(&format!("snapshots/{NAME}{end}")));
+    let written = snapshots();
+    installed(&root, &["run", "--update-snapshots", "--seeds", "3..3", "--out", "updated"], 0);
+    assert_eq!(snapshots(), written);
 
     let scenario = format!("scenarios/{NAME}.toml");
     fs::write(root.join(&scenario), read(&scenario).replace("\"50%\"", "\"75%\"")).unwrap();
@@ -82,10 +86,11 @@ fn the_workflow_pins_the_program_and_works_in_a_subfolder() {
         "SEEDBED_GIT: \"https://example.org/a/b\"",
         "working-directory: \"./db/tests\"",
         " ./db/tests/target/sim\n",
-        "RUSTFLAGS: --cfg madsim",
+        "$GITHUB_WORKSPACE/.github/install-sim.sh",
     ] {
         assert!(workflow.contains(part) && !workflow.contains("__"), "{part}\n{workflow}");
     }
+    assert_eq!(fs::read(top.join(".github/install-sim.sh")).unwrap(), include_bytes!("../../install.sh"));
 
     let version = installed(top, &["--version"], 0);
     let pinned = |key: &str| workflow.split_once(&format!("{key}: \"")).unwrap().1.split('"').next().unwrap();

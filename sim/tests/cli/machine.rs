@@ -47,15 +47,20 @@ fn a_replay_names_the_compiler_and_the_target_where_they_differ() {
     other["seedbed"] = serde_json::json!({ "commit": "c0ffee", "url": "https://example.org/a/b", "profile": "sweep" });
     other["compiler"] = "rustc 1.0.0".into();
     other["target"] = "sparc-sun-solaris".into();
+    let told = replayed(&other);
+    assert!(told.contains("repeats the recorded run exactly") && !told.contains("another build"), "{told}");
+
+    fs::create_dir(project.path(".github")).unwrap();
+    project.write(".github/install-sim.sh", "");
     other["report"]["fingerprint"] = "another".into();
     let told = replayed(&other);
     for part in [
         "another build",
         "compiler: recorded with rustc 1.0.0, now",
         "target: recorded with sparc-sun-solaris",
-        "cargo +1.0.0 install --locked --force --profile sweep --git https://example.org/a/b --rev c0ffee sim",
+        "bash .github/install-sim.sh --rev c0ffee --rust 1.0.0 https://example.org/a/b",
     ] {
-        assert!(told.contains(part), "{told}");
+        assert!(told.contains(part) && !told.contains("profile"), "{told}");
     }
 
     // The files of format 1 have none of these fields.

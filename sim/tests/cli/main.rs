@@ -19,6 +19,8 @@ mod forks;
 mod hunt;
 mod init;
 mod inputs;
+#[cfg(target_os = "linux")]
+mod install;
 mod known;
 mod language;
 mod machine;

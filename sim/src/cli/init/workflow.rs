@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::report::directory::COMPILER;
-use crate::report::program::{Program, RUSTFLAGS, toolchain};
+use crate::report::program::{INSTALLER, Program, toolchain};
 use crate::sweep::project::Project;
 use crate::text::{near, repository_of};
 
@@ -12,6 +12,8 @@ const TEMPLATE: &str = include_str!("../../../template/workflow.yml");
 pub(super) struct Workflow {
     pub(super) path: PathBuf,
     pub(super) text: String,
+    /// Where it expects the install script.
+    pub(super) installer: PathBuf,
     /// What the user must know if the file is new.
     pub(super) notes: Vec<String>,
 }
@@ -55,7 +57,6 @@ impl Workflow {
             ("__URL__", pinned(url, "${{ vars.SEEDBED_GIT }}")),
             ("__COMMIT__", pinned(&this.commit, "${{ vars.SEEDBED_REF || 'HEAD' }}")),
             ("__TOOLCHAIN__", string(toolchain(COMPILER))),
-            ("__RUSTFLAGS__", RUSTFLAGS.to_string()),
             ("__FOLDER__", string(&folder)),
             ("__FOLDER_PATTERN__", glob::Pattern::escape(&folder)),
         ];
@@ -63,6 +64,7 @@ impl Workflow {
             Some((marker, value)) => line.replace(marker, value),
             None => line.to_string(),
         };
-        Ok(Workflow { path, text: TEMPLATE.split_inclusive('\n').map(fill).collect(), notes })
+        let text = TEMPLATE.split_inclusive('\n').map(fill).collect();
+        Ok(Workflow { path, text, installer: top.join(INSTALLER), notes })
     }
 }

@@ -1,0 +1,163 @@
+//! `sim/install.sh` and `.ci/fingerprints`. Small scripts stand in for the programs and for Cargo, so nothing is compiled.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::process::Command;
+
+use sim::report::directory::TARGET;
+use tempfile::TempDir;
+
+use super::command::all;
+
+/// `program FILE TEXT` writes a program that prints TEXT. `publish` releases the folder `packed` as v1.
+const FUNCTIONS: &str = r#"
+set -e
+PATH=$PWD/tools:$PATH release=$PWD/site/releases/download/v1 archive=seedbed-1-$TARGET.tar.gz
+git() { command git -C site -c user.name=a -c user.email=a@example.org "$@"; }
+install() { "$ROOT/sim/install.sh" "$@"; }
+program() { mkdir -p "$(dirname "$1")"; printf '#!/bin/sh\ncat << END\n%s\nEND\n' "$2" > "$1"; chmod +x "$1"; }
+publish() { tar czf "$release/$archive" packed; (cd "$release"; sha256sum "$archive" > SHA256SUMS); }
+"#;
+
+/// A repository whose last commit follows its release.
+const SITE: &str = r#"
+mkdir -p "$release" site/{.ci,engine/src,releases/latest,sim} .cargo/registry/src/a/openraft-1/src tools
+touch site/{LICENSE,engine/src/lib.rs} .cargo/registry/src/a/openraft-1/{Cargo.toml,src/lib.rs}
+printf 'name = "openraft"\nversion = "1"\n' > site/Cargo.lock
+cp "$ROOT"/.ci/{pack,jobs} site/.ci
+cp "$ROOT/sim/install.sh" site/sim
+git init -q; git add .; git commit -qm first; git tag -am v1 v1; git commit -qm second --allow-empty
+
+program packed/bin/sim "released $(git rev-parse v1^{}), Rust 1.95.0,"
+program packed/bin/seedbed server
+publish
+ln -s "$release" site/releases/latest/download
+
+program tools/rustup 'rustup $*'
+cat > tools/cargo << 'END'
+#!/bin/bash
+built=target/${4/dev/debug}/sim
+mkdir -p "${built%/*}"
+printf '#!/bin/sh\necho %s\n' "built $(git log -1 --format=%s) as $4$RUSTFLAGS $RUSTUP_TOOLCHAIN" > "$built"
+chmod +x "$built"
+END
+chmod +x tools/cargo
+"#;
+
+/// A user's home folder, which also holds the site.
+struct Home(TempDir);
+
+impl Home {
+    fn new() -> Home {
+        let home = Home(tempfile::Builder::new().prefix("my home").tempdir().unwrap());
+        home.expect(SITE, 0, "");
+        home
+    }
+
+    #[track_caller]
+    fn expect(&self, script: &str, code: i32, words: &str) {
+        let mut bash = Command::new("bash");
+        bash.arg("-c").arg(format!("{FUNCTIONS}{script}")).current_dir(self.0.path());
+        bash.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("HOME", self.0.path());
+        bash.env("ROOT", concat!(env!("CARGO_MANIFEST_DIR"), "/..")).env("TARGET", TARGET);
+        let output = bash.output().unwrap();
+        let told = all(&output);
+        assert!(output.status.code() == Some(code) && told.contains(words), "{script}\n{}\n{told}", output.status);
+    }
+
+    /// Serves the home folder on loopback, and returns its URL. Each archive loses its last `cut` bytes on the way.
+    fn serve(&self, cut: usize) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let root = self.0.path().to_path_buf();
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().map(Result::unwrap) {
+                let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+                let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+                let path = request[0].split(' ').nth(1).unwrap();
+                let (status, body) = fs::read(root.join(&path[1..])).map_or((404, Vec::new()), |body| (200, body));
+                let head = format!("HTTP/1.0 {status} \r\nContent-Length: {}\r\n\r\n", body.len());
+                let sent = body.len() - if path.ends_with(".gz") { cut } else { 0 };
+                stream.write_all(&[head.as_bytes(), &body[..sent]].concat()).unwrap();
+            }
+        });
+        url
+    }
+}
+
+#[test]
+fn a_release_is_installed_as_the_latest_by_its_tag_and_by_its_commit() {
+    let home = Home::new();
+    let latest = format!("{}/site.git", home.serve(0));
+    for arguments in [&latest, "--rev v1 site", "--rev $(git rev-parse v1^{}) --rust 1.95.0 site"] {
+        home.expect(&format!("rm -rf .local; install {arguments}; .local/bin/seedbed"), 0, "bin/sim: released");
+    }
+}
+
+#[test]
+fn a_bad_download_is_refused_and_the_installed_program_stays() {
+    for (damage, cut, words) in [
+        ("", 10, "failed, so nothing was installed"),
+        (r#"truncate -s -10 "$release/$archive""#, 0, "wrong checksum"),
+        (r#"tar czf "$release/$archive" packed tools"#, 0, "wrong checksum"),
+        (r#"rm "$release/$archive""#, 0, "but does not have it"),
+    ] {
+        let home = Home::new();
+        home.expect(&format!("install site; program packed/bin/sim newer; publish; {damage}"), 0, "");
+        home.expect(&format!("install {}/site", home.serve(cut)), 1, words);
+        home.expect("test ! -e .cache; test $(ls -A .local/lib) = seedbed; .local/bin/sim", 0, "released");
+    }
+}
+
+#[test]
+fn the_simulator_is_built_with_its_sources_if_no_release_fits() {
+    for (change, arguments, why, built) in [
+        ("", "--rev HEAD", "no public release of HEAD", "second as sweep"),
+        ("rm -r site/releases", "--profile dev", "no public release", "second as dev"),
+        ("archive=seedbed-1-sparc.tar.gz; publish", "--rev v1", "no archive for", "first as sweep"),
+        ("echo 'exit 1' >> packed/bin/sim; publish", "--rev v1", "does not start", "first as sweep"),
+        ("git tag -f v1", "--rev v1", "another commit", "second as sweep"),
+        ("", "--rev v1 --rust 1.94.0", "another Rust", "first as sweep 1.94.0"),
+    ] {
+        let home = Home::new();
+        home.expect(&format!("install site; {change}"), 0, "");
+        home.expect(&format!("install --no-build {arguments} site"), 1, why);
+        home.expect(&format!("RUSTFLAGS=-g install {arguments} site"), 0, &format!("built {built}\n"));
+        home.expect("ls .local/lib/seedbed/{engine,openraft}/src/lib.rs; test $(ls .local/bin) = sim", 0, "");
+    }
+
+    let home = Home::new();
+    home.expect(&format!("install --no-build {}/other", home.serve(0)), 1, "no public release");
+    home.expect("site/sim/install.sh; ls site/target/debug/sim", 0, "built second as dev");
+    home.expect("echo 'exit 1' >> tools/cargo; install --rev HEAD site", 1, "the build failed");
+}
+
+#[test]
+fn wrong_arguments_install_nothing() {
+    let home = Home::new();
+    for arguments in ["--rev", "--rev v1", "--rev v2 site", "--profile fast site", "--force", "site site", "''"] {
+        home.expect(&format!("install {arguments}"), 2, "error: ");
+    }
+    home.expect("mkdir -p var/lib/seedbed/data; install --prefix var site", 1, "holds something else");
+}
+
+#[test]
+fn two_builds_agree_only_if_each_seed_has_one_fingerprint_in_both() {
+    let home = Home::new();
+    let sweep = |seed: u64, fingerprint: &str| {
+        let line = serde_json::json!({
+            "type": "seed", "scenario": "one", "seed": seed, "outcome": "pass", "fingerprint": fingerprint
+        });
+        format!("{line}\n{{\"type\": \"summary\"}}")
+    };
+    for (one, other, code, words) in [
+        (sweep(1, "a"), sweep(1, "a"), 0, "1 of 1 seeds"),
+        (sweep(1, "a"), sweep(1, "b"), 1, "./other: b (pass)"),
+        (sweep(1, "a"), sweep(2, "a"), 1, "did not run"),
+        (sweep(1, ""), sweep(1, ""), 1, "no fingerprint"),
+    ] {
+        let script = format!("program one '{one}'; program other '{other}'; \"$ROOT/.ci/fingerprints\" ./one ./other");
+        home.expect(&script, code, words);
+    }
+}
