@@ -23,11 +23,13 @@ permissions:
 env:
   CARGO_TERM_COLOR: always
 
+# The smallest runners have 7 GB, so .ci/jobs lets them run one compiler at a time. Each timeout allows for that, without a
+# cache: 60 minutes for the default build, and 135 for an optimized one.
 jobs:
   # Includes clippy, real servers, and the browser tests, which prefer the google-chrome of these machines.
   check:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
@@ -44,33 +46,15 @@ jobs:
             snapshots/**/*.snap.new
           if-no-files-found: ignore
 
-  # Aims at the lines that a pull request changes. The checkout is a merge commit, whose first parent is the base.
+  # Records a run for `macos`, and aims a hunt at the lines that a pull request changes. Its checkout is a merge commit, whose
+  # first parent is the base. On main, this job writes the cache that pull requests start from.
   changes:
-    if: github.event_name == 'pull_request'
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v7
         with:
           fetch-depth: 2
-      - uses: ./.github/actions/setup
-        with:
-          cache: dev
-      - uses: ./.github/actions/corpus
-      - run: cargo sim hunt --diff HEAD^1 --for 5m --seed git --corpus target/corpus --format github --out hunt
-      - uses: actions/upload-artifact@v7
-        if: failure()
-        with:
-          name: changes
-          path: hunt
-          if-no-files-found: ignore
-
-  # Records a run for `macos`. On main it also writes the cache that pull requests start from.
-  record:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
         with:
           cache: dev
@@ -80,13 +64,29 @@ jobs:
           name: from-linux
           path: from-linux
           include-hidden-files: true
+      - uses: actions/upload-artifact@v7
+        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+        with:
+          name: default-build
+          path: target/debug/sim
+          retention-days: 1
+      - uses: ./.github/actions/corpus
+        if: github.event_name == 'pull_request'
+      - if: github.event_name == 'pull_request'
+        run: cargo sim hunt --diff HEAD^1 --for 5m --seed git --corpus target/corpus --format github --out hunt
+      - uses: actions/upload-artifact@v7
+        if: failure()
+        with:
+          name: changes
+          path: hunt
+          if-no-files-found: ignore
 
   # Builds both programs on ARM. A replay of its own run fails if the fingerprint differs. A replay of the run from x86-64
   # must pass with the same snapshots, and the job's summary says whether the fingerprint is the same too.
   macos:
-    needs: record
+    needs: changes
     runs-on: macos-latest
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
@@ -101,6 +101,29 @@ jobs:
           path: from-linux
       - run: cargo sim replay from-linux --out replayed
       - run: jq -r '"- \(.target) \(.report.fingerprint)"' {from-linux,replayed}/*/repro.json >> "$GITHUB_STEP_SUMMARY"
+
+  # A seed repeats in the default build and in the one for sweeps, which releases have. The two come from different machines.
+  fingerprints:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    needs: changes
+    runs-on: ubuntu-24.04
+    timeout-minutes: 210
+    steps:
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
+        with:
+          cache: sweep
+          build: cargo sim-fast --version
+      - uses: actions/download-artifact@v8
+        with:
+          name: default-build
+          path: target/default
+      - run: |
+          chmod +x target/default/sim
+          from=$((GITHUB_RUN_NUMBER * 100000))
+          .ci/fingerprints target/{default,sweep}/sim
+          .ci/fingerprints target/{default,sweep}/sim fuzz --seeds "$from..$((from + 19))" --wall 15m
+          .ci/fingerprints target/{default,sweep}/sim run --seeds "$from..$from" --wall 15m
 
   # The `rust-version` of Cargo.toml.
   oldest-rust:
@@ -119,7 +142,7 @@ jobs:
   server:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
@@ -132,7 +155,7 @@ jobs:
   repeats:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
@@ -145,7 +168,7 @@ jobs:
   duckdb:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 210
     steps:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
@@ -159,7 +182,7 @@ jobs:
   kafka:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
@@ -182,7 +205,7 @@ jobs:
   sweep:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 240
+    timeout-minutes: 330
     strategy:
       fail-fast: false
       matrix:
@@ -211,7 +234,7 @@ jobs:
     needs: sweep
     if: always() && needs.sweep.result != 'skipped'
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
@@ -237,7 +260,7 @@ jobs:
   hunt:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 240
+    timeout-minutes: 330
     strategy:
       fail-fast: false
       matrix:
@@ -293,7 +316,7 @@ jobs:
   unbounded:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
@@ -312,10 +335,14 @@ jobs:
   planted:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1, 2, 3, 4]
     steps:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
         with:
           cache: dev
-      - run: cargo sim planted
+      - run: cargo sim planted --shard ${{ matrix.shard }}/4

@@ -3,8 +3,8 @@ description: Installs Rust, and builds from the cached dependencies.
 
 inputs:
   cache:
-    description: Jobs that build with the same settings share a name.
-    required: true
+    description: Jobs that build with the same settings share a name. Without one, nothing is cached.
+    default: ""
   build:
     description: The command that builds what the cache holds.
     default: cargo sim --version
@@ -22,6 +22,7 @@ runs:
       run: |
         rustup toolchain install "$RUST" --profile minimal --component rustfmt,clippy
         rustup default "$RUST"
+        echo "CARGO_BUILD_JOBS=$(.ci/jobs)" >> "$GITHUB_ENV"
         {
           echo 'paths<<END'
           printf '%s\n' '~/.cargo/registry/'{index,cache} target/{debug,sweep,real/release}/{.fingerprint,build,deps}
@@ -29,6 +30,7 @@ runs:
         } >> "$GITHUB_OUTPUT"
     # Not a Rust cache action: those drop path dependencies such as sim/foldhash, and Arrow and DataFusion depend on it.
     - uses: actions/cache/restore@v6
+      if: inputs.cache != ''
       id: cache
       with:
         path: ${{ steps.rust.outputs.paths }}
@@ -42,7 +44,7 @@ runs:
       run: ${{ inputs.build }}
     # Saved here and not at the end of the job, so that a failing test does not cost another build.
     - uses: actions/cache/save@v6
-      if: steps.cache.outputs.cache-hit != 'true'
+      if: inputs.cache != '' && steps.cache.outputs.cache-hit != 'true'
       with:
         path: ${{ steps.rust.outputs.paths }}
         key: ${{ steps.cache.outputs.cache-primary-key }}
