@@ -170,33 +170,29 @@ impl ClientOracle {
     ) -> Result<(), Violation> {
         self.evaluations += 1;
         let diff = || rows_diff(schema, pairs(expected), pairs(rows));
-        if are_same(mode, expected, rows) {
-            return Ok(());
-        }
+        let [expected, found] = [expected, rows].map(Vec::from_iter).map(|mut rows| {
+            rows.sort();
+            rows
+        });
         // A table that appends may have several rows for a key.
-        let by_key = |rows: &[(Key, Row)]| {
-            let mut by_key: BTreeMap<Key, Vec<Row>> = BTreeMap::new();
-            rows.iter().for_each(|(key, row)| by_key.entry(key.clone()).or_default().push(row.clone()));
-            by_key.values_mut().for_each(|rows| rows.sort());
-            by_key
-        };
-        let expected = by_key(expected);
-        let found = by_key(rows);
+        let [expected, found] = [&expected, &found].map(|rows| Vec::from_iter(rows.chunk_by(|a, b| a.0 == b.0)));
 
         // If two regions got the same key, the model has it twice too.
-        if let Some((key, rows)) = found.iter().find(|(_, rows)| rows.len() > 1 && mode != MergeMode::Append) {
-            let mut evidence = vec![format!("{} at key {}", counted(rows.len() as u64, "row"), key_text(schema, key))];
-            evidence.extend(rows.iter().map(|row| row_text(schema, row)));
+        if let Some(rows) = found.iter().find(|rows| rows.len() > 1 && mode != MergeMode::Append) {
+            let key = key_text(schema, &rows[0].0);
+            let mut evidence = vec![format!("{} at key {key}", counted(rows.len() as u64, "row"))];
+            evidence.extend(rows.iter().map(|(_, row)| row_text(schema, row)));
             return fail(NAME, "the table returns a row twice", evidence);
         }
-        for (key, rows) in &expected {
-            match found.get(key) {
+        let mut later = found.iter();
+        for rows in &expected {
+            match later.find(|there| there[0].0 == rows[0].0) {
                 Some(there) if there == rows => {}
                 Some(there) if there.len() > rows.len() => return fail(NAME, "the table returns a row twice", diff()),
                 _ => return fail(NAME, "the table does not hold what was written", diff()),
             }
         }
-        if found.keys().any(|key| !expected.contains_key(key)) {
+        if found.len() > expected.len() {
             return fail(NAME, "the table holds what nobody wrote", diff());
         }
         Ok(())
@@ -213,14 +209,6 @@ impl ClientOracle {
             floors.push((now, sequence));
         }
     }
-}
-
-/// Whether both have the same rows, and no key twice unless `mode` allows it. It copies no row.
-fn are_same(mode: MergeMode, expected: &[(Key, Row)], found: &[(Key, Row)]) -> bool {
-    let [mut expected, mut found] = [expected, found].map(Vec::from_iter);
-    expected.sort();
-    found.sort();
-    expected == found && (mode == MergeMode::Append || found.is_sorted_by(|a, b| a.0 < b.0))
 }
 
 /// Whether a version equals the client's row, which may have an older schema. None is a tombstone.
@@ -270,6 +258,15 @@ mod tests {
         }
         let floors: Vec<u64> = (0..5).map(|time| oracle.floor(region, &key, at(time)).0).collect();
         assert_eq!(floors, [0, 5, 9, 9, 9]);
+    }
+
+    #[test]
+    fn a_missing_row_and_a_strange_one_are_seen() {
+        let rows = [1, 2].map(|key: u8| (Key(vec![key].into()), Row::default()));
+        let end =
+            |expected, found| ClientOracle::default().end(MergeMode::LastRow, expected, found).unwrap_err().signature;
+        assert_eq!(end(&rows[..], &rows[1..]), "the table does not hold what was written");
+        assert_eq!(end(&rows[1..], &rows[..]), "the table holds what nobody wrote");
     }
 
     #[test]

@@ -32,7 +32,7 @@ use engine::types::{NodeId, ReplicaId};
 
 use super::images::{DiskImageOracle, NAME, Suspect};
 use super::placement::Placement;
-use super::truth::Disk;
+use super::truth::{Disk, replica_of};
 use super::{Context, Notice, Oracle, Violation, excuse, fail, violation};
 use crate::disk::{Class, Harm, SimDisk};
 use crate::outcome::account::Skip;
@@ -206,11 +206,6 @@ impl Report<'_> {
         }));
         violation(NAME, signature, evidence)
     }
-}
-
-/// The replica whose folder is or contains `path`.
-fn replica_of(path: &str) -> Option<ReplicaId> {
-    path.strip_prefix("replicas/")?.split('/').next()?.parse().ok().map(ReplicaId)
 }
 
 fn is_replica_folder(path: &str) -> bool {

@@ -8,6 +8,8 @@
 #[cfg(test)]
 mod tests;
 
+use engine::error::Invalid;
+
 use super::Violation;
 use super::ledger::Tick;
 use super::truth::{Disk, LostWrites, Stored};
@@ -65,6 +67,11 @@ pub(crate) fn scan(disk: &Disk, file: &str, has_peers: bool, awaits_repair: bool
     let is_excused =
         !has_peers && disk.corrupted.contains(file) || awaits_repair && disk.unreadable.iter().any(is_same);
     is_excused.then_some(Skip::Damaged)
+}
+
+/// A replica may refuse a scan because its view has failed, or while it lacks the end of its fill.
+pub(crate) fn refusal(code: Invalid, is_filled: bool) -> Option<Skip> {
+    (code == Invalid::ViewFailed || !is_filled).then_some(Skip::Refused)
 }
 
 /// Under the profile `unbounded`, a node with a damaged disk may stop, and its replicas may stay unreadable.

@@ -213,6 +213,19 @@ impl Model {
         (0..number(stage).unwrap_or(0)).filter_map(earlier).chain([stage]).collect()
     }
 
+    /// The `pending` tables, and all that feed them.
+    pub(crate) fn with_feeders<'a>(&'a self, mut pending: Vec<&'a TableDef>) -> Vec<&'a TableDef> {
+        let mut all: Vec<&TableDef> = Vec::new();
+        while let Some(table) = pending.pop() {
+            if all.iter().all(|known| known.id != table.id) {
+                all.push(table);
+                let legs = table.view.iter().flat_map(|view| &view.legs);
+                pending.extend(legs.filter_map(|leg| self.table(leg.feeder)));
+            }
+        }
+        all
+    }
+
     /// Takes an applied entry into account, once however many replicas apply it.
     pub fn on_event(&mut self, event: &Event) {
         if let Event::ViewWritten { region, log_id, rows, ops, sequence, .. } = event {

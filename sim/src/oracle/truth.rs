@@ -99,3 +99,8 @@ impl Stored {
         self.has_files && self.is_intact()
     }
 }
+
+/// The replica whose folder is or contains `path`.
+pub(crate) fn replica_of(path: &str) -> Option<ReplicaId> {
+    path.strip_prefix("replicas/")?.split('/').next()?.parse().ok().map(ReplicaId)
+}

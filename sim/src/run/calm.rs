@@ -7,10 +7,10 @@ use engine::types::NodeId;
 
 use super::cluster::Cluster;
 use super::hub::{Hub, now};
-use super::inject::replica_of;
 use super::probes::{self, Versions};
 use super::steps::Failed;
 use crate::oracle::owed::COMMITS_OF_A_COPY;
+use crate::oracle::truth::replica_of;
 use crate::oracle::{LIVENESS, Violation, images};
 use crate::outcome::Outcome;
 use crate::outcome::cause::{Cause, Part, headline};

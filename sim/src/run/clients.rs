@@ -3,7 +3,6 @@
 
 mod pieces;
 mod postgres;
-mod rest;
 mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,22 +16,22 @@ use arrow::error::ArrowError;
 use arrow::ipc::reader::StreamReader;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::common::utils::normalize_float_zero;
-use engine::catalog::{TableDef, columns};
+use engine::catalog::TableDef;
 use engine::frontend::{Output, Session};
 use engine::meta::view::ViewState;
 use engine::options::Options;
 use engine::protocol::meta::{MetaAnswer, MetaRequest};
 use engine::protocol::{Request, Response};
 use engine::sql::{Statement, parse};
-use engine::types::{Key, NodeId, RegionId, Sequence, Value, encode_keys};
+use engine::types::{Column, Key, NodeId, RegionId, Sequence, Value, encode_keys};
 use engine::{Error, Result};
 
-use self::rest::Rest;
 use self::sessions::Sessions;
 use super::exposure::Spot;
 use super::hub::{Hub, now};
 use crate::oracle::model::{Row, row_at};
-use crate::oracle::{Job, SILENT, Violation, judge_checksums};
+use crate::oracle::reference::rows::shown_columns;
+use crate::oracle::{Job, SILENT, judge_checksums};
 use crate::plan::model::Plan;
 use crate::run::cluster::{CLIENTS, Cluster};
 use crate::scenario::fault::properties::Meets;
@@ -416,22 +415,10 @@ impl Clients {
             state.model.tables().map(|table| (table.name.clone(), table.clone())).collect()
         };
         for table in tables.into_values().filter(|table| table.view.is_none()) {
-            let columns: Vec<String> = table.schema.visible_columns().map(|column| quoted(&column.name)).collect();
-            let sql = format!("SELECT {} FROM {}", columns.join(", "), quoted(&table.name));
-            let mut rest = Rest::default();
             let began = self.hub.state().ledger().now();
-            let output = loop {
-                rest.begin(&self.hub.state().model, &table);
-                let output = match self.execute("oracle", &sql, Duration::from_secs(60)).await {
-                    Ok(Output::Rows { batches, .. }) => batches,
-                    Err(err) if self.was_dropped(&table.name, &err) => break None,
-                    Ok(_) => return Err(Error::Stopped),
-                    Err(err) => return Err(err),
-                };
-                // Rows may expire still.
-                if rest.has_lasted(&self.hub.state().model, &table) {
-                    break Some(output);
-                }
+            let output = match self.read_at_rest(&table, table.schema.visible_columns().collect()).await {
+                Err(err) if self.was_dropped(&table.name, &err) => None,
+                read => Some(read?),
             };
             self.hub.check(|state| state.audit(&table.name, began, output.as_deref().unwrap_or_default()));
             let Some(output) = output else { continue };
@@ -453,15 +440,30 @@ impl Clients {
         self.compare_replicas().await
     }
 
+    /// Reads a whole table or view until it stays as it is during a read. Rows may expire still, also in its feeders.
+    async fn read_at_rest(&self, table: &TableDef, columns: Vec<&Column>) -> Result<Vec<RecordBatch>> {
+        let columns = Vec::from_iter(columns.iter().map(|column| quoted(&column.name)));
+        let sql = format!("SELECT {} FROM {}", columns.join(", "), quoted(&table.name));
+        // Kept only from the second read on. Expiry can advance the sequences for ever without changing a row.
+        let mut rows = None;
+        loop {
+            let sequences = self.hub.state().model.sequences(table);
+            let batches = batches_of(self.execute("oracle", &sql, Duration::from_secs(60)).await?)?;
+            let model = &self.hub.state().model;
+            if sequences == model.sequences(table) || rows.replace(model.rows(table)) == rows {
+                return Ok(batches);
+            }
+        }
+    }
+
     /// Reads the tables that are owed rows, for the ledger alone.
     pub(super) async fn audit(&self) -> Result<()> {
         let names = self.hub.state().ledger().names();
         for name in names {
             let began = self.hub.state().ledger().now();
             let batches = match self.look(&format!("SELECT * FROM {}", quoted(&name))).await {
-                Ok(Output::Rows { batches, .. }) => batches,
                 Err(err) if self.was_dropped(&name, &err) => Vec::new(),
-                other => return other.and(Err(Error::Stopped)),
+                read => batches_of(read?)?,
             };
             self.hub.check(|state| state.audit(&name, began, &batches));
         }
@@ -489,10 +491,8 @@ impl Clients {
             let mut attempts = 0;
             let judged = loop {
                 let rows = match self.look(&format!("ADMIN CHECKSUM TABLE {}", quoted(&name))).await {
-                    Ok(Output::Rows { batches, .. }) => as_text(&batches),
                     Err(err) if self.was_dropped(&name, &err) => break Ok(()),
-                    Ok(_) => return Err(Error::Stopped),
-                    Err(err) => return Err(err),
+                    read => as_text(&batches_of(read?)?),
                 };
                 let rows = rows.map_err(|err| Error::Unknown { message: err.to_string() })?;
                 match judge_checksums(&name, &rows, |node| is_gone(node) || is_beyond_repair()) {
@@ -502,7 +502,7 @@ impl Clients {
                 }
                 madsim::time::sleep(Duration::from_secs(1)).await;
             };
-            self.fail_on(judged);
+            self.hub.check(|_| judged);
         }
         Ok(())
     }
@@ -520,32 +520,18 @@ impl Clients {
             self.look("SHOW JOBS").await?;
         }
         for (table, _) in views.into_iter().filter(|(_, view)| view.state == ViewState::Ready) {
-            let shown = table.schema.columns().iter().filter(|column| !columns::is_hidden(&column.name));
-            let shown: Vec<String> = shown.map(|column| quoted(&column.name)).collect();
-            let sql = format!("SELECT {} FROM {}", shown.join(", "), quoted(&table.name));
-            let mut rest = Rest::default();
-            loop {
-                rest.begin(&self.hub.state().model, &table);
-                let found = match self.execute("oracle", &sql, Duration::from_secs(60)).await {
-                    Ok(Output::Rows { batches, .. }) => batches,
-                    Err(err) if err.code() == "view_failed" && self.hub.state().may_have_error(&table) => break,
-                    other => return other.and(Err(Error::Stopped)),
-                };
-                // Rows of its feeders may expire still.
-                if !rest.has_lasted(&self.hub.state().model, &table) {
-                    continue;
-                }
-                self.hub.check(|state| state.views.judge_read(&state.model, &table, &found));
-                break;
-            }
+            let found = match self.read_at_rest(&table, shown_columns(&table.schema).collect()).await {
+                Err(err) if err.code() == "view_failed" && self.hub.state().may_have_error(&table) => continue,
+                read => read?,
+            };
+            self.hub.check(|state| state.views.judge_read(&state.model, &table, &found));
         }
         Ok(())
     }
+}
 
-    /// Fails the run if `judged` is a violation.
-    pub fn fail_on(&self, judged: Result<(), Violation>) {
-        self.hub.check(|_| judged);
-    }
+fn batches_of(output: Output) -> Result<Vec<RecordBatch>> {
+    if let Output::Rows { batches, .. } = output { Ok(batches) } else { Err(Error::Stopped) }
 }
 
 /// What an answer says, without anything that depends on timing.

@@ -4,21 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use arrow::array::AsArray;
-use arrow::datatypes::{DataType, Field, Int8Type, Schema as ArrowSchema};
+use arrow::array::{AsArray, RecordBatch};
+use arrow::datatypes::{DataType, Field, Int8Type, Schema as ArrowSchema, SchemaRef};
 use engine::catalog::TableDef;
 use engine::error::Invalid;
 use engine::protocol::region::{ReplicaStatus, ScanRequest};
 use engine::protocol::{Request, Response};
 use engine::storage::changes::SIGN_COLUMN;
 use engine::types::{
-    Column, ColumnType, Condition, IndexId, Key, NodeId, Predicate, ReadOrder, RegionId, ReplicaId, Schema, Sequence,
-    Value, decode_batch,
+    Column, ColumnType, Condition, IndexId, NodeId, Predicate, ReadOrder, RegionId, ReplicaId, Schema, Sequence, Value,
+    decode_batch,
 };
 
 use super::hub::{Hub, State};
 use crate::disk::{FileInfo, Keep};
-use crate::oracle::model::{Row, scanned_rows};
+use crate::oracle::model::scanned_rows;
+use crate::oracle::truth::replica_of;
 use crate::oracle::{IndexOracle, LIVENESS, ReplicaOracle, SCANS, Scanned, excuse, images, or_nothing};
 use crate::outcome::account::{Demand, Skip};
 use crate::run::cluster::Cluster;
@@ -75,14 +76,8 @@ pub(super) async fn is_readable(
     within: Duration,
 ) -> bool {
     let Some(status) = status(cluster, node, region).await else { return false };
-    let schema = hub.state().model.region(region).and_then(|region| region.schema(status.schema_version).cloned());
-    let Some(schema) = schema else { return true };
-    let scan = ScanRequest {
-        schema_version: schema.version,
-        columns: schema.columns().iter().map(|column| column.name.clone()).collect(),
-        upto: Some(status.sequence),
-        ..ScanRequest::default()
-    };
+    let Some(schema) = schema_of(hub, &status) else { return true };
+    let scan = full_scan(&schema, status.sequence);
     // A view that is not ready refuses the read, whatever its files are like.
     let page = cluster.ask(node, Request::Scan { region, scan }, within).await;
     status.damaged.is_none() && matches!(page, Ok(_) | Err(engine::Error::Invalid { .. }))
@@ -162,7 +157,7 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
     }
     let is_thinned = versions == Versions::All && status.sequence.0 > LARGE_REGION && others.len() > 1;
     if is_thinned {
-        hub.record_skipped_scan();
+        skip_scan(hub, Skip::TooLarge);
     }
     if is_thinned || versions == Versions::One && !others.is_empty() {
         let at = hub.trace().events() as usize % others.len();
@@ -183,8 +178,7 @@ pub(super) fn skip_scan(hub: &Hub, skip: Skip) {
 /// Compares the replica's complete indexes with its rows, and a lookup by each index with the model.
 async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &ReplicaStatus) {
     let (region, replica) = (status.region, status.replica);
-    let known = hub.state().model.region(region).and_then(|region| region.schema(status.schema_version).cloned());
-    let Some(schema) = known else { return };
+    let Some(schema) = schema_of(hub, status) else { return };
     for index in schema.indexes() {
         let request = Request::CheckIndex { region, index: index.id, here: true };
         // Its entries cannot be checked while it is being filled. A read that asks for it must be right all the same.
@@ -211,10 +205,7 @@ async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Re
 /// Compares a filter on one column's value with the model. The column changes from call to call.
 async fn compare_some(cluster: &Cluster, hub: &Hub, node: NodeId, status: &ReplicaStatus) {
     let (region, sequence) = (status.region, status.sequence);
-    // The model has values in the types of the newest columns.
-    let is_newest = |newest: &&Schema| newest.version == status.schema_version;
-    let known = hub.state().model.region(region).and_then(|region| region.newest().filter(is_newest).cloned());
-    let Some(schema) = known else { return };
+    let Some(schema) = newest_schema_of(hub, status) else { return };
     // Floats are left out, because their equality has special cases.
     let can_be_asked = |column: &&Column| !matches!(column.column_type, ColumnType::Float32 | ColumnType::Float64);
     let fields = schema.columns().iter().enumerate().filter(|(at, _)| !schema.is_key(*at));
@@ -230,36 +221,18 @@ async fn compare_some(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Repli
 /// Compares a read of one column with the model. It reads in slices of time, as an unordered query does. The column
 /// changes from call to call.
 async fn compare_column(cluster: &Cluster, hub: &Hub, node: NodeId, status: &ReplicaStatus) {
-    let region = status.region;
-    let is_newest = |newest: &&Schema| newest.version == status.schema_version;
-    let known = hub.state().model.region(region).and_then(|region| region.newest().filter(is_newest).cloned());
-    let Some(schema) = known else { return };
+    let Some(schema) = newest_schema_of(hub, status) else { return };
     let at = hub.trace().events() as usize % schema.columns().len();
     let column = &schema.columns()[at];
     let projected = Arc::new(schema.to_arrow().project(&[at]).expect("the schema has the column"));
 
-    let mut scan = ScanRequest {
-        schema_version: schema.version,
-        columns: vec![column.name.clone()],
-        upto: Some(status.sequence),
-        order: ReadOrder::Slices,
-        ..ScanRequest::default()
+    let columns = vec![column.name.clone()];
+    let scan = ScanRequest { columns, order: ReadOrder::Slices, ..full_scan(&schema, status.sequence) };
+    let Ok(batches) = pages(cluster, node, status.region, &projected, scan).await else {
+        return skip_scan(hub, Skip::NoAnswer);
     };
-    let mut cells = Vec::new();
-    loop {
-        let Ok(Response::Scan(page)) = cluster.ask(node, Request::Scan { region, scan: scan.clone() }, LOOK).await
-        else {
-            return skip_scan(hub, Skip::NoAnswer);
-        };
-        for batch in page.batches.iter().filter_map(|batch| decode_batch(batch, &projected).ok()) {
-            cells.extend((0..batch.num_rows()).map(|row| Value::of_cell(batch.column(0), row)));
-        }
-        (scan.after, scan.order) = (page.next, page.order);
-        if scan.after.is_none() {
-            break;
-        }
-    }
-    hub.check(|state| state.scans.check_column(&state.model, node, status, column, cells));
+    let cells = batches.iter().flat_map(|batch| (0..batch.num_rows()).map(|row| Value::of_cell(batch.column(0), row)));
+    hub.check(|state| state.scans.check_column(&state.model, node, status, column, cells.collect()));
 }
 
 /// The rows that the replica finds with `value` in `column`, by an index or without; none: it cannot answer now.
@@ -273,38 +246,43 @@ async fn find(
 ) -> Option<Scanned> {
     let (region, replica, sequence) = (status.region, status.replica, status.sequence);
     let condition = if value.is_null() { Condition::IsNull } else { Condition::Eq(value.clone()) };
-    let scan = ScanRequest {
-        schema_version: schema.version,
-        columns: schema.columns().iter().map(|column| column.name.clone()).collect(),
-        predicates: vec![Predicate { column: column.name.clone(), condition }],
-        upto: Some(sequence),
-        index,
-        ..ScanRequest::default()
-    };
-    let rows = pages(cluster, node, region, schema, scan).await?;
+    let predicates = vec![Predicate { column: column.name.clone(), condition }];
+    let scan = ScanRequest { predicates, index, ..full_scan(schema, sequence) };
+    let batches = pages(cluster, node, region, &schema.to_arrow(), scan).await.ok()?;
+    let rows = batches.iter().flat_map(|batch| scanned_rows(None, schema, batch)).collect();
     Some(Scanned { region, replica, node, sequence, version: schema.version, rows })
 }
 
-/// All rows of a scan; none: the replica cannot answer it now.
+fn schema_of(hub: &Hub, status: &ReplicaStatus) -> Option<Schema> {
+    hub.state().model.region(status.region)?.schema(status.schema_version).cloned()
+}
+
+/// None if the replica lacks an ALTER. The model has values in the types of the newest columns.
+fn newest_schema_of(hub: &Hub, status: &ReplicaStatus) -> Option<Schema> {
+    hub.state().model.region(status.region)?.newest().filter(|newest| newest.version == status.schema_version).cloned()
+}
+
+fn full_scan(schema: &Schema, upto: Sequence) -> ScanRequest {
+    let columns = schema.columns().iter().map(|column| column.name.clone()).collect();
+    ScanRequest { schema_version: schema.version, columns, upto: Some(upto), ..ScanRequest::default() }
+}
+
+/// All rows of a scan. A batch that cannot be decoded is left out, so the comparison misses its rows.
 async fn pages(
     cluster: &Cluster,
     node: NodeId,
     region: RegionId,
-    schema: &Schema,
+    schema: &SchemaRef,
     mut scan: ScanRequest,
-) -> Option<Vec<(Key, Row)>> {
-    let mut rows = Vec::new();
+) -> engine::Result<Vec<RecordBatch>> {
+    let mut batches = Vec::new();
     loop {
-        let Ok(Response::Scan(page)) = cluster.ask(node, Request::Scan { region, scan: scan.clone() }, LOOK).await
-        else {
-            return None;
-        };
-        for batch in page.batches.iter().filter_map(|batch| decode_batch(batch, &schema.to_arrow()).ok()) {
-            rows.extend(scanned_rows(None, schema, &batch));
-        }
-        scan.after = page.next;
+        let answer = cluster.ask(node, Request::Scan { region, scan: scan.clone() }, LOOK).await?;
+        let Response::Scan(page) = answer else { unreachable!("{answer:?} answers a scan") };
+        batches.extend(page.batches.iter().filter_map(|batch| decode_batch(batch, schema).ok()));
+        (scan.after, scan.order) = (page.next, page.order);
         if scan.after.is_none() {
-            return Some(rows);
+            return Ok(batches);
         }
     }
 }
@@ -320,12 +298,9 @@ async fn compare_at(
     since: Option<Sequence>,
 ) -> bool {
     let region = status.region;
-    let mut rows: Vec<(Key, Row)> = Vec::new();
     let sign = Arc::new(Field::new(SIGN_COLUMN, DataType::Int8, false));
-    let mut after = None;
     let version = status.schema_version;
-    let known = hub.state().model.region(region).and_then(|region| region.schema(version).cloned());
-    let table = known.unwrap_or_else(|| table.schema.clone());
+    let table = schema_of(hub, status).unwrap_or_else(|| table.schema.clone());
     let schema = match since {
         None => table.to_arrow(),
         Some(_) => {
@@ -333,57 +308,38 @@ async fn compare_at(
             Arc::new(ArrowSchema::new(fields))
         }
     };
-    let mut signs: Vec<i8> = Vec::new();
-    loop {
-        let scan = ScanRequest {
-            schema_version: version,
-            columns: table.columns().iter().map(|column| column.name.clone()).collect(),
-            upto: Some(sequence),
-            since,
-            after,
-            ..ScanRequest::default()
-        };
-        let page = match cluster.ask(node, Request::Scan { region, scan }, LOOK).await {
-            Ok(Response::Scan(page)) => page,
-            Err(engine::Error::Damaged { file, message }) => {
-                let excuse = |state: &State| {
-                    let awaits_repair = status.damaged.is_some() || !state.is_calm();
-                    excuse::scan(&state.disk(node), &file, status.members.len() > 1, awaits_repair)
-                };
-                if hub.excuses(SCANS, excuse) || hub.excuses_damage(SCANS, node) {
-                    return false;
-                }
-                let violation = hub.state().scans.unreadable(region, node, &format!("{file}: {message}"));
-                hub.fail(violation);
-                return false;
-            }
-            // The oracle `views` checks the rows of a view that is filling or has failed.
-            Err(engine::Error::Invalid { code: Invalid::ViewNotReady | Invalid::ViewFailed, .. }) => {
-                skip_scan(hub, Skip::Refused);
-                return false;
-            }
-            // The replica is stopping or waits for its disk, or a compaction or an ALTER has overtaken the read.
-            _ => {
-                skip_scan(hub, Skip::NoAnswer);
-                return true;
-            }
-        };
-        for batch in &page.batches {
-            let Ok(batch) = decode_batch(batch, &schema) else {
-                let violation = hub.state().scans.unreadable(region, node, "it answers with something else than rows");
-                hub.fail(violation);
-                return false;
+
+    let scan = ScanRequest { schema_version: version, since, ..full_scan(&table, sequence) };
+    let was_filled = hub.state().is_filled(status);
+    let batches = match pages(cluster, node, region, &schema, scan).await {
+        Ok(batches) => batches,
+        Err(engine::Error::Damaged { file, message }) => {
+            let excuse = |state: &State| {
+                let awaits_repair = status.damaged.is_some() || !state.is_calm();
+                excuse::scan(&state.disk(node), &file, status.members.len() > 1, awaits_repair)
             };
-            if let Some(column) = batch.column_by_name(SIGN_COLUMN) {
-                signs.extend(column.as_primitive::<Int8Type>().values());
+            if !hub.excuses(SCANS, excuse) && !hub.excuses_damage(SCANS, node) {
+                hub.check(|state| Err(state.scans.unreadable(region, node, &format!("{file}: {message}"))));
             }
-            rows.extend(scanned_rows(hub.state().model.region(region), &table, &batch));
+            return false;
         }
-        after = page.next;
-        if after.is_none() {
-            break;
+        // The oracle `views` checks the rows of a view that is filling or has failed.
+        Err(engine::Error::Invalid { code: code @ (Invalid::ViewNotReady | Invalid::ViewFailed), message }) => {
+            if !hub.excuses(SCANS, |state| excuse::refusal(code, was_filled && state.is_filled(status))) {
+                hub.check(|state| Err(state.scans.unreadable(region, node, &message)));
+            }
+            return false;
         }
-    }
+        // The replica is stopping or waits for its disk, or a compaction or an ALTER has overtaken the read.
+        _ => {
+            skip_scan(hub, Skip::NoAnswer);
+            return true;
+        }
+    };
+
+    let signs = batches.iter().filter_map(|batch| batch.column_by_name(SIGN_COLUMN));
+    let signs = Vec::from_iter(signs.flat_map(|column| column.as_primitive::<Int8Type>().values()).copied());
+    let rows = batches.iter().flat_map(|batch| scanned_rows(hub.state().model.region(region), &table, batch)).collect();
     let scanned = Scanned { region, replica: status.replica, node, sequence, version, rows };
     hub.check(|state| state.views.check_readable(region, sequence));
     hub.check(|state| match since {
@@ -456,8 +412,7 @@ pub async fn stray(cluster: &Cluster, hub: &Hub) -> Option<String> {
             return Some(format!("{node} does not say what it has"));
         };
         let of_another = |file: &FileInfo| {
-            let replica = file.path.strip_prefix("replicas/").and_then(|path| path.split('/').next()?.parse().ok());
-            replica.is_some_and(|replica| statuses.iter().all(|status| status.replica != ReplicaId(replica)))
+            replica_of(&file.path).is_some_and(|replica| statuses.iter().all(|status| status.replica != replica))
         };
         if let Some(file) = cluster.disk(node).files().into_iter().find(of_another).filter(|_| cluster.real().is_none())
         {

@@ -60,7 +60,7 @@ pub(super) async fn after_swaps(
             let sequence = hub.state().model.region(region).map_or(0, |model| model.sequence().0);
             let last = scanned.entry((node, region)).or_insert(0);
             if sequence > probes::LARGE_REGION && sequence < GROWTH * *last {
-                hub.record_skipped_scan();
+                probes::skip_scan(&hub, Skip::TooLarge);
                 continue;
             }
             *last = sequence;

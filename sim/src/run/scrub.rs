@@ -14,7 +14,7 @@ use engine::types::NodeId;
 use super::calm::recovery_time;
 use super::cluster::Cluster;
 use super::hub::{Hub, now};
-use super::inject::replica_of;
+use crate::oracle::truth::replica_of;
 use crate::oracle::{SCRUB, Violation, excuse, images};
 use crate::outcome::account::{Demand, Skip};
 use crate::scenario::period::Period;

@@ -42,7 +42,7 @@ use super::self_test::{Trial, misbehave};
 use super::steps::{Beside, Failed, Steps, account_for, check};
 use super::{escapes, fills, handover, meter, probes, scans, work, workload};
 use crate::draw::Draws;
-use crate::oracle::{LIVENESS, ViewOracle};
+use crate::oracle::{LIVENESS, SCANS, ViewOracle};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Skip};
 use crate::outcome::cause::{Cause, Part};
@@ -561,12 +561,14 @@ impl Run {
             *report.marks.entry((*name).to_string()).or_default() +=
                 fills.marks.iter().filter(|one| *one == mark).count() as u64;
         }
+        let skipped_scans =
+            self.hub.state().account.entry(&Demand::oracle(SCANS)).skipped.get(&Skip::TooLarge).copied();
         let observed = match self.verdict.get() {
             Some(verdict) => verdict.observed.clone(),
             None => Observed {
                 resumes: fills.resumes,
                 proposals: self.records.branches.proposals(),
-                skipped_scans: Some(self.hub.skipped_scans()).filter(|count| *count > 0),
+                skipped_scans,
                 phases: self.hub.meter().map(meter::Meter::phases).unwrap_or_default(),
                 earlier_fills: Some(fills.earlier).filter(|earlier| *earlier != report.fills),
                 misapplied_rows: Some(fills.misapplied_rows).filter(|rows| *rows > 0),

@@ -64,6 +64,7 @@ cases! {
         (&unreadable(SST), SST, false, false),
         (&unreadable(SEGMENT), SST, false, true)
     ];
+    refusal: [(Invalid::ViewNotReady, false), (Invalid::ViewFailed, true)] but not [(Invalid::ViewNotReady, true)];
     lasting_damage: [(&corrupted(SST), true)] but not [(&corrupted(SST), false), (&Disk::default(), true)];
     promise: [(&corrupted(SEGMENT)), (&liar(false))] but not [(&corrupted(SST)), (&unreadable(SEGMENT))];
     damage_report: [(&liar(true))] but not [(&liar(false))];

@@ -20,7 +20,7 @@ use engine::types::{LogId, NodeId, RegionId};
 use futures::future::{join, join_all};
 use madsim::time::sleep;
 
-use super::statements::refill;
+use super::statements::{kind_of, refill};
 use super::{Finale, Ran};
 use crate::oracle::{ClientOracle, Loss, Violation};
 use crate::outcome::account::Skip;
@@ -249,14 +249,6 @@ impl Finale {
                 Err(_) => sleep(Duration::from_millis(200)).await,
             }
         }
-    }
-}
-
-fn kind_of(table: &TableDef) -> &'static str {
-    match (&table.view, table.schema.source()) {
-        (Some(_), _) => "MATERIALIZED VIEW",
-        (None, Some(_)) => "SOURCE",
-        (None, None) => "TABLE",
     }
 }
 

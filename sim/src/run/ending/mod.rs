@@ -13,6 +13,8 @@ mod reuse;
 mod sick;
 mod statements;
 mod survey;
+#[cfg(test)]
+mod tests;
 mod work;
 
 use std::cell::{Cell, RefCell};
@@ -183,9 +185,7 @@ impl Finale {
 
     async fn check_rows(&self) -> Result<(), Failed> {
         calm::check_replicas(&self.cluster, &self.hub, Versions::One).await;
-        let deadline = now() + self.timeout();
-        while self.settle("a read of all rows", self.clients.audit().await.err(), deadline).await?.is_none() {}
-        Ok(())
+        self.resend("a read of all rows", async || self.clients.audit().await).await.map(drop)
     }
 
     async fn step(&self, part: Ending) -> Ran {
@@ -231,13 +231,11 @@ impl Finale {
             let compact = (region != RegionId::META).then_some(Request::Compact { region, is_strict });
             for request in std::iter::once(Request::Flush { region }).chain(compact) {
                 let what = format!("{} of {region} on {node}", request.kind().name());
-                let deadline = now() + self.timeout();
-                while self.exists(replica) {
-                    let answer = self.cluster.call(node, request.clone(), self.timeout()).await;
-                    if self.settle(&what, answer.err(), deadline).await?.is_some() {
-                        break;
-                    }
-                }
+                let send = async || match self.exists(replica) {
+                    true => self.cluster.call(node, request.clone(), self.timeout()).await.map(drop),
+                    false => Ok(()),
+                };
+                let _ = self.resend(&what, send).await?;
             }
             Ok::<(), Failed>(())
         });

@@ -12,12 +12,12 @@ use engine::frontend::Output;
 use engine::sql::{CreateSink, create_index_statements, create_statement_with_replicas};
 use engine::types::{Column, Sequence, Value};
 
+use super::statements::drop_statement;
 use super::{Finale, Ran};
 use crate::oracle::model::{Model, Row};
 use crate::oracle::{ClientOracle, Violation};
 use crate::outcome::account::Skip;
 use crate::run::clients::quoted;
-use crate::run::hub::now;
 use crate::run::steps::Failed;
 
 const CLIENT: &str = "ending";
@@ -188,17 +188,10 @@ impl Finale {
 
     /// The views and sinks that read `table`, also through other views. Each follows those that it reads.
     fn readers(&self, table: &TableDef) -> Vec<TableDef> {
-        let mut views = self.hub.state().views();
-        views.sort_unstable_by_key(|(view, _)| view.id);
-        let mut read = vec![table.id];
-        for (view, _) in &views {
-            if read.iter().any(|feeder| view.reads(*feeder)) {
-                read.push(view.id);
-            }
-        }
-
+        let mut read = self.hub.state().with_readers([table.id].into());
+        read.remove(&table.id);
         let mut readers = self.relations();
-        readers.retain(|view| read[1..].contains(&view.id) && !self.hub.state().catalog().is_successor(view.id));
+        readers.retain(|view| read.contains(&view.id) && !self.hub.state().catalog().is_successor(view.id));
         readers.sort_unstable_by_key(|view| view.id);
         readers
     }
@@ -248,7 +241,7 @@ impl Finale {
         self.hub.fail(Violation { oracle: ClientOracle::NAME, signature: signature.to_string(), evidence });
     }
 
-    /// Sends a request until it has succeeded, or is refused for good.
+    /// As [`Finale::resend`].
     ///
     /// No request of this ending takes a name that is in use, so only its own earlier attempt can have taken it.
     async fn insist_on<T>(
@@ -256,19 +249,14 @@ impl Finale {
         what: &str,
         send: &impl AsyncFn() -> engine::Result<T>,
     ) -> Result<engine::Result<T>, Failed> {
-        let deadline = now() + self.timeout();
         let mut may_have_applied = false;
-        loop {
-            let answer = send().await;
-            let error = answer.as_ref().err().cloned();
-            if let Some(err) = error.as_ref().filter(|err| is_taken(err) && !may_have_applied) {
+        let mut check = |err: &Error| {
+            if is_taken(err) && !may_have_applied {
                 self.fail_reuse("a name is refused after its owner is gone", what, err);
             }
-            may_have_applied |= error.as_ref().is_some_and(Error::may_have_applied);
-            if self.settle(what, error, deadline).await?.is_some() {
-                return Ok(answer);
-            }
-        }
+            may_have_applied |= err.may_have_applied();
+        };
+        self.resend(what, async || send().await.inspect_err(&mut check)).await
     }
 
     fn current(&self, name: &str) -> Option<TableDef> {
@@ -283,16 +271,6 @@ impl Finale {
 fn is_taken(err: &Error) -> bool {
     use Invalid::{DuplicateColumn, DuplicateFile, DuplicateIndex, DuplicateTable};
     matches!(err, Error::Invalid { code: DuplicateTable | DuplicateIndex | DuplicateColumn | DuplicateFile, .. })
-}
-
-fn drop_statement(table: &TableDef) -> String {
-    let name = quoted(&table.name);
-    match (&table.view, table.schema.sink(), table.schema.source()) {
-        (_, Some(_), _) => format!("DROP SINK IF EXISTS {name}"),
-        (Some(_), ..) => format!("DROP MATERIALIZED VIEW IF EXISTS {name} CASCADE"),
-        (.., Some(_)) => format!("DROP SOURCE IF EXISTS {name} CASCADE"),
-        _ => format!("DROP TABLE IF EXISTS {name} CASCADE"),
-    }
 }
 
 /// A column that the table can do without for a while. A view or an index may still need it.

@@ -31,13 +31,8 @@ impl Finale {
         for table in self.tables().iter().filter(|table| table.schema.source().is_none()) {
             let choice = self.draw(1 << 16);
             let Some(rows) = changed_rows(&self.hub.state().model, table, choice) else { continue };
-            let deadline = now() + self.timeout();
-            loop {
-                let answer = self.clients.load(client, table, rows.clone(), None, self.timeout()).await;
-                if self.settle(&format!("a write to {}", table.name), answer.err(), deadline).await?.is_some() {
-                    break;
-                }
-            }
+            let load = async || self.clients.load(client, table, rows.clone(), None, self.timeout()).await;
+            let _ = self.resend(&format!("a write to {}", table.name), load).await?;
         }
         Ok(())
     }
@@ -105,8 +100,7 @@ impl Finale {
             crate::run::probes::look_at_views(&self.cluster, &self.hub, &regions).await;
         }
         for table in self.tables() {
-            let kind = if table.schema.source().is_some() { "SOURCE" } else { "TABLE" };
-            self.execute(&format!("DROP {kind} IF EXISTS {} CASCADE", quoted(&table.name))).await?;
+            self.execute(&drop_statement(&table)).await?;
         }
         self.until(&|| self.hub.state().catalog().tables().next().map(|left| format!("{} still exists", left.name)))
             .await
@@ -114,37 +108,33 @@ impl Finale {
 
     /// Sends the statement until its outcome is known. False: it was refused for good.
     pub(super) async fn execute(&self, sql: &str) -> Result<bool, Failed> {
-        let deadline = now() + self.timeout();
-        loop {
-            let answer = self.clients.execute(CLIENT, sql, self.timeout()).await;
-            if let Some(is_done) = self.settle(sql, answer.err(), deadline).await? {
-                return Ok(is_done);
-            }
-        }
+        Ok(self.resend(sql, async || self.clients.execute(CLIENT, sql, self.timeout()).await).await?.is_ok())
     }
 
-    /// Whether a request that ended with `error` was done. None: send it again.
-    pub(super) async fn settle(
+    /// Sends a request until it has succeeded, or is refused for good.
+    pub(super) async fn resend<T>(
         &self,
         what: &str,
-        error: Option<Error>,
-        deadline: Duration,
-    ) -> Result<Option<bool>, Failed> {
-        let Some(err) = error else {
-            self.account(Ok(()));
-            return Ok(Some(true));
-        };
-        let cause: &Error = if let Error::Partial { cause, .. } = &err { cause } else { &err };
-        if let Some(skip) = self.excuse(cause) {
-            self.account(Err(skip));
-            self.note(&format!("refused with {}", cause.code()));
-            return Ok(Some(false));
+        mut send: impl AsyncFnMut() -> engine::Result<T>,
+    ) -> Result<engine::Result<T>, Failed> {
+        let deadline = now() + self.timeout();
+        loop {
+            let answer = send().await;
+            let Err(err) = &answer else {
+                self.account(Ok(()));
+                return Ok(answer);
+            };
+            let cause: &Error = if let Error::Partial { cause, .. } = err { cause } else { err };
+            if let Some(skip) = self.excuse(cause) {
+                self.account(Err(skip));
+                self.note(&format!("refused with {}", cause.code()));
+                return Ok(answer);
+            }
+            if now() > deadline {
+                return Err(failed(err, format!("{what}: {err}")));
+            }
+            madsim::time::sleep(BACKOFF).await;
         }
-        if now() > deadline {
-            return Err(failed(&err, format!("{what}: {err}")));
-        }
-        madsim::time::sleep(BACKOFF).await;
-        Ok(None)
     }
 
     /// Why the scenario explains a refusal, if it does. Any other refusal must end before the timeout.
@@ -177,6 +167,22 @@ pub(super) fn refill(view: &TableDef, how: &str) -> String {
     match view.schema.sink() {
         Some(_) => format!("REFILL SINK {} WITH (reuse_topic = true)", quoted(&view.name)),
         None => format!("REFILL MATERIALIZED VIEW {how}{}", quoted(&view.name)),
+    }
+}
+
+/// How statements name the relation.  
+pub(super) fn kind_of(table: &TableDef) -> &'static str {
+    match (&table.view, table.schema.source()) {
+        (Some(_), _) => "MATERIALIZED VIEW",
+        (None, Some(_)) => "SOURCE",
+        (None, None) => "TABLE",
+    }
+}
+
+pub(super) fn drop_statement(table: &TableDef) -> String {
+    match table.schema.sink() {
+        Some(_) => format!("DROP SINK IF EXISTS {}", quoted(&table.name)),
+        None => format!("DROP {} IF EXISTS {} CASCADE", kind_of(table), quoted(&table.name)),
     }
 }
 

@@ -99,15 +99,7 @@ impl Finale {
             return None;
         }
 
-        // Feeders have lower ids than their views.
-        let mut views = self.hub.state().views();
-        views.sort_unstable_by_key(|(table, _)| table.id);
-        for (table, _) in views {
-            if table.view.iter().flat_map(|def| &def.legs).any(|leg| excused.contains(&leg.feeder)) {
-                excused.insert(table.id);
-            }
-        }
-        Some(excused)
+        Some(self.hub.state().with_readers(excused))
     }
 
     /// Whether a new region lacks a majority in the core, and a node that still responds is among the reasons.

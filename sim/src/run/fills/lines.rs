@@ -11,7 +11,6 @@ use super::impact::{Impact, disrupts};
 use super::outline::{Fixed, Outline, Rounds};
 use super::record::{Fired, Record};
 use super::snapshot::{region, rounds};
-use super::touch::with_feeders;
 use crate::run::hub::Ending;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Rule;
@@ -41,7 +40,7 @@ enum Others {
 
 impl<'a> Writer<'a> {
     pub fn new(record: &'a Record<'a>, outline: &Outline<'a>, ending: Ending) -> Writer<'a> {
-        let tables = with_feeders(record.model, Vec::from_iter(record.table()));
+        let tables = record.model.with_feeders(Vec::from_iter(record.table()));
         let feeders = BTreeSet::from_iter(tables.iter().map(|table| table.name.as_str()));
         // The ids of rows without a key come from their session, and decide their regions.
         let has_drawn_keys = tables.iter().any(|table| table.schema.row_id().is_some() && table.regions.len() > 1);

@@ -28,7 +28,7 @@ impl Journal {
             Subject::View(leg) => model.table(leg.view),
             Subject::Index(_) => model.table(other.source.table()),
         });
-        with_feeders(model, filled.collect())
+        model.with_feeders(filled.collect())
     }
 
     fn why_untouched(&self, model: &Model, id: FillId, rule: &Rule, faults: &[InjectedFault]) -> Option<&'static str> {
@@ -58,17 +58,4 @@ impl Journal {
         (victims.map(is_host).max() == Some(false))
             .then_some("its fault hit no node with a replica that the fill needs")
     }
-}
-
-/// The `pending` tables, and all that feed them.
-pub(super) fn with_feeders<'a>(model: &'a Model, mut pending: Vec<&'a TableDef>) -> Vec<&'a TableDef> {
-    let mut all: Vec<&TableDef> = Vec::new();
-    while let Some(table) = pending.pop() {
-        if all.iter().all(|known| known.id != table.id) {
-            all.push(table);
-            let legs = table.view.iter().flat_map(|view| &view.legs);
-            pending.extend(legs.filter_map(|leg| model.table(leg.feeder)));
-        }
-    }
-    all
 }

@@ -123,21 +123,13 @@ impl State {
     }
 
     /// The views at or below `top` that have failed or have an error, each before its feeders.
-    fn broken_views(&self, top: &TableDef) -> Vec<&TableDef> {
+    fn broken_views<'a>(&'a self, top: &'a TableDef) -> Vec<&'a TableDef> {
+        let has_failed =
+            |id| self.meta.views().any(|(it, view)| it.id == id && matches!(view.state, ViewState::Failed(_)));
+        let mut broken = self.model.with_feeders(vec![top]);
+        broken.retain(|view| has_failed(view.id) || self.views.is_in_error(view));
         // Feeders have lower ids.
-        let mut views = Vec::from_iter(self.meta.views());
-        views.sort_unstable_by_key(|(table, _)| table.id);
-
-        let mut needed = vec![top.id];
-        let mut broken = Vec::new();
-        for (table, view) in views.into_iter().rev() {
-            if needed.contains(&table.id) {
-                needed.extend(table.view.iter().flat_map(|def| &def.legs).map(|leg| leg.feeder));
-                if matches!(view.state, ViewState::Failed(_)) || self.views.is_in_error(table) {
-                    broken.push(table);
-                }
-            }
-        }
+        broken.sort_unstable_by_key(|view| std::cmp::Reverse(view.id));
         broken
     }
 }

@@ -57,12 +57,8 @@ impl State {
     /// How a query of `[expect]` counts if it has found nothing wrong.
     pub(in crate::run) fn worth_of_query(&self, sql: &str) -> Result<(), Skip> {
         let mut tables = statement::facts(sql).map(|facts| facts.reads).unwrap_or_default();
-        let mut next = 0;
-        while let Some(name) = tables.get(next) {
-            let view = self.meta.table(name).and_then(|table| table.view.as_ref());
-            tables.extend(view.into_iter().flat_map(|view| &view.legs).map(|leg| leg.name.clone()));
-            next += 1;
-        }
+        let read = self.model.with_feeders(tables.iter().filter_map(|name| self.meta.table(name)).collect());
+        tables.extend(read.iter().map(|table| table.name.clone()));
         excuse::query(&self.losses.writes, &tables).map_or(Ok(()), Err)
     }
 

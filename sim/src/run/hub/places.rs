@@ -7,11 +7,14 @@ use engine::event::Event;
 use engine::meta::view::{View, ViewState};
 use engine::meta::{Action, Procedure, Target};
 use engine::protocol::cluster::NodeState;
+use engine::protocol::region::ReplicaStatus;
+use engine::sql::Statement;
 use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 
 use super::{It, State};
 use crate::plan::model::Plan;
 use crate::scenario::target::{Region, Regions};
+use crate::statement::{kind_by_verb, parse};
 
 /// The tables, replicas and leaders of the cluster.
 #[derive(Default)]
@@ -195,6 +198,36 @@ impl State {
     /// The views that there are, and how far they are.
     pub fn views(&self) -> Vec<(TableDef, View)> {
         self.meta.views().map(|(table, view)| (table.clone(), view.clone())).collect()
+    }
+
+    /// The `tables`, and the views and sinks that read one of them, also through other views.
+    pub(in crate::run) fn with_readers(&self, mut tables: BTreeSet<TableId>) -> BTreeSet<TableId> {
+        // The catalog lists views by id, and feeders have lower ids.
+        for (view, _) in self.meta.views() {
+            if tables.iter().any(|feeder| view.reads(*feeder)) {
+                tables.insert(view.id);
+            }
+        }
+        tables
+    }
+
+    /// Whether the replica is of a ready view, and has all its entries. A repair may go back to older ones.
+    pub(in crate::run) fn is_filled(&self, &ReplicaStatus { region, replica, node, .. }: &ReplicaStatus) -> bool {
+        let applied = self.copies().applied.get(&replica).copied().flatten();
+        let view = self.meta.views().find(|(table, _)| table.id == region.table());
+        view.is_some_and(|(table, view)| view.state == ViewState::Ready && self.views.was_ready(table))
+            && applied.is_some_and(|entry| entry.index == self.last_applied(region))
+            && !self.views.is_doomed(region.table())
+            && !self.disk(node).was_damaged
+    }
+
+    /// The rows that `sql` removes if it runs now. None: it is no TRUNCATE, or the model lacks them.
+    pub(in crate::run) fn rows_to_truncate(&self, sql: &str) -> Option<u64> {
+        if !self.knows_history || kind_by_verb(sql).is_some() {
+            return None;
+        }
+        let Statement::TruncateTable { name } = parse(sql)? else { return None };
+        Some(self.model.rows(self.meta.table(&name)?).len() as u64)
     }
 
     /// Names of the views that may be read.

@@ -12,9 +12,8 @@ use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 use super::{State, now};
 use crate::disk::SimDisk;
 use crate::oracle::owed::reserve_of;
-use crate::oracle::truth::{Disk, Stored, TRASH};
+use crate::oracle::truth::{Disk, Stored, TRASH, replica_of};
 use crate::oracle::{LAST_COPY, Notice, excuse, harm, recovered_by};
-use crate::run::inject::replica_of;
 
 #[derive(Default)]
 pub(super) struct Record {

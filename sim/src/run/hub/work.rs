@@ -12,7 +12,6 @@ pub(super) struct Work {
     meter: OnceLock<Meter>,
     progress: AtomicU64,
     answers: AtomicU64,
-    skipped_scans: AtomicU64,
     end_of_sleep_ms: AtomicU64,
 }
 
@@ -42,15 +41,6 @@ impl Hub {
 
     pub(in crate::run) fn answers(&self) -> u64 {
         self.0.work.answers.load(Ordering::Relaxed)
-    }
-
-    /// A large region was not scanned, or at fewer versions.
-    pub(in crate::run) fn record_skipped_scan(&self) {
-        self.0.work.skipped_scans.fetch_add(1, Ordering::Relaxed);
-    }
-
-    pub(in crate::run) fn skipped_scans(&self) -> u64 {
-        self.0.work.skipped_scans.load(Ordering::Relaxed)
     }
 
     /// Lets time pass in which the scenario expects no progress.

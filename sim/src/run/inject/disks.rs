@@ -13,8 +13,8 @@ use std::time::Duration;
 use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::super::hub::It;
-use super::Injector;
 use super::hooks::Aim;
+use super::{Injector, replica_of};
 use crate::disk::{Class, Effect, Failure, Guard, Moment, Op, Rule};
 use crate::scenario::fault::{DiskEffect, DiskFault, DiskOp, FileClass};
 
@@ -181,9 +181,4 @@ impl Injector {
 /// The files of a snapshot get their final names after their last write.
 fn becomes_an_sst(path: &str) -> bool {
     Class::of(path) == Class::Sst || path.split('/').nth(2).is_some_and(|folder| folder.starts_with("incoming-"))
-}
-
-/// The replica in whose folder the path lies.
-pub(in crate::run) fn replica_of(path: &str) -> Option<ReplicaId> {
-    path.strip_prefix("replicas/")?.split('/').next()?.parse().ok().map(ReplicaId)
 }

@@ -11,8 +11,7 @@ use engine::types::{NodeId, RegionId, ReplicaId};
 use madsim::time::{sleep, timeout};
 use tokio::sync::Notify;
 
-use super::disks::replica_of;
-use super::{Injection, Injector};
+use super::{Injection, Injector, replica_of};
 use crate::disk::{Class, Effect, Op, Rule};
 use crate::net::{Frame, FrameFate};
 use crate::run::exposure::Payee;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use engine::protocol::full::LaterKind;
 use engine::types::NodeId;
 
-use super::super::hub::It;
+use super::super::hub::{It, now};
 use super::Injector;
 use crate::net::{Frame, FrameFate, Obstacle, SimNet, Slowness};
 use crate::outcome::report::Effect as Did;
@@ -129,6 +129,11 @@ impl Injector {
             };
             let met = shared.cuts.iter_mut().filter(aimed).map(|cut| {
                 cut.met += 1;
+                // A late frame may still hold its connection up.
+                if cut.met + 1 == cut.nth + cut.times {
+                    let end = now() + cut.late.unwrap_or_default();
+                    self.history.pairs(|pairs| pairs.spend(end, &cut.payee.label));
+                }
                 (cut.nth..cut.nth + cut.times).contains(&cut.met).then(|| (cut.payee.clone(), cut.late))
             });
             met.flatten().collect()

@@ -33,6 +33,8 @@ struct Injected {
     span: Span,
     /// For how long after its span it may delay a fill. None: it delays one only by the elections that it causes.
     tail: Option<Duration>,
+    /// When the last hit that its count allows is over.
+    spent: Option<Duration>,
 }
 
 impl Pairs {
@@ -81,7 +83,15 @@ impl Pairs {
             (None, _) => Duration::MAX,
         };
         let (verb, awaits) = (properties.verb, properties.awaits);
-        self.faults.push(Injected { label: label.to_string(), verb, awaits, span: at..=until, tail: tail(fault) });
+        let label = label.to_string();
+        self.faults.push(Injected { label, verb, awaits, span: at..=until, tail: tail(fault), spent: None });
+    }
+
+    /// An injection of `label` has used up its count.
+    pub(super) fn spend(&mut self, at: Duration, label: &str) {
+        if let Some(fault) = self.faults.iter_mut().find(|fault| fault.label == label && fault.spent.is_none()) {
+            fault.spent = Some(at + MOMENT);
+        }
     }
 
     /// An ending injects a fault that stays until the next calm.
@@ -97,7 +107,7 @@ impl Pairs {
     /// The last moment at which a fault so far may delay a fill. One that has met no work has delayed none.
     pub(super) fn delays_until(&self, has_met_work: impl Fn(&str) -> bool) -> Duration {
         let felt = self.faults.iter().filter(|fault| fault.tail.is_some() && has_met_work(&fault.label));
-        let ends = felt.filter_map(|fault| Some(fault.span.end().saturating_add(fault.tail?)));
+        let ends = felt.filter_map(|fault| fault.spent.or(Some(fault.span.end().saturating_add(fault.tail?))));
         ends.fold(self.ending_until, Duration::max)
     }
 
@@ -149,6 +159,19 @@ mod tests {
     use crate::scenario::build;
     use crate::scenario::fault::Death;
     use crate::scenario::target::Target;
+
+    #[test]
+    fn a_cut_delays_fills_until_its_last_hit() {
+        let at = Duration::from_secs;
+        let cut = serde_json::json!({ "cut": { "kind": "write", "side": "answer", "nth": 1, "times": 1 } });
+        let cut: Fault = serde_json::from_value(cut).unwrap();
+        let mut pairs = Pairs::default();
+        (1..=2).for_each(|second| pairs.add_fault(at(second), "a", &cut));
+        pairs.spend(at(3), "a");
+        assert_eq!(pairs.delays_until(|_| true), Duration::MAX);
+        pairs.spend(at(5), "a");
+        assert_eq!(pairs.delays_until(|_| true), at(5) + MOMENT);
+    }
 
     #[test]
     fn a_pair_needs_an_operation_while_the_fault_lasts() {

@@ -99,7 +99,7 @@ impl Injector {
     fn log_of(&self, node: NodeId, reach: Reach) -> Option<Victim> {
         let mut replicas: Vec<ReplicaId> = self.hub.state().images.promises(node).into_keys().collect();
         // A new replica has promised nothing yet, but its node gives it up with the others.
-        replicas.extend(self.cluster.disk(node).files().iter().filter_map(|file| super::disks::replica_of(&file.path)));
+        replicas.extend(self.cluster.disk(node).files().iter().filter_map(|file| super::replica_of(&file.path)));
         replicas.sort();
         replicas.dedup();
         (reach != Reach::Repairable || self.can_lose(node)).then(|| ("log".to_string(), replicas))

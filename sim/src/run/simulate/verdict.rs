@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Ended, Parts, Run};
-use crate::oracle::{LIVENESS, Oracle, images};
+use crate::oracle::{LIVENESS, images};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::cause::Cause;
@@ -52,7 +52,6 @@ impl Run {
         }
 
         let mut account = state.account_with_oracles(self.idle_oracles.get().map_or(&[], Vec::as_slice));
-        account.entry(&Demand::oracle(state.scans.name())).skip(Skip::TooLarge, self.hub.skipped_scans());
         blame_environment(plan, &mut account);
         state.settle_given_up_rows(plan, &mut account);
         if self.real.is_some() {

@@ -1,0 +1,122 @@
+//! Each test breaks a cluster in a way that the survey cannot see, as a bug of the engine would.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use engine::event::{Event, Listen};
+use madsim::runtime::{Handle, Runtime};
+use madsim::time::sleep;
+
+use super::work::Work;
+use super::*;
+use crate::net::FrameFate;
+use crate::run::branch::Branches;
+use crate::run::inject::{History, Listener};
+use crate::scenario::model::Scenario;
+use crate::trace::Trace;
+
+const N1: NodeId = NodeId(1);
+const CREATE: &str = "CREATE TABLE t (k INT PRIMARY KEY)";
+
+/// Runs `test` on a cluster that serves a table.
+fn with_cluster(nodes: u32, test: impl AsyncFnOnce(&Finale, &Plan) + Send + 'static) {
+    let text = format!("# Goal.\ncluster.nodes = {nodes}\nstep = [{{ sql = '{CREATE}' }}]");
+    let here = Path::new(".");
+    let plan = Plan::resolve(&Scenario::parse(&text, "x.toml", "x", here).unwrap_or_else(|err| panic!("{err}")), 1);
+    let run = async move || {
+        let hub = Hub::of(&plan, Trace::new()).0;
+        let listener = Arc::new(Listener::new(hub.clone(), History::default()));
+        let start =
+            Cluster::start_heard_by(listener.clone(), None, here, &plan.cluster, hub.draws(), hub.trace(), &hub);
+        let cluster = start.await.unwrap();
+        cluster.bootstrap().await.unwrap();
+
+        let clients = Clients::new(cluster.clone(), hub.clone(), here.into(), &plan);
+        let branches = Branches::new(&plan, hub.draws(), hub.trace(), None);
+        let injector = Injector::new(cluster.clone(), clients.clone(), &listener, branches);
+        let finale = Finale::new(cluster, clients, injector, &plan);
+        assert!(finale.execute(CREATE).await.unwrap());
+        finale.serve(async { Ok(()) }).await.unwrap();
+        test(&finale, &plan).await;
+    };
+    let thread = std::thread::Builder::new().stack_size(32 << 20);
+    thread.spawn(|| Runtime::new().block_on(run())).unwrap().join().unwrap();
+}
+
+fn message<T: std::fmt::Debug>(result: Result<T, Failed>) -> String {
+    match result {
+        Err(Failed { cause: Cause::Oracle(oracle, message), .. }) if oracle == "availability" => message,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_region_must_answer_its_clients() {
+    with_cluster(1, async |finale, _| {
+        finale.cluster.net().on_frame(Some(Arc::new(|_| FrameFate::Cut)));
+        assert_eq!(message(finale.serve(async { Ok(()) }).await), "a read does not advance");
+    });
+}
+
+#[test]
+fn a_node_must_open_its_store() {
+    with_cluster(1, async |finale, _| {
+        finale.cluster.kill(N1, false);
+        sleep(POLL).await;
+        finale.cluster.boot(N1);
+        Handle::current().pause("n1");
+        assert_eq!(message(finale.serve(async { Ok(()) }).await), "a node cannot open its store");
+    });
+}
+
+#[test]
+fn a_lost_replica_must_be_replaced() {
+    with_cluster(3, async |finale, _| {
+        let lose = async {
+            finale.hub.replica_wiped(N1, ReplicaId(1));
+            finale.nodes().iter().for_each(|node| Handle::current().pause(node.to_string()));
+            Ok(())
+        };
+        assert_eq!(message(finale.judge(false, lose).await), "a region does not regain its replicas");
+    });
+}
+
+#[test]
+fn elections_must_end() {
+    with_cluster(1, async |finale, _| {
+        let hub = finale.hub.clone();
+        madsim::task::spawn(async move {
+            for term in 100..10_000 {
+                hub.on_event(N1, &Event::BecameLeader { region: RegionId::META, replica: ReplicaId(1), term });
+                sleep(Duration::from_millis(500)).await;
+            }
+        });
+        assert_eq!(message(finale.judge(false, async { Ok(()) }).await), "a region does not come to rest");
+    });
+}
+
+#[test]
+fn late_work_fails_only_while_it_is_owed() {
+    with_cluster(1, async |finale, plan| {
+        let end =
+            async |work, outcome| finale.demand_of(work, async { Err(Failed::new(outcome, String::new())) }).await;
+        for (work, subject) in [
+            (Work::Read, "a read"),
+            (Work::Write, "a write"),
+            (Work::Fill, "a fill"),
+            (Work::Flush, "FLUSH"),
+            (Work::ConsistentRead, "a consistent read"),
+            (Work::Ddl, "DDL"),
+            (Work::Change, "a change of the cluster"),
+        ] {
+            assert_eq!(message(end(work, Outcome::Liveness).await), format!("{subject} does not advance"));
+        }
+        assert_eq!(message(end(Work::Change, Outcome::Safety).await), "a change of the cluster does harm");
+        finale.hub.state().step = plan.steps.first().cloned();
+        assert_eq!(message(finale.check_late_step(plan).await), "a step does not advance");
+
+        finale.cluster.kill(N1, false);
+        end(Work::Read, Outcome::Liveness).await.unwrap();
+        finale.check_late_step(plan).await.unwrap();
+    });
+}
