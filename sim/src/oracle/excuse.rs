@@ -9,6 +9,7 @@
 mod tests;
 
 use engine::error::Invalid;
+use engine::types::{TableId, Value};
 
 use super::Violation;
 use super::ledger::Tick;
@@ -24,19 +25,25 @@ pub(crate) enum Verdict {
     Broken(Violation),
 }
 
-/// A row may be missing if a later recovery lost it, or if a disk has lied. Each lost write covers one row.
+/// A row may be missing if a later recovery lost a write of its key, or if a disk has lied and lost power.
+///
+/// Each lost write covers one row. That is any row of the name, if its table has no key or is gone.
 pub(crate) fn missing_row(
     losses: &mut [LostWrites],
     disks: &[Disk],
-    table: &str,
+    (name, id): (&str, Option<TableId>),
+    key: &[Value],
     written: Tick,
 ) -> Option<Result<(), Skip>> {
-    let covers = |loss: &&mut LostWrites| {
-        loss.writes > 0 && written <= loss.at && loss.table.as_ref().is_none_or(|name| name == table)
-    };
-    let Some(loss) = losses.iter_mut().find(covers) else { return disks.iter().find_map(damage_report).map(Err) };
-    loss.writes -= 1;
-    Some(loss.proof)
+    for loss in losses.iter_mut().filter(|loss| written <= loss.at && loss.table.as_ref().is_none_or(|it| it == name)) {
+        let lost =
+            if id.is_some() && loss.keyed == id { loss.writes.remove_entry(key) } else { loss.writes.pop_first() };
+        if let Some((key, writes)) = lost {
+            loss.writes.extend((writes > 1).then_some((key, writes - 1)));
+            return Some(loss.unproven.map_or(Ok(()), Err));
+        }
+    }
+    disks.iter().find_map(damage_report).map(Err)
 }
 
 /// A query proves nothing if it reads a table whose rows the simulator's remedy gave up.
@@ -51,9 +58,10 @@ pub(crate) fn erasure(copy: &Stored) -> Option<Skip> {
     is_damaged.then_some(Skip::Damaged).or(copy.is_given_up.then_some(Skip::GivenUp))
 }
 
-/// The trash may erase a last copy after `trash_keep_ms`, or on a full disk. Rows that are lost with it count as given up.
+/// The trash may erase a copy that only a recovery or a fault made the last one, after `trash_keep_ms` or on a full disk.
 pub(crate) fn emptying(copy: &Stored) -> Option<Skip> {
-    copy.set_aside.and(copy.has_expired.then_some(Skip::GivenUp).or(copy.has_full_disk.then_some(Skip::NoRoom)))
+    let skip = copy.has_expired.then_some(Skip::GivenUp).or(copy.has_full_disk.then_some(Skip::NoRoom));
+    if copy.set_aside.is_some() && copy.is_superseded { skip } else { None }
 }
 
 /// A recovery may pass over an intact replica that is out of its reach. The replica's files must stay.

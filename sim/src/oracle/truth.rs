@@ -1,9 +1,9 @@
 //! What faults, statements and remedies did to each disk, replica and table. Plain data, which `run::hub::truth` builds.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use engine::types::{LogId, NodeId, ReplicaId};
+use engine::types::{LogId, NodeId, ReplicaId, TableId, Value};
 
 use super::ledger::Tick;
 use crate::disk::{Harm, SimDisk};
@@ -48,6 +48,8 @@ pub(crate) struct Stored {
     /// When it went to the trash, and whether `trash_keep_ms` may have passed since.
     pub set_aside: Option<Duration>,
     pub has_expired: bool,
+    /// A recovery may have passed it over, or another replica had its entries when it went to the trash.
+    pub is_superseded: bool,
     /// A statement has given up its node, or its node has discarded it after damage.
     pub is_given_up: bool,
     /// It is closed or stopped, or its disk has failed a call during the last `ADMIN RECOVER`.
@@ -55,17 +57,19 @@ pub(crate) struct Stored {
 }
 
 /// Writes that a recovery has lost.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct LostWrites {
     /// None: any table may have lost them.
     pub table: Option<String>,
     pub at: Tick,
-    /// Several writes of one row count once.
-    pub writes: u64,
+    /// The table whose keys `writes` has. None: clients see no key, or the model lacks the writes.
+    pub keyed: Option<TableId>,
+    /// By key. Several writes of one row count once.
+    pub writes: BTreeMap<Vec<Value>, u64>,
     /// The rows that are gone, older or back without them.
     pub rows: u64,
-    /// Ok: faults destroyed each copy, or the scenario's own statement gave up its node.
-    pub proof: Result<(), Skip>,
+    /// None: faults destroyed each copy, or the scenario's own statement gave up its node.
+    pub unproven: Option<Skip>,
     pub is_by_remedy: bool,
 }
 

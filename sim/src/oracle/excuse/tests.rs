@@ -1,5 +1,7 @@
 use super::*;
 
+const T: (&str, Option<TableId>) = ("t", Some(TableId(1)));
+const KEY: &[Value] = &[Value::Int(1)];
 const SST: &str = "replicas/4/sst/7.parquet";
 const SEGMENT: &str = "log/00000000000000000002.seg";
 
@@ -20,11 +22,18 @@ fn intact() -> Stored {
 }
 
 fn set_aside() -> Stored {
-    Stored { set_aside: Some(Default::default()), ..intact() }
+    Stored { set_aside: Some(Default::default()), is_superseded: true, ..intact() }
 }
 
 fn lost(writes: u64, is_by_remedy: bool) -> [LostWrites; 1] {
-    [LostWrites { table: Some("t".into()), at: 5, writes, rows: writes, proof: Ok(()), is_by_remedy }]
+    let (rows, writes) = (writes, [(KEY.to_vec(), writes)].into());
+    [LostWrites { table: Some("t".into()), keyed: T.1, at: 5, writes, rows, unproven: None, is_by_remedy }]
+}
+
+#[test]
+fn a_lost_write_covers_one_row() {
+    let mut losses = lost(2, false);
+    assert_eq!([(); 3].map(|()| missing_row(&mut losses, &[], T, KEY, 5)), [Some(Ok(())), Some(Ok(())), None]);
 }
 
 /// For each excuse: the arguments that it covers, and the nearest ones that it does not.
@@ -48,16 +57,25 @@ macro_rules! cases {
 }
 
 cases! {
-    missing_row: [(&mut lost(1, false), &[], "t", 5), (&mut [], &[liar(true)], "t", 5)] but not [
-        (&mut lost(1, false), &[], "t", 6),
-        (&mut lost(1, false), &[], "u", 5),
-        (&mut lost(0, false), &[liar(false)], "t", 5)
+    missing_row: [
+        (&mut lost(1, false), &[], T, KEY, 5),
+        (&mut lost(1, false), &[], ("t", None), &[], 5),
+        (&mut [], &[liar(true)], T, KEY, 5)
+    ] but not [
+        (&mut lost(1, false), &[], T, KEY, 6),
+        (&mut lost(1, false), &[], T, &[Value::Int(2)], 5),
+        (&mut lost(1, false), &[], ("u", None), KEY, 5),
+        (&mut [], &[liar(false)], T, KEY, 5)
     ];
     query: [(&lost(1, true), &["t".into()])] but not [(&lost(1, false), &["t".into()]), (&lost(1, true), &["u".into()])];
     erasure: [(&Stored { has_damaged_log: true, ..intact() }), (&Stored { is_given_up: true, ..intact() })]
         but not [(&Stored { is_out_of_reach: true, ..intact() })];
     emptying: [(&Stored { has_expired: true, ..set_aside() }), (&Stored { has_full_disk: true, ..set_aside() })]
-        but not [(&set_aside()), (&Stored { has_full_disk: true, ..intact() })];
+        but not [
+            (&set_aside()),
+            (&Stored { has_expired: true, has_full_disk: true, is_superseded: false, ..set_aside() }),
+            (&Stored { has_full_disk: true, is_superseded: true, ..intact() })
+        ];
     passing_over: [(&Stored { is_out_of_reach: true, ..intact() })] but not [(&intact())];
     scan: [(&corrupted(SST), SST, false, false), (&unreadable(SST), SST, true, true)] but not [
         (&corrupted(SST), SST, true, true),

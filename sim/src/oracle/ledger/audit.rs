@@ -42,7 +42,7 @@ struct Touch<'a> {
 struct Absent<'a> {
     op: &'a Op,
     signature: &'static str,
-    key: String,
+    key: Vec<Value>,
     /// A DELETE may have removed it, whose condition the key does not decide.
     may_be_deleted: bool,
 }
@@ -56,33 +56,37 @@ struct Findings<'a> {
 }
 
 impl Ledger {
-    /// `prove` gets the start of each write that is lost. It returns how that counts, or None without a proof.
+    /// `prove` gets the key and the start of each write that is lost. It returns how that counts, or None without a proof.
     pub fn audit(
         &mut self,
         reading: &Reading,
-        prove: &mut dyn FnMut(Tick) -> Option<Result<(), Skip>>,
+        mut prove: impl FnMut(&[Value], Tick) -> Option<Result<(), Skip>>,
     ) -> Result<(), Violation> {
         let mut account = std::mem::take(&mut self.account);
         let book = self.book(reading.table, reading.schema);
         let Findings { mut absent, mut undecided, deleted } = book.compare(reading);
 
-        // The DELETEs cover the newest writes, because a proof covers only those before its loss.
+        // The writes that no DELETE can have removed get their proofs first. The others need one beyond the DELETEs' count.
         let mut deleted: u64 = deleted.values().sum();
-        let is_exact = absent.iter().filter(|one| one.may_be_deleted).count() as u64 >= deleted;
-        absent.sort_by_key(|one| std::cmp::Reverse(one.op.began));
+        let mut doubtful = absent.iter().filter(|one| one.may_be_deleted).count() as u64;
+        let is_exact = doubtful >= deleted;
+        absent.sort_by_key(|one| one.may_be_deleted);
         absent.retain(|one| {
-            let verdict = if one.may_be_deleted && deleted > 0 {
+            let mut verdict =
+                if !one.may_be_deleted || doubtful > deleted { prove(&one.key, one.op.began) } else { None };
+            doubtful -= u64::from(one.may_be_deleted);
+            if verdict.is_none() && one.may_be_deleted && deleted > 0 {
                 deleted -= 1;
-                Some(if is_exact { Ok(()) } else { Err(Skip::Uncomputable) })
-            } else {
-                prove(one.op.began)
-            };
+                verdict = Some(if is_exact { Ok(()) } else { Err(Skip::Uncomputable) });
+            }
             undecided.extend(verdict.and_then(Result::err).map(|skip| (one.op, skip, 1)));
             verdict.is_none()
         });
         let checked = absent.first().map_or(Ok(()), |first| {
             let writes = counted(absent.len() as u64, "acknowledged write");
-            let what = format!("table {} lacks {writes}, for example at key ({})", reading.table, first.key);
+            let cells = first.key.iter().zip(book.key_columns(reading));
+            let key = list(cells.map(|(value, column)| value_text(value, column.column_type)));
+            let what = format!("table {} lacks {writes}, for example at key ({key})", reading.table);
             let why = "no later statement, no TTL and no destroyed copy explains that".to_string();
             fail(NAME, first.signature, [what, format!("written by: {}", first.op.text), why])
         });
@@ -144,8 +148,7 @@ impl Book {
                     _ => touches.push(*touch),
                 }
             }
-            let text = || list(key.iter().zip(&columns).map(|(value, column)| value_text(value, column.column_type)));
-            findings.check_key(reading, &touches, &found, self.expiry(reading, &key), &text);
+            findings.check_key(reading, &touches, &found, self.expiry(reading, &key), &key);
         }
         findings
     }
@@ -187,7 +190,7 @@ impl<'a> Findings<'a> {
         touches: &[Touch<'a>],
         found: &[usize],
         expiry: Option<Result<(), Skip>>,
-        key: &dyn Fn() -> String,
+        key: &[Value],
     ) {
         let removes = |one: &&Touch| matches!(one.op.effect, Effect::Delete(_) | Effect::Truncate | Effect::Drop);
         let removals = Vec::from_iter(touches.iter().filter(removes));
@@ -200,7 +203,7 @@ impl<'a> Findings<'a> {
         if let Some(last) = removals.iter().find(|one| one.is_certain && written < Some(one.op.began))
             && !found.is_empty()
         {
-            self.absent.push(Absent { op: last.op, signature: BACK, key: key(), may_be_deleted: false });
+            self.absent.push(Absent { op: last.op, signature: BACK, key: key.into(), may_be_deleted: false });
         }
 
         // Each added row is owed, or else the newest one. The rows that were found stand for the newest.
@@ -213,7 +216,12 @@ impl<'a> Findings<'a> {
                 Some(verdict) => self.undecided.extend(verdict.err().map(|skip| (op, skip, 1))),
                 None => {
                     self.deleted.extend(later.iter().filter_map(|one| Some((one.began, one.acknowledged?))));
-                    self.absent.push(Absent { op, signature: MISSING, key: key(), may_be_deleted: !later.is_empty() });
+                    self.absent.push(Absent {
+                        op,
+                        signature: MISSING,
+                        key: key.into(),
+                        may_be_deleted: !later.is_empty(),
+                    });
                 }
             }
         }
@@ -223,7 +231,7 @@ impl<'a> Findings<'a> {
         {
             let mut fields = schema.columns().iter().enumerate().filter(|(at, _)| !schema.is_key(*at));
             let lost = fields.find_map(|(_, column)| lost_write(column, touches, &reading.rows, found));
-            self.absent.extend(lost.map(|op| Absent { op, signature: STALE, key: key(), may_be_deleted: false }));
+            self.absent.extend(lost.map(|op| Absent { op, signature: STALE, key: key.into(), may_be_deleted: false }));
         }
     }
 }

@@ -15,6 +15,8 @@ struct Clients {
     schema: Option<Schema>,
     /// A recovery has lost the writes up to here.
     lost: Tick,
+    /// A key whose writes it has kept.
+    kept: Vec<Value>,
 }
 
 impl Clients {
@@ -55,7 +57,8 @@ impl Clients {
             rows,
             clock_ms: Some(60_000),
         };
-        let audited = self.ledger.audit(&reading, &mut |written| (written <= self.lost).then_some(Ok(())));
+        let audited =
+            self.ledger.audit(&reading, |key, written| (written <= self.lost && key != self.kept).then_some(Ok(())));
         audited.map_err(|violation| &*violation.signature.leak())
     }
 }
@@ -143,4 +146,16 @@ fn a_table_goes_only_by_a_statement_and_then_takes_no_write() {
 fn an_aggregate_of_chance_is_owed_no_more_rows_than_its_answer_has() {
     let insert = "INSERT INTO t SELECT avg(random()) FROM generate_series(1, 5)";
     assert_eq!(Clients::after("CREATE TABLE t (x DOUBLE)", &[(insert, 1)]).read("(0.5)"), Ok(()));
+}
+
+#[test]
+fn a_delete_by_count_covers_the_key_that_has_no_proof() {
+    for kept in [1, 2] {
+        let statements = [("INSERT INTO t VALUES (1, 1), (2, 1)", 2), ("DELETE FROM t WHERE n = 1", 1)];
+        for (statements, verdict) in [(&statements[..1], MISSING), (&statements[..], Ok(()))] {
+            let mut t = Clients::after(KEYED, statements);
+            (t.lost, t.kept) = (t.ledger.now(), vec![Value::Int(kept)]);
+            assert_eq!(t.read(""), verdict);
+        }
+    }
 }

@@ -51,7 +51,8 @@ impl State {
         let clock_ms = (!self.has_wrong_clock).then(|| START_MS + now().as_millis() as i64);
         let reading = Reading { table, began, schema: schema.as_ref(), rows, clock_ms };
         let (mut losses, disks) = (self.losses.writes.clone(), self.disks());
-        self.checkers.ledger.audit(&reading, &mut |written| excuse::missing_row(&mut losses, &disks, table, written))
+        let table = (table, self.meta.table(table).map(|table| table.id));
+        self.checkers.ledger.audit(&reading, |key, at| excuse::missing_row(&mut losses, &disks, table, key, at))
     }
 
     /// How a query of `[expect]` counts if it has found nothing wrong.

@@ -2,7 +2,7 @@
 //!
 //! The raft oracle knows that entry from the survivor's own log. The engine only says which replica takes over.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::catalog::TableDef;
@@ -10,10 +10,12 @@ use engine::event::Event;
 use engine::meta::view::ViewState;
 use engine::meta::{Entry, MetaState};
 use engine::protocol::region::ReplicaStatus;
-use engine::types::{Key, MergeMode, NodeId, RegionId, ReplicaId, Sequence};
+use engine::types::{Key, MergeMode, NodeId, RegionId, ReplicaId, Sequence, Value, decode_key};
 
 use super::State;
+use crate::oracle::model::key_types;
 use crate::oracle::placement::Placement;
+use crate::oracle::reference::rows::normalized;
 use crate::oracle::truth::{LostWrites, Stored};
 use crate::oracle::{LAST_COPY, Loss, Notice, Oracle, excuse, harm};
 use crate::outcome::account::{Demand, Skip};
@@ -90,17 +92,24 @@ impl State {
     fn record_lost_writes(&mut self, region: RegionId, kept: Sequence, has_survivor: bool) {
         let table = self.model.table(region.table()).filter(|table| table.view.is_none());
         let Some((table, model)) = table.zip(self.model.region(region)) else { return };
-        let count = |keys: Vec<&Key>| match model.mode() {
-            MergeMode::Append => keys.len() as u64,
-            _ => BTreeSet::from_iter(keys).len() as u64,
+        let types = key_types(table);
+        let count = |keys: Vec<&Key>| {
+            let mut counts = BTreeMap::<Vec<Value>, u64>::new();
+            for key in keys {
+                let cells = decode_key(key, &types).expect("a row key keeps its types");
+                let count = counts.entry(cells.into_iter().map(normalized).collect()).or_default();
+                *count = if model.mode() == MergeMode::Append { *count + 1 } else { 1 };
+            }
+            counts
         };
         let is_given_up = has_survivor || self.losses.is_remedy || self.record.trashed.contains(&region);
         self.losses.writes.push(LostWrites {
             table: Some(table.name.clone()),
             at: self.ledger().now(),
+            keyed: table.schema.row_id().is_none().then_some(table.id),
             writes: count(model.written(kept, model.sequence()).collect()),
-            rows: count(model.changes(kept, model.sequence()).iter().map(|(key, ..)| key).collect()),
-            proof: if is_given_up { Err(Skip::GivenUp) } else { Ok(()) },
+            rows: count(model.changes(kept, model.sequence()).iter().map(|(key, ..)| key).collect()).values().sum(),
+            unproven: is_given_up.then_some(Skip::GivenUp),
             is_by_remedy: self.losses.is_remedy,
         });
     }
@@ -113,7 +122,7 @@ impl State {
     /// `survivor` is about to become the only voter of `region`.
     pub(super) fn accept_loss(&mut self, at: Duration, node: NodeId, region: RegionId, survivor: ReplicaId) {
         self.places.leaders.remove(&region);
-        self.record.give_up_named();
+        self.record.recover(&[region]);
         // The model can return to an earlier entry, but not to a branch that it has left.
         if self.knows_history && region != RegionId::META && self.checkers.raft.has_lost_entries(survivor) {
             let remark =
@@ -125,15 +134,9 @@ impl State {
         if !self.knows_history {
             let table = if region == RegionId::META { None } else { self.table_name(region.table().0) };
             let at = self.ledger().now();
-            let proof = Err(Skip::NoHistory);
-            return self.losses.writes.push(LostWrites {
-                table,
-                at,
-                writes: u64::MAX,
-                rows: 0,
-                proof,
-                is_by_remedy: false,
-            });
+            let writes = [(Vec::new(), u64::MAX)].into();
+            let unproven = Some(Skip::NoHistory);
+            return self.losses.writes.push(LostWrites { table, at, writes, unproven, ..LostWrites::default() });
         }
         self.views.note_recovery(region.table());
         let Some(loss) = self.checkers.raft.accept_loss(node, region, survivor) else { return };

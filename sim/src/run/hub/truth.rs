@@ -52,16 +52,16 @@ impl State {
 
         let is_in_trash = told.set_aside.is_some() && disk.durable_list(TRASH).contains(&replica.0.to_string());
         let folder = format!("{}/{}", if is_in_trash { TRASH } else { "replicas" }, replica.0);
-        // The node reads its clock a few fsyncs before it reports the replica.
-        let is_old =
-            |since| Some(2 * now().saturating_sub(since).as_millis() as u64 + 1_000) >= self.record.trash_keep_ms;
+        // The wall clock counts only beyond an hour. The node reads it some fsyncs before it reports the replica.
+        let keep_ms = self.record.trash_keep_ms.unwrap_or(0);
+        let least_ms = keep_ms.min(3_600_000).max(if self.has_wrong_clock { 0 } else { keep_ms / 10 * 9 });
         let is_sound = disk.is_sound(&folder);
         let has_files = is_sound || !disk.durable_list(&folder).is_empty();
         let is_failing = !disk.armed().is_empty() || self.record.failed_calls.get(&node) != Some(&failed_calls(disk));
         Stored {
             has_files,
             has_damaged_files: has_files && !is_sound,
-            has_expired: self.has_wrong_clock || told.set_aside.is_some_and(is_old),
+            has_expired: told.set_aside.is_some_and(|since| now().saturating_sub(since).as_millis() >= least_ms.into()),
             has_damaged_log: !is_in_trash && disk.rotten().iter().any(|path| path.starts_with("log/")),
             has_lying_disk: disk.effects().lies > 0 && disk.effects().power_losses > 0,
             has_full_disk: disk.free_bytes() < 2 * reserve_of(disk.total_bytes()) || disk.effects().full > 0,
@@ -161,7 +161,11 @@ impl State {
         self.record.update(replica, |it| _ = it.set_aside.get_or_insert(now()));
         let stored = self.stored(node, replica);
         self.record.update(replica, |it| it.has_lost_entries = stored.has_lost_entries);
-        if stored.has_rows && excuse::erasure(&stored).is_none() && harm::is_last(&stored, &self.stored_of(region)) {
+        // The successor may be damaged already. `harm::check_departure` decides whether the engine could know that.
+        let copies = self.stored_of(region);
+        let is_successor = |it: &Stored| it.replica != replica && it.last >= stored.applied && it.set_aside.is_none();
+        self.record.update(replica, |it| it.is_superseded |= copies.iter().any(is_successor));
+        if stored.has_rows && excuse::erasure(&stored).is_none() && harm::is_last(&stored, &copies) {
             self.record.trashed.insert(region);
         }
     }
@@ -179,8 +183,10 @@ impl State {
 
     /// Meta has applied `command`.
     pub(super) fn record_catalog(&mut self, command: &Command, outcome: &Outcome) {
-        if matches!(command, Command::ChangeCluster { change, .. } if !recovered_by(change).is_empty()) {
-            self.record.give_up_named();
+        if let Command::ChangeCluster { change, .. } = command
+            && !recovered_by(change).is_empty()
+        {
+            self.record.recover(&recovered_by(change));
         }
         if let (Command::StartDrop { name, .. }, Outcome::Started { .. }) = (command, outcome) {
             self.record.dropped_tables.extend(self.model.tables().filter(|it| it.name == *name).map(|it| it.id));
@@ -219,8 +225,11 @@ impl Record {
         self.replicas.entry(replica).and_modify(|(_, told)| change(told));
     }
 
-    /// A recovery takes effect. A refused statement gives nothing up.
-    pub(super) fn give_up_named(&mut self) {
+    /// A recovery of the `regions` takes effect. One of meta may lose any table. A refused statement gives nothing up.
+    pub(super) fn recover(&mut self, regions: &[RegionId]) {
+        for (region, told) in self.replicas.values_mut() {
+            told.is_superseded |= regions.contains(region) || regions.contains(&RegionId::META);
+        }
         std::mem::take(&mut self.named).into_iter().for_each(|id| self.update(id, |it| it.is_given_up = true));
     }
 }
