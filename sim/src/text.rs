@@ -34,6 +34,16 @@ pub fn seconds(ms: u64) -> String {
     format!("{}.{:03} s", ms / 1000, ms % 1000)
 }
 
+/// A time as a scenario writes it: `2m`, `1.5s`, `20ms`.
+pub(crate) fn period(ms: u64) -> String {
+    match ms {
+        ms if ms % 60_000 == 0 && ms > 0 => format!("{}m", ms / 60_000),
+        ms if ms % 1000 == 0 && ms > 0 => format!("{}s", ms / 1000),
+        ms if ms % 100 == 0 && ms > 1000 => format!("{}.{}s", ms / 1000, ms % 1000 / 100),
+        ms => format!("{ms}ms"),
+    }
+}
+
 /// The longest list of candidates that is printed whole.
 pub(crate) const READABLE: usize = 40;
 /// How many candidates of a longer list are printed.

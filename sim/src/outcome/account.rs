@@ -15,7 +15,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::effect::{Effect, Effects};
+use super::effect::{Effect, Effects, Unit};
 use super::help::linked;
 use crate::text::counted;
 
@@ -241,6 +241,12 @@ impl Entry {
     pub fn count(&mut self, effect: Effect) {
         self.checked += 1;
         self.effects.add(effect);
+    }
+
+    /// Reports one run of a step that writes.
+    pub fn count_write(&mut self, rows: u64) {
+        self.checked += 1;
+        self.effects.add_write(Unit::Writes, None, rows);
     }
 
     /// The percentage of its checks that ran, and the number of all. None: it had nothing to check.

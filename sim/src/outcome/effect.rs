@@ -4,8 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::scenario::period::Period;
-use crate::text::counted;
+use crate::text::{counted, period};
 
 /// What an effect counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -13,6 +12,10 @@ use crate::text::counted;
 pub(crate) enum Unit {
     /// The rows that writes have changed.
     Rows,
+    /// The times that a write of a step or a rule has changed a row.
+    Writes,
+    /// The same in a workload. It draws its keys, so half of them may miss.
+    DrawnWrites,
     /// The columns that a load has filled.
     Columns,
     /// The keys that a readable view has ever had.
@@ -56,10 +59,6 @@ impl Effect {
         Effect { asked: Some(asked), ..self }
     }
 
-    pub fn by(self, part: String) -> Effect {
-        Effect { part: Some(part), ..self }
-    }
-
     /// Keeps `hint` if the effect falls short.
     pub fn or_else(self, hint: impl ToString) -> Effect {
         Effect { hint: self.falls_short().then(|| hint.to_string()), ..self }
@@ -67,11 +66,18 @@ impl Effect {
 
     /// Whether the item had no effect, or less than the file states.
     pub fn falls_short(&self) -> bool {
-        self.done < self.asked.unwrap_or(1)
+        let asked = self.asked.unwrap_or(1);
+        match self.unit {
+            // If no write has changed a row, `Rows` says so.
+            Unit::Writes => (1..asked).contains(&self.done),
+            Unit::DrawnWrites => (1..asked.div_ceil(2)).contains(&self.done),
+            _ => self.done < asked,
+        }
     }
 
     fn missing(&self) -> u64 {
-        self.asked.unwrap_or(0).saturating_sub(self.done)
+        let is_stated = self.falls_short() && self.unit != Unit::DrawnWrites;
+        if is_stated { self.asked.unwrap_or(0).saturating_sub(self.done) } else { 0 }
     }
 }
 
@@ -83,14 +89,16 @@ impl fmt::Display for Effect {
             Some(asked) => format!("{done} of {}", counted(asked, noun)),
             None => counted(done, noun),
         };
+        let subject = self.part.as_deref().unwrap_or("it");
         match self.unit {
-            Unit::Rows => write!(f, "{} changed {rows}", self.part.as_deref().unwrap_or("it")),
+            Unit::Rows => write!(f, "{subject} changed {rows}"),
+            Unit::Writes | Unit::DrawnWrites => write!(f, "{subject} changed a row {}", share("time")),
             Unit::Columns => write!(f, "it filled {}", share("column")),
             Unit::ViewRows => write!(f, "it had {rows} to read"),
             Unit::Firings => write!(f, "it fired {}", share("time")),
             Unit::Injections => write!(f, "{} had an effect", share("injection")),
             Unit::StormFaults => write!(f, "the calm came after {done} of its {}", counted(asked, "fault")),
-            Unit::Ms => write!(f, "it was lifted after {} of {}", Period::ms(done), Period::ms(asked)),
+            Unit::Ms => write!(f, "it was lifted after {} of {}", period(done), period(asked)),
             Unit::Hits => write!(f, "it was lifted after {}", share("hit")),
             Unit::Crashes => write!(f, "it was lifted after {done} of {asked} crashes"),
         }?;
@@ -108,6 +116,13 @@ impl Effects {
                 sum.asked = sum.asked.zip(effect.asked).map(|(one, other)| one + other);
             }
             Err(at) => self.0.insert(at, effect),
+        }
+    }
+
+    /// Adds one execution of a write, which `unit` counts. `number` is its place among the item's statements.
+    pub fn add_write(&mut self, unit: Unit, number: Option<u32>, rows: u64) {
+        for effect in [Effect::new(Unit::Rows, rows), Effect::new(unit, rows.min(1)).of(1)] {
+            self.add(Effect { part: number.map(|number| format!("statement {number}")), ..effect });
         }
     }
 
@@ -130,7 +145,8 @@ impl Effects {
     /// The effects that fall short. If none does, all.
     pub fn shown(&self) -> impl Iterator<Item = &Effect> {
         let has_shortfall = self.fall_short();
-        self.0.iter().filter(move |effect| effect.falls_short() == has_shortfall)
+        let says_nothing = |it: &Effect| matches!(it.unit, Unit::Writes | Unit::DrawnWrites) && it.asked == Some(1);
+        self.0.iter().filter(move |effect| effect.falls_short() == has_shortfall && !says_nothing(effect))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -150,10 +166,15 @@ mod tests {
     fn a_sweep_shows_a_stated_number_that_one_run_misses_and_an_effect_that_all_lack() {
         let rows = |done| Effect::new(Unit::Rows, done);
         let crashes = |done| Effect::new(Unit::Injections, done).of(5);
+        let writes = |done| Effect::new(Unit::Writes, done).of(5);
+        let drawn = |done| Effect::new(Unit::DrawnWrites, done).of(5);
         for (runs, falls_short, text) in [
             ([rows(0), rows(0)], true, "it changed no row"),
             ([rows(0), rows(3)], false, "it changed 3 rows"),
-            ([rows(0).by("statement 2".into()), rows(3)], true, "statement 2 changed no row"),
+            ([Effect { part: Some("statement 2".into()), ..rows(0) }, rows(3)], true, "statement 2 changed no row"),
+            ([writes(5), writes(4)], true, "it changed a row 4 of 5 times"),
+            ([drawn(1), drawn(2)], true, "it changed a row 2 of 5 times"),
+            ([drawn(1), drawn(3)], false, "it changed a row 3 of 5 times"),
             ([crashes(5), crashes(4)], true, "4 of 5 injections had an effect"),
             ([crashes(5), crashes(5)], false, "5 of 5 injections had an effect"),
         ] {

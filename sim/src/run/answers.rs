@@ -16,6 +16,11 @@ pub(super) fn count(output: &Output) -> Option<u64> {
     }
 }
 
+/// The rows that a write has changed. The answer to a TRUNCATE lacks them, so the caller counts them before it.
+pub(super) fn changed(output: &Output, truncated: Option<u64>) -> Option<u64> {
+    if let Output::Affected(rows) = output { Some(*rows) } else { truncated }
+}
+
 /// How the engine's answer to `sql` differs from `accepted`; none if it is that answer.
 pub(super) fn mismatch(accepted: &Answer, sql: &str, found: &Result<Output>) -> Option<String> {
     let output = match (found, &accepted.error) {

@@ -432,6 +432,7 @@ async fn run_statement(
     let statement = Statement { sql: hub.with_job_id(&statement.sql, within).await, ..statement.clone() };
     let within = deadline.saturating_sub(now());
     let before = Before::now(&clients);
+    let truncated = hub.state().rows_to_truncate(&statement.sql);
     let answer = match node {
         _ if clients.uses_postgres(client) => clients.execute_by_postgres(client, node, &statement.sql, within).await,
         None => clients.execute(client, &statement.sql, within).await,
@@ -456,8 +457,8 @@ async fn run_statement(
     hub.state().story.step(line.number(), told);
     if clients.written_scenario().is_some() && accepted.iter().all(|one| one.rows.is_none()) {
         let demand = || Demand::write(&statement.sql, line);
-        match &answer {
-            Ok(Output::Affected(rows)) => hub.state().account.item(demand()).count(Effect::new(Unit::Rows, *rows)),
+        match answer.as_ref().map(|output| answers::changed(output, truncated)) {
+            Ok(Some(rows)) => hub.state().account.item(demand()).count_write(rows),
             Err(err) if has_timed_out(err) && kind(&statement.sql).is_some_and(Kind::is_write) => {
                 hub.state().account.item(demand()).skip(Skip::NoAnswer, 1);
             }

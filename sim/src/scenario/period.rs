@@ -36,12 +36,7 @@ impl Period {
 
 impl fmt::Display for Period {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.ms {
-            ms if ms % 60_000 == 0 && ms > 0 => write!(f, "{}m", ms / 60_000),
-            ms if ms % 1000 == 0 && ms > 0 => write!(f, "{}s", ms / 1000),
-            ms if ms % 100 == 0 && ms > 1000 => write!(f, "{}.{}s", ms / 1000, ms % 1000 / 100),
-            ms => write!(f, "{ms}ms"),
-        }
+        f.write_str(&crate::text::period(self.ms))
     }
 }
 

@@ -87,7 +87,7 @@ fn an_item_without_its_effect_gets_a_line_and_the_others_get_none() {
         r#"on = [{ event = "ViewReady", do.sql = "DELETE FROM t WHERE k = 900" }]"#,
         r#"step = [
             { sql = "WAIT FOR MATERIALIZED VIEW v; WAIT FOR MATERIALIZED VIEW empty" },
-            { repeat = 2, steps = [{ isolate = "n3" }, { sql = "INSERT INTO t VALUES (1, 1)" }, { heal = true }] },
+            { repeat = 2, steps = [{ isolate = "n3" }, { sleep = "1s" }, { heal = true }] },
             { repeat = 3, steps = [{ crash = "n3" }] },
             { heal = true },
             { resume = "n1" },
@@ -113,6 +113,38 @@ fn an_item_without_its_effect_gets_a_line_and_the_others_get_none() {
     assert_lines(&output, "; it changed", 1);
     assert_lines(&output, "had an effect", 3);
     assert_lines(&output, "to read", 2);
+}
+
+#[test]
+fn mostly_idle_writes_an_idle_truncate_and_a_dropped_broken_view_get_lines() {
+    let sql = [
+        TABLE,
+        "CREATE MATERIALIZED VIEW broken WITH (on_error = 'heal') AS SELECT k, 1 / n AS r FROM t",
+        VIEW,
+        READY,
+        "CREATE TABLE u (k INT PRIMARY KEY); INSERT INTO u VALUES (1); TRUNCATE TABLE u",
+    ];
+    let lines = [
+        ALONE,
+        r#"workload = [{ ops = 4, sql = "DELETE FROM t WHERE k = 2; INSERT INTO t VALUES (70, 0)" }]"#,
+        r#"step = [
+            { repeat = 3, steps = [{ sql = "DELETE FROM t WHERE k = 1" }, { sql = "INSERT INTO t VALUES (71, 1)" }] },
+            { sql = "TRUNCATE TABLE u" },
+            { sleep = "1s" },
+            { sql = "DROP MATERIALIZED VIEW broken; DROP MATERIALIZED VIEW v" },
+        ]"#,
+    ];
+    let output = project(&sql, &lines).sim(RUN, 0);
+    for words in [
+        "a row 1 of 3 times",
+        "statement 1 changed a row 1 of 4 times",
+        "changed no row",
+        "dropped with an error",
+        "to read",
+    ] {
+        assert_lines(&output, words, 1);
+    }
+    assert_lines(&output, "changed a row", 2);
 }
 
 #[test]

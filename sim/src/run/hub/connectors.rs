@@ -60,14 +60,18 @@ impl State {
             let regions = table.regions.iter().filter_map(|region| self.model.region(region.id));
             let keys: usize = regions.filter(|_| kind == Kind::View).map(|region| shown_keys(table, region)).sum();
             let unexpected = unexpected.map(|trouble| (trouble.skip, trouble.text(kind)));
-            (Demand::new(kind, &table.name), unexpected, keys as u64)
+            let is_unready = match self.meta.table_by_id(table.id) {
+                Some(_) => self.unready(&table.name).is_some(),
+                None => self.views.is_in_error(table),
+            };
+            (Demand::new(kind, &table.name), unexpected, keys as u64, is_unready)
         }));
 
-        for (demand, unexpected, keys) in verdicts {
+        for (demand, unexpected, keys, is_unready) in verdicts {
             if demand.kind == Kind::View {
                 let effect = match unexpected {
                     Some((_, text)) => Effect::new(Unit::ViewRows, 0).or_else(text),
-                    None if self.unready(&demand.name).is_some() => continue,
+                    None if is_unready => continue,
                     None => Effect::new(Unit::ViewRows, keys),
                 };
                 self.account.item(demand).count(effect);
@@ -81,12 +85,22 @@ impl State {
         }
     }
 
-    /// All sources and sinks, also the dropped ones, and the views that clients can name.
+    /// All sources and sinks, also the dropped ones, and the last view of each name. A scenario may drop a view
+    /// before it is ready.
     fn connectors(&self) -> impl Iterator<Item = (Kind, &TableDef)> {
         self.model.tables().filter_map(|table| {
             let kind = table.schema.source().map(|_| Kind::Source).or(table.schema.sink().map(|_| Kind::Sink));
-            let is_view = || self.meta.table_by_id(table.id).is_some_and(|it| it.view.is_some() && !it.is_hidden());
-            let kind = kind.or_else(|| is_view().then_some(Kind::View))?;
+            let is_last = || match self.meta.table_by_id(table.id) {
+                Some(_) => true,
+                None if self.is_published(&table.name)
+                    || !self.views.was_ready(table) && !self.views.is_in_error(table) =>
+                {
+                    false
+                }
+                None => self.model.tables().all(|other| other.name != table.name || other.id <= table.id),
+            };
+            let kind =
+                kind.or_else(|| (table.view.is_some() && !table.is_hidden() && is_last()).then_some(Kind::View))?;
             self.knows_history.then(|| (kind, self.meta.table_by_id(table.id).unwrap_or(table)))
         })
     }
@@ -102,7 +116,12 @@ impl State {
         }
 
         // A scenario may drop it before its first row.
-        self.meta.table_by_id(table.id)?;
+        if self.meta.table_by_id(table.id).is_none() {
+            let what =
+                format!("it was dropped with an error: {}", self.views.error_of(table).unwrap_or("a feeder has it"));
+            let has_error = kind == Kind::View && self.views.is_in_error(table);
+            return if has_error { own(Skip::Halted, &what, &["ViewErrors", "ViewFailed"]) } else { None };
+        }
         if kind == Kind::Source {
             let mut regions = table.regions.iter().filter_map(|region| self.model.region(region.id));
             let has_stored = regions.any(|region| region.sequence().0 > 0);

@@ -9,9 +9,10 @@ use super::{Injection, Injector};
 use crate::net::SimNet;
 use crate::outcome::account::{Demand, Kind};
 use crate::outcome::cause::Cause;
-use crate::outcome::effect::{Effect, Unit};
+use crate::outcome::effect::Unit;
 use crate::outcome::injected::Source;
 use crate::outcome::report::Effect as Did;
+use crate::run::answers::changed;
 use crate::run::cluster::Still;
 use crate::run::exposure::Spot;
 use crate::run::hub::now;
@@ -152,14 +153,19 @@ impl Injector {
                     self.credit(label, 1);
                     return true;
                 }
-                let send = |sql| self.clone().send_statement(injection.source.clone(), label.to_string(), sql);
-                let sends: Vec<_> = rule_sql::statements(sql).into_iter().map(send).collect();
-                let (hub, source) = (self.hub.clone(), injection.source.clone());
+                let statements = rule_sql::statements(sql);
+                let (injector, source, label) = (self.clone(), injection.source.clone(), label.to_string());
                 let statement = madsim::task::spawn(async move {
-                    for (number, send) in (1..).zip(sends) {
-                        if let (Output::Affected(rows), Source::Rule(rule)) = (send.await?, &source) {
-                            let effect = Effect::new(Unit::Rows, rows).by(format!("statement {number}"));
-                            hub.state().account.entry(&Demand::new(Kind::Rule, rule)).effects.add(effect);
+                    for (number, sql) in (1..).zip(statements) {
+                        let truncated = injector.hub.state().rows_to_truncate(&sql);
+                        let output = injector.clone().send_statement(source.clone(), label.clone(), sql).await?;
+                        if let (Some(rows), Source::Rule(rule)) = (changed(&output, truncated), &source) {
+                            let rule = Demand::new(Kind::Rule, rule);
+                            injector.hub.state().account.entry(&rule).effects.add_write(
+                                Unit::Writes,
+                                Some(number),
+                                rows,
+                            );
                         }
                     }
                     Ok::<(), Failed>(())

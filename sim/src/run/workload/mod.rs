@@ -269,7 +269,7 @@ impl Client {
     fn affected(&self, op: u64, rows: u64, output: Result<Output>) -> Result<(), Failed> {
         match output.map_err(|err| self.failed(op, &err))? {
             Output::Affected(affected) if affected == rows => {
-                self.count(Effect::new(Unit::Rows, rows));
+                self.clients.hub().state().account.entry(&self.demand).effects.add(Effect::new(Unit::Rows, rows));
                 Ok(())
             }
             other => Err(self.wrong(
@@ -278,10 +278,6 @@ impl Client {
                 vec![format!("expected {rows}: {other:?}")],
             )),
         }
-    }
-
-    fn count(&self, effect: Effect) {
-        self.clients.hub().state().account.entry(&self.demand).effects.add(effect);
     }
 
     fn failed(&self, op: u64, err: &Error) -> Failed {

@@ -7,7 +7,8 @@ use engine::frontend::Output;
 
 use super::overtime::Allowed;
 use super::{Client, unfit};
-use crate::outcome::effect::{Effect, Unit};
+use crate::outcome::effect::Unit;
+use crate::run::answers::changed;
 use crate::run::refusal::Before;
 use crate::run::script::literal;
 use crate::run::steps::Failed;
@@ -52,8 +53,10 @@ pub(super) async fn run(client: Client, sql: &str, staleness: Option<Period>, op
         };
         statements = script.statements.iter().map(|statement| statement.with(value_of)).collect();
         for (number, sql) in (1..).zip(&statements) {
-            if let Some(Output::Affected(rows)) = execute(&client, op, sql).await? {
-                client.count(Effect::new(Unit::Rows, rows).by(format!("statement {number}")));
+            let hub = client.clients.hub();
+            let truncated = hub.state().rows_to_truncate(sql);
+            if let Some(rows) = execute(&client, op, sql).await?.and_then(|output| changed(&output, truncated)) {
+                hub.state().account.entry(&client.demand).effects.add_write(Unit::DrawnWrites, Some(number), rows);
             }
         }
     }
