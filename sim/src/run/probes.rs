@@ -267,7 +267,7 @@ fn full_scan(schema: &Schema, upto: Sequence) -> ScanRequest {
     ScanRequest { schema_version: schema.version, columns, upto: Some(upto), ..ScanRequest::default() }
 }
 
-/// All rows of a scan. A batch that cannot be decoded is left out, so the comparison misses its rows.
+/// All rows of a scan.
 async fn pages(
     cluster: &Cluster,
     node: NodeId,
@@ -279,7 +279,11 @@ async fn pages(
     loop {
         let answer = cluster.ask(node, Request::Scan { region, scan: scan.clone() }, LOOK).await?;
         let Response::Scan(page) = answer else { unreachable!("{answer:?} answers a scan") };
-        batches.extend(page.batches.iter().filter_map(|batch| decode_batch(batch, schema).ok()));
+        batches.extend(
+            page.batches
+                .iter()
+                .map(|batch| decode_batch(batch, schema).expect("a replica answers a scan with its rows")),
+        );
         (scan.after, scan.order) = (page.next, page.order);
         if scan.after.is_none() {
             return Ok(batches);
