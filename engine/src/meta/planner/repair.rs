@@ -122,6 +122,7 @@ pub(in crate::meta) fn abandon(
             let is_final = |err: &&Error| procedure.request.is_none() || !matches!(err, Error::Damaged { .. });
             return if is_slow { refusal.filter(is_final).cloned() } else { None };
         }
+        ProcedureState::Unpublished { open, members } => unreachable_view(state, health, procedure, open, members)?,
         creating if creating.is_creating() && is_slow => misplaced_creation(state, health, procedure)?,
         _ => return None,
     };
@@ -169,6 +170,25 @@ fn misplaced_creation(state: &MetaState, health: &ClusterHealth, procedure: &Pro
     };
     let mut stuck = procedure.subject.regions().iter().filter(is_stuck);
     stuck.find_map(|def| def.replicas.iter().find(is_out)).map(|(_, node)| *node)
+}
+
+/// A dead node of a dropped view whose live replicas have no majority left. This is safe only for a view. A table could
+/// still take writes if the nodes returned.
+fn unreachable_view(
+    state: &MetaState,
+    health: &ClusterHealth,
+    procedure: &Procedure,
+    open: &BTreeSet<ReplicaId>,
+    members: &[BTreeSet<ReplicaId>],
+) -> Option<NodeId> {
+    procedure.whole().view.as_ref()?;
+    let replicas = procedure.subject.regions().iter().flat_map(|region| &region.replicas);
+    let (gone, alive): (Vec<_>, Vec<_>) =
+        replicas.filter(|(replica, _)| open.contains(replica)).partition(|one| is_gone(state, health, *one));
+    let is_led = |members: &BTreeSet<ReplicaId>| {
+        alive.iter().filter(|(replica, _)| members.contains(replica)).count() > members.len() / 2
+    };
+    if members.iter().any(is_led) { None } else { gone.first().map(|(_, node)| **node) }
 }
 
 /// Whether a replica is on a node that is dead, or was on a store that is lost.

@@ -4,7 +4,6 @@
 //! rebalancing last.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
 use super::{Planner, Wait};
 use crate::catalog::RegionDef;
@@ -12,7 +11,6 @@ use crate::meta::command::Reshape;
 use crate::meta::procedure::Procedure;
 use crate::meta::state::MetaState;
 use crate::protocol::Request;
-use crate::protocol::cluster::Trouble;
 use crate::types::{NodeId, RegionId, ReplicaId};
 
 /// A step that can start now, or what it waits for.
@@ -114,17 +112,8 @@ impl Planner<'_> {
         let dropping = || self.state.procedures().find(drops_there);
         match self.state.arriving_on(node).or_else(dropping) {
             Some(procedure) => Err(Wait::Procedure(procedure.id)),
-            None if self.may_serve_apart(node) => Err(Wait::Silent),
             None => Ok(Reshape::Retire(node)),
         }
-    }
-
-    /// Whether `node` may be keeping up leases with the other silent nodes. They would still count it after its removal,
-    /// and a fence would not.
-    fn may_serve_apart(&self, node: NodeId) -> bool {
-        let nodes = self.state.nodes().into_iter().flatten().copied();
-        let silent = BTreeSet::from_iter(nodes.filter(|node| self.health.trouble(*node) == Some(Trouble::Silent)));
-        silent.contains(&node) && self.state.could_serve_alone(&silent)
     }
 
     /// A move across the widest gap of two or more replicas. It waits for all other changes, so the counts are exact.
