@@ -43,7 +43,12 @@ impl Frontend {
         let rows = self.list_trash(deadline).await?;
         let found = rows.iter().find(|(_, status)| status.as_ref().is_some_and(|status| status.replica == replica));
         let Some((node, _)) = found else {
-            let message = format!("no node that answers has replica {} in its trash; see sys.trash", replica.0);
+            if let Some((silent, _)) = rows.iter().find(|(_, status)| status.is_none()) {
+                let what =
+                    format!("{silent} does not answer, and no other node has replica {} in its trash", replica.0);
+                return Err(Error::Busy { what });
+            }
+            let message = format!("no node has replica {} in its trash; see sys.trash", replica.0);
             return Err(Error::invalid(Invalid::UnknownTable, message));
         };
         let table = match self

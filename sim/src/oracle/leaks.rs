@@ -169,6 +169,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_trash_keeps_no_expired_or_unlabelled_file() {
+        let (mut leaks, node, secs) = (Leaks::default(), NodeId(1), Duration::from_secs);
+        let dropped = Event::ReplicaDropped { region: engine::types::RegionId::META, replica: ReplicaId(4) };
+        assert!(leaks.on_event(secs(10), node, &dropped).is_ok());
+        let paths = ["trash/5/entries-0", "trash/4/label", "trash/4/entries-0", "replicas/6/CURRENT"].map(String::from);
+        assert_eq!(leaks.stale_trash(node, &paths, secs(30), secs(40)), paths[..1]);
+        assert_eq!(leaks.stale_trash(node, &paths, secs(30), secs(41)), paths[..3]);
+    }
+
+    #[test]
     fn the_write_buffer_counts_exactly_the_memtables() {
         let gauge = |name: &str, value| Sample { name: name.into(), kind: Kind::Gauge, region: None, le: None, value };
         let passes = |counted| {
