@@ -224,6 +224,22 @@ pub enum Reshape {
         /// Its new state.
         record: NodeRecord,
     },
+    /// Record that the drop of a view goes on before its fence, or that the fence is complete.
+    #[non_exhaustive]
+    FenceDrop {
+        /// The drop.
+        drop: ProcedureId,
+        /// False: the view's regions may still answer.
+        is_complete: bool,
+    },
+    /// The same for the removal of a node.
+    #[non_exhaustive]
+    FenceNode {
+        /// The node.
+        node: NodeId,
+        /// False: other nodes may still count it for their leases.
+        is_complete: bool,
+    },
 }
 
 /// Cluster-wide limits.

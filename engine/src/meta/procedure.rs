@@ -19,6 +19,7 @@
 //!
 //! * A creation is decided at `Published` or `Undoing`.
 //! * A drop is decided at `Dropping`, when no region has a majority or a lease. Until then an old route still works.
+//!   A view does not wait for the leases of dead nodes, but the next owner of its name does.
 //! * TRUNCATE and ALTER are decided at their end, and need only each region's leader. The catalog gets the new schema
 //!   after all regions have it. An ALTER that adds an index then starts `Indexing`.
 //! * A move is decided at `Leaving` or `Withdrawing`. It is aborted if its target refuses or dies, if the region has

@@ -338,11 +338,20 @@ impl World {
         if able.peek().is_some() {
             let has_meta =
                 |clique: &_| self.regions.get(&RegionId::META).is_some_and(|meta| meta.has_majority_in(clique));
-            let has_leases = able.any(|clique| 2 * clique.len() > self.nodes.len() || has_meta(&clique));
+            let has_leases = able.any(|clique| self.hears_most_nodes(&clique) || has_meta(&clique));
             return if has_leases { Ok(()) } else { Err(Skip::NoMeta) };
         }
         let undamaged = group.replicas.values().filter(|one| matches!(one, Replica::Intact | Replica::Closed)).count();
         Err(if 2 * undamaged > group.replicas.len() { Skip::ReliesOnSickNode } else { Skip::BeyondRepair })
+    }
+
+    /// A node needs no disk to vouch for a lease.
+    fn hears_most_nodes(&self, clique: &BTreeSet<NodeId>) -> bool {
+        let vouches = |(node, machine): &(&NodeId, &Machine)| {
+            machine.health != Health::Silent
+                && clique.iter().all(|other| other == *node || self.has_usable_link(**node, *other))
+        };
+        2 * self.nodes.iter().filter(vouches).count() > self.nodes.len()
     }
 
     /// `core` is an error if the region has no majority there.

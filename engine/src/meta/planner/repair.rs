@@ -173,7 +173,7 @@ fn misplaced_creation(state: &MetaState, health: &ClusterHealth, procedure: &Pro
 }
 
 /// A dead node of a dropped view whose live replicas have no majority left. This is safe only for a view. A table could
-/// still take writes if the nodes returned.
+/// still take writes if the nodes returned. The view's name waits for the fence.
 fn unreachable_view(
     state: &MetaState,
     health: &ClusterHealth,

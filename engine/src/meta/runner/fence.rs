@@ -1,6 +1,9 @@
 //! Ends the service of a dropped table or view whose replicas do not confirm the drop.
 //!
 //! The leader stores the roster on so many nodes that the others lose their leases (`server::lease`), and waits for that.
+//!
+//! The removal of a node and the drop of a view on dead nodes lose no write, so they end before their fence. Meta logs
+//! that the fence is due, and only a later owner of a name waits for it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,12 +12,12 @@ use seedbed_io::runtime::{Instant, sleep};
 
 use super::Runner;
 use crate::error::{Error, Invalid, Result};
-use crate::meta::command::Progress;
+use crate::meta::command::{Command, Outcome, Progress, Reshape};
 use crate::meta::procedure::{Procedure, ProcedureState};
 use crate::meta::state::MetaState;
 use crate::protocol::cluster::Trouble;
 use crate::protocol::full::FullRequest;
-use crate::protocol::roster::LEASE;
+use crate::protocol::roster::{LEASE, Roster};
 use crate::task::join_all;
 use crate::types::NodeId;
 
@@ -27,9 +30,8 @@ impl Runner {
         let Some(drop) = self.machine.read(|state| state.earlier_owner(procedure).map(|drop| drop.id)) else {
             return Ok(());
         };
-        Err(Error::Busy {
-            what: format!("the earlier {} may still answer; see job {}", procedure.subject.name(), drop.0),
-        })
+        let cause = self.watch.known().errors.get(&drop).map(|cause| format!(" ({cause})")).unwrap_or_default();
+        Err(Error::Busy { what: format!("the earlier {} may still answer{cause}", procedure.subject.name()) })
     }
 
     /// The progress that a stuck drop makes without its silent replicas. The error says what that waits for. `stored` is
@@ -39,13 +41,70 @@ impl Runner {
         procedure: &Procedure,
         stored: &mut Option<Instant>,
     ) -> Result<Option<Progress>, String> {
-        let Some(progress) = self.progress_by_fence(procedure) else { return Ok(None) };
+        let progress = self.progress_by_fence(procedure);
+        let is_deferred = procedure.state.is_decided() && self.machine.read(|state| state.may_answer(procedure));
+        if progress.is_none() && !is_deferred {
+            return Ok(None);
+        }
+
+        self.outlast_leases(stored).await?;
+        if is_deferred {
+            self.log_fence(Reshape::FenceDrop { drop: procedure.id, is_complete: true }).await;
+        }
+        Ok(progress)
+    }
+
+    /// Logs that a drop goes on before its fence. Returns whether `procedure` may now be given up.
+    pub(super) async fn defer_fence(&self, procedure: &Procedure) -> bool {
+        !matches!(procedure.state, ProcedureState::Unpublished { .. })
+            || self.log_fence(Reshape::FenceDrop { drop: procedure.id, is_complete: false }).await
+    }
+
+    /// Tells the nodes that `node` was just removed. If it `responds`, it stops vouching for those that still count it.
+    pub(super) async fn announce_removal(&self, node: NodeId, responds: bool) {
+        let roster = self.machine.read(MetaState::roster);
+        if responds && self.store_roster(node, &roster).await {
+            self.log_fence(Reshape::FenceNode { node, is_complete: true }).await;
+        }
+        self.fence_removed_nodes().await;
+    }
+
+    /// Whether enough nodes respond to complete the fence of a removed node.
+    pub(super) fn can_fence_removed_nodes(&self) -> bool {
+        if self.machine.read(|state| state.unfenced_nodes().is_empty()) {
+            return false;
+        }
+        let health = self.watch.health();
+        self.machine.read(|state| {
+            let members = state.nodes().into_iter().flatten().copied();
+            !state.could_serve_alone(&members.filter(|node| !health.responds(*node)).collect())
+        })
+    }
+
+    /// Stops counting the removed nodes, if no node can renew its lease any more without learning of their removal.
+    pub(super) async fn fence_removed_nodes(&self) {
+        let removed = self.machine.read(MetaState::unfenced_nodes);
+        let unaware = self.spread_roster().await;
+        if !self.machine.read(|state| state.could_serve_alone(&unaware)) {
+            for node in removed {
+                self.log_fence(Reshape::FenceNode { node, is_complete: true }).await;
+            }
+        }
+    }
+
+    /// Returns false if `step` may not have been applied.
+    pub(super) async fn log_fence(&self, step: Reshape) -> bool {
+        matches!(self.propose(Command::Reshape(step)).await, Ok(Outcome::Advanced { .. }))
+    }
+
+    /// Succeeds when each node knows the roster or has no lease.
+    async fn outlast_leases(&self, stored: &mut Option<Instant>) -> Result<(), String> {
         if stored.is_none() {
             let unaware = self.spread_roster().await;
             if self.machine.read(|state| state.could_serve_alone(&unaware)) {
                 let nodes = Vec::from_iter(unaware.iter().map(NodeId::to_string)).join(", ");
                 return Err(format!(
-                    "{nodes} cannot store the roster, and may be serving: repair them, or remove them all"
+                    "{nodes} may be serving without meta: bring them back, or stop them and run ADMIN REMOVE NODE for each"
                 ));
             }
         }
@@ -56,7 +115,7 @@ impl Runner {
             .filter(|left| *left <= self.call + self.retry_max)
             .ok_or("the leases of the nodes that do not answer")?;
         sleep(left).await;
-        Ok(Some(progress))
+        Ok(())
     }
 
     /// Gives the roster to the nodes that answer. Returns the members that may not have stored it.
@@ -67,15 +126,20 @@ impl Runner {
             Vec::from_iter(unaware.iter().copied().filter(|node| health.trouble(*node) != Some(Trouble::Silent)));
         let mut asked = Vec::new();
         for node in &nodes {
-            asked.push(self.nodes.ask(*node, FullRequest::StoreRoster(Box::new(roster.clone())), self.call));
+            asked.push(self.store_roster(*node, &roster));
         }
-        for (answer, node) in join_all(asked).await.into_iter().zip(nodes) {
-            // Nodes that know only the first release's requests have no leases.
-            if matches!(answer, Ok(_) | Err(Error::Invalid { code: Invalid::Request, .. })) {
+        for (has_stored, node) in join_all(asked).await.into_iter().zip(nodes) {
+            if has_stored {
                 unaware.remove(&node);
             }
         }
         unaware
+    }
+
+    async fn store_roster(&self, node: NodeId, roster: &Roster) -> bool {
+        let answer = self.nodes.ask(node, FullRequest::StoreRoster(Box::new(roster.clone())), self.call).await;
+        // Nodes that know only the first release's requests have no leases.
+        matches!(answer, Ok(_) | Err(Error::Invalid { code: Invalid::Request, .. }))
     }
 
     /// A view does without any silent replica, and a table without those of removed nodes.

@@ -448,3 +448,19 @@ fn a_dropped_view_does_not_wait_for_dead_nodes_and_a_table_does() {
     let steps = Vec::from_iter(world.state.procedures().map(|one| (one.subject.name(), one.state.step().name())));
     assert_eq!(steps, [("v", "dropping"), ("u", "unpublished")]);
 }
+
+#[test]
+fn a_removed_node_counts_for_the_silent_side_until_its_fence() {
+    let mut world = World::new(5, 0);
+    let (removed, silent) = ([4, 5].map(NodeId), BTreeSet::from([NodeId(3)]));
+    for node in removed {
+        world.change(ClusterChange::RemoveNode(node));
+        world.apply(Command::Reshape(Reshape::FenceNode { node, is_complete: false }));
+        world.apply(Command::Reshape(Reshape::Retire(node)));
+    }
+    assert!(MetaState::decode(&world.state.encode()).unwrap().could_serve_alone(&silent));
+    for node in removed {
+        world.apply(Command::Reshape(Reshape::FenceNode { node, is_complete: true }));
+    }
+    assert!(!world.state.could_serve_alone(&silent));
+}

@@ -75,6 +75,14 @@ fn an_excuse_covers_only_its_region() {
 }
 
 #[test]
+fn a_node_that_hears_no_other_need_not_serve() {
+    let mut world = world(3, &[&[1]]);
+    world.node(3).health = Health::Silent;
+    world.links.remove(&(NodeId(1), NodeId(2)));
+    assert_eq!(world.of(1).serves, Err(Skip::NoMeta));
+}
+
+#[test]
 fn a_cut_link_excuses_only_the_work_across_it() {
     let mut world = world(3, &[&[1], &[2], &[2], &[1, 2], &[1, 2, 3]]);
     world.links.remove(&(NodeId(1), NodeId(2)));
