@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId, SessionId, TableId};
 
 /// A node serves for this long after it has confirmed its roster. It is no option, because all nodes must agree on it.
-pub(crate) const LEASE: Duration = Duration::from_secs(5);
+pub(crate) const LEASE: Duration = Duration::from_secs(10);
 
 /// A summary of meta's state. Ids only grow, so it lists what lives, and says nothing of later ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -22,7 +22,7 @@ use crate::task::join_all;
 use crate::types::NodeId;
 
 /// Allows for timers that run at different rates.
-const MARGIN: Duration = Duration::from_millis(500);
+const MARGIN: Duration = Duration::from_secs(1);
 
 impl Runner {
     /// Fails while `procedure` would publish a name whose earlier owner may still answer.

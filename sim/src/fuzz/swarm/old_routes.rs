@@ -15,7 +15,7 @@ pub(super) const OLD_ROUTES: &str = "old routes";
 const APART: &str = "apart";
 
 /// Longer than meta waits for the leases of silent nodes.
-const FENCE_MS: u64 = 10_000;
+const FENCE_MS: u64 = 15_000;
 
 impl Walk {
     pub(super) fn reuse_a_name_apart(&mut self) -> bool {
