@@ -19,7 +19,8 @@ use crate::types::{RegionId, TableId};
 impl Session {
     pub(super) async fn replace_view(&self, view: &WrittenView, deadline: Deadline) -> Result<Output> {
         let table = self.frontend().resolve_view(&view.parse()?, deadline).await?;
-        Box::pin(self.check_replacement_for_sinks(view, &table.schema, deadline)).await?;
+        let replacement = Box::pin(self.check_replacement_for_sinks(view, &table.schema, deadline)).await?;
+        let table = CreateTable { schema: table.schema.with_replacement(replacement), ..table };
         self.start_successor(None, table, deadline).await
     }
 

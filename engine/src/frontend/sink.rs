@@ -19,7 +19,7 @@ use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::meta::{MetaRequest, ViewStatus};
 use crate::protocol::sink::{Shipping, SinkControl, SinkStatus};
 use crate::sql::{CreateSink, SinkStatement, SinkVerb, suggest};
-use crate::types::{Refill, RegionId, Sequence, SinkDef, TableId};
+use crate::types::{Heritage, Refill, RegionId, Sequence, SinkDef, TableId};
 
 /// A sink as meta knows it.
 struct Sink {
@@ -56,7 +56,6 @@ impl Session {
             SinkVerb::Create(ref sink) => {
                 let table = frontend.resolve_sink(sink, deadline).await?;
                 frontend.check_broker(&table.schema.sink().expect("it is a sink").broker)?;
-                frontend.check_next_feeder(&table.schema, table.view.as_deref(), deadline).boxed().await?;
                 self.change_table(|request| MetaRequest::CreateTable { table: table.clone(), request }, deadline).await
             }
             SinkVerb::Drop { if_exists } => match frontend.sink(name, deadline).await {
@@ -101,7 +100,7 @@ impl Frontend {
         let lineage = self.lineage_until(table, shipping.attempt, deadline).await?;
 
         let is_job_paused = sink.status.is_paused;
-        let (reuse_topic, refill) = match occasion {
+        let (reuse_topic, mut refill) = match occasion {
             Occasion::Statement { reuse_topic } => {
                 // It accepts the duplicates that the sink has.
                 let had_unique_key = sink.has_unique_key() && shipping.duplicate_rows == 0;
@@ -127,11 +126,18 @@ impl Frontend {
         }
         let again = again.with("reuse_topic", reuse_topic.unwrap_or(sink.def.reuses_topic));
         let new = self.resolve_sink(&again.with("paused", shipping.is_paused(&sink.def)), deadline).await?;
+        refill.had_unique_key |= new.view.iter().flat_map(|def| &def.legs).any(|leg| sink.is_guarded_by(&leg.schema));
+
         // The change may have come through another view, or at the same time as the sink's first message.
-        if feeder::may_have_keys(status.as_ref(), &lineage) {
-            sink.check_spelling(&new.schema)?;
+        let mut is_unsent = sink.is_unsent(status.as_ref(), &lineage);
+        if !is_unsent && let Err(refusal) = sink.check_spelling(&new.schema) {
+            is_unsent = status.is_some() && self.has_unwritten_topic(sink, &lineage, deadline).await?;
+            if !is_unsent {
+                return Err(refusal);
+            }
         }
-        let def = SinkDef { refill: Some(refill), ..new.schema.sink().expect("it is a sink").clone() };
+        let heritage = Some(Box::new(Heritage { is_unsent, ..sink.heritage(status.as_ref(), occasion) }));
+        let def = SinkDef { refill: Some(refill), heritage, ..new.schema.sink().expect("it is a sink").clone() };
         Ok(CreateTable { schema: new.schema.with_sink(def), ..new })
     }
 
@@ -147,8 +153,6 @@ impl Frontend {
             let mut shipping = self.ask_sink(&sink, None, deadline).await?.shipping;
             if !is_paused {
                 sink.check_alive(Some(&shipping))?;
-                let table = &sink.status.view;
-                self.check_next_feeder(&table.schema, table.view.as_deref(), deadline).boxed().await?;
             }
             loop {
                 let control = SinkControl { after: shipping.controls, is_paused };
@@ -289,8 +293,9 @@ impl Goal {
 
         let Some(lack) = sink.lack(status) else { return Ok(None) };
         let shipped = self.sequence.min(status.shipping.done);
-        if status.retained.values().any(|found| found.expired_keys > 0 && found.done >= shipped) {
-            let message = format!("the topic of sink {} lacks rows: {lack}", sink.status.view.name);
+        let has_expired = status.retained.values().any(|found| found.expired_keys > 0 && found.done >= shipped);
+        if has_expired || sink.may_lack_deletions(status) {
+            let message = format!("the topic of sink {} is incomplete: {lack}", sink.status.view.name);
             return Err(Error::invalid(Invalid::ViewFailed, message));
         }
         Ok(Some(lack))
@@ -314,6 +319,30 @@ impl Sink {
             }
         }
         names
+    }
+
+    /// What its next region must know. `status` is None if this one does not answer.
+    fn heritage(&self, status: Option<&SinkStatus>, occasion: Occasion) -> Heritage {
+        let mut heritage = self.def.heritage();
+        if let Some(status) = status {
+            heritage.sent_ms = heritage.sent_ms.max(status.trail.sent_ms);
+            heritage.may_lack_deletions |= status.trail.may_lack_deletions;
+            if !status.is_starting() {
+                let oldest = |partition: &u32| {
+                    let complete = status.retained.get(partition).filter(|found| found.expired_keys == 0);
+                    (*partition, complete.map_or(0, |found| found.oldest))
+                };
+                heritage.oldest = status.ledger.tails.keys().map(oldest).collect();
+            }
+        }
+        match occasion {
+            Occasion::Statement { .. } => Heritage { sent_ms: heritage.sent_ms, ..Heritage::default() },
+            Occasion::NewFeeder => heritage,
+        }
+    }
+
+    fn may_lack_deletions(&self, status: &SinkStatus) -> bool {
+        status.trail.may_lack_deletions || self.def.heritage().may_lack_deletions
     }
 
     /// Why it needs a REFILL.

@@ -61,12 +61,23 @@ pub(crate) enum Due {
 /// What a sink's region stores about the keys in its topic: which it may delete, and which retention has removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Custody {
-    /// Whether each key that the region may have sent has a claim. Format 13 had none.
+    /// Whether the region has claims. Format 13 had none.
     pub has_claims: bool,
     /// The end of each partition at an admin's refill. Only before it may an audit delete the keys of other producers.
     pub swept: BTreeMap<u32, Tail>,
     /// By partition.
     pub retained: BTreeMap<u32, Retained>,
+}
+
+/// What a sink's region stores to find its own messages again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Trail {
+    /// The tails at the end of the last complete pass. An interrupted batch lies after them.
+    pub settled: BTreeMap<u32, u64>,
+    /// The time of the last acknowledged batch, in milliseconds since 1970.
+    pub sent_ms: i64,
+    /// Retention has removed messages before an audit could read them, so their keys got no deletion.
+    pub may_lack_deletions: bool,
 }
 
 /// What the last audit of a whole partition has found.
@@ -116,7 +127,7 @@ pub(crate) enum Ship {
         after: Option<Attempt>,
         attempt: Attempt,
     },
-    /// Writes these claims, before their keys are sent.
+    /// Writes these claims, and sets [`Shipping::has_sent`].
     Claim(Vec<Key>),
     /// Removes the `marks` that were not written again after the sequence `read_at`, and the `released` claims. Adds
     /// `news` to the ledger. The last page of a pass has `done`.
@@ -135,6 +146,18 @@ pub(crate) enum Ship {
     },
     /// Adds to [`Custody::swept`].
     Sweep(BTreeMap<u32, Tail>),
+    /// As `Page`. It also writes the claims of the keys that the page has sent first.
+    Acknowledged {
+        marks: Vec<Key>,
+        claimed: Vec<Key>,
+        released: Vec<Key>,
+        read_at: Sequence,
+        done: Option<Sequence>,
+        news: Ledger,
+        sent_ms: Option<i64>,
+    },
+    /// Sets [`Trail::may_lack_deletions`].
+    Missed,
 }
 
 /// PAUSE SINK or RESUME SINK.
@@ -158,6 +181,9 @@ pub struct SinkStatus {
     pub(crate) retained: BTreeMap<u32, Retained>,
     /// The end of each partition, if the brokers have confirmed the topic. None: the request did not ask for that.
     pub(crate) confirmation: Option<Result<BTreeMap<u32, u64>>>,
+    pub(crate) trail: Trail,
+    /// With a confirmation: the id of the topic that has the name now, if it has never had a message.
+    pub(crate) unwritten_topic: Result<Option<u128>>,
 }
 
 impl Shipping {

@@ -24,7 +24,7 @@ fields! {
         applied, membership, sequence, digest, sessions, ingested, procedure, ranges, appends_after, pins, legs, ended,
         filled, indexes, source,
     }
-    Sections { tracks, view, gate, unpaired, shipping, ledger, custody }
+    Sections { tracks, view, gate, unpaired, shipping, ledger, custody, trail }
 }
 
 /// The checksums of the metadata that a manifest stores as `bytes`.

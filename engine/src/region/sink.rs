@@ -16,7 +16,7 @@ use crate::catalog::columns;
 use crate::error::{Error, Result};
 use crate::format;
 use crate::protocol::region::WriteAnswer;
-use crate::protocol::sink::{Custody, Ledger, Ship, Shipping};
+use crate::protocol::sink::{Custody, Ledger, Ship, Shipping, Trail};
 use crate::storage::merge::Merge;
 use crate::storage::scan::Scan;
 use crate::storage::version::Version;
@@ -28,8 +28,8 @@ use crate::view::Writes;
 /// The marks that are read together. Each of their rows may have a megabyte.
 const BATCH_KEYS: usize = 128;
 
-/// The part after the marks. It has one row, a *claim*, for each key whose value the region may have sent and has not
-/// deleted since.
+/// The part after the marks. It has one row, a *claim*, for each key whose value the topic has got from the sink,
+/// until the sink deletes that key.
 const CLAIMS: u8 = columns::MARKS + 1;
 
 /// A key that the topic may lack.
@@ -83,6 +83,10 @@ impl Region {
         self.state.lock().expect("no panic holds the lock").sections.custody.clone()
     }
 
+    pub(crate) fn trail(&self) -> Trail {
+        self.state.lock().expect("no panic holds the lock").sections.trail.clone()
+    }
+
     /// For each of these keys of the sink: the row key of its claim, and whether the region has that claim now.
     pub(crate) async fn claims(&self, keys: Vec<&[Value]>) -> Result<Vec<(Key, bool)>> {
         let version = self.version();
@@ -131,23 +135,27 @@ impl Region {
         let removal = match &ship {
             Ship::Clear { marks, read_at, .. }
             | Ship::Sent { marks, read_at, .. }
-            | Ship::Page { marks, read_at, .. } => self.removal(marks, *read_at).await?,
+            | Ship::Page { marks, read_at, .. }
+            | Ship::Acknowledged { marks, read_at, .. } => self.removal(marks, *read_at).await?,
             _ => None,
         };
-        let claims = match &ship {
-            Ship::Claim(claims) => hidden_rows(self.version().schema(), claims, Op::Put)?,
-            Ship::Page { released, .. } => hidden_rows(self.version().schema(), released, Op::Delete)?,
-            _ => None,
+        let (claimed, released): (&[Key], &[Key]) = match &ship {
+            Ship::Claim(claimed) => (claimed, &[]),
+            Ship::Page { released, .. } => (&[], released),
+            Ship::Acknowledged { claimed, released, .. } => (claimed, released),
+            _ => (&[], &[]),
         };
+        let claims = hidden_rows(self.version().schema(), claimed, Op::Put)?;
+        let releases = hidden_rows(self.version().schema(), released, Op::Delete)?;
         let unmarked = removal.as_ref().map_or(0, |removal| removal.ops.len() as u64);
-        let writes = Vec::from_iter(removal.into_iter().chain(claims));
+        let writes = Vec::from_iter(removal.into_iter().chain(claims).chain(releases));
         let rows = writes.iter().map(|writes| writes.ops.len() as u64).sum();
 
         let mut written = Vec::new();
         let outcome = self.finish(id, command, |state| {
-            let Sections { shipping, ledger, custody, .. } = &mut state.sections;
+            let Sections { shipping, ledger, custody, trail, .. } = &mut state.sections;
             shipping.unsent_keys = shipping.unsent_keys.saturating_sub(unmarked);
-            if let Ship::Clear { marks: keys, .. } | Ship::Sent { marks: keys, .. } | Ship::Claim(keys) = &ship {
+            if let Ship::Clear { marks: keys, .. } | Ship::Sent { marks: keys, .. } = &ship {
                 shipping.has_sent |= !keys.is_empty();
             }
             if let Ship::Findings { retained, .. } = &ship {
@@ -159,7 +167,8 @@ impl Region {
                 }
                 Ship::Start { attempt, .. } => shipping.attempt = Some(attempt),
                 Ship::Begin { attempt, .. } => (shipping.attempt, custody.has_claims) = (Some(attempt), true),
-                Ship::Claim(_) => {}
+                Ship::Claim(_) => shipping.has_sent = true,
+                Ship::Missed => trail.may_lack_deletions = true,
                 Ship::Sweep(ends) => custody.swept.extend(ends),
                 Ship::Note { audited, news } | Ship::Findings { audited, news, .. } => {
                     ledger.due.retain(|partition, due| audited.get(partition) != Some(due));
@@ -170,12 +179,24 @@ impl Region {
                     ledger.add(news);
                     shipping.done = shipping.done.max(done.unwrap_or_default());
                 }
+                Ship::Acknowledged { done, news, sent_ms, .. } => {
+                    ledger.add(news);
+                    trail.sent_ms = trail.sent_ms.max(sent_ms.unwrap_or(0));
+                    if let Some(done) = done {
+                        shipping.done = shipping.done.max(done);
+                        trail.settled = ledger.tails.iter().map(|(partition, tail)| (*partition, tail.end)).collect();
+                    }
+                }
                 Ship::Control(control) if control.after == shipping.controls => {
                     shipping.controls += 1;
                     shipping.is_paused = Some(control.is_paused);
                 }
                 Ship::Control(_) => {}
                 Ship::Stop => shipping.is_stopped = true,
+            }
+            // A loss moves a tail back.
+            for (partition, settled) in &mut trail.settled {
+                *settled = ledger.tails[partition].end.min(*settled);
             }
             written = state.put(writes);
             encode_outcome(&Ok(WriteAnswer { rows, sequence: state.side.sequence }))

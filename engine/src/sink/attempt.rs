@@ -1,13 +1,26 @@
 //! Step 1: takes the next producer epoch of the sink's lineage, and decides how its keys are spread over the topic.
 
+use std::collections::BTreeMap;
+
 use super::Leader;
-use super::topic::{Cursor, Origin, Topic, Unreadable};
+use super::json::Encoder;
+use super::topic::{Cursor, Extent, Origin, Topic, Unreadable};
 use crate::error::{Error, Invalid, Result};
 use crate::event::LaterEvent;
-use crate::kafka::Metadata;
+use crate::kafka::{Message, Metadata};
 use crate::protocol::sink::{Due, Ledger, Ship};
 use crate::source::reports::busy;
 use crate::types::{Attempt, Lineage};
+
+/// Who has written to a topic that is new to the sink.
+#[derive(Default)]
+struct Authors {
+    has_other: bool,
+    /// A message has the sink's producer id and a key like the sink's.
+    has_likely_own: bool,
+    /// Such a message is no newer than the sink's last batch, so no rebuilt cluster has got it.
+    has_own: bool,
+}
 
 impl Leader<'_> {
     /// Logs the attempt that follows `after`, the newest one of this region.
@@ -18,6 +31,9 @@ impl Leader<'_> {
         found: Metadata,
     ) -> Result<Attempt> {
         let frontend = &self.sinks.frontend;
+        if after.is_none() {
+            frontend.check_next_feeder(self.table).await?;
+        }
         let was = frontend.lineage(self.table, after).await?;
         let mut is = was.clone();
 
@@ -36,8 +52,8 @@ impl Leader<'_> {
         let (topic_id, partitions) = match same {
             Some(last) => (if last.topic_id == 0 { found.id } else { last.topic_id }, last.partitions),
             None => {
-                // A rebuilt cluster gives out the same producer ids again, even if it has kept its own id.
-                if has_moved || was.cluster.is_none() || self.sink.reuses_topic {
+                // A rebuilt cluster gives out the same producer ids again.
+                if has_moved || was.cluster.is_none() {
                     is.producers.clear();
                 }
                 (found.id, self.adopt(topic, &found, &mut is).await?)
@@ -81,37 +97,71 @@ impl Leader<'_> {
         let is_empty = extents.values().all(|extent| extent.offsets.is_empty());
         lineage.is_shared = !is_empty && self.sink.reuses_topic;
 
-        // A batch for the deleted topic of this name may have reached the new one.
-        for (partition, extent) in extents.iter_mut().filter(|_| !self.sink.reuses_topic) {
+        // The topic may only have a new id, or may have got a batch for the deleted topic of this name.
+        let may_take_over = self.sink.reuses_topic || self.sink.sweeps();
+        let authors = if may_take_over && !lineage.producers.is_empty() {
+            self.find_authors(topic, found, &mut extents, lineage).await?
+        } else {
+            Authors { has_other: !is_empty, ..Authors::default() }
+        };
+        if authors.has_other && !self.sink.reuses_topic {
+            let message = format!(
+                "topic {:?} has messages, and the sink would not delete their keys; delete the topic and create it \
+                 again, or keep those keys in the topic by REFILL SINK .. WITH (reuse_topic = true)",
+                self.sink.topic
+            );
+            return Err(Error::invalid(Invalid::Option, message));
+        }
+
+        // Only the old id fences a late batch. But a rebuilt cluster may have kept its own id, and gives that one out again.
+        if let Some(&newest) = lineage.producers.last()
+            && !authors.has_own
+        {
+            let keeps_id = !self.sink.reuses_topic && topic.new_producer_id(found).await? > newest;
+            if keeps_id || authors.has_likely_own {
+                let sink = &self.table.name;
+                tracing::warn!(%sink, id = newest, keeps_id, "a rebuilt Kafka may give a sink's id to another producer");
+            }
+            if !keeps_id {
+                lineage.producers.clear();
+            }
+        }
+        let earlier = lineage.attempt.map(|last| last.partitions).filter(|earlier| !is_empty && *earlier <= count);
+        Ok(earlier.unwrap_or(count))
+    }
+
+    /// Reads the topic until its adoption is decided.
+    async fn find_authors(
+        &self,
+        topic: &mut Topic<'_>,
+        found: &Metadata,
+        extents: &mut BTreeMap<u32, Extent>,
+        lineage: &Lineage,
+    ) -> Result<Authors> {
+        let encoder = Encoder::new(&self.table.schema, self.sink);
+        let sent_ms = self.sink.heritage().sent_ms;
+        let is_decided = |authors: &Authors| if self.sink.reuses_topic { authors.has_own } else { authors.has_other };
+        let mut authors = Authors::default();
+        for (partition, extent) in extents {
             let mut cursor = Cursor::default();
-            // Another producer may have the sink's id by now, so only an admin's refill takes messages over.
-            let mut is_foreign = (lineage.producers.is_empty() || !self.sink.sweeps()) && !extent.offsets.is_empty();
-            while !is_foreign && !cursor.has_read(extent) {
-                let mut visit = |origin: Origin, _| is_foreign |= !lineage.producers.contains(&origin.producer);
+            while !is_decided(&authors) && !cursor.has_read(extent) {
+                let mut visit = |origin: Origin, Message { key, value, timestamp, .. }| {
+                    let has_id = lineage.producers.contains(&origin.producer);
+                    if has_id && key.is_some_and(|key| encoder.may_have_written(&key)) {
+                        authors.has_likely_own = true;
+                        authors.has_own |= timestamp.is_some_and(|ms| ms <= sent_ms);
+                    } else {
+                        // A sweep deletes keys of any form.
+                        authors.has_other |= !has_id || value.is_some();
+                    }
+                };
                 topic.read(found, *partition, extent, &mut cursor, &mut visit).await?.map_err(|cause| match cause {
                     Unreadable::Truncated => busy(format!("partition {partition} has changed while it was read")),
                     Unreadable::Failed(err) => err,
                 })?;
             }
-            if is_foreign {
-                let message = format!(
-                    "topic {:?} has messages, and the sink would not delete their keys; delete the topic and create it \
-                     again, or keep those keys in the topic by REFILL SINK .. WITH (reuse_topic = true)",
-                    self.sink.topic
-                );
-                return Err(Error::invalid(Invalid::Option, message));
-            }
         }
-
-        // A cluster that counts its ids from the start again would give the sink's id to another producer.
-        if let Some(&newest) = lineage.producers.last()
-            && is_empty
-            && topic.new_producer_id(found).await? <= newest
-        {
-            lineage.producers.clear();
-        }
-        let earlier = lineage.attempt.map(|last| last.partitions).filter(|earlier| !is_empty && *earlier <= count);
-        Ok(earlier.unwrap_or(count))
+        Ok(authors)
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! For each [`Slice`] of the keys, an audit reads the topic, compares it with the rows at a cut, and deletes the keys
 //! that are left. It compares bytes, so it also deletes a key that is in a wrong partition.
-//! The sink recognizes its own messages by their producer id.
+//! The sink recognizes its own messages by their producer id, and by the first field of their keys.
 //!
 //! Passes continue while an audit reads. A partition that cannot be read is left to a later audit. An audit stores no
 //! position: a new leader starts it again, and finds less to correct.
@@ -124,6 +124,16 @@ impl Audit {
         matches!(self.phase, Phase::Read)
     }
 
+    /// The partitions that it has repaired, each with the cause and the first offset that it could read.
+    pub fn repaired(&self) -> impl Iterator<Item = (u32, Due, u64)> {
+        self.partitions.iter().filter_map(|(number, partition)| match partition.task {
+            Task::Repair(due) if !self.stuck.contains_key(number) => {
+                Some((*number, due, partition.extent.offsets.start))
+            }
+            _ => None,
+        })
+    }
+
     /// The entry that ends it.
     pub fn findings(&self, news: Ledger) -> Ship {
         let (mut audited, mut retained) = (BTreeMap::new(), BTreeMap::new());
@@ -181,15 +191,17 @@ impl Audit {
 
         let own = if partition.is_whole() { Author::Sink } else { Author::LateSink };
         let Partition { task, extent, cursor, swept, .. } = partition;
+        let encoder = Encoder::new(&leader.table.schema, leader.sink);
         let mut visit = |origin: Origin, Message { offset, key, value, .. }| {
+            let Some(key) = key else { return };
+            // A rebuilt cluster may have given the id to another producer too.
+            let fits = value.is_none() || encoder.may_have_written(&key);
             let author = match *swept {
-                _ if producers.contains(&origin.producer) => own,
+                _ if fits && producers.contains(&origin.producer) => own,
                 Some(swept) if is_swept(swept, *task, offset, origin.epoch) => Author::Intruder,
                 _ => Author::Neighbour,
             };
-            if let Some(key) = key {
-                slice.record((number, key), offset, value.as_deref(), author);
-            }
+            slice.record((number, key), offset, value.as_deref(), author);
         };
         if let Err(cause) = topic.read(found, number, extent, cursor, &mut visit).await? {
             self.partitions.remove(&number);
@@ -233,7 +245,7 @@ impl Audit {
             let messages = Vec::from_iter(batch.iter().map(|shown| encoder.message(&shown.key, Some(&shown.row))));
             let places = Vec::from_iter(messages.iter().map(|one| (producer.partition_of(&one.key), one.key.clone())));
 
-            // An earlier region has sent these keys. This one must delete them when their rows go.
+            // An earlier region or attempt has sent these keys. A pass must delete them when their rows go.
             let inherited =
                 claims.iter().zip(&places).filter(|((_, exists), place)| !exists && self.slice.contains(place));
             let inherited = Vec::from_iter(inherited.map(|((claim, _), _)| claim.clone()));

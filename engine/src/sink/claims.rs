@@ -1,4 +1,4 @@
-//! A sink logs a *claim* of a key before it first sends a value. A pass deletes only keys with a claim.
+//! A sink logs a *claim* of a key once the topic has got its value. A pass deletes only keys with a claim.
 //!
 //! A mark alone proves nothing: a row can come and go between two cuts, while another producer has that key.
 

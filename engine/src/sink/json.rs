@@ -28,6 +28,12 @@ impl Encoder {
         Encoder { key: key.collect(), value: schema.visible_columns().map(field).collect() }
     }
 
+    /// Whether `key` begins as each key of the sink does, whatever the types of its columns.
+    pub fn may_have_written(&self, key: &[u8]) -> bool {
+        let start = self.key.first().map_or("}", |(name, _)| name);
+        key.strip_prefix(b"{").is_some_and(|fields| fields.starts_with(start.as_bytes()))
+    }
+
     pub fn message(&self, key: &[Value], row: Option<&[Value]>) -> Outgoing {
         Outgoing { key: object(&self.key, key), value: row.map(|row| object(&self.value, row)) }
     }

@@ -92,6 +92,16 @@ pub(super) async fn confirm(
     survey.read(check)
 }
 
+/// The id of the topic, if it has never had a message.
+pub(super) fn unwritten_topic(reports: &Reports) -> Result<Option<u128>> {
+    let id = reports.merged(0)?.id;
+    if reports.ids(None).len() != 1 {
+        return Err(busy("the brokers do not report one id of the topic".into()));
+    }
+    let ends = reports.ends(id, None)?.into_iter().collect::<Result<Vec<_>>>()?;
+    Ok(ends.iter().all(|end| end.offset == 0).then_some(id))
+}
+
 fn inspect(reports: &Reports, region: &Region, since: Option<Instant>) -> Findings {
     let (shipping, ledger) = region.shipping_with_ledger();
     let id = shipping.attempt.map_or(0, |attempt| attempt.topic_id);

@@ -139,6 +139,7 @@ impl CreateSink {
             reuses_topic: is_set("reuse_topic")?,
             starts_paused: is_set("paused")?,
             refill: None,
+            heritage: None,
         })
     }
 

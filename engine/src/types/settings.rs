@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::options::{MergeMode, TableOptions};
-use super::sink::{Refill, SinkDef};
+use super::sink::{Heritage, Refill, Replacement, SinkDef};
 use super::source::{Reading, SourceControl, SourceDef, StartAt};
 
 /// The options of a table, and its source or sink.
@@ -14,6 +14,7 @@ pub(super) struct Settings {
     pub source: Option<SourceDef>,
     pub reading: Reading,
     pub sink: Option<SinkDef>,
+    pub replacement: Option<Box<Replacement>>,
 }
 
 impl Settings {
@@ -62,21 +63,32 @@ enum StoredMode {
     SourceWith(MergeMode, SourceDef, Reading),
     Sink(SinkDef),
     RefilledSink(SinkDef, Refill),
+    HeirSink(SinkDef, Refill, Box<Heritage>),
+    Replacement(MergeMode, Box<Replacement>),
+}
+
+impl StoredMode {
+    fn of_sink(mut sink: SinkDef) -> StoredMode {
+        match (sink.refill, sink.heritage.take()) {
+            (Some(refill), Some(heritage)) => StoredMode::HeirSink(sink, refill, heritage),
+            (Some(refill), None) => StoredMode::RefilledSink(sink, refill),
+            (None, _) => StoredMode::Sink(sink),
+        }
+    }
 }
 
 impl From<Settings> for StoredOptions {
-    fn from(Settings { options, source, reading, sink }: Settings) -> StoredOptions {
+    fn from(Settings { options, source, reading, sink, replacement }: Settings) -> StoredOptions {
+        let merge_mode = match (options.merge_mode, source, replacement) {
+            (mode, Some(source), _) if reading == Reading::default() => StoredMode::Source(mode, source),
+            (mode, Some(source), _) => StoredMode::SourceWith(mode, source, reading),
+            (mode, None, Some(replacement)) => StoredMode::Replacement(mode, replacement),
+            (MergeMode::LastRow, None, None) => sink.map_or(StoredMode::LastRow, StoredMode::of_sink),
+            (MergeMode::LastNonNull, None, None) => StoredMode::LastNonNull,
+            (MergeMode::Append, None, None) => StoredMode::Append,
+        };
         StoredOptions {
-            merge_mode: match (options.merge_mode, source) {
-                (mode, Some(source)) if reading == Reading::default() => StoredMode::Source(mode, source),
-                (mode, Some(source)) => StoredMode::SourceWith(mode, source, reading),
-                (MergeMode::LastRow, None) => match sink {
-                    Some(sink @ SinkDef { refill: Some(refill), .. }) => StoredMode::RefilledSink(sink, refill),
-                    sink => sink.map_or(StoredMode::LastRow, StoredMode::Sink),
-                },
-                (MergeMode::LastNonNull, None) => StoredMode::LastNonNull,
-                (MergeMode::Append, None) => StoredMode::Append,
-            },
+            merge_mode,
             ttl_ms: options.ttl_ms,
             compaction_window_ms: options.compaction_window_ms,
             compaction_active_runs: options.compaction_active_runs,
@@ -95,10 +107,17 @@ impl From<StoredOptions> for Settings {
         let sink = match &stored.merge_mode {
             StoredMode::Sink(sink) => Some(sink.clone()),
             StoredMode::RefilledSink(sink, refill) => Some(SinkDef { refill: Some(*refill), ..sink.clone() }),
+            StoredMode::HeirSink(sink, refill, heritage) => {
+                Some(SinkDef { refill: Some(*refill), heritage: Some(heritage.clone()), ..sink.clone() })
+            }
             _ => None,
         };
+        let replacement = if let StoredMode::Replacement(_, it) = &stored.merge_mode { Some(it.clone()) } else { None };
         let (merge_mode, source) = match stored.merge_mode {
-            StoredMode::LastRow | StoredMode::Sink(_) | StoredMode::RefilledSink(..) => (MergeMode::LastRow, None),
+            StoredMode::LastRow | StoredMode::Sink(_) | StoredMode::RefilledSink(..) | StoredMode::HeirSink(..) => {
+                (MergeMode::LastRow, None)
+            }
+            StoredMode::Replacement(mode, _) => (mode, None),
             StoredMode::LastNonNull => (MergeMode::LastNonNull, None),
             StoredMode::Append => (MergeMode::Append, None),
             StoredMode::Source(mode, source) | StoredMode::SourceWith(mode, source, _) => (mode, Some(source)),
@@ -113,6 +132,6 @@ impl From<StoredOptions> for Settings {
             memtable_bytes: stored.memtable_bytes,
             flush_interval_ms: stored.flush_interval_ms,
         };
-        Settings { options, source, reading, sink }
+        Settings { options, source, reading, sink, replacement }
     }
 }

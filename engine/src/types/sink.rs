@@ -1,8 +1,10 @@
 //! The definition of a sink, and what it keeps across refills.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+
+use super::TableId;
 
 /// The topic that a sink writes to. It is part of the [`Schema`](super::Schema) of the view that stores the sink's rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +23,9 @@ pub struct SinkDef {
     /// None: CREATE SINK or an earlier release has made this table. It is stored beside the other fields.
     #[serde(skip)]
     pub(crate) refill: Option<Refill>,
+    /// It is stored with `refill`.
+    #[serde(skip)]
+    pub(crate) heritage: Option<Box<Heritage>>,
 }
 
 /// What the new table of a sink takes from the old one, and from the statement that refills it.
@@ -29,8 +34,30 @@ pub(crate) struct Refill {
     /// An admin's REFILL SINK has asked for it, so its first audit may delete the keys of other producers.
     pub sweeps: bool,
     pub is_job_paused: bool,
-    /// An earlier feeder could have only one row for each key. So the topic's readers expect every row.
+    /// An earlier feeder had one row for each key. So the topic's readers expect every row.
     pub had_unique_key: bool,
+}
+
+/// What the earlier regions of a sink knew of their messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Heritage {
+    /// They have sent nothing to the topic.
+    pub is_unsent: bool,
+    /// The time of their last acknowledged batch, in milliseconds since 1970.
+    pub sent_ms: i64,
+    /// By partition: their live keys begin at this offset. Empty after REFILL SINK, which accepts an expiry.
+    pub oldest: BTreeMap<u32, u64>,
+    /// One of them has found that a deletion may be missing.
+    pub may_lack_deletions: bool,
+}
+
+/// Part of the schema of a view that has replaced the feeder of sinks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Replacement {
+    /// The replaced view. It tells a second replacement from a refill.
+    pub of: TableId,
+    /// The sinks that must report it if this view has several rows for one of their keys.
+    pub sinks: Vec<String>,
 }
 
 /// One leader's right to produce. No two attempts of a sink are equal.
@@ -71,6 +98,10 @@ impl SinkDef {
     /// Whether its job is paused from the start, because that of the sink's previous table was.
     pub fn starts_with_paused_job(&self) -> bool {
         self.refill.is_some_and(|refill| refill.is_job_paused)
+    }
+
+    pub(crate) fn heritage(&self) -> Heritage {
+        self.heritage.as_deref().cloned().unwrap_or_default()
     }
 
     pub(crate) fn sweeps(&self) -> bool {

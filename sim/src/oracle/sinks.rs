@@ -21,7 +21,7 @@
 //!
 //! A lost or expired message is excused only until a broker can report that, and at calm if the sink has reported the
 //! expiry. Another producer, and a late batch at a broker that has forgotten the fence, excuse a key until its next
-//! message or the next refill. A new epoch may delete a key that an earlier one can have in flight. A recovery that has
+//! message or the next refill. Any other late batch is excused as a lost message is. A recovery that has
 //! lost entries excuses the sink. A refill may miss a foreign key that a deposed broker lacks.
 //! The account counts all these as skipped.
 
@@ -115,7 +115,8 @@ impl Sinks {
     /// `is_hidden`: a deposed broker still serves its old log.
     pub fn record_bounds(&mut self, at: Duration, topic: &str, partition: u32, bounds: [u64; 3], is_hidden: bool) {
         let [start, end, old_end] = bounds;
-        self.sinks.values_mut().filter(|sink| sink.def.topic == topic).for_each(|sink| sink.truncate(partition, end));
+        let sinks = self.sinks.values_mut().filter(|sink| sink.def.topic == topic);
+        sinks.for_each(|sink| sink.truncate(partition, start, end));
         let topic = self.topics.entry(topic.to_string()).or_default();
         topic.record_bounds(at, partition, start, end, is_hidden);
         if end < old_end {
@@ -204,6 +205,11 @@ impl Sinks {
             }
         }
         Ok(())
+    }
+
+    /// Whether `sys.sinks` may have to report hidden rows.
+    pub fn may_hide_rows(&self) -> bool {
+        self.sinks.values().any(|sink| sink.owes_every_row && !sink.has_unique_key())
     }
 
     pub fn is_empty(&self) -> bool {

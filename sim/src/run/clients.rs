@@ -436,6 +436,11 @@ impl Clients {
                 state.clients.end_of(&table, &expected, &found)
             });
         }
+        if self.hub.state().sinks().may_hide_rows() {
+            let sql = "SELECT * FROM sys.sinks";
+            let followed = self.hub.statement("oracle", None, sql);
+            followed.answered(Ok(&self.look(sql).await?));
+        }
         self.compare_views().await?;
         self.compare_replicas().await
     }

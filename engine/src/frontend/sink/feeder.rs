@@ -7,45 +7,72 @@
 
 use std::collections::BTreeMap;
 
+use futures::FutureExt as _;
+
 use super::Sink;
-use crate::catalog::{TableDef, ViewDef, WrittenView, successors};
+use crate::catalog::{LegDef, TableDef, WrittenView};
 use crate::error::{Error, Invalid, Result};
 use crate::frontend::deadline::Deadline;
 use crate::frontend::{Frontend, Output, Session};
+use crate::protocol::full::FullRequest;
 use crate::protocol::sink::SinkStatus;
 use crate::sql::{quote_name, row_key};
-use crate::types::{Alteration, ColumnType, Lineage, Schema, Value};
+use crate::types::{Alteration, ColumnType, Lineage, Replacement, Schema, Value};
 
 impl Session {
-    /// Before `view` replaces the view of its name. `schema` has its columns.
+    /// Before `view` replaces the view of its name. `schema` has its columns, and must store the result.
     pub(in crate::frontend) async fn check_replacement_for_sinks(
         &self,
         view: &WrittenView,
         schema: &Schema,
         deadline: Deadline,
-    ) -> Result<()> {
+    ) -> Result<Option<Replacement>> {
         let frontend = self.frontend();
-        for sink in frontend.sinks_of(&view.name, deadline).await? {
+        let sinks = frontend.sinks_of(&view.name, deadline).await?;
+        let mut replacement = None;
+        for sink in &sinks {
             let key = &sink.def.key;
             if let Some(column) = key.iter().find(|name| schema.visible_column(name).is_none()) {
                 return Err(sink.refusal(format!("the new query lacks its key column {column:?}")));
             }
-            frontend.check_spelling(&sink, schema, deadline).await?;
-            if is_unique(key, schema) {
-                continue;
-            }
-
-            let loses_rows = match self.has_duplicates(&format!("({})", view.query), key, deadline).await {
-                Some(has_duplicates) => has_duplicates,
-                None => key.is_empty() || frontend.splits(view, key, deadline).await?,
-            };
-            if loses_rows && !self.accepts_duplicates(&sink, &view.name, deadline).await {
-                return Err(
-                    sink.refusal(format!("the new query can have several rows for its key ({})", key.join(", ")))
-                );
+            if !is_unique(key, schema) && self.check_duplicates(sink, view, deadline).await? {
+                let guarded = replacement.get_or_insert(Replacement { of: sink.feeder().feeder, sinks: Vec::new() });
+                guarded.sinks.push(sink.status.view.name.clone());
             }
         }
-        Ok(())
+        // This comes last, because a sink may send its first message during those queries.
+        for sink in &sinks {
+            frontend.check_spelling(sink, schema, deadline).await?;
+        }
+        Ok(replacement)
+    }
+
+    /// Refuses the first duplicates of a sink. Returns whether the sink must report those that `view` gives it.
+    async fn check_duplicates(&self, sink: &Sink, view: &WrittenView, deadline: Deadline) -> Result<bool> {
+        let key = &sink.def.key;
+        let new = format!("({})", view.query);
+        if self.accepts_duplicates(sink, &view.name, deadline).await {
+            // Does a key that has one row get several?
+            let [old, new] = [(quote_name(&view.name), 0), (new, 1)].map(|(rows, is_new)| {
+                let cells = key.iter().enumerate().map(|(at, name)| format!(", r.{} AS k{at}", quote_name(name)));
+                format!("SELECT {is_new} AS is_new{} FROM {rows} AS r", String::from_iter(cells))
+            });
+            let groups = Vec::from_iter((0..key.len()).map(|at| format!("k{at}"))).join(", ");
+            let query = format!(
+                "SELECT count(*) > 0 FROM (SELECT {groups} FROM ({old} UNION ALL {new}) AS sides GROUP BY {groups} \
+                 HAVING sum(1 - is_new) = 1 AND sum(is_new) > 1) AS split"
+            );
+            return Ok(self.ask_feeder(&query, deadline).await != Some(false));
+        }
+
+        let loses_rows = match self.has_duplicates(&new, key, deadline).await {
+            Some(has_duplicates) => has_duplicates,
+            None => key.is_empty() || self.frontend().splits(view, key, deadline).await?,
+        };
+        if loses_rows {
+            return Err(sink.refusal(format!("the new query can have several rows for its key ({})", key.join(", "))));
+        }
+        Ok(true)
     }
 
     /// Whether the sink is known to choose among several rows of `feeder` already.
@@ -67,8 +94,13 @@ impl Session {
         let query = format!(
             "SELECT max(copies) > 1 FROM (SELECT count(*) AS copies FROM {rows} AS r GROUP BY {key}) AS counted"
         );
+        self.ask_feeder(&query, deadline).await
+    }
+
+    /// Runs a query with one boolean. None: it fails, or returns NULL.
+    async fn ask_feeder(&self, query: &str, deadline: Deadline) -> Option<bool> {
         let within = deadline.left().min(self.frontend().usual_deadline().left()) / 2;
-        let answer = self.execute_within(&query, within).await;
+        let answer = self.execute_within(query, within).await;
         let answer =
             answer.inspect_err(|error| tracing::warn!(%error, "a sink's feeder is not checked for duplicate keys"));
         let Ok(Output::Rows { batches, .. }) = answer else { return None };
@@ -94,30 +126,34 @@ impl Frontend {
         Ok(())
     }
 
-    /// Before the sink with this `schema` and `def` begins to send: refuses a feeder that is about to respell its key.
-    pub(super) async fn check_next_feeder(
-        &self,
-        schema: &Schema,
-        def: Option<&ViewDef>,
-        deadline: Deadline,
-    ) -> Result<()> {
-        let Some(feeder) = def.and_then(|def| def.legs.first()).filter(|leg| leg.reads_view()) else { return Ok(()) };
-        let views = self.routes().views(deadline).await?;
-        let successors = successors(views.iter().map(|status| &status.view));
-        let next = views.iter().find(|status| status.view.name == feeder.name && successors.contains(&status.view.id));
-        let mut key = schema.sink().into_iter().flat_map(|sink| &sink.key);
-        let Some(column) = next.and_then(|next| key.find(|name| respelling(name, schema, &next.view.schema).is_some()))
-        else {
-            return Ok(());
-        };
-        let name = &feeder.name;
-        let message = format!(
-            "{name} is being replaced, and key column {column:?} gets other JSON; WAIT FOR MATERIALIZED VIEW {name} first"
-        );
-        Err(Error::invalid(Invalid::HasDependants, message))
+    /// Before the first message of `sink`: fails while a replacement of its feeder is about to respell its key.
+    pub(crate) async fn check_next_feeder(&self, sink: &TableDef) -> Result<()> {
+        let feeder = sink.view.as_ref().and_then(|def| def.legs.first());
+        let Some(LegDef { name, .. }) = feeder.filter(|leg| leg.reads_view()) else { return Ok(()) };
+        let views = self.routes().views(self.usual_deadline()).boxed().await?;
+        for next in views.iter().filter(|status| status.view.name == *name && status.failed.is_none()) {
+            let mut key = sink.schema.sink().into_iter().flat_map(|def| &def.key);
+            if let Some(column) = key.find(|column| respelling(column, &sink.schema, &next.view.schema).is_some()) {
+                let message =
+                    format!("it waits for the replacement of {name}, in which key column {column:?} has other JSON");
+                return Err(Error::invalid(Invalid::ViewNotReady, message));
+            }
+        }
+        Ok(())
     }
 
-    /// Allows other bytes only if the sink has sent no key, and is not about to.
+    /// Whether the sink's topic was created again, and is still without a message.
+    pub(super) async fn has_unwritten_topic(&self, sink: &Sink, lineage: &Lineage, deadline: Deadline) -> Result<bool> {
+        let old = lineage.attempt.map_or(0, |attempt| attempt.topic_id);
+        // Another producer could write before the sink has followed.
+        if old == 0 || sink.def.reuses_topic || lineage.is_shared {
+            return Ok(false);
+        }
+        let request = FullRequest::ConfirmSink { region: sink.status.view.regions[0].id, age_ms_max: 0 };
+        Ok(self.ask_region_of(sink, request, deadline).await?.unwritten_topic?.is_some_and(|id| id != old))
+    }
+
+    /// Allows other bytes only if the topic has no message of the sink, and is not about to get one.
     async fn check_spelling(&self, sink: &Sink, schema: &Schema, deadline: Deadline) -> Result<()> {
         let Err(refusal) = sink.check_spelling(schema) else { return Ok(()) };
         let soon = self.soon(deadline);
@@ -125,8 +161,15 @@ impl Frontend {
         let Ok(status) = self.ask_sink(sink, None, self.soon(deadline)).await else { return Err(refusal) };
         let shipping = status.shipping;
         let lineage = self.lineage_until(&sink.status.view, shipping.attempt, deadline).await?;
-        let rests = shipping.is_paused(&sink.def) || is_current && shipping.unsent_keys == 0;
-        if rests && !may_have_keys(Some(&status), &lineage) { Ok(()) } else { Err(refusal) }
+        let is_paused = shipping.is_paused(&sink.def);
+        let is_safe = if sink.is_unsent(Some(&status), &lineage) {
+            is_paused || shipping.is_stopped || is_current && shipping.unsent_keys == 0
+        } else {
+            // A region that has started sends nothing to another topic.
+            (is_paused || shipping.attempt.is_some())
+                && self.has_unwritten_topic(sink, &lineage, self.soon(deadline)).await == Ok(true)
+        };
+        if is_safe { Ok(()) } else { Err(refusal) }
     }
 
     async fn splits(&self, view: &WrittenView, key: &[String], deadline: Deadline) -> Result<bool> {
@@ -151,10 +194,28 @@ impl Frontend {
 }
 
 impl Sink {
+    fn feeder(&self) -> &LegDef {
+        &self.status.view.view.as_ref().expect("a sink is a view").legs[0]
+    }
+
+    /// Whether `next` is the schema of a replacement whose duplicates it must report.
+    pub(super) fn is_guarded_by(&self, next: &Schema) -> bool {
+        next.replacement() != self.feeder().schema.replacement()
+            && next.replacement().is_some_and(|replacement| replacement.sinks.contains(&self.status.view.name))
+    }
+
+    /// Whether the topic is known to have no message of it. `status` is None if its region does not answer.
+    pub(super) fn is_unsent(&self, status: Option<&SinkStatus>, lineage: &Lineage) -> bool {
+        let is_untouched = |status: &SinkStatus| {
+            let found_nothing = !status.is_starting() && status.ledger.tails.values().all(|tail| tail.end == 0);
+            !status.shipping.has_sent && (found_nothing || self.def.heritage().is_unsent)
+        };
+        lineage.attempt.is_none() || status.is_some_and(is_untouched)
+    }
+
     /// Whether its feeder, or an earlier one, can have only one row for each key.
     pub(super) fn has_unique_key(&self) -> bool {
-        let mut legs = self.status.view.view.iter().flat_map(|def| &def.legs);
-        self.def.had_unique_key() || legs.any(|leg| is_unique(&self.def.key, &leg.schema))
+        self.def.had_unique_key() || is_unique(&self.def.key, &self.feeder().schema)
     }
 
     /// Fails if its keys would have other bytes with the columns of `schema`.
@@ -175,14 +236,6 @@ impl Sink {
         );
         Error::invalid(Invalid::HasDependants, message)
     }
-}
-
-/// Whether the topic may have a message of the sink. `status` is None if its region does not answer.
-pub(super) fn may_have_keys(status: Option<&SinkStatus>, lineage: &Lineage) -> bool {
-    let is_untouched = |status: &SinkStatus| {
-        !status.is_starting() && !status.shipping.has_sent && status.ledger.tails.values().all(|tail| tail.end == 0)
-    };
-    lineage.attempt.is_some() && !status.is_some_and(is_untouched)
 }
 
 fn is_unique(key: &[String], feeder: &Schema) -> bool {

@@ -113,6 +113,12 @@ impl Sink {
                 "retention has removed {expired_keys} of its keys; give the topic cleanup.policy = compact, and REFILL SINK {name}"
             ));
         }
+        if self.may_lack_deletions(status) {
+            return Some(format!(
+                "retention has removed keys that may have needed a deletion, so a running reader may keep their rows; \
+                 give the topic cleanup.policy = compact, REFILL SINK {name}, and rebuild its readers"
+            ));
+        }
         if let Some((partition, _)) = status.retained.iter().find(|(_, found)| found.is_passed) {
             return Some(format!(
                 "retention has removed messages of partition {partition}, which may include live keys"

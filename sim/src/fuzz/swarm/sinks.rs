@@ -1,7 +1,7 @@
 //! One or two sinks. They join a walk of any kind after its last action, so they also meet that walk's rules, outages
 //! and endings.
 
-use super::catalog::{Relation, Role};
+use super::catalog::{Merge, Relation, Role};
 use super::dice::Dice;
 use super::faults::Place;
 use super::script::{JOB_FAILED, VIEW_FAILED};
@@ -39,6 +39,10 @@ struct Sink {
     spelling: &'static str,
     /// The filter may have another one by now.
     is_respelled: bool,
+    /// The filter may have been replaced, so the sink reports rows that share a key.
+    is_replaced: bool,
+    /// No two rows of `base` can share a key.
+    has_unique_key: bool,
     /// The key columns of all sinks.
     keys: Vec<String>,
     brokers: u64,
@@ -115,6 +119,8 @@ impl Walk {
                 filter,
                 spelling: self.dice.pick(&SPELLINGS),
                 is_respelled: false,
+                is_replaced: false,
+                has_unique_key: false,
                 keys: Vec::new(),
                 may_have_expired: false,
                 has_new_topic: false,
@@ -167,7 +173,8 @@ impl Walk {
 
     /// The engine refuses the new query if a reader of the topic would lose rows.
     fn replace_filter(&mut self, sink: &mut Sink, spelling: &str, copies: usize) {
-        // A sink that sends its first key during a change of that key fails for good.
+        sink.is_replaced = true;
+        // A sink fails if it sends its first key during the statement that changes that key.
         sink.is_respelled |= spelling != sink.spelling;
         let pauses = sink.is_respelled && !sink.is_paused;
         if pauses {
@@ -191,6 +198,10 @@ impl Walk {
         let mut key = self.dice.shuffled(base.columns.iter().map(|column| column.name()).collect());
         key.truncate(self.dice.pick(&[1, 1, 2]));
         let key = if self.dice.percent(50) { base.number().to_string() } else { key.join(", ") };
+        let mut own_key = base.columns.iter().filter(|column| column.role != Role::Field);
+        sink.has_unique_key = !base.is_keyless
+            && base.merge != Merge::Append
+            && own_key.all(|column| key.split(", ").any(|name| name == column.name()));
         sink.keys.extend(key.split(", ").map(str::to_string));
 
         self.aim(&topics::VIEW_FILL, &base.name);
@@ -465,9 +476,10 @@ impl Walk {
         self.job_of(&sink.base.name).into_iter().for_each(|job| self.wait_for(&job));
         // The sink may refuse a new topic that has messages.
         let may_refuse = sink.has_new_topic && !sink.reuses_topic;
+        let may_last = may_refuse || sink.is_replaced && !sink.has_unique_key;
         let wait =
-            Statement::new(format!("WAIT FOR SINK {} TIMEOUT '{}'", sink.name, if may_refuse { "20s" } else { "8m" }));
-        self.push_to_sink(sink, wait.or_if(sink.may_have_expired, &["view_failed"]).or_if(may_refuse, &["deadline"]));
+            Statement::new(format!("WAIT FOR SINK {} TIMEOUT '{}'", sink.name, if may_last { "20s" } else { "8m" }));
+        self.push_to_sink(sink, wait.or_if(sink.may_have_expired, &["view_failed"]).or_if(may_last, &["deadline"]));
     }
 
     fn send_to_sink(&mut self, sink: &Sink, sql: String) {

@@ -124,9 +124,10 @@ impl Sink {
         self.cuts.insert(sequence, (at, feeder));
     }
 
-    pub fn truncate(&mut self, partition: u32, end: u64) {
-        for sent in self.keys.values_mut().filter_map(|history| history.last.as_mut()) {
-            sent.is_gone |= sent.partition == partition && sent.offset >= end;
+    /// The partition has only these offsets. The sink may not know that it has sent a marked key.
+    pub fn truncate(&mut self, partition: u32, start: u64, end: u64) {
+        for (sent, is_marked) in self.keys.values_mut().filter_map(|key| Some((key.last.as_mut()?, key.is_marked))) {
+            sent.is_gone |= sent.partition == partition && (sent.offset >= end || is_marked && sent.offset < start);
         }
     }
 
@@ -161,7 +162,7 @@ impl Sink {
         Ok(())
     }
 
-    /// Checks one message of a batch, and returns its cells. `is_unfenced`: the broker has forgotten a newer batch.
+    /// Checks one message of a batch, and returns its cells. `is_unfenced`: it is late, and no newer batch fences it.
     pub fn check_message(
         &mut self,
         arrival: &Arrival,
@@ -196,13 +197,6 @@ impl Sink {
         } else {
             row.is_none()
         }
-    }
-
-    /// Whether an epoch before that of `stamp` can have sent a value of the key. Its batch may still arrive.
-    pub fn may_have_sent(&self, key: &Key, stamp: Stamp) -> bool {
-        let mut cuts = self.cuts.range(..=*self.epoch_of(stamp).start());
-        self.epochs.keys().next() < Some(&(stamp.producer, stamp.epoch))
-            && self.keys.get(key).is_some_and(|history| cuts.any(|(cut, _)| history.row_at(*cut).is_some()))
     }
 
     /// Whether the key has got `row` after `sequence`.

@@ -146,7 +146,8 @@ impl Topic {
         let sender = Sender { line: sink.line, fill: sink.table.id };
         let newest = self.newest.get(&(partition, sender.line)).copied();
         let overtaken_at = newest.filter(|(newest, _)| (sender.fill, stamp) < *newest).map(|(_, at)| at);
-        let is_unfenced = overtaken_at.is_some_and(|at| self.forgot_at >= Some(at));
+        let is_late = sink.epochs.keys().next_back() > Some(&(stamp.producer, stamp.epoch));
+        let is_unfenced = overtaken_at.map_or(is_late, |at| self.forgot_at >= Some(at));
         let is_unnoticed = overtaken_at.is_some_and(|at| self.expired_at >= Some(at));
         if is_stored && overtaken_at.is_none() {
             self.newest.insert((partition, sender.line), ((sender.fill, stamp), at));
@@ -176,7 +177,7 @@ impl Topic {
             }
 
             if message.value.is_none() && !sink.is_lost {
-                slot.check_deletion(sink, &bytes, stamp)?;
+                slot.check_deletion(sink, &bytes)?;
             }
             if message.value.is_some() && !sink.is_forgotten {
                 let home = *self.homes.entry((sender.line, sink.topic_ids, bytes.clone())).or_insert(partition);
@@ -281,14 +282,11 @@ impl Slot {
     }
 
     /// Checks that the key is the sink's own, or that a REFILL SINK may delete it.
-    fn check_deletion(&self, sink: &mut Sink, bytes: &Bytes, stamp: Stamp) -> Result<(), Violation> {
+    fn check_deletion(&self, sink: &mut Sink, bytes: &Bytes) -> Result<(), Violation> {
         let is_swept = self.senders.values().any(|at| Some(*at) < sink.sweeps_until)
             && !sink.neighbours.iter().any(|line| self.is_sent_by(*line));
-        if self.is_sent_by(sink.line) || is_swept {
-            sink.checked += 1;
-        } else if sink.decode_key(bytes).is_some_and(|key| sink.may_have_sent(&key, stamp)) {
-            sink.excused += 1;
-        } else {
+        sink.checked += 1;
+        if !self.is_sent_by(sink.line) && !is_swept {
             let deleted = format!("sink {} deletes the key {}", sink.table.name, String::from_utf8_lossy(bytes));
             return fail(NAME, "a sink deletes a key that it has not sent", [deleted]);
         }
