@@ -2,11 +2,32 @@
 
 use std::process::ExitCode;
 
+macro_rules! pages {
+    ($($folder:literal: [$($name:literal)*])*) => {
+        &[$($((concat!($folder, $name), include_str!(concat!("../../", $folder, $name, ".md"))),)*)*]
+    };
+}
+
+/// The pages of `sim help`. They are here, so that an edit of a page does not compile the library again.
+const MANUAL: &[(&str, &str)] = pages! {
+    "": ["README"]
+    "sim/docs/": [
+        "ci" "data" "debug-tools" "debugging" "endings" "faults" "generated" "hunting" "kafka" "language"
+        "oracle-rules" "oracles" "other-runs" "recipes" "reference" "rust" "scenarios" "search" "snapshots" "sweeps"
+        "testing" "tutorial" "upgrading" "vacuous" "workloads"
+    ]
+    "sim/world/": ["README"]
+    "engine/docs/": [
+        "architecture" "connecting" "contributing" "errors" "events" "fill" "formats" "glossary" "limits" "metrics"
+        "operations" "options" "performance" "sinks" "sources" "sql"
+    ]
+};
+
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     if arguments.next().is_some_and(|first| first == sim::sweep::worker::ARGUMENT) && arguments.next().is_none() {
         return sim::sweep::worker::main();
     }
     sim::report::program::identify(seedbed_stamp::stamp!());
-    sim::cli::main()
+    sim::cli::main_with_manual(MANUAL)
 }

@@ -75,7 +75,7 @@ jobs:
           key: ${{ steps.cache.outputs.cache-primary-key }}
       - run: echo ~/seedbed/bin >> "$GITHUB_PATH"
       - name: Run the scenarios
-        run: sim run --seeds 20 --pinned --cells --deny unchecked --deny unreviewed --allow vacuous --format github --junit target/report.xml
+        run: sim run --seeds 20 --pinned --cells --deny unchecked --deny unused --deny unreviewed --allow vacuous --format github --junit target/report.xml
       - name: Run them with other options and leaders
         run: sim run --vary --seeds 5 --allow vacuous --format github
       - uses: actions/cache/restore@v6

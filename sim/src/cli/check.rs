@@ -11,6 +11,7 @@ use crate::report::text::counted;
 use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
 use crate::scenario::{PLAN_BYTES_MAX, warnings, within_limit};
+use crate::sweep::orphans;
 use crate::text::printable_line;
 
 #[derive(Debug, Args)]
@@ -54,9 +55,10 @@ impl Check {
         for scenario in &scenarios {
             warnings::of(scenario, &project.shown(&scenario.file()), self.wall).iter().for_each(say);
         }
-        let known = super::empty_summary(&project, &[], false)?;
-        known.stale_entries().iter().for_each(|expiry| say(format!("warning: {expiry}")));
-        super::snapshots::remarks(&project, &Vec::from_iter(&scenarios)).iter().for_each(say);
+        let mut summary = super::empty_summary(&project, &[], false)?;
+        summary.unused = orphans::messages(&project, &scenarios);
+        summary.stale_entries().iter().for_each(|expiry| say(format!("warning: {expiry}")));
+        orphans::skipped(&project).iter().for_each(say);
         let are = if scenarios.len() == 1 { "is" } else { "are" };
         say(format!("{} {are} well-formed", counted(scenarios.len() as u64, "scenario")));
         Ok(Outcome::Pass)

@@ -186,7 +186,7 @@ impl Explore {
                 kept
             }
         };
-        let summary = reporter.close(ran, &stop)?;
+        let (summary, _verdict) = reporter.close(ran, &stop)?;
         self.shrink.run(&sweep, &summary, self.work.format, &stop);
         Ok(outcome(&summary, &stop))
     }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::run::Run;
+use super::run::{Asked, Run};
 use super::{Ended, Failure, say};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
@@ -11,7 +11,7 @@ use crate::sweep::seeds::{END, Wanted};
 /// Scenarios without `--seeds` and `--for`.
 const SOME: u64 = 20;
 const SEEDS: &str =
-    "N fresh seeds, the range a..b (b included), or `git` for one derived from the commit [default: 20]";
+    "N fresh seeds, the range a..b (b included), a list, or `git` for one derived from the commit [default: 20]";
 
 pub(super) const DRAWS_ITS_OPTIONS: &str = "--vary needs a written scenario: a generated one draws its own options";
 
@@ -19,6 +19,7 @@ pub(super) const DRAWS_ITS_OPTIONS: &str = "--vary needs a written scenario: a g
 #[command(mut_arg("scenarios", |arg| arg.hide(true)), mut_arg("pinned", |arg| arg.hide(true)))]
 #[command(mut_arg("update_snapshots", |arg| arg.hide(true)), mut_arg("vary", |arg| arg.hide(true)))]
 #[command(mut_arg("seeds", |arg| arg.help(SEEDS)), mut_arg("real", |arg| arg.hide(true)))]
+#[command(mut_arg("exclude", |arg| arg.hide(true)))]
 pub(super) struct Fuzz {
     /// Print the scenario of this seed and run nothing.
     #[arg(long, value_name = "SEED", value_parser = clap::value_parser!(u64).range(..END))]
@@ -34,7 +35,8 @@ impl Fuzz {
     pub(super) fn run(self) -> Ended {
         let Fuzz { print, short, mut run } = self;
         let generator = if short { Generator::Short } else { Generator::Long };
-        if !run.scenarios.is_empty() || run.pinned || run.update_snapshots || run.real.is_some() {
+        let has_names = !run.scenarios.is_empty() || !run.exclude.is_empty();
+        if has_names || run.pinned || run.update_snapshots || run.real.is_some() {
             return Err(Failure::usage(
                 "`fuzz` generates its scenarios, so it takes no names, pinned seeds, snapshots or server; `run` does",
             ));
@@ -46,8 +48,8 @@ impl Fuzz {
             say(generator.file_text(seed).trim_end());
             return Ok(Outcome::Pass);
         }
-        if run.seeds.is_none() && run.time.is_none() {
-            run.seeds = Some(Wanted::Fresh(SOME));
+        if run.seeds.is_none() && run.seed.is_empty() && run.time.is_none() {
+            run.seeds = Some(Asked::Base(Wanted::Fresh(SOME)));
         }
         run.generator = Some(generator);
         run.run()

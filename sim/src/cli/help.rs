@@ -1,4 +1,4 @@
-//! The end of each `--help`: examples and exit codes.
+//! The groups of `sim --help`, and the end of each `--help`: examples and exit codes.
 
 use clap::Command;
 
@@ -14,7 +14,7 @@ Exit codes (the worst seed counts, in the order 130, 13, 10, 12, 11, 15, 16, 14)
    12  panic           the engine panicked or aborted
    13  nondeterminism  the same seed ran differently the second time
    14  vacuous         nothing failed, but a fault had no effect or an expected event did not happen
-   15  snapshot        a snapshot differs from its reviewed file, or --deny unreviewed found one missing
+   15  snapshot        a snapshot differs from its reviewed file, or --deny found one missing or unused
    16  harness         a worker was killed, a file or a shard is missing, or a step's SQL is wrong
   130  interrupted     Ctrl-C stopped the command";
 
@@ -27,6 +27,17 @@ const FIRST_STEPS: &[Example] = &[
     ("init my-tests", "create a project with one scenario"),
     ("run", "in that folder: run every scenario"),
     ("review", "accept or reject the snapshots that changed"),
+    ("help tutorial", "print a page of the manual; `help` lists all"),
+];
+
+/// The commands in the order of `sim --help`, under their headings.
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Run tests", &["run", "replay", "review"]),
+    ("Write scenarios", &["init", "check", "list", "schema", "help"]),
+    ("Study a failure", &["show", "keep", "shrink", "why", "diff"]),
+    ("Search for bugs", &["hunt", "fuzz", "explore", "upgrade"]),
+    ("Maintain CI", &["merge", "corpus", "doctor"]),
+    ("In a checkout of Seedbed", &["planted"]),
 ];
 
 /// By command: its examples, and its exit codes.
@@ -37,6 +48,8 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
         &[
             ("run", "every scenario, at its pinned seeds and two fresh ones"),
             ("run 'fill_*' --seeds 1..20", "the scenarios that match, at 20 seeds each"),
+            ("run SCENARIO --seed 7", "exactly that seed; --seeds 7 runs seven fresh ones"),
+            ("run --exclude 'slow_*'", "all scenarios but those"),
             ("run --vary --seeds 20", "also draw the storage's options and the first leaders"),
             ("run --failed --fail-fast", "the failures of the last sweep, until one still fails"),
             ("run --update-snapshots", "write the new and changed snapshots"),
@@ -92,6 +105,24 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
         "Exit codes: 0 there is an answer, 2 the command is wrong or the run no longer fails, 16 a worker could not start or a \
          file could not be written, 130 Ctrl-C stopped the search.",
     ),
+    (
+        "keep",
+        &[
+            ("keep target/sim/3/SCENARIO@7", "add 7 to the scenario's `seeds`"),
+            ("keep SCENARIO --seed 7", "the same without a run directory"),
+            ("keep target/sim/3/swarm@41", "shrink a generated or varied run into scenarios/regressions/"),
+        ],
+        PLAIN_CODES,
+    ),
+    (
+        "help",
+        &[
+            ("help tutorial", "a page"),
+            ("help vacuous a-rule-missed", "one section"),
+            ("help run", "a command's flags"),
+        ],
+        "Exit codes: 0 success, 2 there is no such command, page or section.",
+    ),
     ("show", &[("show", "the last run"), ("show target/sim/3/SCENARIO@7", "one seed of an earlier run")], PLAIN_CODES),
     (
         "shrink",
@@ -137,7 +168,27 @@ pub(super) fn complete(grammar: Command) -> Command {
         };
         command.after_help(text)
     };
-    grammar.bin_name(program()).after_help(text(FIRST_STEPS, EXIT_CODES)).mut_subcommands(complete)
+    let template = grouped(&grammar);
+    grammar
+        .bin_name(program())
+        .help_template(template)
+        .after_help(text(FIRST_STEPS, EXIT_CODES))
+        .mut_subcommands(complete)
+}
+
+/// The template of `sim --help`. clap has only one heading for all commands.
+fn grouped(grammar: &Command) -> String {
+    let header = grammar.get_styles().get_header();
+    let literal = grammar.get_styles().get_literal();
+    let mut template = "{about}\n\n{usage-heading} {usage}\n".to_string();
+    for (heading, names) in GROUPS {
+        template += &format!("\n{header}{heading}:{header:#}\n");
+        for name in *names {
+            let about = grammar.find_subcommand(name).and_then(Command::get_about).expect("a command has a summary");
+            template += &format!("  {literal}{name:9}{literal:#}{about}\n");
+        }
+    }
+    template + &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}")
 }
 
 fn text(examples: &[Example], codes: &str) -> String {
@@ -162,6 +213,14 @@ mod tests {
                 let words = shlex::split(&format!("sim {}", example.split(" > ").next().unwrap())).unwrap();
                 grammar().try_get_matches_from(words).unwrap_or_else(|err| panic!("{example}: {err}"));
             }
+        }
+    }
+
+    #[test]
+    fn each_command_is_in_one_group() {
+        for command in grammar().get_subcommands() {
+            let groups = GROUPS.iter().filter(|(_, names)| names.contains(&command.get_name()));
+            assert_eq!(groups.count(), 1, "{}", command.get_name());
         }
     }
 

@@ -20,6 +20,7 @@ use crate::hunt::model::News;
 use crate::hunt::schedule::Source;
 use crate::hunt::{self, Settings, Start};
 use crate::outcome::Outcome;
+use crate::report::directory::write;
 use crate::report::summary::Summary;
 use crate::scenario::period::Period;
 use crate::sweep::model::Sweep;
@@ -162,6 +163,9 @@ impl Hunt {
             .extend(start.library.names().into_iter().map(|name| (name, Default::default())));
         let names: Vec<String> = (sources.iter())
             .map(|source| match source {
+                Source::Diff if !start.changed.is_empty() => {
+                    format!("diff ({})", counted(start.changed.len() as u64, "changed scenario"))
+                }
                 Source::Scenarios => counted(start.library.names().len() as u64, "scenario"),
                 other => other.name().to_string(),
             })
@@ -173,7 +177,7 @@ impl Hunt {
         let start = Start { excused: reporter.summary.excused(), ..start };
         let hunt = hunt::Hunt::starting_from(start, sweep.clone(), settings, &stop);
         let ran = hunt.search(|news| report(news, &hunt, &mut reporter));
-        let named = name_dropped_checks(&hunt, &sweep, &reporter);
+        let named = self.list_dropped_checks(&hunt, &sweep, &reporter);
         let saved = self.conclude(&hunt, &store, &reporter).and(named);
         reporter.summary.base.hunted = hunt.totals();
         if !stop.load(Ordering::Relaxed) {
@@ -189,7 +193,7 @@ impl Hunt {
             .base
             .gaps
             .extend(checked.is_err().then(|| "the rest of the hunt: a scenario is invalid".to_string()));
-        let summary = reporter.close(ran, &stop)?;
+        let (summary, _verdict) = reporter.close(ran, &stop)?;
         checked.and(saved)?;
 
         if !self.no_shrink {
@@ -230,7 +234,7 @@ impl Hunt {
             start.change = change.map_err(|err| Failure::usage(format!("--diff {diff}: {err}")))?;
             start.changed = start.library.affected_by(&start.change.files);
             if !start.change.touches_engine() && start.changed.is_empty() {
-                note("note: the diff changes neither code of the engine nor a scenario, so the hunt is not aimed");
+                note("warning: the diff changes neither code of the engine nor a scenario, so the hunt is not aimed");
             }
         }
 
@@ -275,9 +279,30 @@ impl Hunt {
         }
         warn(hunt, reporter);
         if let Some(folder) = &self.corpus {
-            reporter.note(&hunt.save(store, folder).map_err(Failure::harness)?);
+            let saved = hunt.save(store, folder).map_err(Failure::harness)?;
+            // An aimed hunt reports its change instead.
+            if self.diff.is_none() || self.work.verbose {
+                reporter.note(&saved);
+            }
         }
         Ok(())
+    }
+
+    /// Writes down the checks that runs with added faults go without.
+    fn list_dropped_checks(
+        &self,
+        hunt: &hunt::Hunt<'_>,
+        sweep: &Sweep<'_>,
+        reporter: &Reporter<'_>,
+    ) -> Result<(), Failure> {
+        let dropped = hunt.dropped_checks();
+        if dropped.is_empty() {
+            return Ok(());
+        }
+        if self.work.verbose {
+            dropped.iter().for_each(|check| reporter.note(&format!("note: with added faults, {check}")));
+        }
+        write(&sweep.directory.path.join("dropped-checks.txt"), &(dropped.join("\n") + "\n")).map_err(Failure::harness)
     }
 
     /// Shrinks the first failure of each signature, the worst first, until the time for that is over.
@@ -324,27 +349,10 @@ fn report(news: News, hunt: &hunt::Hunt<'_>, reporter: &mut Reporter<'_>) {
             reporter.add(*done, json!({ "source": source.name(), "faults": faults }));
         }
         News::CutOff { after, replay } => {
-            reporter.note(&format!("note: a run was stopped after {} s; to run it whole: {replay}", after.as_secs()));
+            reporter
+                .note(&format!("warning: a run was stopped after {} s; to run it whole: {replay}", after.as_secs()));
         }
     }
-}
-
-/// A long list goes into a file.
-fn name_dropped_checks(hunt: &hunt::Hunt<'_>, sweep: &Sweep<'_>, reporter: &Reporter<'_>) -> Result<(), Failure> {
-    const PRINTED_MAX: usize = 10;
-    let dropped = hunt.dropped_checks();
-    if dropped.len() <= PRINTED_MAX {
-        dropped.iter().for_each(|check| reporter.note(&format!("note: with added faults, {check}")));
-        return Ok(());
-    }
-    let file = sweep.directory.path.join("dropped-checks.txt");
-    let shown = crate::text::near(&file);
-    reporter.note(&format!(
-        "note: runs with added faults go without {} checks of their scenarios; see {shown}",
-        dropped.len()
-    ));
-    std::fs::write(&file, dropped.join("\n") + "\n")
-        .map_err(|err| Failure::harness(format!("{shown} cannot be written: {err}")))
 }
 
 fn warn(hunt: &hunt::Hunt<'_>, reporter: &Reporter<'_>) {

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::{DENY_KNOWN, Detail, Ended, Failure, Format, Strictness, note, report_file, show, write_junit};
+use super::{
+    DENY_KNOWN, DENY_UNUSED, Detail, Ended, Failure, Format, Strictness, note, report_file, show, write_junit,
+};
 use crate::outcome::Outcome;
 use crate::report::directory::{RUN, RunFile, read_run, read_summary};
 use crate::report::full::FullSummary;
@@ -36,7 +38,7 @@ pub(super) struct Merge {
     /// Format of the standard output.
     #[arg(long, value_enum, default_value_t = Format::Human)]
     format: Format,
-    /// List the counts of oracles, effects, marks and cells. The page of --html always has them.
+    /// List every check, the speed, and what the runs reached in the engine. The page of --html always has them.
     #[arg(long, short)]
     verbose: bool,
 }
@@ -65,6 +67,7 @@ impl Merge {
         let mut summary = FullSummary::default();
         summary.base.gaps = gaps(&parts).map_err(Failure::usage)?;
         summary.denies_known = self.strictness.denies_known();
+        summary.denies_unused = self.strictness.denies_unused();
         summary.unchecked = self.strictness.unchecked();
         let revisions: BTreeSet<String> = parts.iter().map(|part| part.program.revision()).collect();
         summary.seedbed = Vec::from_iter(revisions).join(", ");
@@ -100,7 +103,8 @@ impl Merge {
             summary.base.gaps.iter().for_each(|gap| note(format!("missing: {gap}")));
         }
         let json = summary.json(&run.build, &run.command).map_err(Failure::harness)?;
-        self.format.tell(&summary, &run, &json, Some(wall_ms), Detail::new(self.verbose, self.html.as_deref()));
+        let detail = Detail { is_verbose: self.verbose, page: self.html.as_deref() };
+        self.format.tell(&summary, &run, &json, Some(wall_ms), detail);
         write_junit(junit, &summary, &run)?;
         if let Some(page) = &self.html {
             let parts: Vec<&Path> = parts.iter().map(|part| part.path.as_path()).collect();
@@ -116,6 +120,7 @@ impl Part {
         let run = read_run(&path).ok_or_else(|| format!("{} is not the report of a run", file.display()))?;
         let mut flags = Policy { allow_vacuous: true, deny_unreviewed: true }.arguments();
         flags.extend(DENY_KNOWN);
+        flags.extend(DENY_UNUSED);
         flags.extend(["--allow", "unchecked", "--deny", "unchecked"]);
         let words = shlex::split(&run.command).unwrap_or_default();
         let corpus = words.windows(2).find(|pair| pair[0] == "--corpus").map(|pair| quoted(&pair[1]).to_string());

@@ -9,6 +9,8 @@ mod fuzz;
 mod help;
 mod hunt;
 mod init;
+mod keep;
+mod manual;
 mod merge;
 mod planted;
 mod reduce;
@@ -19,12 +21,13 @@ mod search;
 mod show;
 mod shrink;
 mod snapshots;
+mod summary;
 mod upgrade;
 mod why;
 
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -33,15 +36,14 @@ use std::time::Duration;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
+use self::summary::{Detail, Verdict};
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
-use crate::report::annotations;
 use crate::report::directory::{RunDirectory, RunFile};
 use crate::report::full::{FullSummary, Unchecked};
 use crate::report::index::{self, INDEX};
 use crate::report::policy::Policy;
-use crate::report::summary::{Done, Summary};
-use crate::report::{junit, known, markdown};
+use crate::report::summary::Summary;
+use crate::report::{junit, known};
 use crate::scenario::fault::Profile;
 use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
@@ -57,6 +59,7 @@ const USAGE: u8 = 2;
 #[derive(Debug, Parser)]
 #[command(
     name = "sim",
+    disable_help_subcommand = true,
     version = crate::report::program::version(),
     about = "Simulates a database cluster under faults. The same seed gives the same run."
 )]
@@ -87,6 +90,8 @@ enum Command {
     Replay(replay::Replay),
     /// Show what failed in an earlier run, and how to replay it.
     Show(show::Show),
+    /// Keep a failed seed as a regression test.
+    Keep(keep::Keep),
     /// Reduce a failed seed to a small scenario with the same failure.
     Shrink(shrink::Shrink),
     /// Find the fault and the moment after which a failure was inevitable.
@@ -105,6 +110,8 @@ enum Command {
     Schema,
     /// Apply each bug of sim/planted to a copy of the engine, and report what finds it.
     Planted(planted::Planted),
+    /// Print a page of the manual, or the help of a command.
+    Help(manual::Help),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -129,7 +136,7 @@ struct Work {
     /// Format of the standard output.
     #[arg(long, value_enum, default_value_t = Format::Human)]
     format: Format,
-    /// List every scenario, the counts of oracles, effects, marks and cells, and the gaps in coverage. index.html always has them.
+    /// List every scenario and check, the speed, and what the runs reached in the engine. index.html always has them.
     #[arg(long, short)]
     verbose: bool,
     /// Real time after which a worker is killed.
@@ -166,6 +173,8 @@ enum Denied {
     Known,
     /// The seeds leave out a cell of a matrix or a pinned story: exit code 14.
     Unchecked,
+    /// No scenario uses a snapshot file, as after a scenario was renamed or lost: exit code 15.
+    Unused,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -189,6 +198,10 @@ impl Strictness {
         self.deny.contains(&Denied::Known)
     }
 
+    fn denies_unused(&self) -> bool {
+        self.deny.contains(&Denied::Unused)
+    }
+
     fn policy(&self) -> Policy {
         Policy {
             allow_vacuous: self.allow.contains(&Allowed::Vacuous),
@@ -199,6 +212,7 @@ impl Strictness {
 
 /// The arguments that make known failures fail.
 const DENY_KNOWN: [&str; 2] = ["--deny", "known"];
+const DENY_UNUSED: [&str; 2] = ["--deny", "unused"];
 
 /// The summary of a sweep that has not begun, with the project's list of known failures.
 fn empty_summary(project: &Project, scenarios: &[Scenario], denies_known: bool) -> Result<FullSummary, Failure> {
@@ -217,8 +231,13 @@ enum Failure {
 
 type Ended = Result<Outcome, Failure>;
 
-/// The command line of `sim`.
+/// The command line of `sim`, without the manual.
 pub fn main() -> ExitCode {
+    main_with_manual(&[])
+}
+
+/// The command line of `sim`. `pages` has the path and the text of each page that `sim help` prints.
+pub fn main_with_manual(pages: &[(&str, &str)]) -> ExitCode {
     let cli = match grammar().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         // clap repeats the argument that it refuses, and a shell may have taken that from a file's name.
@@ -237,6 +256,7 @@ pub fn main() -> ExitCode {
         Command::Replay(replay) if replay.bisects() => return ExitCode::from(replay.bisect()),
         Command::Replay(replay) => replay.run(),
         Command::Show(show) => show.run(),
+        Command::Keep(keep) => keep.run(),
         Command::Shrink(shrink) => shrink.run(),
         Command::Why(why) => why.run(),
         Command::Diff(diff) => return exit(diff.run()),
@@ -246,6 +266,7 @@ pub fn main() -> ExitCode {
         Command::Check(check) => check.run(),
         Command::Schema => check::schema(),
         Command::Planted(planted) => planted.run(),
+        Command::Help(help) => help.run(pages),
     };
     exit(ended.map(Outcome::exit_code))
 }
@@ -359,7 +380,19 @@ fn scenario(project: &Project, name: &str) -> Result<Scenario, Failure> {
 }
 
 fn scenarios(project: &Project, named: &[String]) -> Result<Vec<Scenario>, Failure> {
-    let files = project.select(named).map_err(Failure::usage)?;
+    scenarios_without(project, named, &[])
+}
+
+/// An excluded scenario is not read, so it may have mistakes.
+fn scenarios_without(project: &Project, named: &[String], excluded: &[String]) -> Result<Vec<Scenario>, Failure> {
+    let mut files = project.select(named).map_err(Failure::usage)?;
+    if !excluded.is_empty() {
+        let excluded = project.select(excluded).map_err(|err| Failure::usage(format!("--exclude: {err}")))?;
+        files.retain(|file| excluded.iter().all(|other| other.file_stem() != file.file_stem()));
+        if files.is_empty() {
+            return Err(Failure::usage("--exclude leaves no scenario to run"));
+        }
+    }
     let scenarios = project.read_scenarios(&files).map_err(Failure::usage)?;
     if scenarios.is_empty() {
         return Err(Failure::usage(format!("there is no scenario in {}", project.root.join("scenarios").display())));
@@ -419,7 +452,7 @@ impl Work {
         run: &RunFile,
         directory: &RunDirectory,
         wall: Duration,
-    ) -> Result<(), Failure> {
+    ) -> Result<Verdict, Failure> {
         self.close(summary, run, directory, Some(wall))
     }
 
@@ -430,7 +463,7 @@ impl Work {
         run: &RunFile,
         directory: &RunDirectory,
         wall: Option<Duration>,
-    ) -> Result<(), Failure> {
+    ) -> Result<Verdict, Failure> {
         let json = summary.json(&run.build, &run.command).map_err(Failure::harness)?;
         let value = serde_json::from_str(&json).map_err(Failure::harness)?;
         let wall_ms = wall.map(|wall| u64::try_from(wall.as_millis()).unwrap_or(u64::MAX));
@@ -440,109 +473,9 @@ impl Work {
             written = written.and_then(|()| directory.write_summary(summary, wall_ms));
             written = written.and_then(|()| index::write_index(&page, &[&directory.path], run, summary, wall_ms));
         }
-        let detail = Detail::new(self.verbose, written.is_ok().then_some(&page));
-        self.format.tell(summary, run, &json, wall_ms, detail);
+        let detail = Detail { is_verbose: self.verbose, page: written.is_ok().then_some(page.as_path()) };
+        let verdict = self.format.tell(summary, run, &json, wall_ms, detail);
         // Said last: a full disk hides nothing of what was found.
-        written.map_err(Failure::harness)
-    }
-}
-
-/// How much of a summary is printed.
-#[derive(Clone, Copy, Debug)]
-enum Detail<'a> {
-    All,
-    /// One screen, and the page that has the rest, if there is one.
-    Brief(Option<&'a Path>),
-}
-
-impl<'a> Detail<'a> {
-    fn new(verbose: bool, page: Option<&'a Path>) -> Detail<'a> {
-        if verbose { Detail::All } else { Detail::Brief(page) }
-    }
-
-    fn lines(self, summary: &Summary, wall_ms: u64) -> Vec<String> {
-        let Detail::Brief(page) = self else { return summary.lines(wall_ms) };
-        let here = std::env::current_dir().unwrap_or_default();
-        let page = page.map(|page| format!(" or open {}", page.strip_prefix(&here).unwrap_or(page).display()));
-        let rest = format!("for oracles, effects, marks and cells, add --verbose{}", page.unwrap_or_default());
-        [summary.brief_lines(wall_ms), vec![rest]].concat()
-    }
-}
-
-/// The most warnings, and the most notes on skipped checks, without --verbose.
-const LISTED_MAX: usize = 12;
-/// The notes that are printed of a longer list.
-const NOTES_OF_MANY: usize = 3;
-
-impl Format {
-    /// A seed is over.
-    fn seed(self, done: &Done<FullReport>) -> Result<(), Failure> {
-        if self == Format::Json {
-            say(done.json_line().map_err(Failure::harness)?);
-        }
-        Ok(())
-    }
-
-    /// Says the sum and the failures.
-    fn tell(self, full: &FullSummary, run: &RunFile, json: &str, wall_ms: Option<u64>, detail: Detail<'_>) {
-        if self == Format::Json {
-            return say(json);
-        }
-        let summary = &full.base;
-        let is_verbose = matches!(detail, Detail::All);
-        let mut checks = if is_verbose { full.ledger.lines() } else { full.notes() };
-        if checks.len() > LISTED_MAX && !is_verbose {
-            let more = checks.split_off(NOTES_OF_MANY).len();
-            checks.push(format!("  {more} more checks were skipped, wholly or in part; --verbose lists them"));
-        }
-        checks.iter().chain(&full.shares()).for_each(say);
-        full.overview().iter().for_each(say);
-        if let Some(wall_ms) = wall_ms {
-            detail.lines(&full.all(), wall_ms).iter().for_each(say);
-            if self == Format::Github {
-                add_step_summary(&markdown::summary_page(full, run, wall_ms));
-            }
-        }
-        for expiry in full.stale_entries() {
-            say(if self == Format::Github { annotations::warning(&expiry) } else { format!("warning: {expiry}") });
-        }
-        let mut findings = full.findings();
-        let warnings = findings.iter().filter(|finding| !finding.is_error).count();
-        if warnings > LISTED_MAX && !is_verbose {
-            findings.sort_by_key(|finding| !finding.is_error);
-            findings.truncate(findings.len() - warnings + LISTED_MAX);
-            say(format!("{} more warnings; --verbose lists them", warnings - LISTED_MAX));
-        }
-        for finding in findings {
-            say(if self == Format::Github { finding.github() } else { finding.line() });
-        }
-        if summary.unlisted > 0 {
-            say(format!("{} failures with other signatures are not listed", summary.unlisted));
-        }
-        let mut failures: Vec<&(Done, u64)> = summary.failures.values().collect();
-        let worst = summary.failures.keys().map(|(outcome, _)| *outcome);
-        let worst = Outcome::worst(worst);
-        failures.sort_by_key(|(done, count)| (done.report.outcome == worst, *count));
-        if self == Format::Github {
-            annotations::of(summary).iter().for_each(say);
-            full.known_findings().iter().for_each(|finding| say(finding.github()));
-            failures.clear();
-        }
-        for (at, (done, count)) in failures.iter().enumerate() {
-            let screen = done.screen(*count);
-            if at + 1 < failures.len() {
-                let Done { scenario, seed, report, .. } = done;
-                let more = if *count > 1 { format!(" and {} more", count - 1) } else { String::new() };
-                say(format!("FAILED {scenario} with seed {seed}{more}: {}", report.signature));
-                say(format!("       {}", done.replay));
-            } else {
-                say("");
-                screen.lines().iter().for_each(say);
-            }
-        }
-    }
-
-    fn is_quiet(self) -> bool {
-        self == Format::Json && !io::stderr().is_terminal()
+        written.map(|()| verdict).map_err(Failure::harness)
     }
 }

@@ -286,7 +286,7 @@ impl Replay {
             seconds(report.virtual_ms),
             report.fingerprint,
         ));
-        report.observed.resumes.iter().for_each(|resumed| say(format!("  {}", resumed.line())));
+        report.resume_lines().iter().for_each(|line| say(format!("  {line}")));
 
         say(format!("files: {files}"));
         if let Some(Found { number, line }) = moment {

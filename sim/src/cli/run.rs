@@ -1,10 +1,11 @@
 //! `sim run`
 
 mod again;
+mod asked;
 mod costs;
 mod demands;
 
-use std::ops::RangeInclusive;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -12,10 +13,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 
 use self::again::Again;
+pub(super) use self::asked::Asked;
 use super::snapshots::Collector;
 use super::{
-    DENY_KNOWN, Ended, Failure, Format, Strictness, Work, empty_summary, here, note, project_for, report_file, say,
-    scenarios, stop_on_signals, write_junit,
+    DENY_KNOWN, DENY_UNUSED, Ended, Failure, Format, Strictness, Work, empty_summary, here, note, project_for,
+    report_file, say, scenarios_without, stop_on_signals, write_junit,
 };
 use crate::fuzz;
 use crate::outcome::Outcome;
@@ -38,7 +40,7 @@ use crate::sweep::process::total_cpu_ms;
 use crate::sweep::project::{Project, absolute};
 use crate::sweep::seeds::{self, Seeds, Shard, Wanted};
 use crate::sweep::update::Destination;
-use crate::sweep::vary;
+use crate::sweep::{orphans, vary};
 use crate::text::{command, near};
 
 #[derive(Debug, Args)]
@@ -46,15 +48,21 @@ pub(super) struct Run {
     /// Scenarios by name, by pattern ('fill_*') or by path [default: all].
     #[arg(value_name = "SCENARIO")]
     pub(super) scenarios: Vec<String>,
-    /// Seeds of each scenario: N fresh ones, the range a..b (b included), or `git` for one derived from the commit
-    /// [default: the pinned seeds and two fresh ones].
-    #[arg(long, value_name = "N | a..b | git")]
-    pub(super) seeds: Option<Wanted>,
+    /// Leave out these scenarios, by name, pattern, folder or path. Repeat the flag for more.
+    #[arg(long, value_name = "SCENARIO")]
+    pub(super) exclude: Vec<String>,
+    /// Seeds of each scenario: N fresh ones, the range a..b (b included), a list like 3,7,10..12, or `git` for one derived
+    /// from the commit [default: the pinned seeds and two fresh ones].
+    #[arg(long, value_name = "N | a..b | a,b | git", value_parser = Asked::of_seeds, group = "chosen")]
+    pub(super) seeds: Option<Asked>,
+    /// Run exactly this seed. Repeat the flag, or give a list, for more.
+    #[arg(long, value_name = "S", group = "chosen")]
+    pub(super) seed: Vec<String>,
     /// Run the pinned seeds in addition to --seeds.
-    #[arg(long, requires = "seeds")]
+    #[arg(long, requires = "chosen")]
     pub(super) pinned: bool,
     /// Run every cell of a matrix in addition to --seeds. A matrix of n cells gets the seeds 1..n.
-    #[arg(long, requires = "seeds")]
+    #[arg(long, requires = "chosen")]
     cells: bool,
     /// Let each seed also draw what the file leaves open: the storage's options and the first leaders. Expectations that
     /// depend on them are skipped.
@@ -68,7 +76,7 @@ pub(super) struct Run {
     shard: Option<Shard>,
     /// Repeat the failures of a sweep, given by its directory or number [default: the last sweep].
     #[arg(long, value_name = "RUN")]
-    #[arg(conflicts_with_all = ["scenarios", "seeds", "pinned", "cells", "shard", "update_snapshots", "profile"])]
+    #[arg(conflicts_with_all = ["scenarios", "exclude", "seed", "seeds", "pinned", "cells", "shard", "update_snapshots", "profile"])]
     failed: Option<Option<String>>,
     /// Start no seed after the first failure.
     #[arg(long, conflicts_with = "update_snapshots")]
@@ -115,6 +123,9 @@ struct Choice {
 
 impl Run {
     pub(super) fn run(mut self) -> Ended {
+        if !self.seed.is_empty() {
+            self.seeds = Some(Asked::of_seed(&self.seed).map_err(|err| Failure::usage(format!("--seed: {err}")))?);
+        }
         if let Some(server) = &self.real {
             self.mode = Mode::Real(program("--real", server)?);
         }
@@ -129,7 +140,7 @@ impl Run {
         let scenarios = match self.generator {
             // What all of them have in common.
             Some(generator) => vec![generator.generate(0, &project.root).map_err(Failure::harness)?],
-            None => self.runnable(scenarios(&project, &self.scenarios)?)?,
+            None => self.runnable(scenarios_without(&project, &self.scenarios, &self.exclude)?)?,
         };
         let choice = self.choose(&project, &scenarios)?;
         self.sweep(project, scenarios, &choice, None)
@@ -161,7 +172,7 @@ impl Run {
                 if let Some(why) =
                     scenario.seeds_of_cells().find_map(|seed| vary::obstacle(&Plan::resolve(scenario, seed)))
                 {
-                    note(format!("note: {} runs as written: {why}", scenario.name));
+                    note(format!("warning: {} runs as written: {why}", scenario.name));
                 }
             }
         }
@@ -193,7 +204,8 @@ impl Run {
 
     /// Runs the seeds of `choice`. It has an entry for each failure of `again`, or else for each scenario.
     fn sweep(&self, project: Project, scenarios: Vec<Scenario>, choice: &Choice, again: Option<&Again>) -> Ended {
-        let picked: Vec<String> = scenarios.iter().flat_map(Scenario::picked_options).collect();
+        let picked: Vec<String> =
+            scenarios.iter().flat_map(Scenario::picked_options).map(|line| format!("  {line}")).collect();
 
         if self.update_snapshots && self.work.profile != Profile::Default {
             return Err(Failure::usage("--update-snapshots goes with the default profile: snapshots must hold for it"));
@@ -290,6 +302,10 @@ impl Run {
         let may_write = !run.interrupted && ran.is_ok() && self.work.profile == Profile::Default && !self.vary;
         let mut files = collector.finish(&mut summary, policy, may_write);
         files.lines = [picked, collector.remarks(self.work.verbose), files.lines].concat();
+        summary.denies_unused = self.strictness.denies_unused();
+        if self.generator.is_none() && (writes_snapshots || summary.denies_unused) {
+            summary.unused = orphans::messages(&project, &scenarios);
+        }
         let has_stopped = self.fail_fast && summary.decisive().failed() > 0;
         if writes_snapshots && may_write && !has_stopped && self.shard.is_none_or(|shard| shard.part == 1) {
             for (index, scenario) in scenarios.iter().enumerate() {
@@ -310,7 +326,7 @@ impl Run {
         }
         summary.base.gaps.extend(files.errors.iter().cloned());
         let written = write_junit(junit, &summary, &run);
-        self.work.end(&summary, &run, &directory, started.elapsed())?;
+        let _verdict = self.work.end(&summary, &run, &directory, started.elapsed())?;
         written?;
         self.shrink.run(&sweep, &summary.decisive(), format, &stop);
         if stop.load(Ordering::Relaxed) {
@@ -336,45 +352,55 @@ impl Run {
     }
 
     fn choose(&self, project: &Project, scenarios: &[Scenario]) -> Result<Choice, Failure> {
-        if self.shard.is_some() && !matches!(self.seeds, Some(Wanted::Range(..) | Wanted::Git)) {
+        if self.shard.is_some() && matches!(self.seeds, None | Some(Asked::Base(Wanted::Fresh(_)))) {
             return Err(Failure::usage(
-                "--shard goes with --seeds a..b or --seeds git: each machine would draw other fresh seeds",
+                "--shard goes with --seeds a..b, a list or `git`: each machine would draw other fresh seeds",
             ));
         }
         let all = |seeds: Seeds| vec![seeds; scenarios.len()];
-        let with_pinned = |fresh: RangeInclusive<u64>| -> Vec<Seeds> {
+        let with_pinned = |others: BTreeSet<u64>| -> Vec<Seeds> {
             // An update runs every cell of a matrix: each has its own fill snapshot, and all must agree on the result.
             let added = |one: &Scenario| {
                 let mut seeds = if self.pinned || self.seeds.is_none() { one.seeds.clone() } else { Vec::new() };
-                if self.cells || self.update_snapshots {
+                if self.cells || self.update_snapshots && (self.pinned || self.seeds.is_none()) {
                     seeds.extend(1..=one.cells.len() as u64);
                 }
-                seeds
+                BTreeSet::from_iter(seeds)
             };
-            scenarios.iter().map(|one| Seeds::with_pinned(&added(one), fresh.clone())).collect()
+            scenarios.iter().map(|one| Seeds::List(added(one).union(&others).copied().collect())).collect()
         };
         let many = match &self.seeds {
-            Some(Wanted::Range(from, to)) => to - from > MANY,
-            Some(Wanted::Fresh(count)) => *count > MANY,
-            Some(Wanted::Git) | None => false,
+            Some(Asked::Base(Wanted::Range(from, to))) => to - from > MANY,
+            Some(Asked::Base(Wanted::Fresh(count))) => *count > MANY,
+            _ => false,
         };
         if (self.pinned || self.cells) && many {
             let flag = if self.pinned { "--pinned" } else { "--cells" };
             return Err(Failure::usage(format!("{flag} goes with at most {MANY} other seeds")));
         }
         let of_range = |from: u64, to: u64| Choice {
-            seeds: if self.pinned || self.cells { with_pinned(from..=to) } else { all(Seeds::Range(from..=to)) },
+            seeds: if self.pinned || self.cells {
+                with_pinned((from..=to).collect())
+            } else {
+                all(Seeds::Range(from..=to))
+            },
             option: ("--seeds", format!("{from}..{to}")),
             pinned: self.pinned,
             endless: false,
         };
         Ok(match &self.seeds {
-            Some(Wanted::Range(from, to)) => of_range(*from, *to),
-            Some(Wanted::Fresh(count)) => {
+            Some(Asked::Base(Wanted::Range(from, to))) => of_range(*from, *to),
+            Some(Asked::Base(Wanted::Fresh(count))) => {
                 let range = seeds::fresh(*count);
                 of_range(*range.start(), *range.end())
             }
-            Some(Wanted::Git) => {
+            Some(Asked::List(list)) => Choice {
+                seeds: with_pinned(list.clone()),
+                option: ("--seed", asked::text(list)),
+                pinned: self.pinned,
+                endless: false,
+            },
+            Some(Asked::Base(Wanted::Git)) => {
                 let commit = project.commit().map_err(|err| Failure::usage(format!("--seeds git: {err}")))?;
                 let seed = seeds::of_commit(&commit).map_err(Failure::usage)?;
                 of_range(seed, seed)
@@ -391,7 +417,7 @@ impl Run {
             None => {
                 let fresh = seeds::fresh(seeds::A_FEW);
                 let range = format!("{}..{}", fresh.start(), fresh.end());
-                Choice { seeds: with_pinned(fresh), option: ("--seeds", range), pinned: true, endless: false }
+                Choice { seeds: with_pinned(fresh.collect()), option: ("--seeds", range), pinned: true, endless: false }
             }
         })
     }
@@ -403,6 +429,7 @@ impl Run {
             None => self.mode.words(),
         };
         words.extend(self.scenarios.iter().cloned());
+        words.extend(self.exclude.iter().flat_map(|name| ["--exclude".to_string(), name.clone()]));
         words.extend([choice.option.0.to_string(), choice.option.1.clone()]);
         words.extend(choice.pinned.then(|| "--pinned".to_string()));
         words.extend(self.cells.then(|| "--cells".to_string()));
@@ -422,6 +449,9 @@ impl Run {
         }
         if self.strictness.denies_known() {
             words.extend(DENY_KNOWN.map(String::from));
+        }
+        if self.strictness.denies_unused() {
+            words.extend(DENY_UNUSED.map(String::from));
         }
         // The failures of a sweep bring their profile.
         let profile = if self.failed.is_some() { Profile::Default } else { self.work.profile };

@@ -8,7 +8,7 @@ use std::time::Instant;
 use clap::Args;
 use serde_json::{Map, Value};
 
-use super::{DENY_KNOWN, Failure, Format, Work, empty_summary, note, say, write_junit};
+use super::{DENY_KNOWN, Failure, Format, Verdict, Work, empty_summary, note, say, write_junit};
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::report::directory::RunFile;
@@ -117,7 +117,7 @@ impl<'a> Reporter<'a> {
 
     /// Writes and prints the reports. `ran` says whether the files of all failures could be written.
     /// Returns the runs that decide the exit code.
-    pub(super) fn close(mut self, ran: Result<(), String>, stop: &AtomicBool) -> Result<Summary, Failure> {
+    pub(super) fn close(mut self, ran: Result<(), String>, stop: &AtomicBool) -> Result<(Summary, Verdict), Failure> {
         self.progress.finish();
         self.run.interrupted = stop.load(Ordering::Relaxed);
         self.summary.base.gaps.extend(ran.clone().err());
@@ -128,10 +128,10 @@ impl<'a> Reporter<'a> {
             self.summary.all().by_scenario().iter().for_each(say);
         }
         let written = write_junit(self.junit, &self.summary, &self.run);
-        self.work.end(&self.summary, &self.run, self.sweep.directory, self.started.elapsed())?;
+        let verdict = self.work.end(&self.summary, &self.run, self.sweep.directory, self.started.elapsed())?;
         written?;
         ran.map_err(|err| Failure::harness(format!("{err}; make room, or name another place with --out")))?;
-        Ok(self.summary.decisive())
+        Ok((self.summary.decisive(), verdict))
     }
 }
 

@@ -1,5 +1,6 @@
 //! `sim show`
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -9,7 +10,7 @@ use crate::fuzz;
 use crate::outcome::Outcome;
 use crate::report::directory::{REPRO, RunFile, read_repro, read_run, seed_directories};
 use crate::report::index::INDEX;
-use crate::report::text::{FailureScreen, seconds};
+use crate::report::text::{FailureScreen, outcomes, seconds};
 use crate::report::timeline::TIMELINE;
 use crate::run::invariant;
 use crate::sweep::project::{Project, absolute};
@@ -96,9 +97,9 @@ fn tell_run(at: &str, run: &RunFile) {
     let ended = match &run.summary {
         None => "it is still running, or was killed".to_string(),
         Some(summary) => {
-            let outcomes = summary["outcomes"].as_object().into_iter().flatten();
-            let outcomes: Vec<String> = outcomes.map(|(outcome, count)| format!("{count} {outcome}")).collect();
-            let counts = if outcomes.is_empty() { "nothing ran".to_string() } else { outcomes.join(", ") };
+            let counts: BTreeMap<Outcome, u64> =
+                serde_json::from_value(summary["outcomes"].clone()).unwrap_or_default();
+            let counts = outcomes(&counts);
             format!("{counts}{}", if run.interrupted { "; interrupted" } else { "" })
         }
     };

@@ -29,12 +29,12 @@ const TIME_HELP: &str = "Stop after about this much real time, and write the bes
 pub(super) struct Shrink {
     /// The run directory of a failed seed.
     #[arg(value_name = "RUN-DIR")]
-    directory: String,
+    pub(super) directory: String,
     /// The scenario file to write. It must not exist [default: shrunk.toml in the run directory].
     #[arg(long, value_name = "FILE")]
-    out: Option<PathBuf>,
+    pub(super) out: Option<PathBuf>,
     #[command(flatten)]
-    limits: Limits,
+    pub(super) limits: Limits,
 }
 
 /// The options of a sweep that shrinks its failures.

@@ -66,7 +66,7 @@ impl<'a> Collector<'a> {
     pub(super) fn add(&mut self, done: Done<FullReport>) -> Done<FullReport> {
         let produced = self.scenarios.get_mut(done.scenario.as_str());
         if produced.is_some() {
-            self.resumes.add(&done, "another fault");
+            self.resumes.add(&done, done.report.cause_of_other_resumes());
         }
         match produced.and_then(|produced| produced.add_report(done.seed, &done.report)) {
             Some(disagreement) if self.destination == Destination::Reviewed => {
@@ -81,14 +81,16 @@ impl<'a> Collector<'a> {
         self.resumes.add(done, "the upgrade or another fault");
     }
 
-    /// The ranges of the resumes, and the snapshots without a scenario.
+    /// The ranges of the resumes, and the files that are no scenarios.
     pub(super) fn remarks(&self, verbose: bool) -> Vec<String> {
         let mut lines = self.resumes.lines();
         if !verbose && self.scenarios.len() > 1 && lines.len() > LISTED_RESUMES {
             lines = vec![format!("  fills resumed at {} places; --verbose lists their ranges", lines.len())];
         }
 
-        lines.extend(remarks(self.project, &Vec::from_iter(self.scenarios.values().map(|one| one.scenario))));
+        if !self.scenarios.is_empty() {
+            lines.extend(orphans::skipped(self.project));
+        }
         lines
     }
 
@@ -115,9 +117,9 @@ impl<'a> Collector<'a> {
             totals.unreviewed = produced.missing().iter().map(|file| self.project.shown(file)).collect();
             let is_missing = !totals.unreviewed.is_empty();
             if is_missing && produced.project.is_none() {
-                written.lines.push(outside(produced));
+                written.lines.push(format!("warning: {}", outside(produced)));
             } else if is_missing && !policy.deny_unreviewed {
-                written.lines.push(unreviewed(name, &totals.unreviewed));
+                written.lines.push(format!("warning: {}", unreviewed(name, &totals.unreviewed)));
             }
             if self.destination == Destination::Pending && count > 0 {
                 pending += count;
@@ -160,7 +162,7 @@ impl<'a> Collector<'a> {
         let policy = Policy { allow_vacuous: policy.allow_vacuous || !is_update, ..policy };
         if let Some(obstacle) = produced.obstacle(totals, policy) {
             if is_update || !changes.is_empty() || produced.seeds_disagree() {
-                lines.push(format!("no snapshot of {} was written: {obstacle}", produced.scenario.name));
+                lines.push(format!("warning: no snapshot of {} was written: {obstacle}", produced.scenario.name));
             }
             return Ok(0);
         }
@@ -177,16 +179,11 @@ impl<'a> Collector<'a> {
                     (Some(_), true) => "updated",
                     (Some(_), false) => "removed",
                 };
-                lines.push(format!("{verb} {}", self.project.shown(file)));
+                lines.push(format!("  {verb} {}", self.project.shown(file)));
             }
         }
         Ok(changes.len() as u64)
     }
-}
-
-/// The project's snapshots without a scenario.
-pub(super) fn remarks(project: &Project, scenarios: &[&Scenario]) -> Vec<String> {
-    if scenarios.is_empty() { Vec::new() } else { orphans::warnings(project, scenarios) }
 }
 
 fn outside(produced: &Produced<'_, Scenario>) -> String {

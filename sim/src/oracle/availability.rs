@@ -125,8 +125,11 @@ impl Availability {
         self.evaluations += 1;
         let (expected, found) = ((control.is_paused, control.rate_limit), (leg.is_paused, leg.rate_limit));
         if expected != found {
-            let evidence =
-                format!("view {} from region {feeder}: expected {expected:?}, found {found:?}", leg.view.name);
+            let [expected, found] = [expected, found].map(|(is_paused, limit)| {
+                let limit = limit.map_or("no rate limit".to_string(), |limit| format!("the rate limit {limit}"));
+                format!("{} with {limit}", if is_paused { "paused" } else { "running" })
+            });
+            let evidence = format!("view {} from region {feeder}: expected {expected}, found {found}", leg.view.name);
             return fail(NAME, "a takeover changes the pause or the rate limit of a fill", [evidence]);
         }
         if !leg.is_live {

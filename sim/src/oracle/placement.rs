@@ -15,6 +15,7 @@ use engine::meta::{Command, MetaState, Outcome, StatementId};
 use engine::protocol::cluster::ClusterChange;
 use engine::types::{NodeId, TableId};
 
+use super::evidence::list;
 use super::replicas::NAME;
 use super::{Notice, Oracle, Violation, fail};
 
@@ -58,8 +59,8 @@ impl Placement {
         for region in meta.regions() {
             let count = region.replicas.len();
             if self.nodes.iter().filter(|node| region.replicas.values().any(|at| at == *node)).count() != count {
-                let found =
-                    format!("region {} has {:?}, and the nodes are {:?}", region.id, region.replicas, self.nodes);
+                let replicas = list(region.replicas.iter().map(|(replica, node)| format!("{replica} on {node}")));
+                let found = format!("region {} has {replicas}, and the nodes are {}", region.id, list(&self.nodes));
                 return fail(NAME, "a replica is on a removed node, or shares its node", [found]);
             }
             if let Some(wanted) = self.counts.get(&region.id.table()).filter(|wanted| is_done && **wanted != count) {

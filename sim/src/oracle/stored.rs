@@ -11,7 +11,6 @@
 //! Does not check: that an entry has the right effect on the metadata, or a run from stored data.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -152,6 +151,7 @@ fn same_fields((first, expected): &(ReplicaId, Checksums), found: &Checksums) ->
     Err(format!("replica {first} had other values when it first applied the entry: {fields}"))
 }
 
-fn same<T: Debug + PartialEq>(what: &str, expected: &T, found: &T) -> Result<(), String> {
-    if expected == found { Ok(()) } else { Err(format!("{what}: expected {expected:?}, found {found:?}")) }
+fn same<T: serde::Serialize + PartialEq>(what: &str, expected: &T, found: &T) -> Result<(), String> {
+    let json = |value: &T| serde_json::to_string(value).unwrap_or_else(|err| err.to_string());
+    if expected == found { Ok(()) } else { Err(format!("{what}: expected {}, found {}", json(expected), json(found))) }
 }

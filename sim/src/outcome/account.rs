@@ -16,7 +16,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::effect::{Effect, Effects, Unit};
-use super::help::linked;
+use super::help;
+use super::wording::plain;
 use crate::text::counted;
 
 /// Declares an enum whose variants have words for people, and their names in JSON.
@@ -348,8 +349,8 @@ impl Account {
             entry.detail.clone().unwrap_or_else(|| format!("{demand} was not checked: {}", entry.reasons()))
         };
         let sentences = Vec::from_iter(unmet.iter().map(sentence));
-        let links = BTreeSet::from_iter(unmet.iter().map(|(demand, _)| demand.kind.help()));
-        Some(linked(&sentences.join("; "), &Vec::from_iter(links).join(" and ")))
+        let links = BTreeSet::from_iter(unmet.iter().map(|(demand, _)| help::command(demand.kind.help())));
+        Some(format!("{}. See {}", plain(&sentences.join("; ")), Vec::from_iter(links).join(" and ")))
     }
 
     /// Demands a check of some oracle, if nothing has checked anything.

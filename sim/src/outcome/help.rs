@@ -27,7 +27,27 @@ impl Kind {
     }
 }
 
-/// The message, followed by its link.
+/// The message, followed by the command that prints the link's section.
 pub(crate) fn linked(message: &str, link: &str) -> String {
-    format!("{message}. See {link}")
+    format!("{message}. See {}", command(link))
+}
+
+/// `sim help vacuous a-rule-missed`, in backticks. Reports store it, so it does not depend on the program's path.
+pub(crate) fn command(link: &str) -> String {
+    match topic(link) {
+        (page, "") => format!("`sim help {page}`"),
+        (page, section) => format!("`sim help {page} {section}`"),
+    }
+}
+
+/// The topic of the page that a link leads to, and its section. That is empty for a whole page.
+pub(crate) fn topic(link: &str) -> (&str, &str) {
+    let (path, section) = link.split_once('#').unwrap_or((link, ""));
+    let mut names = path.trim_end_matches(".md").rsplit('/');
+    let page = match (names.next().unwrap_or_default(), names.next()) {
+        ("README", Some("world")) => "world",
+        ("README", None | Some("..")) => "readme",
+        (page, _) => page,
+    };
+    (page, section)
 }

@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::wording::plain;
 use crate::text::as_text;
 
 /// The part of a plan that asks for a fault.
@@ -131,7 +132,7 @@ as_text!(Source);
 
 impl fmt::Display for InjectedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.what)?;
+        f.write_str(&plain(&self.what))?;
         if !self.victims.is_empty() {
             let victims: Vec<String> = self.victims.iter().map(|node| format!("n{node}")).collect();
             write!(f, " [{}]", victims.join(", "))?;

@@ -12,6 +12,7 @@ pub(crate) mod line;
 pub(crate) mod observed;
 pub mod report;
 pub mod victim;
+pub(crate) mod wording;
 
 use std::fmt;
 use std::str::FromStr;

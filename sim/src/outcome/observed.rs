@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::full::FullReport;
+use super::injected::Source;
+use super::wording::is_unnamed;
 use crate::text::{counted, seconds};
 
 /// How a fill went on after one fault.
@@ -23,12 +26,34 @@ pub(crate) struct Resumed {
     pub was_undisturbed: bool,
 }
 
+impl FullReport {
+    /// The cause of the resumes that name no rule. One fault may interrupt a fill twice, or interrupt two fills.
+    pub(crate) fn cause_of_other_resumes(&self) -> &'static str {
+        let named = Vec::from_iter(self.observed.resumes.iter().filter_map(|it| it.rule.clone().map(Source::Rule)));
+        let faults = Vec::from_iter(self.faults.iter().filter(|fault| fault.hit && fault.disrupts));
+        match faults.len() {
+            0 => "an interruption",
+            _ if named.is_empty() => "a fault",
+            _ if faults.iter().any(|fault| !named.contains(&fault.source)) => "another fault",
+            1 => "the same fault",
+            _ => "the same faults",
+        }
+    }
+
+    /// A line for each resume.
+    pub(crate) fn resume_lines(&self) -> Vec<String> {
+        let cause = self.cause_of_other_resumes();
+        self.observed.resumes.iter().map(|resumed| resumed.line(cause)).collect()
+    }
+}
+
 impl Resumed {
-    /// `revenue <- orders/0 after "rule 1"`
-    pub(crate) fn subject(&self) -> String {
+    /// `revenue <- orders/0 after rule 1`. `cause` stands for a fault that no `progress` rule injected.
+    pub(crate) fn subject(&self, cause: &str) -> String {
         match &self.rule {
+            Some(rule) if is_unnamed(rule) => format!("{} after {rule}", self.fill),
             Some(rule) => format!("{} after {rule:?}", self.fill),
-            None => format!("{} after another fault", self.fill),
+            None => format!("{} after {cause}", self.fill),
         }
     }
 
@@ -36,13 +61,13 @@ impl Resumed {
         if self.was_undisturbed { "went on" } else { "resumed" }
     }
 
-    pub(crate) fn line(&self) -> String {
+    pub(crate) fn line(&self, cause: &str) -> String {
         let Resumed { round, row, .. } = self;
         let verb = self.verb();
         let resent = counted(self.rows_resent, "row");
         format!(
             "{}: {verb} at row {row} of round {round}, {resent} resent, in {}",
-            self.subject(),
+            self.subject(cause),
             seconds(self.took_ms)
         )
     }

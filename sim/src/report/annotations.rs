@@ -5,6 +5,8 @@
 
 use super::screen::FailureScreen;
 use super::summary::Summary;
+use crate::outcome::cause::Cause;
+use crate::outcome::line::Line;
 use crate::text::printable;
 
 /// How GitHub shows an annotation.
@@ -30,7 +32,11 @@ pub fn annotation(level: Level, file: &str, screen: &FailureScreen<'_>) -> Strin
     lines[1..].rotate_right(1);
     let level = if level == Level::Error { "error" } else { "warning" };
     let file = &crate::text::in_repository(file);
-    format!("::{level} file={},title={}::{}", property(file), property(&title), message(&lines.join("\n")))
+    let line = match Cause::of(&screen.report.signature).line().map(Line::of) {
+        Some(Line::Own(line @ 1..) | Line::Wait { rule: line }) => format!(",line={line}"),
+        _ => String::new(),
+    };
+    format!("::{level} file={}{line},title={}::{}", property(file), property(&title), message(&lines.join("\n")))
 }
 
 /// The error annotation of a failed seed of `scenario`.

@@ -16,6 +16,7 @@ pub use crate::compat::report::write_seed;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
+use crate::outcome::wording::plain;
 use crate::plan::model::Plan;
 use crate::text::candidates;
 
@@ -290,7 +291,7 @@ pub(crate) fn write_seed_files(directory: &Path, repro: &Repro<FullReport>, plan
     let around = repro.report.failure.as_ref().map(|failure| failure.around.as_slice()).unwrap_or_default();
     let faults = faults::lines(&repro.report, usize::MAX).join("\n");
     let events = columns(around, usize::MAX).join("\n");
-    let story = format!("{}\nfaults: {faults}\n\n{events}\n", story_text(&repro.report.story));
+    let story = format!("{}\nfaults: {faults}\n\n{events}\n", plain(&story_text(&repro.report.story)));
     write(&directory.join(PLAN), &plan.to_toml()?)?;
     write(&directory.join(STORY), &story)?;
     for kind in Kind::ALL.into_iter().filter(|kind| *kind != Kind::Fill || !repro.report.fills.is_empty()) {

@@ -126,6 +126,19 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn every_effect_on_a_disk_has_plain_words() {
+        use crate::scenario::fault::DiskEffect;
+        use crate::scenario::fault::model::Fault;
+
+        for effect in DiskEffect::WORDS {
+            let keys = serde_json::json!({ "node": "n2", "files": "any", "op": "any", "nth": 1, "effect": effect });
+            let recorded = Fault::Disk(serde_json::from_value(keys).unwrap()).to_string();
+            let words = describe(&fault(0, "disk", &recorded), &BTreeMap::new());
+            assert!(!words.contains("any") && !words.contains('_'), "{words}");
+        }
+    }
+
+    #[test]
     fn of_many_faults_all_are_counted_and_those_at_the_stall_are_listed() {
         let mut report = SeedReport::failed(Outcome::Liveness, "", "");
         report.faults = (0..20).map(|at| fault(at * 1000, ["crash", "power_loss"][at as usize % 2], "x")).collect();

@@ -1,6 +1,8 @@
 //! The successor of [`Summary`], whose fields are frozen. It keeps the [known failures](super::known) apart from new ones,
 //! and sums the accounts of checks.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -41,6 +43,11 @@ pub(crate) struct FullSummary {
     /// Whether known failures fail the sweep. It is not stored: a merge has its own.
     #[serde(skip)]
     pub denies_known: bool,
+    /// The snapshot files that no scenario uses, each with its message.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unused: BTreeMap<String, String>,
+    #[serde(skip)]
+    pub denies_unused: bool,
     /// The revision of Seedbed that made the runs, in words.
     #[serde(skip)]
     pub seedbed: String,
@@ -145,7 +152,20 @@ impl FullSummary {
             };
             findings.push(finding);
         }
+        findings.extend(self.denied_files());
         findings
+    }
+
+    /// The errors of `--deny unused`. The file takes the place of the scenario that it lacks.
+    pub fn denied_files(&self) -> Vec<Finding> {
+        let error = |(file, message): (&String, &String)| Finding {
+            scenario: file.clone(),
+            file: file.clone(),
+            is_error: true,
+            outcome: Outcome::Snapshot,
+            message: message.clone(),
+        };
+        if self.denies_unused { self.unused.iter().map(error).collect() } else { Vec::new() }
     }
 
     /// A line for each skip that fails nothing, and that the user can end.
@@ -165,6 +185,11 @@ impl FullSummary {
         lines
     }
 
+    /// The part of [`FullSummary::shares`] that every summary has: the lost rows, and the runs that resumed a fill.
+    pub fn brief_shares(&self) -> Vec<String> {
+        self.ledger.given_up().into_iter().chain(self.resumed.map(|resumed| resumed.line(self.seeds()))).collect()
+    }
+
     /// Adds a shard. Its failures stay new or known, as they were when it ran.
     pub fn merge(&mut self, other: FullSummary) {
         self.base.merge(other.base);
@@ -172,6 +197,7 @@ impl FullSummary {
         if let Some(resumed) = other.resumed {
             self.resumed.get_or_insert_default().merge(resumed);
         }
+        self.unused.extend(other.unused);
         self.has_all_scenarios |= other.has_all_scenarios;
         for part in other.known {
             match self.known.iter_mut().find(|own| own.entry.is_same(&part.entry)) {
@@ -270,7 +296,7 @@ impl FullSummary {
         findings
     }
 
-    /// A warning for each expired entry, and for each that a sweep of all scenarios has not met.
+    /// A warning for each expired entry, each that a sweep of all scenarios has not met, and each unused snapshot.
     pub fn stale_entries(&self) -> Vec<String> {
         let line = |Entry { signature, until, .. }: &Entry| {
             format!("{FILE}: the last day of \"{signature}\" was {until}; remove or extend the entry")
@@ -283,6 +309,9 @@ impl FullSummary {
                     format!("{FILE}: no run met \"{signature}\"; remove the entry if its bug is fixed")
                 }),
             );
+        }
+        if !self.denies_unused {
+            lines.extend(self.unused.values().cloned());
         }
         lines
     }

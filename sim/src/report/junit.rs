@@ -32,11 +32,15 @@ enum Said {
 pub(crate) fn junit_xml(full: &FullSummary, run: &RunFile) -> String {
     let (summary, decisive) = (full.all(), full.decisive());
     let (findings, known) = (full.findings(), full.known_findings());
+    let unused = full.denied_files();
     let mut cases: Vec<(&str, &str, u64, Said)> = summary
         .scenarios
         .iter()
         .map(|(name, one)| (name.as_str(), one.file.as_str(), one.cpu_ms, said(name, &decisive, &findings, &known)))
         .collect();
+    for Finding { file, .. } in &unused {
+        cases.push((file.as_str(), file.as_str(), 0, said(file, &decisive, &unused, &[])));
+    }
     cases.extend(summary.gaps.iter().map(|gap| {
         let message = format!("missing: {gap}");
         let said = Said::Bad { is_error: true, kind: "harness", text: message.clone(), message };

@@ -10,6 +10,7 @@ use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Entry, Kind, Need, Skip};
 use crate::outcome::effect::{Effect, Effects};
 use crate::outcome::help::linked;
+use crate::outcome::wording::plain;
 use crate::text::{counted, printable_line};
 
 /// The skips that the terminal names although other checks of their demand ran. An edit of the scenario can end them.
@@ -123,7 +124,12 @@ impl Ledger {
                 _ => sum.reasons(),
             };
             let outcome = if sum.skipped.contains_key(&Skip::Unused) { Outcome::Snapshot } else { Outcome::Vacuous };
-            let message = printable_line(&format!("{}: no seed checked {}: {reasons}", key.subject(), key.demand));
+            let what = match &sum.detail {
+                // The detail of a rule has its line, and what it waited for.
+                Some(detail) if key.demand.kind == Kind::Rule && sum.skipped.len() == 1 => detail.clone(),
+                _ => format!("no seed checked {}: {reasons}", key.demand),
+            };
+            let message = printable_line(&format!("{}: {}", key.subject(), plain(&what)));
             let message = linked(&message, key.demand.kind.help());
             zeros.push(Zero { scenario, why, outcome, message });
         }
@@ -163,11 +169,14 @@ impl Ledger {
             let share = self.of_search(part).and_then(Entry::share);
             lines.extend(share.map(|(percent, all)| format!("{what}: {percent} % of {all}")));
         }
-        let given_up = self.of_search(ledger::NAME).and_then(|sum| sum.skipped.get(&Skip::GivenUp));
-        lines.extend(
-            given_up.map(|rows| format!("acknowledged rows that remedies and recoveries gave up unasked: {rows}")),
-        );
+        lines.extend(self.given_up());
         lines
+    }
+
+    /// The rows that the runs of a search have lost with an excuse. A written scenario has a note instead.
+    pub fn given_up(&self) -> Option<String> {
+        let rows = self.of_search(ledger::NAME)?.skipped.get(&Skip::GivenUp)?;
+        Some(format!("warning: remedies and recoveries gave up {} unasked", counted(*rows, "acknowledged row")))
     }
 
     /// The sum of an oracle over the runs of a search.
@@ -255,7 +264,7 @@ fn line((key, totals): (&Key, &Totals)) -> String {
         (Kind::Oracle, Some((percent, _))) => format!(" ({percent} % checked)"),
         _ => String::new(),
     };
-    printable_line(&format!("  {}: {}: {}{share}", key.subject(), key.demand, totals.entry().text()))
+    printable_line(&plain(&format!("  {}: {}: {}{share}", key.subject(), key.demand, totals.entry().text())))
 }
 
 fn add(sum: &mut Entry, part: &Entry) {

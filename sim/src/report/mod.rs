@@ -24,3 +24,4 @@ pub mod snapshot;
 pub mod summary;
 pub mod text;
 pub mod timeline;
+pub(crate) mod verdict;

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::summary::OfScenario;
 use crate::outcome::Outcome;
-use crate::outcome::help::SOME_SEEDS;
+use crate::outcome::help;
 use crate::text::{counted, in_repository};
 
 /// A scenario that is vacuous at every seed fails from this many seeds on.
@@ -61,7 +61,8 @@ impl Policy {
                 None if one.is_too_vacuous() => (format!("all {} seeds", one.seeds()), example),
                 None => (format!("{} of {}", one.vacuous(), counted(one.seeds(), "seed")), example),
             };
-            let message = format!("{name} is vacuous at {seeds} (see {SOME_SEEDS}); to see why: {}", example.replay);
+            let help = help::command(help::SOME_SEEDS);
+            let message = format!("{name} is vacuous at {seeds} (see {help}); to see why: {}", example.replay);
             findings.push(finding(one.is_too_vacuous(), Outcome::Vacuous, message));
         }
         findings
@@ -94,7 +95,7 @@ pub fn unreviewed(scenario: &str, files: &BTreeSet<String>) -> String {
 }
 
 impl OfScenario {
-    fn vacuous(&self) -> u64 {
+    pub(super) fn vacuous(&self) -> u64 {
         self.outcomes.get(&Outcome::Vacuous).copied().unwrap_or(0)
     }
 

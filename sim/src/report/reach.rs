@@ -34,8 +34,10 @@ impl Reach {
     }
 
     pub fn lines(&self) -> Vec<String> {
-        let changed =
-            counted((self.reached.len() + self.unreached.len() + self.unmeasured.len()) as u64, "changed line");
+        let changed = match self.reached.len() + self.unreached.len() + self.unmeasured.len() {
+            0 => return Vec::new(),
+            count => counted(count as u64, "changed line"),
+        };
         let mut lines =
             vec![format!("{changed}: {} reached, {} not reached", self.reached.len(), self.unreached.len())];
         for (what, which) in [("not reached", &self.unreached), ("no counter", &self.unmeasured)] {

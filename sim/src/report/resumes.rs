@@ -29,8 +29,7 @@ impl Resumes {
     pub(crate) fn add(&mut self, done: &Done<FullReport>, cause: &str) {
         let cell = done.cell.as_ref().map(|cell| format!(" ({cell})")).unwrap_or_default();
         for resumed in &done.report.observed.resumes {
-            let subject =
-                if resumed.rule.is_some() { resumed.subject() } else { format!("{} after {cause}", resumed.fill) };
+            let subject = resumed.subject(cause);
             let ranges = self
                 .0
                 .entry((format!("{}{cell}: {subject}", done.scenario), resumed.round, resumed.verb()))

@@ -108,7 +108,9 @@ impl FailureScreen<'_> {
                 && !invariant::has_failed(self.report)
             {
                 tail.extend(
-                    ["shrink", "why"].into_iter().flat_map(|tool| labelled(tool, [command(&[tool, directory])])),
+                    ["keep", "shrink", "why"]
+                        .into_iter()
+                        .flat_map(|tool| labelled(tool, [command(&[tool, directory])])),
                 );
             }
         }

@@ -10,6 +10,7 @@ use super::coverage::Coverage;
 use super::policy::{Finding, Policy};
 use super::search::{self, Explored, Hunted};
 use super::text::FailureScreen;
+use super::verdict::Tally;
 use crate::fuzz;
 use crate::outcome::account::Account;
 use crate::outcome::full::FullReport;
@@ -437,7 +438,7 @@ impl Summary {
     /// A line for each scenario that ran.
     pub fn by_scenario(&self) -> Vec<String> {
         let ran = self.scenarios.iter().filter(|(_, one)| one.seeds() > 0);
-        ran.map(|(name, one)| one.line(name)).collect()
+        ran.map(|(name, one)| one.line(name, self.policy)).collect()
     }
 
     /// [`Summary::by_scenario`] for one screen: of more than [`LISTED_SCENARIOS`], only those with a seed that did not pass.
@@ -447,34 +448,57 @@ impl Summary {
             return all;
         }
         let failed = self.scenarios.iter().filter(|(_, one)| one.failed() > 0);
-        let mut lines: Vec<String> = failed.map(|(name, one)| one.line(name)).collect();
+        let mut lines: Vec<String> = failed.map(|(name, one)| one.line(name, self.policy)).collect();
         lines.push(format!("  {} of {} scenarios passed at every seed", all.len() - lines.len(), all.len()));
         lines
     }
 
     /// The lines for people, but for the failures. `wall_ms` is how long the sweep took.
     pub fn lines(&self, wall_ms: u64) -> Vec<String> {
-        [self.totals(wall_ms), self.counts(), self.exempted(), self.reached(), self.coverage.lines(), self.missing()]
-            .concat()
+        [vec![self.total(wall_ms)], self.details()].concat()
     }
 
-    /// [`Summary::lines`] for one screen: without the lists of oracles, effects, marks and cells.
+    /// [`Summary::lines`] for one screen: without the speed, and the lists of oracles, effects, marks and cells.
     pub fn brief_lines(&self, wall_ms: u64) -> Vec<String> {
-        let mut exempted = self.exempted();
+        [vec![self.total(wall_ms)], self.brief_details()].concat()
+    }
+
+    /// The lines of `--verbose`.
+    pub(crate) fn details(&self) -> Vec<String> {
+        [self.speed(), self.counts(), self.exempted(), self.reached(), self.coverage.lines(), self.missing()].concat()
+    }
+
+    /// The details that qualify the verdict.
+    pub(crate) fn brief_details(&self) -> Vec<String> {
+        // A hunt runs each scenario too seldom to say anything about its exemptions.
+        let mut exempted = if self.hunted.is_empty() { self.exempted() } else { Vec::new() };
         if exempted.len() > LISTED_EXEMPTIONS {
             exempted = vec![format!("{} exemptions of oracles; --verbose lists them", exempted.len())];
         }
-        [self.totals(wall_ms), exempted, self.missing()].concat()
+        exempted.iter_mut().for_each(|line| line.insert_str(0, "  "));
+        [exempted, search::lines(&self.explored, &BTreeMap::new()), self.missing()].concat()
     }
 
-    fn totals(&self, wall_ms: u64) -> Vec<String> {
-        let unit = if self.explored.is_empty() && self.hunted.is_empty() { "seed" } else { "run" };
-        let mut lines = vec![format!(
-            "{} in {}: {}",
-            super::text::counted(self.seeds, unit),
-            super::text::seconds(wall_ms),
-            if self.seeds == 0 { "nothing ran".to_string() } else { super::text::outcomes(&self.outcomes) },
-        )];
+    /// `5 seeds`, or `40 runs (3 vacuous)` of a hunt, in which such runs pass.
+    pub(crate) fn extent(&self) -> String {
+        let all = super::text::counted(self.seeds, self.unit());
+        match self.hunted.values().map(|source| source.vacuous).sum::<u64>() {
+            0 => all,
+            vacuous => format!("{all} ({vacuous} vacuous)"),
+        }
+    }
+
+    fn unit(&self) -> &'static str {
+        if self.explored.is_empty() && self.hunted.is_empty() { "seed" } else { "run" }
+    }
+
+    fn total(&self, wall_ms: u64) -> String {
+        format!("{} in {}: {}", self.extent(), super::text::seconds(wall_ms), super::text::outcomes(&self.outcomes))
+    }
+
+    fn speed(&self) -> Vec<String> {
+        let unit = self.unit();
+        let mut lines = Vec::new();
         let cpu_s = self.cpu_ms.max(1) as f64 / 1000.0;
         let passed = self.outcomes.get(&Outcome::Pass).copied().unwrap_or(0);
         if self.seeds > 0 {
@@ -548,8 +572,13 @@ impl Summary {
 }
 
 impl OfScenario {
-    fn line(&self, name: &str) -> String {
-        format!("  {}: {}", crate::text::printable_line(name), super::text::outcomes(&self.outcomes))
+    fn line(&self, name: &str, policy: Policy) -> String {
+        format!("  {}: {}", crate::text::printable_line(name), Tally::of(&self.outcomes, self.allowed(policy)))
+    }
+
+    /// The number of its vacuous seeds that fail nothing.
+    pub(super) fn allowed(&self, policy: Policy) -> u64 {
+        if policy.allows_vacuous(self) { self.vacuous() } else { 0 }
     }
 
     fn add(&mut self, done: &Done) {
@@ -733,11 +762,11 @@ pub(super) mod tests {
         };
         assert_eq!(add(1, Outcome::Pass), ["cells of x: 1 of 30 ran, seeds of each: 0 to 1"]);
         let mut lines = add(2, Outcome::Vacuous);
-        assert_eq!(lines[1..], ["  cell 02: 1 vacuous"]);
+        assert_eq!(lines[1..], ["  cell 02: 1 failed (vacuous)"]);
         for seed in 3..=31 {
             lines = add(seed, Outcome::Pass);
         }
-        assert_eq!(lines, ["cells of x: 30 of 30 ran, seeds of each: 1 to 2", "  cell 02: 1 vacuous"]);
+        assert_eq!(lines, ["cells of x: 30 of 30 ran, seeds of each: 1 to 2", "  cell 02: 1 failed (vacuous)"]);
         let json = summary.json("b", "c").unwrap();
         assert!(json.contains("\"cells\":{\"x\":{\"cell 00\":{\"pass\":1},\"cell 01\":{\"pass\":2},"), "{json}");
         let mut few = Summary { cells: BTreeMap::from([("x".into(), cells(2))]), ..Summary::default() };
@@ -745,7 +774,7 @@ pub(super) mod tests {
             few.add(Done { cell: Some("cell 00".into()), ..done(seed, Outcome::Pass, "") });
         }
         let lines: Vec<String> = few.lines(1).into_iter().filter(|line| line.starts_with("  cell")).collect();
-        assert_eq!(lines, ["  cell 00: 3 pass", "  cell 01: never ran"]);
+        assert_eq!(lines, ["  cell 00: 3 passed", "  cell 01: never ran"]);
     }
 
     #[test]
@@ -844,6 +873,9 @@ pub(super) mod tests {
             let outcome = if at == 3 { Outcome::Panic } else { Outcome::Pass };
             summary.add(Done { scenario: format!("s{at}"), ..done(1, outcome, "") });
         }
-        assert_eq!(summary.by_scenario_briefly(), ["  s3: 1 panic", "  12 of 13 scenarios passed at every seed"]);
+        assert_eq!(
+            summary.by_scenario_briefly(),
+            ["  s3: 1 failed (panic)", "  12 of 13 scenarios passed at every seed"]
+        );
     }
 }

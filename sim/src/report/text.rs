@@ -6,6 +6,7 @@ use std::fmt::Write;
 pub use super::annotations::github;
 pub use super::events::columns;
 pub use super::screen::{FailureScreen, SCREEN_LINES};
+use super::verdict::Tally;
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::report::ResultRows;
@@ -82,10 +83,9 @@ pub fn first_difference(reviewed: &str, found: &str) -> Option<Vec<String>> {
     }
 }
 
-/// How many of each outcome, for a line.
+/// `1 passed, 4 failed (safety)`
 pub fn outcomes<'a>(counts: impl IntoIterator<Item = (&'a Outcome, &'a u64)>) -> String {
-    let counts = counts.into_iter().map(|(outcome, count)| format!("{count} {outcome}"));
-    counts.collect::<Vec<_>>().join(", ")
+    Tally::of(counts, 0).to_string()
 }
 
 #[cfg(test)]

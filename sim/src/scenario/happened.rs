@@ -328,7 +328,10 @@ impl Tally {
             for resumed in resumes.iter().filter(|resumed| limit.applies_to(resumed)) {
                 *counts.entry(String::new()).or_default() += 1;
                 if !limit.allows(resumed) {
-                    self.broken.push((sentence.clone(), format!("\"{sentence}\" does not hold: {}", resumed.line())));
+                    self.broken.push((
+                        sentence.clone(),
+                        format!("\"{sentence}\" does not hold: {}", resumed.line("an interruption")),
+                    ));
                 }
             }
         }

@@ -28,6 +28,7 @@ mod matrix;
 pub(crate) mod model;
 pub(crate) mod overlap;
 pub mod period;
+pub(crate) mod pin;
 pub mod position;
 pub mod progress;
 mod raw;

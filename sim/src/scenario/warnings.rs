@@ -7,6 +7,8 @@ use super::model::{Action, Scenario, Step};
 use super::period::Period;
 use super::steps::all_steps;
 use super::{batch_size, implied};
+use crate::oracle::LIVENESS;
+use crate::outcome::Outcome;
 use crate::statement::{Kind, kind};
 
 /// The rows that an optimized build loads, fills and checks in a millisecond of CPU.
@@ -16,8 +18,8 @@ const ROWS_PER_MS: u64 = 10;
 pub(crate) fn of(scenario: &Scenario, shown: &str, wall: Period) -> BTreeSet<String> {
     let mut cells = vec![scenario];
     cells.extend(scenario.cells.iter().map(|(_, cell)| cell));
-    let of_environments = cells.iter().flat_map(|cell| of_environment(cell));
-    let mut warnings = BTreeSet::from_iter(of_environments.map(|text| format!("warning: {shown}: {text}")));
+    let of_limits = cells.iter().flat_map(|cell| of_environment(cell).into_iter().chain(of_sleeps(cell)));
+    let mut warnings = BTreeSet::from_iter(of_limits.map(|text| format!("warning: {shown}: {text}")));
 
     cells.dedup_by(|one, other| one.steps == other.steps && one.workloads == other.workloads);
     for cell in cells {
@@ -46,6 +48,25 @@ pub(crate) fn of(scenario: &Scenario, shown: &str, wall: Period) -> BTreeSet<Str
         }
     }
     warnings
+}
+
+fn of_sleeps(scenario: &Scenario) -> Option<String> {
+    let Scenario { budget, expect, steps, .. } = scenario;
+    let may_time_out = expect.outcome != Outcome::Pass || expect.exempt.iter().any(|it| it.oracle == LIVENESS);
+    let slept = Period::ms(sleep_ms(steps));
+    (slept.ms >= budget.ms && !may_time_out)
+        .then(|| format!("the steps sleep for {slept}, and the run may take only {budget}; raise `budget`"))
+}
+
+/// The sum of the sleeps. The budget ends where the ending begins.
+fn sleep_ms(steps: &[Step]) -> u64 {
+    let of_step = |step: &Step| match &step.action {
+        Action::Ending(_) => None,
+        Action::Sleep(time) => Some(time.ms),
+        Action::Repeat { times, steps } => Some(sleep_ms(steps).saturating_mul(u64::from(*times))),
+        _ => Some(0),
+    };
+    steps.iter().map_while(of_step).fold(0, u64::saturating_add)
 }
 
 fn of_environment(scenario: &Scenario) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! Finds the files that no run uses.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::project::{Project, files_below};
@@ -8,21 +8,24 @@ use crate::report::snapshot::{Kind, cost_file, is_of};
 use crate::scenario::model::Scenario;
 use crate::text::command;
 
-/// A warning for each TOML file that is no scenario, and for each unused snapshot.
-pub(crate) fn warnings(project: &Project, scenarios: &[&Scenario]) -> Vec<String> {
+/// A warning for each TOML file that is no scenario.
+pub(crate) fn skipped(project: &Project) -> Vec<String> {
     let (_, mut others) = project.toml_files().unwrap_or_default();
     others.sort();
-    let skipped = others
-        .iter()
-        .map(|file| format!("warning: {} is skipped, because it has no key of a scenario", project.shown(file)));
+    let warning =
+        |file: &PathBuf| format!("warning: {} is skipped, because it has no key of a scenario", project.shown(file));
+    others.iter().map(warning).collect()
+}
+
+/// A message for each unused snapshot, by its file.
+pub(crate) fn messages(project: &Project, scenarios: &[Scenario]) -> BTreeMap<String, String> {
     let remove = command(&["review", "--unused"]);
-    let unused = snapshots(project, scenarios).into_iter().map(|(file, why)| {
-        format!(
-            "warning: the snapshot {} {why}; rename it, move it, or remove it with `{remove}`",
-            project.shown(&file)
-        )
-    });
-    skipped.chain(unused).collect()
+    let with_message = |(file, why): (PathBuf, String)| {
+        let file = project.shown(&file);
+        let message = format!("the snapshot {file} {why}; rename it, move it, or remove it with `{remove}`");
+        (file, message)
+    };
+    snapshots(project, &Vec::from_iter(scenarios)).into_iter().map(with_message).collect()
 }
 
 /// Each unused snapshot, with the reason: its scenario does not exist, or is one of `scenarios` and does not use it.

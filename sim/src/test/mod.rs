@@ -123,7 +123,7 @@ impl Run {
 
     /// A line for each interruption of a fill, with the exact row, resends and time. These differ between seeds.
     pub fn resumes(&self) -> String {
-        self.report.observed.resumes.iter().map(|resumed| resumed.line() + "\n").collect()
+        self.report.resume_lines().into_iter().map(|line| line + "\n").collect()
     }
 
     /// The fill snapshot, which is the same for every seed.

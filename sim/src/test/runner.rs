@@ -215,7 +215,8 @@ fn directory_of(program: &Path, test: &str, here: &Path) -> RunDirectory {
 fn check_hashers() -> Result<(), String> {
     let hashes = [(); 2].map(|()| datafusion::common::HashMap::<u8, u8>::default().hasher().hash_one(0));
     if hashes[0] != hashes[1] {
-        return Err("hash maps have random seeds, so a run may not repeat; patch foldhash as in sim/docs/rust.md#outside-this-workspace".to_string());
+        let message = "hash maps have random seeds, so a run may not repeat; patch foldhash";
+        return Err(crate::outcome::help::linked(message, "sim/docs/rust.md#outside-this-workspace"));
     }
     Ok(())
 }

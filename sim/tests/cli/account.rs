@@ -113,7 +113,7 @@ fn shards_add_up_and_every_report_names_a_zero() {
     }
     let output = project.sim("merge part-1 part-2 --allow vacuous --junit all.xml --html all.html", 14);
     assert!(output.contains("error: x: no seed checked ending sick_minority (line 4): the cluster cannot"), "{output}");
-    assert!(output.contains("See sim/docs/vacuous.md#an-ending-was-skipped"), "{output}");
+    assert!(output.contains("See `sim help vacuous an-ending-was-skipped`"), "{output}");
     for file in ["all.xml", "all.html"] {
         assert!(
             read(&project, file).contains("ending sick_minority (line 4): checked 0 times, skipped 2 times"),
@@ -170,7 +170,7 @@ fn a_cost_difference_is_no_seed() {
     let project = project(&[TABLE], &[r#"step = [{ measure = "write" }, { sql = "DELETE FROM t" }]"#]);
     project.write("snapshots/x.cost.snap", "---\nsource: x\n---\nphase write\n      999999 fsyncs\n");
     let output = project.sim("run x --seeds 1..1", 15);
-    assert!(output.contains("x: 1 pass\n") && !output.contains("plan.toml"), "{output}");
+    assert!(output.contains("x: 1 passed\n") && !output.contains("plan.toml"), "{output}");
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn skipped_results_and_the_skips_of_a_search_are_printed() {
         project(&[&TABLE.replace("40", "2100")], &[r#"workload = [{ ops = 2, sql = "SELECT count(*) FROM t" }]"#]);
     assert!(project.sim("run x --seeds 1..1", 0).contains("it is too large"));
     // This shard has only the first point.
-    let output = project.sim("explore x --seed 1 --shard 1/1000 --faults crash", 0);
+    let output = project.sim("explore x --seed 1 --shard 1/1000 --faults crash --verbose", 0);
     assert!(
         output.contains("oracle indexes, of ") && output.contains("100 % (the run had nothing for it to check)"),
         "{output}"

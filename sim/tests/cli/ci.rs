@@ -40,7 +40,7 @@ fn parts_add_up_to_the_whole_sweep_wherever_they_are_copied() {
     let (unchecked, total) = rest.split_once('\n').unwrap();
     let (unchecked, _link) = unchecked.split_once(". See ").unwrap();
     assert_eq!(unchecked, "  one: no seed checked snapshot story (seed 8123): the sweep has no seed for it");
-    assert!(total.starts_with("12 seeds in "), "{text}");
+    assert!(total.lines().last().unwrap().starts_with("12 seeds in "), "{text}");
     assert!(text.contains("2 failed in this way"), "{text}");
     let page = fs::read_to_string(project.path("copied/all.html")).unwrap();
     assert!(page.contains(r#""one":{"2":"machine-2/one@2/timeline.html"}"#), "{page}");
@@ -90,7 +90,8 @@ fn a_run_and_a_merge_write_what_ci_systems_show() {
     assert!(a.contains("<testcase name=\"one\" classname=\"scenarios\" file=\"scenarios/one.toml\""), "{a}");
     assert!(b.contains("tests=\"3\" failures=\"2\" errors=\"1\""), "{b}");
     // Each step adds its own.
-    assert_eq!(page.matches("### 2 seeds: 2 panic").count(), 2, "{page}");
+    assert_eq!(page.matches("### 2 seeds: 2 failed (panic)").count(), 2, "{page}");
+    assert!(page.lines().count() <= 2 * 60, "{page}");
     assert!(page.contains("| panic | 2 | ") && page.contains("cargo sim replay one --seed 1"), "{page}");
     let output = project.command("run one --seeds 1..1 --junit part").output().unwrap();
     assert_eq!(output.status.code(), Some(2), "{}", all(&output));
@@ -120,11 +121,11 @@ fn a_sweep_that_lacks_cells_is_red_until_it_runs_them_and_then_has_a_short_summa
         assert_eq!(output.status.code(), Some(code), "{}", all(&output));
         fs::read_to_string(page).unwrap()
     };
-    assert_eq!(summary("", 14).lines().next(), Some("### 1 seed: 1 pass. The sweep failed: vacuous"));
+    assert_eq!(summary("", 14).lines().next(), Some("### 1 seed: 1 passed; the sweep failed (vacuous)"));
     project.sim("run --failed", 2);
 
     let page = summary("--cells", 0);
-    assert_eq!(page.lines().next(), Some("### 3 seeds: 3 pass"));
+    assert_eq!(page.lines().next(), Some("### 3 seeds: 3 passed"));
     assert!(page.lines().count() <= 40 && page.contains(" more are in index.html"), "{page}");
     project.sim("run --failed", 0);
 }
@@ -146,7 +147,7 @@ fn a_full_disk_ends_a_sweep_that_says_what_it_found() {
     // Where the events of the failure go.
     full("a/one@3/events");
     let told = run("a");
-    assert!(told.contains("3 seeds in ") && told.contains("2 pass, 1 safety"), "{told}");
+    assert!(told.contains("3 seeds in ") && told.contains("2 passed, 1 failed (safety)"), "{told}");
     assert!(told.contains("a row is gone") && told.contains("cargo sim replay one --seed 3"), "{told}");
     assert!(told.contains("no further seed was started; make room"), "{told}");
     // Where the sum goes.

@@ -160,7 +160,7 @@ fn the_long_lists_are_printed_only_when_asked_for() {
     let lists = |output: &str| ["oracles: ", "effects: ", "marks: "].map(|list| output.contains(list));
     let brief = project.sim("run two --seeds 1..2 --out brief", 0);
     assert_eq!(lists(&brief), [false; 3], "{brief}");
-    assert!(brief.contains("two: 2 pass") && brief.ends_with("add --verbose or open brief/index.html\n"), "{brief}");
+    assert!(brief.contains("two: 2 passed") && brief.contains("Details: brief/index.html\n"), "{brief}");
     assert_eq!(lists(&project.sim("merge brief", 0)), [false; 3]);
     assert_eq!(lists(&project.sim("merge brief --verbose", 0)), [true; 3]);
     assert_eq!(lists(&project.sim("run two --seeds 1..2 --verbose", 0)), [true; 3]);
@@ -261,7 +261,9 @@ fn the_screen_of_a_failure_is_short_and_ends_with_the_command() {
     let screen: Vec<&str> = output
         [output.find("FAILED one with seed 2").or(output.find("FAILED one with seed 3")).unwrap()..]
         .lines()
+        .take_while(|line| !line.is_empty())
         .collect();
+    assert!(output.ends_with(": 3 passed, 3 failed (2 safety, 1 panic)\n"), "{output}");
     assert!(screen.len() <= 40, "{output}");
     assert!(screen.iter().any(|line| line.contains("key (JFK, UA, 1)")), "{output}");
     assert!(screen.iter().any(|line| line.contains("ReplicaCreated")), "{output}");

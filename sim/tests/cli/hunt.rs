@@ -109,7 +109,8 @@ fn hunt_reports_a_failure_at_once_and_shrinks_it() {
     let told =
         project.sim("hunt wrong --sources scenarios --fail-fast --jobs 1 --shrink-for 1s --junit r.xml --out out", 10);
     let at = |text: &str| told.find(text).unwrap_or_else(|| panic!("{text}\n{told}"));
-    assert!(at("FOUND after") < at("scenarios: 1 run") && at("FAILED wrong") < at("shrunk.toml"), "{told}");
+    assert!(at("FOUND after") < at("FAILED wrong") && at("FAILED wrong") < at("shrunk.toml"), "{told}");
+    assert!(told.ends_with(": 1 failed (safety)\n"), "{told}");
     assert!(std::fs::read_to_string(project.path("r.xml")).unwrap().contains("<failure type=\"safety\""));
 }
 

@@ -16,6 +16,7 @@ mod effects;
 mod faults;
 mod fills;
 mod forks;
+mod habits;
 mod hunt;
 mod init;
 mod inputs;

@@ -153,7 +153,11 @@ impl Reader<'_> {
         };
         let victims: String = fault.victims.iter().map(|node| format!("n{node}, ")).collect();
         let detail = format!("fault {}, {victims}{}", self.faults, moment(fault.at_us, fault.events_before));
-        self.course.add((Topic::Faults, "faults".to_string()), format!("{}{role}", fault.what), detail);
+        self.course.add(
+            (Topic::Faults, "faults".to_string()),
+            crate::outcome::wording::plain(&fault.what) + &role,
+            detail,
+        );
         self.unplaced.push((self.faults, fault.at_us, fault.events_before));
     }
 

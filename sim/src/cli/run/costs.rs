@@ -96,7 +96,7 @@ impl Run {
             }
             (_, reviewed) if self.update_snapshots => {
                 entry.skip(Skip::OtherMode, 1);
-                files.lines.push(format!("{} {shown}", if reviewed.is_some() { "updated" } else { "created" }));
+                files.lines.push(format!("  {} {shown}", if reviewed.is_some() { "updated" } else { "created" }));
                 return snapshot.new.accept(&snapshot.file).map_err(Failure::harness);
             }
             (Some(difference), _) => {
@@ -105,7 +105,7 @@ impl Run {
             }
             (None, None) => {
                 entry.skip(Skip::Unreviewed, 1);
-                files.lines.push(format!("{shown} is not reviewed, so the costs were not compared"));
+                files.lines.push(format!("warning: {shown} is not reviewed, so the costs were not compared"));
                 summary.base.scenarios.entry(scenario.name.clone()).or_default().unreviewed.extend([shown]);
             }
         }

@@ -23,7 +23,7 @@ impl Run {
 
         let has_all_snapshots =
             matches!(self.mode, Mode::Simulated) && self.work.profile == Profile::Default && !self.vary;
-        summary.has_all_scenarios = has_all_snapshots && self.scenarios.is_empty();
+        summary.has_all_scenarios = has_all_snapshots && self.scenarios.is_empty() && self.exclude.is_empty();
         for scenario in scenarios {
             let mut list = |cell: Option<&str>, demand| {
                 summary.ledger.list(Key {

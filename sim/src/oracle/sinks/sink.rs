@@ -172,7 +172,9 @@ impl Sink {
         let Arrival { stamp, partition, .. } = *arrival;
         let decoded = message.key.as_ref().and_then(|key| self.decode(key, message.value.as_deref()));
         let (key, row) = decoded.ok_or_else(|| {
-            let sent = format!("sink {} sends the key {:?} with {:?}", self.table.name, message.key, message.value);
+            let [key, value] =
+                [&message.key, &message.value].map(|it| String::from_utf8_lossy(it.as_deref().unwrap_or(b"nothing")));
+            let sent = format!("sink {} sends the key {key} with {value}", self.table.name);
             violation(NAME, "a message does not fit the columns of its sink", [sent])
         })?;
         self.keys.entry(key.clone()).or_default();

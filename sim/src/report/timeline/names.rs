@@ -58,16 +58,3 @@ pub(super) fn lane_title(group: &str, lane: &str) -> String {
         (_, lane) => lane.to_string(),
     }
 }
-
-/// A disk fault in words. Its recorded text is part of the fingerprint, and has the effect as Rust prints it.
-pub(super) fn disk_fault(text: &str) -> String {
-    let Some((what, effect)) = text.rsplit_once(": ") else { return text.to_string() };
-    let effect = match effect {
-        "Fail(Io)" => "I/O error".to_string(),
-        "Fail(Full)" => "no space".to_string(),
-        "BadSector" => "bad sector".to_string(),
-        "Stall(None)" => "stall".to_string(),
-        effect => effect.replace("Stall(Some(", "stall of ").replace(')', "").to_lowercase(),
-    };
-    format!("{what}: {effect}")
-}

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
-use super::names::{Names, disk_fault};
+use super::names::Names;
 use super::recorded::{Census, Recorded, each};
 use super::{Bar, Group, Kind, Mark, SLICES, Timeline, Tone, Track};
 use crate::run::cluster::is_client;
@@ -178,10 +178,7 @@ impl<'a> Drawing<'a> {
     fn begin(&mut self, event: &Recorded<'_>, kind: usize, stem: &str, place: Place) {
         // Batches of a fill stand below its rounds.
         let place = view_track(event).map_or(place, |track| (Owner::Views, track));
-        let text = match event.kind {
-            "disk_fault.begins" => disk_fault(event.text),
-            _ => self.names.readable(event.text),
-        };
+        let text = self.names.readable(event.text);
         let (label, tone) = match event.kind.ends_with(BEGINS) {
             // Behind the word that tells it from others, and the client.
             true => {
@@ -551,7 +548,7 @@ mod tests {
             (40, 2, "down.begins", " power loss"),
             (60, 3, "BecameLeader", "region=t5/0 replica=r3 term=3"),
             (70, 2, "down.ends", ""),
-            (75, 2, "disk_fault.begins", "1 fsync of log: Stall(None)"),
+            (75, 2, "disk_fault.begins", "1 fsync of log: stall"),
             (80, 1, "down.begins", " crash"),
             (90, 0, "calm", "all faults are lifted"),
             (91, 2, "disk_fault.ends", "1"),

@@ -81,7 +81,10 @@ impl Hub {
         let at = now();
         let payload = postcard::to_allocvec(event).expect("every event has an encoding");
         let text = match self.0.trace.is_heard() {
-            true => self.state().logbook.names.named(&(event as &dyn AnyEvent).to_string()),
+            true => {
+                let state = self.state();
+                state.logbook.names.named(&crate::run::logbook::wording::later_fields(event, &state.model))
+            }
             false => String::new(),
         };
         self.0.trace.event(at, node.0, event.name(), &payload, format_args!("{text}"));

@@ -238,7 +238,11 @@ impl State {
                     format!("{on} happened {}, and it fires at number {nth}", counted(armed.met.values().sum(), "time"))
                 }
             };
-            (name.clone(), format!("rule \"{name}\" (line {line}) never fired: {why}"))
+            let rule = match crate::outcome::wording::is_unnamed(name) {
+                true => format!("the rule on line {line}"),
+                false => format!("rule \"{name}\" (line {line})"),
+            };
+            (name.clone(), format!("{rule} never fired: {why}"))
         })
         .collect()
     }

@@ -6,7 +6,7 @@ use engine::event::{AnyEvent, Event, Fields, LaterEvent};
 use engine::types::{FillPosition, Key, Position, RegionId, Sequence};
 
 use super::Logbook;
-use crate::oracle::evidence::{epoch_text, key_text, position_text, schema_of, vote_text};
+use crate::oracle::evidence::{epoch_text, key_text, position_text, schema_of, source_text, vote_text};
 use crate::oracle::model::Model;
 
 /// All fields of an event as `name=value`, for the `events` file.
@@ -25,6 +25,19 @@ pub fn fields(event: &Event, model: &Model) -> String {
         }
         Event::VoteSaved { replica, vote } => format!("replica={replica} vote={vote}"),
         event => Fields { event, regions: None }.to_string(),
+    }
+}
+
+/// As [`fields`].
+pub(crate) fn later_fields(event: &LaterEvent, model: &Model) -> String {
+    match event {
+        LaterEvent::BatchResent { source, destination, from, to, was_refused, .. } => {
+            let [from, to] = [from, to].map(|position| position_text(schema_of(model, source.feeder), position));
+            let source = source_text(*source);
+            format!("source={source} destination={destination} from={from} to={to} was_refused={was_refused}")
+        }
+        LaterEvent::BatchRepeated { region, source, .. } => format!("region={region} source={}", source_text(*source)),
+        _ => (event as &dyn AnyEvent).to_string(),
     }
 }
 

@@ -272,11 +272,12 @@ impl Client {
                 self.clients.hub().state().account.entry(&self.demand).effects.add(Effect::new(Unit::Rows, rows));
                 Ok(())
             }
-            other => Err(self.wrong(
-                op,
-                "a statement affected other rows than it must",
-                vec![format!("expected {rows}: {other:?}")],
-            )),
+            other => {
+                let found =
+                    if let Output::Affected(found) = other { found.to_string() } else { "no count".to_string() };
+                let evidence = vec![format!("expected {rows}, found {found}")];
+                Err(self.wrong(op, "a statement affected other rows than it must", evidence))
+            }
         }
     }
 

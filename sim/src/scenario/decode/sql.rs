@@ -65,7 +65,8 @@ impl Decoder<'_> {
     fn steps_of(&mut self, part: &Node, step: Option<&Node>) -> Option<Vec<Step>> {
         let sql = self.sql(part)?;
         if is_dump(&sql.text) {
-            let message = "this is output of pg_dump, and dumps are not read. \"From a PostgreSQL dump\" in engine/docs/sql.md lists the edits";
+            let edits = crate::outcome::help::command("engine/docs/sql.md#from-a-postgresql-dump");
+            let message = format!("this is output of pg_dump, and dumps are not read. {edits} lists the edits");
             return self.refuse(sql.at(0), message);
         }
         let statements = match sql_text::statements(&sql.text) {

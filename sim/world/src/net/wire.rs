@@ -101,6 +101,25 @@ pub(super) enum ObstacleKind {
     Slow(Slowness),
 }
 
+impl ObstacleKind {
+    fn words(self) -> String {
+        match self {
+            ObstacleKind::Partition => "partition".to_string(),
+            ObstacleKind::Clog => "clog".to_string(),
+            ObstacleKind::Power => "power".to_string(),
+            ObstacleKind::Slow(Slowness { latency, bytes_per_second, loss_percent }) => {
+                let limits = [
+                    (!latency.is_zero()).then(|| format!("{latency:?} more")),
+                    bytes_per_second.map(|bytes| format!("{bytes} bytes a second")),
+                    (loss_percent > 0).then(|| format!("{loss_percent} % lost")),
+                ];
+                let limits = Vec::from_iter(limits.into_iter().flatten()).join(", ");
+                if limits.is_empty() { "slow link".to_string() } else { format!("slow link ({limits})") }
+            }
+        }
+    }
+}
+
 struct Connection {
     /// `n1-n3/conn4`.
     name: String,
@@ -440,7 +459,7 @@ impl Wire {
 
     fn note_obstacle(&self, obstacle: &Obstacle, what: TraceWhat, now: At) {
         let Some(trace) = &self.trace else { return };
-        let kind = format!("{:?}", obstacle.kind).to_lowercase();
+        let kind = obstacle.kind.words();
         for (from, to) in &obstacle.ways {
             trace(&NetTrace { at: now, from: *from, to: *to, connection: &kind, what, bytes: &[] });
         }
