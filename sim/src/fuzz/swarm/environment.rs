@@ -44,6 +44,11 @@ pub(super) fn draw(dice: &Dice, deal: Deal, nodes: u64) -> Environment {
     environment
 }
 
+/// The factor for the limits of virtual time in a run.
+pub(super) fn slowdown(environment: Environment) -> u64 {
+    if environment.is_usual() { 1 } else { 3 }
+}
+
 /// Raises the timeouts that are shorter than one vote takes. They are legal, but no election would end.
 pub(super) fn raise_timeouts(settings: &mut Settings, environment: Environment) {
     if environment.is_usual() {

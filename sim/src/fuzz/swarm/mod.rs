@@ -116,9 +116,7 @@ fn finish(walk: Walk) -> Scenario {
     scenario.steps = build::steps(steps);
     scenario.cluster.options.base = settings.first.clone().try_into().expect("each range fits the type of its option");
 
-    if !scenario.cluster.environment.is_usual() {
-        scenario.budget.ms *= 3;
-    }
+    scenario.budget.ms *= environment::slowdown(scenario.cluster.environment);
 
     let disks = &mut scenario.cluster.disks;
     disks.sector_bytes = dice.percent(40).then(|| dice.pick(&[8, 64, 4_096]));
