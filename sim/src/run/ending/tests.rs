@@ -20,7 +20,7 @@ const CREATE: &str = "CREATE TABLE t (k INT PRIMARY KEY)";
 
 /// Runs `test` on a cluster that serves a table.
 fn with_cluster(nodes: u32, test: impl AsyncFnOnce(&Finale, &Plan) + Send + 'static) {
-    let text = format!("# Goal.\ncluster.nodes = {nodes}\nstep = [{{ sql = '{CREATE}' }}]");
+    let text = format!("# Goal.\ncluster.nodes = {nodes}\nstep = [{{ sql = '{CREATE}', unknown = 'retry' }}]");
     let here = Path::new(".");
     let plan = Plan::resolve(&Scenario::parse(&text, "x.toml", "x", here).unwrap_or_else(|err| panic!("{err}")), 1);
     let run = async move || {
