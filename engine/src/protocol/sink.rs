@@ -72,7 +72,7 @@ pub(crate) struct Custody {
 /// What a sink's region stores to find its own messages again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Trail {
-    /// The tails at the end of the last complete pass. An interrupted batch lies after them.
+    /// By partition: no interrupted batch lies before this offset. It advances when each sent key has its claim.
     pub settled: BTreeMap<u32, u64>,
     /// The time of the last acknowledged batch, in milliseconds since 1970.
     pub sent_ms: i64,

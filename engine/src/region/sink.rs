@@ -161,6 +161,12 @@ impl Region {
             if let Ship::Findings { retained, .. } = &ship {
                 custody.retained.extend(retained);
             }
+            let has_all_claims = match &ship {
+                Ship::Acknowledged { done, .. } => done.is_some(),
+                Ship::Findings { .. } => shipping.unsent_keys == 0 && !trail.settled.is_empty(),
+                Ship::Begin { .. } => !custody.has_claims,
+                _ => false,
+            };
             match ship {
                 Ship::Start { after, .. } | Ship::Begin { after, .. } if after != shipping.attempt => {
                     return encode_outcome(&Err(Error::Conflict { region: self.id, rows: Vec::new() }));
@@ -182,10 +188,7 @@ impl Region {
                 Ship::Acknowledged { done, news, sent_ms, .. } => {
                     ledger.add(news);
                     trail.sent_ms = trail.sent_ms.max(sent_ms.unwrap_or(0));
-                    if let Some(done) = done {
-                        shipping.done = shipping.done.max(done);
-                        trail.settled = ledger.tails.iter().map(|(partition, tail)| (*partition, tail.end)).collect();
-                    }
+                    shipping.done = shipping.done.max(done.unwrap_or_default());
                 }
                 Ship::Control(control) if control.after == shipping.controls => {
                     shipping.controls += 1;
@@ -194,9 +197,12 @@ impl Region {
                 Ship::Control(_) => {}
                 Ship::Stop => shipping.is_stopped = true,
             }
-            // A loss moves a tail back.
-            for (partition, settled) in &mut trail.settled {
-                *settled = ledger.tails[partition].end.min(*settled);
+            for (partition, tail) in &ledger.tails {
+                // Retention may have passed the tail, and a loss moves it back.
+                let next = tail.end.max(custody.retained.get(partition).map_or(0, |found| found.oldest));
+                if has_all_claims || trail.settled.get(partition) > Some(&next) {
+                    trail.settled.insert(*partition, next);
+                }
             }
             written = state.put(writes);
             encode_outcome(&Ok(WriteAnswer { rows, sequence: state.side.sequence }))

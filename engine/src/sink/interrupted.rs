@@ -31,9 +31,9 @@ impl Interrupted {
         !*has_ended
     }
 
-    /// The offset from which a held key needs the partition to be read, if that is known.
+    /// The offset from which a held key needs the partition to be read. None: no key waits for it.
     pub fn needs(&self, partition: u32) -> Option<u64> {
-        if self.audits.get(&partition) == Some(&false) { self.settled.get(&partition).copied() } else { None }
+        (self.audits.get(&partition) == Some(&false)).then(|| self.settled.get(&partition).copied().unwrap_or(0))
     }
 
     pub fn record_audit(&mut self, partition: u32) {
