@@ -7,7 +7,7 @@ usage() {
     cat << 'END'
 Usage: install.sh [OPTIONS] [URL]
 
-Downloads a release from Seedbed's git URL, or builds the simulator if no release fits.
+Downloads the simulator and the server from Seedbed's git URL. If no release fits, it builds only the simulator.
 Without a URL, it builds the checkout that this script is in.
 
   --rev REV        A tag, a branch or a full commit [default: the latest release, or else HEAD]
@@ -162,7 +162,9 @@ put_in_place() {
     [[ ! -e $installed ]] || mv "$installed" "$work/old"
     mv "$work/new" "$installed"
     for name in sim seedbed; do
-        if [[ -f $installed/bin/$name ]]; then
+        if [[ $name == seedbed && -e $prefix/bin/$name && ! $prefix/bin/$name -ef $installed/bin/$name ]]; then
+            say "note: kept $prefix/bin/$name, which this script did not install"
+        elif [[ -f $installed/bin/$name ]]; then
             ln -s -f -n "$installed/bin/$name" "$prefix/bin/$name"
         elif [[ $(readlink "$prefix/bin/$name") == "$installed/bin/$name" ]]; then
             rm "$prefix/bin/$name"
