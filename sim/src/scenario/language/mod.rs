@@ -41,7 +41,7 @@ pub(super) static SCENARIO: LazyLock<Key> = LazyLock::new(|| {
         that states its goal.", vec![
         text("title", "One line that says what the scenario shows. Default: the comment's first sentence."),
         texts("sql", "Statements with semicolons between them, a `.sql` file, or a list of both. They run before the \
-            steps. `COPY table FROM 'file'` loads data. With this key, the run waits for each fill that a rule names, \
+            steps. `COPY table FROM 'file'` loads data. With this key, the run waits for each fill that a rule names and nothing drops, \
             and `result` defaults to the rows of those views."),
         step::unknown("The `unknown` of each step that has none and can take it. Default: `retry` in a file with `sql`, \
             else `fail`."),
