@@ -1,7 +1,7 @@
 //! `sim keep`: pins a failed seed in its scenario, or else shrinks the run into a scenario of its own.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use clap::Args;
 
@@ -11,7 +11,7 @@ use super::{Ended, Failure, note, project, project_for, say, scenario, show};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
 use crate::plan::model::Plan;
-use crate::report::directory::{PLAN, Repro, only_seed, read_repro, write};
+use crate::report::directory::{PLAN, Repro, only_seed, read_repro};
 use crate::report::known;
 use crate::report::snapshot::Kind;
 use crate::scenario::fault::Profile;
@@ -95,6 +95,16 @@ fn repeating_scenario(project: &Project, directory: &Path, repro: &Repro) -> Res
     Ok(inputs.scenario.map(|_| file))
 }
 
+/// Replaces the file's text in one step, so that a full disk cannot empty it. Links and permissions stay.
+fn replace(file: &Path, text: &str) -> io::Result<()> {
+    let file = fs::canonicalize(file)?;
+    let draft = tempfile::NamedTempFile::new_in(file.parent().unwrap_or(Path::new(".")))?;
+    fs::write(draft.path(), text)?;
+    fs::set_permissions(draft.path(), fs::metadata(&file)?.permissions())?;
+    draft.persist(&file)?;
+    Ok(())
+}
+
 fn pin(project: &Project, mut scenario: Scenario, seed: u64) -> Ended {
     let file = scenario.file();
     let shown = project.shown(&file);
@@ -106,7 +116,7 @@ fn pin(project: &Project, mut scenario: Scenario, seed: u64) -> Ended {
         let old = fs::read_to_string(&file).map_err(|err| refused(err.to_string()))?;
         let new = with_seed(&old, seed).map_err(refused)?;
         scenario = Scenario::parse(&new, &shown, &scenario.name, &scenario.directory).map_err(Failure::usage)?;
-        write(&file, &new).map_err(Failure::harness)?;
+        replace(&file, &new).map_err(|err| Failure::harness(format!("{shown} cannot be written: {err}")))?;
         say(format!("pinned seed {seed} in {shown}"));
 
         let have_lines_moved = new.lines().count() > old.lines().count() && !new.starts_with(&old);

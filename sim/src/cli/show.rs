@@ -8,7 +8,7 @@ use clap::Args;
 use super::{Ended, Failure, here, project_for, say};
 use crate::fuzz;
 use crate::outcome::Outcome;
-use crate::report::directory::{REPRO, RunFile, read_repro, read_run, seed_directories};
+use crate::report::directory::{REPRO, RunFile, read_outcome, read_repro, read_run, seed_directories};
 use crate::report::index::INDEX;
 use crate::report::text::{FailureScreen, outcomes, seconds};
 use crate::report::timeline::TIMELINE;
@@ -28,7 +28,7 @@ impl Show {
         let path = directory(&project, self.run.as_deref()).map_err(Failure::usage)?;
         let seeds = seed_directories(&path).map_err(Failure::usage)?;
         if let Some(run) = read_run(&path) {
-            tell_run(&project.shown(&path), &run);
+            tell_run(&project.shown(&path), &run, read_outcome(&path));
             if path.join(INDEX).is_file() {
                 say(format!("  page        {}/{INDEX}", project.shown(&path)));
             }
@@ -93,14 +93,21 @@ pub(super) fn replay(stored: &str, scenario: &str, directory: &Path) -> String {
 }
 
 /// What the sweep was, and how it ended.
-fn tell_run(at: &str, run: &RunFile) {
+fn tell_run(at: &str, run: &RunFile, worst: Option<Outcome>) {
     let ended = match &run.summary {
         None => "it is still running, or was killed".to_string(),
         Some(summary) => {
             let counts: BTreeMap<Outcome, u64> =
                 serde_json::from_value(summary["outcomes"].clone()).unwrap_or_default();
-            let counts = outcomes(&counts);
-            format!("{counts}{}", if run.interrupted { "; interrupted" } else { "" })
+            let verdict = match worst {
+                _ if run.interrupted => "; interrupted".to_string(),
+                Some(Outcome::Pass) if counts.keys().any(|it| *it != Outcome::Pass) => "; the sweep passed".to_string(),
+                Some(worst) if worst != Outcome::Pass && !counts.contains_key(&worst) => {
+                    format!("; the sweep failed ({worst})")
+                }
+                _ => String::new(),
+            };
+            outcomes(&counts) + &verdict
         }
     };
     say(format!("{at}: {ended}\n  command     {}\n  build       {}", recalled(&run.command), run.build));

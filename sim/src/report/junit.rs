@@ -117,7 +117,7 @@ fn said(name: &str, summary: &Summary, findings: &[Finding], known: &[Finding]) 
         (None, None) if !notes.is_empty() => return Said::Warning(notes),
         (None, None) => return Said::Nothing,
     };
-    let mut text = format!("{}\n{notes}", outcomes(&one.outcomes));
+    let mut text = if one.seeds() == 0 { notes } else { format!("{}\n{notes}", outcomes(&one.outcomes)) };
     for (outcome, example) in &one.examples {
         let _ = writeln!(text, "{outcome} with seed {}: {}\n  {}", example.seed, example.signature, example.replay);
     }

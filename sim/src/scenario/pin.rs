@@ -19,7 +19,20 @@ pub(crate) fn with_seed(text: &str, seed: u64) -> Result<String, String> {
     if matches!(end_of_seeds(&appended), Ok(Some(_))) {
         return Ok(appended);
     }
-    Ok(insert(end_of_first_comment(text), &key))
+
+    // Nor does a line move if the key takes an empty one above the first table.
+    let start = end_of_first_comment(text);
+    let mut at = start;
+    for line in text[start..].split_inclusive('\n').take_while(|line| !line.starts_with('[')) {
+        if line.trim().is_empty() {
+            let filled = [&text[..at], &key, &text[at + line.len()..]].concat();
+            if matches!(end_of_seeds(&filled), Ok(Some(_))) {
+                return Ok(filled);
+            }
+        }
+        at += line.len();
+    }
+    Ok(insert(start, &key))
 }
 
 /// Where the next item of `seeds` goes, and what precedes it. None without that key.
@@ -46,7 +59,7 @@ mod tests {
     fn only_the_seed_is_added() {
         for (old, new) in [
             ("# A.\nsql = 'seeds = [1]'", "# A.\nsql = 'seeds = [1]'\nseeds = [7]\n"),
-            ("\u{feff}# Ä.\r\n\r\n# B.\r\n[expect]\r\n", "\u{feff}# Ä.\r\nseeds = [7]\r\n\r\n# B.\r\n[expect]\r\n"),
+            ("\u{feff}# Ä.\r\n\r\n# B.\r\n[expect]\r\n", "\u{feff}# Ä.\r\nseeds = [7]\r\n# B.\r\n[expect]\r\n"),
             ("#:schema x\n\n# A.\n[expect]\n", "#:schema x\n\n# A.\nseeds = [7]\n[expect]\n"),
             ("seeds = [] # none\n", "seeds = [7] # none\n"),
             ("'seeds' = [\n  1,\n]\n", "'seeds' = [\n  1, 7,\n]\n"),

@@ -51,6 +51,7 @@ fn the_snapshot_of_a_lost_scenario_is_annotated_and_can_be_denied() {
         assert!(output.ends_with(": 1 passed; the sweep failed (snapshot)\n"), "{output}");
         assert!(read(&project, "report.xml").contains("failures=\"1\""));
     }
+    assert!(project.sim("show part", 0).contains("1 passed; the sweep failed (snapshot)"));
     let output = project.sim("merge part --format github", 0);
     assert!(output.contains("::warning::the snapshot snapshots/lost.snap has no scenario"), "{output}");
 }
