@@ -20,11 +20,16 @@ impl Interrupted {
         Interrupted { settled, audits: BTreeMap::new() }
     }
 
+    /// Whether the partition has had no such key yet.
+    pub fn is_new(&self, partition: u32) -> bool {
+        !self.audits.contains_key(&partition)
+    }
+
     /// Whether such a key must keep its mark. The first one of a partition adds the audit to `ledger`.
     pub fn holds(&mut self, partition: u32, ledger: &mut Ledger) -> bool {
         let has_ended = self.audits.entry(partition).or_insert_with(|| {
             ledger.doubt(partition, Due::After(self.settled.get(&partition).copied().unwrap_or(0)));
-            // The batch may also arrive after the audit.
+            // Without a row that fences it, the batch may also arrive after the audit.
             ledger.tails.entry(partition).or_insert(Tail::at(0, None, false)).is_fenced = false;
             false
         });

@@ -21,8 +21,8 @@
 //!
 //! A lost or expired message is excused only until a broker can report that, and at calm if the sink has reported the
 //! expiry. Another producer, and a late batch at a broker that has forgotten the fence, excuse a key until its next
-//! message or the next refill. Any other late batch is excused as a lost message is. A recovery that has
-//! lost entries excuses the sink. A refill may miss a foreign key that a deposed broker lacks.
+//! message or the next refill. A late batch in a partition without a row of the sink is excused as a lost message is.
+//! A recovery that has lost entries excuses the sink. A refill may miss a foreign key that a deposed broker lacks.
 //! The account counts all these as skipped.
 
 mod decode;

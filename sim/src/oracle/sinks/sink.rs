@@ -131,6 +131,12 @@ impl Sink {
         }
     }
 
+    /// Whether the partition has a row that the sink could send again.
+    pub fn can_fence(&self, partition: u32) -> bool {
+        let mut settled = self.keys.values().filter(|key| !key.is_marked).filter_map(|key| key.last.as_ref());
+        settled.any(|sent| sent.partition == partition && sent.row.is_some() && !sent.is_gone)
+    }
+
     /// Follows the entry that has taken the region to `sequence`.
     pub fn check_entry(&mut self, region: &RegionModel, sequence: Sequence) -> Result<(), Violation> {
         if self.is_lost || sequence <= self.sequence {

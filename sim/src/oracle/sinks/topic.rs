@@ -147,7 +147,8 @@ impl Topic {
         let newest = self.newest.get(&(partition, sender.line)).copied();
         let overtaken_at = newest.filter(|(newest, _)| (sender.fill, stamp) < *newest).map(|(_, at)| at);
         let is_late = sink.epochs.keys().next_back() > Some(&(stamp.producer, stamp.epoch));
-        let is_unfenced = overtaken_at.map_or(is_late, |at| self.forgot_at >= Some(at));
+        let is_unfenced =
+            overtaken_at.map_or_else(|| is_late && !sink.can_fence(partition), |at| self.forgot_at >= Some(at));
         let is_unnoticed = overtaken_at.is_some_and(|at| self.expired_at >= Some(at));
         if is_stored && overtaken_at.is_none() {
             self.newest.insert((partition, sender.line), ((sender.fill, stamp), at));
