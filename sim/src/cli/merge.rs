@@ -96,6 +96,7 @@ impl Merge {
             interrupted: parts.iter().any(|part| part.run.interrupted),
             summary: None,
         };
+        let written = write_junit(junit, &mut summary, &run);
         if self.format == Format::Json {
             for (done, _) in summary.base.failures.values().chain(summary.met().map(|(_, failure)| failure)) {
                 self.format.seed(&done.clone().convert())?;
@@ -105,7 +106,7 @@ impl Merge {
         let json = summary.json(&run.build, &run.command).map_err(Failure::harness)?;
         let detail = Detail { is_verbose: self.verbose, page: self.html.as_deref() };
         self.format.tell(&summary, &run, &json, Some(wall_ms), detail);
-        write_junit(junit, &summary, &run)?;
+        written?;
         if let Some(page) = &self.html {
             let parts: Vec<&Path> = parts.iter().map(|part| part.path.as_path()).collect();
             index::write_index(page, &parts, &run, &summary, wall_ms).map_err(Failure::harness)?;

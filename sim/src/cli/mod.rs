@@ -337,8 +337,12 @@ fn report_file(option: &str, path: Option<&Path>) -> Result<Option<File>, Failur
     file.map(Some).map_err(|err| Failure::usage(format!("{option}: {} cannot be written: {err}", path.display())))
 }
 
-fn write_junit(file: Option<File>, summary: &FullSummary, run: &RunFile) -> Result<(), Failure> {
+/// A failure also becomes a gap, so that the verdict is no pass.
+fn write_junit(file: Option<File>, summary: &mut FullSummary, run: &RunFile) -> Result<(), Failure> {
     let written = file.map_or(Ok(()), |mut file| file.write_all(junit::junit_xml(summary, run).as_bytes()));
+    if written.is_err() {
+        summary.base.gaps.push("the JUnit report".to_string());
+    }
     written.map_err(|err| Failure::harness(format!("--junit: the report cannot be written: {err}")))
 }
 

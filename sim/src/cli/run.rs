@@ -325,7 +325,7 @@ impl Run {
             summary.base.gaps.push(format!("the rest of {}: it was interrupted", run.command));
         }
         summary.base.gaps.extend(files.errors.iter().cloned());
-        let written = write_junit(junit, &summary, &run);
+        let written = write_junit(junit, &mut summary, &run);
         let _verdict = self.work.end(&summary, &run, &directory, started.elapsed())?;
         written?;
         self.shrink.run(&sweep, &summary.decisive(), format, &stop);

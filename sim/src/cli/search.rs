@@ -127,7 +127,7 @@ impl<'a> Reporter<'a> {
         if self.work.verbose && self.work.format != Format::Json {
             self.summary.all().by_scenario().iter().for_each(say);
         }
-        let written = write_junit(self.junit, &self.summary, &self.run);
+        let written = write_junit(self.junit, &mut self.summary, &self.run);
         let verdict = self.work.end(&self.summary, &self.run, self.sweep.directory, self.started.elapsed())?;
         written?;
         ran.map_err(|err| Failure::harness(format!("{err}; make room, or name another place with --out")))?;

@@ -149,8 +149,10 @@ impl SourceOracle {
         if found == expected {
             return Ok(());
         }
-        let evidence =
-            vec![format!("region {region}, (offset, skipped) by partition: expected {expected:?}, found {found:?}")];
+        let [expected, found] = [expected, found].map(|partitions| {
+            Vec::from_iter(partitions.iter().map(|(next, skipped)| format!("{next} with {skipped} skipped"))).join(", ")
+        });
+        let evidence = vec![format!("offsets of region {region}, by partition: expected {expected}; found {found}")];
         Err(violation("a region reports other offsets than it has stored", evidence))
     }
 }

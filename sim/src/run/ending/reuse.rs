@@ -41,6 +41,20 @@ enum Removal {
     Table,
 }
 
+impl Removal {
+    fn text(self) -> &'static str {
+        match self {
+            Removal::Delete => "DELETE",
+            Removal::Truncate => "TRUNCATE",
+            Removal::TruncatePinned => "TRUNCATE under a pin",
+            Removal::Column => "DROP COLUMN",
+            Removal::Indexes => "DROP INDEX",
+            Removal::Readers => "a drop of the readers",
+            Removal::Table => "DROP TABLE",
+        }
+    }
+}
+
 /// The same rows, sent in the same way at each use.
 struct Content {
     rows: RecordBatch,
@@ -64,7 +78,7 @@ impl Finale {
             let Some(table) = self.current(&table.name) else { break };
             let removals = self.removals(&table);
             let removal = removals[self.draw(removals.len())];
-            self.note(&format!("reuse after {removal:?}"));
+            self.note(&format!("reuse after {}", removal.text()));
 
             let restorations = self.remove(&table, removal).await?;
             self.disturb().await?;
