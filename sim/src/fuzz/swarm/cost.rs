@@ -11,7 +11,7 @@ use crate::scenario::model::Action;
 pub(super) const HEAVY_PERCENT: u64 = 5;
 
 /// A walk takes no further action at this [cost](Walk::is_over_budget).
-const BUDGET: u64 = 110;
+const BUDGET: u64 = 90;
 
 /// About how many row groups, batches or flushes the rows of a run make at most, on all replicas together.
 const PIECES: u64 = 32;
