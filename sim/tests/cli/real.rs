@@ -47,6 +47,14 @@ fn three_fills_have_their_snapshots_on_real_processes() {
 
 #[test]
 #[ignore = "needs the real server"]
+fn rows_return_from_the_trash_of_a_real_disk() {
+    let project = project(&[]);
+    project.write("scenarios/trash.toml", include_str!("../../../scenarios/trash/rows_return_from_the_trash.toml"));
+    project.sim("run trash --real server --seeds 1..1", 0);
+}
+
+#[test]
+#[ignore = "needs the real server"]
 fn another_fill_fails_and_keeps_the_stores() {
     let project = project(&["resume_on_a_single_node"]);
     project.write("snapshots/resume/resume_on_a_single_node.fill.snap", "---\n---\nanother fill\n");

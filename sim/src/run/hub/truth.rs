@@ -33,6 +33,8 @@ pub(super) struct Record {
     pub trashed: BTreeSet<RegionId>,
     /// The least `trash_keep_ms` that a node has had.
     trash_keep_ms: Option<u64>,
+    /// The simulated disks are empty, and only a wipe damages a replica.
+    has_real_disks: bool,
 }
 
 impl State {
@@ -55,7 +57,7 @@ impl State {
         // The wall clock counts only beyond an hour. The node reads it some fsyncs before it reports the replica.
         let keep_ms = self.record.trash_keep_ms.unwrap_or(0);
         let least_ms = keep_ms.min(3_600_000).max(if self.has_wrong_clock { 0 } else { keep_ms / 10 * 9 });
-        let is_sound = disk.is_sound(&folder);
+        let is_sound = self.record.has_real_disks || disk.is_sound(&folder);
         let has_files = is_sound || !disk.durable_list(&folder).is_empty();
         let is_failing = !disk.armed().is_empty() || self.record.failed_calls.get(&node) != Some(&failed_calls(disk));
         Stored {
@@ -150,6 +152,10 @@ impl State {
             }
             _ => {}
         }
+    }
+
+    pub(in crate::run) fn set_real_disks(&mut self, are_real: bool) {
+        self.record.has_real_disks = are_real;
     }
 
     /// A node starts with this `trash_keep_ms`.
