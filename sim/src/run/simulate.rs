@@ -388,7 +388,6 @@ impl Run {
         let listener = Arc::new(Listener::new(hub.clone(), self.records.history.clone()));
         let real = self.real.clone();
         hub.state().has_wrong_clock = real.is_some();
-        hub.state().set_real_disks(real.is_some());
         let cluster =
             Cluster::start_heard_by(listener.clone(), real, directory, &plan.cluster, hub.draws(), hub.trace(), hub);
         let cluster = cluster.await.map_err(broken)?;

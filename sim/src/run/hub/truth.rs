@@ -33,8 +33,6 @@ pub(super) struct Record {
     pub trashed: BTreeSet<RegionId>,
     /// The least `trash_keep_ms` that a node has had.
     trash_keep_ms: Option<u64>,
-    /// The simulated disks are empty, and only a wipe damages a replica.
-    has_real_disks: bool,
 }
 
 impl State {
@@ -49,26 +47,34 @@ impl State {
 
     pub(in crate::run) fn stored(&self, node: NodeId, replica: ReplicaId) -> Stored {
         let told = self.record.replicas.get(&replica).map(|(_, told)| told.clone()).unwrap_or_default();
-        let told = Stored { node, replica, is_wiped: self.record.wiped.contains(&(node, replica)), ..told };
-        let Some(disk) = self.copies().disks.get(&node) else { return told };
-
-        let is_in_trash = told.set_aside.is_some() && disk.durable_list(TRASH).contains(&replica.0.to_string());
-        let folder = format!("{}/{}", if is_in_trash { TRASH } else { "replicas" }, replica.0);
         // The wall clock counts only beyond an hour. The node reads it some fsyncs before it reports the replica.
         let keep_ms = self.record.trash_keep_ms.unwrap_or(0);
         let least_ms = keep_ms.min(3_600_000).max(if self.has_wrong_clock { 0 } else { keep_ms / 10 * 9 });
-        let is_sound = self.record.has_real_disks || disk.is_sound(&folder);
+        let told = Stored {
+            node,
+            replica,
+            is_wiped: self.record.wiped.contains(&(node, replica)),
+            has_expired: told.set_aside.is_some_and(|since| now().saturating_sub(since).as_millis() >= least_ms.into()),
+            has_lost_entries: told.has_lost_entries || self.checkers.raft.has_lost_entries(replica),
+            is_given_up: told.is_given_up || self.is_removed(node),
+            ..told
+        };
+        let Some(disk) = self.copies().disks.get(&node) else {
+            // A real process has no simulated disk, and only a wipe damages its replicas.
+            return Stored { has_files: self.record.replicas.contains_key(&replica), ..told };
+        };
+
+        let is_in_trash = told.set_aside.is_some() && disk.durable_list(TRASH).contains(&replica.0.to_string());
+        let folder = format!("{}/{}", if is_in_trash { TRASH } else { "replicas" }, replica.0);
+        let is_sound = disk.is_sound(&folder);
         let has_files = is_sound || !disk.durable_list(&folder).is_empty();
         let is_failing = !disk.armed().is_empty() || self.record.failed_calls.get(&node) != Some(&failed_calls(disk));
         Stored {
             has_files,
             has_damaged_files: has_files && !is_sound,
-            has_expired: told.set_aside.is_some_and(|since| now().saturating_sub(since).as_millis() >= least_ms.into()),
             has_damaged_log: !is_in_trash && disk.rotten().iter().any(|path| path.starts_with("log/")),
             has_lying_disk: disk.effects().lies > 0 && disk.effects().power_losses > 0,
             has_full_disk: disk.free_bytes() < 2 * reserve_of(disk.total_bytes()) || disk.effects().full > 0,
-            has_lost_entries: told.has_lost_entries || self.checkers.raft.has_lost_entries(replica),
-            is_given_up: told.is_given_up || self.is_removed(node),
             is_out_of_reach: told.is_out_of_reach || is_failing || self.copies().broken.contains(&replica),
             ..told
         }
@@ -152,10 +158,6 @@ impl State {
             }
             _ => {}
         }
-    }
-
-    pub(in crate::run) fn set_real_disks(&mut self, are_real: bool) {
-        self.record.has_real_disks = are_real;
     }
 
     /// A node starts with this `trash_keep_ms`.
