@@ -3,6 +3,7 @@
 mod shell;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 pub use seedbed_world::sweep::without_numbers;
 pub(crate) use shell::{call_program_sim, in_repository, repository_of};
@@ -32,6 +33,11 @@ pub fn counted(count: u64, one: &str) -> String {
 /// `12.345 s`
 pub fn seconds(ms: u64) -> String {
     format!("{}.{:03} s", ms / 1000, ms % 1000)
+}
+
+/// [`seconds`] of a duration.
+pub(crate) fn in_seconds(time: Duration) -> String {
+    seconds(time.as_millis() as u64)
 }
 
 /// A time as a scenario writes it: `2m`, `1.5s`, `20ms`.

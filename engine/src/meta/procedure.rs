@@ -536,7 +536,13 @@ impl Procedure {
                 Next::Ended
             }
             (state, progress) => {
-                let message = format!("procedure {} at {} cannot go on by {progress:?}", self.id, state.step().name());
+                let report = match progress {
+                    Progress::Replicas(_) => "progress of replicas".to_string(),
+                    Progress::Regions(_) => "progress of regions".to_string(),
+                    Progress::Refused(err) => format!("a refusal: {err}"),
+                    Progress::GivenUp(err) => format!("an abort: {err}"),
+                };
+                let message = format!("procedure {} at {} does not expect {report}", self.id, state.step().name());
                 return Err(Error::invalid(Invalid::Request, message));
             }
         };

@@ -68,7 +68,7 @@ pub(super) async fn rejoin(
 async fn needed_by(frontend: &Frontend, node: NodeId, within: Duration) -> Result<Option<String>> {
     let tables = match frontend.ask_meta(MetaRequest::Tables, within).await? {
         MetaAnswer::Tables(tables) => tables,
-        other => return Err(mismatch(other)),
+        _ => return Err(unexpected("list the tables")),
     };
     for table in tables {
         for region in table.regions.iter().filter(|region| region.replicas.values().any(|at| *at == node)) {
@@ -85,11 +85,11 @@ async fn needed_by(frontend: &Frontend, node: NodeId, within: Duration) -> Resul
 pub(super) async fn announce(frontend: &Frontend, node: NodeId, within: Duration) -> Result<ReplicaId> {
     let session = match frontend.ask_meta(MetaRequest::OpenSession, within).await? {
         MetaAnswer::Session(session) => session,
-        other => return Err(mismatch(other)),
+        _ => return Err(unexpected("open a session")),
     };
     match frontend.ask_meta(MetaRequest::Join { node, request: (session, 1) }, within).await? {
         MetaAnswer::Joined(first) => Ok(first),
-        other => Err(mismatch(other)),
+        _ => Err(unexpected("join")),
     }
 }
 
@@ -106,6 +106,6 @@ async fn set_log_aside(disk: &dyn Disk, first: ReplicaId) -> std::io::Result<()>
     disk.sync_dir(LOG).await
 }
 
-fn mismatch(answer: MetaAnswer) -> Error {
-    Error::Unknown { message: format!("unexpected answer from meta: {answer:?}") }
+fn unexpected(action: &str) -> Error {
+    Error::Unknown { message: format!("unexpected answer from meta to the request to {action}") }
 }

@@ -463,7 +463,8 @@ fn decode<T: DeserializeOwned>(magic: Magic, path: &str, bytes: &Bytes) -> Resul
     let Some((found, rest)) = bytes.split_first_chunk::<4>() else { return Err(damaged(path, "it has no header")) };
     let is_later = found[..3] == magic[..3] && found[3] > magic[3] && found[3].is_ascii_digit();
     if *found != magic && !is_later {
-        return Err(damaged(path, format_args!("it starts with {found:?}, not {magic:?}")));
+        let (found, magic) = (found.escape_ascii(), magic.escape_ascii());
+        return Err(damaged(path, format_args!("it starts with \"{found}\", not \"{magic}\"")));
     }
     let Some((checksum, content)) = rest.split_first_chunk::<4>() else {
         return Err(damaged(path, "it has no checksum"));

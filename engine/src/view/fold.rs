@@ -154,7 +154,9 @@ impl Fold {
         let types: Vec<_> = types.map(ColumnType::to_arrow).collect();
         let fields = aggregate.input.fields();
         if !fields.iter().map(|field| field.data_type()).eq(&types) {
-            return Err(mismatch(table, format!("its groups and aggregates are {types:?}, not {fields:?}")));
+            let found = Vec::from_iter(types.iter().map(ToString::to_string)).join(", ");
+            let planned = Vec::from_iter(fields.iter().map(|field| field.data_type().to_string())).join(", ");
+            return Err(mismatch(table, format!("its groups and aggregates are ({found}), not ({planned})")));
         }
         let fields = fields.iter().map(|field| Field::new(field.name(), field.data_type().clone(), true));
         let input = Arc::new(ArrowSchema::new(fields.collect::<Vec<_>>()));

@@ -39,7 +39,7 @@ impl Layout {
             _ => (&key[..], false),
         };
         if columns.len() != groups || key.len() != groups + 2 {
-            return Err(mismatch(table, format!("its row key is {names:?}")));
+            return Err(mismatch(table, format!("its row key is ({})", names.join(", "))));
         }
         let has_chunks = table.view.as_ref().is_some_and(|view| view.plan_version() > PlanVersion::SECOND);
         let types = columns.iter().map(|at| schema.columns()[*at].column_type).collect();

@@ -48,7 +48,7 @@ use super::reference::{Reference, Skip, Tally};
 use super::{Context, Notice, Oracle, Rewind, Violation, fail, violation};
 use crate::outcome::account::Entry;
 use crate::statement::{Facts, facts};
-use crate::text::counted;
+use crate::text::{counted, in_seconds};
 
 /// The codes of errors after which a statement may have been applied, from `engine/docs/errors.md`.
 pub(super) const UNCERTAIN: [&str; 4] = ["unknown_outcome", "partial", "session_expired", "io"];
@@ -552,7 +552,8 @@ impl Statements {
             (Statement::Query(_), false) => "a SELECT returns rows of no state that it may read",
             (_, false) => "a statement writes other rows than its SQL means",
         };
-        let window = format!("it may read the states from {:?} to {:?}", comparison.since, scene.now);
+        let window =
+            format!("it may read the states from {} to {}", in_seconds(comparison.since), in_seconds(scene.now));
         let mut violation = record.violation(signature, window);
         violation.evidence.extend(difference.lines);
         Err(violation)
@@ -598,7 +599,8 @@ impl Record {
         let text = self.text.split_whitespace().collect::<Vec<_>>().join(" ");
         let end = text.char_indices().nth(SHOWN).map_or(text.len(), |(end, _)| end);
         let more = if end < text.len() { " .." } else { "" };
-        let mut evidence = vec![format!("client {} at {:?}: {}{more}", self.client, self.began, &text[..end])];
+        let mut evidence =
+            vec![format!("client {} at {}: {}{more}", self.client, in_seconds(self.began), &text[..end])];
         evidence.extend(match &self.told {
             Told::Nothing => None,
             Told::Written(rows) => Some(format!("it was acknowledged with {}", counted(*rows, "row"))),
@@ -608,7 +610,8 @@ impl Record {
         evidence.push(what);
         let place = |write: &Write| {
             let first = Sequence(write.before.0 + 1);
-            format!("at {:?} region {} applied its sequences {first} to {}", write.at, write.region, write.after)
+            let at = in_seconds(write.at);
+            format!("at {at} region {} applied its sequences {first} to {}", write.region, write.after)
         };
         evidence.extend(self.writes.last().map(place));
         violation(NAME, signature, evidence)

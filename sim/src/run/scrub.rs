@@ -18,6 +18,7 @@ use crate::oracle::truth::replica_of;
 use crate::oracle::{SCRUB, Violation, excuse, images};
 use crate::outcome::account::{Demand, Skip};
 use crate::scenario::period::Period;
+use crate::text::in_seconds;
 
 /// A run does not wait for a longer period.
 const PERIOD_MAX: Duration = Duration::from_secs(600);
@@ -47,7 +48,8 @@ pub(super) async fn check(cluster: &Cluster, hub: &Hub) {
         let bound = period + 2 * (reading + Duration::from_millis(options.rpc_timeout_ms)) + slow_reads(cluster, node);
         while hub.state().last_scrub(node) < Some(since) {
             if now() > since + bound {
-                let late = format!("{node} has completed no pass within {bound:?}, and its period is {period:?}");
+                let [bound, period] = [bound, period].map(in_seconds);
+                let late = format!("{node} has completed no pass within {bound}, and its period is {period}");
                 return hub.fail(violation(vec![late]));
             }
             madsim::time::sleep(POLL).await;

@@ -13,6 +13,7 @@ use super::spread::Spread;
 use super::{Arrival, NAME, Stamp};
 use crate::oracle::model::{RegionModel, key_types};
 use crate::oracle::{Violation, fail, violation};
+use crate::text::in_seconds;
 
 /// The cells of a message's key.
 pub(super) type Key = Vec<Value>;
@@ -237,7 +238,8 @@ impl Sink {
         let lasted = (now - silence.since).saturating_sub(interval);
         let cuts = self.cuts.values().filter(|(at, _)| *at > silence.since).count();
         if cuts >= 3 && lasted > Duration::from_secs(60) || silence.moves >= 10 && lasted > Duration::from_secs(900) {
-            let waited = format!("{key} has waited for {lasted:?}, and the sink was in {cuts} cuts meanwhile");
+            let lasted = in_seconds(lasted);
+            let waited = format!("{key} has waited for {lasted}, and the sink was in {cuts} cuts meanwhile");
             return fail(NAME, "a sink sends nothing under steady writes", [waited]);
         }
         Ok(())

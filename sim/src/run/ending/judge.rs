@@ -21,6 +21,7 @@ use crate::run::cluster::CLIENTS;
 use crate::run::hub::{State, now};
 use crate::run::probes;
 use crate::run::steps::Failed;
+use crate::text::in_seconds;
 
 /// A disk that keeps running full and recovering must not restart a timeout for ever.
 const RESTARTS_MAX: u32 = 16;
@@ -318,7 +319,7 @@ impl Finale {
                 } else if watch.has_waited(within) {
                     let told = |(kind, count)| format!("{kind} {count} times, and {} are allowed", allowed(kind));
                     let all = Vec::from_iter(unrest.iter().map(told)).join("; ");
-                    let what = format!("{region} in the last {:?}: {all}", rests.window);
+                    let what = format!("{region} in the last {}: {all}", in_seconds(rests.window));
                     return Err(self.broken("a region does not come to rest", &watch, within, late(what)).await);
                 }
             }
@@ -359,7 +360,7 @@ impl Finale {
                 Health::Works => format!("sick: {node} has a poor link or a slow disk"),
             });
         }
-        lines.extend([format!("bound: {bound:?}"), failed.what]);
+        lines.extend([format!("bound: {}", in_seconds(bound)), failed.what]);
         lines.extend(self.stuck_regions().await);
         let cause = Cause::Oracle(availability::NAME.into(), claim.into());
         Failed { outcome: failed.outcome, cause, what: lines.join("\n") }

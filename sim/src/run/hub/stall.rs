@@ -11,7 +11,7 @@ use engine::types::{NodeId, RegionId};
 use super::State;
 use crate::outcome::report::Stall;
 use crate::run::logbook::{Entry, Focus, Statement, What, mentions};
-use crate::text::{counted, seconds};
+use crate::text::{counted, in_seconds};
 
 /// An event this close to the end counts as ongoing.
 const LATELY: Duration = Duration::from_secs(10);
@@ -43,8 +43,9 @@ impl State {
             focus.regions = narrowed.regions;
         }
         let down = self.logbook.down().iter();
-        waits_for
-            .extend(grouped(down.map(|(node, (since, why))| (node, format!("down since {} ({why})", time(*since))))));
+        waits_for.extend(grouped(
+            down.map(|(node, (since, why))| (node, format!("down since {} ({why})", in_seconds(*since)))),
+        ));
 
         let open: Vec<_> = self.logbook.open_statements(end).collect();
         let sent = open.first().map(|statement| (statement.sent, "the statement was sent".to_string()));
@@ -61,7 +62,7 @@ impl State {
         let (moment, last_progress) = progress.unwrap_or((Duration::ZERO, "the run began".to_string()));
         let statement = |one: &&Statement| {
             let text = one.text.split_whitespace().collect::<Vec<_>>().join(" ");
-            format!("{text} (client {}, sent at {})", one.client, time(one.sent))
+            format!("{text} (client {}, sent at {})", one.client, in_seconds(one.sent))
         };
         let statements = open.iter().map(statement).collect();
         (Stall { statements, waits_for, since_ms: moment.as_millis() as u64, last_progress }, moment)
@@ -198,8 +199,4 @@ fn event_of(entry: &Entry) -> Option<&Event> {
         What::Event(event) => Some(event),
         What::Later(_) | What::Note(..) => None,
     }
-}
-
-fn time(at: Duration) -> String {
-    seconds(at.as_millis() as u64)
 }

@@ -120,6 +120,14 @@ fn together(name: &str) -> String {
     format!("{name}_any")
 }
 
+/// `(1, 2), (3, 4)`
+fn rows_text(rows: &[Vec<String>]) -> String {
+    if rows.is_empty() {
+        return "no rows".to_string();
+    }
+    Vec::from_iter(rows.iter().map(|row| format!("({})", row.join(", ")))).join(", ")
+}
+
 /// Runs a statement on the client's own table, checks the answer, and returns the new state.
 async fn step(client: &Client, name: &str, own: Option<Own>, change: Change) -> Result<Option<Own>, Failed> {
     let sql = change.sql(name);
@@ -133,7 +141,7 @@ async fn step(client: &Client, name: &str, own: Option<Own>, change: Change) -> 
             let Output::Rows { batches, .. } = output else { return Ok(own) };
             let found = as_text(&batches).map_err(|err| unfit(format!("{sql}: {err}")))?;
             let expected = own.as_ref().map(Own::shown).unwrap_or_default();
-            if found == expected { Ok(own) } else { wrong(format!("{expected:?}"), format!("{found:?}")) }
+            if found == expected { Ok(own) } else { wrong(rows_text(&expected), rows_text(&found)) }
         }
         (Err((own, code)), Err(err)) if err.code() == code => Ok(own),
         (Err((_, code)), Err(err)) => wrong(code.to_string(), err.to_string()),

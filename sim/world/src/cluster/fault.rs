@@ -1,5 +1,7 @@
 //! The faults of a cluster, as data.
 
+use std::time::Duration;
+
 use crate::draw::Draws;
 
 /// A fault that ends by itself. The numbers name machines, and start at 1.
@@ -49,6 +51,24 @@ impl Fault {
             faults.push(Split(one));
         }
         *draws.pick("kind", &faults).expect("the list is not empty")
+    }
+
+    /// The fault's line in a report.
+    pub(super) fn note(self, lasts: Duration) -> String {
+        let what = match self {
+            Fault::Crash(one) => format!("n{one} crashes and is down"),
+            Fault::PowerLoss(one) => format!("n{one} loses power"),
+            Fault::PowerLossInSync(one) => format!("n{one} loses power in its next sync,"),
+            Fault::Blackout => "all machines lose power".to_string(),
+            Fault::StallDisk(one) => format!("the disk of n{one} hangs"),
+            Fault::Isolate(one) => format!("n{one} is isolated"),
+            Fault::Split(one) => format!("half of the machines, from n{one} on, are split off"),
+            Fault::Partition(one, other) => format!("n{one} and n{other} are partitioned"),
+            Fault::Clog(from, to) => format!("the link from n{from} to n{to} is clogged"),
+            Fault::Cut(one, other) => return format!("the connections between n{one} and n{other} are reset"),
+        };
+        let limit = if matches!(self, Fault::PowerLossInSync(_)) { "up to " } else { "" };
+        format!("{what} for {limit}{:.3} s", lasts.as_secs_f64())
     }
 
     /// The name of the variant.

@@ -102,7 +102,7 @@ impl Cluster {
     ///
     /// If the cluster has no machine of that number.
     pub fn inject(&self, fault: Fault, lasts: Duration) {
-        self.case.note(format_args!("{fault:?} for {lasts:?}"));
+        self.case.note(fault.note(lasts));
         let ending = self.begin(fault, Instant::now() + lasts);
 
         let (case, net, members) = (self.case.clone(), self.net.clone(), self.members.clone());

@@ -46,6 +46,21 @@ pub enum Fault {
     FailedSync,
 }
 
+impl Fault {
+    /// The fault in a sentence of a report.
+    fn words(self) -> &'static str {
+        match self {
+            Fault::PowerLoss => "a power loss",
+            Fault::Kill => "a kill",
+            Fault::Restart => "a restart",
+            Fault::FailedRead => "a failed read",
+            Fault::FailedWrite => "a failed write",
+            Fault::FailedSyncAndReboot => "a failed sync before a reboot",
+            Fault::FailedSync => "a failed sync",
+        }
+    }
+}
+
 const DEFAULT_FAULTS: &[Fault] =
     &[Fault::PowerLoss, Fault::Kill, Fault::Restart, Fault::FailedRead, Fault::FailedWrite, Fault::FailedSyncAndReboot];
 const DEFAULT_PATH_FAULTS: &[Fault] = &[Fault::PowerLoss, Fault::Kill, Fault::Restart, Fault::FailedSyncAndReboot];

@@ -41,7 +41,7 @@ impl fmt::Display for Passed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.headline)?;
         for (kind, (injected, effective)) in &self.tally.faults {
-            write!(f, "\n  {kind}: {effective} of {injected} took effect")?;
+            write!(f, "\n  {}: {effective} of {injected} took effect", in_words(kind))?;
         }
         self.tally.warnings.iter().try_for_each(|warning| write!(f, "\nwarning: {warning}"))
     }
@@ -135,4 +135,16 @@ fn indented(tail: &Tail) -> impl Iterator<Item = String> {
 /// Indents all lines but the first.
 fn section(lines: &[String]) -> String {
     lines.join("\n").replace('\n', "\n  ")
+}
+
+/// `PowerLoss` as `power loss`.
+fn in_words(variant: &str) -> String {
+    let mut words = String::new();
+    for letter in variant.chars() {
+        if letter.is_ascii_uppercase() && !words.is_empty() {
+            words.push(' ');
+        }
+        words.push(letter.to_ascii_lowercase());
+    }
+    words
 }

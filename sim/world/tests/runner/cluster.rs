@@ -56,6 +56,7 @@ fn each_fault_takes_effect() {
     });
     let passed = passed.unwrap().to_string();
     assert_eq!(passed.matches("1 of 1 took effect").count(), faults.len(), "{passed}");
+    assert_has(&passed, &["\n  power loss in sync: 1 of 1"]);
 }
 
 #[test]
@@ -89,10 +90,13 @@ fn a_removed_step_keeps_its_time() {
         case.world(async |world| {
             let start = Instant::now();
             let request = |_: &_| assert!(start.elapsed() < 40 * MS, "too late");
-            Cluster::start(case, &world, 1, |_, _| async {}).storm(60, 20 * MS, request).await;
+            let cluster = Cluster::start(case, &world, 1, |_, _| async {});
+            cluster.inject(Fault::StallDisk(1), 5 * MS);
+            cluster.storm(60, 20 * MS, request).await;
         });
     });
     assert_has(&report, &["seed 1 fails: too late", "shrinking kept 1 of", file!()]);
+    assert_has(&report, &[" s  the disk of n1 hangs for 0.005 s"]);
 }
 
 #[test]

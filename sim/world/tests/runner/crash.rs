@@ -130,7 +130,7 @@ fn a_hidden_sync_error_loses_data() {
 
 #[test]
 fn a_read_error_is_not_a_missing_file() {
-    assert_found(Flaw::HidesReadError, &[Fault::FailedRead], &["the recovery meets FailedRead"]);
+    assert_found(Flaw::HidesReadError, &[Fault::FailedRead], &["the recovery meets a failed read"]);
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn a_step_that_is_not_atomic_may_be_there_in_part() {
 #[test]
 fn a_store_that_ignores_its_disk_does_not_pass() {
     let test = CrashTest::file(|_| Ok(()), |_| (), |(), ()| Ok(()), |()| Ok(())).faults(&[Fault::FailedWrite]);
-    let goals = ["vacuous", "a power loss discards", "a step changes", "FailedWrite takes effect"];
+    let goals = ["vacuous", "a power loss discards", "a step changes", "a failed write takes effect"];
     assert_has(&report(seeds(2), |case| test.run(case, 8)), &goals);
 }
 

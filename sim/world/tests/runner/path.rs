@@ -239,7 +239,7 @@ fn the_folder_of_a_dead_worker_is_removed() {
 #[test]
 fn a_fault_that_is_not_offered_is_refused() {
     let test = cell(|_, _| Ok(())).faults(&[Fault::FailedWrite]);
-    assert_has(&report(seeds(1), |case| test.run(case, 1)), &["does not offer FailedWrite"]);
+    assert_has(&report(seeds(1), |case| test.run(case, 1)), &["does not offer `Fault::FailedWrite`"]);
 }
 
 #[test]
