@@ -164,7 +164,7 @@ fn lines(shrunk: &Shrunk, trials: &Trials, file: &Path) -> Vec<String> {
             "move the file to scenarios/regressions/, and adjust each `file`: it is a relative path".to_string()
         }
     };
-    lines.push(("to keep it", next));
+    lines.push(("next", next));
     match shrunk.halt {
         Some(Halt::OutOfTime) => lines.push(("note", "the time was over: more time may give a smaller result".into())),
         Some(Halt::Interrupted) => {

@@ -87,7 +87,7 @@ pub(crate) fn lasting_damage(disk: &Disk, is_unbounded: bool) -> Option<Skip> {
     (is_unbounded && disk.was_damaged).then_some(Skip::BeyondRepair)
 }
 
-/// A promised vote or entry need not be in a log that is corrupted, or on a disk that has lied.
+/// When a node promises a vote or an entry, a corrupted log or a disk that has lied need not hold it.
 pub(crate) fn promise(disk: &Disk) -> Option<Skip> {
     (disk.has_lied || disk.corrupted.iter().any(|path| Class::of(path) == Class::Log)).then_some(Skip::Damaged)
 }

@@ -74,6 +74,19 @@ fn a_sweep_shrinks_the_first_failure_of_a_signature_and_writes_its_best_when_the
 }
 
 #[test]
+fn the_failed_step_is_told_from_the_others_on_its_line() {
+    let project = Project::new();
+    let text = r#"# Goal: fail.
+        cluster = { nodes = 1 }
+        sql = "CREATE TABLE t (k INT PRIMARY KEY)"
+        step = [{ sql = "INSERT INTO t VALUES (1)" }, { check = "SELECT * FROM t" }, { sleep = "1s" }]"#;
+    project.write("scenarios/inline.toml", text);
+    project.sim("run inline --seeds 1..1 --out failed", 10);
+    project.sim("shrink failed --out small.toml --for 0ms", 0);
+    project.sim("replay small.toml --seed 1", 10);
+}
+
+#[test]
 fn a_run_without_a_failure_is_refused_with_the_reason() {
     let project = Project::new();
     project.sim("replay one --seed 1 --out kept", 0);

@@ -4,12 +4,13 @@ use super::goal::{Goal, without_claims};
 use super::parts::free_line;
 use super::passes::expand_storms;
 use super::search::Seen;
+use crate::outcome::line::Line;
 use crate::plan::model::Plan;
 use crate::reduce::model::Kept;
 use crate::scenario::answer::{Answer, DEADLINE, UNKNOWN_OUTCOME};
 use crate::scenario::build::statement;
 use crate::scenario::model::{Action, DrawnRule, Scenario, Step, Workload};
-use crate::scenario::steps::each_step;
+use crate::scenario::steps::{all_steps, each_step};
 use crate::scenario::{Statement, Unknown};
 use crate::sweep::vary::resolve_like;
 
@@ -54,6 +55,35 @@ pub fn draft(kept: &Kept, source: Option<&Scenario>, goal: &Goal, seen: &Seen) -
     let is_exact = cell.is_some() && !keep_last_query(&mut draft, plan, goal, seen);
     // A varied run may have passed over a step, which a scenario cannot.
     Ok((draft, is_exact && !plan.varied))
+}
+
+/// The search names steps by their lines. If several steps or `holds` queries share the line that failed, this gives a
+/// scenario for each, in which only that one has the line.
+pub(super) fn suspects(draft: &Scenario, goal: &Goal) -> Vec<Scenario> {
+    let shares = |step: &Step| Some(step.id()) == goal.line && !matches!(step.action, Action::Repeat { .. });
+    let steps = all_steps(&draft.steps).into_iter().filter(|step| shares(step)).count();
+    let sharers = steps + draft.expect.holds.len();
+    if sharers < 2 {
+        return Vec::new();
+    }
+
+    let free = free_line(draft);
+    let with_only = |suspect: usize| {
+        let mut scenario = draft.clone();
+        let mut at: usize = 0;
+        each_step(&mut scenario.steps, &mut |step| {
+            if shares(step) {
+                if at != suspect {
+                    step.line = Line::of(free + at as u32);
+                }
+                at += 1;
+            }
+        });
+        scenario.expect.holds = Vec::from_iter(suspect.checked_sub(steps).map(|at| draft.expect.holds[at].clone()));
+        drop_claims(&mut scenario, goal);
+        scenario
+    };
+    (0..sharers).map(with_only).collect()
 }
 
 /// Makes the steps that did not fail expect nothing of their answers. They send the same statements as before.

@@ -110,19 +110,25 @@ impl Lab<'_> {
         };
         let (mut scenario, is_exact) = draft::draft(self.kept, source, &self.goal, &seen).map_err(Halt::Broken)?;
         points::tie_to_points(&mut scenario, plan, &report);
-        if is_exact && is_same_run {
-            return Ok(Found { scenario, seed: plan.seed, seen });
+        let mut drafts = draft::suspects(&scenario, &self.goal);
+        if drafts.is_empty() {
+            if is_exact && is_same_run {
+                return Ok(Found { scenario, seed: plan.seed, seen });
+            }
+            drafts.push(scenario);
         }
+
         let seeds = std::iter::once(plan.seed).chain(1..=finish::SCHEDULES);
-        let attempts: Vec<Attempt<'_>> = seeds.map(|seed| Attempt { scenario: &scenario, seed, until: None }).collect();
+        let attempts: Vec<Attempt<'_>> =
+            seeds.flat_map(|seed| drafts.iter().map(move |scenario| Attempt { scenario, seed, until: None })).collect();
         let Some((at, seen)) = self.first(&attempts)? else {
             return Err(Error::NotRepeated(format!(
                 "the plan fails, but the scenario written from it does not under {} schedules. The failure needs \
                  something that only a plan can hold: its exact schedule, a mute or a branch",
-                attempts.len()
+                attempts.len() / drafts.len()
             )));
         };
-        Ok(Found { seed: attempts[at].seed, scenario, seen })
+        Ok(Found { seed: attempts[at].seed, scenario: attempts[at].scenario.clone(), seen })
     }
 
     fn plan(&self, scenario: &Scenario, seed: u64) -> Plan {

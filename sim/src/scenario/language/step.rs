@@ -84,7 +84,7 @@ fn verbs() -> Vec<Key> {
         text("check", "Runs a query that must return no row."),
         time("sleep", "Lets virtual time pass."),
         word("ending", is::<Ending>, Ending::WORDS, "Brings hidden damage out, after all other steps and the workloads. \
-            `outlast` and `faults_stay` run before the calm and `[expect]`, and the others after them. \
+            `outlast`, `lose_another` and `faults_stay` run before the calm and `[expect]`, and the others after them. \
             A run with an ending is also checked for leaks."),
         count("repeat", 1, MANY, "Runs `steps` this many times, at most 1000000.").beside(&["steps"]),
     ]
