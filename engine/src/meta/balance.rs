@@ -21,8 +21,8 @@ pub struct HandOver {
     pub to: ReplicaId,
 }
 
-/// Transfers that even out the leaders of `regions`, at most one for each region. `said` is the status of all reachable
-/// replicas. A replica that lags by over `behind` entries is not chosen: the region would be leaderless meanwhile.
+/// Transfers that even out the leaders, at most one for each of `regions`. `said` is the status of the reachable replicas
+/// of all tables. A replica that lags by over `behind` entries is not chosen: the region would be leaderless meanwhile.
 /// Nor is one that would hand over again.
 pub(super) fn hand_overs(
     regions: &BTreeSet<RegionId>,
@@ -32,12 +32,14 @@ pub(super) fn hand_overs(
 ) -> Vec<HandOver> {
     let mut leads: BTreeMap<NodeId, u64> = said.iter().map(|replica| (replica.node, 0)).collect();
     let mut leaders: BTreeMap<RegionId, &ReplicaStatus> = BTreeMap::new();
-    for leader in said.iter().filter(|replica| replica.is_leader && regions.contains(&replica.region)) {
+    for leader in said.iter().filter(|replica| replica.is_leader) {
         // A deposed leader may not know it yet, so the highest term wins.
         let known = leaders.entry(leader.region).or_insert(leader);
         *known = if leader.term > known.term { leader } else { known };
     }
     leaders.values().for_each(|leader| *leads.entry(leader.node).or_default() += 1);
+    // A leader that must stay still counts. Otherwise each change of its region would move other leaders there and back.
+    leaders.retain(|region, _| regions.contains(region));
 
     let applied = |replica: &ReplicaStatus| replica.applied.map_or(0, |applied| applied.index);
     let mut replicas: BTreeMap<RegionId, Vec<&ReplicaStatus>> = BTreeMap::new();
@@ -143,6 +145,13 @@ mod tests {
             [],
             "their members are being changed"
         );
+    }
+
+    #[test]
+    fn a_region_whose_members_change_moves_no_other_leader() {
+        let (mut regions, said) = cluster(&[1, 1, 2, 3]);
+        regions.pop_last();
+        assert_eq!(hand_overs(&regions, &said, &ClusterHealth::default(), 5), []);
     }
 
     #[test]
