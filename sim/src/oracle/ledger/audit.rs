@@ -208,6 +208,8 @@ impl<'a> Findings<'a> {
 
         // Each added row is owed, or else the newest one. The rows that were found stand for the newest.
         owed.sort_by_key(|put| std::cmp::Reverse(put.began));
+        // All ingests of a file begin with the first, and only one of them writes its rows.
+        owed.dedup_by(|later, first| later.began == first.began && later.ended != first.ended);
         owed.truncate(owed.iter().filter(|put| matches!(put.effect, Effect::Put { adds: true, .. })).count().max(1));
         for op in owed.iter().copied().skip(found.len()) {
             let later = Vec::from_iter(removals.iter().map(|one| one.op).filter(|one| one.ended > op.began));

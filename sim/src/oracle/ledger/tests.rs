@@ -118,6 +118,19 @@ fn equal_rows_that_are_added_each_count() {
 }
 
 #[test]
+fn a_repeated_file_is_not_owed_in_place_of_a_deleted_row() {
+    let statements = [("INSERT INTO t VALUES (1)", 1), ("DELETE FROM t WHERE abs(k) = 1", 1)];
+    let mut t = Clients::after("CREATE TABLE t (k INT)", &statements);
+    let cells = Value::to_array(&[Value::Int(1), Value::Int(1)], engine::types::ColumnType::Int32);
+    let rows = [RecordBatch::try_from_iter([("k", cells)]).unwrap()];
+    for _ in 0..2 {
+        let pending = t.ledger.begin_load("t", &rows, Some("file"), &|_| t.schema.clone());
+        t.end(pending, Ok(2)).unwrap();
+    }
+    assert_eq!(["(1), (1)", "(1)"].map(|rows| t.read(rows)), [Ok(()), MISSING]);
+}
+
+#[test]
 fn a_ttl_covers_only_old_rows() {
     let create = "CREATE TABLE t (at TIMESTAMP(3), TIME INDEX (at)) WITH (ttl = '30s')";
     let mut t = Clients::after(create, &[("INSERT INTO t VALUES ('1970-01-01 00:00:29'), ('1970-01-01 00:00:31')", 2)]);
