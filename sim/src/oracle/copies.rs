@@ -37,8 +37,10 @@ pub(crate) struct Disturbance {
 pub(crate) struct Copies {
     pub disks: BTreeMap<NodeId, SimDisk>,
     pub closed: BTreeSet<ReplicaId>,
-    /// The replicas whose damage a read has met, until they are repaired.
+    /// The replicas whose damage a read has met, until they are repaired, or open again after a restart.
     pub broken: BTreeSet<ReplicaId>,
+    /// The replicas whose damage each node has met since its start. A node keeps that only in memory.
+    reported: BTreeMap<NodeId, BTreeSet<ReplicaId>>,
     /// The newest membership of each replica.
     pub voters: BTreeMap<ReplicaId, (LogId, Vec<Vec<ReplicaId>>)>,
     /// The last entry in each replica's state.
@@ -110,12 +112,18 @@ impl Oracle for Copies {
             Event::ReplicaClosed { replica, .. } => _ = self.closed.insert(replica),
             Event::ReplicaOpened { replica, flushed, .. } => {
                 self.closed.remove(&replica);
+                if !self.reported.entry(node).or_default().contains(&replica) {
+                    self.broken.remove(&replica);
+                }
                 self.applied.insert(replica, flushed);
             }
             Event::Applied { replica, log_id, .. } | Event::SnapshotInstalled { replica, last: log_id, .. } => {
                 self.applied.insert(replica, Some(log_id));
             }
-            Event::FileDamaged { replica, .. } | Event::ReplicaLost { replica, .. } => _ = self.broken.insert(replica),
+            Event::FileDamaged { replica, .. } | Event::ReplicaLost { replica, .. } => {
+                self.broken.insert(replica);
+                self.reported.entry(node).or_default().insert(replica);
+            }
             Event::ReplicaMended { region, replica, .. } => {
                 note(region, Unrest::Repair, replica);
                 self.broken.remove(&replica);
@@ -139,6 +147,7 @@ impl Oracle for Copies {
     fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
         if let Notice::Started(node, disk) = notice {
             self.disks.insert(node, disk.clone());
+            self.reported.remove(&node);
         }
         Ok(())
     }
