@@ -23,8 +23,8 @@ permissions:
 env:
   CARGO_TERM_COLOR: always
 
-# The smallest runners have 7 GB, so .ci/jobs lets them run one compiler at a time. Each timeout allows for that, without a
-# cache: 60 minutes for the default build, and 135 for an optimized one.
+# The smallest runners have 7 GB, so .ci/jobs lets them run one compiler at a time, and .cargo/rustc optimizes less.
+# Each timeout allows for that, without a cache: 60 minutes for the default build, and 135 for an optimized one.
 jobs:
   # Includes clippy, real servers, and the browser tests, which prefer the google-chrome of these machines.
   check:

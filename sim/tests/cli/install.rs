@@ -22,10 +22,11 @@ publish() { tar czf "$release/$archive" packed; (cd "$release"; sha256sum "$arch
 
 /// A repository whose last commit follows its release.
 const SITE: &str = r#"
-mkdir -p "$release" site/{.ci,engine/src,releases/latest,sim} .cargo/registry/src/a/openraft-1/src tools
+mkdir -p "$release" site/{.cargo,.ci,engine/src,releases/latest,sim} .cargo/registry/src/a/openraft-1/src tools
 touch site/{LICENSE,engine/src/lib.rs} .cargo/registry/src/a/openraft-1/{Cargo.toml,src/lib.rs}
 printf 'name = "openraft"\nversion = "1"\n' > site/Cargo.lock
 cp "$ROOT"/.ci/{pack,jobs} site/.ci
+cp "$ROOT/.cargo/memory" site/.cargo
 cp "$ROOT/sim/install.sh" site/sim
 git init -q; git add .; git commit -qm first; git tag -am v1 v1; git commit -qm second --allow-empty
 
