@@ -208,8 +208,9 @@ impl State {
     }
 
     /// Starts or ends the record of all events, for the check that regions rest.
-    pub(in crate::run) fn watch_work(&mut self, is_watched: bool) {
-        self.checkers.copies.is_watched = is_watched;
+    /// Returns whether the work was watched before.
+    pub(in crate::run) fn watch_work(&mut self, is_watched: bool) -> bool {
+        std::mem::replace(&mut self.checkers.copies.is_watched, is_watched)
     }
 
     pub(in crate::run) fn note_crowding(&mut self, node: NodeId) {

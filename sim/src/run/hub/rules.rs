@@ -96,12 +96,14 @@ impl Hub {
         while self.holds_workload(name) && pulse.changed().await.is_ok() {}
     }
 
-    /// Runs a request that the harness hands to a node directly. Its reads count for no claim.
+    /// Runs a request that the harness hands to a node directly. Its reads count for no claim, and disturb no rest.
     pub(in crate::run) async fn probe<T>(&self, request: impl Future<Output = T>) -> T {
         let mut request = Box::pin(request);
         std::future::poll_fn(|cx| {
             let before = self.state().tally.set_probing(true);
+            let was_watched = self.state().watch_work(false);
             let polled = request.as_mut().poll(cx);
+            self.state().watch_work(was_watched);
             self.state().tally.set_probing(before);
             polled
         })
