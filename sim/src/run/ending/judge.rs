@@ -21,7 +21,7 @@ use crate::run::cluster::CLIENTS;
 use crate::run::hub::{State, now};
 use crate::run::probes;
 use crate::run::steps::Failed;
-use crate::text::in_seconds;
+use crate::text::{counted, in_seconds};
 
 /// A disk that keeps running full and recovering must not restart a timeout for ever.
 const RESTARTS_MAX: u32 = 16;
@@ -317,7 +317,9 @@ impl Finale {
                 if unrest.is_empty() {
                     verdicts.insert(region, Ok(()));
                 } else if watch.has_waited(within) {
-                    let told = |(kind, count)| format!("{kind} {count} times, and {} are allowed", allowed(kind));
+                    let told = |(kind, count): (&Unrest, &usize)| {
+                        format!("{kind} {}, and the limit is {}", counted(*count as u64, "time"), allowed(kind))
+                    };
                     let all = Vec::from_iter(unrest.iter().map(told)).join("; ");
                     let what = format!("{region} in the last {}: {all}", in_seconds(rests.window));
                     return Err(self.broken("a region does not come to rest", &watch, within, late(what)).await);
@@ -350,7 +352,8 @@ impl Finale {
     /// The finding that `claim` names, with the state of the nodes and of the stuck regions.
     pub(super) async fn broken(&self, claim: &str, watch: &Watch, bound: Duration, failed: Failed) -> Failed {
         let core = Vec::from_iter(watch.owed.core.iter().map(ToString::to_string)).join(", ");
-        let mut lines = vec![format!("{claim} while {core} are well")];
+        let verb = if watch.owed.core.len() == 1 { "is" } else { "are" };
+        let mut lines = vec![format!("{claim} while {core} {verb} well")];
         for (node, machine) in watch.world.nodes.iter().filter(|(node, _)| !watch.owed.core.contains(*node)) {
             let state = if watch.world.is_silent(*node, &watch.owed.core) { Health::Silent } else { machine.health };
             lines.push(match state {
