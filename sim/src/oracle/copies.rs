@@ -37,9 +37,9 @@ pub(crate) struct Disturbance {
 pub(crate) struct Copies {
     pub disks: BTreeMap<NodeId, SimDisk>,
     pub closed: BTreeSet<ReplicaId>,
-    /// The replicas whose damage a read has met, until they are repaired, or open again after a restart.
+    /// The replicas whose damage a read has met, until they are repaired, or their node has forgotten it.
     pub broken: BTreeSet<ReplicaId>,
-    /// The replicas whose damage each node has met since its start. A node keeps that only in memory.
+    /// The replicas whose damage each node remembers. It forgets when its store opens, or when an operator closes them.
     reported: BTreeMap<NodeId, BTreeSet<ReplicaId>>,
     /// The newest membership of each replica.
     pub voters: BTreeMap<ReplicaId, (LogId, Vec<Vec<ReplicaId>>)>,
@@ -109,7 +109,11 @@ impl Oracle for Copies {
                 }
             }
             Event::WriteProposed { bytes, .. } => self.written_since_copy.values_mut().for_each(|sum| *sum += bytes),
-            Event::ReplicaClosed { replica, .. } => _ = self.closed.insert(replica),
+            Event::LogOpened { .. } => _ = self.reported.remove(&node),
+            Event::ReplicaClosed { replica, .. } => {
+                self.closed.insert(replica);
+                self.reported.entry(node).or_default().remove(&replica);
+            }
             Event::ReplicaOpened { replica, flushed, .. } => {
                 self.closed.remove(&replica);
                 if !self.reported.entry(node).or_default().contains(&replica) {
@@ -147,7 +151,6 @@ impl Oracle for Copies {
     fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
         if let Notice::Started(node, disk) = notice {
             self.disks.insert(node, disk.clone());
-            self.reported.remove(&node);
         }
         Ok(())
     }
