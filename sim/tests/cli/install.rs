@@ -162,3 +162,22 @@ fn two_builds_agree_only_if_each_seed_has_one_fingerprint_in_both() {
         home.expect(&script, code, words);
     }
 }
+
+#[test]
+fn a_saved_run_shows_an_oracle_that_has_stopped_checking() {
+    let home = Home::new();
+    let sweep = |checked: u64, cpu_ms: u64| {
+        let line = serde_json::json!({
+            "type": "seed", "scenario": "one", "seed": 1, "outcome": "pass", "fingerprint": "a", "cpu_ms": cpu_ms,
+            "checks": [{ "kind": "oracle", "name": "views", "checked": checked }]
+        });
+        format!("{line}\n{{\"type\": \"summary\"}}")
+    };
+    home.expect(&format!("program old '{}'; \"$ROOT/.ci/fingerprints\" --save old.json ./old", sweep(7, 10)), 0, "");
+
+    for (new, code, words) in
+        [(sweep(7, 20), 0, "no entry differs"), (sweep(0, 10), 1, "1  checks: oracle views: checked (in sum 7 -> 0)")]
+    {
+        home.expect(&format!("program new '{new}'; \"$ROOT/.ci/fingerprints\" old.json ./new"), code, words);
+    }
+}
