@@ -34,7 +34,7 @@ fn a_follower_without_room_for_a_snapshot_does_not_stay_behind() {
     with_mounts("a_follower_without_room_for_a_snapshot_does_not_stay_behind", leave_a_follower_behind);
 }
 
-/// Runs the test of this name again in a namespace, where it calls `test`.
+/// Runs the test of this name again in a namespace, where it calls `test`. Without a namespace, only CI fails.
 fn with_mounts(name: &str, test: fn()) {
     if std::env::var_os(INSIDE).is_some() {
         return test();
@@ -48,9 +48,12 @@ fn with_mounts(name: &str, test: fn()) {
     let folder = tempfile::tempdir().unwrap();
     let probe = in_namespace().args(["mount", "-t", "tmpfs", "tmpfs"]).arg(folder.path()).output();
     if !probe.as_ref().is_ok_and(|probe| probe.status.success()) {
+        let why = format!("`unshare -Urm` cannot mount a tmpfs: {probe:?}");
+        assert!(std::env::var("CI").as_deref() != Ok("true"), "{why}");
+
         // The harness hides what `eprintln!` prints in a test that passes.
         let mut stderr = std::io::stderr();
-        return writeln!(stderr, "SKIPPED {name}: `unshare -Urm` cannot mount a tmpfs: {probe:?}").unwrap();
+        return writeln!(stderr, "SKIPPED {name}: {why}").unwrap();
     }
 
     // The inner run cannot delete its mount points.
