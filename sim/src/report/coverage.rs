@@ -141,9 +141,11 @@ impl Coverage {
             }
         }
         if !self.overlaps.is_empty() {
-            lines.push(format!("overlaps: {} of {} cells", self.overlaps.len(), overlap::table().len()));
-            let rows = self.empty_cells().into_iter();
-            lines.extend(rows.map(|(activity, never)| format!("  {activity} never met: {}", never.join(", "))));
+            let cells = overlap::table().len();
+            lines.push(format!(
+                "overlaps: {} of {cells} cells; index.html and --format json list the others",
+                self.overlaps.len()
+            ));
         }
         lines
     }
@@ -221,7 +223,8 @@ mod tests {
         coverage.merge(of(&[&["overlap:flush / delete", "overlap:commit / update"]]));
         let lines = coverage.lines();
         assert!(lines[0].starts_with("overlaps: 3 of "), "{lines:?}");
-        assert!(lines.iter().any(|line| line.starts_with("  flush never met: update, truncate, ")), "{lines:?}");
+        assert_eq!(lines.len(), 1, "the terminal gets only their number");
+        assert_eq!(coverage.empty_cells()["flush"][..2], ["update", "truncate"]);
     }
 
     #[test]
