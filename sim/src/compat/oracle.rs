@@ -11,12 +11,11 @@ use crate::text::counted;
 impl ClientOracle {
     /// A statement reported `rows` written rows. All clients together `committed` this many while it ran.
     pub fn counted(&mut self, sql: &str, rows: u64, committed: u64) -> Result<(), Violation> {
-        self.evaluations += 1;
         if rows <= committed {
-            return Ok(());
+            return self.checks.report(NAME, Ok(()));
         }
         let evidence = vec![format!("{rows} rows acknowledged, {committed} committed since it began"), sql.to_string()];
-        fail(NAME, "an acknowledged statement did not write its rows", evidence)
+        self.checks.report(NAME, fail(NAME, "an acknowledged statement did not write its rows", evidence))
     }
 
     /// A write of `row` was sent, whatever came of it.
@@ -31,7 +30,11 @@ impl ClientOracle {
 
     /// Checks that no row was applied more often than it was sent. A late copy would undo a newer write.
     pub fn judge_sent(&mut self, model: &Model, region: RegionId, key: &Key, mode: MergeMode) -> Result<(), Violation> {
-        self.evaluations += 1;
+        let checked = self.check_sent(model, region, key, mode);
+        self.checks.report(NAME, checked)
+    }
+
+    fn check_sent(&self, model: &Model, region: RegionId, key: &Key, mode: MergeMode) -> Result<(), Violation> {
         let Some(rows) = self.sent.get(&(region, key.clone())) else { return Ok(()) };
         let history: Vec<Option<&Row>> =
             model.region(region).into_iter().flat_map(|region| region.history(key)).map(|(_, row)| row).collect();
@@ -57,7 +60,6 @@ impl ClientOracle {
     /// Checks that no refused row is in a log. It is called however the run ends.
     pub fn judge_refused(&mut self, model: &Model) -> Result<(), Violation> {
         for (table, key, row) in &self.refused {
-            self.evaluations += 1;
             // The region of a key that was never written is unknown, so all are searched.
             let is_in_log = model.histories(*table, key).any(|(_, version)| same(version, Some(row)));
             if is_in_log && !self.has_another_sender(*table, key, row) {
@@ -66,8 +68,9 @@ impl ClientOracle {
                 let schema = known.map(|one| &one.schema);
                 let refused = format!("refused, but in the log: {}", row_text(schema, row));
                 let evidence = vec![format!("table {name}, key {}", key_text(schema, key)), refused];
-                return fail(NAME, "a refused write was applied", evidence);
+                return self.checks.report(NAME, fail(NAME, "a refused write was applied", evidence));
             }
+            self.checks.held(NAME);
         }
         Ok(())
     }

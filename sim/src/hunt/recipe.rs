@@ -13,6 +13,7 @@ use crate::outcome::cause::Cause;
 use crate::outcome::report::SeedReport;
 use crate::plan::model::{Branch, Plan};
 use crate::scenario::ending::{self, Ending};
+use crate::scenario::fault::Profile;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Scenario;
 use crate::statement::{Kind, kind};
@@ -160,5 +161,6 @@ pub fn takes_faults(plan: &Plan) -> bool {
     !plan.closes_replicas()
         && plan.expect.outcome == Outcome::Pass
         && plan.expect.exempt.is_empty()
+        && plan.profile != Profile::Unbounded
         && !plan.damages_disks()
 }

@@ -16,13 +16,14 @@ use engine::region::fill::progress::{Leg, LegStep};
 use engine::region::index::Chunk;
 use engine::types::{FillPosition, IndexId, LegId, LogId, NodeId, ProcedureId, RegionId, Sequence, Source, TableId};
 
+use super::checks::Checks;
 use super::{Contents, Context, Oracle, Violation, fail};
 
 pub(crate) const NAME: &str = "availability";
 
 #[derive(Default)]
 pub(crate) struct Availability {
-    pub evaluations: u64,
+    pub(crate) checks: Checks,
     /// How often a position of each view, source or indexed table has advanced.
     pub advances: BTreeMap<TableId, u64>,
     /// The position of each region of a view in each of its sources.
@@ -122,7 +123,6 @@ impl Availability {
 
     fn check_takeover(&mut self, at: Duration, feeder: RegionId, id: LegId, leg: &Leg) -> Result<(), Violation> {
         let Some(&control) = self.controls.get(&(feeder, id.view)) else { return Ok(()) };
-        self.evaluations += 1;
         let (expected, found) = ((control.is_paused, control.rate_limit), (leg.is_paused, leg.rate_limit));
         if expected != found {
             let [expected, found] = [expected, found].map(|(is_paused, limit)| {
@@ -130,8 +130,10 @@ impl Availability {
                 format!("{} with {limit}", if is_paused { "paused" } else { "running" })
             });
             let evidence = format!("view {} from region {feeder}: expected {expected}, found {found}", leg.view.name);
-            return fail(NAME, "a takeover changes the pause or the rate limit of a fill", [evidence]);
+            let signature = "a takeover changes the pause or the rate limit of a fill";
+            return self.checks.report(NAME, fail(NAME, signature, [evidence]));
         }
+        self.checks.held(NAME);
         if !leg.is_live {
             self.attempts.insert((feeder, id), Attempt { epoch: leg.epoch, control, since: at, first: None });
         }
@@ -153,15 +155,14 @@ impl Availability {
         let end = batch.to.within.as_ref().map(|(upto, _)| *upto).or(batch.to.done);
         let (window, before) = *attempt.first.get_or_insert((end, batch.read));
         let Some(rate) = attempt.control.rate_limit.filter(|_| window == end) else { return Ok(()) };
-        self.evaluations += 1;
         // A page has the rows of one second at most, and is sent before that second has passed.
         let (rows, seconds) = (batch.read.saturating_sub(before), (at - attempt.since).as_secs_f64());
         if rows as f64 > rate as f64 * (seconds + 2.0) {
             let evidence =
                 format!("view {view} from region {feeder}: {rows} rows in {seconds:.3} s, at a limit of {rate}");
-            return fail(NAME, "a fill exceeds its rate limit", [evidence]);
+            return self.checks.report(NAME, fail(NAME, "a fill exceeds its rate limit", [evidence]));
         }
-        Ok(())
+        self.checks.report(NAME, Ok(()))
     }
 
     fn check_chunk(&mut self, context: &Context<'_>, region: RegionId, chunk: &Chunk) -> Result<(), Violation> {
@@ -170,7 +171,6 @@ impl Availability {
         let Some(index) = indexes.find(|one| one.id == chunk.index) else { return Ok(()) };
         let place = || format!("index {} in region {region}", index.name);
         if let Some(rate) = index.rate_limit {
-            self.evaluations += 1;
             // The first chunk may have been read under an earlier limit. One that was committed late lets the next follow at once.
             let later = self
                 .chunk_rows
@@ -179,25 +179,20 @@ impl Availability {
             let (since, rows) = *later.or_insert((context.at, 0));
             let seconds = (context.at - since).as_secs_f64();
             if rows as f64 > rate as f64 * (seconds + 2.0) {
-                return fail(
-                    NAME,
-                    "a fill exceeds its rate limit",
-                    [format!("{}: {rows} rows in {seconds:.3} s, at a limit of {rate}", place())],
-                );
+                let evidence = format!("{}: {rows} rows in {seconds:.3} s, at a limit of {rate}", place());
+                return self.checks.report(NAME, fail(NAME, "a fill exceeds its rate limit", [evidence]));
             }
+            self.checks.held(NAME);
         }
         if !index.is_paused {
             return Ok(());
         }
 
-        self.evaluations += 1;
         let chunks = self.paused_chunks.entry((region, index.id)).or_default();
         *chunks += 1;
         // The old leader and the new one may each have read a chunk before they applied the pause.
-        if *chunks > 2 {
-            return fail(NAME, "a paused fill goes on", [place()]);
-        }
-        Ok(())
+        let checked = if *chunks > 2 { fail(NAME, "a paused fill goes on", [place()]) } else { Ok(()) };
+        self.checks.report(NAME, checked)
     }
 }
 
@@ -207,7 +202,7 @@ impl Oracle for Availability {
     }
 
     fn evaluations(&self) -> u64 {
-        self.evaluations
+        self.checks.ran(NAME)
     }
 
     fn is_required(&self, _: Contents) -> bool {

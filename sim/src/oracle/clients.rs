@@ -18,6 +18,7 @@ use std::time::Duration;
 use engine::catalog::TableDef;
 use engine::types::{Key, MergeMode, RegionId, Schema, Sequence, TableId};
 
+use super::checks::Checks;
 use super::evidence::{key_text, pairs, row_text, rows_diff, schema_of};
 use super::model::{Model, Row, agree};
 use super::{Notice, Violation, fail};
@@ -39,7 +40,7 @@ pub struct ClientOracle {
     pub(crate) refused: Vec<(TableId, Key, Row)>,
     /// How often each row was sent.
     pub(crate) sent: BTreeMap<(RegionId, Key), Vec<(Row, usize)>>,
-    pub(crate) evaluations: u64,
+    pub(crate) checks: Checks,
 }
 
 impl super::Oracle for ClientOracle {
@@ -58,7 +59,7 @@ impl super::Oracle for ClientOracle {
     }
 
     fn evaluations(&self) -> u64 {
-        self.evaluations
+        self.checks.ran(NAME)
     }
 }
 
@@ -81,15 +82,15 @@ impl ClientOracle {
         key: &Key,
         row: Option<&Row>,
     ) -> Result<(), Violation> {
-        self.evaluations += 1;
         let history = model.region(region).into_iter().flat_map(|region| region.history(key));
         let written = history.filter(|(_, version)| same(*version, row)).map(|(sequence, _)| sequence).last();
         let Some(sequence) = written else {
             let written = format!("acknowledged: {}", shown(schema_of(model, region), row));
-            return fail(NAME, "an acknowledged write is not in the log", about_key(model, region, key, [written]));
+            let evidence = about_key(model, region, key, [written]);
+            return self.checks.report(NAME, fail(NAME, "an acknowledged write is not in the log", evidence));
         };
         self.raise(now, region, key, sequence);
-        Ok(())
+        self.checks.report(NAME, Ok(()))
     }
 
     /// A read of `key` that began when its floor was `floor` found `rows`.
@@ -102,14 +103,13 @@ impl ClientOracle {
         floor: Sequence,
         rows: &[(Key, Row)],
     ) -> Result<(), Violation> {
-        self.evaluations += 1;
         let found = match rows {
             [] => None,
             [(_, row)] => Some(row),
             [(_, one), (_, other), ..] => {
                 let read = |row| format!("read: {}", row_text(schema_of(model, region), row));
                 let evidence = about_key(model, region, key, [read(one), read(other)]);
-                return fail(NAME, "a read by key returns several rows", evidence);
+                return self.checks.report(NAME, fail(NAME, "a read by key returns several rows", evidence));
             }
         };
 
@@ -124,24 +124,26 @@ impl ClientOracle {
         let Some(sequence) = seen.map(|(sequence, _)| sequence).next().or(nothing) else {
             let read = format!("read: {}", shown(schema_of(model, region), found));
             let due = format!("a client had already seen version {floor}, so the read had to return it or a later one");
-            return fail(NAME, "a read saw what it must not", about_key(model, region, key, [read, due]));
+            let evidence = about_key(model, region, key, [read, due]);
+            return self.checks.report(NAME, fail(NAME, "a read saw what it must not", evidence));
         };
         self.raise(now, region, key, sequence);
-        Ok(())
+        self.checks.report(NAME, Ok(()))
     }
 
     /// At the end: `rows` were read from a whole table of this merge mode, which must hold `expected`.
     pub fn end(&mut self, mode: MergeMode, expected: &[(Key, Row)], rows: &[(Key, Row)]) -> Result<(), Violation> {
-        self.compare(None, mode, expected, rows)
+        self.checks.report(NAME, ClientOracle::compare(None, mode, expected, rows))
     }
 
     /// As [`ClientOracle::end`], with the table's name and values in the evidence.
     pub fn end_of(&mut self, table: &TableDef, expected: &[(Key, Row)], rows: &[(Key, Row)]) -> Result<(), Violation> {
-        let mut compared = self.compare(Some(&table.schema), table.schema.options().merge_mode, expected, rows);
+        let mut compared =
+            ClientOracle::compare(Some(&table.schema), table.schema.options().merge_mode, expected, rows);
         if let Err(violation) = &mut compared {
             violation.evidence.insert(0, format!("table {}, read at the end of the run", table.name));
         }
-        compared
+        self.checks.report(NAME, compared)
     }
 
     /// As [`ClientOracle::end_of`], for a table without a key. A query does not show the row ids, so the other cells
@@ -162,13 +164,11 @@ impl ClientOracle {
     }
 
     fn compare(
-        &mut self,
         schema: Option<&Schema>,
         mode: MergeMode,
         expected: &[(Key, Row)],
         rows: &[(Key, Row)],
     ) -> Result<(), Violation> {
-        self.evaluations += 1;
         let diff = || rows_diff(schema, pairs(expected), pairs(rows));
         let [expected, found] = [expected, rows].map(Vec::from_iter).map(|mut rows| {
             rows.sort();
@@ -200,7 +200,7 @@ impl ClientOracle {
 
     /// The number of checks that it made.
     pub fn evaluations(&self) -> u64 {
-        self.evaluations
+        self.checks.ran(NAME)
     }
 
     fn raise(&mut self, now: Duration, region: RegionId, key: &Key, sequence: Sequence) {

@@ -30,12 +30,12 @@ use engine::meta::Command;
 use engine::meta::MetaState;
 use engine::types::{NodeId, ReplicaId};
 
+use super::checks::Checks;
 use super::images::{DiskImageOracle, NAME, Suspect};
 use super::placement::Placement;
 use super::truth::{Disk, replica_of};
 use super::{Context, Notice, Oracle, Violation, excuse, fail, violation};
 use crate::disk::{Class, Harm, SimDisk};
-use crate::outcome::account::Skip;
 
 /// Evidence lists this many of the files that faults have hit.
 const LISTED: usize = 5;
@@ -56,7 +56,7 @@ enum Report<'a> {
 pub struct Damage {
     disks: BTreeMap<NodeId, SimDisk>,
     has_faults: bool,
-    pub(crate) excused: Vec<Skip>,
+    pub(crate) checks: Checks,
     /// The reads that had failed on each disk when its process started.
     old_read_errors: BTreeMap<NodeId, u64>,
     /// The latest copy for each reported file.
@@ -69,10 +69,10 @@ impl Damage {
         let Some(disk) = self.disks.get(&node) else { return Ok(()) };
         let (report, harms) = (Report::Damaged(file), disk.harms());
         let explains = |(path, harm): &(String, Harm)| *harm != Harm::Failed && report.follows(path, Harm::Changed);
-        if !harms.iter().any(explains) {
-            self.excused.push(excuse::damage_report(&Disk::of(disk)).ok_or_else(|| report.unexplained(node, &harms))?);
+        if harms.iter().any(explains) || self.checks.excuses(NAME, excuse::damage_report(&Disk::of(disk))) {
+            return Ok(());
         }
-        Ok(())
+        self.checks.broken(NAME, report.unexplained(node, &harms))
     }
 
     /// The copies that are still to be checked.
@@ -116,14 +116,13 @@ impl Oracle for Damage {
         if is_explained(Harm::Changed) || is_explained(Harm::Failed) {
             return Ok(());
         }
-        if let Some(skip) = excuse::damage_report(&Disk::of(disk)) {
-            self.excused.push(skip);
+        if self.checks.excuses(NAME, excuse::damage_report(&Disk::of(disk))) {
             return Ok(());
         }
         let is_recent = self.old_read_errors.get(&node) < Some(&effects.reads_failed);
         let is_damage = matches!(report, Report::Damaged(_) | Report::Repaired(_));
         if !is_explained(Harm::Unreadable) || is_damage && !is_recent {
-            return Err(report.unexplained(node, &harms));
+            return self.checks.broken(NAME, report.unexplained(node, &harms));
         }
 
         if let (Report::Damaged(file), Some(images)) = (report, context.earlier::<DiskImageOracle>()) {

@@ -1,4 +1,4 @@
-//! Every reason for which damage lets a run pass without a check. Pure.
+//! Every reason for which damage or a loss lets a run pass without a check. Pure.
 //!
 //! An excuse gets [facts](super::truth), and returns the reason that the account counts. Its first doc line is its row
 //! in `oracle-rules.md`. It needs two tests: a case that it covers, and the nearest one that it does not.
@@ -8,22 +8,16 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+use std::path::Path;
+
 use engine::error::Invalid;
 use engine::types::{TableId, Value};
 
-use super::Violation;
 use super::ledger::Tick;
 use super::truth::{Disk, LostWrites, Stored};
 use crate::disk::Class;
 use crate::outcome::account::Skip;
-
-/// How a check ended.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    Held,
-    Excused(Skip),
-    Broken(Violation),
-}
 
 /// A row may be missing if a later recovery lost a write of its key, or if a disk has lied and lost power.
 ///
@@ -119,4 +113,60 @@ pub(crate) fn restart(disks: &[(Disk, bool)]) -> Option<Skip> {
     let may_read = |path: &String| !path.starts_with("damaged/");
     let damaged = Vec::from_iter(disks.iter().filter(|(disk, _)| disk.corrupted.iter().any(may_read)));
     (!matches!(damaged[..], [] | [(_, true)])).then_some(Skip::BeyondRepair)
+}
+
+/// An image of a disk need not hold the content of a corrupted file.
+pub(crate) fn image_file(corrupted: &BTreeSet<String>, file: &str) -> Option<Skip> {
+    corrupted.contains(file).then_some(Skip::Damaged)
+}
+
+/// In an image, a log or a manifest may report any damage if one of its files is corrupted.
+///
+/// `folder` is that of the log or of the replica.
+pub(crate) fn image_folder(corrupted: &BTreeSet<String>, folder: &str) -> Option<Skip> {
+    let is_part =
+        |path: &String| Path::new(path).starts_with(folder) && !Path::new(path).starts_with(format!("{folder}/sst"));
+    corrupted.iter().any(is_part).then_some(Skip::Damaged)
+}
+
+/// In an image, a log need not open while its node sets it aside as damaged, and promises nothing.
+pub(crate) fn discarded_log(is_discarding: bool) -> Option<Skip> {
+    is_discarding.then_some(Skip::Damaged)
+}
+
+/// A node may keep a file whose removal may have failed, and the files of a manifest that a fault has hit.
+pub(crate) fn leftover(disk: &Disk, file: &str) -> Option<Skip> {
+    let folder = file.rsplit_once('/').map_or("", |(folder, _)| folder);
+    let is_excused = match Class::of(file) {
+        // What a failed checkpoint leaves is removed by the next one.
+        Class::Manifest => disk.hit.iter().any(|hit| hit.starts_with(folder)),
+        _ => disk.unremovable.contains(file),
+    };
+    is_excused.then_some(Skip::DiskError)
+}
+
+/// A replica may lack the entries and votes that a fault has erased. It may then be dropped as a voter, as may one that a recovery gave up.
+pub(crate) fn lost_replica(is_erased: bool, is_given_up: bool) -> Option<Skip> {
+    is_erased.then_some(Skip::Damaged).or(is_given_up.then_some(Skip::Invalidated))
+}
+
+/// A view must fail once its regions or feeders have lost entries. Its rows, positions and progress are no longer checked.
+pub(crate) fn doomed_view(doomed: &BTreeSet<TableId>, view: TableId) -> Option<Skip> {
+    doomed.contains(&view).then_some(Skip::Invalidated)
+}
+
+/// The job of an index may stay ready after a recovery has set a region of its table back.
+pub(crate) fn rewound_index(rewound: &BTreeSet<TableId>, table: TableId) -> Option<Skip> {
+    rewound.contains(&table).then_some(Skip::Invalidated)
+}
+
+/// A meta that has lost entries may contradict the regions, until it applies the entry that reconciles them.
+pub(crate) fn rewound_catalog(is_reconciling: bool) -> Option<Skip> {
+    is_reconciling.then_some(Skip::Reconciling)
+}
+
+/// Under the profile `unbounded`, the claims, rules and faults are not checked once a disk is damaged or has lost data.
+pub(crate) fn demands(disks: &[Disk], has_lost_data: bool, is_unbounded: bool) -> Option<Skip> {
+    let has_damage = has_lost_data || disks.iter().any(|disk| disk.was_damaged);
+    (is_unbounded && has_damage).then_some(Skip::BeyondRepair)
 }

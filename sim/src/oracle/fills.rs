@@ -33,9 +33,11 @@ use engine::region::fill::progress::LegStep;
 use engine::types::{FillPosition, LegId, LogId, RegionId, ReplicaId, Sequence, Source, TableId};
 
 use self::text::{At, fill_name, leg_answer};
+use super::checks::{Checked, Checks, HELD};
 use super::evidence::{epoch_text, list, source_text};
 use super::model::{Frontier, Model, is_before};
-use super::{Violation, fail, violation};
+use super::{Violation, excuse, fail, violation};
+use crate::outcome::account::Skip;
 use crate::text::counted;
 
 pub(super) const NAME: &str = "fills";
@@ -53,7 +55,7 @@ pub struct FillOracle {
     doomed: BTreeSet<TableId>,
     /// The most batches that may be in flight to one region.
     window: u64,
-    evaluations: u64,
+    pub(crate) checks: Checks,
 }
 
 /// The state of the fills in a region's log.
@@ -155,7 +157,7 @@ impl super::Oracle for FillOracle {
     }
 
     fn evaluations(&self) -> u64 {
-        self.evaluations
+        self.checks.ran(NAME)
     }
 
     fn is_required(&self, contents: super::Contents) -> bool {
@@ -209,7 +211,7 @@ impl FillOracle {
 
     /// The number of checks that it made.
     pub fn evaluations(&self) -> u64 {
-        self.evaluations
+        self.checks.ran(NAME)
     }
 
     /// Returns `region` to the state after the events `kept`, which were checked when they were new.
@@ -222,9 +224,9 @@ impl FillOracle {
     ) {
         self.doomed.extend(doomed);
         self.regions.remove(&region);
-        let (resumed, evaluations) = (self.take_resumed(), self.evaluations);
+        let (resumed, checks) = (self.take_resumed(), std::mem::take(&mut self.checks));
         kept.for_each(|event| drop(self.on_event(model, event)));
-        (self.resumed, self.evaluations) = (resumed, evaluations);
+        (self.resumed, self.checks) = (resumed, checks);
     }
 
     /// The sequences at which a window of the region may end, from `since` on.
@@ -336,7 +338,17 @@ impl FillOracle {
         region: RegionId,
         leader: &[LegStatus],
     ) -> Result<(), Violation> {
-        self.evaluations += 1;
+        let checked = self.check_legs(model, views, region, leader);
+        self.checks.report(NAME, checked)
+    }
+
+    fn check_legs<'a>(
+        &self,
+        model: &Model,
+        views: impl Iterator<Item = &'a TableDef>,
+        region: RegionId,
+        leader: &[LegStatus],
+    ) -> Result<(), Violation> {
         let wanted: BTreeSet<LegId> = views
             .flat_map(|view| legs_of(model, view))
             .filter(|(_, feeder)| *feeder == region)
@@ -385,42 +397,50 @@ impl FillOracle {
     /// Checks the rows of SHOW JOBS against the progress in the logs.
     pub fn judge_jobs(&mut self, model: &Model, jobs: &[Job]) -> Result<(), Violation> {
         for job in jobs {
-            self.evaluations += 1;
-            let evidence = |truth: String| vec![job.to_string(), truth];
             let mut of_name = model.tables().filter(|table| table.name == job.object && table.view.is_some());
-            // A name that several views have had is ambiguous.
-            let (Some(view), None) = (of_name.next(), of_name.next()) else { continue };
-            if self.doomed.contains(&view.id) {
-                continue;
-            }
-            let is_ready = job.state == "ready";
-            if is_ready != (job.percent == 100) || job.rows_done > job.rows {
-                let rule = "a fill is at 100 % exactly when it is ready, and has no more rows done than rows";
-                return fail(NAME, "a fill's progress contradicts itself", evidence(rule.into()));
-            }
-            // It may have failed since.
-            if let Some(region) = view.regions.iter().find(|region| is_ready && self.is_filled(region.id)) {
-                let truth = format!("region {} is still filling", region.id);
-                return fail(NAME, "a fill is said to be ready before it is", evidence(truth));
-            }
-
-            let legs: Vec<_> = model.stages(view).iter().flat_map(|stage| legs_of(model, stage)).collect();
-            let live = legs.iter().filter(|leg| self.leg_at(**leg).is_none_or(|leg| leg.is_live)).count() as u64;
-            if job.regions_done > live {
-                let truth = format!("{live} of {} feeder regions are live", legs.len());
-                return fail(NAME, "a fill is said to be further than it is", evidence(truth));
-            }
-            // After round 1 a leg reports its feeder's row count, which may shrink.
-            if legs.iter().any(|leg| self.leg_at(*leg).is_none_or(|leg| leg.done.is_some())) {
-                continue;
-            }
-            let read: u64 = legs.iter().map(|(leg, feeder)| self.rows_read(model, *leg, *feeder)).sum();
-            if job.rows_done > read {
-                let truth = format!("the view has stored {}", counted(read, "feeder row"));
-                return fail(NAME, "a fill is said to be further than it is", evidence(truth));
-            }
+            let checked = match (of_name.next(), of_name.next()) {
+                // The oracle `indexes` checks the other jobs.
+                (None, _) => continue,
+                (Some(view), None) => self.check_job(model, view, job),
+                (Some(_), Some(_)) => Ok(Some(Skip::Ambiguous)),
+            };
+            self.checks.conclude(NAME, checked)?;
         }
         Ok(())
+    }
+
+    fn check_job(&self, model: &Model, view: &TableDef, job: &Job) -> Checked {
+        if let Some(skip) = excuse::doomed_view(&self.doomed, view.id) {
+            return Ok(Some(skip));
+        }
+        let evidence = |truth: String| vec![job.to_string(), truth];
+        let is_ready = job.state == "ready";
+        if is_ready != (job.percent == 100) || job.rows_done > job.rows {
+            let rule = "a fill is at 100 % exactly when it is ready, and has no more rows done than rows";
+            return fail(NAME, "a fill's progress contradicts itself", evidence(rule.into()));
+        }
+        // It may have failed since.
+        if let Some(region) = view.regions.iter().find(|region| is_ready && self.is_filled(region.id)) {
+            let truth = format!("region {} is still filling", region.id);
+            return fail(NAME, "a fill is said to be ready before it is", evidence(truth));
+        }
+
+        let legs: Vec<_> = model.stages(view).iter().flat_map(|stage| legs_of(model, stage)).collect();
+        let live = legs.iter().filter(|leg| self.leg_at(**leg).is_none_or(|leg| leg.is_live)).count() as u64;
+        if job.regions_done > live {
+            let truth = format!("{live} of {} feeder regions are live", legs.len());
+            return fail(NAME, "a fill is said to be further than it is", evidence(truth));
+        }
+        // After round 1 a leg reports its feeder's row count, which may shrink.
+        if legs.iter().any(|leg| self.leg_at(*leg).is_none_or(|leg| leg.done.is_some())) {
+            return HELD;
+        }
+        let read: u64 = legs.iter().map(|(leg, feeder)| self.rows_read(model, *leg, *feeder)).sum();
+        if job.rows_done > read {
+            let truth = format!("the view has stored {}", counted(read, "feeder row"));
+            return fail(NAME, "a fill is said to be further than it is", evidence(truth));
+        }
+        HELD
     }
 
     fn leg_at(&self, (leg, feeder): (LegId, RegionId)) -> Option<&Leg> {
@@ -480,16 +500,15 @@ impl FillOracle {
                 region.legs.retain(|leg, _| leg.view != view);
             }
             Command::Leg { leg, epoch, step } => {
-                self.evaluations += 1;
                 let answer: LegAnswer = answer_of(&at, outcome)?;
-                region.step(&at, leg, epoch, &step, &answer)?;
+                let mut checked = region.step(&at, leg, epoch, &step, &answer);
                 if step == LegStep::Reign {
-                    region.reigns(&at, leg, log_id.term)?;
+                    checked = checked.and_then(|()| region.reigns(&at, leg, log_id.term));
                 }
+                self.checks.report(NAME, checked)?;
             }
             Command::Advance { legs, .. } => {
-                self.evaluations += 1;
-                region.advance(&at, &legs, &answer_of(&at, outcome)?)?;
+                self.checks.report(NAME, region.advance(&at, &legs, &answer_of(&at, outcome)?))?;
             }
 
             // The entries of a destination.
@@ -497,51 +516,42 @@ impl FillOracle {
                 region.filled.get_or_insert_default().writes = Some(log_id.index);
             }
             Command::View { change: ViewChange::Ready, .. } => {
-                self.evaluations += 1;
                 let filled = region.filled.get_or_insert_default();
-                if filled.stage != Stage::Filling {
-                    return Ok(());
-                }
+                let mut checked = HELD;
                 match decode_outcome(outcome) {
+                    _ if filled.stage != Stage::Filling => {}
                     Ok(_) => {
                         filled.stage = Stage::Ready;
                         filled.ready_at = Some(sequence);
-                        self.judge_ready(model, id)?;
+                        checked = self.judge_ready(model, id);
                     }
                     // Some groups cannot be computed. Only a deterministic error is final.
                     Err(error) if error.is_deterministic() => filled.stage = Stage::Failed,
                     Err(_) => {}
                 }
+                self.checks.conclude(NAME, checked)?;
             }
             Command::View { change: ViewChange::Fail { .. }, .. } => {
                 region.filled.get_or_insert_default().stage = Stage::Failed;
             }
             Command::Greet { source, epoch } => {
-                self.evaluations += 1;
                 let answer: Taken = answer_of(&at, outcome)?;
                 let expected = region.greet(source, epoch);
                 let what =
                     || vec![format!("{at}: the leader of {} takes over {}", epoch_text(epoch), source_text(source))];
-                same(&at, source, &what, &expected, &answer)?;
+                self.checks.report(NAME, same(&at, source, &what, &expected, &answer))?;
             }
             Command::Absorb(batch) => {
-                self.evaluations += 1;
                 let answer: Taken = answer_of(&at, outcome)?;
-                self.absorbed(id, &at, log_id.index, &batch, &answer)?;
+                let checked = self.absorbed(id, &at, log_id.index, &batch, &answer);
+                self.checks.conclude(NAME, checked)?;
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn absorbed(
-        &mut self,
-        id: RegionId,
-        at: &At<'_>,
-        index: u64,
-        batch: &Absorb,
-        answer: &Taken,
-    ) -> Result<(), Violation> {
+    fn absorbed(&mut self, id: RegionId, at: &At<'_>, index: u64, batch: &Absorb, answer: &Taken) -> Checked {
         let source = batch.source;
         let feeder = self.regions.get(&source.feeder);
         let given = feeder.map(|feeder| feeder.sequence).unwrap_or_default();
@@ -554,16 +564,18 @@ impl FillOracle {
         let wrong = |signature: &str, lines: Vec<String>| fail(NAME, signature, [what(), lines].concat());
 
         // A destination that is gone, failed or fenced refuses the batch.
-        let Some(filled) = filled else { return same(at, source, &what, &Taken::Gone, answer) };
+        let Some(filled) = filled else { return same(at, source, &what, &Taken::Gone, answer).and(HELD) };
         if filled.stage == Stage::Failed {
             return match answer {
-                Taken::Failed { .. } => Ok(()),
-                answer => wrong_answer(what(), "the view has failed", &at.taken(source, answer)),
+                Taken::Failed { .. } => HELD,
+                answer => wrong_answer(what(), "the view has failed", &at.taken(source, answer)).and(HELD),
             };
         }
-        let Some(from) = filled.sources.get_mut(&source) else { return same(at, source, &what, &Taken::Gone, answer) };
+        let Some(from) = filled.sources.get_mut(&source) else {
+            return same(at, source, &what, &Taken::Gone, answer).and(HELD);
+        };
         if batch.epoch != from.epoch {
-            return same(at, source, &what, &Taken::Deposed { epoch: from.epoch }, answer);
+            return same(at, source, &what, &Taken::Deposed { epoch: from.epoch }, answer).and(HELD);
         }
 
         let is_next = batch.from == from.position;
@@ -601,14 +613,14 @@ impl FillOracle {
                 );
                 return wrong("more is sent again than a window for each hello", vec![stored, astray, allowed]);
             }
-            return same(at, source, &what, &Taken::At(from.position.clone(), from.read), answer);
+            return same(at, source, &what, &Taken::At(from.position.clone(), from.read), answer).and(HELD);
         }
 
         match answer {
             // The view's query failed on these rows.
             Taken::Failed { .. } => {
                 filled.stage = Stage::Failed;
-                return Ok(());
+                return HELD;
             }
             answer => same(at, source, &what, &Taken::At(batch.to.clone(), batch.read), answer)?,
         }
@@ -628,8 +640,8 @@ impl FillOracle {
         from.taken.insert((batch.from.clone(), batch.to.clone()), at.log_id);
         from.position = batch.to.clone();
         filled.writes = Some(index);
-        if self.doomed.contains(&id.table()) {
-            return Ok(());
+        if let Some(skip) = excuse::doomed_view(&self.doomed, id.table()) {
+            return Ok(Some(skip));
         }
         // The batch must belong to the current round, unless the leg is live or detached.
         let is_due = leg.as_ref().is_none_or(|leg| leg.is_live || leg.upto == Some(upto));
@@ -641,7 +653,7 @@ impl FillOracle {
             let end = format!("no write to the feeder ended at {upto}");
             return wrong("a batch is of a window that ends in the middle of a write", vec![end]);
         }
-        Ok(())
+        HELD
     }
 
     fn written(&mut self, id: RegionId, log_id: LogId, ops: &Bytes) -> Result<(), Violation> {
@@ -657,8 +669,11 @@ impl FillOracle {
         fail(NAME, "a region of a view writes rows of a batch that it does not take", evidence)
     }
 
-    fn judge_ready(&self, model: &Model, id: RegionId) -> Result<(), Violation> {
-        let Some(view) = model.table(id.table()).filter(|view| !self.doomed.contains(&view.id)) else { return Ok(()) };
+    fn judge_ready(&self, model: &Model, id: RegionId) -> Checked {
+        let Some(view) = model.table(id.table()) else { return HELD };
+        if let Some(skip) = excuse::doomed_view(&self.doomed, view.id) {
+            return Ok(Some(skip));
+        }
         for (leg, feeder) in legs_of(model, view) {
             let Some(known) = self.regions.get(&feeder).filter(|known| !known.ended.contains(&view.id)) else {
                 continue;
@@ -684,7 +699,7 @@ impl FillOracle {
                 return fail(NAME, "a view is READY before it is filled", [ready, fill, required]);
             }
         }
-        Ok(())
+        HELD
     }
 }
 

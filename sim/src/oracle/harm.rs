@@ -5,21 +5,22 @@
 use engine::types::RegionId;
 
 use super::availability::NAME;
-use super::excuse::{self, Verdict};
+use super::checks::{Checked, HELD};
+use super::excuse;
 use super::truth::Stored;
-use super::{Loss, violation};
+use super::{Loss, fail};
 
 const REMOVED: &str = "the last intact copy of a region is removed";
 
 /// The engine deletes `erased` for good. Another intact replica must have its entries.
-pub(crate) fn check_erasure(region: RegionId, erased: &Stored, copies: &[Stored]) -> Verdict {
+pub(crate) fn check_erasure(region: RegionId, erased: &Stored, copies: &[Stored]) -> Checked {
     if !is_last(erased, copies) {
-        return Verdict::Held;
+        return HELD;
     }
     let Stored { node, replica, .. } = erased;
     let evidence = format!("region {region}: {node} erases {replica}, and no intact replica has its rows");
     let skip = excuse::erasure(erased).or(excuse::emptying(erased));
-    skip.map_or(Verdict::Broken(violation(NAME, REMOVED, [evidence])), Verdict::Excused)
+    if skip.is_some() { Ok(skip) } else { fail(NAME, REMOVED, [evidence]) }
 }
 
 /// `leaver` has left its group. For each member, `findable` has a damaged file that the engine could have found first.
@@ -28,25 +29,25 @@ pub(crate) fn check_departure(
     leaver: &Stored,
     copies: &[Stored],
     findable: Vec<Option<String>>,
-) -> Verdict {
+) -> Checked {
     match findable.into_iter().collect::<Option<Vec<String>>>() {
         Some(files) if leaver.is_a_copy() && is_last(leaver, copies) => {
             let left = format!("region {region}: {} on {} has left", leaver.replica, leaver.node);
-            Verdict::Broken(violation(NAME, REMOVED, [left, format!("each member is damaged: {}", files.join(", "))]))
+            fail(NAME, REMOVED, [left, format!("each member is damaged: {}", files.join(", "))])
         }
-        _ => Verdict::Held,
+        _ => HELD,
     }
 }
 
 /// A recovery has lost an entry. No intact replica may have it.
-pub(crate) fn check_loss(loss: &Loss, copies: &[Stored]) -> Verdict {
+pub(crate) fn check_loss(loss: &Loss, copies: &[Stored]) -> Checked {
     let holders = copies.iter().filter(|copy| loss.holders.contains(&(copy.node, copy.replica)));
     let survivors = holders.filter(|copy| excuse::erasure(copy).is_none());
     let Some((skip, node)) = survivors.map(|copy| (excuse::passing_over(copy), copy.node)).min() else {
-        return Verdict::Held;
+        return HELD;
     };
     let evidence = format!("region {} has lost its entries from {} on, and {node} has them", loss.region, loss.first);
-    skip.map_or(Verdict::Broken(violation(NAME, "a recovery loses what a survivor has", [evidence])), Verdict::Excused)
+    if skip.is_some() { Ok(skip) } else { fail(NAME, "a recovery loses what a survivor has", [evidence]) }
 }
 
 /// Whether no other intact replica has its entries.
@@ -70,15 +71,14 @@ mod tests {
         Stored { node, replica, last, applied: last, has_files: true, ..Stored::default() }
     }
 
-    fn message(verdict: Verdict) -> String {
-        let Verdict::Broken(violation) = verdict else { panic!("{verdict:?}") };
-        violation.signature
+    fn message(checked: Checked) -> String {
+        checked.unwrap_err().signature
     }
 
     #[test]
     fn only_an_intact_and_current_peer_allows_an_erasure() {
         let beside = |peer| check_erasure(FEEDER, &copy(1, 2), &[copy(1, 2), peer]);
-        assert_eq!(beside(copy(2, 2)), Verdict::Held);
+        assert_eq!(beside(copy(2, 2)), HELD);
         for peer in
             [copy(2, 1), Stored { has_damaged_files: true, ..copy(2, 2) }, Stored { is_wiped: true, ..copy(2, 2) }]
         {
@@ -97,7 +97,7 @@ mod tests {
         let copies = [copy(1, 2), Stored { has_damaged_files: true, ..copy(2, 2) }];
         let leave = |findable| check_departure(FEEDER, &copies[0], &copies, vec![findable]);
         assert_eq!(message(leave(Some("replicas/2/sst/1.parquet".into()))), REMOVED);
-        assert_eq!(leave(None), Verdict::Held);
+        assert_eq!(leave(None), HELD);
     }
 
     #[test]
@@ -106,7 +106,7 @@ mod tests {
             Loss { region: FEEDER, first: LogId { term: 2, index: 9 }, holders: vec![(NodeId(1), ReplicaId(1))] };
         let beside = |holder| check_loss(&loss, &[holder, copy(2, 1)]);
         assert_eq!(message(beside(copy(1, 2))), "a recovery loses what a survivor has");
-        assert_eq!(beside(Stored { is_out_of_reach: true, ..copy(1, 2) }), Verdict::Excused(Skip::Damaged));
-        assert_eq!(beside(Stored { is_given_up: true, ..copy(1, 2) }), Verdict::Held);
+        assert_eq!(beside(Stored { is_out_of_reach: true, ..copy(1, 2) }), Ok(Some(Skip::Damaged)));
+        assert_eq!(beside(Stored { is_given_up: true, ..copy(1, 2) }), HELD);
     }
 }

@@ -29,10 +29,11 @@ use engine::storage::manifest::{Manifest, Past};
 use engine::storage::sst;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, Vote};
 
+use super::checks::{Checked, Checks, HELD};
 use super::evidence::{list, vote_text};
 use super::model::Model;
 use super::stored::History;
-use super::{Notice, Violation, or_nothing};
+use super::{Notice, Violation, excuse, or_nothing};
 use crate::disk::SimDisk;
 
 pub(crate) const NAME: &str = "disk_images";
@@ -44,7 +45,9 @@ pub struct DiskImageOracle {
     /// The first damaged file for which each node discarded replicas.
     given_up: BTreeMap<NodeId, String>,
     history: Arc<Mutex<History>>,
+    /// The number of checked disks, also the excused ones. It names the draws of the next image.
     evaluations: u64,
+    pub(crate) checks: Checks,
 }
 
 /// What a replica's disk must hold.
@@ -206,6 +209,13 @@ impl DiskImageOracle {
     /// Counts a checked disk.
     pub fn evaluated(&mut self) {
         self.evaluations += 1;
+        self.checks.held(NAME);
+    }
+
+    /// Counts a disk as its check has ended.
+    pub(crate) fn conclude(&mut self, checked: Checked) -> Result<(), Violation> {
+        self.evaluations += 1;
+        self.checks.conclude(NAME, checked)
     }
 
     /// The number of checked disks.
@@ -223,24 +233,39 @@ pub async fn check(
     options: &Options,
     promises: &BTreeMap<ReplicaId, Promise>,
 ) -> Result<(), Violation> {
+    inspect(node, disk, rotten, options, promises).await.map(drop)
+}
+
+/// As [`check`]. The image is excused if damage has kept any part of it from its check.
+pub(crate) async fn inspect(
+    node: NodeId,
+    disk: Arc<dyn Disk>,
+    rotten: &BTreeSet<String>,
+    options: &Options,
+    promises: &BTreeMap<ReplicaId, Promise>,
+) -> Checked {
     if disk.list("log").await.is_err() {
         // A node that never started has no log and no promises.
-        let Some(id) = promises.keys().next() else { return Ok(()) };
+        let Some(id) = promises.keys().next() else { return HELD };
         let evidence = vec![format!("replica {id} reported durable state, and the disk has no log")];
         return Err(violation("the log is gone after a power loss", node, evidence));
     }
 
     let events = Events::of(node);
-    let is_set_aside = promises.is_empty() && disk.list("damaged").await.is_ok();
+    let is_discarding = promises.is_empty() && disk.list("damaged").await.is_ok();
     let heard = Arc::new(Rotten::default());
-    let log = match Log::open(disk.clone(), "log", options, Events::heard_by(node, heard.clone())).await {
-        // The node reports the damage and discards the log, or is doing so now.
-        Err(Error::Damaged { file, .. }) if rotten.contains(&file) || is_set_aside => return Ok(()),
-        log => log,
-    };
+    let log = Log::open(disk.clone(), "log", options, Events::heard_by(node, heard.clone())).await;
+    // The node reports the damage and discards the log, or is doing so now.
+    if let Err(Error::Damaged { file, .. }) = &log
+        && let Some(skip) = excuse::image_file(rotten, file).or(excuse::discarded_log(is_discarding))
+    {
+        return Ok(Some(skip));
+    }
     let log = log.map_err(|err| violation("a log cannot be opened after a power loss", node, vec![err.to_string()]))?;
 
     // Each replica has its last durable entry, its vote and its files.
+    let mut excused = excuse::image_folder(rotten, "log");
+    let has_corrupted_log = excused.is_some();
     for (id, promise) in promises {
         let state = log.replica(*id).state();
         let reaches = state.last.max(state.purged);
@@ -250,7 +275,7 @@ pub async fn check(
             Some(durable) => match log.replica(*id).read(durable.index..durable.index + 1, u64::MAX).await {
                 Ok(entries) => Some((durable, entries.first().map(|entry| entry.id))),
                 // Only the payload is damaged, so the entry's id is known.
-                Err(Error::Damaged { file, .. }) if rotten.contains(&file) => {
+                Err(Error::Damaged { file, .. }) if excuse::image_file(rotten, &file).is_some() => {
                     Some((durable, log.replica(*id).log_id(durable.index)))
                 }
                 Err(err) => return Err(violation("a durable entry cannot be read", node, vec![err.to_string()])),
@@ -269,28 +294,29 @@ pub async fn check(
             let found = format!("and its disk has {}", vote_text(state.vote));
             return Err(violation("a vote is gone after a power loss", node, vec![saved, found]));
         }
-        if promise.is_meta {
-            check_catalog((node, *id), &disk, rotten, promise, state.purged).await?;
+        let of_files = if promise.is_meta {
+            check_catalog((node, *id), &disk, rotten, promise, state.purged).await?
         } else {
-            check_files((node, *id), &disk, rotten, options, &events, promise, state.purged).await?;
-        }
+            check_files((node, *id), &disk, rotten, options, &events, promise, state.purged).await?
+        };
+        excused = excused.or(of_files);
     }
 
     log.close().await.map_err(|err| violation("a log cannot be closed", node, vec![err.to_string()]))?;
-    if rotten.iter().any(|path| path.starts_with("log/")) {
-        return Ok(());
+    if has_corrupted_log {
+        return Ok(excused);
     }
     if let count @ 1.. = heard.0.load(Ordering::Relaxed) {
         let evidence = vec![format!("damaged entries in the log: {count}")];
         return Err(violation("a file is damaged, and no fault did it", node, evidence));
     }
-    check_damage(node, &disk, options).await
+    check_damage(node, &disk, options).await.and(Ok(excused))
 }
 
 /// Checks that the damage is gone once the disk reads again.
-pub(crate) async fn check_suspect(suspect: Suspect, options: &Options) -> Result<(), Violation> {
+pub(crate) async fn check_suspect(suspect: Suspect, options: &Options) -> Checked {
     let Suspect { node, file, disk, promises } = suspect;
-    check(node, disk.mount(), &disk.rotten(), options, &promises).await.map_err(|found| {
+    inspect(node, disk.mount(), &disk.rotten(), options, &promises).await.map_err(|found| {
         let reported = format!("{node} reported {file} as damaged after a failed read; without that fault:");
         let evidence = [vec![reported, found.signature], found.evidence].concat();
         super::violation(NAME, "damage outlasts the read error that was to explain it", evidence)
@@ -379,15 +405,17 @@ async fn check_catalog(
     rotten: &BTreeSet<String>,
     promise: &Promise,
     purged: Option<LogId>,
-) -> Result<(), Violation> {
+) -> Checked {
     match stored_catalog(disk.as_ref(), &format!("replicas/{}", id.0)).await {
         Ok(Some((last, catalog))) if lock(&promise.history).is_other_catalog(last, &catalog) => {
             let evidence = vec![format!("replica {id}, flushed at entry {last}")];
             Err(violation("the stored catalog differs from its log", node, evidence))
         }
-        Ok(found) => check_flushed((node, id), promise, purged, found.map(|(last, _)| last)),
+        Ok(found) => check_flushed((node, id), promise, purged, found.map(|(last, _)| last)).and(HELD),
         // The node reports the damage and discards the replica.
-        Err(Error::Damaged { file, .. }) if rotten.contains(&file) => Ok(()),
+        Err(Error::Damaged { file, .. }) if excuse::image_file(rotten, &file).is_some() => {
+            Ok(excuse::image_file(rotten, &file))
+        }
         Err(err) => Err(violation("the catalog cannot be read after a power loss", node, vec![err.to_string()])),
     }
 }
@@ -400,20 +428,18 @@ async fn check_files(
     events: &Events,
     promise: &Promise,
     purged: Option<LogId>,
-) -> Result<(), Violation> {
+) -> Checked {
     let wrong = |signature: &str, evidence: String| violation(signature, node, vec![format!("replica {id}"), evidence]);
     let folder = format!("replicas/{}", id.0);
     let manifest = Manifest::open(disk.clone(), &folder, options, events.clone()).await;
     // The node reports a corrupted manifest and discards the replica.
-    let is_damaged =
-        |path: &String| path.starts_with(&format!("{folder}/")) && !path.starts_with(&sst::folder(&folder));
-    if matches!(manifest, Err(Error::Damaged { .. })) && rotten.iter().any(is_damaged) {
-        return Ok(());
+    if let (Err(Error::Damaged { .. }), Some(skip)) = (&manifest, excuse::image_folder(rotten, &folder)) {
+        return Ok(Some(skip));
     }
     let manifest = manifest.map_err(|err| wrong("a manifest cannot be opened after a power loss", err.to_string()))?;
     let Some(manifest) = manifest else {
         return match promise.flushed {
-            None => Ok(()),
+            None => HELD,
             Some(flushed) => Err(wrong("a manifest is gone after a power loss", format!("it had flushed {flushed}"))),
         };
     };
@@ -431,8 +457,11 @@ async fn check_files(
     }
 
     // The folder has exactly the manifest's files.
-    for meta in state.files.values().filter(|meta| !rotten.contains(&sst::path(&folder, meta.id))) {
-        if let Err(err) = sst::verify(disk.as_ref(), &folder, meta).await {
+    let mut excused = None;
+    for meta in state.files.values() {
+        if let Some(skip) = excuse::image_file(rotten, &sst::path(&folder, meta.id)) {
+            excused = Some(skip);
+        } else if let Err(err) = sst::verify(disk.as_ref(), &folder, meta).await {
             return Err(wrong("a file that the manifest names is not whole", err.to_string()));
         }
     }
@@ -444,7 +473,7 @@ async fn check_files(
         let found = format!("the folder has: {}", list(&left));
         return Err(wrong("a file is left that the manifest does not name", found));
     }
-    Ok(())
+    Ok(excused)
 }
 
 fn lock(history: &Mutex<History>) -> MutexGuard<'_, History> {

@@ -17,16 +17,18 @@ use engine::types::{
     ColumnId, IndexDef, Key, NodeId, RegionId, ReplicaId, Schema, Sequence, TableId, Value, decode_key,
 };
 
+use super::checks::{Checks, HELD};
 use super::evidence::{key_text, list, pairs, rows_diff, schema_of, value_text};
 use super::model::{Model, Row};
-use super::{Job, Notice, Scanned, Violation, fail};
+use super::{Job, Notice, Scanned, Violation, excuse, fail};
+use crate::outcome::account::Skip;
 
 pub(super) const NAME: &str = "indexes";
 
 /// See the module.
 #[derive(Debug, Default)]
 pub struct IndexOracle {
-    evaluations: u64,
+    pub(crate) checks: Checks,
     is_due: bool,
     /// By table and name: whether each comparison of the index's entries with its rows came out right.
     compared: BTreeMap<(TableId, String), bool>,
@@ -64,7 +66,7 @@ impl super::Oracle for IndexOracle {
     }
 
     fn evaluations(&self) -> u64 {
-        self.evaluations
+        self.checks.ran(NAME)
     }
 
     fn is_required(&self, contents: super::Contents) -> bool {
@@ -88,7 +90,7 @@ impl IndexOracle {
 
     /// The number of checks that it made.
     pub fn evaluations(&self) -> u64 {
-        self.evaluations
+        self.checks.ran(NAME)
     }
 
     /// Whether the index had exactly the entries of its rows each time; none if it was never compared.
@@ -104,12 +106,11 @@ impl IndexOracle {
         replica: ReplicaId,
         found: &IndexCheck,
     ) -> Result<(), Violation> {
-        self.evaluations += 1;
         let IndexCheck { region, rows, missing, extra } = found;
         let is_right = (*missing, *extra) == (0, 0);
         *self.compared.entry((region.table(), name.to_string())).or_insert(true) &= is_right;
         if is_right {
-            return Ok(());
+            return self.checks.report(NAME, Ok(()));
         }
         let whose = format!("index {name} in replica {replica} of {region} on {node}");
         let what = format!("rows: {rows}, rows without an entry: {missing}, entries without a row: {extra}");
@@ -118,7 +119,8 @@ impl IndexOracle {
         if unlisted > 0 && !entries.is_empty() {
             entries.push(format!("  .. and {unlisted} more"));
         }
-        fail(NAME, "an index has other entries than its table has rows", [vec![whose, what], entries].concat())
+        let evidence = [vec![whose, what], entries].concat();
+        self.checks.report(NAME, fail(NAME, "an index has other entries than its table has rows", evidence))
     }
 
     /// The wrong entries that a client's CHECK INDEX has found. Its result has only their number.
@@ -139,34 +141,36 @@ impl IndexOracle {
         (column, value): (ColumnId, &Value),
         scanned: &Scanned,
     ) -> Result<(), Violation> {
-        self.evaluations += 1;
-        let Some(mut what) = differs(model, (column, value), scanned) else { return Ok(()) };
+        let Some(mut what) = differs(model, (column, value), scanned) else { return self.checks.report(NAME, Ok(())) };
         what.insert(0, format!("a lookup in the index {name}"));
-        fail(NAME, "an index finds other rows than there are", what)
+        self.checks.report(NAME, fail(NAME, "an index finds other rows than there are", what))
     }
 
     /// Checks a row of SHOW JOBS for an index. If several indexes have had its name, the furthest counts.
     pub fn judge_job(&mut self, model: &Model, job: &Job) -> Result<(), Violation> {
         let Some((name, table)) = job.object.split_once(" on ") else { return Ok(()) };
         let mut of_name = model.tables().filter(|known| known.name == table);
-        // A name that several tables have had is ambiguous.
-        let (Some(table), None) = (of_name.next(), of_name.next()) else { return Ok(()) };
-        self.evaluations += 1;
+        let Some(table) = of_name.next() else { return Ok(()) };
+        if of_name.next().is_some() {
+            return self.checks.conclude(NAME, Ok(Some(Skip::Ambiguous)));
+        }
+
         let regions = || table.regions.iter().filter_map(|region| model.region(region.id));
         let rows: u64 = regions().filter_map(|region| region.backfills(name).map(|one| one.rows).max()).sum();
         let through = regions().filter(|region| region.backfills(name).any(|one| one.is_through)).count();
-        let has_ended = through >= table.regions.len() || self.rewound.contains(&table.id);
         let is_ready = job.state == "ready";
+        let is_early = is_ready && through < table.regions.len();
+        let excused = excuse::rewound_index(&self.rewound, table.id);
         let signature = if is_ready != (job.percent == 100) || job.rows_done > job.rows {
             "a backfill's progress contradicts itself"
-        } else if job.rows_done > rows || job.regions_done > through as u64 || is_ready && !has_ended {
+        } else if job.rows_done > rows || job.regions_done > through as u64 || is_early && excused.is_none() {
             "a backfill is said to be further than it is"
         } else {
-            return Ok(());
+            return self.checks.conclude(NAME, if is_early { Ok(excused) } else { HELD });
         };
         let truth =
             format!("the logs have {rows} indexed rows, and {through} of {} regions are done", table.regions.len());
-        fail(NAME, signature, [job.to_string(), truth])
+        self.checks.report(NAME, fail(NAME, signature, [job.to_string(), truth]))
     }
 
     /// A value that some row of the region has in `column` at `sequence`: the row in the middle.

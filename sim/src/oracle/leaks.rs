@@ -22,9 +22,10 @@ use engine::metrics::Sample;
 use engine::protocol::region::ReplicaStatus;
 use engine::types::{NodeId, RegionId, ReplicaId};
 
+use super::checks::{Checked, Checks};
 use super::evidence::list;
-use super::{Contents, Oracle, Violation, fail};
-use crate::disk::{Class, Harm, SimDisk};
+use super::truth::Disk;
+use super::{Contents, Oracle, Violation, excuse, fail};
 
 pub(crate) const NAME: &str = "leaks";
 
@@ -35,7 +36,7 @@ const RAFT_TASKS_OF_A_FOLLOWER: usize = 2;
 /// Counts the checked nodes, and follows the flushes.
 #[derive(Default)]
 pub(crate) struct Leaks {
-    pub(crate) evaluations: u64,
+    pub(crate) checks: Checks,
     /// The index of each replica's last flush since it was opened. A crash may undo the purge of an earlier one.
     pub(crate) flushed: BTreeMap<ReplicaId, u64>,
     /// When each replica was dropped, and when each node last opened its store. Either starts the time in the trash.
@@ -75,7 +76,7 @@ impl Oracle for Leaks {
     }
 
     fn evaluations(&self) -> u64 {
-        self.evaluations
+        self.checks.ran(NAME)
     }
 
     fn is_required(&self, _: Contents) -> bool {
@@ -84,18 +85,11 @@ impl Oracle for Leaks {
 }
 
 /// Checks that faults explain all `unneeded` files on the node's disk.
-pub(crate) fn check_files(node: NodeId, disk: &SimDisk, mut unneeded: Vec<String>) -> Result<(), Violation> {
-    let harms = disk.harms();
-    let effects = disk.effects();
-    let may_refuse_removals = effects.names_failed + effects.full > 0;
-    let folder = |path: &str| path.rsplit_once('/').map_or("", |(folder, _)| folder).to_string();
-    unneeded.retain(|path| match Class::of(path) {
-        // What a failed checkpoint leaves is removed by the next one.
-        Class::Manifest => !harms.iter().any(|(hit, _)| hit.starts_with(&folder(path))),
-        _ => !(may_refuse_removals && harms.contains(&(path.clone(), Harm::Failed))),
-    });
+pub(crate) fn check_files(node: NodeId, disk: &Disk, mut unneeded: Vec<String>) -> Checked {
+    let excused = unneeded.iter().find_map(|path| excuse::leftover(disk, path));
+    unneeded.retain(|path| excuse::leftover(disk, path).is_none());
     if unneeded.is_empty() {
-        return Ok(());
+        return Ok(excused);
     }
     fail(NAME, "a node keeps files that no replica needs", [format!("{node} has: {}", list(&unneeded))])
 }

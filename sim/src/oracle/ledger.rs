@@ -23,9 +23,10 @@ use engine::sql::{Change, Insert, Planner, Source, Statement};
 use engine::types::{ColumnId, MergeMode, Schema, Value};
 
 pub(crate) use self::audit::Reading;
+use super::checks::Checks;
 use super::statements::UNCERTAIN;
-use super::{Contents, Oracle, Violation, fail};
-use crate::outcome::account::{Entry, Skip};
+use super::{Contents, Oracle, READS, Violation, fail};
+use crate::outcome::account::Skip;
 use crate::statement::Kind;
 use crate::statement::rows::{Rows, Term};
 
@@ -41,9 +42,7 @@ pub(crate) struct Ledger {
     /// A recovery may bring a dropped table back, and may forget the decision on a statement that is then refused.
     has_recovered: bool,
     /// Counts each acknowledged row once.
-    account: Entry,
-    /// The decided rows that a TRUNCATE or a DROP has removed before any read.
-    pub unread: u64,
+    checks: Checks,
 }
 
 /// What clients did to one name.
@@ -99,7 +98,7 @@ impl Oracle for Ledger {
     }
 
     fn evaluations(&self) -> u64 {
-        self.account.checked
+        self.checks.ran(NAME)
     }
 
     fn is_required(&self, _: Contents) -> bool {
@@ -118,11 +117,12 @@ impl Ledger {
         self.books.iter().filter(|(_, book)| has_rows(book)).map(|(name, _)| name.clone()).collect()
     }
 
-    pub fn account(&self) -> Entry {
-        let mut account = self.account.clone();
+    /// Its checks, if the run ends now.
+    pub fn final_checks(&self) -> Checks {
+        let mut checks = self.checks.clone();
         let ops = self.books.values().flat_map(|book| book.ops.values());
-        account.skip(Skip::NotReached, ops.map(|op| op.uncounted).sum());
-        account
+        checks.count(NAME, Err(Skip::NotReached), ops.map(|op| op.uncounted).sum());
+        checks
     }
 
     /// None: the statement decides no row.
@@ -205,8 +205,8 @@ impl Ledger {
             return fail(NAME, "a dropped table acknowledges a write", [format!("table {table}: {}", op.text)]);
         }
         book.ops.insert(id, op);
-        self.account.checked += removed;
-        self.unread += removed;
+        self.checks.count(NAME, Ok(()), removed);
+        self.checks.count(READS, Err(Skip::Emptied), removed);
         Ok(())
     }
 

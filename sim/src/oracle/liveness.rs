@@ -4,18 +4,19 @@
 //!
 //! Does not check: latency or throughput within those deadlines.
 
+use super::checks::Checks;
 use super::{LIVENESS, Oracle};
 
 /// See the module.
 #[derive(Debug, Default)]
 pub struct LivenessOracle {
-    convergence_checks: u64,
+    pub(crate) checks: Checks,
 }
 
 impl LivenessOracle {
     /// The run checks whether the replicas have converged.
     pub fn convergence_checked(&mut self) {
-        self.convergence_checks += 1;
+        self.checks.held(LIVENESS);
     }
 }
 
@@ -25,6 +26,6 @@ impl Oracle for LivenessOracle {
     }
 
     fn evaluations(&self) -> u64 {
-        self.convergence_checks
+        self.checks.ran(LIVENESS)
     }
 }

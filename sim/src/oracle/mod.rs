@@ -7,12 +7,14 @@
 //! * It receives each [`Event`], each [`LaterEvent`] and each [`Notice`] synchronously and in order.
 //! * It never awaits, draws or calls the cluster. The run's probes and clients bring it what they read.
 //! * Expected rows come from the [`model`] or from clients' statements, never from the engine's storage or view code.
+//! * It counts each check in its [`checks::Checks`], as held, excused or broken.
 //! * An oracle that applies to a run and checks nothing makes the run vacuous.
 //!
 //! Each module lists what it does not check. *At calm* means after all faults are lifted. [`engine::fill`] defines the
 //! terms of fills.
 
 pub(crate) mod availability;
+pub(crate) mod checks;
 pub(crate) mod clients;
 pub(crate) mod copies;
 pub(crate) mod damage;
@@ -73,6 +75,7 @@ pub use raft::RaftOracle;
 pub use replicas::{ReplicaOracle, SILENT, judge_checksums};
 pub(crate) use scans::NAME as SCANS;
 pub use scans::{ScanOracle, Scanned};
+pub(crate) use sources::NAME as SOURCES;
 pub use sources::SourceOracle;
 pub use views::ViewOracle;
 pub(crate) use views::{Cut, is_shown, rows_routed_to};
@@ -159,7 +162,7 @@ fn violation(oracle: &'static str, signature: &str, evidence: impl Into<Vec<Stri
 }
 
 /// The result of a check that has failed.
-pub(crate) fn fail(oracle: &'static str, signature: &str, evidence: impl Into<Vec<String>>) -> Result<(), Violation> {
+pub(crate) fn fail<T>(oracle: &'static str, signature: &str, evidence: impl Into<Vec<String>>) -> Result<T, Violation> {
     Err(violation(oracle, signature, evidence))
 }
 

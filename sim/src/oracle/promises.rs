@@ -16,11 +16,11 @@ use std::time::Duration;
 use engine::event::Event;
 use engine::types::{LogId, NodeId, ReplicaId};
 
+use super::checks::Checks;
 use super::images::NAME;
 use super::truth::Disk;
 use super::{Notice, Oracle, Violation, excuse, fail};
 use crate::disk::SimDisk;
-use crate::outcome::account::Skip;
 
 /// The length of a record without its payload. `engine/src/log/record.rs` has the layout.
 const HEADER: usize = 48;
@@ -58,7 +58,7 @@ pub struct Promises {
     /// The index up to which a replica needs no log.
     flushed: BTreeMap<ReplicaId, u64>,
     dropped: BTreeSet<ReplicaId>,
-    pub(crate) excused: Vec<Skip>,
+    pub(crate) checks: Checks,
 }
 
 /// What has been read of a node's log.
@@ -129,9 +129,7 @@ impl Promises {
         if needs_no_log || log.keeps(replica, promise) || log.read(disk).keeps(replica, promise) {
             return Ok(());
         }
-        let excuse = excuse::promise(&Disk::of(disk));
-        self.excused.extend(excuse);
-        if self.dropped.contains(&replica) || excuse.is_some() {
+        if self.checks.excuses(NAME, excuse::promise(&Disk::of(disk))) || self.dropped.contains(&replica) {
             return Ok(());
         }
         // The node may have cut off a torn tail since the last read, so read the log again.
@@ -157,7 +155,7 @@ impl Promises {
         };
         let claim = format!("replica {replica} on {node} {how} {what}");
         let truth = format!("the synced part of its log ends with {found}");
-        fail(NAME, signature, [claim, truth])
+        self.checks.report(NAME, fail(NAME, signature, [claim, truth]))
     }
 }
 

@@ -28,8 +28,9 @@ use engine::meta::Command;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId, Vote};
 
 pub(crate) use self::losses::Loss;
+use super::checks::{Checked, Checks, HELD};
 use super::evidence::{list, vote_text};
-use super::{Notice, Oracle, Violation, fail, or_nothing, recovered_by};
+use super::{Notice, Oracle, Violation, excuse, fail, or_nothing, recovered_by};
 
 pub(super) const NAME: &str = "raft";
 
@@ -46,7 +47,7 @@ pub struct RaftOracle {
     first_of: BTreeMap<RegionId, ReplicaId>,
     /// The tables of the catalog.
     tables: BTreeSet<TableId>,
-    evaluations: u64,
+    pub(crate) checks: Checks,
 }
 
 /// What is known of one replica's log.
@@ -101,41 +102,37 @@ impl Oracle for RaftOracle {
     }
 
     fn on_event(&mut self, _at: Duration, node: NodeId, event: &Event) -> Result<(), Violation> {
-        match event {
-            Event::VoteSaved { replica, vote } => self.voted(node, *replica, *vote)?,
-            Event::MembershipEffective { replica, log_id, voters } => self.membership(*replica, *log_id, voters),
-            Event::Appended { replica, entries } => {
-                entries.iter().try_for_each(|(id, digest)| self.appended(node, *replica, *id, *digest))?;
-            }
-            Event::Durable { replica, upto } => {
-                let replica = self.replica(node, *replica);
-                replica.durable = replica.durable.max(Some(*upto));
-            }
-            // Entries that were not durable when the log was closed may be lost.
-            Event::LogOpened { .. } => self.on_crash(node, false),
-            Event::Truncated { replica, last } => self.truncated(node, *replica, *last)?,
-            Event::Purged { replica, upto } => self.purged(node, *replica, *upto)?,
-            Event::Committed { replica, upto } => self.committed(node, *replica, *upto)?,
-            Event::BecameLeader { region, replica, term } => self.leads(*region, *replica, *term)?,
-            Event::Applied { replica, log_id, .. } => self.applied(node, *replica, *log_id)?,
+        let checked = match event {
+            Event::VoteSaved { replica, vote } => self.voted(node, *replica, *vote),
+            Event::Truncated { replica, last } => self.truncated(node, *replica, *last).and(HELD),
+            Event::Purged { replica, upto } => self.purged(node, *replica, *upto).and(HELD),
+            Event::Committed { replica, upto } => self.committed(node, *replica, *upto).and(HELD),
+            Event::BecameLeader { region, replica, term } => self.leads(*region, *replica, *term).and(HELD),
+            Event::Applied { replica, log_id, .. } => self.applied(node, *replica, *log_id).and(HELD),
             Event::ReplicaOpened { region, replica, flushed, .. } => {
                 // A joining replica gets its first entries before any membership names it.
                 let first = *self.first_of.entry(*region).or_insert(*replica);
                 let first = *self.group_of.entry(first).or_insert(first);
                 self.group_of.entry(*replica).or_insert(first);
-                self.opened(node, *replica, *flushed)?;
+                self.opened(node, *replica, *flushed)
             }
-            Event::FlushFinished { replica, upto, .. } => self.flushed(node, *replica, *upto)?,
-            Event::SnapshotInstalled { replica, last, .. } => self.installed(node, *replica, *last)?,
-            Event::NodeRejoined { first, .. } => {
-                self.rejoined.insert(node, *first);
+            Event::FlushFinished { replica, upto, .. } => self.flushed(node, *replica, *upto).and(HELD),
+            Event::SnapshotInstalled { replica, last, .. } => self.installed(node, *replica, *last).and(HELD),
+            Event::LogReverted { replica, missing, .. } => self.reverted(*replica, *missing),
+            Event::ReplicaDropping { replica, .. } => self.dropped(node, *replica),
+            Event::ReplicaMended { replica, last, .. } => self.mended(node, *replica, *last).and(HELD),
+            Event::Appended { replica, entries } => {
+                return entries.iter().try_for_each(|(id, digest)| {
+                    let checked = self.appended(node, *replica, *id, *digest);
+                    self.checks.report(NAME, checked)
+                });
             }
-            Event::LogReverted { replica, missing, .. } => self.reverted(*replica, *missing)?,
-            Event::ReplicaDropping { replica, .. } => self.dropped(node, *replica)?,
-            Event::ReplicaMended { replica, last, .. } => self.mended(node, *replica, *last)?,
-            _ => {}
-        }
-        Ok(())
+            _ => {
+                self.record(node, event);
+                return Ok(());
+            }
+        };
+        self.checks.conclude(NAME, checked)
     }
 
     fn on_crash(&mut self, node: NodeId, _power: bool) {
@@ -169,7 +166,7 @@ impl Oracle for RaftOracle {
     }
 
     fn evaluations(&self) -> u64 {
-        self.evaluations
+        self.checks.ran(NAME)
     }
 }
 
@@ -200,6 +197,21 @@ impl RaftOracle {
         self.tables = tables;
     }
 
+    /// Follows an event that has no check.
+    fn record(&mut self, node: NodeId, event: &Event) {
+        match event {
+            Event::MembershipEffective { replica, log_id, voters } => self.membership(*replica, *log_id, voters),
+            Event::Durable { replica, upto } => {
+                let replica = self.replica(node, *replica);
+                replica.durable = replica.durable.max(Some(*upto));
+            }
+            // Entries that were not durable when the log was closed may be lost.
+            Event::LogOpened { .. } => self.on_crash(node, false),
+            Event::NodeRejoined { first, .. } => _ = self.rejoined.insert(node, *first),
+            _ => {}
+        }
+    }
+
     fn replica(&mut self, node: NodeId, id: ReplicaId) -> &mut Replica {
         let replica = self.replicas.entry(id).or_default();
         replica.node = node;
@@ -221,8 +233,7 @@ impl RaftOracle {
         self.group(replica).memberships.insert((id.index, id.term), voters.to_vec());
     }
 
-    fn voted(&mut self, node: NodeId, id: ReplicaId, vote: Vote) -> Result<(), Violation> {
-        self.evaluations += 1;
+    fn voted(&mut self, node: NodeId, id: ReplicaId, vote: Vote) -> Checked {
         let replica = self.replica(node, id);
         if let Some(before) = replica.vote {
             // Following the term's winner is not a second vote.
@@ -238,11 +249,10 @@ impl RaftOracle {
         }
         let is_new = replica.vote.replace(vote) != Some(vote);
         replica.ballots.record(vote, replica.durable);
-        if is_new && vote.committed && vote.voted_for == id { self.check_election(id, vote.term) } else { Ok(()) }
+        if is_new && vote.committed && vote.voted_for == id { self.check_election(id, vote.term) } else { HELD }
     }
 
     fn appended(&mut self, node: NodeId, id: ReplicaId, entry: LogId, digest: u64) -> Result<(), Violation> {
-        self.evaluations += 1;
         let replica = self.replica(node, id);
         let last = replica.log.last_key_value().map(|(index, stored)| LogId { term: stored.term, index: *index });
         let last = last.max(replica.purged);
@@ -285,7 +295,6 @@ impl RaftOracle {
     }
 
     fn truncated(&mut self, node: NodeId, id: ReplicaId, last: Option<LogId>) -> Result<(), Violation> {
-        self.evaluations += 1;
         let from = last.map_or(0, |last| last.index + 1);
         let replica = self.replica(node, id);
         let cut = replica.log.split_off(&from);
@@ -309,17 +318,17 @@ impl RaftOracle {
     }
 
     /// The leader repairs a lost entry, which would hide a replica that acknowledges too early.
-    fn reverted(&mut self, id: ReplicaId, missing: LogId) -> Result<(), Violation> {
-        self.evaluations += 1;
-        if self.replicas.get(&id).is_some_and(|replica| replica.is_lost || Some(missing) <= replica.cut_off) {
-            return Ok(());
+    fn reverted(&self, id: ReplicaId, missing: LogId) -> Checked {
+        let is_erased =
+            self.replicas.get(&id).is_some_and(|replica| replica.is_lost || Some(missing) <= replica.cut_off);
+        if let Some(skip) = excuse::lost_replica(is_erased, false) {
+            return Ok(Some(skip));
         }
         let found = format!("the leader found that replica {id} lacks entry {missing}");
         fail(NAME, "a follower has lost an entry that it acknowledged", [found])
     }
 
     fn purged(&mut self, node: NodeId, id: ReplicaId, upto: LogId) -> Result<(), Violation> {
-        self.evaluations += 1;
         let replica = self.replica(node, id);
         if replica.flushed < Some(upto) {
             let purged = format!("replica {id} on {node} purged up to {upto}");
@@ -332,7 +341,6 @@ impl RaftOracle {
     }
 
     fn committed(&mut self, node: NodeId, id: ReplicaId, upto: LogId) -> Result<(), Violation> {
-        self.evaluations += 1;
         let replica = self.replica(node, id);
         if replica.committed > Some(upto) {
             let knew = format!("replica {id} on {node} knew {} as committed", or_nothing(replica.committed));
@@ -409,7 +417,6 @@ impl RaftOracle {
     }
 
     fn leads(&mut self, region: RegionId, id: ReplicaId, term: u64) -> Result<(), Violation> {
-        self.evaluations += 1;
         let group = self.group(id);
         let leader = *group.leaders.entry(term).or_insert(id);
         if leader != id {
@@ -432,7 +439,6 @@ impl RaftOracle {
     }
 
     fn applied(&mut self, node: NodeId, id: ReplicaId, entry: LogId) -> Result<(), Violation> {
-        self.evaluations += 1;
         let committed = self.group(id).committed.get(&entry.index).copied();
         let replica = self.replica(node, id);
         if committed.is_some_and(|term| term != entry.term) || replica.committed.is_some_and(|upto| upto < entry) {
@@ -450,13 +456,14 @@ impl RaftOracle {
         Ok(())
     }
 
-    fn opened(&mut self, node: NodeId, id: ReplicaId, flushed: Option<LogId>) -> Result<(), Violation> {
-        self.evaluations += 1;
+    fn opened(&mut self, node: NodeId, id: ReplicaId, flushed: Option<LogId>) -> Checked {
         if self.rejoined.get(&node).is_some_and(|first| id < *first) {
             return fail(NAME, "a replica runs without its log", [format!("{node} had discarded replica {id}")]);
         }
         let replica = self.replica(node, id);
-        if !replica.is_lost && (flushed < replica.flushed || flushed < replica.purged) {
+        let has_less = flushed < replica.flushed || flushed < replica.purged;
+        let excused = excuse::lost_replica(replica.is_lost, false);
+        if has_less && excused.is_none() {
             let had = format!("replica {id} on {node} had flushed up to {}", or_nothing(replica.flushed));
             let purged = format!("purged its log up to {}", or_nothing(replica.purged));
             let opens = format!("and opens with {}", or_nothing(flushed));
@@ -465,11 +472,10 @@ impl RaftOracle {
         // A manifest edit may be durable although its flush was never reported.
         replica.flushed = flushed;
         replica.applied = flushed;
-        Ok(())
+        if has_less { Ok(excused) } else { HELD }
     }
 
     fn flushed(&mut self, node: NodeId, id: ReplicaId, upto: LogId) -> Result<(), Violation> {
-        self.evaluations += 1;
         let replica = self.replica(node, id);
         if replica.flushed > Some(upto) || replica.applied < Some(upto) {
             let flushed = format!("replica {id} on {node} flushed up to {upto}");
@@ -485,17 +491,18 @@ impl RaftOracle {
     }
 
     /// A dropped replica loses its log and files, so no quorum may still depend on it.
-    fn dropped(&mut self, node: NodeId, id: ReplicaId) -> Result<(), Violation> {
-        self.evaluations += 1;
+    fn dropped(&mut self, node: NodeId, id: ReplicaId) -> Checked {
         let first = self.group_of.get(&id).copied();
         let region = self.first_of.iter().find(|(_, one)| self.group_of.get(*one).copied() == first);
         let Some(region) = region.map(|(region, _)| *region).filter(|region| self.tables.contains(&region.table()))
         else {
             // It is dropped with its table. Its durable entries still count, as their acknowledgement may be in flight.
-            return Ok(());
+            return HELD;
         };
-        if self.replicas.get(&id).is_some_and(|replica| replica.is_lost || replica.is_given_up) {
-            return Ok(());
+        if let Some(skip) =
+            self.replicas.get(&id).and_then(|replica| excuse::lost_replica(replica.is_lost, replica.is_given_up))
+        {
+            return Ok(Some(skip));
         }
 
         self.replicas.remove(&id);
@@ -511,12 +518,11 @@ impl RaftOracle {
                 );
                 fail(NAME, "a replica with a vote was dropped", [dropped, change])
             }
-            _ => Ok(()),
+            _ => HELD,
         }
     }
 
     fn installed(&mut self, node: NodeId, id: ReplicaId, last: LogId) -> Result<(), Violation> {
-        self.evaluations += 1;
         let replica = self.replica(node, id);
         if replica.applied > Some(last) {
             let had = format!("replica {id} on {node} had applied {}", or_nothing(replica.applied));
@@ -530,7 +536,6 @@ impl RaftOracle {
 
     /// A repair may go back before the last applied entry. The later entries are applied again from the log.
     fn mended(&mut self, node: NodeId, id: ReplicaId, last: LogId) -> Result<(), Violation> {
-        self.evaluations += 1;
         let replica = self.replica(node, id);
         if replica.flushed > Some(last) {
             let had = format!("replica {id} on {node} had flushed up to {}", or_nothing(replica.flushed));

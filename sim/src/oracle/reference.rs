@@ -59,9 +59,10 @@ use futures::executor::{block_on, block_on_stream};
 
 use self::rows::{Expected, Found, Window};
 use self::traits::{COALESCING, Traits};
+use super::checks::Checks;
 use super::model::Row;
 use super::views::with_exact_sums;
-use crate::outcome::account::Entry;
+use super::{RESULTS, Violation};
 pub(crate) use crate::outcome::account::Skip;
 
 /// The logical rule that DISTINCT needs.
@@ -117,9 +118,8 @@ pub type Verdict = Result<Option<Difference>, Skip>;
 /// Counts comparisons and their work.
 #[derive(Debug, Default)]
 pub struct Tally {
-    compared: u64,
+    pub(crate) checks: Checks,
     by_engine: u64,
-    skipped: BTreeMap<Skip, u64>,
     work: u64,
 }
 
@@ -129,27 +129,28 @@ impl Tally {
         if self.work < BUDGET { Ok(()) } else { Err(Skip::OverBudget) }
     }
 
-    /// Counts a verdict, and returns the difference if there is one.
-    pub fn note(&mut self, verdict: Verdict) -> Option<Difference> {
-        *match verdict {
-            Ok(_) => &mut self.compared,
-            Err(skip) => self.skipped.entry(skip).or_default(),
-        } += 1;
-        verdict.ok().flatten()
-    }
-
-    /// Its entry in the account of checks.
-    pub fn entry(&self) -> Entry {
-        Entry { checked: self.compared, skipped: self.skipped.clone(), ..Entry::default() }
+    /// Counts a verdict. `blame` describes its difference, if it has one.
+    pub fn conclude(&mut self, verdict: Verdict, blame: impl FnOnce(Difference) -> Violation) -> Result<(), Violation> {
+        let checked = match verdict {
+            Ok(None) => Ok(None),
+            Ok(Some(difference)) => Err(blame(difference)),
+            Err(skip) => Ok(Some(skip)),
+        };
+        self.checks.conclude(RESULTS, checked)
     }
 
     /// The counts that are not zero, by the names that reports use.
     pub fn counts(&self) -> impl Iterator<Item = (String, u64)> {
         let compared = [
-            ("a result was compared with the reference".to_string(), self.compared),
+            ("a result was compared with the reference".to_string(), self.checks.ran(RESULTS)),
             ("a result needed the engine's planner as its reference".to_string(), self.by_engine),
         ];
-        let skipped = self.skipped.iter().map(|(skip, count)| (format!("a result was skipped: {skip}"), *count));
+        let skipped = self
+            .checks
+            .entry(RESULTS)
+            .skipped
+            .into_iter()
+            .map(|(skip, count)| (format!("a result was skipped: {skip}"), count));
         compared.into_iter().chain(skipped).filter(|(_, count)| *count > 0)
     }
 }

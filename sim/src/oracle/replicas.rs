@@ -17,6 +17,7 @@ use engine::protocol::region::{ReplicaStatus, ViewChange};
 use engine::region::command::{Command, decode_outcome};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, RequestId, Sequence};
 
+use super::checks::Checks;
 use super::evidence::list;
 use super::{Notice, Oracle, Violation, fail};
 use crate::text::counted;
@@ -27,7 +28,7 @@ pub(super) const NAME: &str = "replicas";
 #[derive(Default)]
 pub struct ReplicaOracle {
     regions: BTreeMap<RegionId, Region>,
-    evaluations: u64,
+    pub(crate) checks: Checks,
 }
 
 #[derive(Default)]
@@ -114,7 +115,6 @@ impl Oracle for ReplicaOracle {
         let Event::Applied { region: id, replica, log_id, command, outcome, sequence, digest, .. } = event else {
             return Ok(());
         };
-        self.evaluations += 1;
         let region = self.regions.entry(*id).or_default();
         let now = Applied {
             log_id: *log_id,
@@ -125,7 +125,7 @@ impl Oracle for ReplicaOracle {
             by: *replica,
         };
         if let Some(first) = region.applied.get(&log_id.index) {
-            return same(*id, first, &now, command);
+            return self.checks.report(NAME, same(*id, first, &now, command));
         }
 
         // This replica is the first to apply the entry.
@@ -137,10 +137,11 @@ impl Oracle for ReplicaOracle {
         let before = before.map_or(first, |(_, sequence)| sequence);
         region.applied.insert(log_id.index, now);
         if *id == RegionId::META {
-            return Ok(());
+            return self.checks.report(NAME, Ok(()));
         }
-        follows(*id, *log_id, before, *sequence, command, outcome)?;
-        once(*id, region, *log_id, command, outcome, before < *sequence)
+        let checked = follows(*id, *log_id, before, *sequence, command, outcome)
+            .and_then(|()| once(*id, region, *log_id, command, outcome, before < *sequence));
+        self.checks.report(NAME, checked)
     }
 
     fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
@@ -155,7 +156,7 @@ impl Oracle for ReplicaOracle {
     }
 
     fn evaluations(&self) -> u64 {
-        self.evaluations
+        self.checks.ran(NAME)
     }
 }
 

@@ -15,16 +15,18 @@ use std::collections::BTreeSet;
 use engine::protocol::region::{ReplicaStatus, SstStatus};
 use engine::types::{Column, ColumnId, Key, MergeMode, NodeId, RegionId, ReplicaId, Sequence, Value};
 
+use super::checks::Checks;
 use super::evidence::{key_text, list, row_text, rows_diff, schema_of, value_text};
 use super::model::{Model, RegionModel, Row};
 use super::{Violation, fail, indexes, violation};
+use crate::outcome::account::Skip;
 
 pub(crate) const NAME: &str = "replicas_scan";
 
 /// See the module.
 #[derive(Debug, Default)]
 pub struct ScanOracle {
-    evaluations: u64,
+    pub(crate) checks: Checks,
 }
 
 /// All that a replica returned.
@@ -50,7 +52,7 @@ impl super::Oracle for ScanOracle {
     }
 
     fn evaluations(&self) -> u64 {
-        self.evaluations
+        self.checks.ran(NAME)
     }
 
     fn is_required(&self, contents: super::Contents) -> bool {
@@ -70,10 +72,11 @@ impl ScanOracle {
         (name, column, value): (&str, ColumnId, &Value),
         scanned: &Scanned,
     ) -> Result<(), Violation> {
-        self.evaluations += 1;
-        let Some(mut what) = indexes::differs(model, (column, value), scanned) else { return Ok(()) };
+        let Some(mut what) = indexes::differs(model, (column, value), scanned) else {
+            return self.checks.report(NAME, Ok(()));
+        };
         what.insert(0, format!("a scan with a filter on the column {name}"));
-        fail(NAME, "a replica finds other rows of a value than there are", what)
+        self.checks.report(NAME, fail(NAME, "a replica finds other rows of a value than there are", what))
     }
 
     /// Checks the `cells` that a replica returned for one column, in any order.
@@ -88,18 +91,22 @@ impl ScanOracle {
         let ReplicaStatus { region, replica, sequence, schema_version, .. } = status;
         // An ALTER during the read may have converted the model's cells.
         let is_current = |model: &&RegionModel| model.newest().is_some_and(|schema| schema.version == *schema_version);
-        let Some(model) = model.region(*region).filter(is_current) else { return Ok(()) };
+        let Some(model) = model.region(*region).filter(is_current) else {
+            return self.checks.conclude(NAME, Ok(Some(Skip::Redefined)));
+        };
         let mut expected = Vec::with_capacity(cells.len());
         model.each_visible(*sequence, &mut |_, row| expected.push(row.get(&column.id).cloned().unwrap_or(Value::Null)));
-        self.evaluations += u64::from(!expected.is_empty());
         if cells == expected {
+            self.checks.count(NAME, Ok(()), u64::from(!expected.is_empty()));
             return Ok(());
         }
 
         expected.sort();
         cells.sort();
         let differs = |at: &usize| expected.get(*at) != cells.get(*at);
-        let Some(at) = (0..expected.len().max(cells.len())).find(differs) else { return Ok(()) };
+        let Some(at) = (0..expected.len().max(cells.len())).find(differs) else {
+            return self.checks.report(NAME, Ok(()));
+        };
         let text = |cells: &[Value]| {
             let first = cells.get(at).map_or("nothing".to_string(), |cell| value_text(cell, column.column_type));
             format!("{} cells, with {first} at place {at} in sorted order", cells.len())
@@ -107,7 +114,7 @@ impl ScanOracle {
         let whose =
             format!("replica {replica} of {region} on {node}, read at {sequence} for the column {}", column.name);
         let evidence = [whose, format!("expected: {}", text(&expected)), format!("found: {}", text(&cells))];
-        fail(NAME, "a read of one column differs from the replica's rows", evidence)
+        self.checks.report(NAME, fail(NAME, "a read of one column differs from the replica's rows", evidence))
     }
 
     /// Compares a full scan with the model.
@@ -116,23 +123,21 @@ impl ScanOracle {
         let schema = schema_of(model, *region);
         let model = model.region(*region);
         if !rows.is_empty() && model.is_some_and(|model| has_exactly(model, scanned)) {
-            self.evaluations += 1;
-            return Ok(());
+            return self.checks.report(NAME, Ok(()));
         }
 
         let expected = model.into_iter().flat_map(|region| region.visible(*sequence));
         let expected: Vec<(&Key, Row)> = expected.map(|(key, _, row)| (key, row)).collect();
         if expected.is_empty() && rows.is_empty() {
             // After writes, this shows that deleted rows stay away.
-            self.evaluations += u64::from(model.is_some() && sequence.0 > 0);
+            self.checks.count(NAME, Ok(()), u64::from(model.is_some() && sequence.0 > 0));
             return Ok(());
         }
-        self.evaluations += 1;
         let carried = |row: &Row| model.map_or_else(|| row.clone(), |region| region.carried(row.clone(), *version));
         let found: Vec<(&Key, Row)> = rows.iter().map(|(key, row)| (key, carried(row))).collect();
         // The model has a key twice only where rows are appended, so equal rows need no search for duplicates.
         if found == expected {
-            return Ok(());
+            return self.checks.report(NAME, Ok(()));
         }
 
         let appends = model.is_some_and(|region| region.mode() == MergeMode::Append);
@@ -144,7 +149,7 @@ impl ScanOracle {
         let mut evidence = vec![format!("replica {replica} of {region} on {node}, read at {sequence}")];
         let [expected, found] = [&expected, &found].map(|rows| rows.iter().map(|(key, row)| (*key, row)));
         evidence.extend(rows_diff(schema, expected, found));
-        fail(NAME, signature, evidence)
+        self.checks.report(NAME, fail(NAME, signature, evidence))
     }
 
     /// Compares the changes after `since`, and their signs, with the model.
@@ -161,12 +166,11 @@ impl ScanOracle {
         if expected.is_empty() && rows.is_empty() {
             return Ok(());
         }
-        self.evaluations += 1;
         let carried = |row: &Row| model.carried(row.clone(), *version);
         let found: Vec<(Key, i8, Row)> =
             rows.iter().zip(signs).map(|((key, row), sign)| (key.clone(), *sign, carried(row))).collect();
         if found == expected {
-            return Ok(());
+            return self.checks.report(NAME, Ok(()));
         }
 
         // Describe the first difference.
@@ -183,7 +187,7 @@ impl ScanOracle {
         what.extend(key.map(|key| format!("the first difference is at key {}", key_text(schema, key))));
         what.push(format!("expected {} changes (-), found {} (+)", expected.len(), found.len()));
         what.extend([format!("- {}", change(expected.get(at))), format!("+ {}", change(found.get(at)))]);
-        fail(NAME, "a replica's changes are not what its log says", what)
+        self.checks.report(NAME, fail(NAME, "a replica's changes are not what its log says", what))
     }
 
     /// Checks that the replica can still read each sequence that it has pinned.
@@ -244,13 +248,13 @@ impl ScanOracle {
 
     /// The violation for a replica that reports damage or returns unreadable rows.
     pub fn unreadable(&mut self, region: RegionId, node: NodeId, why: &str) -> Violation {
-        self.evaluations += 1;
-        violation(NAME, "a replica cannot be read", [format!("{region} on {node}: {why}")])
+        let found = violation(NAME, "a replica cannot be read", [format!("{region} on {node}: {why}")]);
+        self.checks.broken(NAME, found).expect_err("a broken check returns its violation")
     }
 
     /// The number of checks that it made.
     pub fn evaluations(&self) -> u64 {
-        self.evaluations
+        self.checks.ran(NAME)
     }
 }
 

@@ -47,9 +47,11 @@ use engine::types::{RegionId, TableId, Value};
 use self::feeder::Expected;
 use self::sink::Sink;
 use self::topic::{Excuses, Topic};
+use super::checks::Checks;
 use super::model::Model;
 use super::statements::Ticket;
 use super::{Contents, Context, Notice, Oracle, Violation, fail};
+use crate::outcome::account::Skip;
 use crate::statement::parse_sink;
 
 pub(crate) const NAME: &str = "sinks";
@@ -145,7 +147,9 @@ impl Sinks {
 
         let sink = self.sinks.get_mut(&id).expect("it was just found");
         sink.silence = None;
-        sink.excused += if sink.is_lost || sink.is_forgotten { arrival.messages.len() as u64 } else { 0 };
+        if sink.is_lost || sink.is_forgotten {
+            sink.checks.count(NAME, Err(Skip::LostByBroker), arrival.messages.len() as u64);
+        }
         self.topics.entry(arrival.topic.clone()).or_default().check_batch(at, sink, newest, arrival)
     }
 
@@ -236,11 +240,17 @@ impl Sinks {
         self.sinks.values().map(|sink| sink.repeated).sum()
     }
 
-    /// The number of excused checks, with those of the final comparison.
-    pub fn excused(&self, meta: &MetaState, model: &Model) -> u64 {
-        let live = self.sinks.values().filter(|sink| meta.table_by_id(sink.table.id).is_some());
-        let at_calm = live.map(|sink| self.compare_now(sink, model, Excuses::Lasting).unwrap_or(1));
-        self.sinks.values().map(|sink| sink.excused).chain(at_calm).sum()
+    /// Its checks if the run ends now, with the keys that the final comparison lets off.
+    pub fn final_checks(&self, meta: &MetaState, model: &Model) -> Checks {
+        let mut checks = Checks::default();
+        for sink in self.sinks.values() {
+            checks.add(&sink.checks);
+            if meta.table_by_id(sink.table.id).is_some() {
+                let excused = self.compare_now(sink, model, Excuses::Lasting).unwrap_or(1);
+                checks.count(NAME, Err(Skip::LostByBroker), excused);
+            }
+        }
+        checks
     }
 
     fn compare_now(&self, sink: &Sink, model: &Model, excuses: Excuses) -> Result<u64, String> {
@@ -290,8 +300,8 @@ impl Sinks {
                     let id = sink.table.id;
                     let sink = self.sinks.get_mut(&id).expect("it was just found");
                     sink.sweeps_until = sink.sweeps_until.min(Some(now));
-                    sink.checked += 1;
-                    sink.excused += excused;
+                    sink.checks.held(NAME);
+                    sink.checks.count(NAME, Err(Skip::LostByBroker), excused);
                     return Ok(());
                 }
                 Err(difference) => finding = format!("{difference}; the statement's cut is at {cut}"),
@@ -416,7 +426,7 @@ impl Oracle for Sinks {
                     let report = format!("sink {}, partition {partition} of topic {}", sink.table.name, sink.def.topic);
                     return fail(NAME, "a sink reports a loss without a cause", [report]);
                 }
-                *(if has_cause { &mut sink.checked } else { &mut sink.excused }) += 1;
+                sink.checks.count(NAME, if has_cause { Ok(()) } else { Err(Skip::LostByBroker) }, 1);
             }
             LaterEvent::SinkStopped { region, .. } => {
                 let Some(sink) = self.sinks.get_mut(&region.table()) else { return Ok(()) };
@@ -457,7 +467,7 @@ impl Oracle for Sinks {
     }
 
     fn evaluations(&self) -> u64 {
-        self.sinks.values().map(|sink| sink.checked).sum()
+        self.sinks.values().map(|sink| sink.checks.ran(NAME)).sum()
     }
 
     fn is_required(&self, _: Contents) -> bool {

@@ -38,9 +38,10 @@ use engine::types::{RegionId, Sequence, TableId};
 
 use self::entry::Entry;
 use self::topics::Topic;
+use super::checks::Checks;
 use super::{Contents, Context, Notice, Oracle, Rewind, Violation};
 
-pub(super) const NAME: &str = "sources";
+pub(crate) const NAME: &str = "sources";
 
 /// See the module.
 pub struct SourceOracle {
@@ -51,7 +52,7 @@ pub struct SourceOracle {
     applied: BTreeMap<RegionId, (u64, Sequence)>,
     /// The positions of each region after each of its entries, for a recovery that loses the later ones.
     earlier: BTreeMap<RegionId, BTreeMap<u64, Vec<(u32, Position)>>>,
-    evaluations: u64,
+    pub(crate) checks: Checks,
 }
 
 /// What the entries of a source's regions have stored.
@@ -93,7 +94,7 @@ impl SourceOracle {
             sources: BTreeMap::new(),
             applied: BTreeMap::new(),
             earlier: BTreeMap::new(),
-            evaluations: 0,
+            checks: Checks::default(),
         }
     }
 
@@ -137,7 +138,6 @@ impl SourceOracle {
 
     /// Compares what a region reports, while nothing is delivered, with what its entries stored.
     pub fn check_offsets(&mut self, region: RegionId, found: &Offsets) -> Result<(), Violation> {
-        self.evaluations += 1;
         // A partition that has not begun reports zeros.
         let mut expected = vec![(0, 0); found.partitions.len()];
         let positions = self.sources.get(&region.table()).into_iter().flat_map(|source| &source.positions);
@@ -147,13 +147,13 @@ impl SourceOracle {
         }
         let found: Vec<(u64, u64)> = found.partitions.iter().map(|offsets| (offsets.next, offsets.skipped)).collect();
         if found == expected {
-            return Ok(());
+            return self.checks.report(NAME, Ok(()));
         }
         let [expected, found] = [expected, found].map(|partitions| {
             Vec::from_iter(partitions.iter().map(|(next, skipped)| format!("{next} with {skipped} skipped"))).join(", ")
         });
         let evidence = vec![format!("offsets of region {region}, by partition: expected {expected}; found {found}")];
-        Err(violation("a region reports other offsets than it has stored", evidence))
+        self.checks.broken(NAME, violation("a region reports other offsets than it has stored", evidence))
     }
 }
 
@@ -183,7 +183,6 @@ impl Oracle for SourceOracle {
             return Ok(());
         };
 
-        self.evaluations += 1;
         let sequences = (before, *sequence);
         let mut entry = Entry { region: *id, table, model, topic, source, options: &self.options, sequences };
         let is_refused = decode_outcome(outcome).is_err();
@@ -206,7 +205,7 @@ impl Oracle for SourceOracle {
         let own = source.positions.range((id.number(), 0)..=(id.number(), u32::MAX));
         let own = own.map(|((_, partition), position)| (*partition, *position)).collect();
         self.earlier.entry(*id).or_default().insert(log_id.index, own);
-        checked.map_err(|mut violation| {
+        self.checks.report(NAME, checked).map_err(|mut violation| {
             violation.evidence.insert(0, format!("source {}, region {id}, entry {log_id}", table.name));
             violation
         })
@@ -225,7 +224,7 @@ impl Oracle for SourceOracle {
     }
 
     fn evaluations(&self) -> u64 {
-        self.evaluations
+        self.checks.ran(NAME)
     }
 
     fn is_required(&self, _: Contents) -> bool {

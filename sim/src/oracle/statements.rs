@@ -41,12 +41,12 @@ pub(crate) use self::consistency::LATEST_READERS;
 use self::history::History;
 use self::refusals::Refusals;
 use self::results::{Comparison, Write};
+use super::checks::Checked;
 use super::clients::NAME;
 use super::evidence::{key_text, schema_of};
 use super::model::Model;
 use super::reference::{Reference, Skip, Tally};
-use super::{Context, Notice, Oracle, Rewind, Violation, fail, violation};
-use crate::outcome::account::Entry;
+use super::{Context, Notice, Oracle, Rewind, Violation, excuse, fail, violation};
 use crate::statement::{Facts, facts};
 use crate::text::{counted, in_seconds};
 
@@ -101,7 +101,8 @@ pub struct Statements {
     pub consistency: Consistency,
     history: History,
     refusals: Refusals,
-    tally: Tally,
+    /// The counts of all comparisons with the reference, also those of views.
+    pub tally: Tally,
     /// The first of the scenario's own statements whose result was not compared.
     first_skipped: Option<String>,
 }
@@ -269,15 +270,9 @@ impl Statements {
         self.tally.counts()
     }
 
-    /// The entry of results in the account of checks.
-    pub fn checked_results(&self) -> Entry {
-        let remark = self.first_skipped.as_ref().map(|sql| format!("not compared, for example: {sql}"));
-        Entry { remark, ..self.tally.entry() }
-    }
-
-    /// The counts, for another comparison with the reference.
-    pub fn tally(&mut self) -> &mut Tally {
-        &mut self.tally
+    /// Names a statement whose result was not compared.
+    pub fn remark(&self) -> Option<String> {
+        self.first_skipped.as_ref().map(|sql| format!("not compared, for example: {sql}"))
     }
 
     /// `client` begins `sql`, in a session of its own or in one of `node`.
@@ -342,7 +337,7 @@ impl Statements {
     }
 
     /// The client has its answer.
-    pub fn answer(&mut self, ticket: Ticket, answer: Result<&Output, &Error>, scene: &Scene) -> Result<(), Violation> {
+    pub fn answer(&mut self, ticket: Ticket, answer: Result<&Output, &Error>, scene: &Scene) -> Checked {
         let mut record = self.records.remove(&ticket).expect("a statement is answered once");
         record.told = match answer {
             Ok(Output::Affected(rows)) => Told::Written(*rows),
@@ -362,18 +357,19 @@ impl Statements {
         }
         let checked = record.check().and_then(|()| self.compare(&mut record, answer, scene));
         let checked = checked.and_then(|()| self.check_refusal(&record, answer));
+        let checked = checked.map(|excused| excused.or(record.is_blurred.then_some(Skip::Unattributed)));
         if record.is_named || matches!(record.reader, Reader::Node(_)) {
             self.records.insert(ticket, record);
         }
         checked
     }
 
-    fn check_refusal(&self, record: &Record, answer: Result<&Output, &Error>) -> Result<(), Violation> {
-        let Err(Error::Invalid { code, .. }) = answer else { return Ok(()) };
+    fn check_refusal(&self, record: &Record, answer: Result<&Output, &Error>) -> Checked {
+        let Err(Error::Invalid { code, .. }) = answer else { return Ok(None) };
         let since = record.began.saturating_sub(record.staleness);
         match parse(&record.text).ok().and_then(|statement| self.refusals.refute(&statement, *code, since)) {
             Some(truth) => Err(record.violation("a statement is refused without cause", truth)),
-            None => Ok(()),
+            None => Ok(excuse::rewound_catalog(self.refusals.is_rewound)),
         }
     }
 
@@ -546,17 +542,18 @@ impl Statements {
                 Some(line.char_indices().nth(REMARKED).map_or(line.clone(), |(end, _)| format!("{} ..", &line[..end])));
         }
 
-        let Some(difference) = self.tally.note(verdict) else { return Ok(()) };
-        let signature = match (&statement, difference.is_of_planner) {
-            (_, true) => "the planner changes the result of a statement",
-            (Statement::Query(_), false) => "a SELECT returns rows of no state that it may read",
-            (_, false) => "a statement writes other rows than its SQL means",
-        };
-        let window =
-            format!("it may read the states from {} to {}", in_seconds(comparison.since), in_seconds(scene.now));
-        let mut violation = record.violation(signature, window);
-        violation.evidence.extend(difference.lines);
-        Err(violation)
+        let since = comparison.since;
+        self.tally.conclude(verdict, |difference| {
+            let signature = match (&statement, difference.is_of_planner) {
+                (_, true) => "the planner changes the result of a statement",
+                (Statement::Query(_), false) => "a SELECT returns rows of no state that it may read",
+                (_, false) => "a statement writes other rows than its SQL means",
+            };
+            let window = format!("it may read the states from {} to {}", in_seconds(since), in_seconds(scene.now));
+            let mut violation = record.violation(signature, window);
+            violation.evidence.extend(difference.lines);
+            violation
+        })
     }
 
     fn record(&mut self, ticket: Ticket) -> &mut Record {

@@ -18,6 +18,10 @@ pub(crate) struct Disk {
     pub corrupted: BTreeSet<String>,
     /// The files of which a read has ever failed.
     pub unreadable: BTreeSet<String>,
+    /// The files and folders that any fault has hit.
+    pub hit: BTreeSet<String>,
+    /// The files whose removal a fault may have refused.
+    pub unremovable: BTreeSet<String>,
     /// It has reported a sync that it did not do.
     pub has_lied: bool,
     pub has_lost_power: bool,
@@ -76,10 +80,14 @@ pub(crate) struct LostWrites {
 impl Disk {
     pub fn of(disk: &SimDisk) -> Disk {
         let effects = disk.effects();
-        let unreadable = disk.harms().into_iter().filter(|(_, harm)| *harm == Harm::Unreadable);
+        let harms = disk.harms();
+        let with = |kind: Harm| harms.iter().filter(|(_, harm)| *harm == kind).map(|(path, _)| path.clone()).collect();
+        let may_refuse_removals = effects.names_failed + effects.full > 0;
         Disk {
             corrupted: disk.rotten().into_iter().filter(|path| !path.starts_with(TRASH)).collect(),
-            unreadable: unreadable.map(|(path, _)| path).collect(),
+            unreadable: with(Harm::Unreadable),
+            hit: harms.iter().map(|(path, _)| path.clone()).collect(),
+            unremovable: if may_refuse_removals { with(Harm::Failed) } else { BTreeSet::new() },
             has_lied: effects.lies > 0,
             has_lost_power: effects.power_losses > 0,
             was_damaged: effects.rotted

@@ -51,12 +51,13 @@ use engine::region::command::Command;
 use engine::sql::{Planner, Statement, parse};
 use engine::types::{Column, ColumnType, FillPosition, RegionId, Schema, Sequence, Source, TableId, Value};
 
+use super::checks::Checks;
 use super::evidence::{Diff, Differing, position_text, schema_of, source_text, value_text};
 use super::fills::{FillOracle, legs_of};
 use super::model::{Frontier, Model, Row};
 use super::reference::rows::{Found, normalized, shown_columns};
 use super::reference::{Reference, Skip, Sums, Tally, Verdict};
-use super::{Violation, fail, violation};
+use super::{Violation, excuse, fail, violation};
 use absorbed::Absorbed;
 pub(crate) use absorbed::rows_routed_to;
 pub(crate) use cuts::Cut;
@@ -99,9 +100,7 @@ pub struct ViewOracle {
     cuts: cuts::Cuts,
     /// The views whose regions or feeders have lost entries. They must fail, and their rows are no longer compared.
     doomed: BTreeSet<TableId>,
-    /// The checks that were skipped, because the oracle's own query failed.
-    pub(crate) uncomputable: u64,
-    evaluations: u64,
+    pub(crate) checks: Checks,
 }
 
 #[derive(Default)]
@@ -130,15 +129,18 @@ impl super::Oracle for ViewOracle {
         let fills = context.earlier().expect("the oracle of fills is registered before that of views");
         self.flushes.values_mut().for_each(|flush| flush.follow(context.model, fills));
         self.switches.follow(context.model, fills);
-        if event.region().is_some_and(|region| self.is_doomed(region.table())) {
+        if let Some(skip) = self.excuse_for(context.model, event) {
+            let has_check = matches!(
+                event,
+                Event::BatchAbsorbed { .. }
+                    | Event::ViewReady { .. }
+                    | Event::ViewFailed { .. }
+                    | Event::LegFailed { .. }
+            );
+            self.checks.count(NAME, Err(skip), u64::from(has_check));
             return Ok(());
         }
         match event {
-            Event::LegFailed { view, .. }
-                if context.model.tables().any(|one| one.name == *view && self.is_doomed(one.id)) =>
-            {
-                return Ok(());
-            }
             Event::LegFailed { region, view, .. } => {
                 self.note_failed_leg(context.at, context.model, fills, *region, view)
             }
@@ -176,7 +178,7 @@ impl super::Oracle for ViewOracle {
     }
 
     fn evaluations(&self) -> u64 {
-        self.evaluations
+        self.checks.ran(NAME)
     }
 
     fn is_required(&self, contents: super::Contents) -> bool {
@@ -208,6 +210,14 @@ impl ViewOracle {
         self.doomed.contains(&view)
     }
 
+    /// Lets the event off if its region, or the view of its failed leg, is doomed.
+    fn excuse_for(&self, model: &Model, event: &Event) -> Option<Skip> {
+        let of_region = event.region().and_then(|region| excuse::doomed_view(&self.doomed, region.table()));
+        let Event::LegFailed { view, .. } = event else { return of_region };
+        let mut named = model.tables().filter(|one| one.name == *view);
+        of_region.or_else(|| named.find_map(|one| excuse::doomed_view(&self.doomed, one.id)))
+    }
+
     /// Meta has lost entries, which may have stopped or replaced any view. `meta` is what is left.
     pub(crate) fn rewind_catalog(&mut self, model: &Model, meta: &MetaState) {
         model.tables().filter(|table| table.view.is_some()).for_each(|view| self.note_recovery(view.id));
@@ -226,7 +236,7 @@ impl ViewOracle {
 
     /// The number of checks that it made.
     pub fn evaluations(&self) -> u64 {
-        self.evaluations
+        self.checks.ran(NAME)
     }
 
     /// Checks an event that `model` and `fills` have already received.
@@ -352,13 +362,13 @@ impl ViewOracle {
         if self.is_doomed(view.id) {
             return fail(NAME, "a view is ready after a recovery has lost its rows", [format!("view {}", view.name)]);
         }
-        if view.is_hidden() || self.is_in_error(view) {
+        if view.is_hidden() || self.checks.excuses(NAME, self.is_in_error(view).then_some(Skip::InError)) {
             return Ok(());
         }
         let result = self.result(model, view, &|source| newest(model, source))?;
-        self.evaluations += 1;
         let rows = view.regions.iter().flat_map(|region| content(model, view, region.id)).collect();
-        compare("a view is not what its query gives", view, None, rows_of(view, &result), rows)
+        let compared = compare("a view is not what its query gives", view, None, rows_of(view, &result), rows);
+        self.checks.report(NAME, compared)
     }
 
     /// As [`ViewOracle::judge_whole`], with a reference that shares neither the engine's rewrites nor DataFusion's
@@ -368,10 +378,11 @@ impl ViewOracle {
             return Ok(());
         }
         let verdict = self.plain_verdict(model, view, tally);
-        let Some(difference) = tally.note(verdict) else { return Ok(()) };
-        let evidence =
-            [vec![format!("view {}", view.name)], difference.lines, vec![format!("query: {}", query_of(view))]];
-        fail(NAME, "the planner changes the result of a view's query", evidence.concat())
+        tally.conclude(verdict, |difference| {
+            let evidence =
+                [vec![format!("view {}", view.name)], difference.lines, vec![format!("query: {}", query_of(view))]];
+            violation(NAME, "the planner changes the result of a view's query", evidence.concat())
+        })
     }
 
     /// Runs queries over the model.
@@ -425,10 +436,9 @@ impl ViewOracle {
 
     /// Compares a SELECT of the whole view with the model.
     pub fn judge_read(&mut self, model: &Model, view: &TableDef, found: &[RecordBatch]) -> Result<(), Violation> {
-        self.evaluations += 1;
         let rows = view.regions.iter().flat_map(|region| content(model, view, region.id)).collect();
         let found = found.iter().flat_map(|batch| rows_of(view, batch)).collect();
-        compare("SELECT returns other rows of a view than are in it", view, None, rows, found)
+        self.checks.report(NAME, compare("SELECT returns other rows of a view than are in it", view, None, rows, found))
     }
 
     /// Checks the rows that a batch has touched, and at intervals the whole region.
@@ -452,11 +462,11 @@ impl ViewOracle {
         let frontiers = sources(model, view).into_iter().map(|source| (source, fills.frontier(region, source)));
         absorbed.advance(model, view, frontiers).map_err(|err| unable(view, &err.to_string()))?;
         let Some([expected, found]) = absorbed.take_touched(model, view, &mut self.queries) else {
-            self.uncomputable += 1;
+            self.checks.excused(NAME, Skip::Uncomputable);
             return Ok(());
         };
-        self.evaluations += 1;
-        compare(WRONG, view, Some(&|| place(model, fills, view, region, feeder)), expected, found)?;
+        let compared = compare(WRONG, view, Some(&|| place(model, fills, view, region, feeder)), expected, found);
+        self.checks.report(NAME, compared)?;
         for (source, rows) in absorbed.passed() {
             if let Some(read) = fills.read_in_first_round(region, *source).filter(|read| read != rows) {
                 let counts = format!("rows of {} up to this position: {rows}; read: {read}", source_text(*source));
@@ -485,18 +495,19 @@ impl ViewOracle {
         region: RegionId,
     ) -> Result<(), Violation> {
         let is_stage = view.view.as_ref().is_some_and(|def| def.stage().is_some());
-        if is_stage || self.owed.contains_key(&region) || self.is_in_error(view) {
-            return Ok(());
-        }
         // With a hidden partition column, the result does not show which rows belong to this region.
-        if view.regions.len() > 1 && view.partition.columns().iter().any(|column| columns::is_hidden(column)) {
+        let is_split_unseen =
+            view.regions.len() > 1 && view.partition.columns().iter().any(|column| columns::is_hidden(column));
+        let is_not_shown = is_stage || is_split_unseen || self.owed.contains_key(&region);
+        let limit = self.is_in_error(view).then_some(Skip::InError).or(is_not_shown.then_some(Skip::NotShown));
+        if self.checks.excuses(NAME, limit) {
             return Ok(());
         }
+
         let Ok(result) = self.result(model, view, &|source| fills.frontier(region, source)) else {
-            self.uncomputable += 1;
+            self.checks.excused(NAME, Skip::Uncomputable);
             return Ok(());
         };
-        self.evaluations += 1;
         // Both zeros are one key, which lies in the region of 0.0.
         let columns = result.columns().iter().map(normalize_float_zero).collect();
         let result = RecordBatch::try_new(result.schema(), columns).map_err(|err| unable(view, &err.to_string()))?;
@@ -504,7 +515,7 @@ impl ViewOracle {
         let share = shares.into_iter().find(|share| view.regions[share.region].id == region);
         let expected = share.map(|share| rows_of(view, &share.rows)).unwrap_or_default();
         let place = || place(model, fills, view, region, None);
-        compare(WRONG, view, Some(&place), expected, content(model, view, region).collect())
+        self.checks.report(NAME, compare(WRONG, view, Some(&place), expected, content(model, view, region).collect()))
     }
 
     /// The query's result over each source up to its `frontier`.

@@ -119,6 +119,15 @@ worded! {
         Damaged = "a fault has damaged what it reads",
         GivenUp = "a recovery has given up its rows",
         NoHistory = "the model lacks a part of the history",
+        Invalidated = "a recovery has invalidated what it reads",
+        Reconciling = "a recovered meta did not yet agree with the regions",
+        DiskError = "a call of the disk has failed",
+        Emptied = "a TRUNCATE or a DROP removed the row before any read",
+
+        // Probes.
+        Unavailable = "the replica was stopped, busy or without a leader",
+        Overtaken = "a later change has overtaken it",
+        UnexpectedError = "the replica answered with an unexpected error",
 
         // The oracles' own queries.
         Volatile = "it depends on time or chance",
@@ -132,6 +141,9 @@ worded! {
         OverBudget = "the run's budget is used up",
         Uncomputable = "the reference cannot compute it",
         Unattributed = "its writes cannot be identified",
+        Ambiguous = "several tables have had its name",
+        InError = "its view reports an error, and so refuses reads",
+        NotShown = "the query's result does not show the rows of its region",
     }
 }
 
@@ -236,6 +248,13 @@ impl Entry {
         if times > 0 {
             *self.skipped.entry(skip).or_default() += times;
         }
+    }
+
+    /// Adds the checks of `other` that held, failed or were skipped.
+    pub fn add_counts(&mut self, other: &Entry) {
+        self.checked += other.checked;
+        self.failed += other.failed;
+        other.skipped.iter().for_each(|(skip, times)| self.skip(*skip, *times));
     }
 
     /// Reports one run of an item, with its effect.

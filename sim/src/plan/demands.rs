@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::model::Plan;
-use crate::oracle::{NAMES, PARTS};
+use crate::oracle::{NAMES, PARTS, ledger};
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::line::Line;
 use crate::scenario::Held;
@@ -66,9 +66,9 @@ impl Plan {
         self.expect.holds.iter().for_each(|held| list(held.demand(), Need::EachRun));
         self.expect.result.iter().for_each(|query| list(Demand::result(query), Need::EachRun));
 
-        // The run lowers the need of an oracle that had nothing to check.
+        // The run lowers the need of an oracle that had nothing to check. It raises that of the ledger if rows are given up.
         NAMES.iter().for_each(|name| list(Demand::oracle(name), Need::EachRun));
-        PARTS.iter().for_each(|name| list(Demand::oracle(name), Need::Optional));
+        PARTS.iter().chain([&ledger::NAME]).for_each(|name| list(Demand::oracle(name), Need::Optional));
         account
     }
 }

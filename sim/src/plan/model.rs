@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{At, Mute, storm};
 use crate::draw::Draws;
-use crate::oracle::{LIVENESS, NEED_HISTORY};
+use crate::oracle::NEED_HISTORY;
 use crate::outcome::account::Demand;
 use crate::outcome::line::Line;
 use crate::scenario::PLAN_BYTES_MAX;
@@ -209,10 +209,6 @@ impl Plan {
             Rule { nth, ..rule.clone() }
         });
         let mut expect = scenario.expect.clone();
-        if profile == Profile::Unbounded && expect.exempt.iter().all(|exempt| exempt.oracle != LIVENESS) {
-            let reason = "unbounded damage cannot be repaired".to_string();
-            expect.exempt.push(Exempt { oracle: LIVENESS.to_string(), reason });
-        }
         if scenario.cluster.store.is_some() {
             exempt_for_lack_of_history(&mut expect);
         }

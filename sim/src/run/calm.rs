@@ -105,7 +105,7 @@ pub(super) async fn check_replicas(cluster: &Cluster, hub: &Hub, versions: Versi
     let options = cluster.options().clone();
     for suspect in suspects {
         let checked = images::check_suspect(suspect, &options).await;
-        hub.check(|_| checked);
+        hub.check(|state| state.checks.conclude(images::NAME, checked));
     }
 }
 

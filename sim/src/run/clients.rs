@@ -31,7 +31,8 @@ use super::exposure::Spot;
 use super::hub::{Hub, now};
 use crate::oracle::model::{Row, row_at};
 use crate::oracle::reference::rows::shown_columns;
-use crate::oracle::{Job, SILENT, judge_checksums};
+use crate::oracle::{Job, SILENT, ViewOracle, judge_checksums};
+use crate::outcome::account::Skip;
 use crate::plan::model::Plan;
 use crate::run::cluster::{CLIENTS, Cluster};
 use crate::scenario::fault::properties::Meets;
@@ -526,7 +527,10 @@ impl Clients {
         }
         for (table, _) in views.into_iter().filter(|(_, view)| view.state == ViewState::Ready) {
             let found = match self.read_at_rest(&table, shown_columns(&table.schema).collect()).await {
-                Err(err) if err.code() == "view_failed" && self.hub.state().may_have_error(&table) => continue,
+                Err(err) if err.code() == "view_failed" && self.hub.state().may_have_error(&table) => {
+                    self.hub.state().checks.excused(ViewOracle::NAME, Skip::InError);
+                    continue;
+                }
                 read => read?,
             };
             self.hub.check(|state| state.views.judge_read(&state.model, &table, &found));

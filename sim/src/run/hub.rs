@@ -57,11 +57,12 @@ use super::story::Story;
 pub use crate::compat::run::{Executor, Strike};
 use crate::draw::Draws;
 use crate::net::Frame;
+use crate::oracle::checks::Checks;
 use crate::oracle::model::Model;
 use crate::oracle::owed::{World, owed};
 use crate::oracle::{
     ClientOracle, DiskImageOracle, FillOracle, IndexOracle, Notice, ScanOracle, SourceOracle, ViewOracle, Violation,
-    recovered_by,
+    excuse, recovered_by,
 };
 use crate::outcome::account::{Account, Skip};
 use crate::outcome::full::FailedCheck;
@@ -122,6 +123,8 @@ pub struct State {
     pub(super) step: Option<Step>,
     /// What has become of each demand so far.
     pub(super) account: Account,
+    /// The checks of the probes, the endings and the hub itself.
+    pub(super) checks: Checks,
     /// The failed checks of the scenario's own statements, in order.
     pub(super) failed_checks: Vec<FailedCheck>,
     pub(super) invariants: Invariants,
@@ -196,6 +199,7 @@ impl Hub {
             under_way: BTreeSet::new(),
             step: None,
             account: plan.demands(),
+            checks: Checks::default(),
             failed_checks: Vec::new(),
             invariants: Invariants::default(),
             scenario: plan.scenario.clone(),
@@ -424,8 +428,10 @@ impl State {
         self.meta = meta;
         self.record_catalog(&command, &outcome);
         // The survivor's last entries were written for regions that have gone on since.
-        if !self.losses.is_reconciling {
-            violations.into_iter().for_each(|violation| self.fail(at, violation));
+        for violation in violations {
+            if !self.checks.excuses(violation.oracle, excuse::rewound_catalog(self.losses.is_reconciling)) {
+                self.fail(at, violation);
+            }
         }
 
         let has_moved = matches!(&outcome, Outcome::Advanced { reached } if reached.iter().any(|one| one.step == engine::meta::Step::Leaving));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::{DataType, Field, Int8Type, Schema as ArrowSchema, SchemaRef};
+use engine::Error;
 use engine::catalog::TableDef;
 use engine::error::Invalid;
 use engine::protocol::region::{ReplicaStatus, ScanRequest};
@@ -20,8 +21,10 @@ use super::hub::{Hub, State};
 use crate::disk::{FileInfo, Keep};
 use crate::oracle::model::scanned_rows;
 use crate::oracle::truth::replica_of;
-use crate::oracle::{IndexOracle, LIVENESS, ReplicaOracle, SCANS, Scanned, excuse, images, or_nothing};
-use crate::outcome::account::{Demand, Skip};
+use crate::oracle::{
+    FillOracle, IndexOracle, LIVENESS, ReplicaOracle, SCANS, SOURCES, Scanned, excuse, images, or_nothing,
+};
+use crate::outcome::account::Skip;
 use crate::run::cluster::Cluster;
 
 /// Convergence waits for the rebuild of lost replicas only if `node_dead_ms` is at most this.
@@ -47,15 +50,14 @@ pub async fn look_at_disk(cluster: &Cluster, hub: &Hub, node: NodeId) {
     let drawn = (disk.unsynced() != (0, 0)).then(|| disk.copy());
     let promises = hub.state().images.promises(node);
     let options = cluster.options().clone();
-    let mut checked = images::check(node, image.mount(), &image.rotten(), &options, &promises).await;
-    if let Some(drawn) = drawn.filter(|_| checked.is_ok()) {
+    let mut checked = images::inspect(node, image.mount(), &image.rotten(), &options, &promises).await;
+    if let (Some(drawn), Ok(excused)) = (drawn, checked.clone()) {
         drawn.power_loss_named(Keep::Drawn, &format!("image/{}", hub.state().images.evaluations()));
-        checked = images::check(node, drawn.mount(), &drawn.rotten(), &options, &promises).await;
+        checked = images::inspect(node, drawn.mount(), &drawn.rotten(), &options, &promises).await;
+        checked = checked.map(|of_drawn| excused.or(of_drawn));
     }
-    if !promises.is_empty() {
-        hub.state().images.evaluated();
-    }
-    hub.check(|_| checked);
+    // A disk without promises shows nothing, unless it breaks a check.
+    hub.check(|state| if promises.is_empty() { checked.map(drop) } else { state.images.conclude(checked) });
 }
 
 /// The status of the replica of `region` on `node`. None: it cannot answer now.
@@ -80,7 +82,7 @@ pub(super) async fn is_readable(
     let scan = full_scan(&schema, status.sequence);
     // A view that is not ready refuses the read, whatever its files are like.
     let page = cluster.ask(node, Request::Scan { region, scan }, within).await;
-    status.damaged.is_none() && matches!(page, Ok(_) | Err(engine::Error::Invalid { .. }))
+    status.damaged.is_none() && matches!(page, Ok(_) | Err(Error::Invalid { .. }))
 }
 
 /// Compares full scans of a replica with the model, at its newest sequence and at each pinned one. Once it has dropped
@@ -125,9 +127,7 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
         }
     }
     let Some(status) = answer else { return skip_scan(hub, Skip::NoAnswer) };
-    let Ok(Response::Files(files)) = cluster.ask(node, Request::Files, LOOK).await else {
-        return skip_scan(hub, Skip::NoAnswer);
-    };
+    let Some(Response::Files(files)) = ask(cluster, hub, SCANS, node, Request::Files).await else { return };
     if hub.state().has_lost_entries(&status) {
         return skip_scan(hub, Skip::NoHistory);
     }
@@ -172,7 +172,37 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
 }
 
 pub(super) fn skip_scan(hub: &Hub, skip: Skip) {
-    hub.account(&Demand::oracle(SCANS), Err(skip));
+    hub.state().checks.excused(SCANS, skip);
+}
+
+/// Asks a node for a check of `part`. None: the node has failed, and the check counts as excused.
+async fn ask(cluster: &Cluster, hub: &Hub, part: &'static str, node: NodeId, request: Request) -> Option<Response> {
+    let answer = cluster.ask(node, request, LOOK).await;
+    answer.inspect_err(|err| hub.state().checks.excused(part, reason_of(err))).ok()
+}
+
+/// The region's leader. None: it has none, and the check of `part` counts as excused.
+fn leader_for(hub: &Hub, part: &'static str, region: RegionId) -> Option<NodeId> {
+    let mut state = hub.state();
+    let leader = state.leader(region);
+    state.checks.excuses(part, leader.is_none().then_some(Skip::Unavailable));
+    leader
+}
+
+/// Why a probe that got this error has checked nothing.
+fn reason_of(err: &Error) -> Skip {
+    match err {
+        Error::Unknown { .. } | Error::Deadline { .. } => Skip::NoAnswer,
+        Error::Stopped | Error::RegionNotFound { .. } | Error::NotLeader { .. } | Error::Busy { .. } => {
+            Skip::Unavailable
+        }
+        // An ALTER or a compaction.
+        Error::SchemaChanged { .. } | Error::TooOld { .. } => Skip::Overtaken,
+        Error::Invalid { .. } => Skip::Refused,
+        Error::Damaged { .. } => Skip::Damaged,
+        Error::Io { .. } => Skip::DiskError,
+        _ => Skip::UnexpectedError,
+    }
 }
 
 /// Compares the replica's complete indexes with its rows, and a lookup by each index with the model.
@@ -182,7 +212,7 @@ async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Re
     for index in schema.indexes() {
         let request = Request::CheckIndex { region, index: index.id, here: true };
         // Its entries cannot be checked while it is being filled. A read that asks for it must be right all the same.
-        if let Ok(Response::IndexChecked(found)) = cluster.ask(node, request, LOOK).await
+        if let Some(Response::IndexChecked(found)) = ask(cluster, hub, IndexOracle::NAME, node, request).await
             && !hub.check(|state| state.indexes.judge_entries(&index.name, node, replica, &found))
         {
             return;
@@ -192,8 +222,9 @@ async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Re
         let some = IndexOracle::value_of(&hub.state().model, region, column.id, status.sequence);
         for value in [Some(Value::Null), some].into_iter().flatten() {
             let found = find(cluster, node, status, &schema, (column, &value), Some(index.id)).await;
-            let Some(scanned) = found else {
-                return hub.account(&Demand::oracle(IndexOracle::NAME), Err(Skip::NoAnswer));
+            let scanned = match found {
+                Ok(scanned) => scanned,
+                Err(err) => return hub.state().checks.excused(IndexOracle::NAME, reason_of(&err)),
             };
             if !hub.check(|state| state.indexes.judge_read(&state.model, &index.name, (column.id, &value), &scanned)) {
                 return;
@@ -205,15 +236,16 @@ async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Re
 /// Compares a filter on one column's value with the model. The column changes from call to call.
 async fn compare_some(cluster: &Cluster, hub: &Hub, node: NodeId, status: &ReplicaStatus) {
     let (region, sequence) = (status.region, status.sequence);
-    let Some(schema) = newest_schema_of(hub, status) else { return };
+    let Some(schema) = newest_schema_of(hub, status) else { return skip_scan(hub, Skip::Redefined) };
     // Floats are left out, because their equality has special cases.
     let can_be_asked = |column: &&Column| !matches!(column.column_type, ColumnType::Float32 | ColumnType::Float64);
     let fields = schema.columns().iter().enumerate().filter(|(at, _)| !schema.is_key(*at));
     let fields: Vec<&Column> = fields.map(|(_, column)| column).filter(can_be_asked).collect();
     let Some(field) = fields.get(sequence.0 as usize % fields.len().max(1)) else { return };
     let Some(value) = IndexOracle::value_of(&hub.state().model, region, field.id, sequence) else { return };
-    let Some(scanned) = find(cluster, node, status, &schema, (field, &value), None).await else {
-        return skip_scan(hub, Skip::NoAnswer);
+    let scanned = match find(cluster, node, status, &schema, (field, &value), None).await {
+        Ok(scanned) => scanned,
+        Err(err) => return skip_scan(hub, reason_of(&err)),
     };
     hub.check(|state| state.scans.judge_some(&state.model, (&field.name, field.id, &value), &scanned));
 }
@@ -221,21 +253,22 @@ async fn compare_some(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Repli
 /// Compares a read of one column with the model. It reads in slices of time, as an unordered query does. The column
 /// changes from call to call.
 async fn compare_column(cluster: &Cluster, hub: &Hub, node: NodeId, status: &ReplicaStatus) {
-    let Some(schema) = newest_schema_of(hub, status) else { return };
+    let Some(schema) = newest_schema_of(hub, status) else { return skip_scan(hub, Skip::Redefined) };
     let at = hub.trace().events() as usize % schema.columns().len();
     let column = &schema.columns()[at];
     let projected = Arc::new(schema.to_arrow().project(&[at]).expect("the schema has the column"));
 
     let columns = vec![column.name.clone()];
     let scan = ScanRequest { columns, order: ReadOrder::Slices, ..full_scan(&schema, status.sequence) };
-    let Ok(batches) = pages(cluster, node, status.region, &projected, scan).await else {
-        return skip_scan(hub, Skip::NoAnswer);
+    let batches = match pages(cluster, node, status.region, &projected, scan).await {
+        Ok(batches) => batches,
+        Err(err) => return skip_scan(hub, reason_of(&err)),
     };
     let cells = batches.iter().flat_map(|batch| (0..batch.num_rows()).map(|row| Value::of_cell(batch.column(0), row)));
     hub.check(|state| state.scans.check_column(&state.model, node, status, column, cells.collect()));
 }
 
-/// The rows that the replica finds with `value` in `column`, by an index or without; none: it cannot answer now.
+/// The rows that the replica finds with `value` in `column`, by an index or without.
 async fn find(
     cluster: &Cluster,
     node: NodeId,
@@ -243,14 +276,14 @@ async fn find(
     schema: &Schema,
     (column, value): (&Column, &Value),
     index: Option<IndexId>,
-) -> Option<Scanned> {
+) -> engine::Result<Scanned> {
     let (region, replica, sequence) = (status.region, status.replica, status.sequence);
     let condition = if value.is_null() { Condition::IsNull } else { Condition::Eq(value.clone()) };
     let predicates = vec![Predicate { column: column.name.clone(), condition }];
     let scan = ScanRequest { predicates, index, ..full_scan(schema, sequence) };
-    let batches = pages(cluster, node, region, &schema.to_arrow(), scan).await.ok()?;
+    let batches = pages(cluster, node, region, &schema.to_arrow(), scan).await?;
     let rows = batches.iter().flat_map(|batch| scanned_rows(None, schema, batch)).collect();
-    Some(Scanned { region, replica, node, sequence, version: schema.version, rows })
+    Ok(Scanned { region, replica, node, sequence, version: schema.version, rows })
 }
 
 fn schema_of(hub: &Hub, status: &ReplicaStatus) -> Option<Schema> {
@@ -317,7 +350,7 @@ async fn compare_at(
     let was_filled = hub.state().is_filled(status);
     let batches = match pages(cluster, node, region, &schema, scan).await {
         Ok(batches) => batches,
-        Err(engine::Error::Damaged { file, message }) => {
+        Err(Error::Damaged { file, message }) => {
             let excuse = |state: &State| {
                 let awaits_repair = status.damaged.is_some() || !state.is_calm();
                 excuse::scan(&state.disk(node), &file, status.members.len() > 1, awaits_repair)
@@ -328,15 +361,14 @@ async fn compare_at(
             return false;
         }
         // The oracle `views` checks the rows of a view that is filling or has failed.
-        Err(engine::Error::Invalid { code: code @ (Invalid::ViewNotReady | Invalid::ViewFailed), message }) => {
+        Err(Error::Invalid { code: code @ (Invalid::ViewNotReady | Invalid::ViewFailed), message }) => {
             if !hub.excuses(SCANS, |state| excuse::refusal(code, was_filled && state.is_filled(status))) {
                 hub.check(|state| Err(state.scans.unreadable(region, node, &message)));
             }
             return false;
         }
-        // The replica is stopping or waits for its disk, or a compaction or an ALTER has overtaken the read.
-        _ => {
-            skip_scan(hub, Skip::NoAnswer);
+        Err(err) => {
+            skip_scan(hub, reason_of(&err));
             return true;
         }
     };
@@ -362,15 +394,13 @@ pub async fn look_at_views(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) {
         return;
     }
     for region in regions.iter().filter(|region| **region != RegionId::META) {
-        let Some(leader) = hub.state().leader(*region) else { continue };
+        let Some(leader) = leader_for(hub, FillOracle::NAME, *region) else { continue };
         // The leader may just have changed.
-        let Ok(Response::Legs(legs)) = cluster.ask(leader, Request::Legs { region: *region, level: None }, LOOK).await
-        else {
-            continue;
-        };
+        let request = Request::Legs { region: *region, level: None };
+        let Some(Response::Legs(legs)) = ask(cluster, hub, FillOracle::NAME, leader, request).await else { continue };
         // A successor may have taken over while the answer was confirmed.
-        let is_current = hub.state().leader(*region) == Some(leader);
-        if is_current && !hub.check(|state| state.judge_residue(*region, &legs)) {
+        let overtaken = |state: &State| (state.leader(*region) != Some(leader)).then_some(Skip::Overtaken);
+        if !hub.excuses(FillOracle::NAME, overtaken) && !hub.check(|state| state.judge_residue(*region, &legs)) {
             return;
         }
     }
@@ -380,9 +410,9 @@ pub async fn look_at_views(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) {
 pub async fn look_at_sources(cluster: &Cluster, hub: &Hub) {
     let regions = hub.state().source_regions();
     for region in regions {
-        let Some(leader) = hub.state().leader(region) else { continue };
+        let Some(leader) = leader_for(hub, SOURCES, region) else { continue };
         let request = Request::Offsets { region, with_ends: false };
-        let Ok(Response::Offsets(status)) = cluster.ask(leader, request, LOOK).await else { continue };
+        let Some(Response::Offsets(status)) = ask(cluster, hub, SOURCES, leader, request).await else { continue };
         if !hub.check(|state| state.sources.check_offsets(region, &status.offsets)) {
             return;
         }
@@ -392,12 +422,17 @@ pub async fn look_at_sources(cluster: &Cluster, hub: &Hub) {
 /// At calm: no region keeps versions for a pin that is gone.
 pub async fn look_at_pins(cluster: &Cluster, hub: &Hub, region: RegionId) {
     let newest = || hub.state().model.region(region).and_then(|model| model.last());
-    let Some(leader) = hub.state().leader(region) else { return };
+    let Some(leader) = leader_for(hub, SCANS, region) else { return };
     let before = newest();
-    let Ok(Response::Pins(pins)) = cluster.ask(leader, Request::Pins { region }, LOOK).await else { return };
+    let pins = match cluster.ask(leader, Request::Pins { region }, LOOK).await {
+        Ok(Response::Pins(pins)) => pins,
+        // Meta has no pins, and refuses the request.
+        Err(err) if region != RegionId::META => return skip_scan(hub, reason_of(&err)),
+        _ => return,
+    };
     // A view may have advanced its pin meanwhile.
     if newest() != before {
-        return;
+        return skip_scan(hub, Skip::Overtaken);
     }
     hub.check(|state| state.scans.judge_kept(&state.model, region, pins.iter().map(|pin| pin.sequence).collect()));
 }
@@ -496,4 +531,22 @@ pub async fn apart(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) -> Option
         }
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_timeout_counts_as_a_missing_answer() {
+        let region = RegionId::META;
+        for (err, reason) in [
+            (Error::Unknown { message: String::new() }, Skip::NoAnswer),
+            (Error::Stopped, Skip::Unavailable),
+            (Error::TooOld { region, oldest: Sequence(1) }, Skip::Overtaken),
+            (Error::Conflict { region, rows: Vec::new() }, Skip::UnexpectedError),
+        ] {
+            assert_eq!(reason_of(&err), reason, "{err}");
+        }
+    }
 }

@@ -50,7 +50,7 @@ pub(super) async fn check(cluster: &Cluster, hub: &Hub) {
             if now() > since + bound {
                 let [bound, period] = [bound, period].map(in_seconds);
                 let late = format!("{node} has completed no pass within {bound}, and its period is {period}");
-                return hub.fail(violation(vec![late]));
+                return fail(hub, vec![late]);
             }
             madsim::time::sleep(POLL).await;
         }
@@ -61,9 +61,9 @@ pub(super) async fn check(cluster: &Cluster, hub: &Hub) {
             let promises = hub.state().images.promises(node);
             let excused = without_a_copy(hub, node);
             match images::check(node, image.mount(), &excused, &options, &promises).await {
-                Ok(()) => break hub.account(&Demand::oracle(SCRUB), Ok(())),
+                Ok(()) => break hub.state().checks.held(SCRUB),
                 Err(found) if now() > deadline => {
-                    return hub.fail(violation([vec![found.signature], found.evidence].concat()));
+                    return fail(hub, [vec![found.signature], found.evidence].concat());
                 }
                 Err(_) => madsim::time::sleep(4 * POLL).await,
             }
@@ -78,11 +78,10 @@ fn report_skip(cluster: &Cluster, hub: &Hub, has_damage: bool) {
     let has_run = cluster.ids().into_iter().any(|node| hub.state().last_scrub(node).is_some());
 
     let mut state = hub.state();
-    let entry = state.account.entry(&Demand::oracle(SCRUB));
-    entry.skip(Skip::RepairIsLate, u64::from(has_damage));
+    state.checks.excuses(SCRUB, has_damage.then_some(Skip::RepairIsLate));
     if is_written && (has_damage || !has_run) {
         let missing = if has_damage { "damage is left at the calm" } else { "no scrub has run" };
-        entry.remark =
+        state.account.entry(&Demand::oracle(SCRUB)).remark =
             Some(format!("{missing}: lower scrub_period_ms, or sleep for more than {}", Period::ms(period_ms)));
     }
 }
@@ -109,6 +108,7 @@ fn without_a_copy(hub: &Hub, node: NodeId) -> BTreeSet<String> {
     files
 }
 
-fn violation(evidence: Vec<String>) -> Violation {
-    Violation { oracle: images::NAME, signature: "latent damage outlasts a period of the scrub".to_string(), evidence }
+fn fail(hub: &Hub, evidence: Vec<String>) {
+    let signature = "latent damage outlasts a period of the scrub".to_string();
+    hub.check(|state| state.checks.broken(SCRUB, Violation { oracle: images::NAME, signature, evidence }));
 }

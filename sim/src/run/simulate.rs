@@ -542,7 +542,7 @@ impl Run {
         if let Ended::Stopped(until) = ended {
             let mut report = SeedReport { stopped: true, virtual_ms: until.ms, ..summary(&self.records, report) };
             report.faults.retain(|fault| fault.at_us / 1_000 <= until.ms);
-            let mut checks = self.hub.state().account_with_oracles(&[]);
+            let mut checks = self.hub.state().full_account(&[]);
             checks.close(Skip::Stopped);
             return FullReport { base: report, observed: Observed { checks, ..Observed::default() } };
         }
@@ -561,8 +561,7 @@ impl Run {
             *report.marks.entry((*name).to_string()).or_default() +=
                 fills.marks.iter().filter(|one| *one == mark).count() as u64;
         }
-        let skipped_scans =
-            self.hub.state().account.entry(&Demand::oracle(SCANS)).skipped.get(&Skip::TooLarge).copied();
+        let skipped_scans = self.hub.state().checks.entry(SCANS).skipped.get(&Skip::TooLarge).copied();
         let observed = match self.verdict.get() {
             Some(verdict) => verdict.observed.clone(),
             None => Observed {

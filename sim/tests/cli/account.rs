@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::command::Project;
 
@@ -42,6 +42,12 @@ pub(super) fn edit(project: &Project, file: &str, old: &str, new: &str) {
 /// The demands of this kind in a JSON line.
 fn demands<'a>(line: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a Value> {
     line["checks"].as_array().unwrap().iter().filter(move |demand| demand["kind"] == kind)
+}
+
+/// The entry of an oracle or of one of its parts, after seed 1 of a scenario that passes.
+fn entry_of(project: &Project, oracle: &str) -> Value {
+    let (seeds, _) = project.json("run x --seeds 1..1", 0);
+    demands(&seeds[0], "oracle").find(|demand| demand["name"] == oracle).unwrap().clone()
 }
 
 fn know(project: &Project, entries: &[&str]) {
@@ -220,4 +226,58 @@ fn a_step_that_a_lasting_fault_blocks_excuses_only_its_region() {
     let serves = demands(&summary, "oracle").find(|demand| demand["name"] == "availability/serves").unwrap();
     // Meta and t beside the fault, and all three regions after the calm.
     assert_eq!((&serves["checked"], &serves["skipped"]["relies_on_sick_node"]), (&Value::from(5), &Value::from(1)));
+}
+
+#[test]
+fn an_image_with_a_damaged_manifest_counts_as_skipped() {
+    let corrupt = r#"{ corrupt = { node = "follower of t/0", file = "manifest" } }"#;
+    let restart = r#"{ power_loss = "follower of t/0", restart_after = "1s" }"#;
+    let steps = format!(r#"step = [{corrupt}, {restart}, {{ sleep = "5s" }}]"#);
+    let project = project(&[TABLE, "ADMIN FLUSH TABLE t"], &[&steps, r#"expect.happened = ["ReplicaLost"]"#]);
+    let images = entry_of(&project, "disk_images");
+    assert!(images["checked"] != 0 && images["skipped"]["damaged"].is_u64(), "{images}");
+}
+
+#[test]
+fn rows_that_a_truncate_removed_are_skipped_for_that_reason() {
+    let project = project(&[TABLE, "TRUNCATE TABLE t", "INSERT INTO t VALUES (1, 1)"], &[HOLDS]);
+    let reads = entry_of(&project, "ledger/reads");
+    assert_eq!((&reads["checked"], &reads["skipped"]), (&json!(1), &json!({ "emptied": 40 })));
+}
+
+#[test]
+fn a_view_that_a_recovery_has_invalidated_counts_as_skipped() {
+    let steps = r#"step = [
+        { crash = "n3" },
+        { sql = "INSERT INTO t VALUES (41, 1)", unknown = "retry", within = "60s" },
+        { wipe = "n1", restart_after = "20s" },
+        { wipe = "n2", restart_after = "20s" },
+        { restart = "n3" },
+        { sleep = "2s" },
+        { sql = "ADMIN RECOVER WITHOUT NODES 1, 2 ACCEPT DATA LOSS", within = "60s" },
+    ]"#;
+    let views = entry_of(&project(&[TABLE, VIEW, "WAIT FOR MATERIALIZED VIEW v"], &[steps, HOLDS]), "views");
+    assert!(views["skipped"]["invalidated"].is_u64(), "{views}");
+}
+
+#[test]
+fn the_checks_before_the_model_lost_the_history_count_as_checked() {
+    let project = project(&[TABLE], &[HOLDS]);
+    let scenario = include_str!("../../../scenarios/recovery/second_recovery_may_restore_lost_entries.toml");
+    project.write("scenarios/x.toml", scenario);
+    let raft = entry_of(&project, "raft");
+    assert!(raft["checked"] != 0 && raft["skipped"]["no_history"] == 1, "{raft}");
+}
+
+#[test]
+fn the_unbounded_profile_waives_a_bound_only_after_damage_and_says_so() {
+    let run = "run x --seeds 1..1 --profile unbounded --deny unchecked";
+    let sql = [TABLE, "ADMIN FLUSH TABLE t"];
+    let bound = r#"expect.happened = ["a flush finished in t/0 at most 1 times"]"#;
+    let output = project(&sql, &[bound]).sim(run, 10);
+    assert!(!output.contains("exemption"), "{output}");
+
+    let corrupt = r#"step = [{ corrupt = { node = "follower of t/0", file = "sst" } }]"#;
+    let output = project(&sql, &[bound, corrupt]).sim(run, 0);
+    assert!(output.contains("the damage may be beyond repair; the profile unbounded lets the run pass"), "{output}");
 }

@@ -3,14 +3,19 @@ use super::*;
 const T: (&str, Option<TableId>) = ("t", Some(TableId(1)));
 const KEY: &[Value] = &[Value::Int(1)];
 const SST: &str = "replicas/4/sst/7.parquet";
+const MANIFEST: &str = "replicas/4/manifest/3.delta";
 const SEGMENT: &str = "log/00000000000000000002.seg";
 
 fn corrupted(path: &str) -> Disk {
-    Disk { corrupted: [path.to_string()].into(), was_damaged: true, ..Disk::default() }
+    Disk { corrupted: files(path), was_damaged: true, ..Disk::default() }
 }
 
 fn unreadable(path: &str) -> Disk {
-    Disk { unreadable: [path.to_string()].into(), was_damaged: true, ..Disk::default() }
+    Disk { unreadable: files(path), was_damaged: true, ..Disk::default() }
+}
+
+fn files(path: &str) -> BTreeSet<String> {
+    [path.to_string()].into()
 }
 
 fn liar(has_lost_power: bool) -> Disk {
@@ -91,6 +96,20 @@ cases! {
     progress: [(&[Disk::default(), liar(false)])] but not [(&[corrupted(SEGMENT)])];
     restart: [(&[(corrupted(SST), false)]), (&[(corrupted(SST), true), (corrupted(SST), true)])]
         but not [(&[(corrupted(SST), true), (corrupted("damaged/log/2.seg"), false)])];
+    image_file: [(&files(SST), SST)] but not [(&files(SEGMENT), SST)];
+    image_folder: [(&files(MANIFEST), "replicas/4"), (&files(SEGMENT), "log")]
+        but not [(&files(SST), "replicas/4"), (&files("replicas/41/CURRENT"), "replicas/4")];
+    discarded_log: [(true)] but not [(false)];
+    leftover: [
+        (&Disk { unremovable: files(SST), ..Disk::default() }, SST),
+        (&Disk { hit: files("replicas/4/manifest/4.delta"), ..Disk::default() }, MANIFEST)
+    ] but not [(&Disk { hit: files(SST), ..Disk::default() }, SST), (&Disk { hit: files(SST), ..Disk::default() }, MANIFEST)];
+    lost_replica: [(true, false), (false, true)] but not [(false, false)];
+    doomed_view: [(&[TableId(1)].into(), TableId(1))] but not [(&[TableId(1)].into(), TableId(2))];
+    rewound_index: [(&[TableId(1)].into(), TableId(1))] but not [(&[TableId(1)].into(), TableId(2))];
+    rewound_catalog: [(true)] but not [(false)];
+    demands: [(&[corrupted(SST)], false, true), (&[], true, true)]
+        but not [(&[Disk::default()], false, true), (&[corrupted(SST)], true, false)];
 }
 
 /// The name of each excuse, and the first line of its doc comment.
@@ -126,16 +145,26 @@ fn the_manual_lists_each_excuse() {
 
 #[test]
 fn no_check_asks_a_disk_about_damage() {
-    // The record itself, the reader of disk images, and the injector's choice and count of faults.
-    let readers = ["truth.rs", "images.rs", "inject/wear.rs", "inject/accounts.rs", "excuse/tests.rs"];
+    // The record itself, the reader of disk images, the check of damage reports, and the injector's choice and count of faults.
+    let readers =
+        ["truth.rs", "images.rs", "oracle/damage.rs", "inject/wear.rs", "inject/accounts.rs", "excuse/tests.rs"];
     let root = glob::Pattern::escape(env!("CARGO_MANIFEST_DIR"));
     let files = ["oracle", "run"].map(|folder| glob::glob(&format!("{root}/src/{folder}/**/*.rs")).unwrap());
     for path in
         files.into_iter().flatten().map(Result::unwrap).filter(|it| !readers.iter().any(|one| it.ends_with(one)))
     {
         let text = std::fs::read_to_string(&path).unwrap();
-        for line in text.lines().filter(|line| !line.contains("images::check(")) {
-            let asks = [".rotten()", "::rotten", ".is_sound(&", ".is_sound(\"", ".lies", "has_damaged(", "is_erased("];
+        for line in text.lines().filter(|line| !line.contains("images::inspect(")) {
+            let asks = [
+                ".rotten()",
+                ".harms()",
+                "::rotten",
+                ".is_sound(&",
+                ".is_sound(\"",
+                ".lies",
+                "has_damaged(",
+                "is_erased(",
+            ];
             assert!(!asks.iter().any(|ask| line.contains(ask)), "{}: use `hub::truth` in: {line}", path.display());
         }
     }

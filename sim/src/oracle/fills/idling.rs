@@ -23,8 +23,9 @@ use engine::options::Options;
 use engine::types::{IndexId, RegionId, TableId};
 
 use super::{FillOracle, NAME};
-use crate::oracle::{Context, Notice, Oracle, Violation, fail};
-use crate::outcome::account::{Entry, Skip};
+use crate::oracle::checks::Checks;
+use crate::oracle::{Context, IDLING, Notice, Oracle, Violation, fail};
+use crate::outcome::account::Skip;
 use crate::text::seconds;
 
 /// A page has at most a second of the rate limit, and a changed row may count as two.
@@ -37,7 +38,7 @@ pub(crate) struct Idling {
     /// What the world was like at this moment. A step at another moment is not checked.
     conditions: Option<(Duration, Result<Duration, Skip>)>,
     bound: Duration,
-    pub account: Entry,
+    pub checks: Checks,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -151,10 +152,6 @@ impl Oracle for Idling {
         }
         Ok(())
     }
-
-    fn evaluations(&self) -> u64 {
-        self.account.checked
-    }
 }
 
 impl Idling {
@@ -262,8 +259,8 @@ impl Idling {
         }
 
         match work {
-            Err(skip) => self.account.skip(skip, 1),
-            Ok(_) if idle <= self.bound => self.account.checked += 1,
+            Err(skip) => self.checks.excused(IDLING, skip),
+            Ok(_) if idle <= self.bound => self.checks.held(IDLING),
             Ok(_) => {
                 let [idle, bound, since] =
                     [idle, self.bound, self.disturbed].map(|time| seconds(time.as_millis() as u64));
@@ -273,7 +270,7 @@ impl Idling {
                     format!("no fault, election or pause since {since} explains that time, and no rate limit does"),
                     "the bound is twice the sum of rpc_timeout_ms and retry_max_ms".to_string(),
                 ];
-                return fail(NAME, "a fill idles", evidence);
+                return self.checks.report(IDLING, fail(NAME, "a fill idles", evidence));
             }
         }
         Ok(())

@@ -19,9 +19,10 @@ use engine::types::{IndexId, LegId, NodeId, Position, RegionId, Sequence, Source
 
 use super::text::fill_name;
 use super::{FillOracle, NAME};
+use crate::oracle::checks::Checks;
 use crate::oracle::model::{Frontier, Model};
-use crate::oracle::{Oracle, Violation, fail};
-use crate::outcome::account::{Entry, Skip};
+use crate::oracle::{Oracle, REREADS, Violation, excuse, fail};
+use crate::outcome::account::Skip;
 use crate::text::counted;
 
 const WASTED: &str = "a fill reads more rows again than a resume needs";
@@ -39,7 +40,7 @@ pub(crate) struct Rereads {
     /// The most pages that may be read and not stored, under the options of any node so far.
     pages_ahead: u64,
     combine_entries: Option<u64>,
-    pub account: Entry,
+    pub checks: Checks,
 }
 
 /// The pages that all attempts have read of a leg's latest window, in the order of their keys.
@@ -68,10 +69,6 @@ impl Oracle for Rereads {
         }
         Ok(())
     }
-
-    fn evaluations(&self) -> u64 {
-        self.account.checked
-    }
 }
 
 impl Rereads {
@@ -91,9 +88,12 @@ impl Rereads {
     ) -> Result<(), Violation> {
         match page.reader {
             PageReader::Leg { leg, epoch, since, upto, .. } => {
+                if self.checks.excuses(REREADS, excuse::doomed_view(&fills.doomed, leg.view)) {
+                    return Ok(());
+                }
                 let current = fills.leg_at((leg, page.region)).filter(|known| known.epoch == epoch);
                 match current.zip(model.table(leg.view)) {
-                    Some((known, view)) if !fills.doomed.contains(&leg.view) => {
+                    Some((known, view)) => {
                         let source = Source { leg: leg.leg, feeder: page.region };
                         let stored =
                             view.regions.iter().map(|region| Place::of(fills.frontier(region.id, source), upto));
@@ -105,7 +105,7 @@ impl Rereads {
                             format!("{} from {} on {node}, {round}", fill_name(model, leg), page.region)
                         })
                     }
-                    _ => self.skip(),
+                    None => self.skip(),
                 }
             }
             PageReader::Index { index, term, .. } => {
@@ -154,19 +154,18 @@ impl Rereads {
 
     fn conclude(&mut self, rows: u64, bound: u64, fill: impl FnOnce() -> String) -> Result<(), Violation> {
         if rows <= bound {
-            self.account.checked += 1;
-            return Ok(());
+            return self.checks.report(REREADS, Ok(()));
         }
         let figures = format!("it reads {} again; the bound is {bound}", counted(rows, "row"));
         let rule = format!(
             "only pages that are not stored may be read again, and at most {} of them (fill_window + fill_silent_pages + 1)",
             self.pages_ahead
         );
-        fail(NAME, WASTED, [fill(), figures, rule])
+        self.checks.report(REREADS, fail(NAME, WASTED, [fill(), figures, rule]))
     }
 
     fn skip(&mut self) -> Result<(), Violation> {
-        self.account.skip(Skip::OtherFaults, 1);
+        self.checks.excused(REREADS, Skip::OtherFaults);
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use engine::types::{Column, ColumnType, Schema, Value};
 use super::{Book, Effect, Ledger, NAME, Op, Tick};
 use crate::oracle::evidence::{list, value_text};
 use crate::oracle::reference::rows::normalized;
-use crate::oracle::{Violation, fail};
+use crate::oracle::{READS, Violation, fail};
 use crate::outcome::account::Skip;
 use crate::statement::rows::Rows;
 use crate::text::counted;
@@ -62,7 +62,7 @@ impl Ledger {
         reading: &Reading,
         mut prove: impl FnMut(&[Value], Tick) -> Option<Result<(), Skip>>,
     ) -> Result<(), Violation> {
-        let mut account = std::mem::take(&mut self.account);
+        let mut checks = std::mem::take(&mut self.checks);
         let book = self.book(reading.table, reading.schema);
         let Findings { mut absent, mut undecided, deleted } = book.compare(reading);
 
@@ -93,11 +93,13 @@ impl Ledger {
 
         // A row counts at its first read.
         undecided.retain(|(op, ..)| op.uncounted > 0);
-        undecided.iter().for_each(|(_, skip, rows)| account.skip(*skip, *rows));
+        undecided.iter().for_each(|(_, skip, rows)| checks.count(NAME, Err(*skip), *rows));
         let skipped: u64 = undecided.iter().map(|(.., rows)| rows).sum();
         let read = book.ops.values_mut().filter(|op| op.ended <= reading.began);
-        account.checked += read.map(|op| std::mem::take(&mut op.uncounted)).sum::<u64>().saturating_sub(skipped);
-        self.account = account;
+        let decided = read.map(|op| std::mem::take(&mut op.uncounted)).sum::<u64>().saturating_sub(skipped);
+        checks.count(NAME, Ok(()), decided);
+        checks.count(READS, Ok(()), decided);
+        self.checks = checks;
         checked
     }
 }

@@ -1,6 +1,7 @@
 use engine::sql::parse;
 
 use super::*;
+use crate::outcome::account::Entry;
 
 const KEYED: &str = "CREATE TABLE t (k INT PRIMARY KEY, n INT)";
 const MISSING: Result<(), &str> = Err("an acknowledged row is missing");
@@ -72,7 +73,7 @@ fn a_row_stays_with_its_last_cells() {
     );
     let reads = ["(1, 2), (2, 3)", "(1, 2)", "(1, 1), (2, 3)", "(1, 2), (2, 1)"];
     assert_eq!(reads.map(|rows| t.read(rows)), [Ok(()), MISSING, STALE, STALE]);
-    assert_eq!(t.ledger.account(), Entry { checked: 3, ..Entry::default() });
+    assert_eq!(t.ledger.final_checks().entry(NAME), Entry { checked: 3, ..Entry::default() });
 }
 
 #[test]
@@ -97,7 +98,7 @@ fn an_unknown_outcome_leaves_a_row_undecided_and_a_refusal_does_not() {
     let unknown = t.begin("TRUNCATE TABLE t");
     t.end(unknown, Err(Error::Unknown { message: String::new() })).unwrap();
     t.run("INSERT INTO t VALUES (2, 1)", 1).unwrap();
-    assert_eq!((t.read(""), t.ledger.account().skipped), (Ok(()), [(Skip::NoAnswer, 1)].into()));
+    assert_eq!((t.read(""), t.ledger.final_checks().entry(NAME).skipped), (Ok(()), [(Skip::NoAnswer, 1)].into()));
 }
 
 #[test]

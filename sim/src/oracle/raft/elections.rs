@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, Vote};
 
-use super::{NAME, RaftOracle, Replica, Violation, fail, list, or_nothing};
+use super::{Checked, HELD, NAME, RaftOracle, Violation, excuse, fail, list, or_nothing};
 
 /// The votes that one replica has saved.
 #[derive(Default)]
@@ -55,30 +55,39 @@ impl RaftOracle {
         committed: Option<u64>,
         found: LogId,
     ) -> Result<(), Violation> {
-        self.evaluations += 1;
-        let Some(missed) = committed.filter(|index| *index > found.index) else { return Ok(()) };
+        let Some(missed) = committed.filter(|index| *index > found.index) else {
+            return self.checks.report(NAME, Ok(()));
+        };
         let claim =
             format!("region {region}: {node} allows a read at entry {found}, after entry {missed} was committed");
-        fail(NAME, "a read index misses a committed entry", [claim])
+        self.checks.report(NAME, fail(NAME, "a read index misses a committed entry", [claim]))
     }
 
     /// Checks the votes for a candidate that has just won `term`.
-    pub(super) fn check_election(&self, id: ReplicaId, term: u64) -> Result<(), Violation> {
+    pub(super) fn check_election(&self, id: ReplicaId, term: u64) -> Checked {
         let candidate = &self.replicas[&id];
-        let Some(group) = self.group_of.get(&id).and_then(|first| self.groups.get(first)) else { return Ok(()) };
+        let Some(group) = self.group_of.get(&id).and_then(|first| self.groups.get(first)) else { return HELD };
         let last = candidate.log.last_key_value().map(|(index, stored)| LogId { term: stored.term, index: *index });
         let last = last.max(candidate.flushed);
         let has = |index: &u64, term: &u64| match candidate.log.get(index) {
             Some(stored) => stored.term == *term,
             None => group.committed.get(index) == Some(term) && Some(*index) <= last.map(|last| last.index),
         };
-        let supports = |voter: &&ReplicaId| {
-            let is_known = |voter: &&Replica| !voter.is_lost && voter.cut_off.is_none();
-            self.replicas.get(voter).filter(is_known).is_none_or(|voter| voter.ballots.supports(term, id, last))
+        let has_voted =
+            |voter: &&ReplicaId| self.replicas.get(voter).is_none_or(|voter| voter.ballots.supports(term, id, last));
+        let excuse_of = |voter: &ReplicaId| {
+            self.replicas
+                .get(voter)
+                .and_then(|voter| excuse::lost_replica(voter.is_lost || voter.cut_off.is_some(), false))
         };
+        let supports = |voter: &&ReplicaId| has_voted(voter) || excuse_of(voter).is_some();
 
         for ((index, _), sets) in group.memberships.iter().rev().filter(|((index, term), _)| has(index, term)) {
-            let Some(set) = sets.iter().find(|set| set.iter().filter(supports).count() * 2 <= set.len()) else { break };
+            let Some(set) = sets.iter().find(|set| set.iter().filter(supports).count() * 2 <= set.len()) else {
+                // The quorum may need a voter whose votes are erased.
+                let unproven = sets.iter().filter(|set| set.iter().filter(has_voted).count() * 2 <= set.len());
+                return Ok(unproven.flatten().find_map(excuse_of));
+            };
             // A crash may have removed this membership. Then the one before it counts.
             if candidate.unsure && candidate.durable.is_none_or(|durable| durable.index < *index) {
                 continue;
@@ -91,7 +100,7 @@ impl RaftOracle {
             );
             return fail(NAME, "a leader was elected without a quorum of valid votes", [claim, votes]);
         }
-        Ok(())
+        HELD
     }
 
     /// Checks the first commit of an entry. A later leader can overwrite an entry of an earlier term, even on a quorum.

@@ -11,6 +11,7 @@ use engine::types::{Column, RegionId, Sequence, SinkDef, TableId, Value, decode_
 use super::decode::{as_read, as_sent, cells};
 use super::spread::Spread;
 use super::{Arrival, NAME, Stamp};
+use crate::oracle::checks::Checks;
 use crate::oracle::model::{RegionModel, key_types};
 use crate::oracle::{Violation, fail, violation};
 use crate::text::in_seconds;
@@ -50,8 +51,7 @@ pub(super) struct Sink {
     pub is_stopped: bool,
     /// A recovery has lost entries of its region or its feeder, so it must fail.
     pub is_lost: bool,
-    pub checked: u64,
-    pub excused: u64,
+    pub checks: Checks,
     pub repeated: u64,
     /// The sequences of its cuts, each with the last time that it was taken, and the feeder's sequences then.
     cuts: BTreeMap<Sequence, (Duration, BTreeMap<RegionId, Sequence>)>,
@@ -107,8 +107,7 @@ impl Sink {
             epochs: BTreeMap::new(),
             is_stopped: false,
             is_lost: false,
-            checked: 0,
-            excused: 0,
+            checks: Checks::default(),
             repeated: 0,
             cuts: BTreeMap::new(),
             keys: BTreeMap::new(),
@@ -185,13 +184,13 @@ impl Sink {
             violation(NAME, "a message does not fit the columns of its sink", [sent])
         })?;
         self.keys.entry(key.clone()).or_default();
-        self.checked += 1;
 
         let epoch = self.epoch_of(stamp);
         let Some(cut) = self.cuts_with(&key, &row, &epoch).next() else {
             let sent = format!("epoch {} began at {}, and sends {}", stamp.epoch, epoch.start(), text(&row));
             return self.fail("a sink sends a value of no cut in its epoch", &key, sent).map(|()| (key, row));
         };
+        self.checks.held(NAME);
         if arrival.is_stored {
             let sent = Sent { row: row.clone(), partition, offset: message.offset, cut, is_gone: is_unfenced };
             self.check_stored(&key, sent, &epoch)?;
@@ -232,7 +231,6 @@ impl Sink {
         };
         let silence = self.silence.get_or_insert(Silence { since: now, sequence: self.sequence, moves: 0 });
         silence.moves += u32::from(std::mem::replace(&mut silence.sequence, self.sequence) != self.sequence);
-        self.checked += 1;
 
         // A cut may be slow. But the sink must use one that is there, and must get one in the end.
         let lasted = (now - silence.since).saturating_sub(interval);
@@ -240,9 +238,9 @@ impl Sink {
         if cuts >= 3 && lasted > Duration::from_secs(60) || silence.moves >= 10 && lasted > Duration::from_secs(900) {
             let lasted = in_seconds(lasted);
             let waited = format!("{key} has waited for {lasted}, and the sink was in {cuts} cuts meanwhile");
-            return fail(NAME, "a sink sends nothing under steady writes", [waited]);
+            return self.checks.report(NAME, fail(NAME, "a sink sends nothing under steady writes", [waited]));
         }
-        Ok(())
+        self.checks.report(NAME, Ok(()))
     }
 
     /// The sequences between the start of an epoch and that of the next one.
@@ -268,9 +266,8 @@ impl Sink {
 
     fn check_unmarked(&mut self, key: &Key) -> Result<(), Violation> {
         let history = &self.keys[key];
-        self.checked += 1;
         if history.is_marked || history.has_reached(self.sequence) {
-            return Ok(());
+            return self.checks.report(NAME, Ok(()));
         }
         self.fail(
             "a topic lacks a value that the sink will not send",
@@ -311,7 +308,7 @@ impl Sink {
         format!("key {} of sink {}", text(&Some(key.clone())), self.table.name)
     }
 
-    fn fail(&self, signature: &str, key: &Key, finding: String) -> Result<(), Violation> {
+    fn fail(&mut self, signature: &str, key: &Key, finding: String) -> Result<(), Violation> {
         const VERSIONS_SHOWN: usize = 3;
         let History { rows, last, .. } = &self.keys[key];
         let mut evidence = vec![format!("{}: {finding}", self.key_text(key))];
@@ -323,7 +320,7 @@ impl Sink {
         });
         let newest = rows.iter().rev().take(VERSIONS_SHOWN);
         evidence.extend(newest.map(|(sequence, row)| format!("from {sequence} on, the sink has {}", text(row))));
-        fail(NAME, signature, evidence)
+        self.checks.broken(NAME, violation(NAME, signature, evidence))
     }
 }
 

@@ -286,12 +286,11 @@ impl Slot {
     fn check_deletion(&self, sink: &mut Sink, bytes: &Bytes) -> Result<(), Violation> {
         let is_swept = self.senders.values().any(|at| Some(*at) < sink.sweeps_until)
             && !sink.neighbours.iter().any(|line| self.is_sent_by(*line));
-        sink.checked += 1;
         if !self.is_sent_by(sink.line) && !is_swept {
             let deleted = format!("sink {} deletes the key {}", sink.table.name, String::from_utf8_lossy(bytes));
-            return fail(NAME, "a sink deletes a key that it has not sent", [deleted]);
+            return sink.checks.report(NAME, fail(NAME, "a sink deletes a key that it has not sent", [deleted]));
         }
-        Ok(())
+        sink.checks.report(NAME, Ok(()))
     }
 
     fn is_excused(&self, sink: &Sink, partition: u32, excuses: Excuses) -> bool {

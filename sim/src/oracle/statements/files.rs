@@ -15,7 +15,9 @@ use engine::types::{ProcedureId, RegionId, Sequence, TableId};
 
 use super::NAME;
 use super::results::Write;
+use crate::oracle::checks::Checked;
 use crate::oracle::{Violation, fail};
+use crate::outcome::account::Skip;
 
 /// See the module.
 #[derive(Default)]
@@ -97,12 +99,13 @@ impl Files {
 
     /// A client was told that the file `name` is ingested with `total` rows. It began at `since`, and the name of its
     /// table may have meant any of `tables`.
-    pub fn check_complete(&self, tables: &[TableId], name: &str, total: u64, since: Duration) -> Result<(), Violation> {
+    pub fn check_complete(&self, tables: &[TableId], name: &str, total: u64, since: Duration) -> Checked {
         let parts = tables.iter().filter_map(|table| self.parts.get(&(*table, name.to_string()))).flatten();
-        let counts = |part: &&Part| part.is_excused || part.removed.is_none_or(|(at, _)| at >= since);
-        let written: u64 = parts.filter(counts).map(Part::rows).sum();
+        let is_kept = |part: &&Part| part.removed.is_none_or(|(at, _)| at >= since);
+        let kept: u64 = parts.clone().filter(is_kept).map(Part::rows).sum();
+        let written: u64 = parts.filter(|part| part.is_excused || is_kept(part)).map(Part::rows).sum();
         if written >= total {
-            return Ok(());
+            return Ok((kept < total).then_some(Skip::Overtaken));
         }
         let evidence = vec![format!("the ingest of file {name} succeeded with {written} of its {total} rows")];
         fail(NAME, "an acknowledged statement did not write its rows", evidence)

@@ -27,7 +27,7 @@ pub(super) struct Refusals {
     /// Also the names of indexes, and of tables that are being created or dropped.
     taken: Names,
     /// Meta has lost entries, and does not know the regions' tables yet.
-    is_rewound: bool,
+    pub is_rewound: bool,
 }
 
 /// A set of names, with the time at which each one last joined or left it.

@@ -13,7 +13,9 @@ use engine::options::Options;
 use engine::region::command::Command;
 use engine::types::{Alteration, LegId, RegionId, Source, TableId};
 
-use super::{Absorbed, FillOracle, Frontier, Model, NAME, ViewOracle, Violation, fail, newest, query_of, sources};
+use super::{
+    Absorbed, FillOracle, Frontier, Model, NAME, Skip, ViewOracle, Violation, fail, newest, query_of, sources,
+};
 
 /// A row takes at most this many times its bytes in the log, when a region retains or sends it.
 const GROWTH: u64 = 64;
@@ -152,8 +154,7 @@ impl ViewOracle {
             }
             Some(absorbed.errors() > 0)
         });
-        self.uncomputable += u64::from(found.is_none());
-        found.unwrap_or(true)
+        self.checks.excuses(NAME, found.is_none().then_some(Skip::Uncomputable)) || found == Some(true)
     }
 
     /// A region fails at its last entry. Notes whether its query fails on the rows up to that entry.
@@ -183,7 +184,7 @@ impl ViewOracle {
         }
         while let Some(at) = open.iter().position(|(view, _)| self.has_cause(meta, view)) {
             self.causes.explained.insert(open.remove(at).0.id);
-            self.evaluations += 1;
+            self.checks.held(NAME);
         }
 
         self.causes.explained.extend(open.iter().map(|(view, _)| view.id));

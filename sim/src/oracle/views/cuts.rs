@@ -9,8 +9,8 @@ use engine::types::{RegionId, Sequence, Source, TableId};
 
 use super::{NAME, PLAIN_KEYS, ViewOracle, cells_shown, compare, rows_of};
 use crate::oracle::model::{Frontier, Model};
-use crate::oracle::{Violation, fail};
-use crate::outcome::account::{Entry, Skip};
+use crate::oracle::{CUTS, Violation, excuse, fail};
+use crate::outcome::account::Skip;
 
 /// The sequence of each region.
 pub(crate) type Cut = BTreeMap<RegionId, Sequence>;
@@ -19,7 +19,6 @@ pub(crate) type Cut = BTreeMap<RegionId, Sequence>;
 pub(super) struct Cuts {
     /// For each view: the sequences of its own regions and of its feeders when it was last compared.
     compared: BTreeMap<TableId, Cut>,
-    pub account: Entry,
 }
 
 impl ViewOracle {
@@ -41,23 +40,18 @@ impl ViewOracle {
             }
 
             match self.reason_to_skip(model, view, &part) {
-                Some(skip) => self.cuts.account.skip(skip, 1),
-                None if self.cuts.compared.get(&view.id) == Some(&part) => self.cuts.account.checked += 1,
+                Some(skip) => self.checks.excused(CUTS, skip),
+                None if self.cuts.compared.get(&view.id) == Some(&part) => self.checks.held(CUTS),
                 None => self.compare_at(model, view, part)?,
             }
         }
         Ok(())
     }
 
-    /// The entry of cuts in the account of checks.
-    pub(crate) fn checked_cuts(&self) -> Entry {
-        self.cuts.account.clone()
-    }
-
     fn reason_to_skip(&self, model: &Model, view: &TableDef, cut: &Cut) -> Option<Skip> {
         let keys: usize = cut.keys().filter_map(|region| model.region(*region)).map(|region| region.size()).sum();
-        if self.is_doomed(view.id) {
-            Some(Skip::NotInModel)
+        if let Some(skip) = excuse::doomed_view(&self.doomed, view.id) {
+            Some(skip)
         } else if view.regions.iter().any(|region| self.was_in_error(region.id, cut[&region.id])) {
             // Each batch has checked the errors themselves.
             Some(Skip::Uncomputable)
@@ -74,9 +68,9 @@ impl ViewOracle {
         let found = regions.flatten().filter_map(|(_, _, row)| cells_shown(view, &row)).collect();
         let place =
             || Vec::from_iter(cut.iter().map(|(region, sequence)| format!("the cut has {region} at {sequence}")));
-        compare("a view is not what its query gives at a cut", view, Some(&place), expected, found)?;
+        let compared = compare("a view is not what its query gives at a cut", view, Some(&place), expected, found);
+        self.checks.report(CUTS, compared)?;
 
-        self.cuts.account.checked += 1;
         self.cuts.compared.insert(view.id, cut);
         Ok(())
     }

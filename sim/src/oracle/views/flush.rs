@@ -13,7 +13,7 @@ use engine::meta::view::ViewState;
 use engine::sql::{Statement, parse};
 use engine::types::{RegionId, Sequence, TableId};
 
-use super::{NAME, ViewOracle};
+use super::{NAME, Skip, ViewOracle};
 use crate::oracle::fills::FillOracle;
 use crate::oracle::model::Model;
 use crate::oracle::statements::Ticket;
@@ -95,14 +95,17 @@ impl ViewOracle {
         fills: &FillOracle,
     ) -> Result<(), Violation> {
         let Some(flush) = self.flushes.remove(&ticket).filter(|_| has_succeeded) else { return Ok(()) };
-        for id in flush.promised.iter().filter(|id| is_fed(meta, **id)) {
-            self.evaluations += 1;
-            if let Some(view) = flush.behind.get(id) {
+        for id in &flush.promised {
+            if !is_fed(meta, *id) {
+                self.checks.excused(NAME, Skip::Overtaken);
+            } else if let Some(view) = flush.behind.get(id) {
                 let lag =
                     fills.lag(model, view, &flush.due).unwrap_or_else(|| "a view that it reads is behind".to_string());
                 let evidence =
                     vec![format!("view {} lacks a write that was committed before FLUSH began: {lag}", view.name)];
-                return fail(NAME, "FLUSH returned before a view had caught up", evidence);
+                return self.checks.report(NAME, fail(NAME, "FLUSH returned before a view had caught up", evidence));
+            } else {
+                self.checks.held(NAME);
             }
         }
         flush.promised.iter().for_each(|view| self.switches.owe(*view, &flush, "a successful FLUSH began", meta));

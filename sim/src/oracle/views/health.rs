@@ -9,7 +9,7 @@ use super::{NAME, ViewOracle, place, query_of, sources};
 use crate::oracle::evidence::source_text;
 use crate::oracle::fills::FillOracle;
 use crate::oracle::model::Model;
-use crate::oracle::{Violation, fail};
+use crate::oracle::{Violation, excuse, fail};
 
 /// A region with more changes of its state may count older sequences as in error.
 const EXACT_FLIPS: usize = 128;
@@ -59,8 +59,10 @@ impl ViewOracle {
     }
 
     /// A read of `region` has succeeded at this sequence.
-    pub(crate) fn check_readable(&self, region: RegionId, at: Sequence) -> Result<(), Violation> {
-        if self.was_in_error(region, at) && !self.is_doomed(region.table()) {
+    pub(crate) fn check_readable(&mut self, region: RegionId, at: Sequence) -> Result<(), Violation> {
+        if self.was_in_error(region, at)
+            && !self.checks.excuses(NAME, excuse::doomed_view(&self.doomed, region.table()))
+        {
             return fail(
                 NAME,
                 "a view was read while it lacked rows",

@@ -16,7 +16,7 @@ use super::flush::Flush;
 use super::{NAME, ViewOracle};
 use crate::oracle::fills::FillOracle;
 use crate::oracle::model::Model;
-use crate::oracle::{Context, Violation, fail};
+use crate::oracle::{Context, Violation, excuse, fail};
 
 #[derive(Default)]
 pub(super) struct Switches {
@@ -49,7 +49,7 @@ impl ViewOracle {
         index: u64,
         is_closed: bool,
     ) -> Result<(), Violation> {
-        if self.is_doomed(region.table()) {
+        if self.checks.excuses(NAME, excuse::doomed_view(&self.doomed, region.table())) {
             return Ok(());
         }
         let gate = self.switches.gates.entry(region).or_default();

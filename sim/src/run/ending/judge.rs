@@ -15,7 +15,7 @@ use super::{ASK, Finale, late};
 use crate::oracle::copies::Unrest;
 use crate::oracle::owed::{Health, Machine, Owed, Replica, World, owed};
 use crate::oracle::{HEALS, REGIONS, REGIONS_BESIDE_FAULTS, RESTS, SERVES, availability, excuse};
-use crate::outcome::account::{Demand, Entry, Skip};
+use crate::outcome::account::Skip;
 use crate::outcome::cause::Cause;
 use crate::run::cluster::CLIENTS;
 use crate::run::hub::{State, now};
@@ -129,9 +129,10 @@ impl Finale {
         Ok(serves)
     }
 
-    fn report(&self, part: &str, verdicts: &Verdicts) {
-        verdicts.values().for_each(|verdict| self.hub.account(&Demand::oracle(part), *verdict));
-        self.hub.state().availability().evaluations += verdicts.values().flatten().count() as u64;
+    fn report(&self, part: &'static str, verdicts: &Verdicts) {
+        let mut state = self.hub.state();
+        verdicts.values().for_each(|verdict| state.checks.count(part, *verdict, 1));
+        state.availability().checks.count(availability::NAME, Ok(()), verdicts.values().flatten().count() as u64);
     }
 
     /// A region counts once in a run.
@@ -141,9 +142,9 @@ impl Finale {
         for (region, verdict) in verdicts {
             judged.entry(*region).and_modify(|best| *best = best.or(*verdict)).or_insert(*verdict);
         }
-        let mut entry = Entry { checked: judged.values().flatten().count() as u64, ..Entry::default() };
-        judged.values().filter_map(|verdict| verdict.err()).for_each(|skip| entry.skip(skip, 1));
-        *self.hub.state().account.entry(&Demand::oracle(part)) = entry;
+        let checks = &mut self.hub.state().checks;
+        checks.reset(part);
+        judged.values().for_each(|verdict| checks.count(part, *verdict, 1));
     }
 
     /// Waits until each usable node has opened its store, and a leader of each region has confirmed its majority.

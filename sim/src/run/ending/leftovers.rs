@@ -15,8 +15,9 @@ use madsim::runtime::Handle;
 
 use super::{ASK, Finale};
 use crate::disk::SimDisk;
-use crate::oracle::{Violation, leaks};
-use crate::outcome::account::{Demand, Skip};
+use crate::oracle::checks::Checked;
+use crate::oracle::leaks;
+use crate::outcome::account::Skip;
 use crate::run::hub::now;
 
 /// The longest lease of the engine, in `rpc_timeout_ms`: that of a snapshot whose sender may still lead.
@@ -32,46 +33,51 @@ impl Finale {
         let deadline = now() + self.timeout() + Duration::from_millis(leases);
         for node in self.nodes() {
             let mut pause = Duration::from_millis(50);
-            while let Err(mut leak) = self.check_node(node, &self.cluster.options_of(node)).await {
-                if now() > deadline {
-                    leak.evidence.push("the cluster has been idle for longer than any lease or timeout".to_string());
-                    return self.hub.fail(leak);
+            let mut checked = loop {
+                let checked = self.check_node(node, &self.cluster.options_of(node)).await;
+                if checked.is_ok() || now() > deadline {
+                    break checked;
                 }
                 madsim::time::sleep(pause).await;
                 pause = (pause * 3 / 2).min(Duration::from_secs(10));
+            };
+
+            if let Err(leak) = &mut checked {
+                leak.evidence.push("the cluster has been idle for longer than any lease or timeout".to_string());
+            }
+            if !self.hub.check(|state| state.leaks().checks.conclude(leaks::NAME, checked)) {
+                return;
             }
         }
     }
 
-    async fn check_node(&self, node: NodeId, options: &FullOptions) -> Result<(), Violation> {
+    async fn check_node(&self, node: NodeId, options: &FullOptions) -> Checked {
         // A node that does not answer is a matter of convergence.
-        let silent = || {
-            self.hub.account(&Demand::oracle(leaks::NAME), Err(Skip::NoAnswer));
-            Ok(())
-        };
+        let silent = || Ok(Some(Skip::NoAnswer));
         let ask = |request| self.cluster.ask(node, request, ASK);
         let Ok(Response::Status(replicas)) = ask(Request::Status { region: None }).await else { return silent() };
         let Ok(Response::Metrics(samples)) = ask(Request::Metrics).await else { return silent() };
         let Ok(Response::Files(files)) = ask(Request::Files).await else { return silent() };
-        let disk = self.cluster.disk(node);
-        let copy = disk.copy();
-        self.hub.state().leaks().evaluations += 1;
+        let copy = self.cluster.disk(node).copy();
+        let disk = self.hub.state().disk(node);
         let flushed = self.hub.state().leaks().flushed.clone();
 
         let paths = Vec::from_iter(copy.files().into_iter().map(|file| file.path));
         let keep = Duration::from_millis(options.trash_keep_ms);
         let stale = self.hub.state().leaks().stale_trash(node, &paths, keep, now());
-        leaks::check_files(node, disk, stale)?;
+        let of_trash = leaks::check_files(node, &disk, stale)?;
         leaks::check_memory(node, &samples)?;
         leaks::check_tasks(
             node,
             &replicas,
             &tasks_of(node, &Handle::current().metrics().num_tasks_by_node_by_spawn()),
         )?;
-        leaks::check_files(node, disk, unneeded_files(node, &copy, &replicas, &files, options).await)?;
+        let of_replicas =
+            leaks::check_files(node, &disk, unneeded_files(node, &copy, &replicas, &files, options).await)?;
         let placed =
             self.replicas_on(node).into_iter().map(|(.., replica)| (replica, flushed.get(&replica).copied())).collect();
-        leaks::check_log(node, unneeded_log(node, &copy, &placed, options).await)
+        leaks::check_log(node, unneeded_log(node, &copy, &placed, options).await)?;
+        Ok(of_trash.or(of_replicas))
     }
 }
 

@@ -36,7 +36,7 @@ use super::steps::Failed;
 use super::{calm, script};
 use crate::oracle::{LIVENESS, PROGRESS, excuse};
 use crate::outcome::Outcome;
-use crate::outcome::account::{Demand, Skip};
+use crate::outcome::account::Skip;
 use crate::outcome::cause::Cause;
 use crate::plan::model::Plan;
 use crate::scenario::ending::{self, Ending};
@@ -349,7 +349,7 @@ impl Finale {
 
     /// Reports one statement or one kind of work of a step.
     fn account(&self, checked: Result<(), Skip>) {
-        self.hub.account(&Demand::oracle(PROGRESS), checked);
+        self.hub.state().checks.count(PROGRESS, checked, 1);
     }
 
     /// The reasons that cover every region.

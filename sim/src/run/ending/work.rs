@@ -11,6 +11,7 @@ use engine::types::{RegionId, TableId};
 use super::judge::Watch;
 use super::statements::refill;
 use super::{Finale, POLL, late};
+use crate::oracle::availability;
 use crate::outcome::Outcome;
 use crate::outcome::account::Skip;
 use crate::run::clients::quoted;
@@ -55,8 +56,8 @@ impl Finale {
         self.bound.set(Some(before.owed.bound));
         let Some(excused) = self.excuse_tables(work, &before) else { return Ok(()) };
         self.excused.replace(excused.clone());
-        self.hub.state().availability().evaluations += 1;
         let Err(failed) = done.await else {
+            self.hub.state().availability().checks.held(availability::NAME);
             self.account(Ok(()));
             return Ok(());
         };

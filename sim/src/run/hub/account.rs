@@ -1,7 +1,7 @@
 //! Reports to the run's [account](crate::outcome::account).
 
 use super::{Hub, State};
-use crate::oracle::{CUTS, IDLING, Oracle, READS, REREADS, RESULTS, ViewOracle, images, ledger, sinks};
+use crate::oracle::{NAMES, PARTS, RESULTS};
 use crate::outcome::account::{Account, Demand, Need, Skip};
 use crate::outcome::cause::{Cause, Failed};
 use crate::outcome::full::FailedCheck;
@@ -31,43 +31,34 @@ impl Hub {
 }
 
 impl State {
-    /// The account so far, with the counts that the oracles keep themselves. The `idle` oracles had something to check
-    /// before the ending, and did not.
-    pub(in crate::run) fn account_with_oracles(&mut self, idle: &[String]) -> Account {
+    /// The account so far, with the checks of all oracles. The `idle` oracles had something to check before the ending, and
+    /// did not.
+    pub(in crate::run) fn full_account(&self, idle: &[String]) -> Account {
+        let checks = self.all_checks();
         let mut account = self.account.clone();
-        *account.entry(&Demand::oracle(RESULTS)) = self.checkers.statements.checked_results();
-        *account.entry(&Demand::oracle(ledger::NAME)) = self.checkers.ledger.account();
-        let reads = account.entry(&Demand::oracle(READS));
-        reads.checked = self.ledger().evaluations() - self.ledger().unread;
-        reads.skip(Skip::NotReached, self.ledger().unread);
-        for skip in self.checkers.damage.excused.iter().chain(&self.checkers.promises.excused) {
-            account.report(&Demand::oracle(images::NAME), Err(*skip));
-        }
-        *account.entry(&Demand::oracle(CUTS)) = self.views.checked_cuts();
-        *account.entry(&Demand::oracle(REREADS)) = self.checkers.rereads.account.clone();
-        *account.entry(&Demand::oracle(IDLING)) = self.checkers.idling.account.clone();
-        account.entry(&Demand::oracle(ViewOracle::NAME)).skip(Skip::Uncomputable, self.views.uncomputable);
-        account
-            .entry(&Demand::oracle(sinks::NAME))
-            .skip(Skip::LostByBroker, self.checkers.sinks.excused(&self.meta, &self.model));
+        account.entry(&Demand::oracle(RESULTS)).remark = self.checkers.statements.remark();
 
-        for (name, checks) in self.evaluations() {
-            let demand = Demand::oracle(&name);
-            if idle.contains(&name) {
-                account.void(&demand, Skip::NotReached, format!("the oracle {name} checked nothing"));
-            } else if self.is_exempt(&name) {
-                let skip = if self.lacks_history_for(&name) { Skip::NoHistory } else { Skip::Exempt };
-                account.list(demand, Need::Optional).skip(skip, checks.max(1));
-            } else if checks == 0 {
-                account.entry(&demand).need = Need::Optional;
+        for part in NAMES.iter().chain(PARTS) {
+            let demand = Demand::oracle(part);
+            let entry = account.entry(&demand);
+            if self.lacks_history_for(part) {
+                // The checks after the loss of the history have compared with an incomplete model.
+                let valid = &self.verdict.checks_with_history;
+                entry.add_counts(&valid.entry(part));
+                entry.skip(Skip::NoHistory, checks.ran(part).saturating_sub(valid.ran(part)).max(1));
+                entry.need = Need::Optional;
+            } else if self.verdict.exempted.contains_key(*part) {
+                account.list(demand, Need::Optional).skip(Skip::Exempt, checks.ran(part).max(1));
+            } else if idle.iter().any(|name| name == part) {
+                entry.add_counts(&checks.entry(part));
+                account.void(&demand, Skip::NotReached, format!("the oracle {part} checked nothing"));
             } else {
-                account.entry(&demand).checked = checks;
+                entry.add_counts(&checks.entry(part));
+                if entry.is_zero() {
+                    entry.need = Need::Optional;
+                    entry.skip(Skip::NothingToCheck, u64::from(entry.skipped.is_empty()));
+                }
             }
-        }
-
-        for name in crate::oracle::NAMES.iter().chain(crate::oracle::PARTS) {
-            let entry = account.entry(&Demand::oracle(name));
-            entry.skip(Skip::NothingToCheck, u64::from(entry.is_zero() && entry.skipped.is_empty()));
         }
         account
     }

@@ -128,6 +128,7 @@ impl State {
             let remark =
                 "a recovery has brought back entries that an earlier one lost, so only the ledger checks later rows";
             self.account.entry(&Demand::oracle(LAST_COPY)).remark = Some(remark.to_string());
+            self.verdict.checks_with_history = self.all_checks();
             self.knows_history = false;
             self.checkers.replicas.forget(region);
         }
@@ -143,7 +144,7 @@ impl State {
         let first = loss.first.index;
         self.logbook.note(at, node.0, "fault", &format!("region {region} loses its entries from {} on", loss.first));
         let copies = self.stored_of(region);
-        self.settle(LAST_COPY, harm::check_loss(&loss, &copies));
+        self.conclude(LAST_COPY, harm::check_loss(&loss, &copies));
         self.losses.accepted.push(loss);
 
         let mut log = self.losses.logs.remove(&region).unwrap_or_default();

@@ -13,6 +13,7 @@ use engine::types::{NodeId, RegionId, Sequence, TableId};
 
 use super::{State, now};
 use crate::oracle::availability::Availability;
+use crate::oracle::checks::Checks;
 use crate::oracle::copies::Copies;
 use crate::oracle::damage::Damage;
 use crate::oracle::ids::Ids;
@@ -160,6 +161,50 @@ impl State {
     /// Tells every oracle that a node lost its process.
     pub(super) fn tell_crash(&mut self, node: NodeId, power: bool) {
         self.oracles_mut().2.for_each(|oracle| oracle.on_crash(node, power));
+    }
+
+    /// The sum of the hub's own checks and those of the oracles.
+    pub(super) fn all_checks(&self) -> Checks {
+        let Checkers {
+            raft,
+            statements,
+            replicas,
+            damage,
+            promises,
+            liveness,
+            leaks,
+            availability,
+            rereads,
+            idling,
+            ledger,
+            sinks,
+            ..
+        } = &self.checkers;
+        let mut all = self.checks.clone();
+        for checks in [
+            &self.images.checks,
+            &self.sources.checks,
+            &self.indexes.checks,
+            &self.fills.checks,
+            &self.views.checks,
+            &self.clients.checks,
+            &self.scans.checks,
+            &raft.checks,
+            &statements.tally.checks,
+            &replicas.checks,
+            &damage.checks,
+            &promises.checks,
+            &liveness.checks,
+            &leaks.checks,
+            &availability.checks,
+            &rereads.checks,
+            &idling.checks,
+            &ledger.final_checks(),
+            &sinks.final_checks(&self.meta, &self.model),
+        ] {
+            all.add(checks);
+        }
+        all
     }
 
     /// The number of checks that each oracle made.
@@ -327,7 +372,7 @@ impl State {
             if view.state == ViewState::Ready && self.fills.has_caught_up(&self.model, &table) {
                 self.views.judge_whole(&self.model, &table)?;
                 if self.knows_history {
-                    self.views.check_plainly(&self.model, &table, self.checkers.statements.tally())?;
+                    self.views.check_plainly(&self.model, &table, &mut self.checkers.statements.tally)?;
                 }
             }
         }

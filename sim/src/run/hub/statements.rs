@@ -9,6 +9,7 @@ use engine::frontend::{Output, Session};
 use engine::types::{NodeId, TableId, ViewReads};
 
 use super::{Hub, now};
+use crate::oracle::clients::NAME;
 use crate::oracle::ledger::Pending;
 use crate::oracle::statements::{Scene, Ticket};
 
@@ -60,7 +61,10 @@ impl Hub {
             // A client names its table, so the file may have gone to a newer one.
             let named = state.model.table(table).map(|known| &known.name);
             let tables = state.model.tables().filter(|one| one.id >= table && Some(&one.name) == named);
-            state.checkers.statements.files.check_complete(&Vec::from_iter(tables.map(|one| one.id)), name, rows, since)
+            let tables = Vec::from_iter(tables.map(|one| one.id));
+            let excused = state.checkers.statements.files.check_complete(&tables, name, rows, since)?;
+            state.clients.checks.excuses(NAME, excused);
+            Ok(())
         });
     }
 }
@@ -94,9 +98,12 @@ impl Followed {
         self.hub.check(|state| {
             let scene =
                 Scene { now: now(), model: &state.model, meta: &state.meta, reference: state.views.reference() };
-            let answered = state.checkers.statements.answer(ticket, answer, &scene);
+            let answered = match state.checkers.statements.answer(ticket, answer, &scene) {
+                // Only a count of rows is compared with the log in each case.
+                Ok(None) if !matches!(answer, Ok(Output::Affected(_))) => Ok(()),
+                checked => state.clients.checks.conclude(NAME, checked),
+            };
             let answered = answered.and(state.checkers.sinks.end_statement(ticket, now(), answer.ok(), &state.model));
-            state.clients.evaluations += u64::from(matches!(answer, Ok(Output::Affected(_))));
             let answered = answered.and(state.check_sinks_advance());
             answered.and(state.views.end_statement(ticket, answer.is_ok(), &state.meta, &state.model, &state.fills))
         });

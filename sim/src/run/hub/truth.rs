@@ -185,7 +185,7 @@ impl State {
             && self.model.table(region.table()).is_some_and(|table| table.view.is_none())
             && !self.record.dropped_tables.contains(&region.table())
         {
-            self.settle(LAST_COPY, harm::check_erasure(region, &erased, &self.stored_of(region)));
+            self.conclude(LAST_COPY, harm::check_erasure(region, &erased, &self.stored_of(region)));
         }
     }
 
@@ -220,7 +220,7 @@ impl State {
                 verdicts.push(harm::check_departure(def.id, &leaver, &copies, def.replicas.iter().map(old).collect()));
             }
         }
-        verdicts.into_iter().for_each(|verdict| self.settle(LAST_COPY, verdict));
+        verdicts.into_iter().for_each(|verdict| self.conclude(LAST_COPY, verdict));
     }
 
     fn corrupted_files(&self, (replica, node): (&ReplicaId, &NodeId)) -> Vec<String> {

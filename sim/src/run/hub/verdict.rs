@@ -7,8 +7,9 @@ use engine::catalog::TableDef;
 use engine::types::NodeId;
 
 use super::{Hub, State, now};
-use crate::oracle::{NEED_HISTORY, Violation, excuse, meaning};
-use crate::outcome::account::{Demand, Skip};
+use crate::oracle::checks::{Checked, Checks};
+use crate::oracle::{LIVENESS, NEED_HISTORY, Violation, excuse, meaning};
+use crate::outcome::account::Skip;
 use crate::outcome::report::{Exempted, Failure};
 use crate::plan::model::Plan;
 use crate::scenario::fault::Profile;
@@ -17,7 +18,9 @@ pub(super) struct Verdict {
     /// The first failure and its signature.
     failure: Option<(Failure, String)>,
     /// The exempt oracles, with what they found.
-    exempted: BTreeMap<String, Exempted>,
+    pub(super) exempted: BTreeMap<String, Exempted>,
+    /// All checks up to the moment at which the model lost track of the history.
+    pub(super) checks_with_history: Checks,
     beyond_repair: bool,
     /// The positions of the views at the failure. The run goes on for a moment after it.
     pub(super) positions: Option<Vec<(TableDef, Vec<String>)>>,
@@ -27,34 +30,41 @@ impl Verdict {
     pub(super) fn new(plan: &Plan) -> Verdict {
         let excused = |reason: &str| Exempted { reason: reason.to_string(), ..Exempted::default() };
         let exempted = plan.expect.exempt.iter().map(|one| (one.oracle.clone(), excused(&one.reason))).collect();
-        Verdict { failure: None, exempted, beyond_repair: plan.profile == Profile::Unbounded, positions: None }
+        Verdict {
+            failure: None,
+            exempted,
+            checks_with_history: Checks::default(),
+            beyond_repair: plan.profile == Profile::Unbounded,
+            positions: None,
+        }
     }
 }
 
 impl Hub {
     /// Whether a check of `part` has an excuse. The account counts it.
-    pub(in crate::run) fn excuses(&self, part: &str, excuse: impl FnOnce(&State) -> Option<Skip>) -> bool {
+    pub(in crate::run) fn excuses(&self, part: &'static str, excuse: impl FnOnce(&State) -> Option<Skip>) -> bool {
         let state = &mut *self.state();
-        excuse(state).map(|skip| state.settle(part, excuse::Verdict::Excused(skip))).is_some()
+        let excuse = excuse(state);
+        state.checks.excuses(part, excuse)
     }
 
     /// As [`Hub::excuses`], with [`excuse::lasting_damage`].
-    pub(in crate::run) fn excuses_damage(&self, part: &str, node: NodeId) -> bool {
+    pub(in crate::run) fn excuses_damage(&self, part: &'static str, node: NodeId) -> bool {
         self.excuses(part, |state| excuse::lasting_damage(&state.disk(node), state.is_beyond_repair()))
     }
 }
 
 impl State {
-    /// Counts a check of `part`, or fails the run.
-    pub(super) fn settle(&mut self, part: &str, verdict: excuse::Verdict) {
-        match verdict {
-            excuse::Verdict::Held => self.account.report(&Demand::oracle(part), Ok(())),
-            excuse::Verdict::Excused(skip) => self.account.report(&Demand::oracle(part), Err(skip)),
-            excuse::Verdict::Broken(violation) => {
-                self.account.conclude(&Demand::oracle(part), false);
-                self.fail(now(), violation);
-            }
+    /// Counts a check of the hub itself, and fails the run if it is broken.
+    pub(super) fn conclude(&mut self, part: &'static str, checked: Checked) {
+        if let Err(violation) = self.checks.conclude(part, checked) {
+            self.fail(now(), violation);
         }
+    }
+
+    /// Whether the profile allows what the oracle finds. Under `unbounded`, a run may take any time.
+    fn is_waived(&self, oracle: &str) -> bool {
+        self.verdict.beyond_repair && oracle == LIVENESS
     }
 
     /// Whether the oracle is off, because the model lacks entries.
@@ -82,7 +92,8 @@ impl State {
     /// Records a violation if its oracle is exempt. Returns whether it is.
     pub fn excuse(&mut self, violation: &Violation) -> bool {
         let Some(exempted) = self.verdict.exempted.get_mut(violation.oracle) else {
-            return self.lacks_history_for(violation.oracle);
+            let waiver = self.is_waived(violation.oracle).then_some(Skip::OtherMode);
+            return self.checks.excuses(violation.oracle, waiver) || self.lacks_history_for(violation.oracle);
         };
         exempted.findings += 1;
         if exempted.first.is_empty() {
@@ -97,9 +108,9 @@ impl State {
         self.verdict.failure.as_ref()
     }
 
-    /// Whether the scenario exempts this oracle, or the run lacks its history.
+    /// Whether the scenario or its profile exempts this oracle, or the run lacks its history.
     pub fn is_exempt(&self, oracle: &str) -> bool {
-        self.verdict.exempted.contains_key(oracle) || self.lacks_history_for(oracle)
+        self.verdict.exempted.contains_key(oracle) || self.is_waived(oracle) || self.lacks_history_for(oracle)
     }
 
     /// What the exemptions have excused so far.

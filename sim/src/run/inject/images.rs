@@ -100,10 +100,10 @@ impl Injector {
             if number > 0 && [0, names].contains(&loss.entries) {
                 continue;
             }
-            if let Err(violation) = images::check(node, image.mount(), &image.rotten(), &options, &promises).await {
-                return self.hub.fail(violation);
+            let checked = images::inspect(node, image.mount(), &image.rotten(), &options, &promises).await;
+            if !self.hub.check(|state| state.images.conclude(checked)) {
+                return;
             }
-            self.hub.state().images.evaluated();
         }
     }
 }

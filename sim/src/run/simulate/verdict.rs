@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Ended, Parts, Run};
-use crate::oracle::{LIVENESS, images};
+use crate::oracle::{LIVENESS, excuse, images};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::cause::Cause;
@@ -18,6 +18,9 @@ use crate::run::steps::Failed;
 use crate::scenario::environment::Hardship;
 use crate::scenario::steps::{all_steps, fault_of};
 
+/// The faults that take data away and leave no damaged file.
+const LOSSES: [Did; 4] = [Did::DisksWiped, Did::ReplicasWiped, Did::LogsWiped, Did::LogEndsLost];
+
 impl Run {
     /// Gives the report its account and its outcome. `too_late` has the rules that fired after their fill had ended.
     pub(super) fn decide(
@@ -31,6 +34,8 @@ impl Run {
         take_failure(plan, state, &mut report, ended);
 
         // Claims, rules and faults are settled once, before an ending. Damage beyond repair excuses them.
+        let has_lost_data = LOSSES.iter().any(|loss| report.effects.get(loss.name()) > Some(&0));
+        let excused = excuse::demands(&state.disks(), has_lost_data, state.is_beyond_repair());
         match (self.verdict.get(), &self.parts) {
             _ if report.outcome != Outcome::Pass => {}
             (Some(verdict), _) => {
@@ -39,7 +44,7 @@ impl Run {
                     return verdict.clone();
                 }
             }
-            (None, Some(parts)) if !state.is_beyond_repair() => {
+            (None, Some(parts)) if excused.is_none() => {
                 report = settle_claims(plan, parts, state, report);
                 settle_faults(plan, parts, state, too_late);
                 settle_storms(plan, parts, &report.faults, &mut state.account);
@@ -51,7 +56,7 @@ impl Run {
             (None, _) => {}
         }
 
-        let mut account = state.account_with_oracles(self.idle_oracles.get().map_or(&[], Vec::as_slice));
+        let mut account = state.full_account(self.idle_oracles.get().map_or(&[], Vec::as_slice));
         blame_environment(plan, &mut account);
         state.settle_given_up_rows(plan, &mut account);
         if self.real.is_some() {
@@ -61,7 +66,9 @@ impl Run {
         if let Some(failure) = &report.failure {
             let oracle = Demand::oracle(&failure.oracle);
             if account.has(&oracle) {
-                account.conclude(&oracle, false);
+                // A timeout, or a violation outside a counted check, has no count yet.
+                let entry = account.entry(&oracle);
+                entry.failed = entry.failed.max(1);
             }
             account.close(Skip::EarlierFailure);
             let mut failed =
@@ -69,8 +76,15 @@ impl Run {
             report.observed.statement = failed.next().and_then(|first| first.statement);
             report.observed.further = failed.collect();
         } else if state.is_beyond_repair() {
-            account.close(Skip::BeyondRepair);
+            // Only wrong results fail such a run. The sweep prints each claim that it lets off.
+            account.close(excused.unwrap_or(Skip::NotReached));
             account.waive();
+            for claim in &plan.expect.happened {
+                let entry = account.entry(&Demand::new(Kind::Claim, claim));
+                if entry.is_zero() {
+                    entry.remark = Some("the profile unbounded lets the run pass without it".to_string());
+                }
+            }
         } else {
             // Nothing failed. The run passes if it has checked what it demands.
             account.demand_any_check();
@@ -94,7 +108,7 @@ fn take_failure(plan: &Plan, state: &State, report: &mut FullReport, ended: Ende
         report.signature = signature.clone();
         report.failure = Some(failure.clone());
     } else if let Ended::Failed(Failed { outcome, cause, what }) = ended
-        && (outcome != Outcome::Liveness || !report.exempted.contains_key(LIVENESS))
+        && (outcome != Outcome::Liveness || !state.is_exempt(LIVENESS))
     {
         let at_ms = Some(report.virtual_ms);
         let oracle = match &cause {
