@@ -7,7 +7,8 @@
 //! 2. `Plan::resolve` in `plan/model.rs` draws the seed's faults and workload. The plan is plain data.
 //! 3. `run_cases` in `sweep/batch.rs` gives the plan to a worker process ([`sweep::process`]). Each seed has its own process.
 //! 4. [`sweep::worker::main`] calls `run::simulate_plan` on a fresh thread. The run starts a [`run::cluster`] of unchanged
-//!    nodes on a simulated [`disk`], [`net`] and [`clock`], with clients, faults and [`oracle`]s.
+//!    nodes on a simulated [`disk`], [`net`] and [`clock`], with clients and faults. Its `facts` say what
+//!    happened, its [`oracle`]s check that, and its `record`s keep what the report needs.
 //! 5. The worker returns a `FullReport` (`outcome/full.rs`). [`sweep::judge`] compares it with the reviewed snapshots.
 //! 6. A failing seed runs again with all events recorded, and is kept in a run directory ([`report::directory`]).
 //! 7. [`report`] writes the failure screen, the timeline, JSON, JUnit and GitHub's annotations.
@@ -25,12 +26,14 @@ pub mod cli;
 mod compat;
 pub mod disk;
 pub mod explore;
+mod facts;
 pub mod fuzz;
 pub mod hunt;
 pub mod net;
 pub mod oracle;
 pub mod outcome;
 pub mod plan;
+mod record;
 pub mod reduce;
 pub mod report;
 pub mod run;

@@ -12,7 +12,7 @@ use self::course::Course;
 use super::{Failure, here, project, say, show};
 use crate::outcome::full::FullReport;
 use crate::report::diff::{bounded, diff};
-use crate::report::directory::{EVENTS, Repro, only_seed, read_repro};
+use crate::report::directory::{EVENTS, Repro, only_seed, read_full_repro};
 use crate::report::program;
 use crate::report::snapshot::Kind;
 use crate::sweep::judge::EVIDENCE_LINES;
@@ -40,7 +40,8 @@ impl Diff {
             path.map_err(Failure::usage)
         };
         let (a, b) = (seed(&self.a)?, seed(&self.b)?);
-        let (was, is) = (read_repro(&a).map_err(Failure::usage)?, read_repro(&b).map_err(Failure::usage)?);
+        let full = [read_full_repro(&a).map_err(Failure::usage)?, read_full_repro(&b).map_err(Failure::usage)?];
+        let [was, is]: [Repro; 2] = full.clone().map(Repro::convert);
         let is_same_run = was.report.fingerprint == is.report.fingerprint;
         let is_same_seed = (&was.scenario, was.seed) == (&is.scenario, is.seed);
         let differ = match program::is_same(&was.build, &is.build) {
@@ -49,30 +50,28 @@ impl Diff {
             false => two_builds(&was, &is),
         };
         if !is_same_run {
-            compare_courses([(a.as_path(), &was), (b.as_path(), &is)])?;
+            compare_courses(&full);
         }
         Ok(u8::from(differ))
     }
 }
 
 /// Compares the faults, leaders and fills.
-fn compare_courses(runs: [(&Path, &Repro); 2]) -> Result<(), Failure> {
-    let has_events = runs.iter().all(|(directory, _)| events(directory).is_some());
+fn compare_courses(runs: &[Repro<FullReport>; 2]) {
+    let are_recorded = runs.iter().all(|run| run.report.observed.chronicle.is_some());
     let mut courses = Vec::new();
-    for (sign, (directory, Repro { scenario, seed, report, .. })) in ['-', '+'].into_iter().zip(runs) {
+    for (sign, Repro { scenario, seed, report, .. }) in ['-', '+'].into_iter().zip(runs) {
         let signature = if report.signature.is_empty() { String::new() } else { format!(" ({})", report.signature) };
         let outcome = if report.stopped { "stopped".to_string() } else { report.outcome.to_string() };
         say(format!("{sign} {scenario} with seed {seed}: {outcome} at {}{signature}", seconds(report.virtual_ms)));
-        let events = events(directory).filter(|_| has_events);
-        courses.push(Course::read(report, events.as_deref()).map_err(Failure::harness)?);
+        courses.push(Course::of(report, report.observed.chronicle.as_ref().filter(|_| are_recorded)));
     }
 
     say("");
     courses[0].compare(&courses[1]).into_iter().for_each(say);
-    if !has_events {
-        say(format!("leaders and positions need the events of both runs; `{}` records them", command(&["replay"])));
+    if !are_recorded {
+        say(format!("leaders and positions need a record of both runs; `{}` makes one", command(&["replay"])));
     }
-    Ok(())
 }
 
 fn same_build(a: &Path, b: &Path, was: &Repro, is: &Repro) -> Result<bool, Failure> {

@@ -13,7 +13,7 @@ use super::vary::Trail;
 use crate::bits::Bits;
 use crate::draw::Draws;
 use crate::outcome::report::SeedReport;
-use crate::run::marks::Mark;
+use crate::record::marks::Mark;
 use crate::scenario::overlap;
 use crate::sweep::seeds::Shard;
 

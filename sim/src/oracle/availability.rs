@@ -3,9 +3,10 @@
 //! The controls are replayed from each feeder's log. An attempt must start with the control that precedes it there.
 //! Until the next control, it stores no batch if it is paused, and no more rows than its limit allows.
 //!
-//! The other parts are `copies`, and `owed`, whose demands `run::ending::judge` checks.
+//! The other part is `owed`, whose demands `run::ending::judge` checks.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use engine::event::Event;
@@ -14,10 +15,13 @@ use engine::protocol::region::{Absorb, ViewChange};
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::region::fill::progress::{Leg, LegStep};
 use engine::region::index::Chunk;
-use engine::types::{FillPosition, IndexId, LegId, LogId, NodeId, ProcedureId, RegionId, Sequence, Source, TableId};
+use engine::types::{FillPosition, IndexId, LegId, ProcedureId, RegionId, Sequence, Source, TableId};
 
 use super::checks::Checks;
+use super::model::Model;
 use super::{Contents, Context, Oracle, Violation, fail};
+use crate::facts::leaders::Election;
+use crate::facts::unrest::Unrest;
 
 pub(crate) const NAME: &str = "availability";
 
@@ -28,12 +32,6 @@ pub(crate) struct Availability {
     pub advances: BTreeMap<TableId, u64>,
     /// The position of each region of a view in each of its sources.
     positions: BTreeMap<(RegionId, Source), FillPosition>,
-    /// The last election of each region: the winner and its term.
-    leaders: BTreeMap<RegionId, (NodeId, u64)>,
-    /// When each region last showed a majority, by an election or a new entry.
-    contacts: BTreeMap<RegionId, Duration>,
-    /// The last entry of each region that any replica has applied.
-    applied: BTreeMap<RegionId, LogId>,
     /// By feeder and view.
     controls: BTreeMap<(RegionId, TableId), Control>,
     /// The attempts of legs that are not live, while their control is the newest.
@@ -59,18 +57,28 @@ struct Attempt {
     first: Option<(Option<Sequence>, u64)>,
 }
 
-impl Availability {
-    /// The region's leader, its term and its last contact with a majority, for a report.
-    pub(crate) fn describe(&self, region: RegionId) -> String {
-        let Some(((leader, term), at)) = self.leaders.get(&region).zip(self.contacts.get(&region)) else {
-            return format!("region {region} has elected no leader");
-        };
-        format!(
-            "region {region}: leader {leader}, term {term}, last election or commit by a majority at {:.3} s",
-            at.as_secs_f64()
-        )
-    }
+/// The region's leader, its term and its last contact with a majority, for a report.
+pub(crate) fn describe(model: &Model, region: RegionId) -> String {
+    let Some(leader) = model.leaders.of(region) else { return format!("region {region} has no elected leader") };
+    let Election { at, term, node, .. } = leader.election;
+    let contact = model.log.last(region).map_or(at, |entry| entry.at.max(at)).as_secs_f64();
+    format!("region {region}: leader {node}, term {term}, last election or commit by a majority at {contact:.3} s")
+}
 
+impl fmt::Display for Unrest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Unrest::Election => f.write_str("an election"),
+            Unrest::Transfer => f.write_str("a leader transfer"),
+            Unrest::Snapshot => f.write_str("a snapshot"),
+            Unrest::NewReplica => f.write_str("a new replica"),
+            Unrest::Repair => f.write_str("a repair"),
+            Unrest::Other(event, node) => write!(f, "{event} on {node}"),
+        }
+    }
+}
+
+impl Availability {
     fn advance(&mut self, region: RegionId) {
         *self.advances.entry(region.table()).or_default() += 1;
     }
@@ -79,11 +87,11 @@ impl Availability {
         &mut self,
         context: &Context<'_>,
         region: RegionId,
-        command: Command,
+        command: &Command,
         outcome: &bytes::Bytes,
     ) -> Result<(), Violation> {
-        match command {
-            Command::View { change: ViewChange::Attach { view, .. }, by } if decode_outcome(outcome).is_ok() => {
+        match *command {
+            Command::View { change: ViewChange::Attach { ref view, .. }, by } if decode_outcome(outcome).is_ok() => {
                 let rate_limit = view.view.as_ref().and_then(|def| def.rate_limit);
                 let is_paused = view.schema.sink().is_some_and(|sink| sink.starts_with_paused_job());
                 self.controls.entry((region, view.id)).or_insert(Control { is_paused, rate_limit, by });
@@ -94,27 +102,27 @@ impl Availability {
                     self.attempts.retain(|(feeder, leg), _| (*feeder, leg.view) != (region, view));
                 }
             }
-            Command::Leg { leg: id, step, .. } => match (step, decode_answer(outcome)) {
+            Command::Leg { leg: id, ref step, .. } => match (step, decode_answer(outcome)) {
                 (LegStep::Reign, Ok(LegAnswer::Leg(leg))) => self.check_takeover(context.at, region, id, &leg)?,
                 (_, Ok(LegAnswer::Leg(leg))) if leg.is_live => _ = self.attempts.remove(&(region, id)),
                 _ => {}
             },
-            Command::Absorb(batch) => {
+            Command::Absorb(ref batch) => {
                 // A refused batch is answered with the position before it.
                 if let Ok(Taken::At(position, _)) = decode_answer(outcome)
                     && self.positions.insert((region, batch.source), position.clone()) != Some(position)
                 {
                     self.advance(region);
                 }
-                self.check_batch(context.at, region.table(), &batch)?;
+                self.check_batch(context.at, region.table(), batch)?;
             }
 
             Command::Alter { .. } => {
                 self.paused_chunks.retain(|(of, _), _| *of != region);
                 self.chunk_rows.retain(|(of, ..), _| *of != region);
             }
-            Command::Backfill(chunk) => {
-                self.check_chunk(context, region, &chunk)?;
+            Command::Backfill(ref chunk) => {
+                self.check_chunk(context, region, chunk)?;
             }
             _ => {}
         }
@@ -213,32 +221,20 @@ impl Oracle for Availability {
         match *event {
             // A leader that restarts may go on in its term.
             Event::ReplicaOpened { .. } => self.chunk_rows.clear(),
-            Event::BecameLeader { region, term, .. } => {
-                self.leaders.insert(region, (context.node, term));
-                self.contacts.insert(region, context.at);
-            }
             Event::BacklogSettled { region, .. }
             | Event::DeliveryStored { region, .. }
             | Event::IndexBackfilled { region, .. } => self.advance(region),
             _ => {}
         }
-        let Event::Applied { region, log_id, command, outcome, .. } = event else { return Ok(()) };
-        if self.applied.get(region) >= Some(log_id) {
-            return Ok(());
-        }
-        self.applied.insert(*region, *log_id);
-        self.contacts.insert(*region, context.at);
-        if *region == RegionId::META {
-            return Ok(());
-        }
-        Command::decode(command).map_or(Ok(()), |command| self.check_command(context, *region, command, outcome))
+        let Some(entry) = context.model.log.new_entry(event) else { return Ok(()) };
+        entry.command().map_or(Ok(()), |command| self.check_command(context, entry.region, command, &entry.outcome))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::oracle::testing::{BY, FEEDER, PLACE, absorb, leg};
+    use crate::facts::testing::{BY, FEEDER, PLACE, absorb, leg};
 
     /// A fill has this control. A leader takes it over as `leg`, and has read so many `rows` one second later.
     fn check(is_paused: bool, rate_limit: Option<u64>, leg: Leg, rows: u64) -> Result<(), String> {

@@ -8,8 +8,8 @@ use std::fmt::Display;
 use arrow::util::display::array_value_to_string;
 use engine::types::{ColumnType, FillPosition, Key, RegionId, Schema, Source, Value, Vote, decode_key};
 
-use super::fills::EPOCH_ATTEMPTS;
 use super::model::{Model, Row};
+use crate::facts::fills::EPOCH_ATTEMPTS;
 use crate::text::{counted, printable_line};
 
 /// A diff lists this many differing rows and counts the others.

@@ -17,6 +17,7 @@ use engine::types::{TableId, Value};
 use super::ledger::Tick;
 use super::truth::{Disk, LostWrites, Stored};
 use crate::disk::Class;
+use crate::facts::Model;
 use crate::outcome::account::Skip;
 
 /// A row may be missing if a later recovery lost a write of its key, or if a disk has lied and lost power.
@@ -151,8 +152,8 @@ pub(crate) fn lost_replica(is_erased: bool, is_given_up: bool) -> Option<Skip> {
 }
 
 /// A view must fail once its regions or feeders have lost entries. Its rows, positions and progress are no longer checked.
-pub(crate) fn doomed_view(doomed: &BTreeSet<TableId>, view: TableId) -> Option<Skip> {
-    doomed.contains(&view).then_some(Skip::Invalidated)
+pub(crate) fn doomed_view(model: &Model, view: TableId) -> Option<Skip> {
+    model.is_doomed(view).then_some(Skip::Invalidated)
 }
 
 /// The job of an index may stay ready after a recovery has set a region of its table back.

@@ -22,6 +22,7 @@ mod tests;
 mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use engine::catalog::TableDef;
@@ -30,20 +31,19 @@ use engine::meta::view::View;
 use engine::protocol::region::{Absorb, LegStatus, Taken, ViewChange};
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::region::fill::progress::LegStep;
-use engine::types::{FillPosition, LegId, LogId, RegionId, ReplicaId, Sequence, Source, TableId};
+use engine::types::{FillPosition, LegId, LogId, NodeId, RegionId, ReplicaId, Sequence, Source, TableId};
 
 use self::text::{At, fill_name, leg_answer};
 use super::checks::{Checked, Checks, HELD};
 use super::evidence::{epoch_text, list, source_text};
 use super::model::{Frontier, Model, is_before};
-use super::{Violation, excuse, fail, violation};
+use super::{Context, Notice, Violation, excuse, fail, violation};
+use crate::facts::fills::EPOCH_ATTEMPTS;
+use crate::facts::log::{Content, Entry};
 use crate::outcome::account::Skip;
 use crate::text::counted;
 
 pub(super) const NAME: &str = "fills";
-
-/// Bits of an epoch below its term.
-pub(crate) const EPOCH_ATTEMPTS: u32 = 24;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -51,8 +51,6 @@ pub struct FillOracle {
     regions: BTreeMap<RegionId, Region>,
     /// The destination of each new leader's first batch, and whether the batch started at the stored position.
     resumed: Vec<(RegionId, bool)>,
-    /// The views whose regions or feeders have lost entries. Their positions mean nothing at the feeders any more.
-    doomed: BTreeSet<TableId>,
     /// The most batches that may be in flight to one region.
     window: u64,
     pub(crate) checks: Checks,
@@ -152,8 +150,18 @@ impl super::Oracle for FillOracle {
         NAME
     }
 
-    fn observe(&mut self, context: &super::Context<'_>, event: &Event) -> Result<(), Violation> {
-        self.on_event(context.model, event)
+    fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
+        match context.model.log.new_entry(event) {
+            Some(entry) => self.applied(context.model, entry),
+            None => self.follow(event),
+        }
+    }
+
+    fn observe_notice(&mut self, context: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        if let Notice::EntriesLost(rewind) = notice {
+            self.rewind(context.model, rewind.region);
+        }
+        Ok(())
     }
 
     fn evaluations(&self) -> u64 {
@@ -186,10 +194,18 @@ impl FillOracle {
 
     /// Checks an event that `model` has already received.
     pub fn on_event(&mut self, model: &Model, event: &Event) -> Result<(), Violation> {
+        // The caller may have given the model later events too, so its log cannot say whether this one is new.
+        let is_new =
+            |entry: &Entry| self.regions.get(&entry.region).and_then(|known| known.last) < Some(entry.id.index);
+        match Entry::of(Duration::ZERO, NodeId::default(), event, Sequence(0)).filter(is_new) {
+            Some(entry) => self.applied(model, &entry),
+            None => self.follow(event),
+        }
+    }
+
+    /// Checks an event that applies no new entry.
+    fn follow(&mut self, event: &Event) -> Result<(), Violation> {
         match event {
-            Event::Applied { region, log_id, command, outcome, sequence, .. } if *region != RegionId::META => {
-                self.applied(model, *region, *log_id, command, outcome, *sequence)
-            }
             Event::ViewWritten { region, log_id, ops, .. } => self.written(*region, *log_id, ops),
             Event::BecameLeader { region, replica, term } => {
                 self.regions.entry(*region).or_default().leaders.entry(*term).or_insert(Some(*replica));
@@ -214,18 +230,14 @@ impl FillOracle {
         self.checks.ran(NAME)
     }
 
-    /// Returns `region` to the state after the events `kept`, which were checked when they were new.
-    pub(crate) fn rewind<'a>(
-        &mut self,
-        model: &Model,
-        region: RegionId,
-        doomed: &[TableId],
-        kept: impl Iterator<Item = &'a Event>,
-    ) {
-        self.doomed.extend(doomed);
+    /// Returns `region` to the state after the entries that the model has kept. They were checked when they were new.
+    fn rewind(&mut self, model: &Model, region: RegionId) {
         self.regions.remove(&region);
         let (resumed, checks) = (self.take_resumed(), std::mem::take(&mut self.checks));
-        kept.for_each(|event| drop(self.on_event(model, event)));
+        for (entry, effects) in model.log.history(region) {
+            let _ = self.applied(model, entry);
+            effects.iter().for_each(|effect| _ = self.follow(effect));
+        }
         (self.resumed, self.checks) = (resumed, checks);
     }
 
@@ -410,7 +422,7 @@ impl FillOracle {
     }
 
     fn check_job(&self, model: &Model, view: &TableDef, job: &Job) -> Checked {
-        if let Some(skip) = excuse::doomed_view(&self.doomed, view.id) {
+        if let Some(skip) = excuse::doomed_view(model, view.id) {
             return Ok(Some(skip));
         }
         let evidence = |truth: String| vec![job.to_string(), truth];
@@ -461,27 +473,20 @@ impl FillOracle {
         view.regions.iter().map(|place| of_place(place.id) as u64).max().unwrap_or_default()
     }
 
-    fn applied(
-        &mut self,
-        model: &Model,
-        id: RegionId,
-        log_id: LogId,
-        command: &Bytes,
-        outcome: &Bytes,
-        sequence: Sequence,
-    ) -> Result<(), Violation> {
-        let region = self.regions.entry(id).or_default();
-        if region.last.is_some_and(|last| last >= log_id.index) {
+    fn applied(&mut self, model: &Model, entry: &Entry) -> Result<(), Violation> {
+        let &Entry { region: id, id: log_id, ref outcome, sequence, .. } = entry;
+        if id == RegionId::META {
             return Ok(());
         }
+        let region = self.regions.entry(id).or_default();
         region.last = Some(log_id.index);
         region.sequence = sequence;
         region.ends.insert(sequence);
-        if command.is_empty() {
+        if matches!(entry.content, Content::Blank) {
             return Ok(());
         }
 
-        let Ok(command) = Command::decode(command) else {
+        let Some(command) = entry.command() else {
             // A sink's own entries delete marks. The oracle `sinks` checks those.
             if model.table(id.table()).is_some_and(|table| table.schema.sink().is_some()) {
                 region.filled.get_or_insert_default().writes = Some(log_id.index);
@@ -489,9 +494,11 @@ impl FillOracle {
             return Ok(());
         };
         let at = At { model, region: id, log_id };
-        match command {
-            Command::View { change: ViewChange::Attach { legs, view }, .. } if decode_outcome(outcome).is_ok() => {
-                for leg in legs.into_iter().filter(|_| !region.ended.contains(&view.id)) {
+        match *command {
+            Command::View { change: ViewChange::Attach { ref legs, ref view }, .. }
+                if decode_outcome(outcome).is_ok() =>
+            {
+                for leg in legs.iter().copied().filter(|_| !region.ended.contains(&view.id)) {
                     region.legs.entry(LegId { view: view.id, leg }).or_default();
                 }
             }
@@ -499,16 +506,16 @@ impl FillOracle {
                 region.ended.insert(view);
                 region.legs.retain(|leg, _| leg.view != view);
             }
-            Command::Leg { leg, epoch, step } => {
+            Command::Leg { leg, epoch, ref step } => {
                 let answer: LegAnswer = answer_of(&at, outcome)?;
-                let mut checked = region.step(&at, leg, epoch, &step, &answer);
-                if step == LegStep::Reign {
+                let mut checked = region.step(&at, leg, epoch, step, &answer);
+                if *step == LegStep::Reign {
                     checked = checked.and_then(|()| region.reigns(&at, leg, log_id.term));
                 }
                 self.checks.report(NAME, checked)?;
             }
-            Command::Advance { legs, .. } => {
-                self.checks.report(NAME, region.advance(&at, &legs, &answer_of(&at, outcome)?))?;
+            Command::Advance { ref legs, .. } => {
+                self.checks.report(NAME, region.advance(&at, legs, &answer_of(&at, outcome)?))?;
             }
 
             // The entries of a destination.
@@ -541,9 +548,9 @@ impl FillOracle {
                     || vec![format!("{at}: the leader of {} takes over {}", epoch_text(epoch), source_text(source))];
                 self.checks.report(NAME, same(&at, source, &what, &expected, &answer))?;
             }
-            Command::Absorb(batch) => {
+            Command::Absorb(ref batch) => {
                 let answer: Taken = answer_of(&at, outcome)?;
-                let checked = self.absorbed(id, &at, log_id.index, &batch, &answer);
+                let checked = self.absorbed(id, &at, log_id.index, batch, &answer);
                 self.checks.conclude(NAME, checked)?;
             }
             _ => {}
@@ -640,7 +647,7 @@ impl FillOracle {
         from.taken.insert((batch.from.clone(), batch.to.clone()), at.log_id);
         from.position = batch.to.clone();
         filled.writes = Some(index);
-        if let Some(skip) = excuse::doomed_view(&self.doomed, id.table()) {
+        if let Some(skip) = excuse::doomed_view(at.model, id.table()) {
             return Ok(Some(skip));
         }
         // The batch must belong to the current round, unless the leg is live or detached.
@@ -671,7 +678,7 @@ impl FillOracle {
 
     fn judge_ready(&self, model: &Model, id: RegionId) -> Checked {
         let Some(view) = model.table(id.table()) else { return HELD };
-        if let Some(skip) = excuse::doomed_view(&self.doomed, view.id) {
+        if let Some(skip) = excuse::doomed_view(model, view.id) {
             return Ok(Some(skip));
         }
         for (leg, feeder) in legs_of(model, view) {

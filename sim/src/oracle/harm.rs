@@ -63,7 +63,7 @@ mod tests {
     use engine::types::{LogId, NodeId, ReplicaId};
 
     use super::*;
-    use crate::oracle::testing::FEEDER;
+    use crate::facts::testing::FEEDER;
     use crate::outcome::account::Skip;
 
     fn copy(number: u64, term: u64) -> Stored {

@@ -31,7 +31,6 @@ use engine::types::{LogId, NodeId, RegionId, ReplicaId, Vote};
 
 use super::checks::{Checked, Checks, HELD};
 use super::evidence::{list, vote_text};
-use super::model::Model;
 use super::stored::History;
 use super::{Notice, Violation, excuse, or_nothing};
 use crate::disk::SimDisk;
@@ -85,6 +84,9 @@ impl super::Oracle for DiskImageOracle {
     }
 
     fn observe(&mut self, context: &super::Context<'_>, event: &Event) -> Result<(), Violation> {
+        if let Some(entry) = context.model.log.new_entry(event).filter(|_| !context.model.lacks_history) {
+            lock(&self.history).record(context.model, entry);
+        }
         self.on_event(context.node, event);
         Ok(())
     }
@@ -161,13 +163,6 @@ impl DiskImageOracle {
                 replicas.remove(replica);
             }
             _ => {}
-        }
-    }
-
-    /// Notes what a flush after this event must store.
-    pub(crate) fn record(&mut self, model: &Model, event: &Event) {
-        if matches!(event, Event::Applied { .. }) {
-            lock(&self.history).record(model, event);
         }
     }
 

@@ -223,7 +223,7 @@ mod tests {
     use engine::types::{ColumnType, IndexId, encode_key};
 
     use super::*;
-    use crate::oracle::testing::table;
+    use crate::facts::testing::table;
 
     #[test]
     fn an_entry_is_shown_as_its_indexed_values_and_its_key() {

@@ -5,6 +5,7 @@
 //! * Every checker of events implements [`Oracle`] and is registered in `run/hub/oracles.rs`. The checks that wait
 //!   are in `run/scrub.rs` and `run/ending/judge.rs`.
 //! * It receives each [`Event`], each [`LaterEvent`] and each [`Notice`] synchronously and in order.
+//! * It reads entries, leaders and replicas from the [`model`], unless its own record of them is the check.
 //! * It never awaits, draws or calls the cluster. The run's probes and clients bring it what they read.
 //! * Expected rows come from the [`model`] or from clients' statements, never from the engine's storage or view code.
 //! * It counts each check in its [`checks::Checks`], as held, excused or broken.
@@ -16,7 +17,6 @@
 pub(crate) mod availability;
 pub(crate) mod checks;
 pub(crate) mod clients;
-pub(crate) mod copies;
 pub(crate) mod damage;
 pub mod evidence;
 pub(crate) mod excuse;
@@ -43,8 +43,6 @@ pub(crate) mod sinks;
 mod sources;
 pub(crate) mod statements;
 mod stored;
-#[cfg(test)]
-pub(crate) mod testing;
 pub(crate) mod truth;
 mod views;
 
@@ -54,13 +52,12 @@ use std::time::Duration;
 
 use engine::catalog::ClusterChange;
 use engine::event::{Event, LaterEvent};
-use engine::meta::{Command, MetaState, Outcome};
-use engine::protocol::region::WriteAnswer;
-use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
+use engine::meta::MetaState;
+use engine::types::{NodeId, RegionId};
 
-use crate::disk::SimDisk;
+pub use crate::facts::input::{Notice, Promise, Rewind};
+pub(crate) use crate::facts::rows::is_shown;
 pub use clients::ClientOracle;
-pub(crate) use fills::EPOCH_ATTEMPTS;
 pub(crate) use fills::idling::Idling;
 pub(crate) use fills::rereads::Rereads;
 pub use fills::{FillOracle, Job};
@@ -69,7 +66,6 @@ pub use indexes::IndexOracle;
 pub use liveness::LivenessOracle;
 pub use meaning::meaning;
 use model::Model;
-pub use promises::Promise;
 pub(crate) use raft::Loss;
 pub use raft::RaftOracle;
 pub use replicas::{ReplicaOracle, SILENT, judge_checksums};
@@ -78,7 +74,7 @@ pub use scans::{ScanOracle, Scanned};
 pub(crate) use sources::NAME as SOURCES;
 pub use sources::SourceOracle;
 pub use views::ViewOracle;
-pub(crate) use views::{Cut, is_shown, rows_routed_to};
+pub(crate) use views::{Cut, rows_routed_to};
 
 /// The names of all oracles in reports, exemptions and planted bugs.
 pub const NAMES: &[&str] = &[
@@ -188,7 +184,7 @@ pub struct Context<'a> {
     pub at: Duration,
     /// The node that emitted it.
     pub node: NodeId,
-    /// What each region must hold, including this event.
+    /// What has happened and what each region must hold, including this event.
     pub model: &'a Model,
     /// The oracles that are registered before this one. They have received the event.
     pub earlier: &'a [&'a dyn Oracle],
@@ -199,43 +195,6 @@ impl Context<'_> {
     pub fn earlier<T: Oracle>(&self) -> Option<&T> {
         self.earlier.iter().find_map(|oracle| (*oracle as &dyn Any).downcast_ref())
     }
-}
-
-/// A fact that the harness knows and that no [`Event`] reports.
-#[derive(Clone, Copy)]
-#[non_exhaustive]
-pub enum Notice<'a> {
-    /// A process starts on the node, with this disk.
-    Started(NodeId, &'a SimDisk),
-    /// A fault of any kind was injected.
-    Fault,
-    /// The node's whole disk is gone.
-    DiskWiped(NodeId),
-    /// The replica's files or its log are gone.
-    ReplicaWiped(NodeId, ReplicaId),
-    /// A fault has cut off the replica's log after this entry.
-    LogEndLost(NodeId, ReplicaId, LogId),
-    /// A frame with a promise of the replica leaves the node.
-    Promised(NodeId, ReplicaId, Promise),
-    /// A frame that acknowledges a write leaves the node.
-    Acknowledged(NodeId, RegionId, WriteAnswer),
-    /// An entry of meta was applied for the first time: its command, its outcome and the new catalog.
-    MetaApplied(&'a Command, &'a Outcome, &'a MetaState),
-    /// A recovery has lost committed entries. The model has forgotten them.
-    #[non_exhaustive]
-    EntriesLost(&'a Rewind<'a>),
-}
-
-/// Where a region goes on after a recovery.
-#[non_exhaustive]
-pub struct Rewind<'a> {
-    pub(crate) region: RegionId,
-    /// The index of the first lost entry.
-    pub(crate) first: u64,
-    /// The sequence of the last entry that is kept.
-    pub(crate) sequence: Sequence,
-    /// The events of the lost entries.
-    pub(crate) lost: &'a [Event],
 }
 
 /// What a run contained. It decides which oracles must have checked something.
@@ -281,6 +240,11 @@ pub trait Oracle: Any + Send {
     /// Checks or notes a fact from the harness, at virtual time `at`.
     fn on_notice(&mut self, _at: Duration, _notice: Notice<'_>) -> Result<(), Violation> {
         Ok(())
+    }
+
+    /// As [`Oracle::observe`], for a [`Notice`]. The run calls this; by default it calls [`Oracle::on_notice`].
+    fn observe_notice(&mut self, context: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        self.on_notice(context.at, notice)
     }
 
     /// Whether it needs every entry since the cluster was created. If so, a run from stored data leaves it out.

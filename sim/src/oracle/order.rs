@@ -11,11 +11,10 @@ use std::time::Duration;
 
 use engine::event::Event;
 use engine::protocol::region::Taken;
-use engine::region::command::{Command, decode_answer};
-use engine::types::{LogId, NodeId, RegionId};
+use engine::types::RegionId;
 
 use super::fills::NAME;
-use super::{Notice, Oracle, Violation, fail};
+use super::{Context, Notice, Oracle, Violation, fail};
 
 /// The most batches that one region may log out of order.
 const OVERTAKING_MAX: u64 = 8;
@@ -27,8 +26,8 @@ pub(crate) struct Order {
 }
 
 struct Logged {
-    /// The last entry with a batch, in the term of the first one.
-    last: LogId,
+    /// The term of its first batch.
+    term: u64,
     overtaking: u64,
 }
 
@@ -42,20 +41,18 @@ impl Oracle for Order {
         Ok(())
     }
 
-    fn on_event(&mut self, _: Duration, _: NodeId, event: &Event) -> Result<(), Violation> {
+    fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
         self.is_disturbed |= matches!(event, Event::WriteRejected { .. } | Event::WriteStalled { .. });
-        let Event::Applied { region, log_id, command, outcome, .. } = event else { return Ok(()) };
-        let is_new = |logged: &Logged| logged.last < *log_id && logged.last.term == log_id.term;
-        if self.is_disturbed || *region == RegionId::META || !self.regions.get(region).is_none_or(is_new) {
+        let Some(entry) = context.model.log.new_entry(event).filter(|_| !self.is_disturbed) else { return Ok(()) };
+        let Some((batch, answer)) = entry.batch() else { return Ok(()) };
+        let region = entry.region;
+        let logged = self.regions.entry(region).or_insert(Logged { term: entry.id.term, overtaking: 0 });
+        if logged.term != entry.id.term {
             return Ok(());
         }
-        let Ok(Command::Absorb(batch)) = Command::decode(command) else { return Ok(()) };
 
         // `FillOracle` has checked that the answer is the region's position.
-        let logged = self.regions.entry(*region).or_insert(Logged { last: *log_id, overtaking: 0 });
-        logged.last = *log_id;
-        logged.overtaking +=
-            u64::from(matches!(decode_answer(outcome), Ok(Taken::At(position, _)) if position < batch.from));
+        logged.overtaking += u64::from(matches!(answer, Taken::At(position, _) if position < batch.from));
         if logged.overtaking <= OVERTAKING_MAX {
             return Ok(());
         }

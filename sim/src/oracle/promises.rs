@@ -19,7 +19,7 @@ use engine::types::{LogId, NodeId, ReplicaId};
 use super::checks::Checks;
 use super::images::NAME;
 use super::truth::Disk;
-use super::{Notice, Oracle, Violation, excuse, fail};
+use super::{Notice, Oracle, Promise, Violation, excuse, fail};
 use crate::disk::SimDisk;
 
 /// The length of a record without its payload. `engine/src/log/record.rs` has the layout.
@@ -30,26 +30,6 @@ const PURGE: u8 = 8;
 const ENTRY_AGAIN: u8 = 11;
 /// The flag of a vote for the leader of its term.
 const COMMITTED: u8 = 2;
-
-/// What a replica says is durable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Promise {
-    /// It votes for no other candidate in this term.
-    Vote {
-        /// The term.
-        term: u64,
-        /// The replica that got the vote.
-        candidate: ReplicaId,
-    },
-    /// It has an entry.
-    Entry {
-        /// The entry.
-        entry: LogId,
-        /// The term of the leader that is told. None: the promise is an event.
-        to_term: Option<u64>,
-    },
-}
 
 /// Checks promises against the disks.
 #[derive(Default)]

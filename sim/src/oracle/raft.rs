@@ -560,7 +560,7 @@ mod tests {
     use engine::types::Sequence;
 
     use super::*;
-    use crate::oracle::testing::FEEDER;
+    use crate::facts::testing::FEEDER;
 
     const A: ReplicaId = ReplicaId(1);
     const B: ReplicaId = ReplicaId(2);

@@ -274,7 +274,7 @@ mod tests {
     use engine::types::{Alteration, LogId};
 
     use super::*;
-    use crate::oracle::testing::{BY, FEEDER, applied, done, table};
+    use crate::facts::testing::{BY, FEEDER, applied, done, table};
 
     fn scanned(rows: &[u8]) -> Scanned {
         Scanned {

@@ -34,12 +34,13 @@ use engine::event::Event;
 use engine::options::Options;
 use engine::protocol::source::{Feed, Offsets};
 use engine::region::command::{Command, decode_outcome};
-use engine::types::{RegionId, Sequence, TableId};
+use engine::types::{RegionId, TableId};
 
 use self::entry::Entry;
 use self::topics::Topic;
 use super::checks::Checks;
 use super::{Contents, Context, Notice, Oracle, Rewind, Violation};
+use crate::facts::log;
 
 pub(crate) const NAME: &str = "sources";
 
@@ -48,8 +49,6 @@ pub struct SourceOracle {
     options: Options,
     topics: BTreeMap<String, Topic>,
     sources: BTreeMap<TableId, Source>,
-    /// The index of each region's last entry, and its sequence.
-    applied: BTreeMap<RegionId, (u64, Sequence)>,
     /// The positions of each region after each of its entries, for a recovery that loses the later ones.
     earlier: BTreeMap<RegionId, BTreeMap<u64, Vec<(u32, Position)>>>,
     pub(crate) checks: Checks,
@@ -92,7 +91,6 @@ impl SourceOracle {
             options,
             topics: BTreeMap::new(),
             sources: BTreeMap::new(),
-            applied: BTreeMap::new(),
             earlier: BTreeMap::new(),
             checks: Checks::default(),
         }
@@ -163,23 +161,20 @@ impl Oracle for SourceOracle {
     }
 
     fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
-        let Event::Applied { region: id, log_id, command, outcome, sequence, .. } = event else { return Ok(()) };
+        let Some(committed) = context.model.log.new_entry(event) else { return Ok(()) };
+        let &log::Entry { region: ref id, id: log_id, ref outcome, before, ref sequence, .. } = &**committed;
         let Some(table) = context.model.table(id.table()) else { return Ok(()) };
         let Some(topic) = table.schema.source().and_then(|source| self.topics.get(&source.topic)) else {
             return Ok(());
         };
-        if self.applied.get(id).is_some_and(|(index, _)| *index >= log_id.index) {
-            return Ok(());
-        }
-        let (_, before) = self.applied.insert(*id, (log_id.index, *sequence)).unwrap_or_default();
         let source = self.sources.entry(table.id).or_insert_with(|| Source {
             id_at_creation: topic.now.id,
             ends_at_creation: topic.now.partitions.iter().map(|partition| partition.end).collect(),
             ..Source::default()
         });
-        let command = Command::decode(command);
-        source.was_cleared |= matches!(command, Ok(Command::Truncate { .. } | Command::Expire { .. }));
-        let (Ok(Command::Feed(feed)), Some(model)) = (command, context.model.region(*id)) else {
+        let command = committed.command();
+        source.was_cleared |= matches!(command, Some(Command::Truncate { .. } | Command::Expire { .. }));
+        let (Some(Command::Feed(feed)), Some(model)) = (command, context.model.region(*id)) else {
             return Ok(());
         };
 
@@ -190,17 +185,17 @@ impl Oracle for SourceOracle {
             _ if is_refused && before == *sequence => Ok(()),
             _ if is_refused => Err(violation("a refused delivery wrote rows", Vec::new())),
             Feed::Topic { id, partitions } => {
-                entry.learn(id, partitions);
+                entry.learn(*id, *partitions);
                 Ok(())
             }
             Feed::Begin { topic_id, first, starts } => {
-                entry.learn(topic_id, starts.len() as u32);
-                (first..).zip(starts).try_for_each(|(partition, start)| entry.begin(partition, Position::at(start)))
+                entry.learn(*topic_id, starts.len() as u32);
+                (*first..).zip(starts).try_for_each(|(partition, start)| entry.begin(partition, Position::at(*start)))
             }
             Feed::Seek { seeks, .. } => seeks.iter().try_for_each(|seek| entry.seek(seek)),
             Feed::Rows(delivery) => entry.deliver(&delivery.spans, &BTreeMap::new()),
-            Feed::Read { delivery, epochs } => entry.deliver(&delivery.spans, &epochs),
-            Feed::Stop(stopped) => entry.stop(&stopped),
+            Feed::Read { delivery, epochs } => entry.deliver(&delivery.spans, epochs),
+            Feed::Stop(stopped) => entry.stop(stopped),
         };
         let own = source.positions.range((id.number(), 0)..=(id.number(), u32::MAX));
         let own = own.map(|((_, partition), position)| (*partition, *position)).collect();
@@ -212,14 +207,13 @@ impl Oracle for SourceOracle {
     }
 
     fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
-        let Notice::EntriesLost(&Rewind { region, first, sequence, .. }) = notice else { return Ok(()) };
+        let Notice::EntriesLost(&Rewind { region, first, .. }) = notice else { return Ok(()) };
         let Some(source) = self.sources.get_mut(&region.table()) else { return Ok(()) };
         let earlier = self.earlier.entry(region).or_default();
         earlier.split_off(&first);
         source.positions.retain(|(number, _), _| *number != region.number());
         let kept = earlier.values().next_back().into_iter().flatten();
         source.positions.extend(kept.map(|(partition, position)| ((region.number(), *partition), *position)));
-        self.applied.insert(region, (first.saturating_sub(1), sequence));
         Ok(())
     }
 

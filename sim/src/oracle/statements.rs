@@ -202,21 +202,22 @@ impl Oracle for Statements {
     }
 
     fn observe(&mut self, &Context { at, model, .. }: &Context<'_>, event: &Event) -> Result<(), Violation> {
-        let Event::Applied { region, command, sequence, .. } = event else { return Ok(()) };
+        let Some(entry) = model.log.new_entry(event) else { return Ok(()) };
+        let (region, sequence) = (&entry.region, &entry.sequence);
         let Some(before) = self.history.advance(at, *region, *sequence) else { return Ok(()) };
         let Some(table) = model.table(region.table()).filter(|table| table.view.is_none()) else { return Ok(()) };
-        let write = match Command::decode(command) {
-            Ok(Command::Write { write, files, .. }) => {
+        let write = match entry.command() {
+            Some(Command::Write { write, files, .. }) => {
                 if let Some(file) = &write.file {
-                    self.files.record_write(Write { at, region: *region, before, after: *sequence }, file, files)?;
+                    self.files.record_write(Write { at, region: *region, before, after: *sequence }, file, *files)?;
                 }
                 write
             }
-            Ok(Command::Truncate { by }) if !self.truncated.insert((*region, by)) => {
+            Some(&Command::Truncate { by }) if !self.truncated.insert((*region, by)) => {
                 let evidence = vec![format!("procedure {by} emptied region {region} of table {} again", table.name)];
                 return fail(NAME, "a DDL statement was applied twice", evidence);
             }
-            Ok(Command::Truncate { by }) => {
+            Some(&Command::Truncate { by }) => {
                 self.files.record_truncate(at, *region, *sequence, by);
                 return Ok(());
             }
@@ -390,10 +391,8 @@ impl Statements {
         self.truncating.clear();
         self.history.rewind(at, rewind.region, rewind.sequence);
         self.files.rewind(at, rewind.region, rewind.sequence);
-        for event in rewind.lost.iter().filter(|_| rewind.region != RegionId::META) {
-            if let Event::Applied { command, .. } = event
-                && let Ok(Command::Truncate { by }) = Command::decode(command)
-            {
+        for entry in rewind.lost {
+            if let Some(&Command::Truncate { by }) = entry.command() {
                 self.truncated.remove(&(rewind.region, by));
             }
         }

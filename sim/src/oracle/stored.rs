@@ -15,14 +15,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::catalog::{TableDef, ViewDef};
-use engine::event::{Checksums, Event, Metadata};
-use engine::meta::{Entry, MetaState};
+use engine::event::{Checksums, Metadata};
+use engine::meta::MetaState;
 use engine::region::command::{Command, decode_outcome};
 use engine::region::metadata::stored_checksums;
 use engine::region::side::Side;
 use engine::types::{LogId, RegionId, ReplicaId, Schema, Sequence};
 
 use super::model::Model;
+use crate::facts::log::Entry;
 
 /// What a flush at each entry must store.
 #[derive(Clone, Debug, Default)]
@@ -31,7 +32,7 @@ pub(super) struct History {
     /// By region, entry and digest, with the first replica that got there. `replicas` reports another digest.
     metadata: BTreeMap<(RegionId, LogId, u64), (ReplicaId, Checksums)>,
     /// The entries of meta, by index.
-    meta: BTreeMap<u64, Bytes>,
+    meta: BTreeMap<u64, Arc<Entry>>,
 }
 
 /// A region after one entry. Entries share the parts that they do not change.
@@ -51,18 +52,15 @@ struct Definition {
 }
 
 impl History {
-    /// Records an entry when it is first applied. The model has received it.
-    pub(super) fn record(&mut self, model: &Model, event: &Event) {
-        let Event::Applied { region, log_id, command, outcome, sequence, digest, .. } = event else { return };
+    /// Records a new entry. The model has received it.
+    pub(super) fn record(&mut self, model: &Model, entry: &Arc<Entry>) {
+        let Entry { region, id, sequence, digest, .. } = &**entry;
         if *region == RegionId::META {
-            self.meta.entry(log_id.index).or_insert_with(|| command.clone());
+            self.meta.insert(id.index, entry.clone());
             return;
         }
         let entries = self.regions.entry(*region).or_default();
-        let last = match entries.last_key_value() {
-            Some((index, _)) if *index >= log_id.index => return,
-            last => last.map(|(_, last)| last.clone()).unwrap_or_default(),
-        };
+        let last = entries.last_key_value().map(|(_, last)| last.clone()).unwrap_or_default();
 
         let mut next = Expected { sequence: *sequence, digest: *digest, ..last };
         if let Some(schema) = model.region(*region).and_then(|region| region.newest())
@@ -71,10 +69,10 @@ impl History {
             let view = model.table(region.table()).and_then(|table| table.view.clone());
             next.definition = Some(Arc::new(Definition { schema: schema.clone(), view }));
         }
-        if let Ok(command) = Command::decode(command) {
-            next.follow(command, outcome);
+        if let Some(command) = entry.command() {
+            next.follow(command, &entry.outcome);
         }
-        entries.insert(log_id.index, next);
+        entries.insert(id.index, next);
     }
 
     /// Forgets the entries of a region from the index `first` on.
@@ -124,20 +122,20 @@ impl History {
     /// Whether `found` differs from the catalog after the entry `flushed`.
     pub(super) fn is_other_catalog(&self, flushed: LogId, found: &MetaState) -> bool {
         let mut expected = MetaState::new();
-        for entry in self.meta.range(..=flushed.index).filter_map(|(_, entry)| Entry::decode(entry).ok()) {
-            expected.apply_entry(entry);
+        for entry in self.meta.range(..=flushed.index).filter_map(|(_, entry)| entry.of_meta()) {
+            expected.apply_entry(entry.clone());
         }
         !self.meta.is_empty() && expected != *found
     }
 }
 
 impl Expected {
-    fn follow(&mut self, command: Command, outcome: &Bytes) {
+    fn follow(&mut self, command: &Command, outcome: &Bytes) {
         match command {
             Command::Pin { name, .. } if decode_outcome(outcome).is_ok() => {
-                Arc::make_mut(&mut self.pins).entry(name).or_insert(self.sequence);
+                Arc::make_mut(&mut self.pins).entry(name.clone()).or_insert(self.sequence);
             }
-            Command::Unpin { name } => _ = Arc::make_mut(&mut self.pins).remove(&name),
+            Command::Unpin { name } => _ = Arc::make_mut(&mut self.pins).remove(name),
             _ => {}
         }
     }

@@ -1,12 +1,12 @@
 //! What faults, statements and remedies did to each disk, replica and table. Plain data, which `run::hub::truth` builds.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use engine::types::{LogId, NodeId, ReplicaId, TableId, Value};
+use engine::types::{ReplicaId, TableId, Value};
 
 use super::ledger::Tick;
 use crate::disk::{Harm, SimDisk};
+pub(crate) use crate::facts::replicas::Stored;
 use crate::outcome::account::Skip;
 
 /// The folder of the replicas that a node has set aside. It never reads them by itself.
@@ -27,37 +27,6 @@ pub(crate) struct Disk {
     pub has_lost_power: bool,
     /// A fault has ever changed, hidden or erased a part of it.
     pub was_damaged: bool,
-}
-
-/// One replica on its disk.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Stored {
-    pub node: NodeId,
-    pub replica: ReplicaId,
-    /// The last entry in its log or its files, and the last one in its rows.
-    pub last: Option<LogId>,
-    pub applied: Option<LogId>,
-    pub has_rows: bool,
-    /// It has committed entries that a recovery has left behind.
-    pub has_lost_entries: bool,
-    /// A replica that was created without its node has none yet.
-    pub has_files: bool,
-    /// A fault or a remedy has deleted its files or its log.
-    pub is_wiped: bool,
-    pub has_damaged_files: bool,
-    pub has_damaged_log: bool,
-    pub has_lying_disk: bool,
-    /// Its disk has less than twice its reserve free, or has refused a write as full.
-    pub has_full_disk: bool,
-    /// When it went to the trash, and whether `trash_keep_ms` may have passed since.
-    pub set_aside: Option<Duration>,
-    pub has_expired: bool,
-    /// A recovery may have passed it over, or another replica had its entries when it went to the trash.
-    pub is_superseded: bool,
-    /// A statement has given up its node, or its node has discarded it after damage.
-    pub is_given_up: bool,
-    /// It is closed or stopped, or its disk has failed a call during the last `ADMIN RECOVER`.
-    pub is_out_of_reach: bool,
 }
 
 /// Writes that a recovery has lost.
@@ -97,18 +66,6 @@ impl Disk {
                 + effects.lies
                 > 0,
         }
-    }
-}
-
-impl Stored {
-    /// The only definition of *intact*: no fault has erased or damaged its files or its log.
-    pub fn is_intact(&self) -> bool {
-        !self.is_wiped && !self.has_damaged_files && !self.has_damaged_log
-    }
-
-    /// Whether it exists and is intact.
-    pub fn is_a_copy(&self) -> bool {
-        self.has_files && self.is_intact()
     }
 }
 

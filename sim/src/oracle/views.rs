@@ -37,11 +37,11 @@ mod switch;
 mod tests;
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::cast;
-use bytes::Bytes;
 use engine::catalog::{LegDef, TableDef, columns};
 use engine::event::{Event, LaterEvent};
 use engine::frontend::split;
@@ -49,7 +49,7 @@ use engine::meta::MetaState;
 use engine::protocol::region::ViewChange;
 use engine::region::command::Command;
 use engine::sql::{Planner, Statement, parse};
-use engine::types::{Column, ColumnType, FillPosition, RegionId, Schema, Sequence, Source, TableId, Value};
+use engine::types::{Column, ColumnType, FillPosition, NodeId, RegionId, Schema, Sequence, Source, Value};
 
 use super::checks::Checks;
 use super::evidence::{Diff, Differing, position_text, schema_of, source_text, value_text};
@@ -57,7 +57,7 @@ use super::fills::{FillOracle, legs_of};
 use super::model::{Frontier, Model, Row};
 use super::reference::rows::{Found, normalized, shown_columns};
 use super::reference::{Reference, Skip, Sums, Tally, Verdict};
-use super::{Violation, excuse, fail, violation};
+use super::{Context, Notice, Violation, excuse, fail, is_shown, violation};
 use absorbed::Absorbed;
 pub(crate) use absorbed::rows_routed_to;
 pub(crate) use cuts::Cut;
@@ -98,20 +98,11 @@ pub struct ViewOracle {
     switches: switch::Switches,
     causes: causes::Causes,
     cuts: cuts::Cuts,
-    /// The views whose regions or feeders have lost entries. They must fail, and their rows are no longer compared.
-    doomed: BTreeSet<TableId>,
     pub(crate) checks: Checks,
 }
 
 #[derive(Default)]
 struct Judged {
-    /// The last entry that a replica applied.
-    last: u64,
-    /// Whether the latest `Applied` event was the first for its entry.
-    is_new: bool,
-    /// The command of the last entry, and the first and last sequence that it took.
-    command: Bytes,
-    sequences: (Sequence, Sequence),
     has_backlog: bool,
     reported: health::Reported,
     batches: u64,
@@ -125,7 +116,7 @@ impl super::Oracle for ViewOracle {
         NAME
     }
 
-    fn observe(&mut self, context: &super::Context<'_>, event: &Event) -> Result<(), Violation> {
+    fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
         let fills = context.earlier().expect("the oracle of fills is registered before that of views");
         self.flushes.values_mut().for_each(|flush| flush.follow(context.model, fills));
         self.switches.follow(context.model, fills);
@@ -154,12 +145,7 @@ impl super::Oracle for ViewOracle {
         self.on_event(context.model, fills, event)
     }
 
-    fn observe_later(
-        &mut self,
-        context: &super::Context<'_>,
-        meta: &MetaState,
-        event: &LaterEvent,
-    ) -> Result<(), Violation> {
+    fn observe_later(&mut self, context: &Context<'_>, meta: &MetaState, event: &LaterEvent) -> Result<(), Violation> {
         match *event {
             LaterEvent::CutTaken { ref sequences, .. } => {
                 self.check_cut(context.model, &sequences.iter().copied().collect())
@@ -171,10 +157,20 @@ impl super::Oracle for ViewOracle {
         }
     }
 
-    fn on_notice(&mut self, _: std::time::Duration, notice: super::Notice<'_>) -> Result<(), Violation> {
-        let super::Notice::MetaApplied(command, _, meta) = notice else { return Ok(()) };
-        self.causes.note_outdated(command, meta);
-        self.switches.check(meta)
+    fn on_notice(&mut self, at: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+        self.observe_notice(&Context { at, node: NodeId::default(), model: &Model::default(), earlier: &[] }, notice)
+    }
+
+    fn observe_notice(&mut self, &Context { model, .. }: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        match notice {
+            Notice::MetaApplied(command, _, meta) => {
+                self.causes.note_outdated(command, meta);
+                return self.switches.check(model, meta);
+            }
+            Notice::EntriesLost(..) => self.owed.retain(|region, _| !model.is_doomed(region.table())),
+            _ => {}
+        }
+        Ok(())
     }
 
     fn evaluations(&self) -> u64 {
@@ -200,22 +196,12 @@ impl ViewOracle {
         self.may_fail = true;
     }
 
-    pub(crate) fn doom(&mut self, views: &[TableId]) {
-        self.doomed.extend(views);
-        self.owed.retain(|region, _| !views.contains(&region.table()));
-        self.switches.forget_gates(views);
-    }
-
-    pub(crate) fn is_doomed(&self, view: TableId) -> bool {
-        self.doomed.contains(&view)
-    }
-
     /// Lets the event off if its region, or the view of its failed leg, is doomed.
     fn excuse_for(&self, model: &Model, event: &Event) -> Option<Skip> {
-        let of_region = event.region().and_then(|region| excuse::doomed_view(&self.doomed, region.table()));
+        let of_region = event.region().and_then(|region| excuse::doomed_view(model, region.table()));
         let Event::LegFailed { view, .. } = event else { return of_region };
         let mut named = model.tables().filter(|one| one.name == *view);
-        of_region.or_else(|| named.find_map(|one| excuse::doomed_view(&self.doomed, one.id)))
+        of_region.or_else(|| named.find_map(|one| excuse::doomed_view(model, one.id)))
     }
 
     /// Meta has lost entries, which may have stopped or replaced any view. `meta` is what is left.
@@ -242,16 +228,10 @@ impl ViewOracle {
     /// Checks an event that `model` and `fills` have already received.
     pub fn on_event(&mut self, model: &Model, fills: &FillOracle, event: &Event) -> Result<(), Violation> {
         match event {
-            Event::Applied { region, log_id, command, sequence, .. } if *region != RegionId::META => {
-                let begins = || matches!(Command::decode(command), Ok(Command::View { change: ViewChange::Begin, .. }));
-                self.is_due = self.is_due || begins();
-                let judged = self.regions.entry(*region).or_default();
-                judged.is_new = log_id.index > judged.last;
-                judged.last = judged.last.max(log_id.index);
-                if judged.is_new {
-                    judged.command = command.clone();
-                    *self.causes.logged.entry(*region).or_default() += command.len() as u64;
-                    judged.sequences = (Sequence(judged.sequences.1.0 + 1), *sequence);
+            Event::Applied { region, .. } if *region != RegionId::META => {
+                if let Some(entry) = model.log.new_entry(event) {
+                    self.is_due |= matches!(entry.command(), Some(Command::View { change: ViewChange::Begin, .. }));
+                    *self.causes.logged.entry(*region).or_default() += entry.bytes;
                 }
                 self.check_owed(fills)
             }
@@ -302,17 +282,15 @@ impl ViewOracle {
         region: RegionId,
         event: &Event,
     ) -> Result<(), Violation> {
-        let judged = self.regions.get_mut(&region).filter(|judged| judged.is_new);
-        let Some((judged, view)) = judged.zip(model.table(region.table())) else { return Ok(()) };
+        let Some((entry, view)) = model.log.fresh(region).zip(model.table(region.table())) else { return Ok(()) };
+        let judged = self.regions.entry(region).or_default();
         match *event {
             Event::ViewErrors { errors, sources, ref reason, .. } => {
-                judged.reported.record(errors, sources, reason, judged.sequences.0)
+                judged.reported.record(errors, sources, reason, Sequence(entry.before.0 + 1))
             }
             Event::BatchDeferred { chunks, .. } => {
                 judged.has_backlog = true;
-                if let (Some(_), Ok(Command::Absorb(batch))) =
-                    (view.schema.column(columns::ID), Command::decode(&judged.command))
-                {
+                if let (Some(_), Some(Command::Absorb(batch))) = (view.schema.column(columns::ID), entry.command()) {
                     self.owed
                         .entry(region)
                         .or_default()
@@ -359,7 +337,7 @@ impl ViewOracle {
 
     /// At calm: compares a view that has caught up with its query.
     pub fn judge_whole(&mut self, model: &Model, view: &TableDef) -> Result<(), Violation> {
-        if self.is_doomed(view.id) {
+        if model.is_doomed(view.id) {
             return fail(NAME, "a view is ready after a recovery has lost its rows", [format!("view {}", view.name)]);
         }
         if view.is_hidden() || self.checks.excuses(NAME, self.is_in_error(view).then_some(Skip::InError)) {
@@ -536,11 +514,6 @@ impl ViewOracle {
 fn newest(model: &Model, source: Source) -> Frontier {
     let since = model.region(source.feeder).map(|region| region.sequence());
     Frontier { since: Some(since.unwrap_or_default()), within: None }
-}
-
-/// Whether SELECT shows a row. It hides the rows that hold the state of aggregates.
-pub(crate) fn is_shown(schema: &Schema, row: &Row) -> bool {
-    schema.column(columns::PART).is_none_or(|(_, part)| row.get(&part.id) == Some(&Value::UInt(0)))
 }
 
 fn rows_of(view: &TableDef, rows: &RecordBatch) -> Vec<Shown> {

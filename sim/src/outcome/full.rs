@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::account::Account;
+use super::chronicle::Chronicle;
 use super::observed::Resumed;
 use super::report::{ResultRows, SeedReport};
 use crate::bits::Bits;
@@ -39,6 +40,9 @@ pub(crate) struct Observed {
     pub later_signature: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub resumes: Vec<Resumed>,
+    /// Only a recorded run has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub chronicle: Option<Chronicle>,
     /// The fill snapshot as the files of format 1 have it, if that differs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub former_fills: Option<Vec<String>>,

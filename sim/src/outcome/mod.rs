@@ -2,6 +2,7 @@
 
 pub(crate) mod account;
 pub(crate) mod cause;
+pub(crate) mod chronicle;
 pub(crate) mod costs;
 pub mod curve;
 pub(crate) mod effect;

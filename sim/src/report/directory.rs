@@ -303,10 +303,14 @@ pub(crate) fn write_seed_files(directory: &Path, repro: &Repro<FullReport>, plan
 
 /// Reads what is known of the seed in `directory`.
 pub fn read_repro(directory: &Path) -> Result<Repro, String> {
+    read_full_repro(directory).map(Repro::convert)
+}
+
+/// As [`read_repro`], with the whole report.
+pub(crate) fn read_full_repro(directory: &Path) -> Result<Repro<FullReport>, String> {
     let path = directory.join(REPRO);
     let text = fs::read_to_string(&path).map_err(|err| format!("{} cannot be read: {err}", path.display()))?;
-    let repro: Repro<FullReport> = serde_json::from_str(&text).map_err(|err| format!("{}: {err}", path.display()))?;
-    Ok(repro.convert())
+    serde_json::from_str(&text).map_err(|err| format!("{}: {err}", path.display()))
 }
 
 /// The directories of kept seeds at `path`: itself, or those in it, sorted.

@@ -16,6 +16,7 @@ use super::cluster::Cluster;
 use super::hub::{Hub, now};
 use super::steps::{Failed, check, failed};
 use crate::archive::Archive;
+use crate::facts::Input;
 use crate::outcome::Outcome;
 
 const FILE: &str = "handover.json";
@@ -50,6 +51,18 @@ pub(super) enum Heard {
     Learned {
         table: u32,
     },
+}
+
+impl Heard {
+    /// None: a later release does not need the input.
+    pub(super) fn of(input: Input<'_>) -> Option<Heard> {
+        match input {
+            Input::Event(node, event) => Some(Heard::Event { node, event: event.clone() }),
+            Input::Later(node, event) => Some(Heard::LaterEvent { node, event: event.clone() }),
+            Input::Crash { node, power } => Some(Heard::Killed { node, power }),
+            _ => None,
+        }
+    }
 }
 
 impl Handover {

@@ -1,20 +1,22 @@
-//! The hub receives every event of a run. An event extends the fingerprint, updates the model, goes to the oracles,
-//! counts for the rules and the claims, and adds to the story.
+//! The hub receives every input of a run. An input extends the fingerprint, updates the facts and the records, goes to
+//! the oracles, and counts for the claims and the rules. `inputs` has that path.
 //!
 //! All of that is synchronous. The hub never acts on the cluster: a rule that fires becomes a [`Firing`] for the
 //! injector.
 
 mod account;
+mod catalog;
 mod connectors;
 mod endings;
-mod events;
 mod explain;
 mod history;
+mod inputs;
 mod jobs;
 mod ledger;
 mod losses;
 mod oracles;
 mod places;
+mod progress;
 mod replies;
 mod roles;
 mod rules;
@@ -30,45 +32,39 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use engine::catalog::{RegionDef, TableDef};
-use engine::meta::{Command, Entry, MetaState, Outcome};
+use engine::meta::MetaState;
 use engine::protocol::full::LaterKind;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId};
 use tokio::sync::{mpsc, watch};
 
-pub(super) use self::endings::Ending;
 use self::history::History;
 use self::losses::Losses;
 use self::oracles::Checkers;
-use self::places::Places;
 pub use self::rules::It;
 use self::rules::Rules;
 pub(crate) use self::rules::{Firing, FiringHandler};
 use self::verdict::Verdict;
-use super::curves::Curves;
-use super::fills::Journal;
-use super::handover::Heard;
 use super::invariant::Invariants;
-use super::logbook::Logbook;
-use super::marks::Marks;
-use super::states::States;
-use super::story::Story;
 #[allow(clippy::disallowed_types, reason = "a released path")]
 pub use crate::compat::run::{Executor, Strike};
 use crate::draw::Draws;
+use crate::facts::{Input, Model};
 use crate::net::Frame;
 use crate::oracle::checks::Checks;
-use crate::oracle::model::Model;
 use crate::oracle::owed::{World, owed};
 use crate::oracle::{
     ClientOracle, DiskImageOracle, FillOracle, IndexOracle, Notice, ScanOracle, SourceOracle, ViewOracle, Violation,
-    excuse, recovered_by,
 };
 use crate::outcome::account::{Account, Skip};
 use crate::outcome::full::FailedCheck;
 use crate::plan::model::Plan;
+use crate::record::fills::Journal;
+use crate::record::logbook::Logbook;
+use crate::record::marks::Marks;
+use crate::record::states::States;
+use crate::record::story::Story;
 use crate::scenario::durable::Seen;
-use crate::scenario::happened::{Role, Tally};
+use crate::scenario::happened::Tally;
 use crate::scenario::model::Step;
 use crate::scenario::trigger::Trigger;
 use crate::trace::Trace;
@@ -93,7 +89,7 @@ struct Shared {
 
 /// What is known of the cluster from its events.
 pub struct State {
-    /// What every region must hold.
+    /// What has happened, and what every region must hold.
     pub model: Model,
     /// Checks what clients were told.
     pub clients: ClientOracle,
@@ -113,8 +109,8 @@ pub struct State {
     pub tally: Tally,
     /// The milestones for the story snapshot.
     pub story: Story,
-    /// How far each fill is, if the plan needs to know.
-    pub(super) journal: Option<Journal>,
+    /// What the rules have done in fills.
+    pub(super) journal: Journal,
     /// The events that a failure may show.
     pub(super) logbook: Logbook,
     /// What the scenario is doing now. A run that does not end reports it.
@@ -135,16 +131,16 @@ pub struct State {
     shown_troubles: BTreeSet<(TableId, Skip)>,
     /// The catalog, built from the same entries as on the nodes.
     meta: MetaState,
-    /// The run began with empty disks, or was given their history. Otherwise the model stays empty, and the oracles
-    /// that need it are left out.
-    knows_history: bool,
+    /// The machines that start outside the cluster.
+    pub(super) spares: BTreeSet<NodeId>,
+    /// Whether the run keeps its events, its curves and its chronicle.
+    is_recorded: bool,
     history: History,
     losses: Losses,
     record: truth::Record,
     /// A node's wall clock has differed from virtual time.
     pub(super) has_wrong_clock: bool,
     checkers: Checkers,
-    places: Places,
     rules: Rules,
     verdict: Verdict,
     progress: Progress,
@@ -153,15 +149,10 @@ pub struct State {
 /// How far the run has come.
 #[derive(Default)]
 struct Progress {
-    /// The last entry of each region that any replica has applied.
-    applied: BTreeMap<RegionId, u64>,
-    rows: u64,
     /// When the last complete pass of each node's scrub began.
     scrubs: BTreeMap<NodeId, Duration>,
     marks: Marks,
     states: States,
-    /// The progress of fills. Only a recorded run follows it.
-    curves: Option<Curves>,
 }
 
 impl Hub {
@@ -183,8 +174,12 @@ impl Hub {
     ) -> (Hub, mpsc::UnboundedReceiver<(NodeId, RegionId)>) {
         let (swaps, swapped) = mpsc::unbounded_channel();
         let may_fail = plan.expect.happened.iter().any(|claim| claim.is_about(&["ViewFailed", "LegFailed"]));
+        let spares = plan.spares();
+        let founders = (1..=u64::from(plan.cluster.nodes)).map(NodeId).filter(|node| !spares.contains(node));
+        let mut model = Model::new(&plan.cluster.options.base, founders);
+        model.lacks_history = plan.cluster.store.is_some();
         let state = State {
-            model: Model::default(),
+            model,
             clients: ClientOracle::default(),
             images: DiskImageOracle::default(),
             scans: ScanOracle::default(),
@@ -194,7 +189,7 @@ impl Hub {
             sources: SourceOracle::new(plan.cluster.options.base.clone()),
             tally: Tally::new(&plan.expect.happened),
             story: Story::default(),
-            journal: Some(Journal::new(plan)),
+            journal: Journal::new(plan),
             logbook: Logbook::default(),
             under_way: BTreeSet::new(),
             step: None,
@@ -211,11 +206,11 @@ impl Hub {
             record: truth::Record::default(),
             has_wrong_clock: false,
             checkers: Checkers::new(plan),
-            places: Places::new(plan),
             rules: Rules::new(plan),
             verdict: Verdict::new(plan),
-            progress: Progress { curves: trace.is_heard().then(Curves::default), ..Progress::default() },
-            knows_history: plan.cluster.store.is_none(),
+            progress: Progress::default(),
+            spares,
+            is_recorded: trace.is_heard(),
         };
         let pulse = watch::Sender::new(0);
         let draws = Draws::new(plan.seed);
@@ -269,23 +264,6 @@ impl Hub {
         self.note("decided", &format!("{name} = {value}"));
     }
 
-    /// Registers a table with its regions and replicas.
-    pub fn learn(&self, table: &TableDef) {
-        self.state().history.record(|| Heard::Learned { table: table.id.0 });
-        self.state().learn(table);
-    }
-
-    /// The run starts from stores whose catalog, as of the entry `last`, is `meta`.
-    pub fn start_from(&self, last: LogId, meta: MetaState) {
-        let mut state = self.state();
-        let made = meta.procedures().filter_map(|procedure| procedure.subject.table());
-        let tables: Vec<TableDef> = meta.tables().chain(made).cloned().collect();
-        state.meta = meta;
-        state.progress.applied.insert(RegionId::META, last.index);
-        tables.iter().for_each(|table| state.learn(table));
-        state.moved();
-    }
-
     /// An oracle found something: the run has failed, unless the oracle is exempt. The first failure counts.
     pub fn fail(&self, violation: Violation) {
         self.state().fail(now(), violation);
@@ -299,9 +277,7 @@ impl Hub {
     }
 
     fn notify(&self, notice: Notice<'_>) {
-        self.state().record_fault(notice);
-        let violations = self.state().check_notice(now(), notice);
-        violations.into_iter().for_each(|violation| self.fail(violation));
+        self.receive(Input::Notice(notice));
     }
 
     /// Whether a rule waits for a durable step. Otherwise disks need not report them.
@@ -362,106 +338,11 @@ impl Hub {
     /// Records a crash of `node`, or with `power` a power loss.
     pub fn lost(&self, node: NodeId, power: bool) {
         self.notify(Notice::Fault);
-        let mut state = self.state();
-        state.history.record(|| Heard::Killed { node, power });
-        let tables = state.places.tables.clone();
-        let table = |id: u32| tables.get(&id).cloned();
-        let led: Vec<RegionId> = state.led_by(node);
-        let regions: BTreeSet<RegionId> = state.places.pending.keys().map(|(region, _)| *region).collect();
-        let pending: Vec<(RegionId, u64)> =
-            regions.into_iter().map(|region| (region, state.unanswered(region))).collect();
-        let orphaned = pending.iter().filter(|(region, rows)| *rows > 0 && led.contains(region));
-        let orphaned: Vec<RegionId> = orphaned.map(|(region, _)| *region).collect();
-        state.progress.states.on_death(node);
-        state.progress.marks.lost(node, power, &orphaned);
-        for (region, rows) in pending {
-            let follows = state.places.replicas.values().any(|place| *place == (region, node));
-            if led.contains(&region) {
-                state.tally.lost(Role::Leader, &region.to_string(), rows, &table);
-            } else if follows {
-                state.tally.lost(Role::Follower, &region.to_string(), rows, &table);
-            }
-        }
-        state.places.pending.retain(|(_, at), _| *at != node);
-        state.logbook.lost(now(), node, power);
-        state.tell_crash(node, power);
-        state.journal.iter_mut().for_each(|journal| journal.crashed(node));
-        drop(state);
-        self.0.pulse.send_modify(|count| *count += 1);
+        self.receive(Input::Crash { node, power });
     }
 }
 
 impl State {
-    fn learn(&mut self, table: &TableDef) {
-        // The catalog is newer than a delayed answer.
-        let known = self.meta.tables().find(|known| known.id == table.id).cloned();
-        let table = known.as_ref().unwrap_or(table);
-        self.places.tables.insert(table.id.0, table.name.clone());
-        for region in &table.regions {
-            self.places.replicas.extend(region.replicas.iter().map(|(replica, node)| (*replica, (region.id, *node))));
-        }
-        self.model.learn(table);
-    }
-
-    /// Applies a new entry of meta to the catalog.
-    fn follow_meta(&mut self, at: Duration, entry: &[u8]) {
-        let Ok(entry) = Entry::decode(entry) else { return };
-        let command = entry.command.clone();
-        let outcome = self.meta.apply_entry(entry);
-        let recovered =
-            if let Command::ChangeCluster { change, .. } = &command { recovered_by(change) } else { Vec::new() };
-        // The oracles are fields too, so the catalog leaves the state while they read it.
-        let meta = std::mem::take(&mut self.meta);
-        // A region without any surviving replica has reported nothing, and gets a new one.
-        let is_new = |def: &&RegionDef| def.replicas.keys().all(|replica| self.node_of(*replica).is_none());
-        let replaced =
-            Vec::from_iter(meta.regions().filter(|def| !recovered.is_empty() && is_new(def)).map(|def| def.id));
-        recovered.iter().chain(&replaced).for_each(|region| self.views.forget_gate(*region));
-        let mut violations = self.check_notice(at, Notice::MetaApplied(&command, &outcome, &meta));
-        recovered.iter().chain(&replaced).for_each(|region| self.views.note_recovery(region.table()));
-        if recovered.contains(&RegionId::META) {
-            self.losses.is_reconciling = false;
-        }
-        if self.knows_history {
-            violations.extend(self.views.check_causes(&meta).err());
-        }
-        self.meta = meta;
-        self.record_catalog(&command, &outcome);
-        // The survivor's last entries were written for regions that have gone on since.
-        for violation in violations {
-            if !self.checks.excuses(violation.oracle, excuse::rewound_catalog(self.losses.is_reconciling)) {
-                self.fail(at, violation);
-            }
-        }
-
-        let has_moved = matches!(&outcome, Outcome::Advanced { reached } if reached.iter().any(|one| one.step == engine::meta::Step::Leaving));
-        if has_moved || !recovered.is_empty() {
-            self.moved();
-        }
-        // Forget the replicas of a dropped or aborted table once its procedure has ended.
-        let is_there = |region: &RegionId| {
-            let id = region.table();
-            let made = self.meta.procedures().any(|procedure| procedure.subject.id() == id);
-            *region == RegionId::META || made || self.meta.tables().any(|table| table.id == id)
-        };
-        self.places.replicas.retain(|_, (region, _)| is_there(region));
-        let tables: Vec<TableDef> =
-            self.meta.procedures().filter_map(|procedure| procedure.subject.table().cloned()).collect();
-        for table in tables {
-            if !self.places.tables.contains_key(&table.id.0) {
-                self.learn(&table);
-            }
-        }
-    }
-
-    /// A replica has taken the place of another one.
-    fn moved(&mut self) {
-        for def in self.meta.regions() {
-            self.places.replicas.retain(|_, (region, _)| *region != def.id);
-            self.places.replicas.extend(def.replicas.iter().map(|(replica, node)| (*replica, (def.id, *node))));
-        }
-    }
-
     /// Situations that were reached.
     pub fn marks(&self) -> BTreeMap<String, u64> {
         self.progress.marks.counts().into_iter().chain(self.checkers.statements.counts()).collect()
@@ -469,7 +350,7 @@ impl State {
 
     /// Whether the run began with empty disks, so that the model has every row.
     pub fn knows_history(&self) -> bool {
-        self.knows_history
+        !self.model.lacks_history
     }
 
     pub(in crate::run) fn last_scrub(&self, node: NodeId) -> Option<Duration> {
@@ -478,12 +359,12 @@ impl State {
 
     /// The index of the last entry that any replica of the region has applied.
     pub(in crate::run) fn last_applied(&self, region: RegionId) -> u64 {
-        self.progress.applied.get(&region).copied().unwrap_or(0)
+        self.model.log.last_index(region).unwrap_or(0)
     }
 
     /// Rows committed.
     pub fn rows(&self) -> u64 {
-        self.progress.rows
+        self.model.committed_rows()
     }
 }
 
@@ -497,7 +378,7 @@ mod tests {
     use engine::event::Listen;
 
     use super::*;
-    use crate::oracle::testing::{BY, PLACE, applied, done};
+    use crate::facts::testing::{BY, PLACE, applied, done};
     use crate::oracle::{LIVENESS, NAMES};
 
     fn plan(expect: &str) -> Plan {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use engine::event::{AnyEvent, Event, LaterEvent};
 use engine::types::NodeId;
 
+use crate::facts::Input;
 use crate::oracle::Violation;
 use crate::outcome::report::SeedReport;
 
@@ -78,6 +79,15 @@ impl<'a> Moment<'a> {
 }
 
 impl<'a> Seen<'a> {
+    /// None: the input is no event.
+    pub(super) fn of(input: Input<'a>) -> Option<Seen<'a>> {
+        match input {
+            Input::Event(node, event) => Some(Seen::Event(node, event)),
+            Input::Later(node, event) => Some(Seen::Later(node, event)),
+            _ => None,
+        }
+    }
+
     fn any(self) -> Option<(NodeId, &'a (dyn AnyEvent + 'static))> {
         match self {
             Seen::Event(node, event) => Some((node, event)),

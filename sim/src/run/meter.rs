@@ -9,6 +9,7 @@ use engine::types::NodeId;
 
 use super::cluster::Cluster;
 use super::hub::{Hub, now};
+use crate::facts::Input;
 use crate::net::Frame;
 use crate::outcome::costs::{Cost, Phase};
 
@@ -62,18 +63,14 @@ impl Meter {
         self.counts().ended.clone()
     }
 
-    pub fn on_event(&self, event: &Event) {
-        match event {
-            Event::Applied { .. } => self.change(Cost::LogEntries, |count| count + 1),
-            Event::BecameLeader { .. } => self.change(Cost::Elections, |count| count + 1),
-            Event::PageRead { rows, .. } => self.change(Cost::RowsRead, |count| count + rows),
+    pub fn receive(&self, input: Input<'_>) {
+        match input {
+            Input::Event(_, Event::Applied { .. }) => self.change(Cost::LogEntries, |count| count + 1),
+            Input::Event(_, Event::BecameLeader { .. }) => self.change(Cost::Elections, |count| count + 1),
+            Input::Event(_, Event::PageRead { rows, .. }) | Input::Later(_, LaterEvent::FillPageRead { rows, .. }) => {
+                self.change(Cost::RowsRead, |count| count + rows)
+            }
             _ => {}
-        }
-    }
-
-    pub fn on_later_event(&self, event: &LaterEvent) {
-        if let LaterEvent::FillPageRead { rows, .. } = event {
-            self.change(Cost::RowsRead, |count| count + rows);
         }
     }
 

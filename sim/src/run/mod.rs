@@ -3,16 +3,15 @@
 //! `simulate_plan` is called once per process, on a fresh thread. It reads no environment, no real clock, and no file
 //! except the plan's data. Only a run on `real` processes does.
 //!
-//! The modules form six groups. The actors drive the cluster, and the cluster sends its events to the hub. The hub
-//! passes them to the oracles, the rules, the journal of fills and the records.
+//! The modules form five groups. The actors drive the cluster, and the cluster sends its events to the hub. The hub
+//! passes them to the `facts`, the `record`s, the oracles and the rules.
 //!
 //! | Group | Job | Modules |
 //! |---|---|---|
 //! | Cluster | Runs the system under test | [`cluster`], [`kafka`], `cpu`, `first_leaders`, `real`, `handover` |
 //! | Actors | Send statements, inject faults and check answers | `steps`, `leeway`, `workload`, `clients`, `answers`, `refusal`, `inject`, `exposure`, `branch`, `calm`, `ending` |
 //! | Hub | Gives events, disks and replicas to the oracles | [`hub`], [`probes`], `scans`, `scrub`, `work`, `invariant` |
-//! | Fills | Follow each fill, for its snapshot and the timeline | `fills`, `curves` |
-//! | Records | Collect the rest of the report | `story`, [`script`], `logbook`, [`log`], `cells`, [`marks`], `meter`, `magnitudes`, `states`, `blocks` |
+//! | Logs | Write what the run does, and measure it | [`script`], [`log`], `meter`, `blocks` |
 //! | Process | Connects the run to its worker, and tests that link | [`live`], [`message`], `fork`, `breakpoint`, `escapes`, `self_test`, [`leak`] |
 
 mod answers;
@@ -20,14 +19,11 @@ pub(crate) mod blocks;
 mod branch;
 pub(crate) mod breakpoint;
 mod calm;
-mod cells;
 mod clients;
 pub mod cluster;
 mod cpu;
-mod curves;
 mod ending;
 mod exposure;
-mod fills;
 mod first_leaders;
 pub(crate) mod fork;
 pub(crate) mod handover;
@@ -39,9 +35,6 @@ pub mod leak;
 mod leeway;
 pub mod live;
 pub mod log;
-pub(crate) mod logbook;
-mod magnitudes;
-pub mod marks;
 pub mod message;
 mod meter;
 pub(crate) mod model;
@@ -53,9 +46,7 @@ pub mod script;
 mod scrub;
 mod self_test;
 mod simulate;
-mod states;
 mod steps;
-mod story;
 mod work;
 mod workload;
 
@@ -73,6 +64,7 @@ use live::Live;
 
 #[allow(clippy::disallowed_types, reason = "a released path")]
 pub use crate::compat::run::{Setup, run_plan, run_self_test};
+pub use crate::record::marks;
 pub(crate) use seedbed_world::sweep::escapes;
 pub use seedbed_world::sweep::escapes::Escape;
 pub use self_test::SelfTest;

@@ -377,7 +377,7 @@ async fn compare_at(
     let signs = Vec::from_iter(signs.flat_map(|column| column.as_primitive::<Int8Type>().values()).copied());
     let rows = batches.iter().flat_map(|batch| scanned_rows(hub.state().model.region(region), &table, batch)).collect();
     let scanned = Scanned { region, replica: status.replica, node, sequence, version, rows };
-    hub.check(|state| state.views.check_readable(region, sequence));
+    hub.check(|state| state.views.check_readable(&state.model, region, sequence));
     hub.check(|state| match since {
         None => state.scans.judge(&state.model, &scanned),
         Some(since) => state.scans.judge_changes(&state.model, since, &scanned, &signs),

@@ -27,7 +27,6 @@ use super::Requests;
 use super::branch::Branches;
 use super::breakpoint::Armed;
 use super::calm::{self, late};
-use super::cells::quoted_rows;
 use super::clients::{Clients, as_text, quoted};
 use super::ending::{Catalog, Finale};
 use super::hub::{Firing, Hub, now};
@@ -40,7 +39,7 @@ use super::real::Real;
 use super::refusal::Before;
 use super::self_test::{Trial, misbehave};
 use super::steps::{Beside, Failed, Steps, account_for, check};
-use super::{escapes, fills, handover, meter, probes, scans, work, workload};
+use super::{escapes, handover, meter, probes, scans, work, workload};
 use crate::draw::Draws;
 use crate::oracle::{LIVENESS, SCANS, ViewOracle};
 use crate::outcome::Outcome;
@@ -50,6 +49,8 @@ use crate::outcome::full::{FullReport, Observed};
 use crate::outcome::line::Line;
 use crate::outcome::report::{Checkpoint, DRAWN, Failure, ResultRows, SeedReport};
 use crate::plan::model::Plan;
+use crate::record::cells::quoted_rows;
+use crate::record::marks::Mark;
 use crate::run::cluster::Cluster;
 use crate::scenario::Held;
 use crate::scenario::ending::{self, Ending};
@@ -544,7 +545,8 @@ impl Run {
             report.faults.retain(|fault| fault.at_us / 1_000 <= until.ms);
             let mut checks = self.hub.state().full_account(&[]);
             checks.close(Skip::Stopped);
-            return FullReport { base: report, observed: Observed { checks, ..Observed::default() } };
+            let chronicle = self.hub.state().chronicle();
+            return FullReport { base: report, observed: Observed { checks, chronicle, ..Observed::default() } };
         }
 
         // Record the last findings.
@@ -555,9 +557,12 @@ impl Run {
 
         // Add the data for the snapshots.
         let mut report = summary(&self.records, report);
-        let fills = fills::snapshot(&mut self.hub.state(), plan, &report.faults, is_whole);
+        let fills = self.hub.state().close_fills(plan, &report.faults, is_whole);
+        // The curves mark the resumes that the report lists. An ending adds none.
+        let judged = self.verdict.get().map_or(Duration::MAX, |verdict| Duration::from_millis(verdict.virtual_ms + 1));
+        report.curves = self.hub.state().curves_until(judged);
         report.fills = fills.lines;
-        for (mark, name) in super::marks::Mark::ALL {
+        for (mark, name) in Mark::ALL {
             *report.marks.entry((*name).to_string()).or_default() +=
                 fills.marks.iter().filter(|one| *one == mark).count() as u64;
         }
@@ -576,6 +581,7 @@ impl Run {
                 ..Observed::default()
             },
         };
+        let observed = Observed { chronicle: self.hub.state().chronicle(), ..observed };
         self.decide(plan, FullReport { base: report, observed }, ended, fills.too_late)
     }
 }

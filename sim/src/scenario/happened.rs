@@ -148,8 +148,8 @@ impl Happened {
         self.text.starts_with(RESUMED)
     }
 
-    /// Whether the journal of fills proves it, and not the events of its claim.
-    pub(crate) fn needs_journal(&self) -> bool {
+    /// Whether the facts of fills prove it, and not the events of its claim.
+    pub(crate) fn is_about_fills(&self) -> bool {
         self.is_about_resumed_fills() || self.text.starts_with(WRITTEN) || self.limit().is_some()
     }
 
@@ -364,7 +364,9 @@ impl Tally {
         let region = event.field("region").unwrap_or_default();
         for (sentence, counts) in &mut self.counts {
             let counted = match &sentence.claim {
-                Claim::Event(condition) => condition.matches_any(node, event, table, None) && !sentence.needs_journal(),
+                Claim::Event(condition) => {
+                    condition.matches_any(node, event, table, None) && !sentence.is_about_fills()
+                }
                 Claim::LeaderChanged(regions) => is_another && regions.contain(&region, table, None),
                 Claim::Effect(_) | Claim::Lost(..) => false,
             };
@@ -446,7 +448,7 @@ impl Tally {
         if sentence.text.starts_with(WRITTEN) {
             return " (start the writes with a `progress` rule, or slow the fill down)".to_string();
         }
-        if sentence.needs_journal() {
+        if sentence.is_about_fills() {
             return " (a fill counts as resumed only if rows were left to send, and a leader took it over or had to resend)".to_string();
         }
         let kind = match &sentence.claim {

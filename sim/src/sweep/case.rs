@@ -237,7 +237,7 @@ impl Sweep<'_> {
         if runs_again && report.outcome != Outcome::Harness {
             let recording =
                 Recording { directory: Some(&directory), trace: Some(TRACE.to_string()), ..Recording::default() };
-            let again = self.run_case(case, &recording, stop).base;
+            let FullReport { base: again, observed } = self.run_case(case, &recording, stop);
             if again.signature == NO_WORKER {
                 let what = again.failure.map(|failure| failure.what).unwrap_or_default();
                 return Err(format!("{}: {what}", directory.display()));
@@ -250,8 +250,8 @@ impl Sweep<'_> {
                     data,
                     keeper.started,
                 );
-                // Only a recorded run has curves.
-                report.curves = again.curves;
+                // Only a recorded run has these.
+                (report.base.curves, report.observed.chronicle) = (again.curves, observed.chronicle);
             }
         }
         let (source, command) = (self.file(case, Some(&directory)), self.command(case, Some(&directory)));

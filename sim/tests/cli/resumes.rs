@@ -1,4 +1,7 @@
-//! A fill snapshot lists only what touched its fill, and a sweep has the resumes that its snapshot names.
+//! A fill snapshot lists only what touched its fill, and a sweep has the resumes that its snapshot names. The timeline
+//! marks the resumes that a replay prints.
+
+use serde_json::Value;
 
 use crate::command::Project;
 
@@ -55,4 +58,46 @@ fn a_rule_that_does_not_touch_its_fill_is_named() {
 fn a_run_waits_for_the_rule_that_drops_its_view() {
     halfway("sql = 'DROP MATERIALIZED VIEW v'", "expect.result = ['SELECT count(*) FROM t']")
         .sim("run x --seeds 1..1", 0);
+}
+
+/// Replays the scenario `x`. Returns the stored rows at each point of its one curve, and the number of its resumes, after
+/// comparing them with the printed ones.
+fn curve_and_resumes(project: &Project) -> (Vec<u64>, usize) {
+    let printed = project.sim("replay x --seed 1 --out o", 0).matches(": resumed at row ").count();
+    let repro: Value = serde_json::from_slice(&std::fs::read(project.path("o/x@1/repro.json")).unwrap()).unwrap();
+    let curve = &repro["report"]["curves"][0];
+    assert_eq!(curve["resumes"].as_array().unwrap().len(), printed, "{curve}");
+    (curve["points"].as_array().unwrap().iter().map(|point| point[1].as_u64().unwrap()).collect(), printed)
+}
+
+#[test]
+fn the_timeline_marks_a_resend_and_no_takeover_without_rows() {
+    for (victim, batch, resumes) in [("v/0", 2, 1), ("it", 10, 0)] {
+        let options = format!("cluster.options.fill_chunk_rows = {batch}");
+        assert_eq!(curve_and_resumes(&halfway(&format!("crash = 'leader of {victim}'"), &options)).1, resumes);
+    }
+}
+
+#[test]
+fn the_curve_of_an_index_falls_back_at_a_recovery() {
+    let project = Project::new();
+    let text = r#"# Goal.
+        sql = """
+        CREATE TABLE t (k INT PRIMARY KEY, n INT);
+        INSERT INTO t SELECT value, value % 5 FROM generate_series(1, 32);
+        ADMIN TRANSFER LEADER OF TABLE t REGION 0 TO NODE 3;
+        CREATE INDEX by_n ON t (n);
+        WAIT FOR INDEX by_n ON t;
+        """
+        cluster.options.fill_chunk_rows = 8
+        on = [{ fill = "by_n", progress = "50%", do.power_loss = "leader of it" }]
+        step = [
+            { wipe = "n1", restart_after = "20s" },
+            { wipe = "n2", restart_after = "20s" },
+            { restart = "n3" },
+            { sleep = "2s" },
+            { sql = "ADMIN RECOVER WITHOUT NODES 1, 2 ACCEPT DATA LOSS" },
+        ]"#;
+    project.write("scenarios/x.toml", text);
+    assert_eq!(curve_and_resumes(&project), (vec![0, 8, 16, 24, 32, 16, 24, 32], 1));
 }

@@ -29,10 +29,11 @@ const FROM_WORLD: &[&str] = &["clock", "determinism", "draw", "hash", "trace"];
 const SIM: Layers = &[
     &["archive", "bits", "disk", "net", "statement", "text"],
     &["outcome"],
+    &["facts"],
     &["oracle"],
     &["scenario"],
     &["plan"],
-    &["fuzz"],
+    &["fuzz", "record"],
     &["run"],
     &["report"],
     &["sweep"],

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use crate::bits::Bits;
 use crate::hunt::code::source::OPENRAFT;
 use crate::outcome::report::SeedReport;
+use crate::record::marks::Mark;
 use crate::report::coverage;
-use crate::run::marks::Mark;
 
 /// The family of the states that a run has been in. Each line counts once more with each of them.
 const CONDITION: &str = "condition:";

@@ -105,8 +105,8 @@ cases! {
         (&Disk { hit: files("replicas/4/manifest/4.delta"), ..Disk::default() }, MANIFEST)
     ] but not [(&Disk { hit: files(SST), ..Disk::default() }, SST), (&Disk { hit: files(SST), ..Disk::default() }, MANIFEST)];
     lost_replica: [(true, false), (false, true)] but not [(false, false)];
-    doomed_view: [(&[TableId(1)].into(), TableId(1))] but not [(&[TableId(1)].into(), TableId(2))];
-    rewound_index: [(&[TableId(1)].into(), TableId(1))] but not [(&[TableId(1)].into(), TableId(2))];
+    doomed_view: [(&doomed(TableId(1)), TableId(1))] but not [(&doomed(TableId(1)), TableId(2))];
+    rewound_index: [(&doomed(TableId(1)), TableId(1))] but not [(&doomed(TableId(1)), TableId(2))];
     rewound_catalog: [(true)] but not [(false)];
     demands: [(&[corrupted(SST)], false, true), (&[], true, true)]
         but not [(&[Disk::default()], false, true), (&[corrupted(SST)], true, false)];
@@ -168,4 +168,10 @@ fn no_check_asks_a_disk_about_damage() {
             assert!(!asks.iter().any(|ask| line.contains(ask)), "{}: use `hub::truth` in: {line}", path.display());
         }
     }
+}
+
+fn doomed(view: TableId) -> Model {
+    let mut model = Model::default();
+    model.doom(&[view]);
+    model
 }

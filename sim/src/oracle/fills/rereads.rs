@@ -88,7 +88,7 @@ impl Rereads {
     ) -> Result<(), Violation> {
         match page.reader {
             PageReader::Leg { leg, epoch, since, upto, .. } => {
-                if self.checks.excuses(REREADS, excuse::doomed_view(&fills.doomed, leg.view)) {
+                if self.checks.excuses(REREADS, excuse::doomed_view(model, leg.view)) {
                     return Ok(());
                 }
                 let current = fills.leg_at((leg, page.region)).filter(|known| known.epoch == epoch);
@@ -109,7 +109,7 @@ impl Rereads {
                 }
             }
             PageReader::Index { index, term, .. } => {
-                let newest = fills.regions.get(&page.region).and_then(|region| region.last);
+                let newest = model.log.last_index(page.region);
                 if self.applied.get(&(page.region, node)).copied() != Some(term).zip(newest) {
                     return self.skip();
                 }

@@ -3,7 +3,7 @@ use engine::region::fill::progress::Leg as Answered;
 use engine::types::{Key, Position, ReplicaId, Timestamp};
 
 use super::*;
-use crate::oracle::testing::{self, BY, FEEDER, PLACE, absorb, applied, done, source, table, view};
+use crate::facts::testing::{self, BY, FEEDER, PLACE, absorb, applied, done, source, table, view};
 
 /// Entries of a region of a view, each as its only replica applies it.
 #[derive(Default)]

@@ -29,10 +29,10 @@ use super::Scene;
 use super::consistency::Consistency;
 use super::history::{History, have_same_rows};
 use crate::oracle::evidence::row_text;
+use crate::oracle::is_shown;
 use crate::oracle::model::{RegionModel, Row};
 use crate::oracle::reference::rows::{self, Cells, Expected, Found};
 use crate::oracle::reference::{Difference, Skip, Sums, Tally, Verdict};
-use crate::oracle::views::is_shown;
 
 /// A longer statement is not compared.
 const SQL_BYTES: usize = 8 << 10;

@@ -159,8 +159,8 @@ impl ViewOracle {
 
     /// A region fails at its last entry. Notes whether its query fails on the rows up to that entry.
     pub(super) fn note_failed_region(&mut self, model: &Model, fills: &FillOracle, view: &TableDef, region: RegionId) {
-        let batch = match self.regions.get(&region).map(|judged| Command::decode(&judged.command)) {
-            Some(Ok(Command::Absorb(batch))) => Some(batch),
+        let batch = match model.log.last(region).and_then(|entry| entry.command()) {
+            Some(Command::Absorb(batch)) => Some(batch),
             _ => None,
         };
         let frontiers = sources(model, view).into_iter().map(|source| match &batch {

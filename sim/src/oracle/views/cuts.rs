@@ -50,7 +50,7 @@ impl ViewOracle {
 
     fn reason_to_skip(&self, model: &Model, view: &TableDef, cut: &Cut) -> Option<Skip> {
         let keys: usize = cut.keys().filter_map(|region| model.region(*region)).map(|region| region.size()).sum();
-        if let Some(skip) = excuse::doomed_view(&self.doomed, view.id) {
+        if let Some(skip) = excuse::doomed_view(model, view.id) {
             Some(skip)
         } else if view.regions.iter().any(|region| self.was_in_error(region.id, cut[&region.id])) {
             // Each batch has checked the errors themselves.

@@ -109,7 +109,7 @@ impl ViewOracle {
             }
         }
         flush.promised.iter().for_each(|view| self.switches.owe(*view, &flush, "a successful FLUSH began", meta));
-        self.switches.check(meta)
+        self.switches.check(model, meta)
     }
 }
 

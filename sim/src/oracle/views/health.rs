@@ -59,10 +59,8 @@ impl ViewOracle {
     }
 
     /// A read of `region` has succeeded at this sequence.
-    pub(crate) fn check_readable(&mut self, region: RegionId, at: Sequence) -> Result<(), Violation> {
-        if self.was_in_error(region, at)
-            && !self.checks.excuses(NAME, excuse::doomed_view(&self.doomed, region.table()))
-        {
+    pub(crate) fn check_readable(&mut self, model: &Model, region: RegionId, at: Sequence) -> Result<(), Violation> {
+        if self.was_in_error(region, at) && !self.checks.excuses(NAME, excuse::doomed_view(model, region.table())) {
             return fail(
                 NAME,
                 "a view was read while it lacked rows",

@@ -303,9 +303,9 @@ mod tests {
     use super::super::query;
     use super::super::stage::Stage;
     use super::*;
+    use crate::facts::testing::view;
     use crate::oracle::model::{Row, row};
     use crate::oracle::reference::Reference;
-    use crate::oracle::testing::view;
 
     fn add(bag: &mut Bag<Cells>, rows: &RecordBatch, sign: i64) {
         for at in 0..rows.num_rows() {

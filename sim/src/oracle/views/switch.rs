@@ -6,7 +6,7 @@
 //!
 //! Does not check: that a closed region refuses reads. The comparison of results shows that (`statements`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use engine::catalog::TableDef;
 use engine::meta::MetaState;
@@ -27,8 +27,6 @@ pub(super) struct Switches {
     /// The successor of each replaced view.
     replaced: BTreeMap<TableId, TableId>,
     debts: Vec<Debt>,
-    /// These views fail, so their gates do not matter.
-    doomed: BTreeSet<TableId>,
 }
 
 /// Writes that a successor lacks, and must have at its switch.
@@ -49,7 +47,7 @@ impl ViewOracle {
         index: u64,
         is_closed: bool,
     ) -> Result<(), Violation> {
-        if self.checks.excuses(NAME, excuse::doomed_view(&self.doomed, region.table())) {
+        if self.checks.excuses(NAME, excuse::doomed_view(context.model, region.table())) {
             return Ok(());
         }
         let gate = self.switches.gates.entry(region).or_default();
@@ -62,7 +60,7 @@ impl ViewOracle {
             let writes = Flush::of_committed(meta, context.model, fills);
             self.switches.owe(region.table(), &writes, &format!("region {region} closed"), meta);
         }
-        self.switches.check(meta)
+        self.switches.check(context.model, meta)
     }
 
     /// The region has lost its majority. What goes on in its place may lack the entry that closed it.
@@ -92,11 +90,6 @@ impl Switches {
         self.debts.retain(|debt| meta.is_successor(debt.successor));
     }
 
-    pub(super) fn forget_gates(&mut self, views: &[TableId]) {
-        self.gates.retain(|region, _| !views.contains(&region.table()));
-        self.doomed.extend(views);
-    }
-
     /// Forgets the debts that are paid.
     pub(super) fn follow(&mut self, model: &Model, fills: &FillOracle) {
         self.debts.retain_mut(|debt| {
@@ -106,7 +99,7 @@ impl Switches {
     }
 
     /// Checks the gates and the debts against the catalog.
-    pub(super) fn check(&mut self, meta: &MetaState) -> Result<(), Violation> {
+    pub(super) fn check(&mut self, model: &Model, meta: &MetaState) -> Result<(), Violation> {
         // Find the switches since the last call.
         for (successor, old) in self.pending.extract_if(.., |id, _| !meta.is_successor(*id)) {
             if meta.table_by_id(successor).is_some() {
@@ -116,7 +109,8 @@ impl Switches {
         }
         self.pending.extend(meta.views().filter_map(|(view, _)| Some((meta.successor(view.id)?.id, view.clone()))));
 
-        for (region, (_, is_closed)) in self.gates.iter().filter(|(region, _)| !self.doomed.contains(&region.table())) {
+        // A doomed view fails, so its gates do not matter.
+        for (region, (_, is_closed)) in self.gates.iter().filter(|(region, _)| !model.is_doomed(region.table())) {
             let view = region.table();
             if !is_closed && self.replaced.contains_key(&view) {
                 return fail(NAME, "a replaced view can still be read", [format!("region {region} is open")]);

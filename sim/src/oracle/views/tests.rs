@@ -12,7 +12,7 @@ use engine::types::{
 };
 
 use super::*;
-use crate::oracle::testing::{BY, FEEDER, PLACE, absorb, applied, done, leg, source, table, view};
+use crate::facts::testing::{BY, FEEDER, PLACE, absorb, applied, done, leg, source, table, view};
 
 /// A table `t` of one region and the view of its rows whose `n` is more than 5, as one replica of each applies its log.
 struct Logs {

@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 
-use crate::run::logbook::with_region_ids;
+use crate::record::logbook::with_region_ids;
 
 /// One event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -28,8 +28,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Breakpoint;
 use crate::clock::SimClock;
+use crate::record::logbook::region_of;
 use crate::run::cluster::{CLIENTS, Cluster};
-use crate::run::logbook::region_of;
 
 /// The result of one query.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -12,7 +12,7 @@ use futures::future::{join, join_all};
 
 use super::work::Work;
 use super::{ASK, Finale, late};
-use crate::oracle::copies::Unrest;
+use crate::facts::unrest::Unrest;
 use crate::oracle::owed::{Health, Machine, Owed, Replica, World, owed};
 use crate::oracle::{HEALS, REGIONS, REGIONS_BESIDE_FAULTS, RESTS, SERVES, availability, excuse};
 use crate::outcome::account::Skip;
@@ -99,9 +99,9 @@ impl Finale {
         self.goals.take();
         self.unreadable.take();
         self.report(HEALS, &heals);
-        self.hub.state().watch_work(true);
+        self.hub.state().model.unrest.watch(true);
         let rests = self.until_at_rest().await?;
-        self.hub.state().watch_work(false);
+        self.hub.state().model.unrest.watch(false);
         self.report(RESTS, &rests);
         // The repairs must have left each node able to work.
         self.until_served().await?;
@@ -334,13 +334,13 @@ impl Finale {
     /// a leader may keep trying to reach the others.
     fn unrest(&self, region: RegionId, watch: &Watch, window: Duration) -> BTreeMap<Unrest, usize> {
         let state = self.hub.state();
-        let all = state.copies().unrest.get(&region).into_iter().flatten().rev();
+        let all = state.model.unrest.of(region).iter().rev();
         let mut counts = BTreeMap::new();
         let is_in_core = |node: NodeId| watch.owed.core.contains(&node);
         for one in all.take_while(|one| one.at + window > now()) {
             let is_open = one.replica.is_some_and(|replica| {
                 let is_there = |node: NodeId| is_in_core(node) && !state.is_lost(node, replica);
-                state.node_of(replica).is_some_and(is_there) && !state.copies().closed.contains(&replica)
+                state.node_of(replica).is_some_and(is_there) && !state.model.replicas.get(replica).is_closed
             });
             let counts_anywhere = matches!(one.kind, Unrest::Election | Unrest::Transfer | Unrest::Other(..));
             if counts_anywhere || is_open && is_in_core(one.node) {
@@ -381,7 +381,7 @@ impl Finale {
         }
         let line = async |region: RegionId| {
             let is_served = self.is_served(region).await;
-            let line = self.hub.state().availability().describe(region);
+            let line = availability::describe(&self.hub.state().model, region);
             match is_served {
                 true => (region == RegionId::META || waiting.contains(&region.table())).then_some(line),
                 false => Some(format!("{line}; it confirms no read")),

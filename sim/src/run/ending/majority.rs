@@ -195,7 +195,7 @@ impl Finale {
 
     async fn check_doomed_views(&self) {
         for view in self.relations() {
-            if !self.hub.state().views.is_doomed(view.id) {
+            if !self.hub.state().model.is_doomed(view.id) {
                 continue;
             }
             let answer =

@@ -241,7 +241,7 @@ impl Finale {
         for (node, region, replica) in self.nodes().into_iter().flat_map(|node| self.replicas_on(node)) {
             let state = self.hub.state();
             let table = state.catalog().table_by_id(region.table());
-            let table = table.filter(|_| state.copies().closed.contains(&replica));
+            let table = table.filter(|_| state.model.replicas.get(replica).is_closed);
             closed.extend(table.map(|table| (quoted(&table.name), node)));
         }
         for (table, node) in closed {

@@ -36,7 +36,7 @@ impl Finale {
     /// The newest entry that a replica of each region has applied.
     pub(super) fn newest_entries(&self) -> BTreeMap<RegionId, LogId> {
         let state = self.hub.state();
-        let newest = |def: &RegionDef| def.replicas.keys().filter_map(|id| *state.copies().applied.get(id)?).max();
+        let newest = |def: &RegionDef| def.replicas.keys().filter_map(|id| state.model.replicas.get(*id).applied).max();
         state.catalog().regions().filter_map(|def| Some((def.id, newest(def)?))).collect()
     }
 
@@ -57,7 +57,7 @@ impl Finale {
         // A follower may use up its reserve for the writes of clients, and for nothing else.
         let (free, reserve) =
             (disk.free_bytes().saturating_add(bytes_in(files, "trash/")), reserve_of(disk.total_bytes()));
-        let is_exhausted = free < reserve / 2 && !self.hub.state().copies().is_filled_by_copies(node, reserve);
+        let is_exhausted = free < reserve / 2 && !self.hub.state().is_filled_by_copies(node, reserve);
         if is_exhausted && health == Health::Works {
             health = if free >= reserve / 4 { Health::Full } else { Health::Impaired };
         }
@@ -94,7 +94,7 @@ impl Finale {
         let replicas = def.replicas.iter().map(|(replica, node)| (*node, self.replica(*node, *replica))).collect();
 
         let state = self.hub.state();
-        let newest = def.replicas.keys().filter_map(|replica| state.copies().voters.get(replica)).max();
+        let newest = def.replicas.keys().filter_map(|replica| state.model.replicas.get(*replica).voters.as_ref()).max();
         let nodes_of = |voters: &Vec<ReplicaId>| BTreeSet::from_iter(voters.iter().filter_map(|id| state.node_of(*id)));
         let voters = newest.into_iter().flat_map(|(_, sets)| sets).flatten();
         let unlisted =
@@ -104,9 +104,9 @@ impl Finale {
         };
         let goal = self.goals.borrow().get(&def.id).copied();
         let is_behind = |replica: &ReplicaId| {
-            let applied = state.copies().applied.get(replica).copied().flatten();
+            let applied = state.model.replicas.get(*replica).applied;
             // A full disk may refuse an entry that then cannot commit, and with it each later change of the members.
-            let stored = applied.max(state.copies().voters.get(replica).map(|(entry, _)| *entry));
+            let stored = applied.max(state.model.replicas.get(*replica).voters.as_ref().map(|(entry, _)| *entry));
             let disk = self.cluster.disk(def.replicas[replica]);
             let is_blocked =
                 stored < newest.map(|(entry, _)| *entry) && disk.free_bytes() < reserve_of(disk.total_bytes());
@@ -128,9 +128,9 @@ impl Finale {
         let stored = state.stored(node, replica);
         match () {
             () if has_no_disk || stored.is_wiped || state.is_lost(node, replica) => Replica::Broken,
-            () if state.copies().closed.contains(&replica) => Replica::Closed,
+            () if state.model.replicas.get(replica).is_closed => Replica::Closed,
             () if stored.is_intact() => Replica::Intact,
-            () if stored.has_damaged_files && state.copies().broken.contains(&replica) => Replica::Broken,
+            () if stored.has_damaged_files && state.model.replicas.get(replica).is_broken => Replica::Broken,
             () => Replica::Latent,
         }
     }

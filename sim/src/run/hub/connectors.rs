@@ -18,7 +18,7 @@ use crate::oracle::model::RegionModel;
 use crate::outcome::account::{Demand, Kind, Skip};
 use crate::outcome::effect::{Effect, Unit};
 use crate::plan::model::Plan;
-use crate::run::logbook::mentions;
+use crate::record::logbook::mentions;
 use crate::scenario::condition::{Condition, Test};
 use crate::scenario::happened::{Claim, Happened};
 use crate::scenario::trigger::Trigger;
@@ -101,7 +101,7 @@ impl State {
             };
             let kind =
                 kind.or_else(|| (table.view.is_some() && !table.is_hidden() && is_last()).then_some(Kind::View))?;
-            self.knows_history.then(|| (kind, self.meta.table_by_id(table.id).unwrap_or(table)))
+            self.knows_history().then(|| (kind, self.meta.table_by_id(table.id).unwrap_or(table)))
         })
     }
 

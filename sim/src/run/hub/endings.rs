@@ -1,32 +1,42 @@
-//! How each view and index ended, for the fill snapshot. An exemption does not hide a difference here.
+//! Closes the record of fills: says how each view and index ended, and gives the resumes to the claims.
+//!
+//! An exemption does not hide a difference here.
+
+use std::collections::BTreeMap;
 
 use engine::meta::view::ViewState;
 use engine::types::{IndexId, TableId};
 
 use super::State;
-
-/// How a view or an index stands at the end of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::run) enum Ending {
-    /// It is ready, and equals its query or its table.
-    Right,
-    /// It is ready, and differs.
-    Wrong,
-    /// It is ready, and could not be compared.
-    Unchecked,
-    /// It is ready, and waits for its data to be corrected.
-    InError,
-    Unfinished,
-    Failed,
-    Dropped,
-    /// A successor has taken its name.
-    Replaced,
-    /// A successor has taken its name before it was ready.
-    Overtaken,
-}
+use crate::facts::fills::{Object, Subject};
+use crate::outcome::injected::InjectedFault;
+use crate::plan::model::Plan;
+use crate::record::fills::{Ending, Snapshot, has_snapshot};
 
 impl State {
-    pub(in crate::run) fn ending_of_view(&mut self, id: TableId) -> Ending {
+    /// The fill snapshot and the resumes. Only a run that `is_whole` can have lines.
+    pub(in crate::run) fn close_fills(&mut self, plan: &Plan, faults: &[InjectedFault], is_whole: bool) -> Snapshot {
+        let mut snapshot = Snapshot::default();
+        if is_whole && has_snapshot(plan) {
+            let endings = self.endings();
+            snapshot.find_late_rules(&mut self.model, &mut self.journal, plan, faults);
+            snapshot.write(&mut self.model, plan, &endings, &mut self.account);
+        }
+        snapshot.count_resumes(&self.model, &mut self.tally);
+        snapshot
+    }
+
+    fn endings(&mut self) -> BTreeMap<Object, Ending> {
+        // The last stage is the view itself.
+        let subjects = BTreeMap::from_iter(self.model.fills.iter().map(|(id, fill)| (fill.object, id.subject)));
+        let ending = |(object, subject): (Object, Subject)| match subject {
+            Subject::View(leg) => (object, self.ending_of_view(leg.view)),
+            Subject::Index(index) => (object, self.ending_of_index(object.0, index)),
+        };
+        subjects.into_iter().map(ending).collect()
+    }
+
+    fn ending_of_view(&mut self, id: TableId) -> Ending {
         if self.views.was_replaced(id) {
             let has_served = self.model.table(id).is_some_and(|view| self.views.was_ready(view));
             return if has_served { Ending::Replaced } else { Ending::Overtaken };
@@ -37,12 +47,15 @@ impl State {
             ViewState::Failed(_) => Ending::Failed,
             ViewState::Ready if !self.fills.has_caught_up(&self.model, table) => Ending::Unchecked,
             ViewState::Ready if self.views.is_in_error(table) => Ending::InError,
-            ViewState::Ready if self.views.judge_whole(&self.model, table).is_ok() => Ending::Right,
-            ViewState::Ready => Ending::Wrong,
+            ViewState::Ready if self.views.judge_whole(&self.model, table).is_err() => Ending::Wrong,
+            ViewState::Ready if table.schema.sink().is_some() => {
+                Ending::Shipped { is_whole: self.is_topic_current(id) }
+            }
+            ViewState::Ready => Ending::Right,
         }
     }
 
-    pub(in crate::run) fn ending_of_index(&self, table: TableId, id: IndexId) -> Ending {
+    fn ending_of_index(&self, table: TableId, id: IndexId) -> Ending {
         let Some(table) = self.meta.tables().find(|known| known.id == table) else { return Ending::Dropped };
         let Some(index) = table.schema.indexes().iter().find(|index| index.id == id) else { return Ending::Dropped };
         match self.indexes.was_right(table.id, &index.name) {

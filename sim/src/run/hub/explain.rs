@@ -8,13 +8,16 @@ use engine::event::Event;
 use engine::types::{FillPosition, Key, NodeId, RegionId, Sequence, Source};
 
 use super::State;
+use crate::facts::Input;
 use crate::oracle::evidence::{fields_text, key_text, list, position_text, schema_of, source_text};
 use crate::oracle::{ClientOracle, IndexOracle, LIVENESS};
 use crate::outcome::Outcome;
+use crate::outcome::chronicle::Chronicle;
 use crate::outcome::curve::FillCurve;
 use crate::outcome::report::{Failure, SeedReport, StoryLine};
-use crate::run::curves::Curves;
-use crate::run::logbook::{Entry, Focus, Selection, What, select, wording};
+use crate::record::chronicle::chronicle;
+use crate::record::curves::curves;
+use crate::record::logbook::{Entry, Focus, Selection, What, region_of_event, select, wording};
 use crate::text::with_region_names;
 
 /// How many of a key's latest versions are shown among the events.
@@ -29,27 +32,38 @@ const HAVE_EVENTS: &[&str] = &["crash", "power_loss", "transfer_leader"];
 impl State {
     /// The progress of each fill. Empty unless the run is recorded.
     pub fn curves(&self) -> Vec<FillCurve> {
-        self.progress.curves.as_ref().map(Curves::all).unwrap_or_default()
+        self.curves_until(Duration::MAX)
+    }
+
+    /// As [`State::curves`]. They mark the resumes up to the time `judged`.
+    pub(in crate::run) fn curves_until(&self, judged: Duration) -> Vec<FillCurve> {
+        if self.is_recorded { curves(&self.model, judged) } else { Vec::new() }
+    }
+
+    /// None unless the run is recorded.
+    pub(in crate::run) fn chronicle(&self) -> Option<Chronicle> {
+        self.is_recorded.then(|| chronicle(&self.model))
     }
 
     /// The latest events of the whole cluster.
     pub fn around(&self) -> Vec<StoryLine> {
         let focus = &Focus::default();
         let all = Selection { focus, moment: Duration::MAX, with_log_events: false, notes: Vec::new() };
-        let named = |line: StoryLine| StoryLine { text: with_region_names(&self.places.tables, &line.text), ..line };
+        let named = |line: StoryLine| StoryLine { text: with_region_names(self.model.names(), &line.text), ..line };
         select(&self.logbook, &self.model, all).into_iter().map(named).collect()
     }
 
-    /// The text of an event in the `events` file. Empty unless the run is recorded.
-    pub(super) fn recorded_text(&self, event: &Event) -> String {
-        if self.progress.curves.is_none() {
-            return String::new();
-        }
-        self.logbook.names.learn(event, &self.places.tables, &self.places.replicas);
-        let mut fields = wording::fields(event, &self.model);
-        fields.extend(
-            self.version_of_view(event).filter(|version| *version > 1).map(|version| format!(" version={version}")),
-        );
+    /// The text of an event in the `events` file.
+    pub(super) fn recorded_text(&self, input: Input<'_>) -> String {
+        let fields = match input {
+            Input::Event(_, event) => {
+                self.logbook.names.learn(event, &self.model);
+                let version = self.version_of_view(event).filter(|version| *version > 1);
+                wording::fields(event, &self.model) + &version.map(|it| format!(" version={it}")).unwrap_or_default()
+            }
+            Input::Later(_, event) => wording::later_fields(event, &self.model),
+            _ => String::new(),
+        };
         self.logbook.names.named(&fields)
     }
 
@@ -63,18 +77,7 @@ impl State {
             // Only the newest one is being filled.
             _ => u32::MAX,
         };
-        Some(self.places.tables.range(..=own).filter(|(_, other)| **other == name).count())
-    }
-
-    /// Keeps an event for the screen and the timeline.
-    pub(super) fn keep(&mut self, at: Duration, node: NodeId, event: &Event) {
-        if let (Some(curves), Event::BatchSent { region, destination, .. }) = (&mut self.progress.curves, event) {
-            curves.batch_sent(*region, *destination);
-        }
-        if self.logbook.hear(at, node, event) && self.progress.curves.is_some() {
-            let leader = event.region().and_then(|region| self.leader(region)).unwrap_or(node);
-            self.progress.curves.iter_mut().for_each(|curves| curves.applied(at, leader, &self.model, event));
-        }
+        Some(self.model.names().range(..=own).filter(|(_, other)| **other == name).count())
     }
 
     /// Adds the events and the stall to the report's failure, and names its regions by their tables.
@@ -92,7 +95,7 @@ impl State {
         } else if failure.oracle.is_empty() || failure.oracle == LIVENESS {
             text.extend(self.logbook.open_statements(end).map(|statement| format!("\n{}", statement.text)));
         }
-        let mut focus = Focus::of(&text, &self.model, &self.logbook);
+        let mut focus = Focus::of(&text, &self.model);
         let mut moment = end;
         if failure.oracle == LIVENESS {
             let (stall, stalled) = self.stall(&text, &mut focus, end);
@@ -126,7 +129,7 @@ impl State {
         let Failure { what, evidence, around, about, stall, .. } = failure;
         let of_stall = stall.iter_mut().flat_map(|stall| stall.waits_for.iter_mut().chain([&mut stall.last_progress]));
         let texts = evidence.iter_mut().chain([what, about]).chain(around.iter_mut().map(|line| &mut line.text));
-        texts.chain(of_stall).for_each(|text| *text = with_region_names(&self.places.tables, text));
+        texts.chain(of_stall).for_each(|text| *text = with_region_names(self.model.names(), text));
     }
 
     /// Whether the failure is about the view, or about a region that is filling it.
@@ -171,7 +174,7 @@ impl State {
         let last = [self.logbook.entries().last(), self.logbook.log_events().next_back()];
         let last = last.into_iter().flatten().max_by_key(|entry| entry.last)?;
         let region = match &last.what {
-            What::Event(event) => self.logbook.region_of(event),
+            What::Event(event) => region_of_event(&self.model, event),
             other => other.event()?.region(),
         };
         let region = region.map(|region| region.to_string()).unwrap_or_default();
@@ -195,11 +198,9 @@ impl State {
         let Some(region) = focus.regions.first().filter(|_| focus.regions.len() == 1) else { return Vec::new() };
         let named: Vec<&str> =
             text.split("entry ").skip(1).filter_map(|rest| rest.split([' ', ',', ':', '\n']).next()).collect();
-        let writes =
-            self.logbook.writes(*region).iter().filter(|write| named.contains(&write.log_id.to_string().as_str()));
+        let writes = self.model.log.writes(*region).filter(|write| named.contains(&write.id.to_string().as_str()));
         let entries = writes.map(|write| {
-            let text =
-                format!("entry {} of {region} is first applied, with rows up to {}", write.log_id, write.sequence);
+            let text = format!("entry {} of {region} is first applied, with rows up to {}", write.id, write.sequence);
             Entry::new(write.at, write.node.0, What::Note("write", text))
         });
         entries.collect()
@@ -208,15 +209,15 @@ impl State {
     /// The latest writes of a key, at the times when they were first applied.
     fn writes_of(&self, region: RegionId, key: &Key) -> Vec<Entry> {
         let versions: Vec<_> = self.model.region(region).into_iter().flat_map(|rows| rows.history(key)).collect();
-        let (writes, schema) = (self.logbook.writes(region), schema_of(&self.model, region));
+        let (writes, schema) = (Vec::from_iter(self.model.log.writes(region)), schema_of(&self.model, region));
         let latest = versions.iter().skip(versions.len().saturating_sub(VERSIONS));
         let entries = latest.filter_map(|(sequence, row)| {
             let write = writes.get(writes.partition_point(|write| write.sequence < *sequence))?;
             let text = match row {
                 Some(row) => {
-                    format!("entry {} writes the key at {sequence}: {}", write.log_id, fields_text(schema, row))
+                    format!("entry {} writes the key at {sequence}: {}", write.id, fields_text(schema, row))
                 }
-                None => format!("entry {} deletes the key at {sequence}", write.log_id),
+                None => format!("entry {} deletes the key at {sequence}", write.id),
             };
             Some(Entry::new(write.at, write.node.0, What::Note("write", text)))
         });

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{Hub, State, now};
+use crate::facts::Input;
 use crate::run::handover::{Handover, Heard};
 
 #[derive(Default)]
@@ -12,9 +13,9 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn record(&mut self, heard: impl FnOnce() -> Heard) {
+    pub(super) fn record(&mut self, heard: impl FnOnce() -> Option<Heard>) {
         if let Some(recorded) = &mut self.recorded {
-            recorded.push((now(), heard()));
+            recorded.extend(heard().map(|heard| (now(), heard)));
         }
     }
 }
@@ -22,7 +23,7 @@ impl History {
 impl Hub {
     pub(in crate::run) fn keep_history(&self) {
         let state = &mut *self.state();
-        state.history.recorded = state.knows_history.then(Vec::new);
+        state.history.recorded = state.knows_history().then(Vec::new);
     }
 
     pub(in crate::run) fn take_history(&self) -> Vec<(Duration, Heard)> {
@@ -31,17 +32,17 @@ impl Hub {
 
     /// Gives the history to the model, the oracles and the rules, and moves the clock to its end.
     pub(in crate::run) fn take_over(&self, handover: Handover) {
-        self.state().knows_history = !handover.history.is_empty();
+        self.state().model.lacks_history = handover.history.is_empty();
         self.state().history.is_taken_over = true;
         for (at, heard) in handover.history {
             madsim::time::advance(at.saturating_sub(now()));
             match heard {
                 // The other release has injected the faults of these rules.
                 Heard::Event { node, event } => {
-                    drop(self.receive(node, &event));
+                    self.absorb(Input::Event(node, &event));
                     self.state().fills.forget_leaders();
                 }
-                Heard::LaterEvent { node, event } => drop(self.receive_later(node, &event)),
+                Heard::LaterEvent { node, event } => _ = self.absorb(Input::Later(node, &event)),
                 Heard::Killed { node, power } => self.lost(node, power),
                 Heard::Learned { table } => {
                     let known = self.state().meta.tables().find(|known| known.id.0 == table).cloned();

@@ -6,26 +6,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::catalog::TableDef;
-use engine::event::Event;
 use engine::meta::view::ViewState;
-use engine::meta::{Entry, MetaState};
 use engine::protocol::region::ReplicaStatus;
 use engine::types::{Key, MergeMode, NodeId, RegionId, ReplicaId, Sequence, Value, decode_key};
 
 use super::State;
+use crate::facts::Input;
 use crate::oracle::model::key_types;
-use crate::oracle::placement::Placement;
 use crate::oracle::reference::rows::normalized;
 use crate::oracle::truth::{LostWrites, Stored};
-use crate::oracle::{LAST_COPY, Loss, Notice, Oracle, excuse, harm};
+use crate::oracle::{LAST_COPY, Loss, Notice, Rewind, excuse, harm};
 use crate::outcome::account::{Demand, Skip};
 
 #[derive(Default)]
 pub(super) struct Losses {
-    /// For each region, the events that have built its model, each with the index of its entry.
-    logs: BTreeMap<RegionId, Vec<(u64, Event)>>,
-    /// When each of those entries was applied.
-    times: BTreeMap<(RegionId, u64), Duration>,
     accepted: Vec<Loss>,
     pub writes: Vec<LostWrites>,
     pub has_lost_all: bool,
@@ -35,28 +29,6 @@ pub(super) struct Losses {
     unlisted: Vec<TableDef>,
     /// Meta has lost entries, and has not yet applied the one that makes it agree with the regions.
     pub is_reconciling: bool,
-}
-
-impl Losses {
-    /// Keeps the events of the first replica that applies an entry.
-    pub(super) fn record(&mut self, at: Duration, event: &Event) {
-        let (Event::Applied { region, .. } | Event::ViewWritten { region, .. } | Event::ViewFailed { region, .. }) =
-            event
-        else {
-            return;
-        };
-        let log = self.logs.entry(*region).or_default();
-        let last = log.last().map(|(index, _)| *index);
-        let index = match event {
-            Event::Applied { log_id, .. } | Event::ViewWritten { log_id, .. } => log_id.index,
-            _ => last.unwrap_or_default(),
-        };
-        let mut same_entry = log.iter().rev().take_while(|(of, _)| *of == index);
-        if last <= Some(index) && !same_entry.any(|(_, known)| known.name() == event.name()) {
-            log.push((index, event.clone()));
-            self.times.insert((*region, index), at);
-        }
-    }
 }
 
 impl State {
@@ -121,18 +93,18 @@ impl State {
 
     /// `survivor` is about to become the only voter of `region`.
     pub(super) fn accept_loss(&mut self, at: Duration, node: NodeId, region: RegionId, survivor: ReplicaId) {
-        self.places.leaders.remove(&region);
-        self.record.recover(&[region]);
+        self.record_recovery(&[region]);
         // The model can return to an earlier entry, but not to a branch that it has left.
-        if self.knows_history && region != RegionId::META && self.checkers.raft.has_lost_entries(survivor) {
+        if self.knows_history() && region != RegionId::META && self.checkers.raft.has_lost_entries(survivor) {
             let remark =
                 "a recovery has brought back entries that an earlier one lost, so only the ledger checks later rows";
             self.account.entry(&Demand::oracle(LAST_COPY)).remark = Some(remark.to_string());
             self.verdict.checks_with_history = self.all_checks();
-            self.knows_history = false;
+            self.model.lacks_history = true;
             self.checkers.replicas.forget(region);
         }
-        if !self.knows_history {
+        if !self.knows_history() {
+            self.model.log.expect_rewind(region);
             let table = if region == RegionId::META { None } else { self.table_name(region.table().0) };
             let at = self.ledger().now();
             let writes = [(Vec::new(), u64::MAX)].into();
@@ -147,61 +119,32 @@ impl State {
         self.conclude(LAST_COPY, harm::check_loss(&loss, &copies));
         self.losses.accepted.push(loss);
 
-        let mut log = self.losses.logs.remove(&region).unwrap_or_default();
-        let lost = log.split_off(log.partition_point(|(index, _)| *index < first));
-        match log.last() {
-            Some((index, _)) => self.progress.applied.insert(region, *index),
-            None => self.progress.applied.remove(&region),
-        };
-        if region == RegionId::META {
-            self.rewind_catalog(at, &log);
-        } else {
-            let kept = log.iter().rev().find_map(|(_, event)| match event {
-                Event::Applied { sequence, .. } => Some(*sequence),
-                _ => None,
-            });
+        // The model still has the writes that the region loses.
+        let kept = self.model.log.entries(region).rfind(|entry| entry.id.index < first);
+        let sequence = kept.map(|entry| entry.sequence).filter(|_| region != RegionId::META).unwrap_or_default();
+        if region != RegionId::META {
             let has_survived = |copy: &Stored| copy.has_lost_entries && excuse::erasure(copy).is_none();
-            self.record_lost_writes(region, kept.unwrap_or_default(), copies.iter().any(has_survived));
-            self.rewind_rows(region, &log);
+            self.record_lost_writes(region, sequence, copies.iter().any(has_survived));
+            self.doom_views(region);
         }
 
-        if let (Some(journal), Some((index, _))) = (&mut self.journal, lost.first()) {
-            journal.rewind(region, first, self.losses.times[&(region, *index)]);
+        let lost = self.model.rewind(at, region, first);
+        if region == RegionId::META {
+            let former = self.rewind_catalog(at);
+            self.losses.unlisted.extend(former.tables().filter(|it| self.meta.table_by_id(it.id).is_none()).cloned());
+            self.losses.is_reconciling = true;
         }
 
         // Each oracle forgets the rest itself.
-        let sequence = self.model.region(region).map_or(Sequence(0), |model| model.sequence());
-        let lost = Vec::from_iter(lost.into_iter().map(|(_, event)| event));
         self.progress.states.on_loss(&lost);
-        let rewind = crate::oracle::Rewind { region, first, sequence, lost: &lost };
-        let violations = self.check_notice(at, Notice::EntriesLost(&rewind));
+        let rewind = Rewind { region, first, sequence, lost: &lost };
+        let violations = self.check(at, Input::Notice(Notice::EntriesLost(&rewind)));
         violations.into_iter().for_each(|violation| self.fail(at, violation));
-        self.losses.logs.insert(region, log);
         self.forget_goals();
     }
 
-    fn rewind_catalog(&mut self, at: Duration, log: &[(u64, Event)]) {
-        let (mut meta, mut placement) = (MetaState::new(), Placement::default());
-        for (_, event) in log {
-            let Event::Applied { command, .. } = event else { continue };
-            let Ok(entry) = Entry::decode(command) else { continue };
-            let command = entry.command.clone();
-            let outcome = meta.apply_entry(entry);
-            // Each of these entries was checked when it was new.
-            let _ = placement.on_notice(at, Notice::MetaApplied(&command, &outcome, &meta));
-        }
-        self.views.rewind_catalog(&self.model, &meta);
-        self.checkers.placement = placement;
-        self.losses.unlisted.extend(self.meta.tables().filter(|it| meta.table_by_id(it.id).is_none()).cloned());
-        self.meta = meta;
-        self.losses.is_reconciling = true;
-        self.moved();
-    }
-
-    fn rewind_rows(&mut self, region: RegionId, log: &[(u64, Event)]) {
-        self.model.forget(region);
-        log.iter().for_each(|(_, event)| self.model.on_event(event));
-
+    /// The views that have read or stored entries of the region must fail.
+    fn doom_views(&mut self, region: RegionId) {
         let table = region.table();
         let views = self.model.tables().filter(|view| view.view.is_some() && (view.id == table || view.reads(table)));
         let mut doomed = Vec::from_iter(views.map(|view| view.id));
@@ -211,7 +154,6 @@ impl State {
         for new in filling.chain(creating).filter(|new| *new != table) {
             doomed.retain(|view| *view != new || self.fills.feeds(region, new));
         }
-        self.views.doom(&doomed);
-        self.fills.rewind(&self.model, region, &doomed, log.iter().map(|(_, event)| event));
+        self.model.doom(&doomed);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::TableDef;
-use engine::event::{Event, FillPage, LaterEvent};
+use engine::event::FillPage;
 use engine::meta::MetaState;
 use engine::meta::view::{View, ViewState};
 use engine::options::Options;
@@ -12,9 +12,9 @@ use engine::protocol::region::LegStatus;
 use engine::types::{NodeId, RegionId, Sequence, TableId};
 
 use super::{State, now};
+use crate::facts::Input;
 use crate::oracle::availability::Availability;
 use crate::oracle::checks::Checks;
-use crate::oracle::copies::Copies;
 use crate::oracle::damage::Damage;
 use crate::oracle::ids::Ids;
 use crate::oracle::images::Suspect;
@@ -27,8 +27,7 @@ use crate::oracle::promises::Promises;
 use crate::oracle::sinks::Sinks;
 use crate::oracle::statements::Statements;
 use crate::oracle::{
-    Contents, Context, FillOracle, Idling, LivenessOracle, Notice, Oracle, RaftOracle, ReplicaOracle, Rereads,
-    Violation,
+    Contents, Context, FillOracle, Idling, LivenessOracle, Oracle, RaftOracle, ReplicaOracle, Rereads, Violation,
 };
 use crate::plan::model::Plan;
 
@@ -49,14 +48,13 @@ pub(super) struct Checkers {
     leaks: Leaks,
     order: Order,
     availability: Availability,
-    copies: Copies,
     ids: Ids,
     pub(super) rereads: Rereads,
     pub(super) idling: Idling,
     pub(super) ledger: Ledger,
     pub(super) sinks: Sinks,
     #[cfg(test)]
-    pub(super) witness: super::events::tests::Witness,
+    pub(super) witness: super::inputs::tests::Witness,
     /// What the ending did and skipped.
     ending_features: BTreeSet<String>,
     /// The time of the first check that views are up to date, and the sequences that their feeders had then.
@@ -86,7 +84,7 @@ macro_rules! register {
             /// All checkers that apply to this run.
             fn oracles_mut(&mut self) -> (&Model, &MetaState, impl Iterator<Item = &mut dyn Oracle>) {
                 let all = [$($(#[$only])? (&mut self.$($field).+ as &mut dyn Oracle)),*].into_iter();
-                (&self.model, &self.meta, all.filter(|oracle| self.knows_history || !oracle.needs_history()))
+                (&self.model, &self.meta, all.filter(|oracle| !self.model.lacks_history || !oracle.needs_history()))
             }
         }
     };
@@ -96,34 +94,26 @@ macro_rules! register {
 register! {
     images, checkers.raft, checkers.replicas, sources, indexes, fills, views, clients, scans, checkers.liveness,
     checkers.placement, checkers.damage, checkers.promises, checkers.statements, checkers.leaks, checkers.availability,
-    checkers.order, checkers.copies, checkers.ledger, checkers.sinks, checkers.ids, checkers.rereads, checkers.idling,
+    checkers.order, checkers.ledger, checkers.sinks, checkers.ids, checkers.rereads, checkers.idling,
     #[cfg(test)] checkers.witness
 }
 
 impl State {
-    /// Gives an event to every oracle. The model has received it.
-    pub(super) fn check_event(&mut self, at: Duration, node: NodeId, event: &Event) {
-        if self.knows_history {
-            self.images.record(&self.model, event);
-        }
-        let violations = self.ask_oracles(at, node, |oracle, context, _| oracle.observe(context, event));
-        for (region, at_position) in self.fills.take_resumed() {
-            self.story.resumed(region, at_position);
-        }
-        violations.into_iter().for_each(|violation| self.fail(at, violation));
+    /// Gives an input to every oracle, and returns their violations. The model has received it.
+    pub(super) fn check(&mut self, at: Duration, input: Input<'_>) -> Vec<Violation> {
+        let checked = match input {
+            Input::Halt(_) => Ok(()),
+            Input::FillPage(..) | Input::Metadata(..) if !self.knows_history() => Ok(()),
+            Input::FillPage(node, page) => self.check_fill_page(at, node, page),
+            Input::Metadata(node, metadata) => self.images.check_metadata(node, metadata),
+            _ => return self.ask_oracles(at, input),
+        };
+        Vec::from_iter(checked.err())
     }
 
-    /// Gives a later event to every oracle, and returns their violations.
-    pub(super) fn check_later_event(&mut self, at: Duration, node: NodeId, event: &LaterEvent) -> Vec<Violation> {
-        self.ask_oracles(at, node, |oracle, context, meta| oracle.observe_later(context, meta, event))
-    }
-
-    pub(super) fn check_fill_page(&mut self, node: NodeId, page: &FillPage<'_>) -> Result<(), Violation> {
-        if !self.knows_history {
-            return Ok(());
-        }
+    fn check_fill_page(&mut self, at: Duration, node: NodeId, page: &FillPage<'_>) -> Result<(), Violation> {
         self.checkers.rereads.check(&self.model, &self.fills, node, page)?;
-        self.checkers.idling.on_page(now(), &self.fills, page)
+        self.checkers.idling.on_page(at, &self.fills, page)
     }
 
     /// A node starts with these options. They give the bounds of its fills.
@@ -137,30 +127,26 @@ impl State {
         &mut self.checkers.idling
     }
 
-    fn ask_oracles(
-        &mut self,
-        at: Duration,
-        node: NodeId,
-        ask: impl Fn(&mut dyn Oracle, &Context<'_>, &MetaState) -> Result<(), Violation>,
-    ) -> Vec<Violation> {
+    fn ask_oracles(&mut self, at: Duration, input: Input<'_>) -> Vec<Violation> {
         let (model, meta, oracles) = self.oracles_mut();
         let mut earlier: Vec<&dyn Oracle> = Vec::with_capacity(oracles.size_hint().1.unwrap_or_default());
         let mut violations = Vec::new();
         for oracle in oracles {
-            violations.extend(ask(oracle, &Context { at, node, model, earlier: &earlier }, meta).err());
+            let context = Context { at, node: input.node(), model, earlier: &earlier };
+            match input {
+                Input::Event(_, event) => violations.extend(oracle.observe(&context, event).err()),
+                Input::Later(_, event) => violations.extend(oracle.observe_later(&context, meta, event).err()),
+                Input::Notice(notice) => violations.extend(oracle.observe_notice(&context, notice).err()),
+                Input::Crash { node, power } => oracle.on_crash(node, power),
+                Input::FillPage(..) | Input::Metadata(..) | Input::Halt(_) => {}
+            }
             earlier.push(oracle);
         }
+
+        for (region, at_position) in self.fills.take_resumed() {
+            self.story.resumed(region, at_position);
+        }
         violations
-    }
-
-    /// Gives a notice to every oracle, and returns their violations.
-    pub(super) fn check_notice(&mut self, at: Duration, notice: Notice<'_>) -> Vec<Violation> {
-        self.oracles_mut().2.filter_map(|oracle| oracle.on_notice(at, notice).err()).collect()
-    }
-
-    /// Tells every oracle that a node lost its process.
-    pub(super) fn tell_crash(&mut self, node: NodeId, power: bool) {
-        self.oracles_mut().2.for_each(|oracle| oracle.on_crash(node, power));
     }
 
     /// The sum of the hub's own checks and those of the oracles.
@@ -252,20 +238,6 @@ impl State {
         &mut self.checkers.availability
     }
 
-    /// Starts or ends the record of all events, for the check that regions rest.
-    /// Returns whether the work was watched before.
-    pub(in crate::run) fn watch_work(&mut self, is_watched: bool) -> bool {
-        std::mem::replace(&mut self.checkers.copies.is_watched, is_watched)
-    }
-
-    pub(in crate::run) fn note_crowding(&mut self, node: NodeId) {
-        self.checkers.copies.note_crowding(node);
-    }
-
-    pub(in crate::run) fn copies(&self) -> &Copies {
-        &self.checkers.copies
-    }
-
     pub(in crate::run) fn ending_features(&mut self) -> &mut BTreeSet<String> {
         &mut self.checkers.ending_features
     }
@@ -273,11 +245,6 @@ impl State {
     /// The disks whose damage only a failed read has explained so far.
     pub(in crate::run) fn take_suspects(&mut self) -> Vec<Suspect> {
         self.checkers.damage.take_suspects()
-    }
-
-    /// The catalog as of the last entry of meta.
-    pub(in crate::run) fn catalog(&self) -> &MetaState {
-        &self.meta
     }
 
     /// Makes [`State::behind`] wait for the rows that were written since its last call.
@@ -329,7 +296,7 @@ impl State {
                 due.entry(feeder).or_insert_with(|| self.fills.sequence(feeder));
             }
             let needed = if is_patient { &BTreeMap::new() } else { &due };
-            let lag = self.fills.lag(&self.model, &table, needed).filter(|_| self.knows_history);
+            let lag = self.fills.lag(&self.model, &table, needed).filter(|_| self.knows_history());
             // A paused feeder may hold the correction back.
             let must_fail =
                 !has_pause && self.views.is_in_error(&table) && table.view.as_ref().is_some_and(|def| !def.heals());
@@ -371,7 +338,7 @@ impl State {
         for (table, view) in self.views() {
             if view.state == ViewState::Ready && self.fills.has_caught_up(&self.model, &table) {
                 self.views.judge_whole(&self.model, &table)?;
-                if self.knows_history {
+                if self.knows_history() {
                     self.views.check_plainly(&self.model, &table, &mut self.checkers.statements.tally)?;
                 }
             }

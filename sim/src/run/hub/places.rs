@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::catalog::TableDef;
-use engine::event::Event;
 use engine::meta::view::{View, ViewState};
 use engine::meta::{Action, Procedure, Target};
 use engine::protocol::cluster::NodeState;
@@ -12,61 +11,17 @@ use engine::sql::Statement;
 use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 
 use super::{It, State};
-use crate::plan::model::Plan;
 use crate::scenario::target::{Region, Regions};
 use crate::statement::{kind_by_verb, parse};
-
-/// The tables, replicas and leaders of the cluster.
-#[derive(Default)]
-pub(super) struct Places {
-    /// The names of all tables that ever existed, by id.
-    pub(super) tables: BTreeMap<u32, String>,
-    /// The replicas in the catalog.
-    pub(super) replicas: BTreeMap<ReplicaId, (RegionId, NodeId)>,
-    /// All replicas that were created, even if they are not in the catalog yet.
-    created: BTreeMap<ReplicaId, NodeId>,
-    /// The latest term of each region, and its leader.
-    pub(super) leaders: BTreeMap<RegionId, (u64, ReplicaId)>,
-    /// The machines that start outside the cluster.
-    spares: BTreeSet<NodeId>,
-    /// Rows that a leader has proposed and not answered.
-    pub(super) pending: BTreeMap<(RegionId, NodeId), u64>,
-}
-
-impl Places {
-    pub(super) fn new(plan: &Plan) -> Places {
-        let of_meta = |node| (ReplicaId(node), (RegionId::META, NodeId(node)));
-        let spares = plan.spares();
-        let founders = (1..=u64::from(plan.cluster.nodes)).filter(|node| !spares.contains(&NodeId(*node)));
-        Places { replicas: founders.map(of_meta).collect(), spares, ..Places::default() }
-    }
-
-    pub(super) fn on_event(&mut self, node: NodeId, event: &Event) {
-        match event {
-            Event::BecameLeader { region, replica, term } => {
-                let newest = self.leaders.entry(*region).or_default();
-                *newest = (*term, *replica).max(*newest);
-            }
-            Event::ReplicaCreated { replica, .. } => drop(self.created.insert(*replica, node)),
-            Event::WriteProposed { region, rows, .. } => *self.pending.entry((*region, node)).or_default() += rows,
-            Event::WriteAnswered { region, rows, .. } => {
-                let pending = self.pending.entry((*region, node)).or_default();
-                *pending = pending.saturating_sub(*rows);
-            }
-            _ => {}
-        }
-    }
-}
 
 impl State {
     /// The leader of a region, as far as elections told.
     pub fn leader(&self, region: RegionId) -> Option<NodeId> {
-        let (_, replica) = self.places.leaders.get(&region)?;
-        self.node_of(*replica)
+        self.model.leader(region)
     }
 
     pub(in crate::run) fn spares(&self) -> &BTreeSet<NodeId> {
-        &self.places.spares
+        &self.spares
     }
 
     pub(in crate::run) fn is_removed(&self, node: NodeId) -> bool {
@@ -81,12 +36,12 @@ impl State {
 
     /// Where a replica lives.
     pub fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
-        self.places.replicas.get(&replica).map(|(_, node)| *node).or_else(|| self.places.created.get(&replica).copied())
+        self.model.replicas.node_of(replica)
     }
 
     /// The replicas of a region and their nodes, by node.
     pub fn replicas_of(&self, region: RegionId) -> Vec<(NodeId, ReplicaId)> {
-        let of_region = self.places.replicas.iter().filter(|(_, (id, _))| *id == region);
+        let of_region = self.model.replicas.places().iter().filter(|(_, (id, _))| *id == region);
         let mut places: Vec<_> = of_region.map(|(replica, (_, node))| (*node, *replica)).collect();
         places.sort_unstable();
         places
@@ -94,18 +49,18 @@ impl State {
 
     /// The region of a replica that is in the catalog.
     pub fn region_of(&self, replica: ReplicaId) -> Option<RegionId> {
-        self.places.replicas.get(&replica).map(|(region, _)| *region)
+        self.model.replicas.places().get(&replica).map(|(region, _)| *region)
     }
 
     /// The regions that have a replica on the node.
     pub fn regions_on(&self, node: NodeId) -> Vec<RegionId> {
-        self.places.replicas.values().filter(|(_, place)| *place == node).map(|(region, _)| *region).collect()
+        self.model.replicas.places().values().filter(|(_, place)| *place == node).map(|(region, _)| *region).collect()
     }
 
     /// Whether a replica on the node needs a snapshot: the log of its leader begins behind what it has.
     pub fn is_left_behind(&self, node: NodeId) -> bool {
-        let here = self.places.replicas.iter().filter(|(_, (_, place))| *place == node);
-        let leader = |region: &RegionId| self.places.leaders.get(region).map(|(_, leader)| *leader);
+        let here = self.model.replicas.places().iter().filter(|(_, (_, place))| *place == node);
+        let leader = |region: &RegionId| self.model.leaders.of(*region).map(|leader| leader.election.replica);
         here.filter_map(|(replica, (region, _))| Some((*replica, leader(region)?)))
             .any(|(replica, leader)| replica != leader && self.checkers.raft.is_left_behind(replica, leader))
     }
@@ -129,23 +84,17 @@ impl State {
 
     /// Whether clients wait for rows that this node has proposed.
     pub fn has_writes_pending(&self, node: NodeId) -> bool {
-        self.led_by(node).into_iter().any(|region| self.unanswered(region) > 0)
-    }
-
-    /// Rows of a region that its leader has proposed and not answered.
-    pub(super) fn unanswered(&self, region: RegionId) -> u64 {
-        let pending = self.leader(region).and_then(|leader| self.places.pending.get(&(region, leader)));
-        pending.copied().unwrap_or_default()
+        self.model.led_by(node).into_iter().any(|region| self.model.unanswered(region) > 0)
     }
 
     /// How the region of a rule's event stands now, in words that are the same in every run.
     pub(super) fn hit(&self, it: It) -> Option<String> {
         let region = it.region?;
-        let name = match self.places.tables.get(&region.table().0) {
+        let name = match self.model.names().get(&region.table().0) {
             Some(table) => format!("{table}/{}", region.number()),
             None => region.to_string(),
         };
-        let rows = if self.unanswered(region) > 0 { "rows were" } else { "no row was" };
+        let rows = if self.model.unanswered(region) > 0 { "rows were" } else { "no row was" };
         Some(format!("{name}, when {rows} unacknowledged"))
     }
 
@@ -157,7 +106,7 @@ impl State {
             Region::Of(table, number) => {
                 // A successor that was dropped has a greater id than the view that still serves.
                 let existing = self.meta.tables().filter(|known| known.name == *table).map(|known| known.id.0).max();
-                let ever = self.places.tables.iter().filter(|(_, name)| *name == table).map(|(id, _)| *id);
+                let ever = self.model.names().iter().filter(|(_, name)| *name == table).map(|(id, _)| *id);
                 let id = existing.or_else(|| ever.max())?;
                 Some(RegionId::new(TableId(id), *number))
             }
@@ -166,8 +115,8 @@ impl State {
 
     /// The regions that a scenario calls so.
     pub fn regions(&self, names: &Regions) -> Vec<RegionId> {
-        let table = |id: u32| self.places.tables.get(&id).cloned();
-        let known: BTreeSet<RegionId> = self.places.replicas.values().map(|(region, _)| *region).collect();
+        let table = |id: u32| self.model.name(id);
+        let known: BTreeSet<RegionId> = self.model.replicas.places().values().map(|(region, _)| *region).collect();
         known.into_iter().filter(|region| names.contain(&region.to_string(), &table, None)).collect()
     }
 
@@ -213,17 +162,17 @@ impl State {
 
     /// Whether the replica is of a ready view, and has all its entries. A repair may go back to older ones.
     pub(in crate::run) fn is_filled(&self, &ReplicaStatus { region, replica, node, .. }: &ReplicaStatus) -> bool {
-        let applied = self.copies().applied.get(&replica).copied().flatten();
+        let applied = self.model.replicas.get(replica).applied;
         let view = self.meta.views().find(|(table, _)| table.id == region.table());
         view.is_some_and(|(table, view)| view.state == ViewState::Ready && self.views.was_ready(table))
             && applied.is_some_and(|entry| entry.index == self.last_applied(region))
-            && !self.views.is_doomed(region.table())
+            && !self.model.is_doomed(region.table())
             && !self.disk(node).was_damaged
     }
 
     /// The rows that `sql` removes if it runs now. None: it is no TRUNCATE, or the model lacks them.
     pub(in crate::run) fn rows_to_truncate(&self, sql: &str) -> Option<u64> {
-        if !self.knows_history || kind_by_verb(sql).is_some() {
+        if !self.knows_history() || kind_by_verb(sql).is_some() {
             return None;
         }
         let Statement::TruncateTable { name } = parse(sql)? else { return None };
@@ -242,7 +191,7 @@ impl State {
 
     /// Whether the view may refuse reads because of an error. A run from stores does not know those of a view that heals.
     pub(crate) fn may_have_error(&self, view: &TableDef) -> bool {
-        self.views.is_in_error(view) || !self.knows_history && view.view.as_ref().is_some_and(|def| def.heals())
+        self.views.is_in_error(view) || !self.knows_history() && view.view.as_ref().is_some_and(|def| def.heals())
     }
 
     /// Why the table, view or index of this name cannot be used yet. None if it is ready.
@@ -266,15 +215,11 @@ impl State {
 
     /// Names of all tables that there were, by id.
     pub fn table_names(&self) -> &BTreeMap<u32, String> {
-        &self.places.tables
+        self.model.names()
     }
 
     /// Name of the table of a region.
     pub fn table_name(&self, id: u32) -> Option<String> {
-        self.places.tables.get(&id).cloned()
-    }
-
-    pub(super) fn led_by(&self, node: NodeId) -> Vec<RegionId> {
-        self.places.leaders.keys().copied().filter(|region| self.leader(*region) == Some(node)).collect()
+        self.model.name(id)
     }
 }

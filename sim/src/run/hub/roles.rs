@@ -13,7 +13,7 @@ const BACKFILL: &str = "create_index";
 impl State {
     /// The states of the node that follow from what it leads.
     pub fn roles(&self, node: NodeId) -> Vec<VictimState> {
-        let mut led = self.led_by(node);
+        let mut led = self.model.led_by(node);
         // The last leader of a dropped region is still known.
         led.retain(|region| !self.replicas_of(*region).is_empty());
         let leads_meta = led.contains(&RegionId::META);
@@ -50,7 +50,7 @@ impl State {
             None => !is_filling || region == RegionId::META || self.is_source(region) || self.fills.is_filled(region),
         };
         let name = |region| self.region_name(region);
-        let regions = self.places.leaders.keys().copied();
+        let regions = self.model.leaders.regions();
         regions.filter(|region| is_meant(*region) && self.replicas_of(*region).len() > 1).filter_map(name).collect()
     }
 
@@ -58,7 +58,7 @@ impl State {
     pub(in crate::run) fn region_name(&self, region: RegionId) -> Option<String> {
         match region == RegionId::META {
             true => Some("meta".to_string()),
-            false => Some(format!("{}/{}", self.places.tables.get(&region.table().0)?, region.number())),
+            false => Some(format!("{}/{}", self.model.names().get(&region.table().0)?, region.number())),
         }
     }
 

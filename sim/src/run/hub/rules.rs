@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::event::{AnyEvent, Event};
+use engine::event::AnyEvent;
 use engine::protocol::full::LaterKind;
 use engine::types::{NodeId, RegionId};
 
+use super::progress::Aim;
 use super::{Hub, State};
 use crate::net::Frame;
 use crate::plan::model::Plan;
-use crate::run::fills::FillId;
+use crate::record::fills::extent;
 use crate::scenario::Each;
 use crate::scenario::condition::Condition;
 use crate::scenario::durable::Seen;
@@ -60,6 +61,7 @@ pub(super) struct Rules {
     pub(super) waits: Vec<(Condition, u64)>,
     /// The workloads that wait for a rule to start them.
     held: BTreeSet<String>,
+    pub(super) aim: Aim,
 }
 
 impl Rules {
@@ -68,7 +70,12 @@ impl Rules {
         let waits = plan.awaited().into_iter().map(|condition| (condition.clone(), 0));
         let names = plan.workloads.iter().map(|workload| workload.name.clone());
         let held = names.filter(|name| plan.rules.iter().any(|rule| rule.starts(name)));
-        Rules { armed: armed.collect(), waits: waits.collect(), held: held.collect() }
+        Rules { armed: armed.collect(), waits: waits.collect(), held: held.collect(), aim: Aim::new(plan) }
+    }
+
+    /// Whether a step waits for events of this kind.
+    pub(super) fn awaits(&self, event: &dyn AnyEvent) -> bool {
+        self.waits.iter().any(|(condition, _)| condition.event == event.name())
     }
 }
 
@@ -101,9 +108,9 @@ impl Hub {
         let mut request = Box::pin(request);
         std::future::poll_fn(|cx| {
             let before = self.state().tally.set_probing(true);
-            let was_watched = self.state().watch_work(false);
+            let was_watched = self.state().model.unrest.watch(false);
             let polled = request.as_mut().poll(cx);
-            self.state().watch_work(was_watched);
+            self.state().model.unrest.watch(was_watched);
             self.state().tally.set_probing(before);
             polled
         })
@@ -112,50 +119,9 @@ impl Hub {
 }
 
 impl State {
-    /// A hook has stopped the node. It dies in a moment.
-    pub(in crate::run) fn halted(&mut self, node: NodeId) {
-        self.journal.iter_mut().for_each(|journal| journal.crashed(node));
-    }
-
-    /// Gives an event to the journal of fills, and fires the rules whose `progress` it completes.
-    pub(super) fn follow_fills(&mut self, node: NodeId, event: &Event, table: TableNames) -> Vec<Firing> {
-        let Some(mut journal) = self.journal.take() else { return Vec::new() };
-        let mut strikes = Vec::new();
-        // The leaders that these strikes kill. A further fault waits for their successors.
-        let mut doomed = Vec::new();
-        for id in journal.record(&self.model, node, event) {
-            let leader = self.leader(id.source).unwrap_or(node);
-            // One batch may reach the places of several rules.
-            let mut in_order = Vec::from_iter(&mut self.rules.armed);
-            in_order.sort_by_cached_key(|armed| journal.due(&self.model, id, &armed.rule));
-            for armed in in_order {
-                let by = It { node: None, region: armed.rule.each.as_ref().map(|_| id.source) };
-                if armed.met.get(&by).is_some_and(|met| *met > 0) {
-                    continue;
-                }
-                let Some(position) = journal.due(&self.model, id, &armed.rule) else { continue };
-                let hits_leader = journal.hits_leader(&self.model, id, &armed.rule);
-                if hits_leader && doomed.contains(&leader) {
-                    continue;
-                }
-
-                let Some(strike) = armed.count(leader, Some(id.source), table) else { continue };
-                journal.interrupt(&self.model, id, &armed.rule, position);
-                doomed.extend((hits_leader && strike.at_once).then_some(leader));
-                strikes.push(strike);
-            }
-        }
-        self.journal = Some(journal);
-        strikes
-    }
-
-    /// The rules that have fired in the fills that have just become ready.
-    pub(in crate::run) fn rules_of_finished_fills(&mut self) -> Vec<(FillId, String)> {
-        self.journal.as_mut().map(|journal| journal.finish(&self.model, &self.meta)).unwrap_or_default()
-    }
-
     pub(super) fn step(&mut self, node: NodeId, seen: &Seen) -> Vec<Firing> {
-        let region = seen.replica.and_then(|replica| self.places.replicas.get(&replica)).map(|(region, _)| *region);
+        let region =
+            seen.replica.and_then(|replica| self.model.replicas.places().get(&replica)).map(|(region, _)| *region);
         self.meet(node, region, |trigger, table| match trigger {
             Trigger::Durable(durable) => durable.matches(node, seen, region, table),
             _ => false,
@@ -176,7 +142,7 @@ impl State {
         region: Option<RegionId>,
         is_met: impl Fn(&Trigger, TableNames) -> bool,
     ) -> Vec<Firing> {
-        let table = |id: u32| self.places.tables.get(&id).cloned();
+        let table = |id: u32| self.model.name(id);
         let met = self.rules.armed.iter_mut().filter(|armed| is_met(&armed.rule.on, &table));
         let mut strikes: Vec<Firing> = met.filter_map(|armed| armed.count(node, region, &table)).collect();
         for strike in &mut strikes {
@@ -204,15 +170,10 @@ impl State {
         self.rules.armed.iter().filter(|armed| armed.rule.name == rule).map(|armed| armed.struck).sum()
     }
 
-    /// The injection of the rule's fault has ended.
-    pub(in crate::run) fn injected(&mut self, rule: &str) {
-        self.journal.iter_mut().for_each(|journal| journal.injected(rule));
-    }
-
     /// Takes back a firing whose victim was already dead. The rule's next event counts instead.
     pub(crate) fn take_back(&mut self, strike: &Firing) {
-        if let (Some(journal), Some(source)) = (&mut self.journal, strike.it.region) {
-            journal.missed(source, &strike.rule);
+        if let Some(source) = strike.it.region {
+            self.journal.missed(&mut self.model, source, &strike.rule);
         }
         for armed in self.rules.armed.iter_mut().filter(|armed| armed.rule.name == strike.rule) {
             armed.struck = armed.struck.saturating_sub(1);
@@ -232,10 +193,8 @@ impl State {
         let idle = self.rules.armed.iter().filter(|armed| armed.struck == 0);
         idle.map(|armed| {
             let Rule { name, line, on, nth, .. } = &armed.rule;
-            let why = match (on, &self.journal) {
-                (Trigger::Fill(place), Some(journal)) => {
-                    format!("it waits for the {place}, and {}", journal.extent(&self.model, &place.fill))
-                }
+            let why = match on {
+                Trigger::Fill(place) => format!("it waits for the {place}, and {}", extent(&self.model, &place.fill)),
                 _ => {
                     format!("{on} happened {}, and it fires at number {nth}", counted(armed.met.values().sum(), "time"))
                 }
@@ -260,8 +219,13 @@ impl Armed {
         }
     }
 
+    /// Whether the rule has counted an occurrence for this node or region.
+    pub(super) fn has_met(&self, by: It) -> bool {
+        self.met.get(&by).is_some_and(|met| *met > 0)
+    }
+
     /// Counts one occurrence of the rule's trigger.
-    fn count(&mut self, node: NodeId, region: Option<RegionId>, table: TableNames) -> Option<Firing> {
+    pub(super) fn count(&mut self, node: NodeId, region: Option<RegionId>, table: TableNames) -> Option<Firing> {
         let it = It { node: Some(node), region };
         let by = match &self.rule.each {
             None => It::default(),

@@ -14,7 +14,7 @@ impl Hub {
     pub(in crate::run) fn check_batch(&self, arrival: &Arrival) {
         let repeated = || self.state().sinks().repeated();
         let before = repeated();
-        self.check(|state| if state.knows_history { state.sinks().check_batch(now(), arrival) } else { Ok(()) });
+        self.check(|state| if state.knows_history() { state.sinks().check_batch(now(), arrival) } else { Ok(()) });
         if let Some(meter) = self.meter().filter(|_| arrival.is_stored) {
             meter.on_messages(arrival.messages.len() as u64, repeated() - before);
         }

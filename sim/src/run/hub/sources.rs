@@ -23,6 +23,6 @@ impl State {
     }
 
     fn source_tables(&self) -> impl Iterator<Item = &TableDef> {
-        self.meta.tables().filter(|table| self.knows_history && table.schema.source().is_some())
+        self.meta.tables().filter(|table| self.knows_history() && table.schema.source().is_some())
     }
 }

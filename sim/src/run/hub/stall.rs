@@ -9,8 +9,9 @@ use engine::meta::view::ViewState;
 use engine::types::{NodeId, RegionId};
 
 use super::State;
+use crate::facts::nodes::Cause;
 use crate::outcome::report::Stall;
-use crate::run::logbook::{Entry, Focus, Statement, What, mentions};
+use crate::record::logbook::{Entry, Focus, Statement, What, mentions};
 use crate::text::{counted, in_seconds};
 
 /// An event this close to the end counts as ongoing.
@@ -25,7 +26,7 @@ impl State {
     /// Describes the stall and returns its moment. Narrows `focus` to the regions that hold the run up.
     pub(super) fn stall(&self, text: &str, focus: &mut Focus, end: Duration) -> (Stall, Duration) {
         let mut waits_for = self.unfinished_fills(text);
-        let of_fills = Focus::of(&waits_for.join("\n"), &self.model, &self.logbook);
+        let of_fills = Focus::of(&waits_for.join("\n"), &self.model);
         let fill_step = self.last_step_of_a_fill(&of_fills).filter(|_| !waits_for.is_empty());
         // The procedure of a fill that has begun only waits for that fill.
         let procedure = self.unfinished(&BTreeSet::new()).filter(|_| fill_step.is_none());
@@ -38,14 +39,18 @@ impl State {
         };
         waits_for
             .extend(grouped(regions.into_iter().filter_map(|region| Some((region, self.trouble_of(region, end)?)))));
-        let narrowed = Focus::of(&waits_for.join("\n"), &self.model, &self.logbook);
+        let narrowed = Focus::of(&waits_for.join("\n"), &self.model);
         if !narrowed.regions.is_empty() && focus.replicas.is_empty() {
             focus.regions = narrowed.regions;
         }
-        let down = self.logbook.down().iter();
-        waits_for.extend(grouped(
-            down.map(|(node, (since, why))| (node, format!("down since {} ({why})", in_seconds(*since)))),
-        ));
+        waits_for.extend(grouped(self.model.nodes.outages().iter().map(|(node, outage)| {
+            let why = match &outage.cause {
+                Cause::Crash => "crashed".to_string(),
+                Cause::PowerLoss => "lost power".to_string(),
+                Cause::Stop(reason) => format!("stopped: {reason}"),
+            };
+            (node, format!("down since {} ({why})", in_seconds(outage.since)))
+        })));
 
         let open: Vec<_> = self.logbook.open_statements(end).collect();
         let sent = open.first().map(|statement| (statement.sent, "the statement was sent".to_string()));
@@ -98,7 +103,7 @@ impl State {
 
     /// Why a region cannot serve, as far as events show it.
     fn trouble_of(&self, region: RegionId, end: Duration) -> Option<String> {
-        let is_down = |node: &NodeId| self.logbook.down().contains_key(node);
+        let is_down = |node: &NodeId| self.model.nodes.outages().contains_key(node);
         let replicas = self.replicas_of(region);
         let down = replicas.iter().filter(|(node, _)| is_down(node)).count();
         let lately = self.logbook.entries().iter().rev().take_while(|entry| entry.last + LATELY >= end);
@@ -113,9 +118,10 @@ impl State {
             Some(_) if elections >= ELECTIONS => {
                 Some(format!("no stable leader, {elections} elections in the last {} s", LATELY.as_secs()))
             }
-            Some(leader) if self.unanswered(region) > 0 => {
-                Some(format!("{leader} has proposed {} and not answered", counted(self.unanswered(region), "row")))
-            }
+            Some(leader) if self.model.unanswered(region) > 0 => Some(format!(
+                "{leader} has proposed {} and not answered",
+                counted(self.model.unanswered(region), "row")
+            )),
             Some(leader) if lately.iter().any(|event| matches!(event, Event::RouteRefreshed { .. })) => {
                 Some(format!("clients find no leader; {leader} won the last election"))
             }
@@ -124,7 +130,7 @@ impl State {
     }
 
     fn last_step_of_a_fill(&self, focus: &Focus) -> Option<Moment> {
-        let concerned = self.logbook.entries().iter().filter(|entry| focus.concerns(&self.logbook, entry));
+        let concerned = self.logbook.entries().iter().filter(|entry| focus.concerns(&self.model, entry));
         let steps = concerned.filter_map(|entry| {
             let step = match event_of(entry)? {
                 Event::BatchAbsorbed { region, feeder, .. } => format!("{region} stored its last batch from {feeder}"),
@@ -156,10 +162,10 @@ impl State {
     /// The last entry of a replica in the focus whose region went on without it.
     fn lagging_replica(&self, focus: &Focus) -> Option<Moment> {
         let lagging = focus.replicas.iter().filter_map(|id| {
-            let replica = self.logbook.replica(*id)?;
-            let (at, entry) =
-                replica.applied.filter(|(at, _)| *at + LATELY < self.logbook.last_entry(replica.region))?;
-            Some((at, format!("replica {id} applied its last entry, {entry}")))
+            let replica = self.model.replicas.get(*id);
+            let (at, entry) = replica.advanced.zip(replica.applied)?;
+            let lags = at + LATELY < self.model.log.last(replica.region?)?.at;
+            lags.then(|| (at, format!("replica {id} applied its last entry, {entry}")))
         });
         lagging.min()
     }
@@ -169,7 +175,7 @@ impl State {
         let stops =
             self.logbook.entries().iter().filter(|entry| matches!(event_of(entry), Some(Event::NodeStopped { .. })));
         let is_down = |entry: &&Entry| {
-            self.logbook.down().get(&NodeId(entry.node)).is_some_and(|(since, _)| *since <= entry.last)
+            self.model.nodes.outages().get(&NodeId(entry.node)).is_some_and(|outage| outage.since <= entry.last)
         };
         stops.filter(is_down).map(|entry| (entry.first, format!("{} stopped", NodeId(entry.node)))).min()
     }
@@ -182,7 +188,8 @@ impl State {
 
     fn last_write(&self, focus: &Focus) -> Option<Moment> {
         let regions = if focus.regions.is_empty() { self.standing() } else { Vec::from_iter(focus.regions.clone()) };
-        let writes = regions.into_iter().filter_map(|region| Some((self.logbook.writes(region).last()?.at, region)));
+        let writes =
+            regions.into_iter().filter_map(|region| Some((self.model.log.writes(region).next_back()?.at, region)));
         writes.max().map(|(at, region)| (at, format!("{region} applied its last write")))
     }
 }

@@ -26,7 +26,7 @@ impl Hub {
     pub fn statement(&self, client: &str, node: Option<NodeId>, sql: &str) -> Followed {
         let state = &mut *self.state();
         let pending = state.begin_in_ledger(sql);
-        let ticket = state.knows_history.then(|| state.checkers.statements.begin(now(), client, node, sql));
+        let ticket = state.knows_history().then(|| state.checkers.statements.begin(now(), client, node, sql));
         if let Some(ticket) = ticket {
             state.views.begin_statement(ticket, sql, &state.meta, &state.model, &state.fills);
             state.sinks().begin_statement(ticket, now(), sql);
@@ -38,7 +38,7 @@ impl Hub {
     pub fn load(&self, client: &str, table: &str, rows: u64, is_file: bool) -> Followed {
         let mut state = self.state();
         let ticket =
-            state.knows_history.then(|| state.checkers.statements.begin_load(now(), client, table, rows, is_file));
+            state.knows_history().then(|| state.checkers.statements.begin_load(now(), client, table, rows, is_file));
         Followed { hub: self.clone(), ticket, pending: None }
     }
 
@@ -54,7 +54,7 @@ impl Hub {
 
     /// The same for an ingest that began at `since`. Rows that were removed before then do not count.
     pub(in crate::run) fn ingested_since(&self, since: Duration, table: TableId, name: &str, rows: u64) {
-        if !self.state().knows_history {
+        if !self.state().knows_history() {
             return;
         }
         self.check(|state| {

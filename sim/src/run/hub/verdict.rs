@@ -69,7 +69,7 @@ impl State {
 
     /// Whether the oracle is off, because the model lacks entries.
     pub(super) fn lacks_history_for(&self, oracle: &str) -> bool {
-        !self.knows_history && NEED_HISTORY.contains(&oracle)
+        !self.knows_history() && NEED_HISTORY.contains(&oracle)
     }
 
     pub(super) fn fail(&mut self, at: Duration, violation: Violation) {

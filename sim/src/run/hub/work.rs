@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::{Hub, now};
+use crate::facts::Input;
 use crate::run::meter::Meter;
+use crate::run::work::{is_of_a_client, is_progress};
 
 #[derive(Default)]
 pub(super) struct Work {
@@ -23,6 +25,17 @@ impl Hub {
     /// None unless the run measures its phases.
     pub(in crate::run) fn meter(&self) -> Option<&Meter> {
         self.0.work.meter.get()
+    }
+
+    pub(super) fn count_work(&self, input: Input<'_>) {
+        if let Some(meter) = self.meter() {
+            meter.receive(input);
+        }
+        match input {
+            Input::Event(_, event) if is_progress(event) => self.record_progress(),
+            Input::Event(_, event) if is_of_a_client(event) => self.record_answer(),
+            _ => {}
+        }
     }
 
     pub(in crate::run) fn record_progress(&self) {

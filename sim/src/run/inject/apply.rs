@@ -307,8 +307,8 @@ impl Injector {
         let before = crate::run::refusal::Before::now(&self.clients);
         let refused = |err| before.failure(&self.clients, &sql, &err, format!("{label}: {sql}: {err}"));
         let output = self.clients.execute(&label, &sql, PATIENCE).await.map_err(refused).map_err(of_source)?;
-        if let (Source::Rule(rule), Some(journal)) = (&source, &mut self.hub.state().journal) {
-            journal.answered(rule, &sql, &output);
+        if let Source::Rule(rule) = &source {
+            self.hub.state().journal.answered(rule, &sql, &output);
         }
         self.credit(&label, 1);
         self.clients.learn().await.map_err(wrong).map_err(of_source).map(|()| output)

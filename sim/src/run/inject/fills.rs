@@ -1,4 +1,4 @@
-//! Tells the oracle and the journal of fills what the faults have done. Nothing here affects the run.
+//! Tells the oracle and the record of fills what the faults have done. Nothing here affects the run.
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ impl Injector {
         let rules = self.hub.state().rules_of_finished_fills();
         for (fill, rule) in rules {
             if !self.has_taken_effect(&rule_label(&rule)) {
-                self.hub.state().journal.iter_mut().for_each(|journal| journal.ended_before(fill, &rule));
+                self.hub.state().ended_before(fill, &rule);
             }
         }
     }

@@ -11,8 +11,8 @@ use super::Injection;
 use super::activity::Activity;
 use super::pairs::Pairs;
 use crate::outcome::injected::{Anchor, InjectedFault};
+use crate::record::magnitudes::Magnitudes;
 use crate::run::hub::now;
-use crate::run::magnitudes::Magnitudes;
 use crate::scenario::overlap;
 
 /// The injections of one run, in order. Clones share them.

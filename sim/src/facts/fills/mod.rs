@@ -1,0 +1,327 @@
+//! How far each view and index is with each source region, what interrupted it, and where it resumed.
+//!
+//! A batch counts when its entry is first applied, which is after the entry is durable on a quorum. The rows of a round
+//! come from the model, and not from the engine's counters.
+//!
+//! * `course`: positions, and what follows from the stored batches.
+//! * `views`, `indexes`: what their entries mean.
+//! * `resumes`: the only definition of a resume.
+
+pub(crate) mod course;
+mod indexes;
+pub(crate) mod resumes;
+mod views;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::event::{Event, LaterEvent};
+use engine::options::Options;
+use engine::protocol::region::Taken;
+use engine::region::command::Command;
+use engine::types::{FillPosition, IndexId, Key, LegId, MergeMode, RegionId, ReplicaId, Sequence, TableId};
+
+use self::course::{Attempt, Batch, Course, Round};
+use self::resumes::{Cause, Interruption};
+use super::Input;
+use super::leaders::Leaders;
+use super::log::Entry;
+use super::nodes::Nodes;
+use super::rows::{Frontier, Rows, is_shown};
+
+/// Bits of an epoch below its term.
+pub(crate) const EPOCH_ATTEMPTS: u32 = 24;
+
+/// One fill from one source region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct FillId {
+    pub subject: Subject,
+    pub source: RegionId,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Subject {
+    View(LegId),
+    Index(IndexId),
+}
+
+/// The same for all fills of one view or index: the first stage of the view, or the table and its index.
+pub(crate) type Object = (TableId, Option<IndexId>);
+
+/// A fill that an input has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Moved {
+    pub id: FillId,
+    /// A round may have begun.
+    pub is_turn: bool,
+}
+
+/// The other facts, which have received the input.
+pub(super) struct Scene<'a> {
+    pub at: Duration,
+    pub rows: &'a Rows,
+    pub nodes: &'a Nodes,
+    pub leaders: &'a Leaders,
+}
+
+#[derive(Default)]
+pub(crate) struct Fills {
+    /// The options that the cluster began with.
+    pub options: Options,
+    all: BTreeMap<FillId, Fill>,
+    /// By source and destination. A sent batch does not name its leg, so the legs of a view share a link.
+    links: BTreeMap<(RegionId, RegionId), Link>,
+    /// The entry with a chunk that a replica has just applied. Only the next event says whether it was stored.
+    chunks: BTreeMap<ReplicaId, Arc<Entry>>,
+}
+
+#[derive(Default)]
+pub(crate) struct Fill {
+    /// The name that users know.
+    pub name: String,
+    /// The name of the index, or of the view's stage.
+    pub own_name: String,
+    pub object: Object,
+    /// Rows of a full batch.
+    pub batch_rows: u64,
+    /// Batches that may be in flight to one destination.
+    pub window: u64,
+    /// Whether some batch held several pages of `batch_rows`.
+    pub is_combined: bool,
+    pub course: Course,
+    /// In the order of their rules.
+    pub interruptions: Vec<Interruption>,
+    /// Whether the source was written between the start of the first round and the end of the last.
+    pub was_written: bool,
+    /// The virtual time of its first entry.
+    begun: Duration,
+    /// The index of each new attempt's first batch, with the epoch that worked before it.
+    takeovers: Vec<(usize, u64)>,
+    /// The attempt that began the first round or stored rows last.
+    worked: u64,
+    /// The node of the current attempt has died.
+    has_died: bool,
+
+    /// Of a view: the batches that an attempt sent once more.
+    pub resent: Vec<Resent>,
+    /// Of a view: when a destination turned a batch away, for another reason than its position.
+    pub rejections: Vec<(Duration, RegionId, Taken)>,
+    /// Of a view: the epoch and the end of the last batch that each destination stored.
+    pub last_stored: BTreeMap<RegionId, (u64, FillPosition)>,
+    /// Of a view: when a destination got a leader again.
+    failovers: Vec<(RegionId, Duration)>,
+    /// Of a view: the attempt that ended the last round.
+    finisher: Option<Attempt>,
+    /// Of a view: the epoch that each destination was fenced with.
+    fenced: BTreeMap<RegionId, u64>,
+
+    /// Of an index: rows that a chunk passed over although no write had touched them.
+    pub omitted: u64,
+    /// Of an index: chunks that were refused since the last stored one or the last new leader, and the most that this was.
+    pub refused_in_a_row: (u64, u64),
+    /// Of an index: refused chunks, by the epoch of the last stored one.
+    refused: BTreeMap<u64, u64>,
+    /// Of an index: the term of its last chunk.
+    term: Option<u64>,
+}
+
+pub(crate) struct Resent {
+    /// With the time at which it was sent again.
+    pub batch: Batch,
+    pub was_refused: bool,
+}
+
+/// The batches between a source region and a destination.
+#[derive(Default)]
+pub(crate) struct Link {
+    /// The attempt that fenced the destination last.
+    attempt: Attempt,
+    /// Sent by that attempt, and not stored.
+    pub in_flight: u64,
+    /// The batches that each earlier attempt sent in vain, by epoch.
+    pub lost: BTreeMap<u64, u64>,
+}
+
+impl Fills {
+    pub(super) fn new(options: &Options) -> Fills {
+        Fills { options: options.clone(), ..Fills::default() }
+    }
+
+    /// `entry` is the input's entry if it is new. `led_again` is the region to which the input has given a running leader.
+    pub(super) fn receive(
+        &mut self,
+        scene: &Scene<'_>,
+        input: Input<'_>,
+        entry: Option<&Arc<Entry>>,
+        led_again: Option<RegionId>,
+    ) -> Vec<Moved> {
+        let moved = |id: FillId| Moved { id, is_turn: false };
+        match input {
+            Input::Event(_, Event::Applied { replica, .. }) => {
+                self.refuse_chunk(*replica);
+                return entry.map(|entry| self.apply(scene, entry)).unwrap_or_default();
+            }
+            Input::Event(_, Event::IndexBackfilled { replica, .. }) => {
+                return Vec::from_iter(self.store_chunk(scene, *replica).map(moved));
+            }
+            Input::Event(node, Event::BatchSent { region, destination, .. }) if !scene.nodes.is_dead(node) => {
+                let link = self.links.entry((*region, *destination)).or_default();
+                link.in_flight += u64::from(link.attempt.node == Some(node));
+            }
+            Input::Later(node, event @ LaterEvent::BatchResent { .. }) if !scene.nodes.is_dead(node) => {
+                self.resend(scene.at, event)
+            }
+            // Its attempts have ended, even if it leads the same term again.
+            Input::Halt(node) | Input::Crash { node, .. } => {
+                self.all.values_mut().for_each(|fill| fill.has_died |= fill.course.attempt.node == Some(node));
+            }
+            _ => {}
+        }
+        led_again.map(|region| self.lead_again(scene.at, region)).unwrap_or_default().into_iter().map(moved).collect()
+    }
+
+    /// A rule has fired at `position`.
+    pub fn interrupt(&mut self, at: Duration, id: FillId, cause: Cause, position: u64) {
+        let Fill { course, interruptions, .. } = self.get_mut(id);
+        assert!(position <= course.len(), "a rule fires at row {position} of {}", course.len());
+        let place = interruptions.partition_point(|other| other.cause.order <= cause.order);
+        let interruption = Interruption {
+            cause,
+            position,
+            stored: course.stored().max(position),
+            time: at,
+            attempt: course.attempt,
+            batches: course.batches.len(),
+            written: None,
+            is_too_late: false,
+        };
+        interruptions.insert(place, interruption);
+    }
+
+    pub fn get(&self, id: FillId) -> &Fill {
+        &self.all[&id]
+    }
+
+    pub fn get_mut(&mut self, id: FillId) -> &mut Fill {
+        self.all.get_mut(&id).expect("a fill is never forgotten")
+    }
+
+    /// Those of views, then those of indexes.
+    pub fn iter(&self) -> impl Iterator<Item = (FillId, &Fill)> {
+        self.all.iter().map(|(id, fill)| (*id, fill))
+    }
+
+    pub fn ids(&self) -> Vec<FillId> {
+        self.all.keys().copied().collect()
+    }
+
+    /// All fills of the same view or index, also `id` itself.
+    pub fn siblings(&self, id: FillId) -> impl Iterator<Item = (FillId, &Fill)> {
+        let object = self.get(id).object;
+        self.iter().filter(move |(_, fill)| fill.object == object)
+    }
+
+    pub fn link(&self, source: RegionId, destination: RegionId) -> Option<&Link> {
+        self.links.get(&(source, destination))
+    }
+
+    /// Whether the source's latest leader runs, and has taken over the fill.
+    pub fn is_led(&self, id: FillId, leaders: &Leaders) -> bool {
+        let Fill { course, fenced, has_died, .. } = self.get(id);
+        let Some(leader) = leaders.of(id.source) else { return true };
+        let is_fenced = |region: &RegionId| fenced.get(region) == Some(&course.attempt.epoch);
+        match id.subject {
+            Subject::View(_) => {
+                let is_current = !has_died && course.attempt.epoch >> EPOCH_ATTEMPTS == leader.election.term;
+                is_current && course.destinations.iter().all(is_fenced)
+            }
+            Subject::Index(_) => !leader.has_died,
+        }
+    }
+
+    fn apply(&mut self, scene: &Scene<'_>, entry: &Arc<Entry>) -> Vec<Moved> {
+        let (ids, is_turn) = match entry.command() {
+            Some(Command::Leg { leg, .. }) => (Vec::from_iter(self.change_leg(scene, entry, *leg)), true),
+            Some(Command::Greet { source, epoch }) => {
+                (Vec::from_iter(self.fence(scene, entry.region, *source, *epoch)), false)
+            }
+            Some(Command::Absorb(_)) => (Vec::from_iter(self.store_batch(scene, entry)), false),
+            Some(Command::Alter { .. }) => (self.begin_indexes(scene, entry.region), true),
+            Some(Command::Backfill(_)) => {
+                self.chunks.insert(entry.replica, entry.clone());
+                return Vec::new();
+            }
+            Some(Command::Write { .. }) => {
+                self.note_write(scene.rows, entry.region.table());
+                return Vec::new();
+            }
+            _ => return Vec::new(),
+        };
+        ids.into_iter().map(|id| Moved { id, is_turn }).collect()
+    }
+
+    /// The region has a running leader again. Returns its indexes, which need no fence.
+    fn lead_again(&mut self, at: Duration, region: RegionId) -> Vec<FillId> {
+        let mut moved = Vec::new();
+        for (id, fill) in &mut self.all {
+            if id.source == region && matches!(id.subject, Subject::Index(_)) {
+                fill.refused_in_a_row.0 = 0;
+                moved.push(*id);
+            } else if fill.course.destinations.contains(&region) && !fill.course.is_live {
+                fill.failovers.push((region, at));
+            }
+        }
+        moved
+    }
+
+    fn note_write(&mut self, rows: &Rows, table: TableId) {
+        let Some(table) = rows.table(table) else { return };
+        for (_, fill) in self.all.iter_mut().filter(|(id, _)| id.source.table() == table.id) {
+            for one in fill.interruptions.iter_mut().filter(|one| one.cause.writes.as_ref() == Some(&table.name)) {
+                one.written.get_or_insert_with(|| fill.course.stored());
+            }
+        }
+    }
+}
+
+impl Fill {
+    /// Where the rule has fired in this fill.
+    pub fn interruption(&self, rule: &str) -> Option<&Interruption> {
+        self.interruptions.iter().find(|one| one.cause.rule == rule)
+    }
+
+    /// Whether the source has a write after the start of the first round.
+    fn meets_a_write(&self, rows: &Rows, source: RegionId) -> bool {
+        let (Some(region), Some(first)) = (rows.region(source), self.course.rounds.first()) else { return false };
+        region.written(first.upto, region.sequence()).next().is_some()
+    }
+
+    /// A batch without rows leaves no trace.
+    fn store(&mut self, batch: Batch) {
+        assert!(batch.to <= self.course.len(), "a batch ends at row {} of {}", batch.to, self.course.len());
+        if batch.from >= batch.to {
+            return;
+        }
+        if batch.attempt.epoch > self.worked {
+            self.takeovers.push((self.course.batches.len(), self.worked));
+        }
+        self.worked = self.worked.max(batch.attempt.epoch);
+        self.course.batches.push(batch);
+    }
+}
+
+/// A round that begins now. It has the rows that differ between `since` and `upto`, and an updated row counts once.
+fn round(scene: &Scene<'_>, source: RegionId, since: Option<Sequence>, upto: Sequence) -> Round {
+    let Some((region, schema)) = scene.rows.region(source).and_then(|region| Some((region, region.newest()?))) else {
+        return Round { begun: scene.at, upto, rows: Vec::new() };
+    };
+    let changes = region.slice(&Frontier { since, within: None }, &Frontier { since: Some(upto), within: None });
+    let shown = changes.into_iter().filter(|change| is_shown(schema, &change.row));
+    let mut rows: Vec<(Key, Sequence)> = shown.map(|change| (change.key, change.sequence)).collect();
+    rows.sort_unstable_by(|a, b| a.0.cmp(&b.0).then(b.1.cmp(&a.1)));
+    if region.mode() != MergeMode::Append {
+        rows.dedup_by(|a, b| a.0 == b.0);
+    }
+    Round { begun: scene.at, upto, rows }
+}

@@ -1,0 +1,232 @@
+//! The interruptions and the resumes of a fill. Claims, marks, the summary, the snapshot and the timeline all read these.
+//!
+//! A fill has *resumed* if it stored further rows of a round after an interruption, and that took a new attempt or a
+//! resend.
+
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
+use std::time::Duration;
+
+use engine::types::NodeId;
+
+use super::course::{Attempt, Sequel};
+use super::{Fill, FillId, Fills, Subject};
+
+/// What a fault does to the leader of a source region, under every schedule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Impact {
+    /// That leader may go on.
+    Uncertain,
+    /// Its attempt ends. The same node may lead next.
+    Ends,
+    /// Another node takes over.
+    Moves,
+}
+
+/// A rule that fires at a place in a fill, and what it does there.
+#[derive(Clone, Debug)]
+pub(crate) struct Cause {
+    pub rule: String,
+    /// The rule's place among those of the scenario.
+    pub order: usize,
+    pub impact: Impact,
+    /// The time between the firing and the fault.
+    pub delay: Duration,
+    /// It can disturb a fill. A statement, a setting and the end of a partition cannot.
+    pub disrupts: bool,
+    /// The source's leader sends nothing after the rule has fired.
+    pub kills_at_once: bool,
+    pub removes_a_node: bool,
+    /// The first table whose rows it changes.
+    pub writes: Option<String>,
+}
+
+/// A rule has fired.
+#[derive(Debug)]
+pub(crate) struct Interruption {
+    pub cause: Cause,
+    /// The end of the first batch that reached the rule's progress.
+    pub position: u64,
+    /// All rows before it were stored. It is after `position` if the rule had to wait.
+    pub stored: u64,
+    pub time: Duration,
+    pub attempt: Attempt,
+    /// The batches that were stored by then.
+    pub batches: usize,
+    /// If the rule writes to the source first: the stored position when the next write was applied.
+    pub written: Option<u64>,
+    /// The fill was ready before the fault took effect.
+    pub is_too_late: bool,
+}
+
+/// How a fill went on after one interruption.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Resume {
+    /// The rule that interrupted it, if one did.
+    pub rule: Option<String>,
+    /// When the next row was stored, and the node that had read it.
+    pub at: Duration,
+    pub node: NodeId,
+    /// That row's round and its place in the round, both from 1.
+    pub round: u64,
+    pub row: u64,
+    /// Rows that were sent more than once.
+    pub rows_resent: u64,
+    pub took: Duration,
+    /// The fault caused neither a new attempt nor a resend, so the fill did not have to resume.
+    pub was_undisturbed: bool,
+    /// An earlier fault has the same resume.
+    pub is_shared: bool,
+}
+
+impl Fills {
+    /// One for each fault of a `progress` rule that left rows to store, and one for each other new attempt or
+    /// leader of a destination. They are in the order of their times.
+    pub fn resumes(&self, id: FillId) -> Vec<Resume> {
+        let fill = self.get(id);
+        let batches = &fill.course.batches;
+
+        // Each resume comes with the index of its first batch.
+        let mut found: Vec<(usize, Option<Resume>)> = Vec::new();
+        for fault in fill.faults() {
+            if let Some((next, since)) = fill.end_of_outage(fault) {
+                found.push((next, self.measure(id, Some(fault), next, fault.attempt.epoch, since)));
+            }
+        }
+        for (next, epoch) in &fill.takeovers {
+            if found.iter().all(|(known, _)| known != next) {
+                found.push((*next, self.measure(id, None, *next, *epoch, fill.stored_before(*next))));
+            }
+        }
+        for (region, at) in &fill.failovers {
+            let Some(next) = batches.iter().position(|batch| batch.destination == *region && batch.time >= *at) else {
+                continue;
+            };
+            if found.iter().all(|(known, _)| known.abs_diff(next) > fill.batches_in_flight()) {
+                let resume = self.measure(id, None, next, batches[next].attempt.epoch, fill.stored_before(next));
+                found.push((next, resume.filter(|resume| !resume.was_undisturbed)));
+            }
+        }
+        found.sort_by_key(|(next, _)| *next);
+
+        // Several faults may share a resume. Each leader that is killed makes another one take over.
+        let kills = |rule: &String| fill.interruption(rule).is_some_and(|fault| fault.cause.kills_at_once);
+        let mut counted = None;
+        let mut resumes = Vec::new();
+        for (next, resume) in found.into_iter().filter_map(|(next, resume)| Some((next, resume?))) {
+            let is_repeat = !resume.was_undisturbed && counted.replace(next) == Some(next);
+            resumes.push(Resume { is_shared: is_repeat && !resume.rule.as_ref().is_some_and(kills), ..resume });
+        }
+        resumes
+    }
+
+    /// The resume at the batch `next`, after the attempt `epoch` was interrupted at the time `since`.
+    fn measure(
+        &self,
+        id: FillId,
+        fault: Option<&Interruption>,
+        next: usize,
+        epoch: u64,
+        since: Duration,
+    ) -> Option<Resume> {
+        let fill = self.get(id);
+        let course = &fill.course;
+        let sequel = course.sequel(fault.map_or(0, |fault| fault.position), next)?;
+        let (round, row, _) = course.row_after(sequel.at)?;
+
+        let last = next.saturating_add(fill.batches_in_flight()).min(course.batches.len() - 1);
+        let period = fault.map_or(since, |fault| fault.time)..=course.batches[last].time;
+        let rows_resent = self.rows_resent(id, epoch..sequel.attempt.epoch, next, period);
+        let is_of_same_attempt = course.batches[last].attempt.epoch == epoch;
+        Some(Resume {
+            rule: fault.map(|fault| fault.cause.rule.clone()),
+            at: course.batches[next].time,
+            node: course.batches[next].attempt.node.unwrap_or_default(),
+            round: round as u64,
+            row,
+            rows_resent,
+            took: course.batches[next].time.saturating_sub(since),
+            was_undisturbed: is_of_same_attempt && rows_resent == 0,
+            is_shared: false,
+        })
+    }
+
+    /// The rows of the batches from `next` on that one of these attempts had sent already, and of those that were
+    /// sent again in `period`: the most of any destination.
+    fn rows_resent(&self, id: FillId, epochs: Range<u64>, next: usize, period: RangeInclusive<Duration>) -> u64 {
+        let fill = self.get(id);
+        let resent = fill.course.destinations.iter().map(|region| {
+            let lost = match id.subject {
+                Subject::View(_) => self.link(id.source, *region).map(|link| &link.lost),
+                Subject::Index(_) => Some(&fill.refused),
+            };
+            let lost = lost.into_iter().flatten().filter(|(epoch, _)| epochs.contains(*epoch));
+            let lost = lost.map(|(_, batches)| *batches).max().unwrap_or(0);
+            let again = fill.course.batches[next..].iter().filter(|batch| batch.destination == *region);
+            let retried = fill.resent.iter().map(|one| &one.batch);
+            let retried = retried.filter(|batch| batch.destination == *region && period.contains(&batch.time));
+
+            // The positions of a batch also span the pages that had no row for its destination.
+            let most = if fill.is_combined { u64::MAX } else { fill.batch_rows };
+            let all = again.take(lost as usize).chain(retried);
+            let by_end: BTreeMap<u64, u64> = all.map(|batch| (batch.to, (batch.to - batch.from).min(most))).collect();
+            by_end.values().sum::<u64>()
+        });
+        resent.max().unwrap_or(0)
+    }
+}
+
+impl Fill {
+    /// Where the fill went on after the interruption. None: no rows were left to send.
+    pub fn sequel(&self, interruption: &Interruption) -> Option<Sequel> {
+        let Interruption { cause, position, attempt, .. } = interruption;
+        self.course.sequel(*position, self.first_batch_after(interruption)).or_else(|| {
+            // A dead leader's batches in flight may have had all remaining rows. Its successor then only ends the round.
+            let attempt = self.finisher.filter(|last| cause.kills_at_once && last.epoch > attempt.epoch)?;
+            Some(Sequel { attempt, at: self.course.stored().max(*position), is_seamless: true })
+        })
+    }
+
+    /// The interruptions that can disturb a fill.
+    fn faults(&self) -> impl Iterator<Item = &Interruption> {
+        self.interruptions.iter().filter(|one| one.cause.disrupts)
+    }
+
+    /// The index of the first batch that shows how the fill went on.
+    fn first_batch_after(&self, interruption: &Interruption) -> usize {
+        let batches = &self.course.batches;
+        let epoch = interruption.attempt.epoch;
+        match interruption.cause.impact {
+            Impact::Uncertain => interruption.batches,
+            _ => batches.iter().position(|batch| batch.attempt.epoch > epoch).unwrap_or(batches.len()),
+        }
+    }
+
+    /// The index of the first batch after the fault's outage, and the time at which that outage began.
+    fn end_of_outage(&self, fault: &Interruption) -> Option<(usize, Duration)> {
+        let batches = &self.course.batches;
+        let injected = fault.time + fault.cause.delay;
+        if fault.cause.impact != Impact::Uncertain {
+            return Some((self.first_batch_after(fault), injected));
+        }
+
+        // The attempt may survive. The fault then shows as the longest pause before the next fault.
+        let end = self.faults().map(|other| other.batches).filter(|later| *later > fault.batches).min();
+        let since = |next: usize| self.stored_before(next).max(injected);
+        let after = (fault.batches..end.unwrap_or(batches.len())).filter(|next| batches[*next].time >= injected);
+        // A removal hands the leadership over, which may take less time than a batch does.
+        let is_handover = |next: &usize| fault.cause.removes_a_node && self.takeovers.iter().any(|(at, _)| at == next);
+        let next = after.max_by_key(|next| (is_handover(next), batches[*next].time - since(*next)))?;
+        Some((next, since(next)))
+    }
+
+    /// The most batches that are in flight to all destinations.
+    fn batches_in_flight(&self) -> usize {
+        (self.window as usize).saturating_mul(self.course.destinations.len())
+    }
+
+    /// The time of the fill's last progress before the batch `next`.
+    fn stored_before(&self, next: usize) -> Duration {
+        self.course.batches[..next].last().map_or(self.begun, |batch| batch.time)
+    }
+}

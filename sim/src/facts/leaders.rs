@@ -1,0 +1,127 @@
+//! The elections of each region, its leader, and the writes that wait for that leader.
+//!
+//! The leader is the winner of the highest term. It stays so after its death, until the next election or a recovery.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use engine::event::{Event, LaterEvent};
+use engine::types::{NodeId, RegionId, ReplicaId};
+
+use super::Input;
+use super::nodes::Nodes;
+
+#[derive(Default)]
+pub(crate) struct Leaders {
+    /// In the order in which their winners reported them. That may differ from the order of their terms.
+    elections: BTreeMap<RegionId, Vec<Election>>,
+    current: BTreeMap<RegionId, Leader>,
+    /// Rows that a node has proposed and not answered.
+    unanswered: BTreeMap<(RegionId, NodeId), u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Election {
+    pub at: Duration,
+    pub term: u64,
+    pub node: NodeId,
+    pub replica: ReplicaId,
+    /// A higher term had its winner already.
+    is_late: bool,
+}
+
+pub(crate) struct Leader {
+    pub election: Election,
+    /// It has died, and has appended nothing since.
+    pub has_died: bool,
+}
+
+impl Leaders {
+    /// Returns the region that has just got a leader, or got its leader back.
+    pub(super) fn receive(&mut self, at: Duration, input: Input<'_>, nodes: &Nodes) -> Option<RegionId> {
+        match input {
+            Input::Event(node, &Event::BecameLeader { region, replica, term }) => {
+                let is_late = self.of(region).is_some_and(|known| known.election.term > term);
+                let election = Election { at, term, node, replica, is_late };
+                self.elections.entry(region).or_default().push(election);
+                if !is_late {
+                    self.current.insert(region, Leader { election, has_died: nodes.is_dead(node) });
+                    return Some(region);
+                }
+            }
+            // A leader that restarts in time goes on in its term, without an election.
+            Input::Event(node, &Event::Appended { replica, .. }) if !nodes.is_dead(node) => {
+                let is_back = |leader: &Leader| leader.has_died && leader.election.replica == replica;
+                let (region, leader) = self.current.iter_mut().find(|(_, leader)| is_back(leader))?;
+                leader.has_died = false;
+                return Some(*region);
+            }
+            // The survivor may have missed the latest terms.
+            Input::Later(_, LaterEvent::RegionRecovered { region, .. }) => _ = self.current.remove(region),
+
+            Input::Event(node, &Event::WriteProposed { region, rows, .. }) => {
+                *self.unanswered.entry((region, node)).or_default() += rows;
+            }
+            Input::Event(node, &Event::WriteAnswered { region, rows, .. }) => {
+                let unanswered = self.unanswered.entry((region, node)).or_default();
+                *unanswered = unanswered.saturating_sub(rows);
+            }
+
+            Input::Halt(node) => self.bury(node),
+            Input::Crash { node, .. } => {
+                self.bury(node);
+                self.unanswered.retain(|(_, proposer), _| *proposer != node);
+            }
+            _ => {}
+        }
+        None
+    }
+
+    pub fn of(&self, region: RegionId) -> Option<&Leader> {
+        self.current.get(&region)
+    }
+
+    /// The regions that have a leader, also dropped ones.
+    pub fn regions(&self) -> impl Iterator<Item = RegionId> {
+        self.current.keys().copied()
+    }
+
+    fn elections(&self, region: RegionId) -> &[Election] {
+        self.elections.get(&region).map_or(&[], Vec::as_slice)
+    }
+
+    /// For each region, the elections that no higher term had overtaken. Each lasts until its node dies or the next one.
+    pub fn reigns(&self, nodes: &Nodes) -> impl Iterator<Item = (RegionId, Vec<(Election, Option<Duration>)>)> {
+        self.elections.keys().map(|region| {
+            let mut reigns: Vec<(Election, Option<Duration>)> = Vec::new();
+            for election in self.elections[region].iter().filter(|election| !election.is_late) {
+                if let Some((_, until)) = reigns.last_mut() {
+                    *until = Some(until.map_or(election.at, |death| death.min(election.at)));
+                }
+                reigns.push((*election, nodes.next_death(election.node, election.at)));
+            }
+            (*region, reigns)
+        })
+    }
+
+    /// The node that led the region in `term`.
+    pub fn winner(&self, region: RegionId, term: u64) -> Option<NodeId> {
+        self.elections(region).iter().rfind(|election| election.term == term).map(|election| election.node)
+    }
+
+    /// Whether the region's last election had another winner than the one before it.
+    pub fn has_changed(&self, region: RegionId) -> bool {
+        matches!(self.elections(region), [.., before, last] if before.replica != last.replica)
+    }
+
+    pub(super) fn unanswered(&self, region: RegionId, node: NodeId) -> u64 {
+        self.unanswered.get(&(region, node)).copied().unwrap_or_default()
+    }
+
+    fn bury(&mut self, node: NodeId) {
+        self.current
+            .values_mut()
+            .filter(|leader| leader.election.node == node)
+            .for_each(|leader| leader.has_died = true);
+    }
+}

@@ -1,0 +1,300 @@
+//! Where each replica is, how far it has come, and what damage it has.
+//!
+//! Not here: the state of a disk. `run::hub::truth` adds that to a replica's [`Stored`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use engine::catalog::RegionDef;
+use engine::event::{Event, LaterEvent};
+use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId};
+
+use super::Input;
+use super::input::Notice;
+use super::rows::Rows;
+
+#[derive(Default)]
+pub(crate) struct Replicas {
+    /// The replicas in the catalog.
+    places: BTreeMap<ReplicaId, (RegionId, NodeId)>,
+    /// Every replica that an event has named, also dropped ones.
+    states: BTreeMap<ReplicaId, Replica>,
+    /// The replicas that were opened and not dropped.
+    opened: BTreeMap<RegionId, BTreeSet<ReplicaId>>,
+    /// The nodes that have had a replica of each table, or of meta.
+    hosts: BTreeSet<(TableId, NodeId)>,
+    /// The replicas whose damage each node remembers. It forgets when its store opens, or when an operator closes them.
+    reported: BTreeMap<NodeId, BTreeSet<ReplicaId>>,
+    wiped: BTreeSet<(NodeId, ReplicaId)>,
+    /// The nodes that have lost a log or a replica, and have kept their disk.
+    wiped_in_part: BTreeSet<NodeId>,
+}
+
+/// What the events of one replica have told.
+#[derive(Debug)]
+pub(crate) struct Replica {
+    /// None until it is created or opened.
+    pub region: Option<RegionId>,
+    /// The node that created it. It may not be in the catalog yet.
+    creator: Option<NodeId>,
+    /// The last entry in its state. A restart takes it back to its files.
+    pub applied: Option<LogId>,
+    /// When it last applied an entry or installed a snapshot.
+    pub advanced: Option<Duration>,
+    /// Its newest membership.
+    pub voters: Option<(LogId, Vec<Vec<ReplicaId>>)>,
+    /// An operator has closed it.
+    pub is_closed: bool,
+    /// A read has met its damage. It is not repaired yet, and its node has not forgotten that.
+    pub is_broken: bool,
+    /// What its disk has, from its first opening until the engine erases it.
+    pub stored: Option<Stored>,
+}
+
+/// A replica of which no event has told.
+static UNKNOWN: Replica = Replica::NEW;
+
+impl Replica {
+    const NEW: Replica = Replica {
+        region: None,
+        creator: None,
+        applied: None,
+        advanced: None,
+        voters: None,
+        is_closed: false,
+        is_broken: false,
+        stored: None,
+    };
+}
+
+/// One replica on its disk.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Stored {
+    pub node: NodeId,
+    pub replica: ReplicaId,
+    /// The last entry in its log or its files, and the last one in its rows.
+    pub last: Option<LogId>,
+    pub applied: Option<LogId>,
+    pub has_rows: bool,
+    /// It has committed entries that a recovery has left behind.
+    pub has_lost_entries: bool,
+    /// A replica that was created without its node has none yet.
+    pub has_files: bool,
+    /// A fault or a remedy has deleted its files or its log.
+    pub is_wiped: bool,
+    pub has_damaged_files: bool,
+    pub has_damaged_log: bool,
+    pub has_lying_disk: bool,
+    /// Its disk has less than twice its reserve free, or has refused a write as full.
+    pub has_full_disk: bool,
+    /// When it went to the trash, and whether `trash_keep_ms` may have passed since.
+    pub set_aside: Option<Duration>,
+    pub has_expired: bool,
+    /// A recovery may have passed it over, or another replica had its entries when it went to the trash.
+    pub is_superseded: bool,
+    /// A statement has given up its node, or its node has discarded it after damage.
+    pub is_given_up: bool,
+    /// It is closed or stopped, or its disk has failed a call during the last `ADMIN RECOVER`.
+    pub is_out_of_reach: bool,
+}
+
+impl Replicas {
+    /// The first replica of meta on each founder has the node's number.
+    pub(super) fn new(founders: impl Iterator<Item = NodeId>) -> Replicas {
+        let places = founders.map(|node| (ReplicaId(node.0), (RegionId::META, node))).collect();
+        Replicas { places, ..Replicas::default() }
+    }
+
+    pub(super) fn receive(&mut self, at: Duration, input: Input<'_>, rows: &Rows) {
+        match input {
+            Input::Event(node, event) => {
+                self.follow_life(node, event);
+                self.follow_log(at, event, rows);
+            }
+            Input::Later(_, LaterEvent::LogRestored { replica, .. }) => self.state(*replica).is_broken = false,
+            Input::Notice(Notice::ReplicaWiped(node, replica)) => {
+                self.wiped.insert((node, replica));
+                self.wiped_in_part.insert(node);
+            }
+            Input::Notice(Notice::DiskWiped(node)) => {
+                let here =
+                    Vec::from_iter(self.copies().filter(|(_, copy)| copy.node == node).map(|(_, copy)| copy.replica));
+                self.wiped.extend(here.into_iter().map(|replica| (node, replica)));
+            }
+            Input::Notice(Notice::LogEndLost(_, replica, last)) => self.update(replica, |it| it.last = Some(last)),
+            _ => {}
+        }
+    }
+
+    /// The catalog has these replicas, beside any earlier ones of the region.
+    pub(super) fn place(&mut self, region: &RegionDef) {
+        self.places.extend(region.replicas.iter().map(|(replica, node)| (*replica, (region.id, *node))));
+    }
+
+    /// The catalog has exactly these replicas of the region.
+    pub fn replace(&mut self, region: &RegionDef) {
+        self.retain(|other| other != region.id);
+        self.place(region);
+    }
+
+    /// Forgets the places of the regions that have left the catalog.
+    pub fn retain(&mut self, is_there: impl Fn(RegionId) -> bool) {
+        self.places.retain(|_, (region, _)| is_there(*region));
+    }
+
+    /// The region and the node of each replica in the catalog.
+    pub fn places(&self) -> &BTreeMap<ReplicaId, (RegionId, NodeId)> {
+        &self.places
+    }
+
+    pub fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
+        self.places.get(&replica).map(|(_, node)| *node).or_else(|| self.get(replica).creator)
+    }
+
+    pub fn get(&self, replica: ReplicaId) -> &Replica {
+        self.states.get(&replica).unwrap_or(&UNKNOWN)
+    }
+
+    /// The region's replicas that were opened and not dropped.
+    pub fn opened(&self, region: RegionId) -> impl Iterator<Item = ReplicaId> {
+        self.opened.get(&region).into_iter().flatten().copied()
+    }
+
+    /// Whether the node has ever had a replica of the table.
+    pub fn has_hosted(&self, table: TableId, node: NodeId) -> bool {
+        self.hosts.contains(&(table, node))
+    }
+
+    /// Whether a fault or a remedy has deleted the replica's files or its log.
+    pub fn is_wiped(&self, node: NodeId, replica: ReplicaId) -> bool {
+        self.wiped.contains(&(node, replica))
+    }
+
+    /// Whether the node has ever lost a log or a replica, and kept its disk.
+    pub fn was_wiped_in_part(&self, node: NodeId) -> bool {
+        self.wiped_in_part.contains(&node)
+    }
+
+    /// The replicas that the engine has not erased, with their regions.
+    pub fn copies(&self) -> impl Iterator<Item = (RegionId, &Stored)> {
+        self.states.values().filter_map(|state| state.region.zip(state.stored.as_ref()))
+    }
+
+    /// Changes what is known of the replica's disk, unless the engine has erased it.
+    pub fn update(&mut self, replica: ReplicaId, change: impl FnOnce(&mut Stored)) {
+        if let Some(stored) = self.states.get_mut(&replica).and_then(|state| state.stored.as_mut()) {
+            change(stored);
+        }
+    }
+
+    /// The engine deletes the replica for good. Returns its region, unless it was erased before.
+    pub fn erase(&mut self, replica: ReplicaId) -> Option<RegionId> {
+        let state = self.states.get_mut(&replica)?;
+        state.stored.take().and(state.region)
+    }
+
+    /// A recovery of the `regions` takes effect, and may pass over any of their replicas. One of meta may lose any table.
+    pub fn supersede(&mut self, regions: &[RegionId]) {
+        for state in self.states.values_mut() {
+            if let Some((region, stored)) = state.region.zip(state.stored.as_mut()) {
+                stored.is_superseded |= regions.contains(&region) || regions.contains(&RegionId::META);
+            }
+        }
+    }
+
+    fn state(&mut self, replica: ReplicaId) -> &mut Replica {
+        self.states.entry(replica).or_insert(Replica::NEW)
+    }
+
+    /// Follows a replica from its creation to its drop, with its damage.
+    fn follow_life(&mut self, node: NodeId, event: &Event) {
+        match *event {
+            Event::ReplicaCreated { region, replica } => {
+                let state = self.state(replica);
+                state.region.get_or_insert(region);
+                state.creator = Some(node);
+                self.wiped.remove(&(node, replica));
+            }
+            Event::ReplicaOpened { region, replica, flushed, .. } => self.open(node, region, replica, flushed),
+            Event::ReplicaReopening { replica, .. } => self.update(replica, |it| it.is_out_of_reach = true),
+            Event::ReplicaClosed { replica, .. } => {
+                self.state(replica).is_closed = true;
+                self.update(replica, |it| it.is_out_of_reach = true);
+                self.reported.entry(node).or_default().remove(&replica);
+            }
+            Event::ReplicaDropped { region, replica } => _ = self.opened.entry(region).or_default().remove(&replica),
+
+            Event::FileDamaged { replica, .. } | Event::ReplicaLost { replica, .. } => {
+                self.state(replica).is_broken = true;
+                self.reported.entry(node).or_default().insert(replica);
+            }
+            Event::ReplicaMended { replica, .. } => self.state(replica).is_broken = false,
+            Event::LogOpened { .. } => _ = self.reported.remove(&node),
+            Event::NodeRejoined { .. } => {
+                let copies = self.states.values_mut().filter_map(|state| state.stored.as_mut());
+                copies.for_each(|copy| copy.is_given_up |= copy.node == node);
+            }
+            _ => {}
+        }
+    }
+
+    fn open(&mut self, node: NodeId, region: RegionId, replica: ReplicaId, flushed: Option<LogId>) {
+        self.opened.entry(region).or_default().insert(replica);
+        self.hosts.insert((region.table(), node));
+        // A complete log replaces a lost catalog file.
+        if region == RegionId::META {
+            self.wiped.remove(&(node, replica));
+        }
+
+        let is_reported = self.reported.get(&node).is_some_and(|reported| reported.contains(&replica));
+        let state = self.state(replica);
+        (state.region, state.applied, state.is_closed) = (Some(region), flushed, false);
+        state.is_broken &= is_reported;
+        let new = Stored { node, replica, last: flushed, applied: flushed, ..Stored::default() };
+        state.stored.get_or_insert(new).is_out_of_reach = false;
+    }
+
+    /// Follows the entries that a replica has stored and applied.
+    fn follow_log(&mut self, at: Duration, event: &Event, rows: &Rows) {
+        match *event {
+            Event::Durable { replica, upto } => self.update(replica, |it| it.last = it.applied.max(Some(upto))),
+            Event::Applied { region, replica, log_id, sequence, .. } => {
+                let state = self.advance(at, region, replica, log_id);
+                state.stored.iter_mut().for_each(|it| it.has_rows = sequence.0 > 0);
+            }
+            Event::SnapshotInstalled { region, replica, last } => {
+                let has_rows = rows.region(region).is_some_and(|rows| rows.size() > 0);
+                let state = self.advance(at, region, replica, last);
+                state.stored.iter_mut().for_each(|it| it.has_rows |= has_rows);
+            }
+            Event::ReplicaMended { replica, last, .. } => self.update(replica, |it| it.reach(last)),
+            Event::MembershipEffective { replica, log_id, ref voters } => {
+                self.state(replica).voters = Some((log_id, voters.clone()));
+            }
+            _ => {}
+        }
+    }
+
+    fn advance(&mut self, at: Duration, region: RegionId, replica: ReplicaId, entry: LogId) -> &mut Replica {
+        let state = self.state(replica);
+        (state.region, state.applied, state.advanced) = (Some(region), Some(entry), Some(at));
+        state.stored.iter_mut().for_each(|it| it.reach(entry));
+        state
+    }
+}
+
+impl Stored {
+    /// The only definition of *intact*: no fault has erased or damaged its files or its log.
+    pub fn is_intact(&self) -> bool {
+        !self.is_wiped && !self.has_damaged_files && !self.has_damaged_log
+    }
+
+    /// Whether it exists and is intact.
+    pub fn is_a_copy(&self) -> bool {
+        self.has_files && self.is_intact()
+    }
+
+    fn reach(&mut self, entry: LogId) {
+        (self.applied, self.last) = (Some(entry), self.last.max(Some(entry)));
+    }
+}

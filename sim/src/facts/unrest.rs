@@ -1,0 +1,69 @@
+//! What each region has done that a region at rest does not do.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use engine::event::Event;
+use engine::types::{NodeId, RegionId, ReplicaId};
+
+use super::Input;
+use super::replicas::Replicas;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Unrest {
+    Election,
+    Transfer,
+    Snapshot,
+    NewReplica,
+    Repair,
+    /// Any event of a node, by its name. A retry may repeat it, at the pace of its backoff.
+    Other(&'static str, NodeId),
+}
+
+pub(crate) struct Disturbance {
+    pub at: Duration,
+    pub kind: Unrest,
+    /// The node that acts, and the replica that it acts on.
+    pub node: NodeId,
+    pub replica: Option<ReplicaId>,
+}
+
+#[derive(Default)]
+pub(crate) struct Disturbances {
+    regions: BTreeMap<RegionId, Vec<Disturbance>>,
+    /// While this is set, every event is a disturbance.
+    is_watched: bool,
+}
+
+impl Disturbances {
+    pub(super) fn receive(&mut self, at: Duration, input: Input<'_>, replicas: &Replicas) {
+        let Some((node, event)) = input.event() else { return };
+        if self.is_watched {
+            // An event without a region counts for meta.
+            let work = Disturbance { at, kind: Unrest::Other(event.name(), node), node, replica: None };
+            self.regions.entry(event.region().unwrap_or(RegionId::META)).or_default().push(work);
+        }
+
+        let Input::Event(_, event) = input else { return };
+        let (region, kind, replica) = match *event {
+            Event::BecameLeader { region, replica, .. } => (region, Unrest::Election, replica),
+            Event::TransferStarted { region, to, .. } => (region, Unrest::Transfer, to),
+            // A damaged replica may not open. It then refuses the first message, which counts as a retry.
+            Event::SnapshotSending { region, to, .. } if !replicas.get(to).is_broken => (region, Unrest::Snapshot, to),
+            Event::ReplicaCreated { region, replica } => (region, Unrest::NewReplica, replica),
+            Event::ReplicaMended { region, replica, .. } => (region, Unrest::Repair, replica),
+            _ => return,
+        };
+        self.regions.entry(region).or_default().push(Disturbance { at, kind, node, replica: Some(replica) });
+    }
+
+    /// Starts or ends the record of all events. Returns whether they were recorded before.
+    pub fn watch(&mut self, is_watched: bool) -> bool {
+        std::mem::replace(&mut self.is_watched, is_watched)
+    }
+
+    /// Oldest first.
+    pub fn of(&self, region: RegionId) -> &[Disturbance] {
+        self.regions.get(&region).map_or(&[], Vec::as_slice)
+    }
+}

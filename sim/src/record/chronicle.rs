@@ -1,0 +1,59 @@
+//! Writes the [`Chronicle`] of a run.
+
+use std::time::Duration;
+
+use engine::protocol::region::Taken;
+use engine::types::{FillPosition, RegionId};
+
+use crate::facts::Model;
+use crate::facts::fills::{Fill, FillId, Subject};
+use crate::oracle::evidence::{epoch_text, position_text, schema_of};
+use crate::outcome::chronicle::{Chronicle, Positions, Reign};
+
+pub(crate) fn chronicle(model: &Model) -> Chronicle {
+    let mut chronicle = Chronicle::default();
+    for (region, reigns) in model.leaders.reigns(&model.nodes) {
+        chronicle.reigns.extend(reigns.into_iter().map(|(election, until)| Reign {
+            region: region.to_string(),
+            node: election.node.0,
+            term: election.term,
+            from_us: micros(election.at),
+            until_us: until.map(micros),
+        }));
+    }
+    for (id, fill) in model.fills.iter() {
+        chronicle
+            .positions
+            .extend(fill.course.destinations.iter().filter_map(|region| positions(model, id, fill, *region)));
+    }
+    chronicle
+}
+
+/// None: it is an index, or the region has stored nothing.
+fn positions(model: &Model, id: FillId, fill: &Fill, region: RegionId) -> Option<Positions> {
+    let (Subject::View(leg), Some((_, last))) = (id.subject, fill.last_stored.get(&region)) else { return None };
+    let text = |position: &FillPosition| position_text(schema_of(model, id.source), position);
+    let stored = fill.course.batches.iter().filter(|batch| batch.destination == region);
+    let rejected = fill.rejections.iter().filter(|(_, destination, _)| *destination == region);
+    Some(Positions {
+        region: region.to_string(),
+        feeder: id.source.to_string(),
+        leg: leg.leg,
+        stored: stored.map(|batch| (micros(batch.time), text(&fill.course.place(batch.to)))).collect(),
+        rejected: rejected.map(|(at, _, answer)| (micros(*at), reason(answer))).collect(),
+        last: text(last),
+    })
+}
+
+fn reason(answer: &Taken) -> String {
+    match answer {
+        Taken::Deposed { epoch } => format!("the sender is fenced by the leader of {}", epoch_text(*epoch)),
+        Taken::Failed { message } => format!("the view has failed: {message:?}"),
+        Taken::Gone => "the view does not read this source".to_string(),
+        Taken::At(..) => unreachable!("a batch at another position is no rejection"),
+    }
+}
+
+fn micros(time: Duration) -> u64 {
+    time.as_micros() as u64
+}

@@ -1,0 +1,112 @@
+//! The fill snapshot, and the rules that missed their fill. It checks nothing: a wrong fill shows as a wrong snapshot.
+//!
+//! * `outline`, `impact`: what the scenario fixes, and what the schedule decides.
+//! * `touch`: whether a rule has touched its fill.
+//! * `record`: the [facts](crate::facts::fills) of one fill, as phrases.
+//! * `snapshot`, `lines`, `former`: the text.
+
+mod former;
+mod impact;
+mod lines;
+mod outline;
+mod record;
+mod snapshot;
+mod touch;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use engine::frontend::Output;
+use engine::types::RegionId;
+
+pub(crate) use self::outline::replaced_views;
+pub(crate) use self::snapshot::{Ending, Snapshot, has_snapshot};
+use crate::facts::Model;
+use crate::facts::fills::FillId;
+use crate::facts::fills::resumes::{Cause, Impact};
+use crate::plan::model::Plan;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::Rule;
+use crate::scenario::target::Region;
+use crate::statement::{Facts, parse_on_storage};
+
+/// What the rules of a plan have done in fills, beside their interruptions.
+pub(crate) struct Journal {
+    /// The rules that change rows, each with the first table that it writes.
+    writers: BTreeMap<String, String>,
+    /// For each rule, and each table that it has written: whether that changed a row.
+    has_changed: BTreeMap<(String, String), bool>,
+    /// The rules whose fault has found no target in a fill.
+    missed: BTreeSet<(FillId, String)>,
+}
+
+impl Journal {
+    pub fn new(plan: &Plan) -> Journal {
+        let writers =
+            plan.rules.iter().filter_map(|rule| Some((rule.name.clone(), outline::first_written(plan, rule)?)));
+        Journal { writers: writers.collect(), has_changed: BTreeMap::new(), missed: BTreeSet::new() }
+    }
+
+    pub fn has_writers(&self) -> bool {
+        !self.writers.is_empty()
+    }
+
+    /// Whether the rule changes rows, itself or through a workload.
+    pub fn is_writer(&self, rule: &str) -> bool {
+        self.writers.contains_key(rule)
+    }
+
+    /// What the rule does if it fires in this fill. It is number `order` of its scenario.
+    pub fn cause(&self, model: &Model, id: FillId, order: usize, rule: &Rule) -> Cause {
+        let impact = impact(model, id, rule);
+        Cause {
+            rule: rule.name.clone(),
+            order,
+            impact,
+            delay: rule.after.map_or(Duration::ZERO, |after| after.duration()),
+            disrupts: impact::disrupts(&rule.fault),
+            kills_at_once: impact != Impact::Uncertain && rule.fault.is_a_death() && rule.after.is_none(),
+            removes_a_node: matches!(rule.fault, Fault::RemoveNode(_)),
+            writes: self.writers.get(&rule.name).cloned(),
+        }
+    }
+
+    /// A statement of the rule has returned.
+    pub fn answered(&mut self, rule: &str, sql: &str, output: &Output) {
+        if let Some(table) = parse_on_storage(sql).and_then(|statement| Facts::of(&statement).writes) {
+            *self.has_changed.entry((rule.to_string(), table)).or_default() |= !matches!(output, Output::Affected(0));
+        }
+    }
+
+    /// The rule's fault has found no target, so it has interrupted no fill from `source`.
+    pub fn missed(&mut self, model: &mut Model, source: RegionId, rule: &str) {
+        for id in model.fills.ids().into_iter().filter(|id| id.source == source) {
+            let missed = model.fills.get_mut(id).interruptions.extract_if(.., |one| one.cause.rule == rule);
+            self.missed.extend(missed.map(|one| (id, one.cause.rule)));
+        }
+    }
+}
+
+/// What the rule's fault does to the leader of the fill's source.
+pub(crate) fn impact(model: &Model, id: FillId, rule: &Rule) -> Impact {
+    impact::impact(&rule.fault, &source_region(model, id), &model.fills.options)
+}
+
+/// How far the fills of this name got, for a rule that never fired.
+pub(crate) fn extent(model: &Model, name: &str) -> String {
+    let of_name = model.fills.iter().filter(|(_, fill)| fill.name == name);
+    let sources: Vec<String> = of_name
+        .map(|(id, fill)| format!("{} had {}", snapshot::region(model, id.source), snapshot::rounds(&fill.course)))
+        .collect();
+    if sources.is_empty() { format!("no fill of {name} began") } else { sources.join("; ") }
+}
+
+/// Whether the source is a hidden stage of the view. It is read only after its own fill.
+pub(crate) fn reads_stage(model: &Model, id: FillId) -> bool {
+    model.table(id.source.table()).is_some_and(|table| table.is_hidden())
+}
+
+/// The source region as a scenario names it.
+fn source_region(model: &Model, id: FillId) -> Region {
+    Region::Of(model.name(id.source.table().0).unwrap_or_default(), id.source.number())
+}

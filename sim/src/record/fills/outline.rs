@@ -1,0 +1,342 @@
+//! The order of a plan's writes and fills, and what it fixes about a fill under every schedule. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use engine::sql::{Statement, WaitFor};
+
+use crate::plan::model::Plan;
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::{Action, Rule, Step, WorkloadKind};
+use crate::scenario::rule_sql::statements;
+use crate::scenario::target::{Region, Regions};
+use crate::scenario::trigger::Trigger;
+use crate::scenario::{Unknown, Until};
+use crate::statement::{Facts, Kind, parse, parse_on_storage};
+
+pub(super) struct Outline<'a> {
+    pub steps: Vec<Item<'a>>,
+    pub rules: Vec<(&'a Rule, Vec<Item<'a>>)>,
+    /// The writes of the workloads that no rule starts.
+    workloads: Vec<Item<'a>>,
+}
+
+/// Makes the item of a statement, from its text, its `start`, and whether it may fail.
+pub(super) type Read = fn(&str, Option<String>, bool) -> Option<Item<'static>>;
+
+/// The part of a step or a rule that concerns fills.
+pub(super) enum Item<'a> {
+    /// Creates or refills a view or an index.
+    Fill(String),
+    /// Waits until it is ready.
+    Wait {
+        name: String,
+        may_fail: bool,
+    },
+    Write(Write),
+    Join(&'a str),
+    /// Waits until the rule has fired.
+    Fired(&'a str),
+    /// Creates a table whose rows arrive or expire by themselves.
+    Volatile(String),
+    /// Gives a table a TTL.
+    Expire(String),
+    /// Waits until views have all earlier writes.
+    Flush,
+    /// Changes a rate limit, and so the size of batches.
+    Throttle,
+    Fault(&'a Fault),
+}
+
+#[derive(Default)]
+pub(super) struct Write {
+    table: String,
+    /// It runs in the background under this name.
+    pub start: Option<String>,
+    may_fail: bool,
+    /// The tables that it reads.
+    pub inputs: Vec<String>,
+    /// It calls a function of time or chance.
+    pub is_volatile: bool,
+}
+
+/// The rounds that have the same rows in every run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rounds {
+    None,
+    First,
+    All,
+}
+
+/// What a plan fixes about one fill.
+pub(super) struct Fixed<'a> {
+    pub rounds: Rounds,
+    /// The size of batches or of the window may change.
+    pub is_resized: bool,
+    /// A step waits for its end.
+    pub is_awaited: bool,
+    /// The faults of the steps before that end.
+    pub faults: Vec<&'a Fault>,
+}
+
+impl<'a> Outline<'a> {
+    pub fn of(plan: &'a Plan, read: Read) -> Outline<'a> {
+        let mut steps = Vec::new();
+        follow(&plan.steps, read, &mut steps);
+        let free = plan.workloads.iter().filter(|workload| !plan.rules.iter().any(|rule| rule.starts(&workload.name)));
+        Outline {
+            steps,
+            rules: plan.rules.iter().map(|rule| (rule, of_rule(plan, rule, read))).collect(),
+            workloads: free.flat_map(|workload| of_workload(&workload.kind)).collect(),
+        }
+    }
+
+    /// Whether a step creates the view or index.
+    pub fn creates(&self, name: &str) -> bool {
+        self.steps.iter().any(|item| matches!(item, Item::Fill(fill) if fill == name))
+    }
+
+    /// `feeders` has the source of the fill `name`, and all that feeds that source. `has_begun` tells whether the first
+    /// round has certainly begun when a rule fires.
+    pub fn fixed(&self, name: &str, feeders: &BTreeSet<&str>, has_begun: &dyn Fn(&str) -> bool) -> Fixed<'a> {
+        let mut fixed = Fixed {
+            rounds: if self.creates(name) { Rounds::All } else { Rounds::None },
+            is_resized: self.rules.iter().flat_map(|(_, items)| items).any(Item::resizes),
+            is_awaited: false,
+            faults: Vec::new(),
+        };
+        // Tables that may change at any time from now on.
+        let mut racing: BTreeSet<&str> = self.workloads.iter().filter_map(Item::table).collect();
+        racing.extend(self.written_in(None));
+        let mut started: BTreeMap<&str, &str> = BTreeMap::new();
+        let mut faults = Vec::new();
+        // While the fill runs: the rounds that a write leaves as they are.
+        let mut unaffected = None;
+        let mut has_view_as_feeder = false;
+        let mut feeder_lags = false;
+
+        for item in &self.steps {
+            match item {
+                Item::Fill(fill) if fill == name => {
+                    let is_written = self.written_in(Some(name)).iter().any(|table| feeders.contains(table));
+                    if feeder_lags || is_written && (fixed.is_awaited || unaffected.is_some()) {
+                        fixed.rounds = Rounds::None;
+                    } else if is_written {
+                        fixed.rounds = fixed.rounds.min(Rounds::First);
+                    }
+                    unaffected = Some(Rounds::None);
+                    fixed.is_awaited = false;
+                }
+                Item::Fill(other) => {
+                    has_view_as_feeder |= feeders.contains(other.as_str());
+                    racing.extend(self.written_in(Some(other.as_str())));
+                }
+                Item::Wait { name: fill, may_fail: false } if fill == name => {
+                    fixed.is_awaited |= unaffected.take().is_some();
+                }
+                Item::Fired(rule) if has_begun(rule) => unaffected = unaffected.and(Some(Rounds::First)),
+                Item::Write(Write { table, start, may_fail, inputs, is_volatile }) => {
+                    if *may_fail || *is_volatile || inputs.iter().any(|input| racing.contains(input.as_str())) {
+                        racing.insert(table.as_str());
+                    }
+                    started.extend(start.as_deref().map(|start| (start, table.as_str())));
+                    feeder_lags |= has_view_as_feeder && feeders.contains(table.as_str());
+                }
+                Item::Join(start) => _ = started.remove(*start),
+                Item::Volatile(table) | Item::Expire(table) => _ = racing.insert(table.as_str()),
+                Item::Flush => feeder_lags = false,
+                Item::Fault(fault) => faults.push(*fault),
+                Item::Wait { .. } | Item::Fired(_) | Item::Throttle => {}
+            }
+
+            let Some(unaffected) = unaffected else { continue };
+            fixed.faults.append(&mut faults);
+            fixed.is_resized |= item.resizes();
+            let mut changing = racing.iter().chain(started.values()).copied().chain(item.table());
+            if changing.any(|table| feeders.contains(table)) {
+                fixed.rounds = fixed.rounds.min(unaffected);
+            }
+        }
+        fixed.is_resized |= fixed.faults.iter().any(|fault| Item::Fault(fault).resizes());
+        fixed
+    }
+
+    /// The rules that only write other tables than `tables`, or move the leader of one.
+    pub fn rules_beside(&self, tables: &BTreeSet<&str>) -> Vec<&'a str> {
+        let writes_beside =
+            |item: &Item<'_>| matches!(item, Item::Write(write) if !tables.contains(write.table.as_str()));
+        let is_beside = |(rule, items): &&(&Rule, Vec<Item<'_>>)| match &rule.fault {
+            Fault::Sql(sql) => statements(sql).len() <= items.len() && items.iter().all(writes_beside),
+            Fault::TransferLeader { region: Regions::One(Region::Of(table, _)) | Regions::OfTable(table), .. } => {
+                !tables.contains(table.as_str())
+            }
+            _ => false,
+        };
+        self.rules.iter().filter(is_beside).map(|(rule, _)| rule.name.as_str()).collect()
+    }
+
+    /// The tables that the rules at a place in this fill write. None: the rules with other triggers.
+    fn written_in(&self, fill: Option<&str>) -> Vec<&str> {
+        let rules = self.rules.iter().filter(|(rule, _)| match &rule.on {
+            Trigger::Fill(place) => fill == Some(place.fill.as_str()),
+            _ => fill.is_none(),
+        });
+        rules.flat_map(|(_, items)| items).filter_map(Item::table).collect()
+    }
+}
+
+impl Item<'_> {
+    /// The table whose rows it changes.
+    fn table(&self) -> Option<&str> {
+        match self {
+            Item::Write(Write { table, .. }) | Item::Volatile(table) | Item::Expire(table) => Some(table.as_str()),
+            _ => None,
+        }
+    }
+
+    fn resizes(&self) -> bool {
+        match self {
+            Item::Fault(Fault::Option(options)) => {
+                options.keys().any(|name| name.starts_with("fill_") || name == "write_batch_rows")
+            }
+            other => matches!(other, Item::Throttle),
+        }
+    }
+}
+
+/// The first table whose rows the rule changes, itself or through a workload.
+pub(super) fn first_written(plan: &Plan, rule: &Rule) -> Option<String> {
+    of_rule(plan, rule, of_statement).iter().find_map(Item::table).map(str::to_string)
+}
+
+fn follow<'a>(steps: &'a [Step], read: Read, items: &mut Vec<Item<'a>>) {
+    for step in steps {
+        match &step.action {
+            Action::Sql(step) => {
+                let may_fail = step.unknown == Unknown::Ignore || step.answers().iter().any(|one| one.error.is_some());
+                items.extend(read(&step.sql, step.start.clone(), may_fail));
+            }
+            Action::Load(load) => items.push(Item::Write(Write {
+                table: load.table.clone(),
+                start: load.start.clone(),
+                may_fail: load.unknown == Unknown::Ignore,
+                ..Write::default()
+            })),
+            Action::Join(name) => items.push(Item::Join(name)),
+            Action::Wait(wait) => match &wait.until {
+                Until::Ready(name) => items.push(Item::Wait { name: name.clone(), may_fail: false }),
+                Until::Fired(rule) => items.push(Item::Fired(rule)),
+                _ => {}
+            },
+            // Twice, because its end comes before its start.
+            Action::Repeat { times, steps } => (0..(*times).min(2)).for_each(|_| follow(steps, read, items)),
+            Action::Fault(fault) if !fault.properties().keeps_fills_exact => items.push(Item::Fault(fault)),
+            _ => {}
+        }
+    }
+}
+
+fn of_rule<'a>(plan: &Plan, rule: &'a Rule, read: Read) -> Vec<Item<'a>> {
+    match (plan.workloads.iter().find(|workload| rule.starts(&workload.name)), &rule.fault) {
+        (Some(workload), _) => of_workload(&workload.kind),
+        (None, Fault::Sql(sql)) => statements(sql).iter().filter_map(|sql| read(sql, None, false)).collect(),
+        (None, fault) => vec![Item::Fault(fault)],
+    }
+}
+
+fn of_workload<'a>(kind: &WorkloadKind) -> Vec<Item<'a>> {
+    let scripted = kind.scripted_writes();
+    let tables = match kind {
+        WorkloadKind::Mutate { table, .. }
+        | WorkloadKind::Increment { table, .. }
+        | WorkloadKind::Transfer { table, .. }
+        | WorkloadKind::Metrics { table }
+        | WorkloadKind::Produce { table, .. } => vec![table.as_str()],
+        WorkloadKind::Nexmark => vec!["person", "auction", "bid"],
+        WorkloadKind::Check { .. } | WorkloadKind::Script { .. } => scripted.iter().map(String::as_str).collect(),
+        WorkloadKind::Ddl { .. } => Vec::new(),
+    };
+    tables.into_iter().map(|table| Item::Write(Write { table: table.to_string(), ..Write::default() })).collect()
+}
+
+/// The views that a step gives a successor.
+pub(crate) fn replaced_views(plan: &Plan) -> BTreeSet<String> {
+    let fills = |read: Read| {
+        let steps = Outline::of(plan, read).steps.into_iter();
+        Vec::from_iter(steps.filter_map(|item| if let Item::Fill(name) = item { Some(name) } else { None }))
+    };
+    let replacing = fills(|sql, _, _| match parse(sql)? {
+        Statement::ChangeCluster(change) => change.replaced_view().cloned().map(Item::Fill),
+        _ => None,
+    });
+    // CREATE OR REPLACE may also create the only view of its name.
+    let is_second = |name: &String| fills(of_statement).iter().filter(|other| *other == name).count() > 1;
+    replacing.into_iter().filter(is_second).collect()
+}
+
+pub(super) fn of_statement(sql: &str, start: Option<String>, may_fail: bool) -> Option<Item<'static>> {
+    let statement = parse_on_storage(sql)?;
+    let facts = Facts::of(&statement);
+    match statement {
+        Statement::Flush { .. } => (start.is_none() && !may_fail).then_some(Item::Flush),
+        Statement::Job { .. } => (facts.kind == Kind::SetRateLimit).then_some(Item::Throttle),
+        Statement::AlterTable(alter) => facts.sets_ttl.then_some(Item::Expire(alter.name)),
+        Statement::CreateView(view) => Some(Item::Fill(view.name)),
+        Statement::ChangeCluster(change) => change.replaced_view().cloned().map(Item::Fill),
+        Statement::RefillView { name }
+        | Statement::RepartitionView { name, .. }
+        | Statement::CreateIndex { name, .. } => Some(Item::Fill(name)),
+        Statement::WaitFor { what: WaitFor::View(name) | WaitFor::Index { name, .. }, .. } => {
+            start.is_none().then_some(Item::Wait { name, may_fail })
+        }
+        Statement::CreateTable(table) => {
+            (table.source.is_some() || facts.sets_ttl).then_some(Item::Volatile(table.name))
+        }
+        _ => Some(Item::Write(Write {
+            is_volatile: facts.is_volatile(),
+            table: facts.writes?,
+            start,
+            may_fail,
+            inputs: facts.reads,
+        })),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The fixed rounds of the view `v` of `t`, with these steps after its creation and a rule `r` in its fill.
+    fn rounds(steps: &[&str], action: &str, workload_table: &str) -> Rounds {
+        let text = format!(
+            r#"# Goal.
+            title = "x"
+            step = [
+                {{ sql = "CREATE TABLE t (k INT PRIMARY KEY)" }},
+                {{ sql = "CREATE TABLE u (k INT PRIMARY KEY)" }},
+                {{ sql = "INSERT INTO t VALUES (1)" }},
+                {{ sql = "CREATE MATERIALIZED VIEW v AS SELECT k FROM t" }},
+                {}
+            ]
+            on = [{{ name = "r", fill = "v", progress = "50%", do = {action} }}]
+            workload = [{{ name = "w", kind = "mutate", table = "{workload_table}", ops = 5, mix = {{ insert = 1 }} }}]
+            expect = {{ holds = ["SELECT 1"] }}"#,
+            steps.join(", ")
+        );
+        let scenario = crate::scenario::model::Scenario::parse(&text, "x.toml", "x", std::path::Path::new("."));
+        let plan = Plan::resolve(&scenario.unwrap_or_else(|err| panic!("{err}")), 1);
+        Outline::of(&plan, of_statement).fixed("v", &BTreeSet::from(["t"]), &|_| true).rounds
+    }
+
+    #[test]
+    fn a_round_is_fixed_unless_a_write_to_its_source_may_race_with_its_start() {
+        let wait = "{ sql = 'WAIT FOR MATERIALIZED VIEW v' }";
+        let write = "{ sql = 'DELETE FROM t' }";
+        let crash = "{ crash = 'it' }";
+        assert_eq!(rounds(&[wait, write], crash, "u"), Rounds::All);
+        assert_eq!(rounds(&[write, wait], crash, "u"), Rounds::None);
+        assert_eq!(rounds(&[wait], crash, "t"), Rounds::None);
+        assert_eq!(rounds(&[wait], write, "u"), Rounds::First);
+        assert_eq!(rounds(&[wait], "{ sql = 'START WORKLOAD w' }", "t"), Rounds::First);
+        assert_eq!(rounds(&["{ wait = { fired = 'r' } }", write, wait], crash, "u"), Rounds::First);
+    }
+}

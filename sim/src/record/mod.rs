@@ -1,0 +1,22 @@
+//! What a run records for its report. A record reads the [facts](crate::facts), checks nothing, and never acts on the
+//! cluster. So it is no part of the fingerprint.
+//!
+//! | Module | Records |
+//! |---|---|
+//! | [`fills`] | The fill snapshot, and the rules that missed their fill |
+//! | [`curves`], [`chronicle`] | The progress of fills and the elections, for the timeline and `sim diff` |
+//! | [`story`] | The story snapshot |
+//! | [`cells`] | The rows of the result snapshot |
+//! | [`logbook`] | The events that a failure shows |
+//! | [`marks`] | The situations that a sweep should reach |
+//! | [`states`], [`magnitudes`] | The features for which the corpus keeps a run |
+
+pub(crate) mod cells;
+pub(crate) mod chronicle;
+pub(crate) mod curves;
+pub(crate) mod fills;
+pub(crate) mod logbook;
+pub(crate) mod magnitudes;
+pub mod marks;
+pub(crate) mod states;
+pub(crate) mod story;

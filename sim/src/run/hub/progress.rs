@@ -1,0 +1,218 @@
+//! Decides when a rule with `progress` fires. It reads the [facts of fills](crate::facts::fills).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use engine::catalog::TableDef;
+use engine::meta::view::ViewState;
+use engine::types::{NodeId, RegionId};
+
+use super::State;
+use super::rules::{Firing, It};
+use crate::facts::Model;
+use crate::facts::fills::course::{Attempt, Course};
+use crate::facts::fills::resumes::Impact;
+use crate::facts::fills::{Fill, FillId, Moved, Subject};
+use crate::plan::model::Plan;
+use crate::record::fills::{impact, reads_stage, replaced_views};
+use crate::scenario::fault::model::Fault;
+use crate::scenario::model::Rule;
+use crate::scenario::progress::Progress;
+use crate::scenario::target::Region;
+use crate::scenario::trigger::Trigger;
+
+/// What the rules that have fired mean for the next ones.
+pub(super) struct Aim {
+    /// The views that a step replaces. Rules pass over their first fill.
+    replaced: BTreeSet<String>,
+    /// The rule whose leader transfer is on its way. Later faults of that leader wait for it.
+    transferring: BTreeMap<FillId, String>,
+    /// The last attempt whose leader a rule has deposed.
+    deposed: BTreeMap<FillId, Attempt>,
+    /// The interrupted fills that the catalog has had as ready.
+    ready: BTreeSet<FillId>,
+}
+
+impl Aim {
+    pub(super) fn new(plan: &Plan) -> Aim {
+        let replaced = replaced_views(plan);
+        Aim { replaced, transferring: BTreeMap::new(), deposed: BTreeMap::new(), ready: BTreeSet::new() }
+    }
+}
+
+impl State {
+    /// Fires the rules whose `progress` the `moved` fills have reached, at an event of `node`.
+    pub(super) fn fire_in_fills(&mut self, at: Duration, node: NodeId, moved: &[Moved]) -> Vec<Firing> {
+        let mut firings = Vec::new();
+        // The leaders that these firings kill. A further fault waits for their successors.
+        let mut killed = Vec::new();
+        for id in Vec::from_iter(moved.iter().flat_map(|moved| self.woken_by(*moved))) {
+            let leader = self.leader(id.source).unwrap_or(node);
+            // One batch may reach the places of several rules.
+            let mut in_order = Vec::from_iter(0..self.rules.armed.len());
+            in_order.sort_by_cached_key(|order| self.due(id, &self.rules.armed[*order].rule));
+
+            for order in in_order {
+                let armed = &self.rules.armed[order];
+                if armed.has_met(It { node: None, region: armed.rule.each.as_ref().map(|_| id.source) }) {
+                    continue;
+                }
+                let Some(position) = self.due(id, &armed.rule) else { continue };
+                let hits_leader = impact(&self.model, id, &armed.rule) != Impact::Uncertain;
+                if hits_leader && killed.contains(&leader) {
+                    continue;
+                }
+
+                let table = |table: u32| self.model.name(table);
+                let Some(firing) = self.rules.armed[order].count(leader, Some(id.source), &table) else { continue };
+                self.interrupt(at, id, order, position);
+                killed.extend((hits_leader && firing.at_once).then_some(leader));
+                firings.push(firing);
+            }
+        }
+        firings
+    }
+
+    /// The injection of the rule's fault has ended, with any result.
+    pub(in crate::run) fn injected(&mut self, rule: &str) {
+        self.rules.aim.transferring.retain(|_, name| name != rule);
+    }
+
+    /// The rules that have fired in the fills that have just become ready.
+    pub(in crate::run) fn rules_of_finished_fills(&mut self) -> Vec<(FillId, String)> {
+        let mut fired = Vec::new();
+        for (id, fill) in self.model.fills.iter().filter(|(_, fill)| !fill.interruptions.is_empty()) {
+            if !self.rules.aim.ready.contains(&id) && self.is_ready(fill) {
+                self.rules.aim.ready.insert(id);
+                fired.extend(fill.interruptions.iter().map(|one| (id, one.cause.rule.clone())));
+            }
+        }
+        fired
+    }
+
+    /// The fill was ready before the rule's fault took effect.
+    pub(in crate::run) fn ended_before(&mut self, id: FillId, rule: &str) {
+        let interruptions = self.model.fills.get_mut(id).interruptions.iter_mut();
+        interruptions.filter(|one| one.cause.rule == rule).for_each(|one| one.is_too_late = true);
+    }
+
+    /// The fill itself. If it may have begun, also the other sources of its view or index, whose writing rules wait for that.
+    fn woken_by(&self, Moved { id, is_turn }: Moved) -> Vec<FillId> {
+        match is_turn && self.journal.has_writers() {
+            true => self.model.fills.siblings(id).map(|(sibling, _)| sibling).collect(),
+            false => vec![id],
+        }
+    }
+
+    /// The position at which the fill reached the rule's place, if the rule is to fire now.
+    ///
+    /// Batches in flight may reach the place after their leader has died. A fault for that leader then waits until the
+    /// next one has taken over, and hits it before it sends a batch. Nor is one leader deposed twice. A write waits
+    /// until every source has begun its first round, so that the round has the same rows in every run.
+    fn due(&self, id: FillId, rule: &Rule) -> Option<u64> {
+        let Trigger::Fill(place) = &rule.on else { return None };
+        let (model, aim) = (&self.model, &self.rules.aim);
+        let fill = Some(model.fills.get(id)).filter(|fill| fill.name == place.fill)?;
+        let is_older = |(_, other): (FillId, &Fill)| other.name == fill.name && other.object.0 < fill.object.0;
+        if aim.replaced.contains(&fill.name) && !model.fills.iter().any(is_older) {
+            return None;
+        }
+
+        let in_flight = |region| model.fills.link(id.source, region).is_some_and(|link| link.in_flight > 0);
+        let position = reached(&fill.course, place.progress, in_flight)?;
+        let has_leader = model.fills.is_led(id, &model.leaders)
+            && (!aim.transferring.contains_key(&id) || position >= fill.course.len());
+        let is_due = is_watched(model, id, place.region.as_ref(), rule.each.is_some())
+            && (has_leader || impact(model, id, rule) == Impact::Uncertain)
+            && !(deposes(model, id, rule) && aim.deposed.get(&id) == Some(&fill.course.attempt))
+            && (!self.journal.is_writer(&rule.name) || have_all_begun(model, id));
+        is_due.then_some(position)
+    }
+
+    /// The rule number `order` has fired at `position`.
+    fn interrupt(&mut self, at: Duration, id: FillId, order: usize, position: u64) {
+        let rule = &self.rules.armed[order].rule;
+        if deposes(&self.model, id, rule) {
+            self.rules.aim.deposed.insert(id, self.model.fills.get(id).course.attempt);
+            if matches!(rule.fault, Fault::TransferLeader { .. }) {
+                self.rules.aim.transferring.insert(id, rule.name.clone());
+            }
+        }
+        let cause = self.journal.cause(&self.model, id, order, rule);
+        self.model.fills.interrupt(at, id, cause, position);
+    }
+
+    /// Whether the catalog has the fill's view or index as ready.
+    fn is_ready(&self, fill: &Fill) -> bool {
+        match fill.object {
+            (first_stage, None) => {
+                let is_stage = |table: &TableDef| self.model.stages(table)[0].id == first_stage;
+                let mut stages = self.meta.views().filter(|(table, _)| is_stage(table)).peekable();
+                stages.peek().is_some() && stages.all(|(_, view)| view.state == ViewState::Ready)
+            }
+            (table, Some(index)) => self
+                .meta
+                .table_by_id(table)
+                .and_then(|table| table.indexes.get(&index))
+                .is_some_and(|state| state.is_ready),
+        }
+    }
+}
+
+/// The position at which `progress` was reached.
+fn reached(course: &Course, progress: Progress, in_flight: impl Fn(RegionId) -> bool) -> Option<u64> {
+    match progress {
+        Progress::GoingLive => course.is_live.then(|| course.len()),
+        Progress::EndOfRound(round) => (course.ended() >= round).then(|| course.start_of(round as usize)),
+        Progress::Rows { rows, round } => course.reached(round, rows, in_flight),
+        Progress::Percent { percent, round } => {
+            course.reached(round, (course.rows_of(round)? * percent).div_ceil(100), in_flight)
+        }
+    }
+}
+
+/// Whether the rule makes the source's leader give way, while it goes on running for a moment.
+fn deposes(model: &Model, id: FillId, rule: &Rule) -> bool {
+    rule.after.is_none() && rule.fault.properties().kills.is_none() && impact(model, id, rule) == Impact::Moves
+}
+
+/// Whether every source of the view or index has begun its first round. Hidden stages are read later.
+fn have_all_begun(model: &Model, id: FillId) -> bool {
+    let regions = |table| model.table(table).map_or(0, |table| table.regions.len());
+    let sources: usize = match id.subject {
+        Subject::View(leg) => {
+            let def = model.table(leg.view).and_then(|view| view.view.as_ref());
+            def.into_iter().flat_map(|def| def.scans()).map(|leg| regions(leg.feeder)).sum()
+        }
+        Subject::Index(_) => regions(id.source.table()),
+    };
+    let own = model.fills.siblings(id).filter(|(other, _)| !reads_stage(model, *other));
+    own.filter(|(_, fill)| !fill.course.rounds.is_empty()).count() >= sources
+}
+
+/// Whether a rule watches this source region: the one that it names, each one, or the first one that has rows.
+fn is_watched(model: &Model, id: FillId, named: Option<&Region>, each: bool) -> bool {
+    let Some(table) = model.table(id.source.table()) else { return false };
+    let mut legs_before = Vec::new();
+    if let Subject::View(leg) = id.subject {
+        for stage in model.table(leg.view).into_iter().flat_map(|view| model.stages(view)) {
+            let before = if stage.id == leg.view { leg.leg as usize } else { usize::MAX };
+            legs_before.extend(stage.view.iter().flat_map(|def| &def.legs).take(before));
+        }
+    }
+    // A view may scan a table twice. The first scan counts.
+    if legs_before.iter().any(|leg| leg.feeder == table.id) {
+        return false;
+    }
+    match named {
+        Some(region) => *region == Region::Of(table.name.clone(), id.source.number()),
+        None if each => !table.is_hidden(),
+        None => {
+            let has_rows = |region: &RegionId| {
+                model.region(*region).is_some_and(|region| region.visible(region.sequence()).next().is_some())
+            };
+            let first = table.regions.iter().map(|region| region.id).find(has_rows);
+            legs_before.is_empty() && first.map_or(0, RegionId::number) == id.source.number()
+        }
+    }
+}
