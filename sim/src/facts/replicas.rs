@@ -147,6 +147,14 @@ impl Replicas {
         &self.places
     }
 
+    /// The region's replicas in the catalog, by node.
+    pub fn of_region(&self, region: RegionId) -> Vec<(NodeId, ReplicaId)> {
+        let of_region = self.places.iter().filter(|(_, (id, _))| *id == region);
+        let mut places = Vec::from_iter(of_region.map(|(replica, (_, node))| (*node, *replica)));
+        places.sort_unstable();
+        places
+    }
+
     pub fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
         self.places.get(&replica).map(|(_, node)| *node).or_else(|| self.get(replica).creator)
     }

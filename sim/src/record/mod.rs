@@ -7,13 +7,14 @@
 //! | [`curves`], [`chronicle`] | The progress of fills and the elections, for the timeline and `sim diff` |
 //! | [`story`] | The story snapshot |
 //! | [`cells`] | The rows of the result snapshot |
-//! | [`logbook`] | The events that a failure shows |
+//! | [`logbook`], [`failure`] | The events that a failure shows, and what a stalled run waited for |
 //! | [`marks`] | The situations that a sweep should reach |
 //! | [`states`], [`magnitudes`] | The features for which the corpus keeps a run |
 
 pub(crate) mod cells;
 pub(crate) mod chronicle;
 pub(crate) mod curves;
+pub(crate) mod failure;
 pub(crate) mod fills;
 pub(crate) mod logbook;
 pub(crate) mod magnitudes;

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use super::exposure::{Exposure, Spot};
 use super::hub::now;
+use crate::facts::Input;
 use crate::scenario::fault::properties::Meets;
 
 /// The CPUs of all nodes.
@@ -65,11 +66,16 @@ impl Cpus {
         }
     }
 
-    pub fn on_event(&self, node: NodeId, event: &Event) {
+    pub(super) fn receive(&self, input: Input<'_>) {
+        let node = input.node();
         let advance = |replica, to: Sequence| {
             let before = self.cores().entry(node).or_default().sequences.insert(replica, to);
             to.0.saturating_sub(before.unwrap_or_default().0)
         };
+        if let Input::Later(_, LaterEvent::FillPageRead { rows, .. }) = input {
+            self.compute(node, *rows);
+        }
+        let Input::Event(_, event) = input else { return };
         match *event {
             Event::NodeStarted { .. } => self.cores().entry(node).or_default().free_at = Duration::ZERO,
             Event::ReplicaOpened { replica, flushed_sequence, .. } => _ = advance(replica, flushed_sequence),
@@ -78,12 +84,6 @@ impl Cpus {
             }
             Event::FlushStarted { rows, .. } | Event::CompactionFinished { rows, .. } => self.compute(node, rows),
             _ => {}
-        }
-    }
-
-    pub fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
-        if let LaterEvent::FillPageRead { rows, .. } = event {
-            self.compute(node, *rows);
         }
     }
 

@@ -23,6 +23,7 @@ use engine::options::Options;
 use engine::types::{IndexId, RegionId, TableId};
 
 use super::{FillOracle, NAME};
+use crate::facts::Input;
 use crate::oracle::checks::Checks;
 use crate::oracle::{Context, IDLING, Notice, Oracle, Violation, fail};
 use crate::outcome::account::Skip;
@@ -161,8 +162,9 @@ impl Idling {
         self.bound = self.bound.max(2 * retry);
     }
 
-    /// Whether the event may be a step, and so needs [`Idling::set_conditions`] first.
-    pub fn may_be_step(event: &Event) -> bool {
+    /// Whether the input may be a step, and so needs [`Idling::set_conditions`] first.
+    pub fn may_step_at(input: Input<'_>) -> bool {
+        let Input::Event(_, event) = input else { return matches!(input, Input::FillPage(..)) };
         matches!(
             event,
             Event::BatchAbsorbed { .. }

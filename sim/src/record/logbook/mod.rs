@@ -115,6 +115,20 @@ impl Logbook {
         }
     }
 
+    /// The text of an event in the `events` file. `model` has not received it yet.
+    pub fn text_of(&self, input: Input<'_>, model: &Model) -> String {
+        let fields = match input {
+            Input::Event(_, event) => {
+                self.names.learn(event, model);
+                let version = version_of_view(model, event).filter(|version| *version > 1);
+                wording::fields(event, model) + &version.map(|it| format!(" version={it}")).unwrap_or_default()
+            }
+            Input::Later(_, event) => wording::later_fields(event, model),
+            _ => String::new(),
+        };
+        self.names.named(&fields)
+    }
+
     fn keep(&mut self, at: Duration, node: u64, event: &Event, model: &Model) {
         let entry = || Entry::new(at, node, What::Event(event.clone()));
         match event {
@@ -278,6 +292,17 @@ fn is_echo(model: &Model, event: &Event) -> bool {
         }
         _ => false,
     }
+}
+
+/// Which of the views with its name the event is about, from 1. A successor has the name of the view that it replaces.
+fn version_of_view(model: &Model, event: &Event) -> Option<usize> {
+    let name = event.field("view")?;
+    let own = match event {
+        Event::BatchSent { destination, .. } | Event::BatchAcknowledged { destination, .. } => destination.table().0,
+        // Only the newest one is being filled.
+        _ => u32::MAX,
+    };
+    Some(model.names().range(..=own).filter(|(_, other)| **other == name).count())
 }
 
 /// The region of an event, also if the event names only a replica.

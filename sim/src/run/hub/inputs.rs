@@ -80,7 +80,8 @@ impl Hub {
         };
         if let Some(((node, event), payload)) = input.event().zip(payload) {
             let payload = payload.expect("every event has an encoding");
-            let text = if self.0.trace.is_heard() { self.state().recorded_text(input) } else { String::new() };
+            let describe = |state: &State| state.logbook.text_of(input, &state.model);
+            let text = if self.0.trace.is_heard() { describe(&self.state()) } else { String::new() };
             self.0.trace.event(at, node.0, event.name(), &payload, format_args!("{text}"));
         }
         self.state().receive(at, input)

@@ -41,10 +41,7 @@ impl State {
 
     /// The replicas of a region and their nodes, by node.
     pub fn replicas_of(&self, region: RegionId) -> Vec<(NodeId, ReplicaId)> {
-        let of_region = self.model.replicas.places().iter().filter(|(_, (id, _))| *id == region);
-        let mut places: Vec<_> = of_region.map(|(replica, (_, node))| (*node, *replica)).collect();
-        places.sort_unstable();
-        places
+        self.model.replicas.of_region(region)
     }
 
     /// The region of a replica that is in the catalog.

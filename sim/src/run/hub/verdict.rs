@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use engine::catalog::TableDef;
 use engine::types::NodeId;
 
 use super::{Hub, State, now};
@@ -12,6 +11,7 @@ use crate::oracle::{LIVENESS, NEED_HISTORY, Violation, excuse, meaning};
 use crate::outcome::account::Skip;
 use crate::outcome::report::{Exempted, Failure};
 use crate::plan::model::Plan;
+use crate::record::failure::Positions;
 use crate::scenario::fault::Profile;
 
 pub(super) struct Verdict {
@@ -23,7 +23,7 @@ pub(super) struct Verdict {
     pub(super) checks_with_history: Checks,
     beyond_repair: bool,
     /// The positions of the views at the failure. The run goes on for a moment after it.
-    pub(super) positions: Option<Vec<(TableDef, Vec<String>)>>,
+    pub(super) positions: Option<Vec<Positions>>,
 }
 
 impl Verdict {
@@ -85,7 +85,7 @@ impl State {
             ..Failure::default()
         };
         self.logbook.close();
-        self.verdict.positions = Some(self.all_positions());
+        self.verdict.positions = Some(self.explainer().all_positions());
         self.verdict.failure = Some((failure, format!("{oracle}: {signature}")));
     }
 

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use engine::command_kind::CommandKind;
-use engine::event::Event;
 use engine::types::{NodeId, RegionId};
 
 use super::Injection;
 use super::activity::Activity;
 use super::pairs::Pairs;
+use crate::facts::Input;
 use crate::outcome::injected::{Anchor, InjectedFault};
 use crate::record::magnitudes::Magnitudes;
 use crate::run::hub::now;
@@ -80,12 +80,16 @@ impl History {
         *state.proposals.entry(kind).and_modify(|count| *count += 1).or_insert(1)
     }
 
-    pub(super) fn on_event(&self, node: NodeId, event: &Event) {
-        let (name, mut state) = (event.name(), self.state());
+    pub(super) fn receive(&self, input: Input<'_>) {
+        let mut state = self.state();
+        state.pairs.receive(now(), input);
+
+        // The anchors in stored plans count only the events of the frozen type.
+        let Input::Event(node, event) = input else { return };
+        let name = event.name();
         *state.counts.entry(name).or_default().entry(node).or_default() += 1;
         state.activity.on_event(now(), node, event);
         state.magnitudes.on_event(event);
-        state.pairs.on_event(now(), event);
         state.last = Some(LastEvent { name, node, region: event.region(), at_us: now().as_micros() as u64 });
     }
 

@@ -16,11 +16,12 @@ use tokio::sync::mpsc;
 use super::images::DiskCopy;
 use super::{History, Injection, Injector, Reach, rule_label};
 use crate::disk::{Class, Fate, Moment, Op, Site};
+use crate::facts::Input;
 use crate::net::{Frame, FrameFate};
 use crate::oracle::Idling;
 use crate::run::cluster::{CLIENTS, is_client};
 use crate::run::exposure::Spot;
-use crate::run::hub::{Firing, Hub, It, now};
+use crate::run::hub::{Firing, Hub, It};
 use crate::scenario::durable::Seen;
 use crate::scenario::fault::Death;
 use crate::scenario::fault::model::Fault;
@@ -80,24 +81,42 @@ impl Listener {
     pub fn new(hub: Hub, history: History) -> Listener {
         Listener { hub, history, injector: OnceLock::new() }
     }
+
+    fn receive(&self, input: Input<'_>) {
+        self.history.receive(input);
+        let Some(injector) = self.injector.get() else { return self.hub.receive(input) };
+        if Idling::may_step_at(input) {
+            injector.report_conditions();
+        }
+        self.hub.receive(input);
+
+        match input {
+            _ if input.node() == CLIENTS => {}
+            Input::Event(node, event) => {
+                injector.cluster.exposure().report(Meets::Task, || Spot::Node(node));
+                injector.cluster.cpus().receive(input);
+                injector.after_event(node, event);
+            }
+            _ => injector.cluster.cpus().receive(input),
+        }
+    }
 }
 
 impl Listen for Listener {
-    fn on_metadata(&self, node: NodeId, metadata: &Metadata<'_>) {
-        self.hub.on_metadata(node, metadata);
-    }
-
-    fn on_fill_page(&self, node: NodeId, page: &FillPage<'_>) {
-        self.injector.get().into_iter().for_each(Injector::report_conditions);
-        self.hub.on_fill_page(node, page);
+    fn on_event(&self, node: NodeId, event: &Event) {
+        self.receive(Input::Event(node, event));
     }
 
     fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
-        self.history.pairs(|pairs| pairs.on_later_event(now(), event));
-        self.hub.on_later_event(node, event);
-        if let Some(injector) = self.injector.get() {
-            injector.cluster.cpus().on_later_event(node, event);
-        }
+        self.receive(Input::Later(node, event));
+    }
+
+    fn on_fill_page(&self, node: NodeId, page: &FillPage<'_>) {
+        self.receive(Input::FillPage(node, page));
+    }
+
+    fn on_metadata(&self, node: NodeId, metadata: &Metadata<'_>) {
+        self.receive(Input::Metadata(node, metadata));
     }
 
     fn on_proposal(&self, node: NodeId, region: RegionId, command: &[u8]) {
@@ -112,30 +131,22 @@ impl Listen for Listener {
             injector.branches.list_proposal(kind, node, regions);
         }
     }
-
-    fn on_event(&self, node: NodeId, event: &Event) {
-        self.history.on_event(node, event);
-        if Idling::may_be_step(event) {
-            self.injector.get().into_iter().for_each(Injector::report_conditions);
-        }
-        self.hub.on_event(node, event);
-        if let Some(injector) = self.injector.get().filter(|_| node != CLIENTS) {
-            injector.cluster.exposure().report(Meets::Task, || Spot::Node(node));
-            injector.cluster.cpus().on_event(node, event);
-            if matches!(event, Event::Applied { region: RegionId::META, .. }) {
-                injector.report_missed_fills();
-            }
-            injector.pass_point(node, event.region(), format_args!("at {}", event.name()));
-            if let Event::BecameLeader { region, term, .. } = *event
-                && injector.probes_election(region, term)
-            {
-                injector.defer(Deferred::ProbeReads(region, node));
-            }
-        }
-    }
 }
 
 impl Injector {
+    /// Acts on an event that the hub has received.
+    fn after_event(&self, node: NodeId, event: &Event) {
+        if matches!(event, Event::Applied { region: RegionId::META, .. }) {
+            self.report_missed_fills();
+        }
+        self.pass_point(node, event.region(), format_args!("at {}", event.name()));
+        if let Event::BecameLeader { region, term, .. } = *event
+            && self.probes_election(region, term)
+        {
+            self.defer(Deferred::ProbeReads(region, node));
+        }
+    }
+
     /// Installs the hooks that the plan needs. A hook that injects nothing does not change the run.
     pub(super) fn install_hooks(&self, listener: &Listener) {
         let needs_points = self.branches.needs_points();

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use engine::event::{Event, LaterEvent};
 
+use crate::facts::Input;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::properties::{End, Meets, Role};
 use crate::scenario::overlap::{Operation, Row};
@@ -48,27 +49,22 @@ impl Pairs {
         }
     }
 
-    pub(super) fn on_event(&mut self, at: Duration, event: &Event) {
-        let operation = match event {
-            Event::BatchSent { .. } | Event::IndexBackfilled { .. } => Operation::Fill,
-            Event::ProcedureStep { kind, .. } if kind == "move_replica" => Operation::Rebuild,
-            Event::FileDamaged { .. } | Event::ReplicaMended { .. } => Operation::Repair,
-            Event::SnapshotSending { .. } | Event::SnapshotInstalled { .. } => Operation::CatchUp,
+    pub(super) fn receive(&mut self, at: Duration, input: Input<'_>) {
+        let (operation, since) = match input {
+            Input::Event(_, event) => match event {
+                Event::BatchSent { .. } | Event::IndexBackfilled { .. } => (Operation::Fill, at),
+                Event::ProcedureStep { kind, .. } if kind == "move_replica" => (Operation::Rebuild, at),
+                Event::FileDamaged { .. } | Event::ReplicaMended { .. } => (Operation::Repair, at),
+                Event::SnapshotSending { .. } | Event::SnapshotInstalled { .. } => (Operation::CatchUp, at),
+                _ => return,
+            },
+            Input::Later(_, LaterEvent::SinkSending { .. } | LaterEvent::SinkRetried { .. }) => (Operation::Ship, at),
+            Input::Later(_, LaterEvent::ScrubFinished { took_ms, .. }) => {
+                (Operation::Scrub, at.saturating_sub(Duration::from_millis(*took_ms)))
+            }
             _ => return,
         };
-        self.add_operation(operation, at..=at);
-    }
-
-    pub(super) fn on_later_event(&mut self, at: Duration, event: &LaterEvent) {
-        match *event {
-            LaterEvent::SinkSending { .. } | LaterEvent::SinkRetried { .. } => {
-                self.add_operation(Operation::Ship, at..=at);
-            }
-            LaterEvent::ScrubFinished { took_ms, .. } => {
-                self.add_operation(Operation::Scrub, at.saturating_sub(Duration::from_millis(took_ms))..=at);
-            }
-            _ => {}
-        }
+        self.add_operation(operation, since..=at);
     }
 
     pub(super) fn add_fault(&mut self, at: Duration, label: &str, fault: &Fault) {

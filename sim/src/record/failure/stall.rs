@@ -8,7 +8,7 @@ use engine::event::Event;
 use engine::meta::view::ViewState;
 use engine::types::{NodeId, RegionId};
 
-use super::State;
+use super::Explainer;
 use crate::facts::nodes::Cause;
 use crate::outcome::report::Stall;
 use crate::record::logbook::{Entry, Focus, Statement, What, mentions};
@@ -22,24 +22,24 @@ const ELECTIONS: usize = 4;
 /// A moment, and what happened then.
 type Moment = (Duration, String);
 
-impl State {
+impl Explainer<'_> {
     /// Describes the stall and returns its moment. Narrows `focus` to the regions that hold the run up.
     pub(super) fn stall(&self, text: &str, focus: &mut Focus, end: Duration) -> (Stall, Duration) {
         let mut waits_for = self.unfinished_fills(text);
-        let of_fills = Focus::of(&waits_for.join("\n"), &self.model);
+        let of_fills = Focus::of(&waits_for.join("\n"), self.model);
         let fill_step = self.last_step_of_a_fill(&of_fills).filter(|_| !waits_for.is_empty());
         // The procedure of a fill that has begun only waits for that fill.
-        let procedure = self.unfinished(&BTreeSet::new()).filter(|_| fill_step.is_none());
+        let procedure = self.procedure.clone().filter(|_| fill_step.is_none());
         waits_for.extend(procedure.iter().map(|procedure| format!("meta: {procedure}")));
         let regions: Vec<RegionId> = match focus.regions.is_empty() {
-            true => self.standing(),
+            true => self.meta.regions().map(|region| region.id).collect(),
             false => {
                 focus.regions.iter().copied().chain([RegionId::META]).collect::<BTreeSet<_>>().into_iter().collect()
             }
         };
         waits_for
             .extend(grouped(regions.into_iter().filter_map(|region| Some((region, self.trouble_of(region, end)?)))));
-        let narrowed = Focus::of(&waits_for.join("\n"), &self.model);
+        let narrowed = Focus::of(&waits_for.join("\n"), self.model);
         if !narrowed.regions.is_empty() && focus.replicas.is_empty() {
             focus.regions = narrowed.regions;
         }
@@ -80,7 +80,7 @@ impl State {
             let why = match &view.state {
                 ViewState::Failed(reason) => Some(format!("it has failed: {reason}")),
                 _ if view.is_paused => Some("it is paused".to_string()),
-                state => self.fills.lag(&self.model, table, &BTreeMap::new()).or_else(|| {
+                state => self.fills.lag(self.model, table, &BTreeMap::new()).or_else(|| {
                     (*state != ViewState::Ready).then(|| "it is filled, but meta has not made it ready".to_string())
                 }),
             };
@@ -104,12 +104,12 @@ impl State {
     /// Why a region cannot serve, as far as events show it.
     fn trouble_of(&self, region: RegionId, end: Duration) -> Option<String> {
         let is_down = |node: &NodeId| self.model.nodes.outages().contains_key(node);
-        let replicas = self.replicas_of(region);
+        let replicas = self.model.replicas.of_region(region);
         let down = replicas.iter().filter(|(node, _)| is_down(node)).count();
         let lately = self.logbook.entries().iter().rev().take_while(|entry| entry.last + LATELY >= end);
         let lately: Vec<&Event> = lately.filter_map(event_of).filter(|event| event.region() == Some(region)).collect();
         let elections = lately.iter().filter(|event| matches!(event, Event::BecameLeader { .. })).count();
-        match self.leader(region) {
+        match self.model.leader(region) {
             _ if down > 0 && 2 * down >= replicas.len() => {
                 Some(format!("no quorum, {down} of {} are down", counted(replicas.len() as u64, "replica")))
             }
@@ -130,7 +130,7 @@ impl State {
     }
 
     fn last_step_of_a_fill(&self, focus: &Focus) -> Option<Moment> {
-        let concerned = self.logbook.entries().iter().filter(|entry| focus.concerns(&self.model, entry));
+        let concerned = self.logbook.entries().iter().filter(|entry| focus.concerns(self.model, entry));
         let steps = concerned.filter_map(|entry| {
             let step = match event_of(entry)? {
                 Event::BatchAbsorbed { region, feeder, .. } => format!("{region} stored its last batch from {feeder}"),
@@ -187,7 +187,11 @@ impl State {
     }
 
     fn last_write(&self, focus: &Focus) -> Option<Moment> {
-        let regions = if focus.regions.is_empty() { self.standing() } else { Vec::from_iter(focus.regions.clone()) };
+        let regions = if focus.regions.is_empty() {
+            self.meta.regions().map(|region| region.id).collect()
+        } else {
+            Vec::from_iter(focus.regions.clone())
+        };
         let writes =
             regions.into_iter().filter_map(|region| Some((self.model.log.writes(region).next_back()?.at, region)));
         writes.max().map(|(at, region)| (at, format!("{region} applied its last write")))

@@ -1,23 +1,20 @@
-//! Keeps what reports need, and completes a failure with the events that concern it.
+//! Completes a failure with the events that concern it, the positions of its views, and its `stall`.
+
+mod stall;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::catalog::TableDef;
-use engine::event::Event;
+use engine::meta::MetaState;
 use engine::types::{FillPosition, Key, NodeId, RegionId, Sequence, Source};
 
-use super::State;
-use crate::facts::Input;
+use crate::facts::Model;
 use crate::oracle::evidence::{fields_text, key_text, list, position_text, schema_of, source_text};
-use crate::oracle::{ClientOracle, IndexOracle, LIVENESS};
+use crate::oracle::{ClientOracle, FillOracle, LIVENESS};
 use crate::outcome::Outcome;
-use crate::outcome::chronicle::Chronicle;
-use crate::outcome::curve::FillCurve;
 use crate::outcome::report::{Failure, SeedReport, StoryLine};
-use crate::record::chronicle::chronicle;
-use crate::record::curves::curves;
-use crate::record::logbook::{Entry, Focus, Selection, What, region_of_event, select, wording};
+use crate::record::logbook::{Entry, Focus, Logbook, Selection, What, region_of_event, select};
 use crate::text::with_region_names;
 
 /// How many of a key's latest versions are shown among the events.
@@ -29,73 +26,42 @@ const ABOUT_LOG_ENTRIES: &[&str] = &["disk_images", "raft", "replicas"];
 /// The faults that show among the events by themselves, in the column of the node that they hit.
 const HAVE_EVENTS: &[&str] = &["crash", "power_loss", "transfer_leader"];
 
-impl State {
-    /// The progress of each fill. Empty unless the run is recorded.
-    pub fn curves(&self) -> Vec<FillCurve> {
-        self.curves_until(Duration::MAX)
-    }
+/// A view, with the positions of its regions as lines of evidence.
+pub(crate) type Positions = (TableDef, Vec<String>);
 
-    /// As [`State::curves`]. They mark the resumes up to the time `judged`.
-    pub(in crate::run) fn curves_until(&self, judged: Duration) -> Vec<FillCurve> {
-        if self.is_recorded { curves(&self.model, judged) } else { Vec::new() }
-    }
+/// What is known at the end of a run.
+pub(crate) struct Explainer<'a> {
+    pub model: &'a Model,
+    pub meta: &'a MetaState,
+    pub logbook: &'a Logbook,
+    pub fills: &'a FillOracle,
+    /// A procedure of meta that has not ended, and where it is.
+    pub procedure: Option<String>,
+}
 
-    /// None unless the run is recorded.
-    pub(in crate::run) fn chronicle(&self) -> Option<Chronicle> {
-        self.is_recorded.then(|| chronicle(&self.model))
-    }
-
+impl Explainer<'_> {
     /// The latest events of the whole cluster.
     pub fn around(&self) -> Vec<StoryLine> {
         let focus = &Focus::default();
         let all = Selection { focus, moment: Duration::MAX, with_log_events: false, notes: Vec::new() };
         let named = |line: StoryLine| StoryLine { text: with_region_names(self.model.names(), &line.text), ..line };
-        select(&self.logbook, &self.model, all).into_iter().map(named).collect()
+        select(self.logbook, self.model, all).into_iter().map(named).collect()
     }
 
-    /// The text of an event in the `events` file.
-    pub(super) fn recorded_text(&self, input: Input<'_>) -> String {
-        let fields = match input {
-            Input::Event(_, event) => {
-                self.logbook.names.learn(event, &self.model);
-                let version = self.version_of_view(event).filter(|version| *version > 1);
-                wording::fields(event, &self.model) + &version.map(|it| format!(" version={it}")).unwrap_or_default()
-            }
-            Input::Later(_, event) => wording::later_fields(event, &self.model),
-            _ => String::new(),
-        };
-        self.logbook.names.named(&fields)
-    }
-
-    /// Which of the views with its name the event is about, from 1. A successor has the name of the view that it replaces.
-    fn version_of_view(&self, event: &Event) -> Option<usize> {
-        let name = event.field("view")?;
-        let own = match event {
-            Event::BatchSent { destination, .. } | Event::BatchAcknowledged { destination, .. } => {
-                destination.table().0
-            }
-            // Only the newest one is being filled.
-            _ => u32::MAX,
-        };
-        Some(self.model.names().range(..=own).filter(|(_, other)| **other == name).count())
-    }
-
-    /// Adds the events and the stall to the report's failure, and names its regions by their tables.
-    pub fn explain(&self, report: &mut SeedReport) {
+    /// Adds the events and the stall to the report's failure, and names its regions by their tables. `positions` are
+    /// those at the failure, if the run went on after it.
+    pub fn explain(&self, report: &mut SeedReport, positions: Option<Vec<Positions>>) {
         let Some(failure) = &mut report.failure else { return };
         // The failure's time is cut to milliseconds.
         let end = Duration::from_millis(failure.at_ms.unwrap_or_default() + 1);
         let is_panic = failure.what.is_empty();
-        if failure.oracle != IndexOracle::NAME {
-            failure.evidence.extend(self.indexes.wrong_entries());
-        }
         let mut text = format!("{}\n{}", failure.what, failure.evidence.join("\n"));
         if is_panic {
             text = self.last_place(end).unwrap_or_default();
         } else if failure.oracle.is_empty() || failure.oracle == LIVENESS {
             text.extend(self.logbook.open_statements(end).map(|statement| format!("\n{}", statement.text)));
         }
-        let mut focus = Focus::of(&text, &self.model);
+        let mut focus = Focus::of(&text, self.model);
         let mut moment = end;
         if failure.oracle == LIVENESS {
             let (stall, stalled) = self.stall(&text, &mut focus, end);
@@ -104,7 +70,7 @@ impl State {
         let key = self.key_in(&text, &focus);
         let mut about = focus.describe();
         if let Some((region, key)) = key {
-            about += &format!(" and key {}", key_text(schema_of(&self.model, region), key));
+            about += &format!(" and key {}", key_text(schema_of(self.model, region), key));
         }
         let mut notes = key.map(|(region, key)| self.writes_of(region, key)).unwrap_or_default();
         // A key that the log lacks was lost on its way into the log.
@@ -117,11 +83,10 @@ impl State {
         notes.extend(faults.map(|fault| {
             Entry::new(Duration::from_micros(fault.at_us), 0, What::Note(kind, format!("fault: {}", fault.what)))
         }));
-        failure.around =
-            select(&self.logbook, &self.model, Selection { focus: &focus, moment, with_log_events, notes });
+        failure.around = select(self.logbook, self.model, Selection { focus: &focus, moment, with_log_events, notes });
         failure.about = about;
         if report.outcome != Outcome::Vacuous {
-            let views = self.verdict.positions.clone().unwrap_or_else(|| self.all_positions());
+            let views = positions.unwrap_or_else(|| self.all_positions());
             let concerned = views.into_iter().filter(|(view, _)| self.is_concerned(view, &focus));
             add_positions(&mut failure.evidence, concerned.flat_map(|(_, lines)| lines).collect());
         }
@@ -135,12 +100,12 @@ impl State {
     /// Whether the failure is about the view, or about a region that is filling it.
     fn is_concerned(&self, view: &TableDef, focus: &Focus) -> bool {
         let is_filling = view.regions.iter().any(|region| self.fills.is_filled(region.id));
-        let is_fed = self.fills.feeders(&self.model, view).iter().any(|feeder| focus.regions.contains(feeder));
+        let is_fed = self.fills.feeders(self.model, view).iter().any(|feeder| focus.regions.contains(feeder));
         focus.views.iter().any(|(id, _)| *id == view.id) || (is_filling && is_fed)
     }
 
     /// Each view, with the current positions of its regions as evidence.
-    pub(super) fn all_positions(&self) -> Vec<(TableDef, Vec<String>)> {
+    pub fn all_positions(&self) -> Vec<Positions> {
         self.meta.views().map(|(view, _)| (view.clone(), self.positions(view))).collect()
     }
 
@@ -157,7 +122,7 @@ impl State {
                     groups.entry(position).or_default().push(region.id);
                 }
 
-                let schema = schema_of(&self.model, feeder.id);
+                let schema = schema_of(self.model, feeder.id);
                 let groups: Vec<String> = groups
                     .iter()
                     .map(|(position, regions)| format!("{} at {}", list(regions), position_text(schema, position)))
@@ -174,7 +139,7 @@ impl State {
         let last = [self.logbook.entries().last(), self.logbook.log_events().next_back()];
         let last = last.into_iter().flatten().max_by_key(|entry| entry.last)?;
         let region = match &last.what {
-            What::Event(event) => region_of_event(&self.model, event),
+            What::Event(event) => region_of_event(self.model, event),
             other => other.event()?.region(),
         };
         let region = region.map(|region| region.to_string()).unwrap_or_default();
@@ -187,7 +152,7 @@ impl State {
         // The keys in the evidence of a fill are positions; the rows there are not in question.
         let named = named.filter(|_| focus.views.is_empty())?;
         focus.regions.iter().find_map(|region| {
-            let (rows, schema) = (self.model.region(*region)?, schema_of(&self.model, *region));
+            let (rows, schema) = (self.model.region(*region)?, schema_of(self.model, *region));
             let mut keys = rows.written(Sequence(0), rows.sequence());
             keys.find(|key| named.starts_with(&key_text(schema, key))).map(|key| (*region, key))
         })
@@ -209,7 +174,7 @@ impl State {
     /// The latest writes of a key, at the times when they were first applied.
     fn writes_of(&self, region: RegionId, key: &Key) -> Vec<Entry> {
         let versions: Vec<_> = self.model.region(region).into_iter().flat_map(|rows| rows.history(key)).collect();
-        let (writes, schema) = (Vec::from_iter(self.model.log.writes(region)), schema_of(&self.model, region));
+        let (writes, schema) = (Vec::from_iter(self.model.log.writes(region)), schema_of(self.model, region));
         let latest = versions.iter().skip(versions.len().saturating_sub(VERSIONS));
         let entries = latest.filter_map(|(sequence, row)| {
             let write = writes.get(writes.partition_point(|write| write.sequence < *sequence))?;
