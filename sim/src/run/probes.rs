@@ -236,7 +236,7 @@ async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Re
 /// Compares a filter on one column's value with the model. The column changes from call to call.
 async fn compare_some(cluster: &Cluster, hub: &Hub, node: NodeId, status: &ReplicaStatus) {
     let (region, sequence) = (status.region, status.sequence);
-    let Some(schema) = newest_schema_of(hub, status) else { return skip_scan(hub, Skip::Redefined) };
+    let Some(schema) = newest_schema_of(hub, status) else { return };
     // Floats are left out, because their equality has special cases.
     let can_be_asked = |column: &&Column| !matches!(column.column_type, ColumnType::Float32 | ColumnType::Float64);
     let fields = schema.columns().iter().enumerate().filter(|(at, _)| !schema.is_key(*at));
@@ -253,7 +253,7 @@ async fn compare_some(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Repli
 /// Compares a read of one column with the model. It reads in slices of time, as an unordered query does. The column
 /// changes from call to call.
 async fn compare_column(cluster: &Cluster, hub: &Hub, node: NodeId, status: &ReplicaStatus) {
-    let Some(schema) = newest_schema_of(hub, status) else { return skip_scan(hub, Skip::Redefined) };
+    let Some(schema) = newest_schema_of(hub, status) else { return };
     let at = hub.trace().events() as usize % schema.columns().len();
     let column = &schema.columns()[at];
     let projected = Arc::new(schema.to_arrow().project(&[at]).expect("the schema has the column"));
@@ -290,9 +290,15 @@ fn schema_of(hub: &Hub, status: &ReplicaStatus) -> Option<Schema> {
     hub.state().model.region(status.region)?.schema(status.schema_version).cloned()
 }
 
-/// None if the replica lacks an ALTER. The model has values in the types of the newest columns.
+/// None if the region has no entry yet, or if the replica lacks an ALTER, which counts as excused. The model has values in the
+/// types of the newest columns.
 fn newest_schema_of(hub: &Hub, status: &ReplicaStatus) -> Option<Schema> {
-    hub.state().model.region(status.region)?.newest().filter(|newest| newest.version == status.schema_version).cloned()
+    let newest = hub.state().model.region(status.region)?.newest()?.clone();
+    if newest.version != status.schema_version {
+        skip_scan(hub, Skip::Redefined);
+        return None;
+    }
+    Some(newest)
 }
 
 fn full_scan(schema: &Schema, upto: Sequence) -> ScanRequest {
