@@ -49,7 +49,7 @@ fn with_mounts(name: &str, test: fn()) {
     let probe = in_namespace().args(["mount", "-t", "tmpfs", "tmpfs"]).arg(folder.path()).output();
     if !probe.as_ref().is_ok_and(|probe| probe.status.success()) {
         let why = format!("`unshare -Urm` cannot mount a tmpfs: {probe:?}");
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "{why}");
+        assert!(std::env::var_os("CI").is_none_or(|ci| ci != "true"), "{why}");
 
         // The harness hides what `eprintln!` prints in a test that passes.
         let mut stderr = std::io::stderr();
