@@ -36,6 +36,8 @@ jobs:
         with:
           cache: check
           build: cargo build --workspace --all-targets --locked
+      # The tests of full disks mount a tmpfs in a user namespace.
+      - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
       - uses: actions/upload-artifact@v7
         if: failure()

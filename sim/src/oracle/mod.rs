@@ -117,6 +117,8 @@ pub(crate) const SCRUB: &str = "disk_images/scrub";
 /// The bounds on the rows that a fill reads again, and on the time that it idles.
 pub(crate) const REREADS: &str = "fills/rereads";
 pub(crate) const IDLING: &str = "fills/idling";
+/// The [`order`] in which a view logs its batches.
+pub(crate) const ORDER: &str = "fills/order";
 
 /// The parts of oracles that have their own entry in the account of checks.
 pub(crate) const PARTS: &[&str] = &[
@@ -133,6 +135,7 @@ pub(crate) const PARTS: &[&str] = &[
     SCRUB,
     REREADS,
     IDLING,
+    ORDER,
 ];
 
 /// The oracles that need every entry since the cluster was created. A run from stored data lacks the early ones.

@@ -13,8 +13,10 @@ use engine::event::Event;
 use engine::protocol::region::Taken;
 use engine::types::RegionId;
 
+use super::checks::Checks;
 use super::fills::NAME;
-use super::{Context, Notice, Oracle, Violation, fail};
+use super::{Context, Notice, ORDER, Oracle, Violation, fail};
+use crate::outcome::account::Skip;
 
 /// The most batches that one region may log out of order.
 const OVERTAKING_MAX: u64 = 8;
@@ -23,6 +25,7 @@ const OVERTAKING_MAX: u64 = 8;
 pub(crate) struct Order {
     is_disturbed: bool,
     regions: BTreeMap<RegionId, Logged>,
+    pub checks: Checks,
 }
 
 struct Logged {
@@ -43,20 +46,22 @@ impl Oracle for Order {
 
     fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
         self.is_disturbed |= matches!(event, Event::WriteRejected { .. } | Event::WriteStalled { .. });
-        let Some(entry) = context.model.log.new_entry(event).filter(|_| !self.is_disturbed) else { return Ok(()) };
+        let Some(entry) = context.model.log.new_entry(event) else { return Ok(()) };
         let Some((batch, answer)) = entry.batch() else { return Ok(()) };
         let region = entry.region;
         let logged = self.regions.entry(region).or_insert(Logged { term: entry.id.term, overtaking: 0 });
-        if logged.term != entry.id.term {
+        if self.is_disturbed || logged.term != entry.id.term {
+            self.checks.excused(ORDER, Skip::OtherFaults);
             return Ok(());
         }
 
         // `FillOracle` has checked that the answer is the region's position.
         logged.overtaking += u64::from(matches!(answer, Taken::At(position, _) if position < batch.from));
         if logged.overtaking <= OVERTAKING_MAX {
+            self.checks.held(ORDER);
             return Ok(());
         }
         let evidence = format!("region {region} has logged {} batches before their predecessors", logged.overtaking);
-        fail(NAME, "batches are logged out of order without a fault", [evidence])
+        self.checks.report(ORDER, fail(NAME, "batches are logged out of order without a fault", [evidence]))
     }
 }

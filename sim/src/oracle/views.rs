@@ -128,7 +128,9 @@ impl super::Oracle for ViewOracle {
                     | Event::ViewFailed { .. }
                     | Event::LegFailed { .. }
             );
-            self.checks.count(NAME, Err(skip), u64::from(has_check));
+            // Each replica reports what an entry has done.
+            let is_first = event.region().is_some_and(|region| context.model.log.fresh(region).is_some());
+            self.checks.count(NAME, Err(skip), u64::from(has_check && is_first));
             return Ok(());
         }
         match event {

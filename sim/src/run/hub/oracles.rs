@@ -151,21 +151,7 @@ impl State {
 
     /// The sum of the hub's own checks and those of the oracles.
     pub(super) fn all_checks(&self) -> Checks {
-        let Checkers {
-            raft,
-            statements,
-            replicas,
-            damage,
-            promises,
-            liveness,
-            leaks,
-            availability,
-            rereads,
-            idling,
-            ledger,
-            sinks,
-            ..
-        } = &self.checkers;
+        let checkers = &self.checkers;
         let mut all = self.checks.clone();
         for checks in [
             &self.images.checks,
@@ -175,18 +161,19 @@ impl State {
             &self.views.checks,
             &self.clients.checks,
             &self.scans.checks,
-            &raft.checks,
-            &statements.tally.checks,
-            &replicas.checks,
-            &damage.checks,
-            &promises.checks,
-            &liveness.checks,
-            &leaks.checks,
-            &availability.checks,
-            &rereads.checks,
-            &idling.checks,
-            &ledger.final_checks(),
-            &sinks.final_checks(&self.meta, &self.model),
+            &checkers.raft.checks,
+            &checkers.statements.tally.checks,
+            &checkers.replicas.checks,
+            &checkers.damage.checks,
+            &checkers.promises.checks,
+            &checkers.liveness.checks,
+            &checkers.leaks.checks,
+            &checkers.availability.checks,
+            &checkers.rereads.checks,
+            &checkers.idling.checks,
+            &checkers.order.checks,
+            &checkers.ledger.final_checks(),
+            &checkers.sinks.final_checks(&self.meta, &self.model),
         ] {
             all.add(checks);
         }
