@@ -43,7 +43,7 @@ pub(crate) struct Entry {
 pub(crate) enum Content {
     /// An entry of raft itself.
     Blank,
-    Region(Command),
+    Region(Box<Command>),
     Meta(Box<meta::Entry>),
     /// A command whose type the engine does not export, such as a sink's.
     Opaque(Bytes),
@@ -73,7 +73,7 @@ impl Entry {
         let content = match region {
             _ if command.is_empty() => Ok(Content::Blank),
             RegionId::META => meta::Entry::decode(command).map(|entry| Content::Meta(Box::new(entry))).map_err(drop),
-            _ => Command::decode(command).map(Content::Region).map_err(drop),
+            _ => Command::decode(command).map(|command| Content::Region(Box::new(command))).map_err(drop),
         };
         let content = content.unwrap_or_else(|()| Content::Opaque(command.clone()));
         let (bytes, outcome) = (command.len() as u64, outcome.clone());

@@ -284,7 +284,8 @@ fn is_echo(model: &Model, event: &Event) -> bool {
         | Event::ViewErrors { region, replica, .. }
         | Event::IndexBackfilled { region, replica, .. }
         | Event::IndexComplete { region, replica, .. } => {
-            model.log.fresh(*region).is_none_or(|entry| entry.replica != *replica)
+            let is_first = model.log.fresh(*region).is_some_and(|entry| entry.replica == *replica);
+            !is_first && model.log.last(*region).is_some()
         }
         // The engine reports this one before it reports the entry as applied.
         Event::BatchRefused { region, replica, .. } => {

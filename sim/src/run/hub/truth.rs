@@ -102,12 +102,11 @@ impl State {
     /// Follows the disks, and checks each replica that the engine gives up.
     pub(super) fn follow_truth(&mut self, input: Input<'_>) {
         let record = &mut self.record;
+        let has_reserve = |disk: &SimDisk| disk.free_bytes() >= reserve_of(disk.total_bytes()) / 2;
         match input {
             Input::Notice(Notice::Started(node, disk)) => _ = record.disks.insert(node, disk.clone()),
-            Input::Event(node, Event::ReplicaCreated { .. }) => {
-                if record.disks.get(&node).is_some_and(|disk| disk.free_bytes() >= reserve_of(disk.total_bytes()) / 2) {
-                    record.written_since_copy.insert(node, 0);
-                }
+            Input::Event(node, Event::ReplicaCreated { .. }) if record.disks.get(&node).is_some_and(has_reserve) => {
+                record.written_since_copy.insert(node, 0);
             }
             Input::Event(_, Event::WriteProposed { bytes, .. }) => {
                 record.written_since_copy.values_mut().for_each(|sum| *sum += bytes)
