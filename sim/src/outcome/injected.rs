@@ -100,6 +100,14 @@ pub struct Scene {
     pub regions: Vec<String>,
 }
 
+impl Source {
+    /// The branch that it is or was. Shrinking turns a branch into a rule of its name, which must inject the same fault.
+    pub(crate) fn branch(&self) -> Option<Source> {
+        let source = if let Source::Rule(name) = self { name.parse().ok()? } else { self.clone() };
+        matches!(source, Source::Branch(_)).then_some(source)
+    }
+}
+
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

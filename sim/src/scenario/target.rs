@@ -19,13 +19,13 @@ pub enum Target {
     Leader(Region),
     /// `every leader of flights`: each region's.
     EveryLeader(String),
-    /// `follower of flights/1`, `meta follower`: the one on the least node.
+    /// `follower of flights/1`, `meta follower`: of those that can follow now, the one on the least node.
     Follower(Region),
     /// `random replica of flights/1`: drawn when the fault strikes.
     RandomReplica(Region),
     /// `random follower of flights/1`: drawn when the fault strikes.
     RandomFollower(Region),
-    /// `old leader`: the node that the last fault of this rule (or of the steps) was aimed at as a leader.
+    /// `old leader`: the last leader that a fault of a step or a rule has hit.
     OldLeader,
     /// `it`: the node that the rule's event is of.
     It,

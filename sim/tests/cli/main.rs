@@ -31,6 +31,7 @@ mod question;
 mod real;
 mod resumes;
 mod review;
+mod roles;
 mod rust;
 mod screen;
 mod short;

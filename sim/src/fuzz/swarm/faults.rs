@@ -394,7 +394,7 @@ impl Walk {
             Class::Network => self.network_fault(node),
             Class::Leadership => {
                 let back_after = self.dice.percent(35).then(|| Period::ms(self.dice.spread(1, 500)));
-                let fault = Fault::TransferLeader { region, to: None, back_after };
+                let fault = Fault::TransferLeader { region, to: Some(Target::RandomNode), back_after };
                 Drawn { fault, ms: 0, recovery: &topics::TRANSFER }
             }
             Class::Messages => self.message_fault(topic),

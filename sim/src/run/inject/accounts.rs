@@ -23,7 +23,8 @@ const CATCH_UP: Duration = Duration::from_millis(10);
 pub(super) struct Account {
     /// The label and the first injection, in words.
     fault: String,
-    injections: u64,
+    /// Their indexes in the history.
+    injections: Vec<usize>,
     did: u64,
     meets: Meets,
     /// The work that it meets, in words.
@@ -33,21 +34,76 @@ pub(super) struct Account {
     gauges: Vec<(Option<usize>, Gauge)>,
 }
 
+/// Why an injection may have done less than its fault says, in words.
+pub(super) enum Miss {
+    /// Its target meant no node.
+    NoTarget(String),
+    /// The state of its victim, which may keep it from its work.
+    Victim(String),
+    /// The state of a transfer's receiver, which cannot take over. The leader still stops for a while.
+    Receiver(String),
+    /// The receiver of a transfer leads already. A scenario may use a transfer to place a leader, so this is no failure.
+    Needless(String),
+}
+
 /// Reads the effects of an injection that another part counts.
 type Gauge = Box<dyn Fn() -> u64 + Send>;
 
+impl Account {
+    /// Why some of its injections had no effect.
+    fn why_idle(&self, misses: &BTreeMap<usize, Miss>) -> String {
+        let mut uncredited = self.injections.iter().rev().filter(|index| !self.credited.contains(&Some(**index)));
+        match uncredited.find_map(|index| misses.get(index)) {
+            Some(Miss::NoTarget(why) | Miss::Needless(why)) => why.clone(),
+            Some(Miss::Victim(state)) => format!("it needs {}, but {state}", self.needs),
+            Some(Miss::Receiver(_)) | None => format!("it needs {}", self.needs),
+        }
+    }
+
+    /// Says that none of its injections had an effect, and why.
+    fn idle_sentence(&self, misses: &BTreeMap<usize, Miss>) -> String {
+        let times = counted(self.injections.len() as u64, "time");
+        format!("{} was injected {times} without effect: {}", self.fault, self.why_idle(misses))
+    }
+}
+
 impl Injector {
     /// Counts an injection on its account.
-    pub(super) fn open_account(&self, Injection { source, label, fault, .. }: &Injection) {
+    pub(super) fn open_account(&self, Injection { source, label, fault, .. }: &Injection, index: usize) {
         let mut shared = self.shared();
         let account = shared.accounts.entry(label.to_string()).or_default();
-        account.injections += 1;
+        account.injections.push(index);
         if account.fault.is_empty() {
             account.fault =
                 if matches!(source, Source::Step(_)) { label.clone() } else { format!("{label} ({fault})") };
             account.meets = fault.properties().meets;
             account.needs = fault.properties().needs();
         }
+    }
+
+    /// Notes what went amiss with the current injection, if there is one.
+    pub(super) fn miss(&self, miss: Miss) {
+        self.shared().misses.extend(self.current.map(|index| (index, miss)));
+    }
+
+    pub(super) fn forget_miss(&self) {
+        self.shared().misses.retain(|index, _| Some(*index) != self.current);
+    }
+
+    pub(super) fn is_needless(&self) -> bool {
+        self.current.is_some_and(|index| matches!(self.shared().misses.get(&index), Some(Miss::Needless(_))))
+    }
+
+    /// Why the last transfer of `label` gave its region no other leader, if its receiver is the cause.
+    pub(in crate::run) fn why_leader_stayed(&self, label: &str) -> Option<String> {
+        let shared = self.shared();
+        let account = shared.accounts.get(label)?;
+        let why = match shared.misses.get(account.injections.last()?)? {
+            Miss::Needless(why) => why.clone(),
+            Miss::Receiver(state) => format!("its receiver {state}"),
+            Miss::NoTarget(_) | Miss::Victim(_) => return None,
+        };
+        Some(format!("{} did not interrupt its fill: {why}. Remove `to`, or name another node", account.fault))
     }
 
     /// The effects of all faults so far.
@@ -87,12 +143,15 @@ impl Injector {
         let is_excused = |label: &str| {
             shared.muted.contains(label) || storms.get(label).is_some_and(|storm| effective.contains(storm))
         };
-        let idle =
-            shared.accounts.iter().filter(|(label, account)| !self.has_met(label, account) && !is_excused(label));
-        let mut idle = Vec::from_iter(idle.map(|(label, Account { fault, injections, needs, .. })| {
-            let times = counted(*injections, "time");
-            (label.clone(), format!("{fault} was injected {times} without effect: it needs {needs}"))
-        }));
+        let has_needless = |account: &Account| {
+            account.injections.iter().any(|index| matches!(shared.misses.get(index), Some(Miss::Needless(_))))
+        };
+        let mut idle: Vec<(String, String)> = Vec::new();
+        for (label, account) in &shared.accounts {
+            if !self.has_met(label, account) && !is_excused(label) && !has_needless(account) {
+                idle.push((label.clone(), account.idle_sentence(&shared.misses)));
+            }
+        }
         let declared = planned.iter().map(PlannedFault::label).chain(met.iter().map(String::as_str));
         let late: BTreeSet<&str> =
             declared.filter(|label| !shared.accounts.contains_key(*label) && !shared.muted.contains(*label)).collect();
@@ -119,7 +178,7 @@ impl Injector {
         let shared = self.shared();
         let account = shared.accounts.get(label).filter(|_| !shared.muted.contains(label))?;
         let effect = Effect { asked, ..Effect::new(Unit::Injections, self.met(label, account)) };
-        Some(effect.or_else(format_args!("it needs {}", account.needs)))
+        Some(effect.or_else(account.why_idle(&shared.misses)))
     }
 
     /// Whether the fault was injected, and is not still waiting for a disk call, a message or a row.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::accounts::Miss;
 use super::links::Cut;
 use super::wipes::Part;
 use super::{Injection, Injector};
@@ -58,13 +59,7 @@ impl Injector {
                 true
             }
             Fault::TransferLeader { region, to, back_after } => {
-                let Some((id, leader, successor)) = self.handover(name, region, to.as_ref(), it) else { return false };
-                let asked = self.transfer(id, leader, successor).await;
-                self.did(label, Did::Transfers, u64::from(asked));
-                if let (true, Some(after)) = (asked, back_after) {
-                    madsim::task::spawn(self.clone().give_back(label.to_string(), id, leader, after.duration()));
-                }
-                asked
+                self.transfer_leader(injection, region, to.as_ref(), *back_after).await
             }
             Fault::Starve(stay) => on_each(self.nodes(name, &stay.target, it), |node| {
                 madsim::task::spawn(self.clone().starve(label.to_string(), node, stay.lasts.map(Period::duration)));
@@ -251,6 +246,8 @@ impl Injector {
             if self.cluster.pause(*node, Still::Paused) {
                 self.count(Did::Pauses, 1);
                 self.expose(injection, Spot::Node(*node), stay.lasts);
+            } else {
+                self.miss(Miss::Victim(format!("{node} was paused already")));
             }
         }
         if let Some(lasts) = stay.lasts {

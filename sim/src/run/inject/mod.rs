@@ -5,8 +5,8 @@
 //! | `schedule`, `hooks` | when a fault is injected: by a step, a rule or a storm, or at an exact point |
 //! | `images` | power losses of copies of a disk, which the cluster does not notice |
 //! | `reads` | reads at the old and the new leader, right after an election |
-//! | `targets` | which nodes it hits |
-//! | `apply` | what each kind does, with `processes`, `links`, `disks`, `holds`, `members`, `wear` and `wipes` |
+//! | `targets`, `roles` | which nodes it hits, and which can play a role now |
+//! | `apply` | what each kind does, with `processes`, `transfers`, `links`, `disks`, `holds`, `members`, `wear` and `wipes` |
 //! | `accounts`, `ends`, `fills`, `history`, `pairs` | what it did, for the report |
 
 mod accounts;
@@ -28,15 +28,18 @@ mod messages;
 mod pairs;
 mod processes;
 mod reads;
+mod roles;
 mod schedule;
 mod targets;
+mod transfers;
 mod wear;
 mod wipes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use engine::types::{NodeId, ReplicaId};
+use engine::types::{NodeId, RegionId, ReplicaId};
 use madsim::task::JoinHandle;
 use tokio::sync::mpsc;
 
@@ -51,7 +54,7 @@ use crate::plan::model::PlannedFault;
 use crate::run::cluster::{Cluster, Still};
 use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::properties::{End, Meets, Role};
-use accounts::Account;
+use accounts::{Account, Miss};
 use disks::Reach;
 pub(super) use endings::Outage;
 pub(super) use ends::WAIT_FOR_IT;
@@ -60,6 +63,7 @@ pub use hooks::Listener;
 use hooks::{Aim, Deferred};
 use links::{Cut, Placed};
 pub(super) use majority::Lag;
+pub(super) use roles::Seek;
 
 /// The fault injector of one run. Clones share the faults that are in effect.
 #[derive(Clone)]
@@ -71,14 +75,20 @@ pub struct Injector {
     history: History,
     /// The index in `history` of the injection that this clone works on.
     current: Option<usize>,
+    /// What that injection needs of the nodes that its roles name.
+    seek: Seek,
     shared: Arc<Mutex<Shared>>,
     deferred: mpsc::UnboundedSender<Deferred>,
 }
 
 #[derive(Default)]
 struct Shared {
-    /// The last node that was hit as a leader, by the name of the injection.
-    old_leaders: BTreeMap<String, NodeId>,
+    /// The nodes that were hit as leaders, in order, each with the name of the injection.
+    old_leaders: Vec<(String, NodeId)>,
+    /// Those that no fault has named otherwise since.
+    hit_as_leader: BTreeSet<NodeId>,
+    /// The last leader of each region that accepted a transfer, and when it did.
+    transfers: BTreeMap<RegionId, (NodeId, Duration)>,
     obstacles: BTreeMap<u64, Placed>,
     last_obstacle: u64,
     /// The obstacles between nodes and brokers.
@@ -109,6 +119,8 @@ struct Shared {
     calm: bool,
     effects: BTreeMap<Did, u64>,
     accounts: BTreeMap<String, Account>,
+    /// What went amiss with an injection, by its index in the history.
+    misses: BTreeMap<usize, Miss>,
     ends: ends::Ends,
     /// The labels of the faults that were muted.
     muted: BTreeSet<String>,
@@ -174,8 +186,8 @@ impl Injector {
     pub fn new(cluster: Cluster, clients: Clients, listener: &Listener, branches: Branches) -> Injector {
         let (deferred, pending) = mpsc::unbounded_channel();
         let (hub, history) = (listener.hub.clone(), listener.history.clone());
-        let shared = Arc::default();
-        let injector = Injector { cluster, clients, hub, branches, history, current: None, shared, deferred };
+        let (shared, seek) = (Arc::default(), Seek::Able);
+        let injector = Injector { cluster, clients, hub, branches, history, current: None, seek, shared, deferred };
         injector.install_hooks(listener);
         madsim::task::spawn(injector.clone().run_deferred(pending));
         madsim::task::spawn(injector.clone().supervise());
@@ -208,13 +220,13 @@ impl Injector {
             return Err(Injected::NoTarget);
         }
         let (index, nth) = self.history.begin(injection, self.hub.trace().events());
-        let injector = self.working_on(Some(index));
+        let injector = self.working_on(Some(index)).seeking(injection.seek());
         let source = &injection.source;
         if self.branches.mutes(source, nth) || injection.always_disrupts() && self.branches.has_muted(source) {
             injector.mute(injection);
             return Err(Injected::Muted);
         }
-        self.open_account(injection);
+        self.open_account(injection, index);
         Ok(injector)
     }
 
@@ -229,9 +241,9 @@ impl Injector {
         if fault.properties().meets.is_only_delayed() {
             self.hub.state().sinks().discount_fault();
         }
-        let events = self.hub.trace().events();
+        let (events, is_needless) = (self.hub.trace().events(), self.is_needless());
         self.record(|record| {
-            record.hit = hit && !record.muted;
+            record.hit = hit && !record.muted && !is_needless;
             if record.events_after == record.events_before {
                 record.events_after = events;
             }
@@ -244,7 +256,9 @@ impl Injector {
         self.record(|record| record.muted = true);
         let victims: Vec<NodeId> = match fault {
             Fault::TransferLeader { region, to, .. } => {
-                self.handover(name, region, to.as_ref(), *it);
+                if let Ok(handover) = self.handover(injection, region, to.as_ref()) {
+                    self.hit_leader(name, handover.leader);
+                }
                 Vec::new()
             }
             _ => fault.targets().into_iter().flat_map(|target| self.nodes(name, target, *it)).collect(),

@@ -1,13 +1,11 @@
-//! Faults of processes: kills, restarts, slow nodes, crash loops, leader transfers and starved followers.
+//! Faults of processes: kills, restarts, slow nodes, crash loops and starved followers.
 
 use std::time::Duration;
 
-use engine::protocol::Request;
-use engine::types::{NodeId, RegionId, ReplicaId};
+use engine::types::NodeId;
 
 use super::super::hub::now;
 use super::Injector;
-use crate::outcome::injected::Source;
 use crate::outcome::report::Effect as Did;
 use crate::run::cluster::Still;
 use crate::scenario::fault::Direction;
@@ -57,11 +55,8 @@ impl Injector {
     /// The name of the draws that decide what the node's next power loss tears. It belongs to the fault: a muted fault keeps
     /// its number, and a branch's fault takes none.
     pub(super) fn name_power_loss(&self, node: NodeId) -> String {
-        match self.record(|record| record.source.clone()) {
-            Some(branch @ Source::Branch(_)) => return branch.to_string(),
-            // Shrinking turns a branch into a rule of its name, which must tear the same writes.
-            Some(Source::Rule(name)) if matches!(name.parse(), Ok(Source::Branch(_))) => return name,
-            _ => {}
+        if let Some(branch) = self.record(|record| record.source.branch()).flatten() {
+            return branch.to_string();
         }
         let mut shared = self.shared();
         let count = shared.power_losses.entry(node).or_default();
@@ -94,11 +89,6 @@ impl Injector {
         }
     }
 
-    /// Asks `leader` to hand the region over. Returns whether it accepted.
-    pub(super) async fn transfer(&self, region: RegionId, leader: NodeId, to: ReplicaId) -> bool {
-        self.cluster.ask(leader, Request::Transfer { region, to }, Duration::from_secs(2)).await.is_ok()
-    }
-
     /// Stops the node for `percent` of the time, as long as it lasts.
     pub(super) async fn slow(self, node: NodeId, percent: u64, lasts: Option<Duration>) {
         let until = lasts.map(|lasts| now() + lasts);
@@ -128,28 +118,6 @@ impl Injector {
             }
             self.bring_back(node);
             madsim::time::sleep(every).await;
-        }
-    }
-
-    /// Asks the region's current leader to hand over to `leader`, until one accepts.
-    pub(super) async fn give_back(self, label: String, region: RegionId, leader: NodeId, after: Duration) {
-        // The time counts from the election of another leader, not from the request.
-        while self.hub.state().leader(region) == Some(leader) && !self.shared().calm {
-            madsim::time::sleep(POLL).await;
-        }
-        madsim::time::sleep(after).await;
-        while !self.shared().calm {
-            let (leads, replicas) = {
-                let state = self.hub.state();
-                (state.leader(region), state.replicas_of(region))
-            };
-            // It may have been moved meanwhile.
-            let Some((_, to)) = replicas.into_iter().find(|(node, _)| *node == leader) else { return };
-            let Some(leads) = leads.filter(|leads| *leads != leader) else { return };
-            if self.transfer(region, leads, to).await {
-                return self.did(&label, Did::Transfers, 1);
-            }
-            madsim::time::sleep(POLL).await;
         }
     }
 

@@ -196,18 +196,33 @@ fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(S
         entry.checked = met.as_ref().map_or(entry.checked, |met| met.done.max(1));
         met.into_iter().chain(parts.injector.shortfall_of(label)).for_each(|effect| entry.effects.add(effect));
     }
+
+    // A rule whose fault had no effect has missed its fill too, and may count as not fired. It gets only the first reason.
+    let mut idle_rules = BTreeSet::new();
     for (label, why) in idle {
-        let demand = labels.iter().find(|(known, _)| *known == label).map(|(_, demand)| demand.clone());
-        let demand = demand.unwrap_or_else(|| {
+        let rule = plan.rules.iter().find(|rule| rule_label(&rule.name) == label).map(|rule| &rule.name);
+        let written = labels.iter().find(|(known, _)| *known == label).map(|(_, demand)| demand.clone());
+        let demand = written.or(rule.map(|name| Demand::new(Kind::Rule, name))).unwrap_or_else(|| {
             // A branch has added the fault.
             let added = Demand::new(Kind::Fault, label);
             state.account.list(added.clone(), if plan.expect.may_idle { Need::Optional } else { Need::EachRun });
             added
         });
         state.account.void(&demand, Skip::NoEffect, why);
+        idle_rules.extend(rule.cloned());
     }
     for (skip, rules) in [(Skip::DidNotHappen, state.unfired_rules()), (Skip::TooLate, too_late)] {
-        rules.into_iter().for_each(|(name, why)| state.account.void(&Demand::new(Kind::Rule, name), skip, why));
+        for (name, why) in rules {
+            let demand = Demand::new(Kind::Rule, &name);
+            match parts.injector.why_leader_stayed(&rule_label(&name)) {
+                _ if idle_rules.contains(&name) => {}
+                Some(cause) => {
+                    state.account.void(&demand, Skip::NoEffect, cause);
+                    idle_rules.insert(name);
+                }
+                None => state.account.void(&demand, skip, why),
+            }
+        }
     }
 }
 

@@ -161,7 +161,7 @@ fn modifiers() -> Vec<Key> {
         time("every", "The time from each start to the next crash.").or("300ms"),
         percent("percent", 99, "The share of the time that the nodes are paused.").or(75),
         time("for", "The fault ends after this time, or at an earlier calm. Default: at `heal`, `resume` or the calm."),
-        target("to", "The new leader (default: a random follower), or the other end of the links (default: all nodes \
+        target("to", "The new leader (default: a random follower that can take over), or the other end of the links (default: all nodes \
             and clients)."),
         time("back_after", "Asks for the leadership back after this time."),
         word("direction", is::<Direction>, Direction::WORDS, "The direction that is blocked, as the target or the \

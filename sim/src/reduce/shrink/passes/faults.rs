@@ -87,9 +87,13 @@ pub fn expand_storms(scenario: &mut Scenario, plan: &Plan, seen: &Seen) {
             }
             Source::Step(_) | Source::Rule(_) => continue,
         };
-        let Some(fault) = fault.filter(|_| scenario.rules.iter().all(|drawn| drawn.rule.name != name)) else {
+        let Some(mut fault) = fault.filter(|_| scenario.rules.iter().all(|drawn| drawn.rule.name != name)) else {
             continue;
         };
+        // A storm's receiver may be down. A rule has to ask for that.
+        if let (Fault::TransferLeader { to, .. }, Source::Storm(_)) = (&mut fault, &injected.source) {
+            to.get_or_insert(Target::RandomNode);
+        }
         let rule = Rule { name, line: free_line(scenario), after: Some(after), ..build::rule(named(START), 1, fault) };
         scenario.rules.push(DrawnRule { rule, nth_most: 1 });
     }
