@@ -3,7 +3,7 @@
 //!
 //! The path of one seed:
 //!
-//! 1. `Scenario::read` in `scenario/file.rs` decodes the TOML file, or reports the line and column of each mistake.
+//! 1. `Scenario::of_file` in `scenario/file.rs` decodes the TOML file, or reports the line and column of each mistake.
 //! 2. `Plan::resolve` in `plan/model.rs` draws the seed's faults and workload. The plan is plain data.
 //! 3. `run_cases` in `sweep/batch.rs` gives the plan to a worker process ([`sweep::process`]). Each seed has its own process.
 //! 4. [`sweep::worker::main`] calls `run::simulate_plan` on a fresh thread. The run starts a [`run::cluster`] of unchanged

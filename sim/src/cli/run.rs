@@ -137,11 +137,18 @@ impl Run {
         }
         let project =
             project_for(&self.scenarios).or_else(|none| if self.generator.is_some() { here() } else { Err(none) })?;
-        let scenarios = match self.generator {
+        let mut scenarios = match self.generator {
             // What all of them have in common.
             Some(generator) => vec![generator.generate(0, &project.root).map_err(Failure::harness)?],
             None => self.runnable(scenarios_without(&project, &self.scenarios, &self.exclude)?)?,
         };
+        if self.update_snapshots {
+            let afresh = |scenario: Scenario| {
+                let shown = project.shown(&scenario.file());
+                scenario.afresh(&shown)
+            };
+            scenarios = scenarios.into_iter().map(afresh).collect::<Result<_, _>>().map_err(Failure::usage)?;
+        }
         let choice = self.choose(&project, &scenarios)?;
         self.sweep(project, scenarios, &choice, None)
     }
@@ -204,8 +211,10 @@ impl Run {
 
     /// Runs the seeds of `choice`. It has an entry for each failure of `again`, or else for each scenario.
     fn sweep(&self, project: Project, scenarios: Vec<Scenario>, choice: &Choice, again: Option<&Again>) -> Ended {
-        let picked: Vec<String> =
-            scenarios.iter().flat_map(Scenario::picked_options).map(|line| format!("  {line}")).collect();
+        let mut picked: Vec<String> = Vec::new();
+        if self.work.verbose || scenarios.len() == 1 {
+            picked.extend(scenarios.iter().flat_map(Scenario::picked_options).map(|line| format!("  {line}")));
+        }
 
         if self.update_snapshots && self.work.profile != Profile::Default {
             return Err(Failure::usage("--update-snapshots goes with the default profile: snapshots must hold for it"));

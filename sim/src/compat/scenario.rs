@@ -291,6 +291,8 @@ impl working::Scenario {
             steps: unlabelled(&self.steps),
             cells: self.cells.iter().map(|(name, cell)| (name.clone(), cell.unlabelled())).collect(),
             picked: Default::default(),
+            former_batches: None,
+            workload_lines: Vec::new(),
             stated_options: Default::default(),
             sql_files: Vec::new(),
             ..self.clone()

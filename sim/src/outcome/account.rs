@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::effect::{Effect, Effects, Unit};
 use super::help;
-use super::wording::plain;
+use super::wording::{is_numbered, plain};
 use crate::text::counted;
 
 /// Declares an enum whose variants have words for people, and their names in JSON.
@@ -79,7 +79,7 @@ worded! {
         OtherMode = "this kind of run does not check it",
         BeyondRepair = "the damage may be beyond repair",
         DidNotHappen = "it did not happen",
-        TooLate = "it came after the fill's end",
+        TooLate = "it missed its fill",
         NoEffect = "it had no effect",
         Vacuous = "the run was vacuous",
         Unreviewed = "it has no reviewed file",
@@ -220,6 +220,9 @@ impl Demand {
 impl fmt::Display for Demand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.kind, self.name.as_str()) {
+            (kind, name) if self.place.is_some() && is_numbered(&kind.to_string(), name) => {
+                return write!(f, "the {kind} on {}", self.place.as_deref().unwrap_or_default());
+            }
             (Kind::Cell, "") => write!(f, "the whole scenario")?,
             (kind, "") => write!(f, "any {kind}")?,
             (kind @ (Kind::Oracle | Kind::Environment | Kind::Ending | Kind::Snapshot), name) => {
@@ -343,6 +346,18 @@ impl Account {
             let times = entry.skipped.remove(&old).unwrap_or(0);
             entry.skip(new, times);
         }
+    }
+
+    /// Adds the place of a demand that was listed without one.
+    pub fn place(&mut self, kind: Kind, name: &str, place: &str) {
+        if let Some((demand, entry)) = self.0.remove_entry(&Demand::new(kind, name)) {
+            self.0.insert(demand.at(place), entry);
+        }
+    }
+
+    /// Changes the sentences that explain the skips.
+    pub fn reword(&mut self, reword: &dyn Fn(&str) -> String) {
+        self.0.values_mut().for_each(|entry| entry.detail = entry.detail.as_deref().map(reword));
     }
 
     /// Makes all demands optional, for a run that need not reach its end.

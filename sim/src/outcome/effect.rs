@@ -29,6 +29,8 @@ pub(crate) enum Unit {
     Ms,
     Hits,
     Crashes,
+    /// The different keys among the rows of a load.
+    Keys,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +96,10 @@ impl fmt::Display for Effect {
             Unit::Rows => write!(f, "{subject} changed {rows}"),
             Unit::Writes | Unit::DrawnWrites => write!(f, "{subject} changed a row {}", share("time")),
             Unit::Columns => write!(f, "it filled {}", share("column")),
+            Unit::Keys => {
+                let keys = counted(done, "key");
+                write!(f, "{} of its {asked} rows replaced an earlier one, because they have {keys}", asked - done)
+            }
             Unit::ViewRows => write!(f, "it had {rows} to read"),
             Unit::Firings => write!(f, "it fired {}", share("time")),
             Unit::Injections => write!(f, "{} had an effect", share("injection")),

@@ -100,7 +100,12 @@ fn unnamed_rule(text: &str) -> Option<(String, &str)> {
 
 /// Whether a rule has this name because its file gives it none.
 pub(crate) fn is_unnamed(rule: &str) -> bool {
-    rule.strip_prefix("rule ").is_some_and(|number| number.parse::<u64>().is_ok())
+    is_numbered("rule", rule)
+}
+
+/// Whether `name` is only the `noun` and a number.
+pub(crate) fn is_numbered(noun: &str, name: &str) -> bool {
+    name.split_once(' ').is_some_and(|(first, number)| first == noun && number.parse::<u64>().is_ok())
 }
 
 fn word(text: &str) -> (&str, &str) {

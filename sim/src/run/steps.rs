@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use super::answers::{self, one_line};
 use super::clients::Clients;
 use super::hub::{Hub, It, now};
-use super::inject::Injector;
+use super::inject::{Injector, Seek};
 use super::leeway::Leeway;
 use super::probes;
 use super::refusal::Before;
@@ -32,7 +32,7 @@ use crate::scenario::overlap::Operation;
 use crate::scenario::period::Period;
 use crate::scenario::steps::setup_len;
 use crate::scenario::target::Target;
-use crate::scenario::{Load, Statement, Unknown, Until, Wait};
+use crate::scenario::{Load, Statement, Unknown, Until, Wait, data};
 use crate::statement::{Kind, kind};
 use crate::text::counted;
 
@@ -230,7 +230,7 @@ impl Steps {
 
     async fn sql(&mut self, step: &Step, statement: &Statement, operation: Option<Operation>) -> Result<(), Failed> {
         let (clients, hub) = (self.clients.clone(), self.hub.clone());
-        let node = statement.node.as_ref().and_then(|target| self.nodes("sql", target).first().copied());
+        let node = statement.node.as_ref().and_then(|target| self.nodes("sql", target, Seek::Running).first().copied());
         if statement.node.is_some() && node.is_none() {
             let failed = wrong("`node` matches no node at this time".to_string()).at_line(&step.line);
             return self.leeway.excuse(step, Err(failed));
@@ -271,10 +271,10 @@ impl Steps {
         Ok(())
     }
 
-    /// The nodes that `target` means now. `old leader` is the last leader that a step has hit.
-    fn nodes(&self, name: &str, target: &Target) -> Vec<NodeId> {
-        let name = if *target == Target::OldLeader { "step" } else { name };
-        self.injector.nodes(name, target, It::default())
+    /// The nodes that `target` means now. `old leader` is the last leader that a fault has hit, in whatever state.
+    fn nodes(&self, name: &str, target: &Target, seek: Seek) -> Vec<NodeId> {
+        let (name, seek) = if *target == Target::OldLeader { ("step", Seek::Any) } else { (name, seek) };
+        self.injector.seeking(seek).nodes(name, target, It::default())
     }
 
     async fn wait(&mut self, wait: &Wait) -> Result<(), Failed> {
@@ -289,7 +289,7 @@ impl Steps {
         while now() < deadline {
             if let (true, Until::Up(target) | Until::Down(target)) = (nodes.is_empty(), &wait.until) {
                 // The target is resolved only once.
-                nodes = self.nodes("wait", target);
+                nodes = self.nodes("wait", target, Seek::Down);
             }
             let probe = self.holds(&wait.until, &nodes, counter, used);
             let probed = match (madsim::time::timeout(deadline - now(), probe).await, &wait.until) {
@@ -498,6 +498,7 @@ async fn run_load(clients: Clients, hub: Hub, line: Line, load: Load) -> Result<
     let unfit = |what: String| Failed::new(Outcome::Harness, what);
     let (mut batches, columns) = clients.rows(&table, &load).map_err(unfit)?;
     super::script::loaded(line.number(), &batches);
+    let mut keys = if clients.written_scenario().is_some() { data::keys(&table, &batches) } else { Vec::new() };
     let client = load.client.as_deref().unwrap_or(STEPS);
     let deadline = now() + deadline_of(&clients, client, load.within, load.unknown);
     let mut rows = 0;
@@ -522,11 +523,19 @@ async fn run_load(clients: Clients, hub: Hub, line: Line, load: Load) -> Result<
     }
     let told = format!("load of {}: {rows} rows", load.table);
     hub.note("answer", &told);
+
+    // A load that gave up has written its first rows.
+    keys.truncate(usize::try_from(rows).unwrap_or(usize::MAX));
+    let replaced = data::repeats(keys);
     let mut state = hub.state();
     state.story.step(line.number(), told);
     let entry = state.account.item(Demand::write(&format!("load of {}", load.table), &line));
-    entry.count(Effect::new(Unit::Rows, rows));
+    entry.count(Effect::new(Unit::Rows, rows - replaced));
     entry.effects.add(columns);
+    if replaced > 0 {
+        let remedy = "add the column that tells them apart to the PRIMARY KEY, or remove them from the file";
+        entry.effects.add(Effect::new(Unit::Keys, rows - replaced).of(rows).or_else(remedy));
+    }
     Ok(())
 }
 

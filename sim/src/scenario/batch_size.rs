@@ -17,7 +17,7 @@ use super::progress::Progress;
 use super::steps::all_steps;
 use super::target::Region;
 use super::trigger::Trigger;
-use super::{data, storage_size};
+use super::{Each, data, storage_size};
 use crate::outcome::Outcome;
 use crate::statement::parse_on_storage;
 
@@ -27,8 +27,10 @@ const WINDOWS_AFTER_A_DEATH: u64 = 3;
 const WINDOWS_AFTER_OTHERS: u64 = 10;
 /// A view or a later round is assumed to have this many times fewer rows than its table.
 const DERIVED: u64 = 8;
-/// More batches than this make a fill take too long.
-const BATCHES_MAX: u64 = 1_000;
+/// Earlier releases suited the size to a fill's smallest table, unless the watched one then had more batches than this.
+const FORMER_BATCHES_MAX: u64 = 1_000;
+/// More batches of a table that no rule watches get a warning.
+const UNWATCHED_BATCHES_MAX: u64 = 200;
 /// An aggregate combines pages of so many rows, so its whole fill can be one batch.
 const COMBINED_PAGE_ROWS: u64 = 32_768;
 /// The assumed size of a row that no file holds.
@@ -44,15 +46,75 @@ pub(super) fn pick(scenario: &mut Scenario, is_set: &dyn Fn(&str) -> bool) -> Op
     }
 
     let estimate = Estimate::of(scenario);
-    let rows = rules().filter_map(|rule| estimate.batch_for(rule)).min()?;
     let is_later = |rule: &Rule| matches!(&rule.on, Trigger::Fill(place) if place.progress.round() > Some(1));
-    let needs_rounds = !is_set("fill_live_rows") && rules().any(is_later);
+    let fill_live_rows = (!is_set("fill_live_rows") && rules().any(is_later)).then_some(1);
+    let of_size = |fill_chunk_rows: u64| Batches { fill_chunk_rows, fill_live_rows };
+    let suited = rules().filter_map(|rule| estimate.batch_for(rule)).min().map(of_size);
+    let former = rules().filter_map(|rule| estimate.former_batch_for(rule)).min().map(of_size);
 
-    let options = &mut scenario.cluster.options;
-    options.fill_chunk_rows = rows;
-    let fill_live_rows = needs_rounds.then_some(1);
-    options.fill_live_rows = fill_live_rows.unwrap_or(options.fill_live_rows);
-    Some(Picked::Batches { fill_chunk_rows: rows, fill_live_rows })
+    scenario.former_batches = if former == suited { None } else { former };
+    suited.map(|batches| batches.apply(scenario))
+}
+
+/// The picked options of the fills.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Batches {
+    pub fill_chunk_rows: u64,
+    fill_live_rows: Option<u64>,
+}
+
+impl Batches {
+    fn apply(self, scenario: &mut Scenario) -> Picked {
+        let options = &mut scenario.cluster.options;
+        options.fill_chunk_rows = self.fill_chunk_rows;
+        options.fill_live_rows = self.fill_live_rows.unwrap_or(options.fill_live_rows);
+        Picked::Batches(self)
+    }
+}
+
+impl Scenario {
+    /// Whether earlier releases picked another size for it, or for one of its cells.
+    pub(crate) fn has_former_batches(&self) -> bool {
+        self.seeds_of_cells().any(|seed| self.of_seed(seed).0.former_batches.is_some())
+    }
+
+    /// Gives that size to the cell of `seed`, which is one of [`Scenario::seeds_of_cells`].
+    pub(crate) fn use_former_batches(&mut self, seed: u64) {
+        if let Some((_, cell)) = self.cells.get_mut(seed as usize) {
+            cell.use_former_batches(0);
+            self.picked = self.cells.iter().flat_map(|(_, cell)| cell.picked.clone()).collect();
+        } else if let Some(former) = self.former_batches {
+            let picked = former.apply(self);
+            self.picked.retain(|other| !matches!(other, Picked::Batches(_)));
+            self.picked.insert(picked);
+        }
+    }
+}
+
+/// A warning for each large table that is read in tiny batches, because a rule watches a small one.
+pub(super) fn warnings(scenario: &Scenario) -> Vec<String> {
+    if !scenario.picked.iter().any(|picked| matches!(picked, Picked::Batches(_))) {
+        return Vec::new();
+    }
+    let (estimate, rows) = (Estimate::of(scenario), scenario.cluster.options.fill_chunk_rows);
+    let mut warnings = Vec::new();
+    for rule in scenario.rules.iter().map(|drawn| &drawn.rule) {
+        let Trigger::Fill(place) = &rule.on else { continue };
+        let Some((sources, _)) = estimate.fills.get(&place.fill) else { continue };
+        let Some((small, watched)) = Estimate::watched(rule, sources) else { continue };
+        for (large, size) in sources.iter().filter(|(_, size)| size.rows > DERIVED.saturating_mul(watched.rows)) {
+            if size.rows / rows > UNWATCHED_BATCHES_MAX {
+                warnings.push(format!(
+                    "with the picked fill_chunk_rows = {rows}, {} reads {large} in about {} batches, which is slow; the \
+                     rule on line {} watches {small}, and `region = \"{large}/0\"` would watch the larger table",
+                    place.fill,
+                    size.rows / rows,
+                    rule.line
+                ));
+            }
+        }
+    }
+    warnings
 }
 
 /// An estimate of the rows that the steps put into tables.
@@ -65,7 +127,7 @@ pub(crate) fn table_rows(scenario: &Scenario) -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Picked {
     /// By [`pick`].
-    Batches { fill_chunk_rows: u64, fill_live_rows: Option<u64> },
+    Batches(Batches),
     /// By [`storage_size::pick`].
     Storage { factor: u64 },
 }
@@ -73,7 +135,7 @@ pub(crate) enum Picked {
 impl fmt::Display for Picked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Picked::Batches { fill_chunk_rows, fill_live_rows } => {
+            Picked::Batches(Batches { fill_chunk_rows, fill_live_rows }) => {
                 write!(f, "the simulator picked fill_chunk_rows = {fill_chunk_rows}")?;
                 if let Some(rows) = fill_live_rows {
                     write!(f, " and fill_live_rows = {rows}")?;
@@ -180,23 +242,40 @@ impl Estimate<'_> {
         names.iter().filter_map(|name| Some((name.clone(), *self.relations.get(&name.to_lowercase())?))).collect()
     }
 
+    /// The source that decides the rule's batch size: the one that it watches, or the smallest of several.
+    fn watched<'s>(rule: &Rule, sources: &'s Sources) -> Option<&'s (String, Size)> {
+        let Trigger::Fill(place) = &rule.on else { return None };
+        let named = match (&place.region, &rule.each) {
+            (Some(Region::Of(table, _)), _) | (_, Some(Each::RegionOf(table))) => {
+                sources.iter().find(|(name, _)| name == table)
+            }
+            (_, Some(_)) => None,
+            (_, None) => sources.first(),
+        };
+
+        // The estimate knows neither a hidden stage, nor the rows that clients write.
+        let has_rows = |(_, size): &&(String, Size)| size.rows > 0;
+        named.filter(has_rows).or_else(|| sources.iter().filter(has_rows).min_by_key(|(_, size)| size.rows))
+    }
+
     /// The batch size that the rule needs. None if it can fire without a change.
     fn batch_for(&self, rule: &Rule) -> Option<u64> {
         let Trigger::Fill(place) = &rule.on else { return None };
         let (sources, batch) = self.fills.get(&place.fill)?;
-        let sizes = || sources.iter().map(|(_, size)| size).filter(|size| size.rows > 0);
-        let watched = match &place.region {
-            Some(Region::Of(table, _)) => sources.iter().find(|(name, _)| name == table),
-            _ if rule.each.is_some() => None,
-            _ => sources.first(),
-        };
+        self.batch_of(rule, Estimate::watched(rule, sources).map(|(_, size)| size), batch)
+    }
 
-        // Reviewed snapshots have the size that suits the smallest source, so it stays while it is affordable.
-        let for_all = self.batch_of(rule, sizes().min_by_key(|size| size.rows), batch)?;
-        match watched {
-            Some((_, watched)) if watched.rows / for_all > BATCHES_MAX => self.batch_of(rule, Some(watched), batch),
-            _ => Some(for_all),
-        }
+    /// The same as earlier releases computed it.
+    fn former_batch_for(&self, rule: &Rule) -> Option<u64> {
+        let Trigger::Fill(place) = &rule.on else { return None };
+        let (sources, batch) = self.fills.get(&place.fill)?;
+        let smallest = sources.iter().map(|(_, size)| size).filter(|size| size.rows > 0).min_by_key(|size| size.rows);
+        let for_all = self.batch_of(rule, smallest, batch)?;
+
+        let watches_one = matches!(place.region, Some(Region::Of(..))) || rule.each.is_none();
+        let is_slow =
+            Estimate::watched(rule, sources).is_some_and(|(_, size)| size.rows / for_all > FORMER_BATCHES_MAX);
+        if watches_one && is_slow { self.batch_for(rule) } else { Some(for_all) }
     }
 
     /// The same if the rule watches a source of `size`, whose batches have at most `batch` rows.

@@ -60,6 +60,8 @@ impl Scenario {
             },
             cells: Vec::new(),
             picked: Default::default(),
+            former_batches: None,
+            workload_lines: Vec::new(),
             stated_options: Default::default(),
             sql_files: Vec::new(),
         }
@@ -137,8 +139,9 @@ pub(crate) fn isolate(target: Target, ms: u64) -> Fault {
     Fault::Isolate(Cutoff { target, direction: Direction::Both, lasts: millis(ms) })
 }
 
+/// Without `to`, the receiver is any other replica, also one that is down.
 pub(crate) fn transfer(region: Region, to: Option<Target>) -> Fault {
-    Fault::TransferLeader { region: Regions::One(region), to, back_after: None }
+    Fault::TransferLeader { region: Regions::One(region), to: to.or(Some(Target::RandomNode)), back_after: None }
 }
 
 /// A fault of all links of the node. The caller adds its effect.

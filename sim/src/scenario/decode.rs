@@ -29,8 +29,8 @@ use super::dry_run::{DryRun, Task};
 use super::folders::data_file;
 use super::language::{SCENARIO, SEED_MAX};
 use super::matrix::Cell;
-use super::model::{Cluster, Scenario};
-use super::position::{Problems, Source, fatal_problem, one_of};
+use super::model::{Cluster, Scenario, Workload};
+use super::position::{Problems, Source, fatal_problem};
 use super::raw::{self, Node, Shape};
 use super::target::{Region, Regions, Target};
 use super::{Store, Unknown, implied};
@@ -133,6 +133,8 @@ impl Decoder<'_> {
         self.check_names();
 
         let stated = raw.child("cluster").into_iter().flat_map(|cluster| cluster.items("options"));
+        let line = |(one, raw): (&Workload, &Node)| (one.name.clone(), self.source.line(raw.span().start));
+        let workload_lines = workloads.iter().zip(raw.items("workload")).map(line).collect();
         let mut scenario = Scenario {
             name: name.to_string(),
             directory: self.directory.to_path_buf(),
@@ -144,6 +146,7 @@ impl Decoder<'_> {
             accept_data_loss: raw.get("accept_data_loss")?,
             cluster: self.cluster.clone(),
             stated_options: stated.map(|option| option.name.get_ref().clone()).collect(),
+            workload_lines,
             steps,
             rules,
             workloads,
@@ -242,7 +245,8 @@ impl Decoder<'_> {
         for value @ Node { name, .. } in raw {
             last = value.span();
             if !names.contains(&name.get_ref().as_str()) {
-                self.source.wrong(name.span(), one_of("an option", name.get_ref(), &names));
+                let message = self.source.unknown_key("an option", name, &names);
+                self.source.wrong(name.span(), message);
                 continue;
             }
             let before = table.insert(name.get_ref().clone(), value.value()?);

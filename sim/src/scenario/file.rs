@@ -20,15 +20,21 @@ pub const PLAN_BYTES_MAX: usize = 16 << 20;
 /// Each brace, and each dot in a key, makes the TOML parser allocate a table of over a kilobyte.
 const BRACES_AND_DOTS_MAX: usize = 500_000;
 
-impl Scenario {
-    /// Reads the scenario at `path`, and checks it as [`Scenario::dry_run`] does. Messages name the file `shown`.
-    pub fn read(path: &Path, shown: &str) -> Result<Scenario, Problems> {
-        read_with(path, shown, |directory| Some(DryRun::new(directory)))
-    }
+/// How far the SQL of a file is checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Check {
+    Syntax,
+    /// As in [`Scenario::dry_run`].
+    DryRun,
+}
 
-    /// Reads the scenario at `path`, and only parses its SQL.
-    pub fn read_quickly(path: &Path, shown: &str) -> Result<Scenario, Problems> {
-        read_with(path, shown, |_| None)
+impl Scenario {
+    /// The scenario at `path`, without regard to its reviewed snapshots. Messages name the file `shown`.
+    pub(crate) fn of_file(path: &Path, shown: &str, check: Check) -> Result<Scenario, Problems> {
+        let text = read_text(path, shown, "scenario", SCENARIO_BYTES_MAX)?;
+        let name = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
+        let directory = path.parent().unwrap_or(Path::new("."));
+        of_cells(&text, shown, name, directory, (check == Check::DryRun).then(|| DryRun::new(directory)))
     }
 
     /// The scenario of `text`. Its SQL is only parsed, and its data files are in `directory`.
@@ -40,13 +46,6 @@ impl Scenario {
     pub fn dry_run(text: &str, shown: &str, name: &str, directory: &Path) -> Result<Scenario, Problems> {
         of_cells(text, shown, name, directory, Some(DryRun::new(directory)))
     }
-}
-
-fn read_with(path: &Path, shown: &str, dry_run: fn(&Path) -> Option<DryRun>) -> Result<Scenario, Problems> {
-    let text = read_text(path, shown, "scenario", SCENARIO_BYTES_MAX)?;
-    let name = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
-    let directory = path.parent().unwrap_or(Path::new("."));
-    of_cells(&text, shown, name, directory, dry_run(directory))
 }
 
 /// Whether the file is readable, and has no top-level key of a scenario. It is only lexed, up to the first such key.

@@ -50,6 +50,10 @@ pub(crate) struct Scenario {
     pub cells: Vec<(String, Scenario)>,
     /// The options that the simulator picked, for the scenario or for its cells.
     pub picked: BTreeSet<batch_size::Picked>,
+    /// What earlier releases picked instead. Reviewed snapshots may have that size.
+    pub former_batches: Option<batch_size::Batches>,
+    /// The name and the line of each workload.
+    pub workload_lines: Vec<(String, u32)>,
     /// The names of the options that the file sets.
     pub stated_options: BTreeSet<String>,
     /// The SQL files that it includes, as it names them.

@@ -156,6 +156,28 @@ impl<'a> Source<'a> {
         file.line(at) as u32
     }
 
+    /// The message for a key that its table does not have. A key of the top level may have slipped below a header.
+    pub(super) fn unknown_key(&self, what: &str, key: &toml::Spanned<impl AsRef<str>>, known: &[&str]) -> String {
+        let name = key.get_ref().as_ref();
+        let (file, at) = self.locate(key.span().start);
+        let (above, indent) = file.text[..at].rsplit_once('\n').unwrap_or_default();
+        let is_header =
+            |line: &&str| line.starts_with('[') && line.trim_matches(['[', ']']).starts_with(char::is_alphabetic);
+        let header =
+            above.lines().rev().map(str::trim_start).find(is_header).and_then(|line| line.split_whitespace().next());
+
+        // In a rule, `sql` is more likely meant for `do`.
+        let is_of_top = super::language::SCENARIO.names().contains(&name) && (name, header) != ("sql", Some("[[on]]"));
+        match header {
+            Some(header) if is_of_top && indent.trim().is_empty() => {
+                format!(
+                    "expected {what}, found \"{name}\", which is below {header}; move it up, above the first header"
+                )
+            }
+            _ => one_of(what, name, known),
+        }
+    }
+
     /// The place of the step at a position. `names` are those of the included files.
     pub(super) fn place(&self, position: usize, names: &[String]) -> Line {
         let line = self.line(position);

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use toml::de::{DeTable, DeValue, ValueDeserializer};
 use toml::{Spanned, Table, Value};
 
-use super::position::{Source, one_of};
+use super::position::Source;
 
 /// The TOML parser refuses the plan of a deeper scenario.
 const REPEAT_DEPTH_MAX: usize = 25;
@@ -131,7 +131,7 @@ impl Node {
             (Shape::Table(keys, others), DeValue::Table(entries)) => {
                 for (name, value) in entries {
                     let known = keys.iter().find(|key| key.name == name.get_ref()).or(others.as_deref());
-                    let known = known.ok_or_else(|| (name.span(), one_of("a key", name.get_ref(), &key.names())))?;
+                    let known = known.ok_or_else(|| (name.span(), source.unknown_key("a key", name, &key.names())))?;
                     let name = Spanned::new(name.span(), name.get_ref().to_string());
                     node.children.push(Node::read(name, value, known, source)?);
                 }

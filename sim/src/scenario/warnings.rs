@@ -21,6 +21,9 @@ pub(crate) fn of(scenario: &Scenario, shown: &str, wall: Period) -> BTreeSet<Str
     let of_limits = cells.iter().flat_map(|cell| of_environment(cell).into_iter().chain(of_sleeps(cell)));
     let mut warnings = BTreeSet::from_iter(of_limits.map(|text| format!("warning: {shown}: {text}")));
 
+    let of_batches = cells.iter().filter(|cell| cell.cells.is_empty()).flat_map(|cell| batch_size::warnings(cell));
+    warnings.extend(of_batches.map(|text| format!("warning: {shown}: {text}")));
+
     cells.dedup_by(|one, other| one.steps == other.steps && one.workloads == other.workloads);
     for cell in cells {
         let rows = batch_size::table_rows(cell);

@@ -80,7 +80,7 @@ pub(crate) fn long_form(scenario: &Scenario, folder: &Path) -> Result<Scenario, 
     let name = format!("{}.toml", scenario.name);
     let file = folder.join(&name);
     std::fs::write(&file, to_toml(&scenario)?).map_err(|err| format!("{} cannot be written: {err}", file.display()))?;
-    Scenario::read_quickly(&file, &name).map_err(|problems| problems.to_string())
+    Scenario::of_file(&file, &name, super::file::Check::Syntax).map_err(|problems| problems.to_string())
 }
 
 fn cluster(scenario: &Scenario) -> Result<Entries, String> {
@@ -318,6 +318,8 @@ pub(crate) mod tests {
         let mut scenario = Scenario { cells: Vec::new(), ..scenario.clone() };
         steps::each_step(&mut scenario.steps, &mut |step| step.line = crate::outcome::line::Line::Own(0));
         scenario.picked.clear();
+        scenario.former_batches = None;
+        scenario.workload_lines.clear();
         scenario.stated_options.clear();
         scenario.sql_files.clear();
         scenario.rules.iter_mut().for_each(|drawn| drawn.rule.line = 0);

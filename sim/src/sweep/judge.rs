@@ -45,6 +45,7 @@ pub(crate) fn judge_kinds(
     snapshots: Option<&Path>,
     kinds: &[Kind],
 ) -> FullReport {
+    super::lines::locate(&mut report, scenario.of_seed(seed).0);
     let expected = scenario.expect.outcome;
     if expected != Outcome::Pass {
         report.observed.checks.waive();

@@ -2,12 +2,12 @@
 //!
 //! | step | modules |
 //! |---|---|
-//! | Find the scenarios, and choose their seeds | [`project`], [`seeds`] |
+//! | Find the scenarios, and choose their seeds | [`project`], `reviewed`, [`seeds`] |
 //! | Draw other settings, on request | `vary` |
 //! | Give each seed to a thread | [`batch`], [`pool`] |
 //! | Run it in a process | [`process`] in the runner, [`worker`] in the child, [`log`] |
 //! | Or run it in another way | `mode`, `real`, `upgrade`, `forks` |
-//! | Check its report | [`judge`], `costs` |
+//! | Check its report | [`judge`], `costs`, `lines` |
 //! | Keep a failure | [`case`], `inputs`, `failed` |
 //! | Maintain the snapshot files | [`update`], `orphans` |
 
@@ -18,6 +18,7 @@ pub(crate) mod failed;
 pub(crate) mod forks;
 pub(crate) mod inputs;
 pub mod judge;
+mod lines;
 pub mod log;
 pub(crate) mod mode;
 pub(crate) mod model;
@@ -25,6 +26,7 @@ pub(crate) mod orphans;
 pub mod process;
 pub mod project;
 pub(crate) mod real;
+mod reviewed;
 pub mod update;
 pub(crate) mod upgrade;
 pub(crate) mod vary;

@@ -251,7 +251,9 @@ fn a_sweep_names_what_no_seed_has_done() {
         "wait_for_faults = true",
     ];
     let output = run(&[], &lines, 0);
-    for words in ["storm 1/rot", "storm 1/lying_disk", "rule 1", "no scrub has run", "SELECT k, random() FROM t"] {
+    for words in
+        ["storm 1/rot", "storm 1/lying_disk", "the rule on line 6", "no scrub has run", "SELECT k, random() FROM t"]
+    {
         assert_lines(&output, words, 1);
     }
     assert_lines(&output, "storm 1/crash", 0);
@@ -303,4 +305,25 @@ fn two_queries_on_one_line_have_different_signatures() {
     ] {
         assert_eq!(project(&[TABLE], &[line, ALONE]).json(RUN, 10).0[0]["signature"], signature);
     }
+}
+
+#[test]
+fn a_load_says_how_many_of_its_rows_replaced_each_other() {
+    let sql = ["CREATE TABLE log (k INT PRIMARY KEY) WITH (merge_mode = 'append'); CREATE TABLE heap (k INT)"];
+    let load = |table: &str| {
+        format!(r#"{{ load = {{ table = "{table}", file = "a.csv", content = "k\n1\n2\n1\n1\n", batch = 2 }} }}"#)
+    };
+    let output = run(&sql, &[ALONE, &format!("step = [{}]", ["t", "log", "heap"].map(load).join(",\n"))], 0);
+    assert_lines(&output, "replaced", 1);
+    assert_lines(&output, "2 of its 4 rows replaced an earlier one, because they have 2 keys", 1);
+}
+
+#[test]
+fn a_failure_names_a_rule_and_a_workload_by_their_lines() {
+    let workload = r#"workload = [{ kind = "check", ops = 1, query = "SELECT k FROM t" }]"#;
+    assert_lines(&run(&[], &[ALONE, workload], 10), "workload 1 is on line 4", 1);
+
+    let rule = r#"{ event = "WriteAnswered", do.restart = "old leader" }"#;
+    let output = run(&[], &[ALONE, &format!("on = [{rule}, {rule}]")], 14);
+    assert_lines(&output, "x: the rule on line 4 (number 2) (", 1);
 }

@@ -136,3 +136,31 @@ fn a_claim_counts_the_reads_of_the_scenario_and_not_those_of_the_harness() {
     edit(&project, "expect = {", "expect = { result = ['SELECT k FROM t WHERE n = 7'],");
     project.sim("replay x --seed 1", 0);
 }
+
+#[test]
+fn the_batch_size_suits_the_watched_table_and_a_reviewed_snapshot_keeps_its_own() {
+    let project = project("", "\"50%\"");
+    let lookup = "CREATE TABLE u (j BIGINT PRIMARY KEY); INSERT INTO u VALUES (0), (1), (2), (3)";
+    edit(&project, "(101, 140)", &format!("(101, 220); {lookup}"));
+    edit(&project, "count(*) AS n FROM t", "k, j FROM t JOIN u ON k % 4 = j");
+    assert!(project.sim("check x", 0).contains("picked fill_chunk_rows = 4,"));
+
+    // Earlier releases picked 1.
+    edit(&project, "options = {  }", "options = { fill_chunk_rows = 1 }");
+    project.sim("run x --seeds 1..1 --update-snapshots", 0);
+    edit(&project, "fill_chunk_rows = 1", "");
+    assert!(project.sim("run x --seeds 1..1", 0).contains("picked fill_chunk_rows = 1,"));
+    project.sim("run x --seeds 1..1 --update-snapshots", 0);
+    assert!(project.sim("run x --seeds 1..1", 0).contains("picked fill_chunk_rows = 4,"));
+
+    edit(&project, "(101, 220)", "(101, 900)");
+    edit(&project, "FROM t JOIN u", "FROM u JOIN t");
+    assert!(project.sim("check x", 0).contains("v reads t in about 800 batches"));
+}
+
+#[test]
+fn a_sweep_of_several_scenarios_prints_the_picked_sizes_only_on_request() {
+    let project = project("", "\"50%\"");
+    assert!(!project.sim("run x one --seeds 1..1", 0).contains("picked"));
+    assert!(project.sim("run x one --seeds 1..1 --verbose", 0).contains("picked"));
+}

@@ -28,11 +28,13 @@ use std::path::Path;
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::SchemaRef;
+use arrow::row::{RowConverter, SortField};
 use engine::catalog::TableDef;
-use engine::types::ColumnType;
+use engine::types::{ColumnType, MergeMode};
 
 use super::Load;
 use super::position::beside;
+use crate::hash::Hash128;
 use crate::outcome::effect::Effect;
 use crate::text::counted;
 pub(super) use cells::value_of;
@@ -96,6 +98,29 @@ pub(crate) fn load(directory: &Path, load: &Load, table: &TableDef) -> Result<Lo
         text => read_text(text, &content, load, table),
     };
     batches.map_err(|mistake| mistake.in_file(&load.file))
+}
+
+/// A hash of each row's key, in order. Empty if a repeated key loses no row, or is how a topic changes one.
+pub(crate) fn keys(table: &TableDef, batches: &[RecordBatch]) -> Vec<u128> {
+    let schema = &table.schema;
+    if schema.options().merge_mode != MergeMode::LastRow || schema.row_id().is_some() || schema.source().is_some() {
+        return Vec::new();
+    }
+
+    let of_batch = |batch: &RecordBatch| -> Option<Vec<u128>> {
+        let column = |at: usize| batch.column_by_name(&schema.columns()[at].name).cloned();
+        let columns: Vec<ArrayRef> = schema.key().into_iter().map(column).collect::<Option<_>>()?;
+        let fields = columns.iter().map(|column| SortField::new(column.data_type().clone())).collect();
+        let rows = RowConverter::new(fields).ok()?.convert_columns(&columns).ok()?;
+        Some(rows.iter().map(|row| Hash128::of(row.as_ref())).collect())
+    };
+    batches.iter().map(of_batch).collect::<Option<Vec<_>>>().unwrap_or_default().concat()
+}
+
+/// How many of the `keys` equal an earlier one.
+pub(crate) fn repeats(mut keys: Vec<u128>) -> u64 {
+    keys.sort_unstable();
+    keys.windows(2).filter(|two| two[0] == two[1]).count() as u64
 }
 
 /// `table` with only the columns that a file can give. Its key means nothing.

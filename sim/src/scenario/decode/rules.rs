@@ -10,7 +10,6 @@ use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::verb_names;
 use crate::scenario::model::{Action, DrawnRule, Rule};
 use crate::scenario::period::Period;
-use crate::scenario::position::among;
 use crate::scenario::target::Target;
 use crate::scenario::trigger::{Sending, Trigger};
 
@@ -129,8 +128,13 @@ impl Decoder<'_> {
     /// The entries of a rule that are among the `fields` of its trigger. Any other undeclared key is a mistake.
     fn fields<'a>(&mut self, rule: &'a Node, what: &str, fields: &[&str]) -> Vec<&'a Node> {
         let known = [rule.key.names().as_slice(), fields].concat();
-        let mut check = |field: &Node| self.source.take(field.name.span(), among(what, field.name.get_ref(), &known));
-        rule.others().filter(|field| check(field).is_some()).collect()
+        let (found, unknown): (Vec<&Node>, Vec<&Node>) =
+            rule.others().partition(|field| known.contains(&field.name.get_ref().as_str()));
+        for Node { name, .. } in unknown {
+            let message = self.source.unknown_key(what, name, &known);
+            self.source.wrong(name.span(), message);
+        }
+        found
     }
 }
 

@@ -1,0 +1,61 @@
+//! Reads a scenario of a project, with the batch size that its reviewed fill snapshot was made with.
+//!
+//! Earlier releases picked the size for the smallest table of a fill. A snapshot with that size keeps passing, until
+//! `--update-snapshots` records it with the size for the watched table.
+
+use std::path::Path;
+
+use crate::report::snapshot::{Kind, Stored};
+use crate::scenario::file::Check;
+use crate::scenario::model::Scenario;
+use crate::scenario::position::Problems;
+use crate::scenario::trigger::Trigger;
+
+impl Scenario {
+    /// Reads the scenario at `path`, and checks it as [`Scenario::dry_run`] does. Messages name the file `shown`.
+    pub fn read(path: &Path, shown: &str) -> Result<Scenario, Problems> {
+        Scenario::of_file(path, shown, Check::DryRun).map(Scenario::with_reviewed_batches)
+    }
+
+    /// Reads the scenario at `path`, and only parses its SQL.
+    pub fn read_quickly(path: &Path, shown: &str) -> Result<Scenario, Problems> {
+        Scenario::of_file(path, shown, Check::Syntax).map(Scenario::with_reviewed_batches)
+    }
+
+    /// The scenario as if it had no reviewed snapshot.
+    pub(crate) fn afresh(self, shown: &str) -> Result<Scenario, Problems> {
+        if self.has_former_batches() { Scenario::of_file(&self.file(), shown, Check::Syntax) } else { Ok(self) }
+    }
+
+    fn with_reviewed_batches(mut self) -> Scenario {
+        let project = if self.has_former_batches() { self.project() } else { None };
+        let Some(project) = project else { return self };
+
+        for seed in self.seeds_of_cells() {
+            let (cell, _) = self.of_seed(seed);
+            let file = Kind::Fill.path(&project.snapshots(), &self, seed);
+            let reviewed = file.and_then(|file| Stored::read(&file).ok().flatten());
+            if let (Some(former), Some(reviewed)) = (cell.former_batches, reviewed)
+                && batch_sizes(&reviewed.text)
+                    .any(|(fill, rows)| rows == former.fill_chunk_rows && is_watched(cell, fill))
+            {
+                self.use_former_batches(seed);
+            }
+        }
+        self
+    }
+}
+
+/// The name and the size in each heading of a fill snapshot, such as `view v <- t/0: 80 rows, batches of at most 4`.
+fn batch_sizes(snapshot: &str) -> impl Iterator<Item = (&str, u64)> {
+    snapshot.lines().filter_map(|line| {
+        let (title, facts) = line.split_once(" <- ")?;
+        let rows = facts.rsplit_once("batches of ")?.1.split_whitespace().last()?.parse().ok()?;
+        Some((title.split_once(' ')?.1, rows))
+    })
+}
+
+/// Another fill may have a size of its own.
+fn is_watched(scenario: &Scenario, fill: &str) -> bool {
+    scenario.rules.iter().any(|drawn| matches!(&drawn.rule.on, Trigger::Fill(place) if place.fill == fill))
+}
