@@ -16,6 +16,8 @@ use crate::text::{command, counted, near};
 
 /// The most ranges of resumes that a sweep of several scenarios prints without --verbose.
 const LISTED_RESUMES: usize = 12;
+/// The same for one scenario, whose matrix may have hundreds.
+const LISTED_RESUMES_OF_ONE: usize = 40;
 
 /// The snapshots of a sweep.
 #[derive(Debug)]
@@ -84,7 +86,8 @@ impl<'a> Collector<'a> {
     /// The ranges of the resumes, and the files that are no scenarios.
     pub(super) fn remarks(&self, verbose: bool) -> Vec<String> {
         let mut lines = self.resumes.lines();
-        if !verbose && self.scenarios.len() > 1 && lines.len() > LISTED_RESUMES {
+        let most = if self.scenarios.len() > 1 { LISTED_RESUMES } else { LISTED_RESUMES_OF_ONE };
+        if !verbose && lines.len() > most {
             lines = vec![format!("  fills resumed at {} places; --verbose lists their ranges", lines.len())];
         }
 

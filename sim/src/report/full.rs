@@ -33,6 +33,9 @@ pub(crate) struct FullSummary {
     /// The runs are generated or varied, so their skipped checks are only reported.
     #[serde(skip)]
     pub is_search: bool,
+    /// The sweep ran with `--vary`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_varied: bool,
     /// The sweep has all scenarios of its project.
     pub has_all_scenarios: bool,
     /// Other shards may check what this one has not.
@@ -170,7 +173,7 @@ impl FullSummary {
 
     /// A line for each skip that fails nothing, and that the user can end.
     pub fn notes(&self) -> Vec<String> {
-        let mut notes = self.ledger.notes();
+        let mut notes = self.ledger.notes(self.is_varied);
         if !self.is_shard && self.unchecked != Unchecked::Deny {
             let unselected = self.ledger.zeros().into_iter().filter(|zero| zero.why == Why::NotSelected);
             notes.extend(unselected.map(|zero| format!("  {}", zero.message)));
@@ -198,6 +201,7 @@ impl FullSummary {
             self.resumed.get_or_insert_default().merge(resumed);
         }
         self.unused.extend(other.unused);
+        self.is_varied |= other.is_varied;
         self.has_all_scenarios |= other.has_all_scenarios;
         for part in other.known {
             match self.known.iter_mut().find(|own| own.entry.is_same(&part.entry)) {

@@ -137,11 +137,11 @@ impl Ledger {
     }
 
     /// A line for each demand of a written scenario that was checked less than it could be.
-    pub fn notes(&self) -> Vec<String> {
+    pub fn notes(&self, is_varied: bool) -> Vec<String> {
         // These two only add up the other parts of their oracle, for a search.
         let sums = [REGIONS, REGIONS_BESIDE_FAULTS].map(Demand::oracle);
         let written = self.0.iter().filter(|(key, _)| key.scenario.is_some() && !sums.contains(&key.demand));
-        let notable = written.filter(|(key, totals)| is_notable(key.demand.kind, &totals.sum));
+        let notable = written.filter(|(key, totals)| is_notable(key.demand.kind, &totals.sum, is_varied));
         notable.map(line).collect()
     }
 
@@ -241,7 +241,9 @@ impl Totals {
     }
 }
 
-fn is_notable(kind: Kind, sum: &Entry) -> bool {
+fn is_notable(kind: Kind, sum: &Entry, is_varied: bool) -> bool {
+    // `--vary` itself limits the scans, and no edit of the file ends that.
+    let can_be_ended = |skip: &Skip| NOTABLE.contains(skip) && !(is_varied && *skip == Skip::OverBudget);
     // A single run may miss such a demand. If all runs do, the file tests less than it says.
     let is_idle = sum.need == Need::Optional && sum.is_zero() && !sum.skipped.keys().all(|skip| skip.is_excuse());
     let is_written = matches!(
@@ -256,7 +258,7 @@ fn is_notable(kind: Kind, sum: &Entry) -> bool {
         || never_held
         || lacks_answers
         || sum.remark.is_some()
-        || sum.skipped.keys().any(|skip| NOTABLE.contains(skip))
+        || sum.skipped.keys().any(can_be_ended)
 }
 
 fn line((key, totals): (&Key, &Totals)) -> String {

@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+use crate::text::counted;
+
 /// Plain lines are so far apart.
 const PLAIN_EVERY: Duration = Duration::from_secs(10);
 
@@ -27,8 +29,9 @@ impl Progress {
             };
             // No thread draws it: it moves when a seed ends.
             bar.set_draw_target(ProgressDrawTarget::stderr_with_hz(8));
-            let template = "{bar:24} {human_pos}/{human_len} seeds  {per_sec}  {eta} left  {msg}";
-            bar.with_style(ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()))
+            let noun = if total == Some(1) { "seed" } else { "seeds" };
+            let template = format!("{{bar:24}} {{human_pos}}/{{human_len}} {noun}  {{per_sec}}  {{eta}} left  {{msg}}");
+            bar.with_style(ProgressStyle::with_template(&template).unwrap_or_else(|_| ProgressStyle::default_bar()))
         });
         Progress { bar, started: now, last: now, total: if quiet { Some(0) } else { total } }
     }
@@ -46,13 +49,14 @@ impl Progress {
         self.last = Instant::now();
         let elapsed = self.started.elapsed().as_secs_f64();
         let rate = done as f64 / elapsed.max(0.001);
-        let (total, left) = match self.total {
-            Some(total) => {
-                (format!(" of {total}"), format!(", {:.0} s left", (total - done.min(total)) as f64 / rate.max(0.001)))
-            }
-            None => (String::new(), String::new()),
+        let (seeds, left) = match self.total {
+            Some(total) => (
+                format!("{done} of {}", counted(total, "seed")),
+                format!(", {:.0} s left", (total - done.min(total)) as f64 / rate.max(0.001)),
+            ),
+            None => (counted(done, "seed"), String::new()),
         };
-        let _ = writeln!(std::io::stderr(), "{done}{total} seeds, {rate:.1}/s{left}, {failed} failed");
+        let _ = writeln!(std::io::stderr(), "{seeds}, {rate:.1}/s{left}, {failed} failed");
     }
 
     /// Calls `print` while the bar is hidden.

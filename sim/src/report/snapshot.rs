@@ -316,6 +316,20 @@ impl Stored {
         kind.format().is_some_and(|format| !self.has_format(format))
     }
 
+    /// The value of a key of the header, without its quotes.
+    pub(crate) fn value(&self, key: &str) -> Option<&str> {
+        let (_, value) = self.header.iter().filter_map(|line| line.split_once(':')).find(|(name, _)| *name == key)?;
+        Some(value.trim().trim_matches(['"', '\'']))
+    }
+
+    /// Whether the header names a scenario as its source, or a command of the simulator.
+    pub(crate) fn names_the_simulator(&self) -> bool {
+        let command: Vec<&str> = self.value("description").unwrap_or_default().split(' ').collect();
+        let source = Path::new(self.value("source").unwrap_or_default());
+        matches!(command[..], ["sim", "run" | "replay", ..] | ["cargo", "sim", "run" | "replay", ..])
+            || source.extension() == Some("toml".as_ref()) && source.iter().any(|folder| folder == SCENARIOS)
+    }
+
     fn has_format(&self, format: &str) -> bool {
         self.header.iter().any(|line| line.starts_with("info:") && line.contains(format))
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::project::{Project, files_below};
-use crate::report::snapshot::{Kind, cost_file, is_of};
+use crate::report::snapshot::{Kind, Stored, cost_file, is_of};
 use crate::scenario::model::Scenario;
 use crate::text::command;
 
@@ -28,7 +28,7 @@ pub(crate) fn messages(project: &Project, scenarios: &[Scenario]) -> BTreeMap<St
     snapshots(project, &Vec::from_iter(scenarios)).into_iter().map(with_message).collect()
 }
 
-/// Each unused snapshot, with the reason: its scenario does not exist, or is one of `scenarios` and does not use it.
+/// Each unused snapshot of the simulator, with the reason: its scenario does not exist, or is one of `scenarios` and does not use it.
 pub(crate) fn snapshots(project: &Project, scenarios: &[&Scenario]) -> Vec<(PathBuf, String)> {
     let why = |source: Option<PathBuf>| {
         source.map_or("has no scenario".to_string(), |source| format!("is not used by {}", project.shown(&source)))
@@ -60,9 +60,19 @@ pub(crate) fn unused(project: &Project, scenarios: &[&Scenario]) -> Vec<(PathBuf
             Some((_, source)) if read.contains(*source) => Some((*source).clone()),
             Some(_) => continue,
         };
-        unused.push((file.clone(), source));
+        if !is_foreign(file, source.is_some()) {
+            unused.push((file.clone(), source));
+        }
     }
     unused
+}
+
+/// Whether another tool wrote the file. Of a file with a scenario's name, only its header can show that.
+fn is_foreign(file: &Path, has_scenario: bool) -> bool {
+    let Ok(Some(stored)) = Stored::read(file) else { return false };
+    let is_blank = stored.header.is_empty() && stored.text.trim().is_empty();
+    let is_of_a_test = stored.value("expression").is_some();
+    !is_blank && !stored.names_the_simulator() && (is_of_a_test || !has_scenario)
 }
 
 fn stem(file: &Path) -> &str {

@@ -108,6 +108,8 @@ fn a_snapshot_that_no_run_is_compared_with_is_reported() {
     for name in ["gone.fill", "one@seed-1", "one@seed-2", "elsewhere/one"] {
         project.write(&format!("snapshots/{name}.snap"), "");
     }
+    project.write("snapshots/insta.snap", "---\nsource: src/lib.rs\nexpression: tree\n---\nleaf\n");
+    project.write("snapshots/page.js.snap", "// Jest Snapshot v1\n");
     for (command, code) in [("check", 0), ("run one --seeds 2..2", 15)] {
         let output = project.sim(command, code);
         for warning in ["gone.fill.snap has no scenario", "seed-2.snap is not used", "elsewhere/one.snap is not used"] {
@@ -123,7 +125,7 @@ fn a_snapshot_that_no_run_is_compared_with_is_reported() {
     fs::remove_file(project.path("scenarios/gone.toml")).unwrap();
     assert!(project.sim("review --unused --show", 15).contains("0 removed, 3 still unused"));
     assert!(project.sim("review --unused --accept", 0).contains("3 removed"));
-    assert_eq!(snapshots(&project), ["elsewhere", "one.snap", "one@seed-1.snap"]);
+    assert_eq!(snapshots(&project), ["elsewhere", "insta.snap", "one.snap", "one@seed-1.snap", "page.js.snap"]);
 }
 
 #[test]

@@ -69,3 +69,10 @@ fn the_result_is_compared_and_no_snapshot_is_written() {
         assert!(project.refusal(command).contains("--vary"));
     }
 }
+
+#[test]
+fn the_scans_that_a_varied_run_leaves_out_are_listed_only_on_request() {
+    let project = with("step = [{ repeat = 20, steps = [{ sql = 'INSERT INTO t VALUES (2); ADMIN FLUSH TABLE t' }] }]");
+    assert!(project.sim("run x --vary --seeds 1..1 --verbose", 0).contains("budget is used up"));
+    assert!(!project.sim("run x --vary --seeds 1..1", 0).contains("skipped"));
+}

@@ -17,6 +17,7 @@ impl Run {
         summary.unchecked = if self.failed.is_some() { Unchecked::Allow } else { self.strictness.unchecked() };
         summary.is_shard = self.shard.is_some_and(|shard| shard.of > 1);
         summary.is_search = self.generator.is_some();
+        summary.is_varied = self.vary;
         if summary.is_search || self.failed.is_some() {
             return;
         }
