@@ -69,7 +69,7 @@ find_releases() {
     releases=$(sed -n "s|^${commit}[[:space:]]*refs/tags/v|download/v|p" <<< "$refs")
 }
 
-# Downloads the file $2 of the release $1. If the server has no such file, there is none afterwards.
+# Downloads the file $2 of the release $1. If the server has no such file, or only behind a login, there is none afterwards.
 # Any other failure is an error: an outage must not start an hour's build.
 download() {
     local from=${url%.git}/releases/$1/$2 status code=0
@@ -77,7 +77,8 @@ download() {
         --write-out '%{http_code}' --output "$work/$2" "${from// /%20}" 2> "$work/curl.log") || code=$?
     case $code/$status in
         0/*) ;;
-        37/* | */40[134]) rm -f "$work/$2" ;;
+        37/* | */40[14]) rm -f "$work/$2" ;;
+        */403) fail "the server refused the download of $2 (HTTP 403), so nothing was installed. A proxy or a rate limit may be the cause. To build instead, give an SSH URL, or run this script in a checkout" ;;
         *) fail "the download of $2 failed, so nothing was installed: $(tail -n 1 "$work/curl.log")" ;;
     esac
 }

@@ -77,7 +77,8 @@ impl Home {
                 let lines = BufReader::new(&stream).lines().map(Result::unwrap);
                 let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
                 let path = request[0].split(' ').nth(1).unwrap();
-                let (status, body) = fs::read(root.join(&path[1..])).map_or((404, Vec::new()), |body| (200, body));
+                let refusal = if path.starts_with("/forbidden/") { 403 } else { 404 };
+                let (status, body) = fs::read(root.join(&path[1..])).map_or((refusal, Vec::new()), |body| (200, body));
                 let head = format!("HTTP/1.0 {status} \r\nContent-Length: {}\r\n\r\n", body.len());
                 let sent = body.len() - if path.ends_with(".gz") { cut } else { 0 };
                 stream.write_all(&[head.as_bytes(), &body[..sent]].concat()).unwrap();
@@ -132,6 +133,13 @@ fn the_simulator_is_built_with_its_sources_if_no_release_fits() {
     home.expect(&format!("install --no-build {}/other", home.serve(0)), 1, "no public release");
     home.expect("site/sim/install.sh; ls site/target/debug/sim", 0, "built second as dev");
     home.expect("echo 'exit 1' >> tools/cargo; install --rev HEAD site", 1, "the build failed");
+}
+
+#[test]
+fn a_refused_download_starts_no_build() {
+    let home = Home::new();
+    home.expect(&format!("install {}/forbidden", home.serve(0)), 1, "HTTP 403");
+    home.expect("test ! -e .cache", 0, "");
 }
 
 #[test]
