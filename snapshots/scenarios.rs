@@ -3,7 +3,8 @@
 //!
 //! `cargo sim review` or `cargo insta review` shows what changed.
 //!
-//! The ignored tests repeat runs, and `REPEATS_SHARD=3/8` selects a part of them. They show that the files record the product and not the scheduler:
+//! The ignored tests run the other cells of a large matrix, and repeat runs. `REPEATS_SHARD=3/8` selects a part of them.
+//! The repeats show that the files record the product and not the scheduler:
 //! every story and fill again under another schedule, one scenario against its snapshots at 20 seeds, and at 17 with `--vary`,
 //! and one that gives every client the same answers under all drawn options.
 #![allow(clippy::disallowed_types, reason = "these tests use the released API")]
@@ -66,7 +67,8 @@ fn tests(project: &Project, scenarios: Vec<Written>) -> Vec<Trial> {
                 tests.push(Trial::test(name, move || stirred(&project, &scenario, seed)).with_ignored_flag(true));
             }
             let (project, written) = (project.clone(), written.clone());
-            tests.push(Trial::test(name, move || test(&project, &written, seed)));
+            let is_nightly = !is_sampled(&scenario, seed);
+            tests.push(Trial::test(name, move || test(&project, &written, seed)).with_ignored_flag(is_nightly));
         }
     }
     tests.extend(same_answers(project));
@@ -87,6 +89,15 @@ fn seeds(project: &Project, scenario: &Scenario) -> Vec<u64> {
         }
     }
     seeds
+}
+
+/// Of a matrix with more cells than this, the default tests run a sample.
+const CELLS_MAX: u64 = 16;
+
+/// The sample has the pinned seeds, and five cells that are spread over the matrix.
+fn is_sampled(scenario: &Scenario, seed: u64) -> bool {
+    let cells = scenario.cells.len() as u64;
+    cells <= CELLS_MAX || scenario.seeds.contains(&seed) || (seed - 1).is_multiple_of(cells / 4)
 }
 
 fn has_fill(project: &Project, scenario: &Scenario, seed: u64) -> bool {

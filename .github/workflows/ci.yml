@@ -153,7 +153,8 @@ jobs:
           build: cargo real --version
       - run: RUSTFLAGS=-Cdebuginfo=0 cargo real-test --release --target-dir target/real --locked
 
-  # All snapshots under other schedules and options, and all tests with all their cases. `check` runs an eighth of these.
+  # All snapshots under other schedules and options, all cells of large matrices, and all tests with all their cases.
+  # `check` runs an eighth of these.
   repeats:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
