@@ -32,29 +32,36 @@ pub(crate) struct Election {
 
 pub(crate) struct Leader {
     pub election: Election,
-    /// It has died, and has appended nothing since.
-    pub has_died: bool,
+    /// When it died, if it has appended nothing since.
+    pub died: Option<Duration>,
+}
+
+/// A region has got a leader, or has got its leader back.
+#[derive(Clone, Copy)]
+pub(super) struct Led {
+    pub region: RegionId,
+    /// When its last leader had died. None: that leader gave way, or was cut off.
+    pub vacated: Option<Duration>,
 }
 
 impl Leaders {
-    /// Returns the region that has just got a leader, or got its leader back.
-    pub(super) fn receive(&mut self, at: Duration, input: Input<'_>, nodes: &Nodes) -> Option<RegionId> {
+    pub(super) fn receive(&mut self, at: Duration, input: Input<'_>, nodes: &Nodes) -> Option<Led> {
         match input {
             Input::Event(node, &Event::BecameLeader { region, replica, term }) => {
                 let is_late = self.of(region).is_some_and(|known| known.election.term > term);
                 let election = Election { at, term, node, replica, is_late };
                 self.elections.entry(region).or_default().push(election);
                 if !is_late {
-                    self.current.insert(region, Leader { election, has_died: nodes.is_dead(node) });
-                    return Some(region);
+                    let former =
+                        self.current.insert(region, Leader { election, died: nodes.is_dead(node).then_some(at) });
+                    return Some(Led { region, vacated: former.and_then(|former| former.died) });
                 }
             }
             // A leader that restarts in time goes on in its term, without an election.
             Input::Event(node, &Event::Appended { replica, .. }) if !nodes.is_dead(node) => {
-                let is_back = |leader: &Leader| leader.has_died && leader.election.replica == replica;
+                let is_back = |leader: &Leader| leader.died.is_some() && leader.election.replica == replica;
                 let (region, leader) = self.current.iter_mut().find(|(_, leader)| is_back(leader))?;
-                leader.has_died = false;
-                return Some(*region);
+                return Some(Led { region: *region, vacated: leader.died.take() });
             }
             // The survivor may have missed the latest terms.
             Input::Later(_, LaterEvent::RegionRecovered { region, .. }) => _ = self.current.remove(region),
@@ -67,9 +74,9 @@ impl Leaders {
                 *unanswered = unanswered.saturating_sub(rows);
             }
 
-            Input::Halt(node) => self.bury(node),
+            Input::Halt(node) => self.bury(at, node),
             Input::Crash { node, .. } => {
-                self.bury(node);
+                self.bury(at, node);
                 self.unanswered.retain(|(_, proposer), _| *proposer != node);
             }
             _ => {}
@@ -118,10 +125,10 @@ impl Leaders {
         self.unanswered.get(&(region, node)).copied().unwrap_or_default()
     }
 
-    fn bury(&mut self, node: NodeId) {
+    fn bury(&mut self, at: Duration, node: NodeId) {
         self.current
             .values_mut()
             .filter(|leader| leader.election.node == node)
-            .for_each(|leader| leader.has_died = true);
+            .for_each(|leader| _ = leader.died.get_or_insert(at));
     }
 }

@@ -76,7 +76,7 @@ impl Model {
         self.nodes.receive(at, input);
         self.unrest.receive(at, input, &self.replicas);
         self.replicas.receive(at, input, &self.rows);
-        let led_again = self.leaders.receive(at, input, &self.nodes);
+        let led = self.leaders.receive(at, input, &self.nodes);
 
         let entry = self.log.receive(at, input);
         if !self.lacks_history {
@@ -84,7 +84,7 @@ impl Model {
         }
 
         let scene = Scene { at, rows: &self.rows, nodes: &self.nodes, leaders: &self.leaders };
-        self.fills.receive(&scene, input, entry.as_ref(), led_again)
+        self.fills.receive(&scene, input, entry.as_ref(), led)
     }
 
     /// Takes an applied entry into account, once however many replicas apply it.

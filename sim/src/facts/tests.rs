@@ -134,12 +134,13 @@ impl Run {
         self.model.fills.ids()[0]
     }
 
-    /// A rule with this impact fires at the stored position.
+    /// A rule with this impact fires at the stored position. If it spares the table's leader, it hits the view's.
     fn interrupt(&mut self, impact: Impact) {
         let cause = Cause {
             rule: "r".to_string(),
             order: 0,
             impact,
+            hits_view: impact == Impact::Uncertain,
             delay: Duration::ZERO,
             disrupts: true,
             kills_at_once: impact == Impact::Moves,
@@ -216,9 +217,11 @@ fn a_dead_leader_is_back_when_it_appends_after_its_restart() {
     run.event(1, appended());
     run.crash(1);
     run.event(1, Event::NodeStarted { incarnation: Incarnation(2) });
-    assert!(run.model.leaders.of(FEEDER).unwrap().has_died);
+    assert!(run.model.leaders.of(FEEDER).unwrap().died.is_some());
     run.event(1, appended());
-    assert!(!run.model.leaders.of(FEEDER).unwrap().has_died && run.model.leaders.of(PLACE).unwrap().has_died);
+    assert!(
+        run.model.leaders.of(FEEDER).unwrap().died.is_none() && run.model.leaders.of(PLACE).unwrap().died.is_some()
+    );
 }
 
 #[test]
@@ -262,6 +265,35 @@ fn a_resend_to_the_next_leader_of_the_view_is_a_resume() {
     run.elect(PLACE, 3, 2);
     run.store(1, 6);
     assert_eq!(run.resumes(), [(1, 5)]);
+}
+
+#[test]
+fn two_faults_before_one_new_leader_of_the_view_share_a_resume_without_a_resend() {
+    let mut run = Run::new();
+    run.take_over(1);
+    run.store(1, 2);
+    run.interrupt(Impact::Uncertain);
+    run.interrupt(Impact::Uncertain);
+    run.elect(PLACE, 3, 2);
+    run.store(1, 4);
+    assert_eq!((run.resumes(), run.model.fills.resumes(run.fill())[0].shared.len()), (vec![(1, 3)], 1));
+}
+
+#[test]
+fn the_time_of_a_resume_includes_the_election_although_an_old_chunk_is_committed_after_it() {
+    for dies in [true, false] {
+        let mut run = Run::new();
+        run.create_index();
+        run.backfill(1, 2);
+        if dies {
+            run.crash(1);
+        }
+        let interrupted = run.now;
+        run.elect(FEEDER, 2, 2);
+        run.backfill(1, 4);
+        run.backfill(2, 6);
+        assert_eq!(run.model.fills.resumes(run.fill())[0].took, run.now - interrupted);
+    }
 }
 
 #[test]

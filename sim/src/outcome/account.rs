@@ -80,6 +80,7 @@ worded! {
         BeyondRepair = "the damage may be beyond repair",
         DidNotHappen = "it did not happen",
         TooLate = "it missed its fill",
+        NoResume = "the fill went on and did not resume, so the bound met no resume",
         NoEffect = "it had no effect",
         Vacuous = "the run was vacuous",
         Unreviewed = "it has no reviewed file",
@@ -370,6 +371,12 @@ impl Account {
         let skipped =
             self.0.iter_mut().filter(|(demand, entry)| demand.kind == kind && entry.skipped.contains_key(&skip));
         skipped.for_each(|(_, entry)| entry.need = Need::Optional);
+    }
+
+    /// Makes the demands of this kind and name optional, at all their places.
+    pub fn waive_named(&mut self, kind: Kind, name: &str) {
+        let named = self.0.iter_mut().filter(|(demand, _)| demand.kind == kind && demand.name == name);
+        named.for_each(|(_, entry)| entry.need = Need::Optional);
     }
 
     /// A sentence for each demand that makes the run vacuous, and the links to their edits. None if all are met.

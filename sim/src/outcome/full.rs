@@ -49,6 +49,9 @@ pub(crate) struct Observed {
     /// The fill snapshot as commit ddec2ae wrote it, if that differs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub earlier_fills: Option<Vec<String>>,
+    /// The fill snapshot as commit 7b4d0f3d wrote it, if that differs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous_fills: Option<Vec<String>>,
     /// The costs of each phase, on request.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub phases: Vec<super::costs::Phase>,
@@ -127,6 +130,7 @@ impl<'de> Deserialize<'de> for FullReport {
 const RESUMES: &str = "observed/resumes";
 const FORMER_FILLS: &str = "observed/fills in format 1";
 const EARLIER_FILLS: &str = "observed/earlier fills";
+const PREVIOUS_FILLS: &str = "observed/previous fills";
 const QUOTED_RESULT: &str = "observed/quoted result";
 
 impl From<SeedReport> for FullReport {
@@ -139,6 +143,7 @@ impl From<FullReport> for SeedReport {
     fn from(FullReport { mut base, observed }: FullReport) -> SeedReport {
         put(&mut base, FORMER_FILLS, observed.former_fills);
         put(&mut base, EARLIER_FILLS, observed.earlier_fills);
+        put(&mut base, PREVIOUS_FILLS, observed.previous_fills);
         put(&mut base, RESUMES, Some(observed.resumes).filter(|resumes| !resumes.is_empty()));
         put(&mut base, QUOTED_RESULT, observed.quoted_result);
         base
@@ -149,6 +154,7 @@ fn unpack(mut base: SeedReport, mut observed: Observed) -> FullReport {
     observed.resumes = take(&mut base, RESUMES).unwrap_or(observed.resumes);
     observed.former_fills = take(&mut base, FORMER_FILLS).or(observed.former_fills);
     observed.earlier_fills = take(&mut base, EARLIER_FILLS).or(observed.earlier_fills);
+    observed.previous_fills = take(&mut base, PREVIOUS_FILLS).or(observed.previous_fills);
     observed.quoted_result = take(&mut base, QUOTED_RESULT).or(observed.quoted_result);
     FullReport { base, observed }
 }

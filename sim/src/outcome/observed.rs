@@ -19,17 +19,22 @@ pub(crate) struct Resumed {
     pub row: u64,
     /// Rows that were sent more than once.
     pub rows_resent: u64,
-    /// The virtual time until that row was stored.
+    /// The virtual time from the interruption until that row was stored.
     pub took_ms: u64,
-    /// The fault caused neither a new attempt nor a resend, so the fill did not have to resume.
+    /// The fault caused no new attempt, resend or leader, so the fill did not have to resume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_undisturbed: bool,
+    /// The same resume, as measured from each later fault that shares it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shared: Vec<Resumed>,
 }
 
 impl FullReport {
     /// The cause of the resumes that name no rule. One fault may interrupt a fill twice, or interrupt two fills.
     pub(crate) fn cause_of_other_resumes(&self) -> &'static str {
-        let named = Vec::from_iter(self.observed.resumes.iter().filter_map(|it| it.rule.clone().map(Source::Rule)));
+        let named = Vec::from_iter(
+            self.observed.resumes.iter().flat_map(Resumed::by_fault).filter_map(|it| it.rule.clone().map(Source::Rule)),
+        );
         let faults = Vec::from_iter(self.faults.iter().filter(|fault| fault.hit && fault.disrupts));
         match faults.len() {
             0 => "an interruption",
@@ -48,13 +53,19 @@ impl FullReport {
 }
 
 impl Resumed {
+    /// Itself, and its figures for each further fault that shares it.
+    pub(crate) fn by_fault(&self) -> impl Iterator<Item = &Resumed> {
+        [self].into_iter().chain(&self.shared)
+    }
+
     /// `revenue <- orders/0 after rule 1`. `cause` stands for a fault that no `progress` rule injected.
     pub(crate) fn subject(&self, cause: &str) -> String {
-        match &self.rule {
-            Some(rule) if is_unnamed(rule) => format!("{} after {rule}", self.fill),
-            Some(rule) => format!("{} after {rule:?}", self.fill),
-            None => format!("{} after {cause}", self.fill),
-        }
+        let faults = self.by_fault().map(|one| match &one.rule {
+            Some(rule) if is_unnamed(rule) => rule.clone(),
+            Some(rule) => format!("{rule:?}"),
+            None => cause.to_string(),
+        });
+        format!("{} after {}", self.fill, Vec::from_iter(faults).join(" and "))
     }
 
     pub(crate) fn verb(&self) -> &'static str {

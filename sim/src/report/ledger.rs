@@ -251,7 +251,9 @@ fn is_notable(kind: Kind, sum: &Entry, is_varied: bool) -> bool {
         Kind::Rule | Kind::Fault | Kind::Write | Kind::Source | Kind::Sink | Kind::Environment | Kind::Ending
     );
     let lacks_answers = kind == Kind::Workload && sum.skipped.contains_key(&Skip::Refused);
-    let never_held = kind == Kind::Claim && sum.is_zero() && sum.skipped.contains_key(&Skip::Varied);
+    let never_held = kind == Kind::Claim
+        && sum.is_zero()
+        && [Skip::Varied, Skip::NoResume].iter().any(|skip| sum.skipped.contains_key(skip));
     is_idle && is_written
         // A demand that no run has checked has its own message.
         || sum.effects.fall_short() && !sum.is_zero()

@@ -100,7 +100,11 @@ impl Kind {
     pub(crate) fn former_text(self, report: &FullReport, reviewed: &Stored) -> Option<String> {
         let observed = &report.observed;
         match self {
-            Kind::Fill if reviewed.has_format(FORMAT) => observed.earlier_fills.as_deref().map(story_text),
+            Kind::Fill if reviewed.has_format(FORMAT) => {
+                let mut texts =
+                    [&observed.previous_fills, &observed.earlier_fills].into_iter().flatten().map(|it| story_text(it));
+                texts.find(|text| is_same(&reviewed.text, text))
+            }
             Kind::Fill => observed.former_fills.as_deref().map(story_text),
             Kind::Result if reviewed.has_format(RESULT_FORMAT) => None,
             Kind::Result => {

@@ -575,6 +575,7 @@ impl Run {
                 skipped_scans,
                 phases: self.hub.meter().map(meter::Meter::phases).unwrap_or_default(),
                 earlier_fills: Some(fills.earlier).filter(|earlier| *earlier != report.fills),
+                previous_fills: Some(fills.previous).filter(|previous| *previous != report.fills),
                 misapplied_rows: Some(fills.misapplied_rows).filter(|rows| *rows > 0),
                 former_fills: Some(fills.former).filter(|former| *former != report.fills),
                 quoted_result: Some(quoted_result).filter(|quoted| *quoted != report.result),

@@ -143,6 +143,12 @@ impl Happened {
             && matches!(&self.claim, Claim::Event(condition) if kinds.contains(&condition.event.as_str()))
     }
 
+    /// Whether it bounds resumes, and has met only fills that went on without one.
+    pub(crate) fn lacks_a_resume(&self, resumes: &[Resumed]) -> bool {
+        let mut all = resumes.iter().flat_map(Resumed::by_fault);
+        self.limit().is_some_and(|limit| !all.any(|resumed| limit.applies_to(resumed) && !resumed.was_undisturbed))
+    }
+
     /// Whether it claims that a fill was resumed. That counts once for each new attempt that still had rows to store.
     pub fn is_about_resumed_fills(&self) -> bool {
         self.text.starts_with(RESUMED)
@@ -325,7 +331,7 @@ impl Tally {
                 counts.insert(String::new(), written);
             }
             let Some(limit) = sentence.limit() else { continue };
-            for resumed in resumes.iter().filter(|resumed| limit.applies_to(resumed)) {
+            for resumed in resumes.iter().flat_map(Resumed::by_fault).filter(|resumed| limit.applies_to(resumed)) {
                 *counts.entry(String::new()).or_default() += 1;
                 if !limit.allows(resumed) {
                     self.broken.push((

@@ -3,11 +3,12 @@
 use std::path::Path;
 
 pub use crate::compat::sweep::{judge, judge_own, result_file, story_file};
-use crate::outcome::account::{Need, Skip};
+use crate::outcome::account::{self, Need, Skip};
 use crate::outcome::full::{FailedCheck, FullReport};
 use crate::outcome::report::SeedReport;
 use crate::outcome::{Outcome, help};
 use crate::plan::model::Plan;
+use crate::record::fills::FAILOVER;
 use crate::report::diff::{bounded, diff, is_same};
 use crate::report::snapshot::{self, Kind, Snapshot, Stored};
 use crate::run::invariant;
@@ -64,6 +65,10 @@ pub(crate) fn judge_kinds(
             (Outcome::Vacuous, _) => Err(Skip::Vacuous),
             _ => Err(Skip::EarlierFailure),
         };
+        // The words of an earlier release claim no resume that needs such a failover.
+        if kind == Kind::Fill && reviewed.is_some_and(|one| one.text != kind.text_of(&report)) {
+            report.observed.checks.waive_named(account::Kind::Snapshot, FAILOVER);
+        }
         let entry = report.observed.checks.list(kind.demand(seed), Need::SomeRun);
         match compared {
             Ok(None) => entry.checked = 1,

@@ -101,3 +101,63 @@ fn the_curve_of_an_index_falls_back_at_a_recovery() {
     project.write("scenarios/x.toml", text);
     assert_eq!(curve_and_resumes(&project), (vec![0, 8, 16, 24, 32, 16, 24, 32], 1));
 }
+
+fn fill_snapshot(project: &Project) -> String {
+    std::fs::read_to_string(project.path("snapshots/x.fill.snap")).unwrap()
+}
+
+#[test]
+fn a_resume_is_called_one_whichever_leader_failed_and_the_old_words_still_pass() {
+    for (action, new, old) in [
+        ("crash = 'leader of v/0'", "    resumed at", "    went on at"),
+        ("transfer_leader = 'v/0'", "    resumed at", "    went on at"),
+        ("pause = 'leader of it', do.for = '7s'", "    resumed at", "    went on at"),
+        ("isolate = 'leader of it', do.for = '1s'", "went on or resumed at", "went on at"),
+    ] {
+        let project = halfway(action, "");
+        let (_, summary) = project.json("run x --seeds 1..1 --update-snapshots", 0);
+        assert_eq!(summary["resumed"]["half_done"], u64::from(new.ends_with("  resumed at")), "{action}");
+
+        let snapshot = fill_snapshot(&project);
+        assert!(snapshot.contains(new), "{snapshot}");
+        project.write("snapshots/x.fill.snap", &snapshot.replace(new, old));
+        project.sim("run x --seeds 1..1", 0);
+        project.sim("run x --seeds 1..1 --update-snapshots", 0);
+        assert_eq!(fill_snapshot(&project), snapshot);
+    }
+}
+
+#[test]
+fn a_bound_on_resumes_says_so_if_no_seed_resumed() {
+    for (time, is_told) in [("1s", true), ("10s", false)] {
+        let action = format!("isolate = 'leader of it', do.for = '{time}'");
+        let told = halfway(&action, "expect.happened = ['fills resumed within 20s']").sim("run x --seeds 1..1", 0);
+        assert_eq!(Vec::from_iter(told.split_whitespace()).join(" ").contains("met no resume"), is_told, "{told}");
+    }
+}
+
+#[test]
+fn a_sweep_needs_a_seed_whose_workload_wrote_during_the_fill() {
+    for (sleep, code) in [("1ms", 0), ("2s", 14)] {
+        let insert = "INSERT INTO t VALUES (100 + :op)";
+        let more = format!("workload = [{{ name = 'w', ops = 2, sleep = '{sleep}', sql = '{insert}' }}]");
+        let (seeds, _) = halfway("sql = 'START WORKLOAD w'", &more).json("run x --seeds 1..1", code);
+        assert_eq!(seeds[0]["outcome"], "pass");
+    }
+}
+
+#[test]
+fn a_join_with_a_null_key_has_no_alarm_in_its_snapshot() {
+    let project = Project::new();
+    let text = r#"# Goal.
+        sql = """
+        CREATE TABLE t (k INT PRIMARY KEY, n INT);
+        INSERT INTO t SELECT value, nullif(value, 3) FROM generate_series(1, 8);
+        CREATE MATERIALIZED VIEW v AS SELECT a.k FROM t a JOIN t b ON a.n = b.k;
+        """
+        cluster = { nodes = 1, options.fill_chunk_rows = 1 }
+        expect.fills = 'exact'"#;
+    project.write("scenarios/x.toml", text);
+    project.sim("run x --seeds 1..1 --update-snapshots", 0);
+    assert!(!fill_snapshot(&project).contains("MORE"), "{}", fill_snapshot(&project));
+}

@@ -54,7 +54,7 @@ impl Fills {
 
         // A dead leader's last chunk may be committed by the next leader. It belongs to the old attempt.
         let leader = scene.leaders.of(id.source);
-        let is_back = leader.is_some_and(|leader| leader.election.term == chunk.term && !leader.has_died);
+        let is_back = leader.is_some_and(|leader| leader.election.term == chunk.term && leader.died.is_none());
         let course = &mut fill.course;
         if fill.term.replace(chunk.term) != Some(chunk.term) || fill.has_died && is_back {
             fill.has_died = !is_back;
@@ -103,7 +103,7 @@ impl Fills {
             course.is_live = false;
             course.ends.clear();
             interruptions.iter_mut().for_each(|one| one.batches = one.batches.min(kept));
-            takeovers.retain(|(batch, _)| *batch < kept);
+            takeovers.retain(|takeover| takeover.batch < kept);
         }
     }
 }

@@ -25,7 +25,7 @@ use engine::types::{FillPosition, IndexId, Key, LegId, MergeMode, RegionId, Repl
 use self::course::{Attempt, Batch, Course, Round};
 use self::resumes::{Cause, Interruption};
 use super::Input;
-use super::leaders::Leaders;
+use super::leaders::{Leaders, Led};
 use super::log::Entry;
 use super::nodes::Nodes;
 use super::rows::{Frontier, Rows, is_shown};
@@ -96,8 +96,11 @@ pub(crate) struct Fill {
     pub was_written: bool,
     /// The virtual time of its first entry.
     begun: Duration,
-    /// The index of each new attempt's first batch, with the epoch that worked before it.
-    takeovers: Vec<(usize, u64)>,
+    /// When the catalog first had its view or index as ready, after an interruption.
+    pub ready: Option<Duration>,
+    takeovers: Vec<Takeover>,
+    /// When the source lost its leader, if no later attempt has stored a row.
+    stalled: Option<Duration>,
     /// The attempt that began the first round or stored rows last.
     worked: u64,
     /// The node of the current attempt has died.
@@ -109,8 +112,7 @@ pub(crate) struct Fill {
     pub rejections: Vec<(Duration, RegionId, Taken)>,
     /// Of a view: the epoch and the end of the last batch that each destination stored.
     pub last_stored: BTreeMap<RegionId, (u64, FillPosition)>,
-    /// Of a view: when a destination got a leader again.
-    failovers: Vec<(RegionId, Duration)>,
+    failovers: Vec<Failover>,
     /// Of a view: the attempt that ended the last round.
     finisher: Option<Attempt>,
     /// Of a view: the epoch that each destination was fenced with.
@@ -124,6 +126,23 @@ pub(crate) struct Fill {
     refused: BTreeMap<u64, u64>,
     /// Of an index: the term of its last chunk.
     term: Option<u64>,
+}
+
+/// A new attempt has stored its first batch.
+struct Takeover {
+    /// The index of that batch.
+    batch: usize,
+    /// The epoch that worked before it, and when that was interrupted.
+    epoch: u64,
+    since: Duration,
+}
+
+/// A region of a view has got a leader again.
+struct Failover {
+    region: RegionId,
+    at: Duration,
+    /// When it had lost its last one.
+    since: Duration,
 }
 
 pub(crate) struct Resent {
@@ -148,13 +167,13 @@ impl Fills {
         Fills { options: options.clone(), ..Fills::default() }
     }
 
-    /// `entry` is the input's entry if it is new. `led_again` is the region to which the input has given a running leader.
+    /// `entry` is the input's entry if it is new. `led` is the region to which the input has given a running leader.
     pub(super) fn receive(
         &mut self,
         scene: &Scene<'_>,
         input: Input<'_>,
         entry: Option<&Arc<Entry>>,
-        led_again: Option<RegionId>,
+        led: Option<Led>,
     ) -> Vec<Moved> {
         let moved = |id: FillId| Moved { id, is_turn: false };
         match input {
@@ -178,7 +197,7 @@ impl Fills {
             }
             _ => {}
         }
-        led_again.map(|region| self.lead_again(scene.at, region)).unwrap_or_default().into_iter().map(moved).collect()
+        led.map(|led| self.lead_again(scene.at, led)).unwrap_or_default().into_iter().map(moved).collect()
     }
 
     /// A rule has fired at `position`.
@@ -236,7 +255,7 @@ impl Fills {
                 let is_current = !has_died && course.attempt.epoch >> EPOCH_ATTEMPTS == leader.election.term;
                 is_current && course.destinations.iter().all(is_fenced)
             }
-            Subject::Index(_) => !leader.has_died,
+            Subject::Index(_) => leader.died.is_none(),
         }
     }
 
@@ -262,14 +281,21 @@ impl Fills {
     }
 
     /// The region has a running leader again. Returns its indexes, which need no fence.
-    fn lead_again(&mut self, at: Duration, region: RegionId) -> Vec<FillId> {
+    fn lead_again(&mut self, at: Duration, Led { region, vacated }: Led) -> Vec<FillId> {
         let mut moved = Vec::new();
         for (id, fill) in &mut self.all {
-            if id.source == region && matches!(id.subject, Subject::Index(_)) {
+            // A leader that has not died was interrupted at its last batch. Batches after the election do not count.
+            let since = |is_own: &dyn Fn(&&Batch) -> bool| {
+                let progress = fill.course.batches.iter().rfind(is_own).map(|batch| batch.time);
+                vacated.or(progress).unwrap_or_default().max(fill.begun)
+            };
+            if id.source == region {
+                fill.stalled = fill.stalled.or(Some(since(&|_| true)));
                 fill.refused_in_a_row.0 = 0;
-                moved.push(*id);
+                moved.extend(matches!(id.subject, Subject::Index(_)).then_some(*id));
             } else if fill.course.destinations.contains(&region) && !fill.course.is_live {
-                fill.failovers.push((region, at));
+                let since = since(&|batch| batch.destination == region);
+                fill.failovers.push(Failover { region, at, since });
             }
         }
         moved
@@ -304,7 +330,9 @@ impl Fill {
             return;
         }
         if batch.attempt.epoch > self.worked {
-            self.takeovers.push((self.course.batches.len(), self.worked));
+            let next = self.course.batches.len();
+            let since = self.stalled.take().unwrap_or_else(|| self.stored_before(next));
+            self.takeovers.push(Takeover { batch: next, epoch: self.worked, since });
         }
         self.worked = self.worked.max(batch.attempt.epoch);
         self.course.batches.push(batch);

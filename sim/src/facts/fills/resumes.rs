@@ -1,7 +1,7 @@
 //! The interruptions and the resumes of a fill. Claims, marks, the summary, the snapshot and the timeline all read these.
 //!
-//! A fill has *resumed* if it stored further rows of a round after an interruption, and that took a new attempt or a
-//! resend.
+//! A fill has *resumed* if it stored further rows of a round after an interruption, and that took a new attempt, a
+//! resend, or a new leader of the view after a rule's fault. Its time counts from the interruption.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -10,7 +10,7 @@ use std::time::Duration;
 use engine::types::NodeId;
 
 use super::course::{Attempt, Sequel};
-use super::{Fill, FillId, Fills, Subject};
+use super::{Failover, Fill, FillId, Fills, Subject, Takeover};
 
 /// What a fault does to the leader of a source region, under every schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +30,8 @@ pub(crate) struct Cause {
     /// The rule's place among those of the scenario.
     pub order: usize,
     pub impact: Impact,
+    /// It ends the work of a leader of the view, under every schedule.
+    pub hits_view: bool,
     /// The time between the firing and the fault.
     pub delay: Duration,
     /// It can disturb a fill. A statement, a setting and the end of a partition cannot.
@@ -73,10 +75,17 @@ pub(crate) struct Resume {
     /// Rows that were sent more than once.
     pub rows_resent: u64,
     pub took: Duration,
-    /// The fault caused neither a new attempt nor a resend, so the fill did not have to resume.
+    /// The fault caused no new attempt, resend or leader, so the fill did not have to resume.
     pub was_undisturbed: bool,
-    /// An earlier fault has the same resume.
-    pub is_shared: bool,
+    /// The same resume, as measured from each later fault that shares it.
+    pub shared: Vec<Resume>,
+}
+
+impl Resume {
+    /// Whether the fill had to resume after this rule.
+    pub fn follows(&self, rule: &str) -> bool {
+        !self.was_undisturbed && [self].into_iter().chain(&self.shared).any(|one| one.rule.as_deref() == Some(rule))
+    }
 }
 
 impl Fills {
@@ -93,17 +102,15 @@ impl Fills {
                 found.push((next, self.measure(id, Some(fault), next, fault.attempt.epoch, since)));
             }
         }
-        for (next, epoch) in &fill.takeovers {
-            if found.iter().all(|(known, _)| known != next) {
-                found.push((*next, self.measure(id, None, *next, *epoch, fill.stored_before(*next))));
+        for &Takeover { batch: next, epoch, since } in &fill.takeovers {
+            if found.iter().all(|(known, _)| *known != next) {
+                found.push((next, self.measure(id, None, next, epoch, since)));
             }
         }
-        for (region, at) in &fill.failovers {
-            let Some(next) = batches.iter().position(|batch| batch.destination == *region && batch.time >= *at) else {
-                continue;
-            };
+        for failover in &fill.failovers {
+            let Some(next) = fill.first_batch_under(failover) else { continue };
             if found.iter().all(|(known, _)| known.abs_diff(next) > fill.batches_in_flight()) {
-                let resume = self.measure(id, None, next, batches[next].attempt.epoch, fill.stored_before(next));
+                let resume = self.measure(id, None, next, batches[next].attempt.epoch, failover.since);
                 found.push((next, resume.filter(|resume| !resume.was_undisturbed)));
             }
         }
@@ -111,13 +118,15 @@ impl Fills {
 
         // Several faults may share a resume. Each leader that is killed makes another one take over.
         let kills = |rule: &String| fill.interruption(rule).is_some_and(|fault| fault.cause.kills_at_once);
-        let mut counted = None;
-        let mut resumes = Vec::new();
+        let mut resumes: Vec<(usize, Resume)> = Vec::new();
         for (next, resume) in found.into_iter().filter_map(|(next, resume)| Some((next, resume?))) {
-            let is_repeat = !resume.was_undisturbed && counted.replace(next) == Some(next);
-            resumes.push(Resume { is_shared: is_repeat && !resume.rule.as_ref().is_some_and(kills), ..resume });
+            let may_share = !resume.was_undisturbed && !resume.rule.as_ref().is_some_and(kills);
+            match resumes.iter_mut().find(|(known, first)| may_share && *known == next && !first.was_undisturbed) {
+                Some((_, first)) => first.shared.push(resume),
+                None => resumes.push((next, resume)),
+            }
         }
-        resumes
+        resumes.into_iter().map(|(_, resume)| resume).collect()
     }
 
     /// The resume at the batch `next`, after the attempt `epoch` was interrupted at the time `since`.
@@ -138,6 +147,7 @@ impl Fills {
         let period = fault.map_or(since, |fault| fault.time)..=course.batches[last].time;
         let rows_resent = self.rows_resent(id, epoch..sequel.attempt.epoch, next, period);
         let is_of_same_attempt = course.batches[last].attempt.epoch == epoch;
+        let has_new_leader = fault.and_then(|fault| fill.failover_after(fault)).is_some();
         Some(Resume {
             rule: fault.map(|fault| fault.cause.rule.clone()),
             at: course.batches[next].time,
@@ -146,8 +156,8 @@ impl Fills {
             row,
             rows_resent,
             took: course.batches[next].time.saturating_sub(since),
-            was_undisturbed: is_of_same_attempt && rows_resent == 0,
-            is_shared: false,
+            was_undisturbed: is_of_same_attempt && rows_resent == 0 && !has_new_leader,
+            shared: Vec::new(),
         })
     }
 
@@ -210,14 +220,29 @@ impl Fill {
             return Some((self.first_batch_after(fault), injected));
         }
 
+        if let Some(next) = self.failover_after(fault) {
+            return Some((next, injected));
+        }
+
         // The attempt may survive. The fault then shows as the longest pause before the next fault.
         let end = self.faults().map(|other| other.batches).filter(|later| *later > fault.batches).min();
         let since = |next: usize| self.stored_before(next).max(injected);
         let after = (fault.batches..end.unwrap_or(batches.len())).filter(|next| batches[*next].time >= injected);
         // A removal hands the leadership over, which may take less time than a batch does.
-        let is_handover = |next: &usize| fault.cause.removes_a_node && self.takeovers.iter().any(|(at, _)| at == next);
+        let is_handover =
+            |next: &usize| fault.cause.removes_a_node && self.takeovers.iter().any(|takeover| takeover.batch == *next);
         let next = after.max_by_key(|next| (is_handover(next), batches[*next].time - since(*next)))?;
         Some((next, since(next)))
+    }
+
+    /// If the fault hits a leader of the view: the index of the first batch that the next leader stored.
+    fn failover_after(&self, fault: &Interruption) -> Option<usize> {
+        let injected = fault.time + fault.cause.delay;
+        self.first_batch_under(self.failovers.iter().find(|failover| fault.cause.hits_view && failover.at >= injected)?)
+    }
+
+    fn first_batch_under(&self, failover: &Failover) -> Option<usize> {
+        self.course.batches.iter().position(|batch| batch.destination == failover.region && batch.time >= failover.at)
     }
 
     /// The most batches that are in flight to all destinations.
@@ -226,7 +251,7 @@ impl Fill {
     }
 
     /// The time of the fill's last progress before the batch `next`.
-    fn stored_before(&self, next: usize) -> Duration {
+    pub(super) fn stored_before(&self, next: usize) -> Duration {
         self.course.batches[..next].last().map_or(self.begun, |batch| batch.time)
     }
 }

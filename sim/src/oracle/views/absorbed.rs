@@ -7,12 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, BinaryArray, RecordBatch, UInt8Array};
+use arrow::array::{Array, ArrayRef, BinaryArray, RecordBatch, UInt8Array};
+use arrow::compute::filter_record_batch;
 use datafusion::common::utils::normalize_float_zero;
 use datafusion::error::Result;
 use engine::catalog::{LegDef, TableDef, columns};
 use engine::frontend::split;
-use engine::sql::{LegPlan, StagePlan, stage_plan};
+use engine::sql::{LegPlan, Operator, StagePlan, stage_plan};
 use engine::types::{
     ColumnType, Key, MergeMode, RegionId, Sequence, Source, Value, decode_key, encode_key, encode_keys,
 };
@@ -321,8 +322,21 @@ pub(crate) fn rows_routed_to(
             .visible(upto)
             .filter(|(key, sequence, _)| rows.iter().any(|(wanted, version)| wanted == *key && version == sequence));
         let changes = asked.map(|(key, sequence, row)| Change { key: key.clone(), sequence, sign: 1, row }).collect();
-        let plan = stage_plan(view.view.as_ref()?).ok()?.plan;
-        let keys = Route::new(view, &plan.legs[source.leg as usize]).ok()?.route(source, leg, changes).ok()?.keys;
+        let stage = stage_plan(view.view.as_ref()?).ok()?;
+        let routed = Route::new(view, &stage.plan.legs[source.leg as usize]).ok()?.route(source, leg, changes).ok()?;
+
+        // A row with a NULL in its join key matches nothing. It is sent only if the join keeps it.
+        let join_key: &[ArrayRef] = match stage.keyed.as_ref().map(|keyed| (&keyed.operator, keyed.keys.len())) {
+            Some((&Operator::Join { left_legs, keeps_left, .. }, _))
+                if keeps_left && (source.leg as usize) < left_legs =>
+            {
+                &[]
+            }
+            Some((Operator::Join { .. }, columns)) => &routed.outputs.columns()[..columns],
+            _ => &[],
+        };
+        let is_sent = |row: usize| Some(join_key.iter().all(|cells| cells.is_valid(row)));
+        let keys = filter_record_batch(&routed.keys, &(0..routed.keys.num_rows()).map(is_sent).collect()).ok()?;
         let share = split(&keys, view).ok()?.into_iter().find(|share| view.regions[share.region].id == region)?;
         Some(share.rows.num_rows())
     };

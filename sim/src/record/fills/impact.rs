@@ -1,4 +1,4 @@
-//! What a fault does to the leader of a fill's source region.
+//! What a fault does to the leaders of a fill's regions.
 
 use engine::options::Options;
 
@@ -25,6 +25,42 @@ pub(super) fn impact(fault: &Fault, source: &Region, options: &Options) -> Impac
             Impact::Uncertain
         }
     }
+}
+
+/// Whether `fault` ends the work of the leader of `destination`, a region of a view, under every schedule.
+pub(super) fn hits_view(fault: &Fault, destination: &Region, options: &Options) -> bool {
+    let Properties { outage, targets, .. } = fault.properties();
+    let of_table = |table: &String| matches!(destination, Region::Of(own, _) if own == table);
+    let leads = targets.iter().any(|target| match target {
+        Target::Leader(region) => region == destination,
+        Target::EveryLeader(table) => of_table(table),
+        _ => false,
+    });
+    match outage {
+        Outage::Down(_) | Outage::Interrupted => leads,
+        Outage::Unreachable(time) => leads && outlasts_an_election(time, options),
+        Outage::Handover(Regions::One(region), _) => region == destination,
+        Outage::Handover(Regions::OfTable(table), _) => of_table(table),
+        Outage::Uncertain | Outage::Handover(..) => false,
+    }
+}
+
+/// Whether the fill has to resume after `fault`, although the snapshot cannot say who leads `source` then.
+pub(super) fn stalls_source(fault: &Fault, source: &Region, options: &Options) -> bool {
+    let Properties { outage, targets, .. } = fault.properties();
+    let of_table = |table: &String| matches!(source, Region::Of(own, _) if own == table);
+    match outage {
+        Outage::Unreachable(time) => {
+            targets.iter().any(|target| is_leader_of(target, source)) && outlasts_an_election(time, options)
+        }
+        Outage::Handover(Regions::OfTable(table), _) => of_table(table),
+        _ => false,
+    }
+}
+
+/// A follower waits for the leader's lease, and then for its own timeout.
+fn outlasts_an_election(time: Option<Period>, options: &Options) -> bool {
+    time.is_none_or(|time| time.ms >= 2 * options.election_max_ms)
 }
 
 /// Whether a rule that watches `source` means its leader by `target`.

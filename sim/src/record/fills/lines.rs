@@ -13,6 +13,7 @@ use super::{reads_stage, touch};
 use crate::facts::fills::Subject;
 use crate::facts::fills::course::Sequel;
 use crate::facts::fills::resumes::Impact;
+use crate::outcome::wording::plain;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Rule;
 use crate::scenario::progress::{FillDetail, Progress};
@@ -22,9 +23,19 @@ pub(super) struct Writer<'a> {
     record: &'a Record<'a>,
     fixed: Fixed<'a>,
     ending: Ending,
-    has_punctual_writes: bool,
+    words: Words,
     /// The rules that only write or move tables which this view or index does not depend on.
     unrelated: Vec<&'a str>,
+}
+
+/// The wordings of format 2, oldest first. A reviewed file may have any of them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Words {
+    /// Those of commit ddec2ae. They place a rule's write where it was sent, although the fill goes on until it is applied.
+    Earlier,
+    /// Those of commit 7b4d0f3d. They call only a takeover of the source a resume, and quote faults as they are recorded.
+    Previous,
+    Current,
 }
 
 /// The other faults that may come before a rule's fault.
@@ -40,7 +51,7 @@ enum Others {
 }
 
 impl<'a> Writer<'a> {
-    pub fn new(record: &'a Record<'a>, outline: &Outline<'a>, ending: Ending) -> Writer<'a> {
+    pub fn new(record: &'a Record<'a>, outline: &Outline<'a>, ending: Ending, words: Words) -> Writer<'a> {
         let tables = record.model.with_feeders(Vec::from_iter(record.table()));
         let feeders = BTreeSet::from_iter(tables.iter().map(|table| table.name.as_str()));
         // The ids of rows without a key come from their session, and decide their regions.
@@ -60,12 +71,7 @@ impl<'a> Writer<'a> {
         let mut unrelated = outline
             .rules_beside(&related.into_iter().flat_map(|table| [table.name.as_str(), table.public_name()]).collect());
         unrelated.retain(|rule| record.fill.interruption(rule).is_some());
-        Writer { record, fixed, ending, has_punctual_writes: false, unrelated }
-    }
-
-    /// Places a rule's write where it was sent, as earlier releases did. The fill goes on until it is applied.
-    pub fn with_punctual_writes(self) -> Writer<'a> {
-        Writer { has_punctual_writes: true, ..self }
+        Writer { record, fixed, ending, words, unrelated }
     }
 
     /// `title` is `view revenue`. Returns a sentence for each rule that came too late.
@@ -86,7 +92,7 @@ impl<'a> Writer<'a> {
 
         all.sort_by_key(|fired| (fired.progress.round().unwrap_or(u64::MAX), self.wanted(fired)));
         for fired in &all {
-            lines.push(format!("  {}{}", self.place(fired), record.cause(fired.rule)));
+            lines.push(format!("  {}{}", self.place(fired), self.cause(fired.rule)));
             let sequel = self.sequel(fired).unwrap_or_else(|why| {
                 too_late.push((fired.rule.name.clone(), why));
                 Some("not resumed".to_string())
@@ -105,10 +111,21 @@ impl<'a> Writer<'a> {
     }
 
     /// The rules after which the lines say that the fill resumed.
-    pub fn claimed_resumes(&self) -> Vec<&'a str> {
+    pub fn claimed_resumes(&self) -> Vec<Fired<'a>> {
+        let is_omitted = |fired: &Fired<'_>| fired.impact == Impact::Uncertain && self.may_be_cut_short();
         let mut fired = self.record.fired();
-        fired.retain(|fired| self.without_resume(fired).is_none() && self.record.fill.sequel(fired.at).is_some());
-        fired.iter().map(|fired| fired.rule.name.as_str()).collect()
+        fired.retain(|fired| !is_omitted(fired) && self.without_rows(fired).is_none());
+        fired.retain(|fired| match fired.impact {
+            Impact::Uncertain => self.record.fails_over(fired),
+            Impact::Ends | Impact::Moves => self.record.fill.sequel(fired.at).is_some(),
+        });
+        fired
+    }
+
+    fn cause(&self, rule: &Rule) -> String {
+        let cause = self.record.cause(rule);
+        // A statement stays as its user wrote it.
+        if self.words < Words::Current || matches!(rule.fault, Fault::Sql(_)) { cause } else { plain(&cause) }
     }
 
     /// Says so if a write was meant for the middle of a round, and came after its last row because all remaining
@@ -228,7 +245,7 @@ fired.rule.name, self.record.fill.name))
         let has_none_in_flight = is_at_start || record.fill.window == 1;
         let is_in_step = is_at_start || record.is_in_step() && others <= Others::Distant;
         let waits_for_other_sources = record.follows_all_starts(&fired.rule.name) && record.sources().count() > 1;
-        let is_applied_later = !self.has_punctual_writes && fired.at.cause.writes.is_some();
+        let is_applied_later = self.words > Words::Earlier && fired.at.cause.writes.is_some();
         if is_applied_later || waits_for_other_sources || record.fill.course.destinations.len() > 1 && !is_in_step {
             return false;
         }
@@ -272,8 +289,11 @@ fired.rule.name, self.record.fill.name))
         if fired.impact == Impact::Uncertain && self.may_be_cut_short() {
             return Ok(None);
         }
-        if let Some(sequel) = self.without_resume(fired) {
+        if let Some(sequel) = self.without_rows(fired) {
             return Ok(Some(sequel));
+        }
+        if fired.impact == Impact::Uncertain {
+            return Ok(Some(format!("{} at {}", self.verb_if_uncertain(fired), self.stored_position(fired))));
         }
         Ok(Some(match resume {
             Some(resume) => {
@@ -293,8 +313,8 @@ fired.rule.name, self.record.fill.name))
         }))
     }
 
-    /// What follows a fault that need not cause a resume.
-    fn without_resume(&self, fired: &Fired<'_>) -> Option<String> {
+    /// What follows a fault at the end of a round.
+    fn without_rows(&self, fired: &Fired<'_>) -> Option<String> {
         let least = self.least(fired);
         let ends_round = least == Some(self.record.round(fired.progress).end)
             || matches!(
@@ -304,10 +324,17 @@ fired.rule.name, self.record.fill.name))
         // The schedule decides whether another round follows.
         if ends_round && self.fixed.rounds != Rounds::All {
             Some("went on from the stored position".to_string())
-        } else if least == Some(self.record.fill.course.len()) {
-            Some("no rows were left to send".to_string())
         } else {
-            (fired.impact == Impact::Uncertain).then(|| format!("went on at {}", self.stored_position(fired)))
+            (least == Some(self.record.fill.course.len())).then(|| "no rows were left to send".to_string())
+        }
+    }
+
+    /// What the fill does after a fault that the source's leader may survive.
+    fn verb_if_uncertain(&self, fired: &Fired<'_>) -> &'static str {
+        match self.words {
+            Words::Current if self.record.fails_over(fired) => "resumed",
+            Words::Current if fired.at.cause.disrupts => "went on or resumed",
+            _ => "went on",
         }
     }
 
@@ -339,7 +366,7 @@ fired.rule.name, self.record.fill.name))
         // Two replicas elect a leader only when both are back, and then either may win.
         let has_two = record.table().is_some_and(|table| table.regions.iter().any(|region| region.replicas.len() == 2));
         match fired.impact {
-            Impact::Uncertain => "went on",
+            Impact::Uncertain => self.verb_if_uncertain(fired),
             _ if !is_alone => "resumed",
             Impact::Moves if self.fixed.is_awaited && !has_two => fired.successor(resume),
             Impact::Moves | Impact::Ends => "resumed by the next leader",

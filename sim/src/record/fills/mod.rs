@@ -20,10 +20,10 @@ use engine::frontend::Output;
 use engine::types::RegionId;
 
 pub(crate) use self::outline::replaced_views;
-pub(crate) use self::snapshot::{Ending, Snapshot, has_snapshot};
+pub(crate) use self::snapshot::{Ending, FAILOVER, Snapshot, has_snapshot};
 use crate::facts::Model;
-use crate::facts::fills::FillId;
 use crate::facts::fills::resumes::{Cause, Impact};
+use crate::facts::fills::{FillId, Subject};
 use crate::plan::model::Plan;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Rule;
@@ -38,13 +38,20 @@ pub(crate) struct Journal {
     has_changed: BTreeMap<(String, String), bool>,
     /// The rules whose fault has found no target in a fill.
     missed: BTreeSet<(FillId, String)>,
+    /// When a client of each workload began its first operation.
+    begun: BTreeMap<String, Duration>,
 }
 
 impl Journal {
     pub fn new(plan: &Plan) -> Journal {
         let writers =
             plan.rules.iter().filter_map(|rule| Some((rule.name.clone(), outline::first_written(plan, rule)?)));
-        Journal { writers: writers.collect(), has_changed: BTreeMap::new(), missed: BTreeSet::new() }
+        Journal {
+            writers: writers.collect(),
+            has_changed: BTreeMap::new(),
+            missed: BTreeSet::new(),
+            begun: BTreeMap::new(),
+        }
     }
 
     pub fn has_writers(&self) -> bool {
@@ -63,6 +70,7 @@ impl Journal {
             rule: rule.name.clone(),
             order,
             impact,
+            hits_view: hits_view(model, id, rule),
             delay: rule.after.map_or(Duration::ZERO, |after| after.duration()),
             disrupts: impact::disrupts(&rule.fault),
             kills_at_once: impact != Impact::Uncertain && rule.fault.is_a_death() && rule.after.is_none(),
@@ -78,6 +86,13 @@ impl Journal {
         }
     }
 
+    /// A client of the workload begins an operation.
+    pub fn note_operation(&mut self, at: Duration, workload: &str) {
+        if !self.begun.contains_key(workload) {
+            self.begun.insert(workload.to_string(), at);
+        }
+    }
+
     /// The rule's fault has found no target, so it has interrupted no fill from `source`.
     pub fn missed(&mut self, model: &mut Model, source: RegionId, rule: &str) {
         for id in model.fills.ids().into_iter().filter(|id| id.source == source) {
@@ -89,7 +104,13 @@ impl Journal {
 
 /// What the rule's fault does to the leader of the fill's source.
 pub(crate) fn impact(model: &Model, id: FillId, rule: &Rule) -> Impact {
-    impact::impact(&rule.fault, &source_region(model, id), &model.fills.options)
+    impact::impact(&rule.fault, &named(model, id.source), &model.fills.options)
+}
+
+/// Whether the rule's fault ends the work of a leader of the view that is filled.
+pub(crate) fn hits_view(model: &Model, id: FillId, rule: &Rule) -> bool {
+    let hits = |region: &RegionId| impact::hits_view(&rule.fault, &named(model, *region), &model.fills.options);
+    matches!(id.subject, Subject::View(_)) && model.fills.get(id).course.destinations.iter().any(hits)
 }
 
 /// How far the fills of this name got, for a rule that never fired.
@@ -106,7 +127,7 @@ pub(crate) fn reads_stage(model: &Model, id: FillId) -> bool {
     model.table(id.source.table()).is_some_and(|table| table.is_hidden())
 }
 
-/// The source region as a scenario names it.
-fn source_region(model: &Model, id: FillId) -> Region {
-    Region::Of(model.name(id.source.table().0).unwrap_or_default(), id.source.number())
+/// The region as a scenario names it.
+fn named(model: &Model, region: RegionId) -> Region {
+    Region::Of(model.name(region.table().0).unwrap_or_default(), region.number())
 }

@@ -208,6 +208,11 @@ pub(super) fn first_written(plan: &Plan, rule: &Rule) -> Option<String> {
     of_rule(plan, rule, of_statement).iter().find_map(Item::table).map(str::to_string)
 }
 
+/// The tables that a workload writes.
+pub(super) fn written_by(kind: &WorkloadKind) -> Vec<String> {
+    of_workload(kind).iter().filter_map(Item::table).map(str::to_string).collect()
+}
+
 fn follow<'a>(steps: &'a [Step], read: Read, items: &mut Vec<Item<'a>>) {
     for step in steps {
         match &step.action {

@@ -6,7 +6,7 @@ use engine::catalog::{TableDef, columns};
 use engine::types::{Key, decode_key};
 
 use super::snapshot::{has_earlier_rows, region};
-use super::{impact, source_region};
+use super::{impact, named};
 use crate::facts::Model;
 use crate::facts::fills::course::Sequel;
 use crate::facts::fills::resumes::{Impact, Interruption};
@@ -74,6 +74,13 @@ impl<'a> Record<'a> {
             Some(Fired { at, rule, progress: place.progress, impact: at.cause.impact })
         };
         self.plan.rules.iter().filter_map(fired).collect()
+    }
+
+    /// Whether the fault makes a leader of the fill give way, although its `impact` on the source is uncertain.
+    pub fn fails_over(&self, fired: &Fired<'_>) -> bool {
+        let source = named(self.model, self.id.source);
+        let stalls = || impact::stalls_source(&fired.rule.fault, &source, &self.model.fills.options);
+        fired.impact == Impact::Uncertain && (fired.at.cause.hits_view || stalls())
     }
 
     /// Whether the rule fired in this fill and in no other.
@@ -200,7 +207,7 @@ impl<'a> Record<'a> {
     }
 
     fn fault(&self, fault: &Fault) -> String {
-        let source = source_region(self.model, self.id);
+        let source = named(self.model, self.id.source);
         let whom = |target: &Target| match target {
             target if impact::is_leader_of(target, &source) => "the source's leader".to_string(),
             Target::Follower(region) | Target::RandomFollower(region) if impact::is_source(region, &source) => {

@@ -6,12 +6,13 @@ use engine::catalog::TableDef;
 use engine::sql::{Function, view_plan};
 use engine::types::{RegionId, Source};
 
-use super::lines::Writer;
+use super::lines::{Words, Writer};
 use super::outline::{Outline, of_statement};
-use super::record::Record;
+use super::record::{Fired, Record};
 use super::{Journal, former};
 use crate::facts::Model;
 use crate::facts::fills::course::{Batch, Course, Round};
+use crate::facts::fills::resumes::{Impact, Resume};
 use crate::facts::fills::{Fill, FillId, Object, Subject};
 use crate::oracle::rows_routed_to;
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
@@ -25,6 +26,9 @@ use crate::scenario::progress::Progress;
 use crate::scenario::trigger::Trigger;
 use crate::text::{counted, printable_line};
 
+/// The name of the demand for a resume that only the current words claim.
+pub(crate) const FAILOVER: &str = "resume after a failover";
+
 /// What a run reports of its fills.
 #[derive(Default)]
 pub(crate) struct Snapshot {
@@ -34,6 +38,8 @@ pub(crate) struct Snapshot {
     pub former: Vec<String>,
     /// The same as commit ddec2ae wrote it.
     pub earlier: Vec<String>,
+    /// The same as commit 7b4d0f3d wrote it.
+    pub previous: Vec<String>,
     /// The rows that were skipped or applied twice.
     pub misapplied_rows: u64,
     pub resumes: Vec<Resumed>,
@@ -84,19 +90,12 @@ impl Snapshot {
     pub fn count_resumes(&mut self, model: &Model, tally: &mut Tally) {
         for (id, fill) in model.fills.iter() {
             for resume in model.fills.resumes(id) {
-                if !resume.was_undisturbed && !resume.is_shared {
+                if !resume.was_undisturbed {
                     tally.fill_resumed(resume.node, id.source, &|table| model.name(table));
                     self.marks.push(if resume.round == 1 { Mark::ResumedFirstRound } else { Mark::ResumedLaterRound });
                 }
-                self.resumes.push(Resumed {
-                    fill: format!("{} <- {}", printable_line(&fill.name), region(model, id.source)),
-                    rule: resume.rule,
-                    round: resume.round,
-                    row: resume.row,
-                    rows_resent: resume.rows_resent,
-                    took_ms: resume.took.as_millis() as u64,
-                    was_undisturbed: resume.was_undisturbed,
-                });
+                let name = format!("{} <- {}", printable_line(&fill.name), region(model, id.source));
+                self.resumes.push(resumed(&name, resume));
             }
         }
         let written = model.fills.iter().filter(|(_, fill)| fill.was_written).count();
@@ -104,7 +103,14 @@ impl Snapshot {
     }
 
     /// Writes the lines. `account` gets the demands that they make.
-    pub fn write(&mut self, model: &mut Model, plan: &Plan, endings: &BTreeMap<Object, Ending>, account: &mut Account) {
+    pub fn write(
+        &mut self,
+        model: &mut Model,
+        journal: &Journal,
+        plan: &Plan,
+        endings: &BTreeMap<Object, Ending>,
+        account: &mut Account,
+    ) {
         for id in model.fills.ids() {
             if !find_combined_pages(model, id) && endings[&model.fills.get(id).object] == Ending::Wrong {
                 find_hidden_gaps(model, id);
@@ -139,14 +145,16 @@ impl Snapshot {
                 let record = Record { model, plan, id, fill };
                 former::write(&record, &title, was_exact, &mut self.former);
                 if is_listed && has_rows {
-                    let writer = Writer::new(&record, &outline, ending);
+                    let writer = Writer::new(&record, &outline, ending, Words::Current);
                     self.too_late.extend(writer.write(&title, &mut self.lines));
                     demand_resumes(&record, &writer.claimed_resumes(), account);
+                    demand_writes(&record, journal, account);
                     for rule in writer.unrelated_rules() {
                         let remark = format!("it concerns no table that {title} reads, so the fill snapshot omits it");
                         account.entry(&Demand::new(Kind::Rule, rule)).remark = Some(remark);
                     }
-                    Writer::new(&record, &guessed, ending).with_punctual_writes().write(&title, &mut self.earlier);
+                    Writer::new(&record, &outline, ending, Words::Previous).write(&title, &mut self.previous);
+                    Writer::new(&record, &guessed, ending, Words::Earlier).write(&title, &mut self.earlier);
                     let (skipped, twice) = record.skipped_and_repeated();
                     self.misapplied_rows += skipped + twice;
                 }
@@ -156,13 +164,13 @@ impl Snapshot {
             self.former.extend([format!("{title}: {end}"), String::new()]);
             if is_listed {
                 let end = if has_rows { end } else { "not followed, because the run starts from stores" };
-                for lines in [&mut self.lines, &mut self.earlier] {
+                for lines in [&mut self.lines, &mut self.previous, &mut self.earlier] {
                     lines.extend([format!("{title}: {end}"), String::new()]);
                 }
             }
         }
 
-        for lines in [&mut self.lines, &mut self.former, &mut self.earlier] {
+        for lines in [&mut self.lines, &mut self.former, &mut self.previous, &mut self.earlier] {
             if lines.pop().is_none() {
                 lines.push(format!("no view or index {}was filled", if fills.is_empty() { "" } else { "of a step " }));
             }
@@ -170,21 +178,43 @@ impl Snapshot {
     }
 }
 
-/// The snapshot says that the fill resumed after these `rules`. Its text is one for all seeds, so a sweep must have a seed
-/// at which that is true.
-fn demand_resumes(record: &Record<'_>, rules: &[&str], account: &mut Account) {
+fn resumed(fill: &str, resume: Resume) -> Resumed {
+    let Resume { rule, round, row, rows_resent, took, was_undisturbed, shared, .. } = resume;
+    let (took_ms, shared) = (took.as_millis() as u64, shared.into_iter().map(|one| resumed(fill, one)).collect());
+    Resumed { fill: fill.to_string(), rule, round, row, rows_resent, took_ms, was_undisturbed, shared }
+}
+
+/// The snapshot says that the fill resumed after these rules.
+fn demand_resumes(record: &Record<'_>, claimed: &[Fired<'_>], account: &mut Account) {
     let resumes = record.model.fills.resumes(record.id);
-    for rule in rules {
-        let place = format!("{} <- {} after {rule:?}", printable_line(&record.fill.name), record.source());
-        let demand = Demand::new(Kind::Snapshot, "resume").at(place);
-        account.list(demand.clone(), record.plan.need_of_effects().min(Need::SomeRun));
-        if resumes.iter().any(|resume| resume.rule.as_deref() == Some(rule) && !resume.was_undisturbed) {
-            account.report(&demand, Ok(()));
-        } else {
-            let why = "the fill did not resume, because all its remaining rows were in flight. Use more rows, an earlier \
-                       `progress`, or a smaller `fill_chunk_rows` or `fill_window`";
-            account.void(&demand, Skip::DidNotHappen, why.to_string());
-        }
+    for fired in claimed {
+        let name = if fired.impact == Impact::Uncertain { FAILOVER } else { "resume" };
+        let why = "the fill did not resume, because all its remaining rows were in flight. Use more rows, an earlier \
+                   `progress`, or a smaller `fill_chunk_rows` or `fill_window`";
+        let has_resumed = resumes.iter().any(|resume| resume.follows(&fired.rule.name));
+        demand_of_sweep(record, fired, name, (!has_resumed).then_some(why), account);
+    }
+}
+
+/// The snapshot lists the workloads that rules have started in the fill.
+fn demand_writes(record: &Record<'_>, journal: &Journal, account: &mut Account) {
+    for fired in record.fired() {
+        let Some(has_written) = journal.has_written(record, &fired) else { continue };
+        let why = "its workload did not write during the fill. Use more rows, an earlier `progress`, a shorter `sleep`, or a \
+                   `fill_rate_limit` for the view";
+        demand_of_sweep(record, &fired, "write", (!has_written).then_some(why), account);
+    }
+}
+
+/// A snapshot is one text for all seeds, so a sweep must have a seed at which its claim about a rule is true. `why_not`
+/// says why this seed is none.
+fn demand_of_sweep(record: &Record<'_>, fired: &Fired<'_>, name: &str, why_not: Option<&str>, account: &mut Account) {
+    let place = format!("{} <- {} after {:?}", printable_line(&record.fill.name), record.source(), fired.rule.name);
+    let demand = Demand::new(Kind::Snapshot, name).at(place);
+    account.list(demand.clone(), record.plan.need_of_effects().min(Need::SomeRun));
+    match why_not {
+        None => account.report(&demand, Ok(())),
+        Some(why) => account.void(&demand, Skip::DidNotHappen, why.to_string()),
     }
 }
 

@@ -1,9 +1,13 @@
 //! Decides whether a rule has touched the fill in which it fired. The snapshot lists it only then.
 
+use std::time::Duration;
+
 use engine::catalog::TableDef;
 use engine::types::{NodeId, RegionId};
 
 use super::Journal;
+use super::outline::written_by;
+use super::record::{Fired, Record};
 use crate::facts::Model;
 use crate::facts::fills::{FillId, Subject};
 use crate::outcome::injected::{InjectedFault, Source};
@@ -20,6 +24,24 @@ impl Journal {
             sentence = Some(format!("rule \"{}\" did not touch the fill of {}: {why}", rule.name, fill.name));
         }
         sentence
+    }
+
+    /// Whether the workload that the rule starts has written during the fill. None: the rule claims no such write.
+    pub(super) fn has_written(&self, record: &Record<'_>, fired: &Fired<'_>) -> Option<bool> {
+        let Record { model, plan, id, fill } = *record;
+        let workload = plan.workloads.iter().find(|workload| fired.rule.starts(&workload.name))?;
+        let written = written_by(&workload.kind);
+        let mut tables = related_tables(model, id);
+        tables.retain(|table| written.contains(&table.name));
+        // A rule at the end aims past the rows.
+        if tables.is_empty() || fired.at.position >= fill.course.len() {
+            return None;
+        }
+
+        let Some(begun) = self.begun.get(&workload.name) else { return Some(false) };
+        let during = *begun..=fill.ready.unwrap_or(Duration::MAX);
+        let mut writes = tables.iter().flat_map(|table| &table.regions).flat_map(|region| model.log.writes(region.id));
+        Some(writes.any(|entry| during.contains(&entry.at)))
     }
 
     fn why_untouched(&self, model: &Model, id: FillId, rule: &Rule, faults: &[InjectedFault]) -> Option<&'static str> {

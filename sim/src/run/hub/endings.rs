@@ -20,7 +20,7 @@ impl State {
         if is_whole && has_snapshot(plan) {
             let endings = self.endings();
             snapshot.find_late_rules(&mut self.model, &mut self.journal, plan, faults);
-            snapshot.write(&mut self.model, plan, &endings, &mut self.account);
+            snapshot.write(&mut self.model, &self.journal, plan, &endings, &mut self.account);
         }
         snapshot.count_resumes(&self.model, &mut self.tally);
         snapshot

@@ -7,8 +7,8 @@ use engine::catalog::TableDef;
 use engine::meta::view::ViewState;
 use engine::types::{NodeId, RegionId};
 
-use super::State;
 use super::rules::{Firing, It};
+use super::{State, now};
 use crate::facts::Model;
 use crate::facts::fills::course::{Attempt, Course};
 use crate::facts::fills::resumes::Impact;
@@ -29,14 +29,12 @@ pub(super) struct Aim {
     transferring: BTreeMap<FillId, String>,
     /// The last attempt whose leader a rule has deposed.
     deposed: BTreeMap<FillId, Attempt>,
-    /// The interrupted fills that the catalog has had as ready.
-    ready: BTreeSet<FillId>,
 }
 
 impl Aim {
     pub(super) fn new(plan: &Plan) -> Aim {
         let replaced = replaced_views(plan);
-        Aim { replaced, transferring: BTreeMap::new(), deposed: BTreeMap::new(), ready: BTreeSet::new() }
+        Aim { replaced, transferring: BTreeMap::new(), deposed: BTreeMap::new() }
     }
 }
 
@@ -81,10 +79,11 @@ impl State {
     /// The rules that have fired in the fills that have just become ready.
     pub(in crate::run) fn rules_of_finished_fills(&mut self) -> Vec<(FillId, String)> {
         let mut fired = Vec::new();
-        for (id, fill) in self.model.fills.iter().filter(|(_, fill)| !fill.interruptions.is_empty()) {
-            if !self.rules.aim.ready.contains(&id) && self.is_ready(fill) {
-                self.rules.aim.ready.insert(id);
+        for id in self.model.fills.ids() {
+            let fill = self.model.fills.get(id);
+            if fill.ready.is_none() && !fill.interruptions.is_empty() && self.is_ready(fill) {
                 fired.extend(fill.interruptions.iter().map(|one| (id, one.cause.rule.clone())));
+                self.model.fills.get_mut(id).ready = Some(now());
             }
         }
         fired

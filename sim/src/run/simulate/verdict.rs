@@ -147,6 +147,10 @@ fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: FullRepo
         }
         match shortfall {
             Some(why) if excess.is_empty() => state.account.void(&demand, Skip::DidNotHappen, why),
+            // Other seeds may resume. The sweep says so if none does.
+            None if excess.is_empty() && claim.lacks_a_resume(&report.observed.resumes) => {
+                state.account.list(demand, Need::Optional).skip(Skip::NoResume, 1)
+            }
             _ => state.account.conclude(&demand, excess.is_empty()),
         }
         if !excess.is_empty() {

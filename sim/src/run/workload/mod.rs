@@ -144,6 +144,11 @@ impl Client {
 
     /// Waits until its next operation is due.
     async fn turn(&self) {
+        self.until_due().await;
+        self.clients.hub().state().journal.note_operation(now(), &self.demand.name);
+    }
+
+    async fn until_due(&self) {
         if let Some(sleep) = self.sleep {
             madsim::time::sleep(sleep).await;
         }
