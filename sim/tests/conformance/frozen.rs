@@ -11,6 +11,9 @@ use syn::{Attribute, Fields, Item, UseTree, Visibility};
 
 const CRATES: [&str; 4] = ["engine", "engine/io", "sim", "sim/world"];
 
+/// The modules that lie in a private one, and are exported whole at their released path.
+const EXPORTED_MODULES: &[&str] = &["record/marks"];
+
 /// The macros that declare a public enum.
 const ENUM_MACROS: &[&str] = &["effects", "events", "marks", "words"];
 
@@ -36,7 +39,8 @@ impl Types {
             match item {
                 Item::Mod(module) if !is_for_tests(&module.attrs) => {
                     let folder = folder.join(module.ident.to_string());
-                    let is_public = is_public && is_pub(&module.vis);
+                    let is_exported = EXPORTED_MODULES.iter().any(|path| folder.ends_with(path));
+                    let is_public = is_public && is_pub(&module.vis) || is_exported;
                     let beside = folder.with_extension("rs");
                     match &module.content {
                         Some((_, items)) => self.read(items, &folder, is_public),
