@@ -1,6 +1,7 @@
 //! `sim diff`: exit code 0 if two runs are the same, 1 if they differ.
 
 mod course;
+mod former;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -15,6 +16,7 @@ use crate::report::diff::{bounded, diff};
 use crate::report::directory::{EVENTS, Repro, only_seed, read_full_repro};
 use crate::report::program;
 use crate::report::snapshot::Kind;
+use crate::report::timeline::recorded;
 use crate::sweep::judge::EVIDENCE_LINES;
 use crate::text::{command, seconds};
 
@@ -50,21 +52,31 @@ impl Diff {
             false => two_builds(&was, &is),
         };
         if !is_same_run {
-            compare_courses(&full);
+            compare_courses(&full, [&a, &b]).map_err(Failure::harness)?;
         }
         Ok(u8::from(differ))
     }
 }
 
 /// Compares the faults, leaders and fills.
-fn compare_courses(runs: &[Repro<FullReport>; 2]) {
-    let are_recorded = runs.iter().all(|run| run.report.observed.chronicle.is_some());
+fn compare_courses(runs: &[Repro<FullReport>; 2], directories: [&Path; 2]) -> Result<(), String> {
+    let files = directories.map(events);
+    let mut are_recorded = runs.iter().zip(&files);
+    let are_recorded = are_recorded.all(|(run, file)| run.report.observed.chronicle.is_some() || file.is_some());
+
     let mut courses = Vec::new();
-    for (sign, Repro { scenario, seed, report, .. }) in ['-', '+'].into_iter().zip(runs) {
+    for ((sign, Repro { scenario, seed, report, .. }), file) in ['-', '+'].into_iter().zip(runs).zip(&files) {
         let signature = if report.signature.is_empty() { String::new() } else { format!(" ({})", report.signature) };
         let outcome = if report.stopped { "stopped".to_string() } else { report.outcome.to_string() };
         say(format!("{sign} {scenario} with seed {seed}: {outcome} at {}{signature}", seconds(report.virtual_ms)));
-        courses.push(Course::of(report, report.observed.chronicle.as_ref().filter(|_| are_recorded)));
+
+        let mut chronicle = report.observed.chronicle.clone();
+        let mut event_times = Vec::new();
+        if let Some(file) = file {
+            recorded::each(file, |event| event_times.push(event.at))?;
+            chronicle = Some(chronicle.map_or_else(|| former::chronicle(file), Ok)?);
+        }
+        courses.push(Course::of(report, chronicle.as_ref().filter(|_| are_recorded), &event_times));
     }
 
     say("");
@@ -72,6 +84,7 @@ fn compare_courses(runs: &[Repro<FullReport>; 2]) {
     if !are_recorded {
         say(format!("leaders and positions need a record of both runs; `{}` makes one", command(&["replay"])));
     }
+    Ok(())
 }
 
 fn same_build(a: &Path, b: &Path, was: &Repro, is: &Repro) -> Result<bool, Failure> {

@@ -83,7 +83,8 @@ impl Model {
             self.follow_rows(input, entry.as_ref());
         }
 
-        let scene = Scene { at, rows: &self.rows, nodes: &self.nodes, leaders: &self.leaders };
+        let lacks_history = self.lacks_history;
+        let scene = Scene { at, lacks_history, rows: &self.rows, nodes: &self.nodes, leaders: &self.leaders };
         self.fills.receive(&scene, input, entry.as_ref(), led)
     }
 

@@ -197,6 +197,20 @@ fn a_loss_that_the_run_cannot_name_shows_at_the_next_term() {
 }
 
 #[test]
+fn an_index_begins_again_if_a_recovery_has_lost_its_entry() {
+    let mut run = Run::new();
+    run.create_index();
+    run.backfill(1, 2);
+    let begun = run.model.fills.get(run.fill()).course.rounds[0].begun;
+
+    run.model.rewind(run.now, FEEDER, 2);
+    run.create_index();
+    let course = &run.model.fills.get(run.fill()).course;
+    assert!(course.rounds[0].begun > begun);
+    assert_eq!((course.stored(), course.setbacks.len()), (0, 1));
+}
+
+#[test]
 fn the_highest_term_leads_until_a_recovery() {
     let mut run = Run::new();
     run.elect(FEEDER, 3, 3);

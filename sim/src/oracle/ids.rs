@@ -9,11 +9,13 @@ use std::time::Duration;
 use engine::meta::{Command, Outcome};
 use engine::types::SessionId;
 
+use super::checks::Checks;
 use super::clients::NAME;
-use super::{Notice, Oracle, Violation, fail};
+use super::{Notice, Oracle, Violation, violation};
 
 #[derive(Default)]
 pub(crate) struct Ids {
+    pub checks: Checks,
     sessions: BTreeSet<SessionId>,
 }
 
@@ -23,11 +25,12 @@ impl Oracle for Ids {
     }
 
     fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
-        match notice {
-            Notice::MetaApplied(Command::OpenSession, Outcome::Session(id), _) if !self.sessions.insert(*id) => {
-                fail(NAME, "two sessions get the same id", [format!("meta gives out session {id} again")])
-            }
-            _ => Ok(()),
+        let Notice::MetaApplied(Command::OpenSession, Outcome::Session(id), _) = notice else { return Ok(()) };
+        if !self.sessions.insert(*id) {
+            let again = format!("meta gives out session {id} again");
+            return self.checks.broken(NAME, violation(NAME, "two sessions get the same id", [again]));
         }
+        self.checks.held(NAME);
+        Ok(())
     }
 }

@@ -15,12 +15,14 @@ use engine::meta::{Command, MetaState, Outcome, StatementId};
 use engine::protocol::cluster::ClusterChange;
 use engine::types::{NodeId, TableId};
 
+use super::checks::Checks;
 use super::evidence::list;
 use super::replicas::NAME;
 use super::{Notice, Oracle, Violation, fail};
 
 #[derive(Default)]
 pub(crate) struct Placement {
+    pub checks: Checks,
     /// A resent statement gets its answer again, and changes nothing.
     applied: BTreeSet<StatementId>,
     counts: BTreeMap<TableId, usize>,
@@ -87,6 +89,7 @@ impl Oracle for Placement {
         {
             self.record(change, meta);
         }
-        self.check(meta)
+        let checked = self.check(meta);
+        self.checks.report(NAME, checked)
     }
 }

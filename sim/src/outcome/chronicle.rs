@@ -24,7 +24,7 @@ pub(crate) struct Reign {
 }
 
 /// What one region of a view has stored of one feeder region.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Positions {
     pub region: String,
     pub feeder: String,

@@ -50,6 +50,10 @@ fn curve(model: &Model, id: FillId, fill: &Fill, judged: Duration) -> Option<Fil
     let mut waiting = course.destinations.clone();
     waiting.retain(|region| model.fills.link(id.source, *region).is_some_and(has_unstored));
     points(course, &waiting).into_iter().for_each(|(at, rows)| curve.reach(micros(at), rows));
+
+    // The model does not know the rows of a run that lacks its history.
+    let first_round = course.counted.iter().filter(|batch| course.ends.first().is_none_or(|end| batch.time <= *end));
+    curve.rows = first_round.map(|batch| batch.to).fold(curve.rows, u64::max);
     Some(curve)
 }
 
@@ -57,7 +61,7 @@ fn curve(model: &Model, id: FillId, fill: &Fill, judged: Duration) -> Option<Fil
 fn points(course: &Course, waiting: &[RegionId]) -> Vec<Point> {
     let mut points = Vec::new();
     let mut pages = Pages::default();
-    for batch in &course.batches {
+    for batch in course.batches.iter().chain(&course.counted) {
         // A faulty engine has gone back, and so does the curve.
         if pages.stored.get(&batch.destination) >= Some(&batch.to) {
             let earlier = std::mem::take(&mut pages);
@@ -67,7 +71,7 @@ fn points(course: &Course, waiting: &[RegionId]) -> Vec<Point> {
     }
 
     // A round may end without a batch for its last rows.
-    for (round, end) in course.ends.iter().enumerate() {
+    for (round, end) in course.ends.iter().enumerate().filter(|_| course.counted.is_empty()) {
         pages.times.entry(course.start_of(round + 1)).or_insert(*end);
     }
     points.extend(pages.complete(pages.slowest(waiting).max(course.start_of(course.ends.len()))));

@@ -546,7 +546,9 @@ impl Run {
             let mut checks = self.hub.state().full_account(&[]);
             checks.close(Skip::Stopped);
             let chronicle = self.hub.state().chronicle();
-            return FullReport { base: report, observed: Observed { checks, chronicle, ..Observed::default() } };
+            let resumes = self.hub.state().close_fills(plan, &report.faults, false).resumes;
+            let observed = Observed { checks, chronicle, resumes, ..Observed::default() };
+            return FullReport { base: report, observed };
         }
 
         // Record the last findings.

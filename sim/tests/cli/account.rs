@@ -270,12 +270,16 @@ fn the_checks_before_the_model_lost_the_history_count_as_checked() {
 }
 
 #[test]
-fn the_unbounded_profile_waives_a_bound_only_after_damage_and_says_so() {
+fn the_unbounded_profile_waives_a_bound_or_a_timeout_and_says_so() {
     let run = "run x --seeds 1..1 --profile unbounded --deny unchecked";
     let sql = [TABLE, "ADMIN FLUSH TABLE t"];
     let bound = r#"expect.happened = ["a flush finished in t/0 at most 1 times"]"#;
-    let output = project(&sql, &[bound]).sim(run, 10);
-    assert!(!output.contains("exemption"), "{output}");
+    let output = project(&sql, &[bound]).sim(run, 0);
+    assert!(output.contains("the profile unbounded lets the run pass") && !output.contains("exemption"), "{output}");
+
+    let late = "step = [{ sleep = '1h' }]\nbudget = '10s'";
+    let output = project(&sql, &[late]).sim(run, 0);
+    assert!(output.contains("the profile unbounded waives a timeout"), "{output}");
 
     let corrupt = r#"step = [{ corrupt = { node = "follower of t/0", file = "sst" } }]"#;
     let output = project(&sql, &[bound, corrupt]).sim(run, 0);

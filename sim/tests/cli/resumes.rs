@@ -102,6 +102,30 @@ fn the_curve_of_an_index_falls_back_at_a_recovery() {
     assert_eq!(curve_and_resumes(&project), (vec![0, 8, 16, 24, 32, 16, 24, 32], 1));
 }
 
+#[test]
+fn a_stopped_replay_prints_its_resume() {
+    let told = halfway("crash = 'leader of it'", "step = [{ sleep = '60s' }]").sim("replay x --seed 1 --until 50s", 0);
+    assert_eq!(told.matches(": resumed at row ").count(), 1, "{told}");
+}
+
+#[test]
+fn a_diff_reads_the_leaders_and_positions_of_an_older_run_from_its_events() {
+    let project = halfway("crash = 'leader of it'", "");
+    project.sim("replay x --seed 1 --out a", 0);
+    project.write(
+        "scenarios/x.toml",
+        &std::fs::read_to_string(project.path("scenarios/x.toml")).unwrap().replace("50%", "25%"),
+    );
+    project.sim("replay x --seed 1 --out b", 0);
+    let compared = project.sim("diff a b", 1);
+    assert!(compared.contains("leaders of t/0") && compared.contains("resumes: moves from"), "{compared}");
+
+    let mut repro: Value = serde_json::from_slice(&std::fs::read(project.path("a/x@1/repro.json")).unwrap()).unwrap();
+    repro["report"].as_object_mut().unwrap().remove("chronicle").unwrap();
+    project.write("a/x@1/repro.json", &repro.to_string());
+    assert_eq!(project.sim("diff a b", 1), compared);
+}
+
 fn fill_snapshot(project: &Project) -> String {
     std::fs::read_to_string(project.path("snapshots/x.fill.snap")).unwrap()
 }

@@ -35,14 +35,16 @@ struct Fact {
 struct Run<'a> {
     report: &'a SeedReport,
     faults: Vec<&'a InjectedFault>,
+    /// The time of each recorded event.
+    event_times: &'a [u64],
 }
 
 impl Course {
     /// The course of a run. Without its `chronicle`, the leaders and keys are unknown.
-    pub fn of(report: &SeedReport, chronicle: Option<&Chronicle>) -> Course {
+    pub fn of(report: &SeedReport, chronicle: Option<&Chronicle>, event_times: &[u64]) -> Course {
         let mut faults = Vec::from_iter(report.faults.iter().filter(|fault| fault.hit));
         faults.sort_by_key(|fault| fault.events_before);
-        let run = Run { report, faults };
+        let run = Run { report, faults, event_times };
         let reigns = chronicle.map(|chronicle| chronicle.reigns.as_slice());
 
         let mut course = Course::default();
@@ -138,7 +140,7 @@ impl Run<'_> {
                 0 => String::new(),
                 faults => format!(", after fault {faults}"),
             };
-            let detail = format!("n{}, term {}, {}", reign.node, reign.term, time(reign.from_us));
+            let detail = format!("n{}, term {}, {}", reign.node, reign.term, self.moment(reign.from_us));
             Fact { what: format!("{who}{after}"), detail }
         };
         reigns.iter().enumerate().map(election).collect()
@@ -163,7 +165,7 @@ impl Run<'_> {
                 }
             }
         }
-        in_order(moments, format!("ends at {last}"))
+        in_order(moments, format!("ends at {last}"), |at| self.moment(at))
     }
 
     fn curve(&self, curve: &FillCurve) -> Vec<Fact> {
@@ -171,7 +173,7 @@ impl Run<'_> {
         let faults = self.faults_within(curve).map(|(at, fault)| at_rows(at, &fault, curve.stored_before(at + 1)));
         let resumes = curve.resumes.iter().map(|one| at_rows(one.at_us, "resumed", curve.stored_before(one.at_us)));
         let end = if curve.done_us.is_some() { "complete" } else { "incomplete" };
-        in_order(faults.chain(resumes).collect(), format!("{end} with {}", counted(curve.stored(), "row")))
+        in_order(faults.chain(resumes).collect(), format!("{end} with {}", counted(curve.stored(), "row")), time)
     }
 
     /// The time and the name of each fault during the fill.
@@ -181,15 +183,23 @@ impl Run<'_> {
         within.map(|(number, fault): (usize, _)| (fault.at_us, format!("fault {number}")))
     }
 
+    /// A time, with the number of its last event if the run has any.
+    fn moment(&self, at_us: u64) -> String {
+        match self.event_times.partition_point(|time| *time <= at_us) {
+            0 => time(at_us),
+            event => format!("{}, event {event}", time(at_us)),
+        }
+    }
+
     fn name(&self, region: &str) -> String {
         region_name(&self.report.tables, region).unwrap_or_else(|| region.to_string())
     }
 }
 
 /// The `moments` by their times, and then the `end`.
-fn in_order(mut moments: Vec<(u64, String)>, end: String) -> Vec<Fact> {
+fn in_order(mut moments: Vec<(u64, String)>, end: String, detail: impl Fn(u64) -> String) -> Vec<Fact> {
     moments.sort_by_key(|(at, _)| *at);
-    let facts = moments.into_iter().map(|(at, what)| Fact { what, detail: time(at) });
+    let facts = moments.into_iter().map(|(at, what)| Fact { what, detail: detail(at) });
     facts.chain([Fact { what: end, detail: String::new() }]).collect()
 }
 

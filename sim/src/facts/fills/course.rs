@@ -23,6 +23,8 @@ pub(crate) struct Course {
     pub attempt: Attempt,
     /// In the order in which they became durable.
     pub batches: Vec<Batch>,
+    /// The batches of a run that lacks its history, at the positions that the engine has counted. No check reads them.
+    pub counted: Vec<Batch>,
     /// Of an index: each time that a recovery took it back.
     pub setbacks: Vec<Setback>,
 }

@@ -1,6 +1,5 @@
 //! Follows the backfill of an index. It has one round, and its region stores its own chunks.
 
-use std::collections::btree_map;
 use std::time::Duration;
 
 use engine::region::command::Command;
@@ -13,7 +12,8 @@ use crate::facts::log::Entry;
 
 impl Fills {
     /// An index must be filled with the rows that its region has when the index enters the schema. Returns the new fills.
-    pub(super) fn begin_indexes(&mut self, scene: &Scene<'_>, source: RegionId) -> Vec<FillId> {
+    pub(super) fn begin_indexes(&mut self, scene: &Scene<'_>, entry: &Entry) -> Vec<FillId> {
+        let source = entry.region;
         let Some(region) = scene.rows.region(source) else { return Vec::new() };
         let election = scene.leaders.of(source).map(|leader| leader.election);
         let rows = self.options.fill_chunk_rows.min(self.options.write_batch_rows);
@@ -21,14 +21,20 @@ impl Fills {
         let mut begun = Vec::new();
         for index in region.newest().into_iter().flat_map(|schema| schema.indexes()) {
             let id = FillId { subject: Subject::Index(index.id), source };
-            let btree_map::Entry::Vacant(vacant) = self.all.entry(id) else { continue };
+            if self.all.get(&id).is_some_and(|fill| fill.origin.is_some()) {
+                continue;
+            }
+
+            // After a recovery the index begins again, or another one gets its id.
+            let lost = self.all.remove(&id).filter(|lost| lost.name == index.name);
             let course = Course {
                 destinations: vec![source],
                 rounds: vec![round(scene, source, None, region.sequence())],
                 attempt: Attempt { epoch: 0, node: election.map(|election| election.node) },
+                setbacks: lost.map(|lost| lost.course.setbacks).unwrap_or_default(),
                 ..Course::default()
             };
-            vacant.insert(Fill {
+            let fill = Fill {
                 name: index.name.clone(),
                 own_name: index.name.clone(),
                 object: (source.table(), Some(index.id)),
@@ -37,8 +43,10 @@ impl Fills {
                 course,
                 begun: scene.at,
                 term: election.map(|election| election.term),
+                origin: Some(entry.id.index),
                 ..Fill::default()
-            });
+            };
+            self.all.insert(id, fill);
             begun.push(id);
         }
         begun
@@ -93,7 +101,8 @@ impl Fills {
     pub(in crate::facts) fn rewind(&mut self, at: Duration, region: RegionId, first: u64) {
         let indexes =
             self.all.iter_mut().filter(|(id, _)| id.source == region && matches!(id.subject, Subject::Index(_)));
-        for (_, Fill { course, interruptions, takeovers, .. }) in indexes {
+        for (_, Fill { course, interruptions, takeovers, origin, .. }) in indexes {
+            origin.take_if(|entry| *entry >= first);
             let kept = course.batches.partition_point(|batch| batch.entry < first);
             let lost = course.batches.split_off(kept);
             if lost.is_empty() {

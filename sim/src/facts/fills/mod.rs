@@ -60,6 +60,7 @@ pub(crate) struct Moved {
 /// The other facts, which have received the input.
 pub(super) struct Scene<'a> {
     pub at: Duration,
+    pub lacks_history: bool,
     pub rows: &'a Rows,
     pub nodes: &'a Nodes,
     pub leaders: &'a Leaders,
@@ -112,6 +113,8 @@ pub(crate) struct Fill {
     pub rejections: Vec<(Duration, RegionId, Taken)>,
     /// Of a view: the epoch and the end of the last batch that each destination stored.
     pub last_stored: BTreeMap<RegionId, (u64, FillPosition)>,
+    /// Of a view: the rows of its ended rounds, by the engine's count.
+    counted_rows: u64,
     failovers: Vec<Failover>,
     /// Of a view: the attempt that ended the last round.
     finisher: Option<Attempt>,
@@ -124,6 +127,8 @@ pub(crate) struct Fill {
     pub refused_in_a_row: (u64, u64),
     /// Of an index: refused chunks, by the epoch of the last stored one.
     refused: BTreeMap<u64, u64>,
+    /// Of an index: the log index of the entry that began it. None: a recovery has lost that entry.
+    origin: Option<u64>,
     /// Of an index: the term of its last chunk.
     term: Option<u64>,
 }
@@ -266,7 +271,7 @@ impl Fills {
                 (Vec::from_iter(self.fence(scene, entry.region, *source, *epoch)), false)
             }
             Some(Command::Absorb(_)) => (Vec::from_iter(self.store_batch(scene, entry)), false),
-            Some(Command::Alter { .. }) => (self.begin_indexes(scene, entry.region), true),
+            Some(Command::Alter { .. }) => (self.begin_indexes(scene, entry), true),
             Some(Command::Backfill(_)) => {
                 self.chunks.insert(entry.replica, entry.clone());
                 return Vec::new();

@@ -43,6 +43,8 @@ impl Fills {
         let ended = if now.is_live { now.round } else { now.round.saturating_sub(1) };
         fill.course.ends.resize(fill.course.rounds.len().min(ended as usize), scene.at);
 
+        fill.counted_rows = now.rows;
+
         let attempt = scene.attempt(id.source, now.epoch);
         if !fill.course.is_live {
             fill.finisher = now.is_live.then_some(attempt).or(fill.finisher);
@@ -97,7 +99,11 @@ impl Fills {
 
         let (from, to) = (fill.course.position(&batch.from), fill.course.position(&batch.to));
         let (attempt, is_empty) = (scene.attempt(id.source, batch.epoch), batch.changes == 0);
-        fill.store(Batch { destination, attempt, from, to, time: scene.at, entry: entry.id.index, is_empty });
+        let stored = Batch { destination, attempt, from, to, time: scene.at, entry: entry.id.index, is_empty };
+        if scene.lacks_history && !fill.course.is_live && batch.read > 0 {
+            fill.course.counted.push(Batch { to: fill.counted_rows + batch.read, ..stored });
+        }
+        fill.store(stored);
         Some(id)
     }
 

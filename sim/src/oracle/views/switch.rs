@@ -60,7 +60,7 @@ impl ViewOracle {
             let writes = Flush::of_committed(meta, context.model, fills);
             self.switches.owe(region.table(), &writes, &format!("region {region} closed"), meta);
         }
-        self.switches.check(context.model, meta)
+        self.checks.report(NAME, self.switches.check(context.model, meta))
     }
 
     /// The region has lost its majority. What goes on in its place may lack the entry that closed it.

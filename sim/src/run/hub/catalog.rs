@@ -78,6 +78,7 @@ impl State {
             let _ = placement.on_notice(at, Notice::MetaApplied(&entry.command, &outcome, &meta));
         }
         self.views.rewind_catalog(&self.model, &meta);
+        placement.checks = std::mem::take(&mut self.checkers.placement.checks);
         self.checkers.placement = placement;
 
         let former = std::mem::replace(&mut self.meta, meta);

@@ -164,6 +164,8 @@ impl State {
             &checkers.raft.checks,
             &checkers.statements.tally.checks,
             &checkers.replicas.checks,
+            &checkers.placement.checks,
+            &checkers.ids.checks,
             &checkers.damage.checks,
             &checkers.promises.checks,
             &checkers.liveness.checks,

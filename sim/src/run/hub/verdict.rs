@@ -8,7 +8,7 @@ use engine::types::NodeId;
 use super::{Hub, State, now};
 use crate::oracle::checks::{Checked, Checks};
 use crate::oracle::{LIVENESS, NEED_HISTORY, Violation, excuse, meaning};
-use crate::outcome::account::Skip;
+use crate::outcome::account::{Demand, Skip};
 use crate::outcome::report::{Exempted, Failure};
 use crate::plan::model::Plan;
 use crate::record::failure::Positions;
@@ -67,8 +67,9 @@ impl State {
         self.verdict.beyond_repair && oracle == LIVENESS
     }
 
-    /// Whether the oracle is off, because the model lacks entries.
-    pub(super) fn lacks_history_for(&self, oracle: &str) -> bool {
+    /// Whether the oracle of this part is off, because the model lacks entries.
+    pub(super) fn lacks_history_for(&self, part: &str) -> bool {
+        let oracle = part.split_once('/').map_or(part, |(oracle, _)| oracle);
         !self.knows_history() && NEED_HISTORY.contains(&oracle)
     }
 
@@ -93,6 +94,10 @@ impl State {
     pub fn excuse(&mut self, violation: &Violation) -> bool {
         let Some(exempted) = self.verdict.exempted.get_mut(violation.oracle) else {
             let waiver = self.is_waived(violation.oracle).then_some(Skip::OtherMode);
+            if waiver.is_some() {
+                let remark = "the profile unbounded waives a timeout".to_string();
+                self.account.entry(&Demand::oracle(LIVENESS)).remark = Some(remark);
+            }
             return self.checks.excuses(violation.oracle, waiver) || self.lacks_history_for(violation.oracle);
         };
         exempted.findings += 1;

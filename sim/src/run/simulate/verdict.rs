@@ -122,7 +122,7 @@ fn take_failure(plan: &Plan, state: &State, report: &mut FullReport, ended: Ende
     }
 }
 
-/// Reports each claim of `happened`. One that is beyond its upper bound fails the run.
+/// Reports each claim of `happened`. One that is beyond its upper bound fails the run, unless the profile waives it.
 fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: FullReport) -> FullReport {
     let regions_of = |table: &str| {
         let of_table = state.model.tables().filter(|known| known.name == table).last();
@@ -139,10 +139,9 @@ fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: FullRepo
         let demand = Demand::new(Kind::Claim, claim);
         let excess = state.tally.excess(claim, &effects);
         let shortfall = state.tally.shortfall(claim, &regions_of, &proofs);
-        if plan.varied
-            && let Some(why) = excess.first().or(shortfall.as_ref())
-        {
-            state.account.void(&demand, Skip::Varied, why.clone());
+        let waiver = plan.varied.then_some(Skip::Varied).or(state.is_beyond_repair().then_some(Skip::DidNotHappen));
+        if let Some((waiver, why)) = waiver.zip(excess.first().or(shortfall.as_ref())) {
+            state.account.void(&demand, waiver, why.clone());
             continue;
         }
         match shortfall {
