@@ -305,6 +305,8 @@ pub struct Tally {
     is_probing: bool,
     /// A sentence for each resume that is beyond a claimed bound.
     broken: Vec<(Happened, String)>,
+    /// Several faults have shared a resume.
+    has_shared_resume: bool,
 }
 
 impl Tally {
@@ -316,6 +318,7 @@ impl Tally {
             leaders: BTreeMap::new(),
             is_probing: false,
             broken: Vec::new(),
+            has_shared_resume: false,
         }
     }
 
@@ -326,6 +329,7 @@ impl Tally {
 
     /// The run has ended with these resumes. So many source regions were `written` during a fill.
     pub(crate) fn fills_ended(&mut self, resumes: &[Resumed], written: u64) {
+        self.has_shared_resume = resumes.iter().any(|resumed| !resumed.shared.is_empty());
         for (sentence, counts) in &mut self.counts {
             if sentence.text.starts_with(WRITTEN) {
                 counts.insert(String::new(), written);
@@ -453,6 +457,9 @@ impl Tally {
     fn instead(&self, sentence: &Happened) -> String {
         if sentence.text.starts_with(WRITTEN) {
             return " (start the writes with a `progress` rule, or slow the fill down)".to_string();
+        }
+        if sentence.is_about_resumed_fills() && self.has_shared_resume {
+            return " (faults shared a resume, because no row was stored between them; move their `progress` further apart)".to_string();
         }
         if sentence.is_about_fills() {
             return " (a fill counts as resumed only if rows were left to send, and a leader took it over or had to resend)".to_string();

@@ -22,9 +22,14 @@ impl Scenario {
         Scenario::of_file(path, shown, Check::Syntax).map(Scenario::with_reviewed_batches)
     }
 
-    /// The scenario as if it had no reviewed snapshot.
+    /// The scenario as if it had no reviewed snapshot. One that bounds its resumes keeps the size that the bounds suit.
     pub(crate) fn afresh(self, shown: &str) -> Result<Scenario, Problems> {
-        if self.has_former_batches() { Scenario::of_file(&self.file(), shown, Check::Syntax) } else { Ok(self) }
+        let has_bounds = self.expect.happened.iter().any(|claim| claim.limit().is_some());
+        if self.has_former_batches() && !has_bounds {
+            Scenario::of_file(&self.file(), shown, Check::Syntax)
+        } else {
+            Ok(self)
+        }
     }
 
     fn with_reviewed_batches(mut self) -> Scenario {

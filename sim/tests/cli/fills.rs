@@ -150,6 +150,9 @@ fn the_batch_size_suits_the_watched_table_and_a_reviewed_snapshot_keeps_its_own(
     project.sim("run x --seeds 1..1 --update-snapshots", 0);
     edit(&project, "fill_chunk_rows = 1", "");
     assert!(project.sim("run x --seeds 1..1", 0).contains("picked fill_chunk_rows = 1,"));
+    edit(&project, "a fill was resumed", "fills resumed within 20s");
+    assert!(project.sim("run x --seeds 1..1 --update-snapshots", 0).contains("picked fill_chunk_rows = 1,"));
+    edit(&project, "fills resumed within 20s", "a fill was resumed");
     project.sim("run x --seeds 1..1 --update-snapshots", 0);
     assert!(project.sim("run x --seeds 1..1", 0).contains("picked fill_chunk_rows = 4,"));
 

@@ -2,6 +2,7 @@
 //! marks the resumes that a replay prints.
 
 use serde_json::Value;
+use sim::report::directory::read_repro;
 
 use crate::command::Project;
 
@@ -103,6 +104,26 @@ fn the_curve_of_an_index_falls_back_at_a_recovery() {
 }
 
 #[test]
+fn a_run_from_stored_data_has_the_curve_that_the_engine_counted() {
+    let project = Project::new();
+    let text = r#"# Goal.
+        sql = """
+        CREATE TABLE fresh (k INT PRIMARY KEY);
+        INSERT INTO fresh SELECT value FROM generate_series(1, 24);
+        CREATE MATERIALIZED VIEW total AS SELECT sum(k) AS k FROM fresh;
+        WAIT FOR MATERIALIZED VIEW total;
+        """
+        cluster = { options.fill_chunk_rows = 8, store = { file = "store.tar.gz", folder = "store-v1/three" } }"#;
+    project.write("scenarios/x.toml", text);
+    std::fs::copy(
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/data/store-v1.tar.gz"),
+        project.path("scenarios/store.tar.gz"),
+    )
+    .unwrap();
+    assert_eq!(curve_and_resumes(&project), (vec![0, 8, 16, 24], 0));
+}
+
+#[test]
 fn a_stopped_replay_prints_its_resume() {
     let told = halfway("crash = 'leader of it'", "step = [{ sleep = '60s' }]").sim("replay x --seed 1 --until 50s", 0);
     assert_eq!(told.matches(": resumed at row ").count(), 1, "{told}");
@@ -148,6 +169,21 @@ fn a_resume_is_called_one_whichever_leader_failed_and_the_old_words_still_pass()
         project.sim("run x --seeds 1..1", 0);
         project.sim("run x --seeds 1..1 --update-snapshots", 0);
         assert_eq!(fill_snapshot(&project), snapshot);
+    }
+}
+
+#[test]
+fn a_fault_right_after_a_transfer_hits_the_next_leader() {
+    for action in ["crash", "isolate"] {
+        let more = "cluster.options.fill_chunk_rows = 1\nexpect.happened = ['a fill was resumed at least 2 times']";
+        let second =
+            format!("transfer_leader = 'it' }}, {{ fill = 'v', progress = '55%', do.{action} = 'leader of it'");
+        let project = halfway(&second, more);
+        for seed in 1..=2 {
+            project.sim(&format!("replay x --seed {seed} --out o{seed}"), 0);
+            let faults = read_repro(&project.path(&format!("o{seed}/x@{seed}"))).unwrap().report.faults;
+            assert_eq!(faults[1].victims, faults[0].victims[1..], "{action}");
+        }
     }
 }
 

@@ -46,6 +46,14 @@ fn a_follower_and_a_receiver_can_play_their_part() {
 }
 
 #[test]
+fn a_role_does_not_end_the_majority_for_good() {
+    for (end, victim) in [("", 2), (", for = '2s'", 3)] {
+        let steps = format!("{{ pause = 'follower of t/0'{end} }}, {{ crash = 'follower of t/0' }}");
+        assert_eq!(last_victims(&steps, 1), [victim], "{steps}");
+    }
+}
+
+#[test]
 fn a_named_receiver_may_be_down() {
     assert_eq!(last_victims("{ crash = 'n2' }, { transfer_leader = 't/0', to = 'n2' }", 1), [1, 2]);
 }

@@ -116,12 +116,20 @@ impl Fills {
         }
         found.sort_by_key(|(next, _)| *next);
 
-        // Several faults may share a resume. Each leader that is killed makes another one take over.
-        let kills = |rule: &String| fill.interruption(rule).is_some_and(|fault| fault.cause.kills_at_once);
+        // Several faults may share a resume. Each leader that is killed or deposed makes another one take over.
+        let fault_of = |resume: &Resume| fill.interruption(resume.rule.as_ref()?);
+        let ends_another_leader = |first: &Resume, later: &Resume| {
+            let is_later =
+                |fault: &Interruption| fault_of(first).is_some_and(|one| one.attempt.epoch < fault.attempt.epoch);
+            let ends = |fault: &Interruption| fault.cause.impact != Impact::Uncertain && is_later(fault);
+            fault_of(later).is_some_and(|fault| fault.cause.kills_at_once || ends(fault))
+        };
         let mut resumes: Vec<(usize, Resume)> = Vec::new();
         for (next, resume) in found.into_iter().filter_map(|(next, resume)| Some((next, resume?))) {
-            let may_share = !resume.was_undisturbed && !resume.rule.as_ref().is_some_and(kills);
-            match resumes.iter_mut().find(|(known, first)| may_share && *known == next && !first.was_undisturbed) {
+            let may_share = |first: &Resume| {
+                !resume.was_undisturbed && !first.was_undisturbed && !ends_another_leader(first, &resume)
+            };
+            match resumes.iter_mut().rfind(|(known, first)| *known == next && may_share(first)) {
                 Some((_, first)) => first.shared.push(resume),
                 None => resumes.push((next, resume)),
             }

@@ -302,9 +302,15 @@ fired.rule.name, self.record.fill.name))
             }
             None if fired.at.position >= course.len() => "no rows were left to send".to_string(),
             None => {
+                let slow = match fired.rule.fault {
+                    Fault::TransferLeader { .. } => {
+                        ". The old leader sends rows until its receiver takes over, which is slow after a restart"
+                    }
+                    _ => "",
+                };
                 return Err(format!(
                     "rule \"{}\" did not interrupt the fill of {} from {}: the next leader had no rows left to send. Use \
-                     more rows, an earlier `progress`, a smaller `fill_window` or a `fill_rate_limit` for the view",
+                     more rows, an earlier `progress`, a smaller `fill_window` or a `fill_rate_limit` for the view{slow}",
                     fired.rule.name,
                     record.fill.name,
                     region(record.model, record.id.source)

@@ -25,8 +25,9 @@ use crate::scenario::trigger::Trigger;
 pub(super) struct Aim {
     /// The views that a step replaces. Rules pass over their first fill.
     replaced: BTreeSet<String>,
-    /// The rule whose leader transfer is on its way. Later faults of that leader wait for it.
-    transferring: BTreeMap<FillId, String>,
+    /// The last rule that has transferred the leadership, and the attempt that it ends. Later faults of that leader wait
+    /// for the next one.
+    transferring: BTreeMap<FillId, (String, Attempt)>,
     /// The last attempt whose leader a rule has deposed.
     deposed: BTreeMap<FillId, Attempt>,
 }
@@ -71,9 +72,9 @@ impl State {
         firings
     }
 
-    /// The injection of the rule's fault has ended, with any result.
-    pub(in crate::run) fn injected(&mut self, rule: &str) {
-        self.rules.aim.transferring.retain(|_, name| name != rule);
+    /// The rule's fault has hit nothing.
+    pub(in crate::run) fn fault_missed(&mut self, rule: &str) {
+        self.rules.aim.transferring.retain(|_, (name, _)| name != rule);
     }
 
     /// The rules that have fired in the fills that have just become ready.
@@ -119,8 +120,8 @@ impl State {
 
         let in_flight = |region| model.fills.link(id.source, region).is_some_and(|link| link.in_flight > 0);
         let position = reached(&fill.course, place.progress, in_flight)?;
-        let has_leader = model.fills.is_led(id, &model.leaders)
-            && (!aim.transferring.contains_key(&id) || position >= fill.course.len());
+        let is_leaving = aim.transferring.get(&id).is_some_and(|(_, attempt)| *attempt == fill.course.attempt);
+        let has_leader = model.fills.is_led(id, &model.leaders) && (!is_leaving || position >= fill.course.len());
         let is_due = is_watched(model, id, place.region.as_ref(), rule.each.is_some())
             && (has_leader || impact(model, id, rule) == Impact::Uncertain)
             && !(deposes(model, id, rule) && aim.deposed.get(&id) == Some(&fill.course.attempt))
@@ -132,9 +133,10 @@ impl State {
     fn interrupt(&mut self, at: Duration, id: FillId, order: usize, position: u64) {
         let rule = &self.rules.armed[order].rule;
         if deposes(&self.model, id, rule) {
-            self.rules.aim.deposed.insert(id, self.model.fills.get(id).course.attempt);
+            let attempt = self.model.fills.get(id).course.attempt;
+            self.rules.aim.deposed.insert(id, attempt);
             if matches!(rule.fault, Fault::TransferLeader { .. }) {
-                self.rules.aim.transferring.insert(id, rule.name.clone());
+                self.rules.aim.transferring.insert(id, (rule.name.clone(), attempt));
             }
         }
         let cause = self.journal.cause(&self.model, id, order, rule);

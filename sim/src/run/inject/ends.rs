@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::types::NodeId;
+
 use super::{Injection, Injector};
 use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::injected::Source;
@@ -65,6 +67,13 @@ impl Injector {
         if lasts.is_some() || times.is_some() {
             ends.spells.push(Spell { label: label.clone(), fault: fault.clone(), victims, since: now(), lasts });
         }
+    }
+
+    /// Whether a fault of the node has a written time that is not over.
+    pub(super) fn returns_by_itself(&self, node: NodeId) -> bool {
+        let is_running =
+            |spell: &Spell| spell.lasts.is_some_and(|lasts| now() < spell.since + Duration::from_millis(lasts.ms));
+        self.shared().ends.spells.iter().any(|spell| spell.victims.contains(&node.0) && is_running(spell))
     }
 
     /// `wait_for_faults` waits until the result is dropped.

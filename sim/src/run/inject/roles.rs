@@ -10,7 +10,7 @@ use super::{Injection, Injector};
 use crate::disk::Effect;
 use crate::outcome::injected::Source;
 use crate::run::cluster::Still;
-use crate::scenario::fault::properties::{End, Loss, Role};
+use crate::scenario::fault::properties::{End, Loss, Outage, Role};
 
 /// A replica that keeps up has fewer entries than this left to apply.
 const LAG_ENTRIES_MAX: u64 = 32;
@@ -35,6 +35,8 @@ pub(super) enum Fitness {
 pub(in crate::run) enum Seek {
     /// The fittest node, if its replica runs.
     Able,
+    /// The same for an outage without an end. It stays with a follower that has one, if another would cost the majority.
+    Sparing,
     /// The fittest node. Its files are enough.
     Stored,
     /// A node that executes statements, even if it is cut off.
@@ -81,6 +83,7 @@ impl Injection {
             Role::Ends(End::Restart) => Seek::Down,
             Role::Ends(End::Resume) => Seek::Paused,
             _ if properties.destroys == Loss::Durable => Seek::Stored,
+            _ if matches!(properties.outage, Outage::Down(None) | Outage::Unreachable(None)) => Seek::Sparing,
             _ => Seek::Able,
         }
     }
@@ -105,15 +108,35 @@ impl Injector {
         if !sought.is_empty() {
             return sought;
         }
+        if let Some(node) = self.impaired_for_good(region, nodes) {
+            return vec![node];
+        }
 
         best(nodes, |node| {
             let fitness = self.fitness(region, node);
             match self.seek {
-                Seek::Able if fitness > Fitness::Paused => None,
+                Seek::Able | Seek::Sparing if fitness > Fitness::Paused => None,
                 Seek::Running if fitness <= Fitness::CutOff => Some(Fitness::Fit),
                 _ => Some(fitness),
             }
         })
+    }
+
+    /// The follower that [`Seek::Sparing`] stays with. It is paused or cut off, and that has no written end.
+    fn impaired_for_good(&self, region: RegionId, nodes: &[NodeId]) -> Option<NodeId> {
+        if self.seek != Seek::Sparing {
+            return None;
+        }
+        let replicas = self.hub.state().replicas_of(region);
+        let will_vote = |node: NodeId| self.fitness(region, node).takes_part() || self.returns_by_itself(node);
+        let voters = replicas.iter().filter(|(node, _)| will_vote(*node)).count();
+        if 2 * voters.saturating_sub(1) > replicas.len() {
+            return None;
+        }
+
+        let was_leader = |node: &NodeId| self.shared().hit_as_leader.contains(node);
+        let runs = |node: NodeId| self.fitness(region, node) <= Fitness::Paused;
+        nodes.iter().copied().find(|node| runs(*node) && !will_vote(*node) && !was_leader(node))
     }
 
     /// Whether the node is in the state that the fault ends, or that the step waits on.
@@ -121,7 +144,7 @@ impl Injector {
         match self.seek {
             Seek::Down => !self.cluster.is_up(node),
             Seek::Paused => self.cluster.is_paused_by(node, Still::Paused),
-            Seek::Able | Seek::Stored | Seek::Running | Seek::Any => false,
+            Seek::Able | Seek::Sparing | Seek::Stored | Seek::Running | Seek::Any => false,
         }
     }
 

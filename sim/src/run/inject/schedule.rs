@@ -34,10 +34,8 @@ impl Injector {
             madsim::time::sleep(fired.after).await;
         }
         let injection = Injection::of_rule(&fired);
-        let injected = self.inject(&injection).await;
-        self.hub.state().injected(&fired.rule);
-        if injected != Injected::Hit {
-            return;
+        if self.inject(&injection).await != Injected::Hit {
+            return self.hub.state().fault_missed(&fired.rule);
         }
         if fired.fault.is_a_death() && !self.has_killed(&injection.label) {
             self.history.take_back_hit(&injection.source);

@@ -13,7 +13,8 @@ impl Injector {
     pub fn nodes(&self, name: &str, target: &Target, it: It) -> Vec<NodeId> {
         let nodes = self.resolve(name, target, it);
         self.add_victims(&nodes);
-        if self.seek == Seek::Able && !nodes.is_empty() && nodes.iter().all(|node| !self.cluster.is_up(*node)) {
+        let needs_a_runner = matches!(self.seek, Seek::Able | Seek::Sparing);
+        if needs_a_runner && !nodes.is_empty() && nodes.iter().all(|node| !self.cluster.is_up(*node)) {
             let names: Vec<String> = nodes.iter().map(|node| format!("{node} was down")).collect();
             self.miss(Miss::Victim(names.join(", ")));
         }
