@@ -113,13 +113,13 @@ fn a_run_from_stored_data_has_the_curve_that_the_engine_counted() {
         CREATE MATERIALIZED VIEW total AS SELECT sum(k) AS k FROM fresh;
         WAIT FOR MATERIALIZED VIEW total;
         """
-        cluster = { options.fill_chunk_rows = 8, store = { file = "store.tar.gz", folder = "store-v1/three" } }"#;
+        [cluster]
+        nodes = 1
+        options.fill_chunk_rows = 8
+        store = { file = "store.tar.gz", folder = "store-v1-ingested" }"#;
     project.write("scenarios/x.toml", text);
-    std::fs::copy(
-        concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/data/store-v1.tar.gz"),
-        project.path("scenarios/store.tar.gz"),
-    )
-    .unwrap();
+    let store = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/data/store-v1-ingested.tar.gz");
+    std::fs::copy(store, project.path("scenarios/store.tar.gz")).unwrap();
     assert_eq!(curve_and_resumes(&project), (vec![0, 8, 16, 24], 0));
 }
 

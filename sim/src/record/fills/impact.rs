@@ -58,9 +58,9 @@ pub(super) fn stalls_source(fault: &Fault, source: &Region, options: &Options) -
     }
 }
 
-/// A follower waits for the leader's lease, and then for its own timeout.
+/// Every follower has timed out by then.
 fn outlasts_an_election(time: Option<Period>, options: &Options) -> bool {
-    time.is_none_or(|time| time.ms >= 2 * options.election_max_ms)
+    time.is_none_or(|time| time.ms > options.election_max_ms)
 }
 
 /// Whether a rule that watches `source` means its leader by `target`.
