@@ -152,6 +152,19 @@ impl Model {
         self.names.get(&table).cloned()
     }
 
+    /// The region as a scenario names it.
+    pub(crate) fn region_name(&self, region: RegionId) -> Option<String> {
+        match region == RegionId::META {
+            true => Some("meta".to_string()),
+            false => Some(format!("{}/{}", self.names.get(&region.table().0)?, region.number())),
+        }
+    }
+
+    /// The index of the last entry that any replica of the region has applied.
+    pub(crate) fn last_applied(&self, region: RegionId) -> u64 {
+        self.log.last_index(region).unwrap_or(0)
+    }
+
     /// The tables that are known.
     pub fn tables(&self) -> impl Iterator<Item = &TableDef> {
         self.rows.tables()

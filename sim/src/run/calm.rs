@@ -101,7 +101,7 @@ pub(super) async fn check_replicas(cluster: &Cluster, hub: &Hub, versions: Versi
         probes::look_at_disk(cluster, hub, node).await;
     }
 
-    let suspects = hub.state().take_suspects();
+    let suspects = hub.state().checkers.damage.take_suspects();
     let options = cluster.options().clone();
     for suspect in suspects {
         let checked = images::check_suspect(suspect, &options).await;

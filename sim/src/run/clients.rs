@@ -416,7 +416,7 @@ impl Clients {
             state.model.tables().map(|table| (table.name.clone(), table.clone())).collect()
         };
         for table in tables.into_values().filter(|table| table.view.is_none()) {
-            let began = self.hub.state().ledger().now();
+            let began = self.hub.state().checkers.ledger.now();
             let output = match self.read_at_rest(&table, table.schema.visible_columns().collect()).await {
                 Err(err) if self.was_dropped(&table.name, &err) => None,
                 read => Some(read?),
@@ -437,7 +437,7 @@ impl Clients {
                 state.clients.end_of(&table, &expected, &found)
             });
         }
-        if self.hub.state().sinks().may_hide_rows() {
+        if self.hub.state().checkers.sinks.may_hide_rows() {
             let sql = "SELECT * FROM sys.sinks";
             let followed = self.hub.statement("oracle", None, sql);
             followed.answered(Ok(&self.look(sql).await?));
@@ -464,9 +464,9 @@ impl Clients {
 
     /// Reads the tables that are owed rows, for the ledger alone.
     pub(super) async fn audit(&self) -> Result<()> {
-        let names = self.hub.state().ledger().names();
+        let names = self.hub.state().checkers.ledger.names();
         for name in names {
-            let began = self.hub.state().ledger().now();
+            let began = self.hub.state().checkers.ledger.now();
             let batches = match self.look(&format!("SELECT * FROM {}", quoted(&name))).await {
                 Err(err) if self.was_dropped(&name, &err) => Vec::new(),
                 read => batches_of(read?)?,
@@ -521,13 +521,13 @@ impl Clients {
     /// Reads each readable view, and compares it with the model.
     async fn compare_views(&self) -> Result<()> {
         let mut views = self.hub.state().views();
-        views.retain(|(view, _)| !self.hub.state().catalog().is_successor(view.id));
+        views.retain(|(view, _)| !self.hub.state().meta.is_successor(view.id));
         if !views.is_empty() || self.hub.state().indexes.is_due() {
             self.look("SHOW JOBS").await?;
         }
         for (table, _) in views.into_iter().filter(|(_, view)| view.state == ViewState::Ready) {
             let found = match self.read_at_rest(&table, shown_columns(&table.schema).collect()).await {
-                Err(err) if err.code() == "view_failed" && self.hub.state().may_have_error(&table) => {
+                Err(err) if err.code() == "view_failed" && self.hub.state().relations().may_have_error(&table) => {
                     self.hub.state().checks.excused(ViewOracle::NAME, Skip::InError);
                     continue;
                 }

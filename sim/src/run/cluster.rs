@@ -235,7 +235,7 @@ impl Cluster {
             _client_host: host,
         }));
         for id in ids {
-            if hub.state().spares().contains(&id) {
+            if hub.state().spares.contains(&id) {
                 cluster.machine(id).state().store = Store::Spare;
             } else if store.is_none() {
                 let disk = cluster.machine(id).disk.mount();
@@ -397,7 +397,7 @@ impl Cluster {
         let config = self.config(node);
         let options = self.full_options();
         self.0.hub.state().allow_fill_options(&config.options);
-        self.0.hub.state().allow_trash_time(options.trash_keep_ms);
+        self.0.hub.state().record.allow_trash_time(options.trash_keep_ms);
         self.0.hub.state().views.allow_options(&options);
         let mut state = machine.state();
         if state.up || state.store == Store::Spare {
@@ -564,7 +564,12 @@ impl Cluster {
             let state = machine.state();
             Some((*id, state.stopped.clone().filter(|_| !matches!(state.store, Store::Lost { .. }))?))
         };
-        self.0.nodes.iter().filter_map(stopped).filter(|(node, _)| !self.0.hub.state().is_removed(*node)).collect()
+        self.0
+            .nodes
+            .iter()
+            .filter_map(stopped)
+            .filter(|(node, _)| !self.0.hub.state().relations().is_removed(*node))
+            .collect()
     }
 
     /// The options that nodes get at their next start.

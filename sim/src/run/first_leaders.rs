@@ -64,7 +64,7 @@ pub(super) async fn serve(cluster: Cluster, hub: Hub) {
 fn unformed(hub: &Hub) -> Vec<(String, RegionDef)> {
     let state = hub.state();
     let mut regions = Vec::new();
-    for procedure in state.catalog().procedures().filter(|it| matches!(it.state, ProcedureState::Prepared { .. })) {
+    for procedure in state.meta.procedures().filter(|it| matches!(it.state, ProcedureState::Prepared { .. })) {
         let subject = &procedure.subject;
         regions.extend(subject.regions().iter().map(|region| (subject.name().to_string(), region.clone())));
     }

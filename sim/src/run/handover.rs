@@ -105,7 +105,7 @@ pub(super) async fn check_fills(cluster: &Cluster, clients: &Clients) -> Result<
     }
 
     let mut checks = Vec::new();
-    for table in hub.state().catalog().tables() {
+    for table in hub.state().meta.tables() {
         let indexes = table.schema.indexes().iter();
         for index in indexes.filter(|index| table.indexes.get(&index.id).is_some_and(|state| state.is_ready)) {
             checks.extend(table.regions.iter().map(|region| (index.clone(), region.clone())));

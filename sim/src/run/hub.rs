@@ -16,6 +16,7 @@ mod losses;
 mod oracles;
 mod places;
 mod progress;
+mod relations;
 mod replies;
 mod reports;
 mod roles;
@@ -129,27 +130,27 @@ pub struct State {
     /// The troubles of sources and sinks that a checked statement has shown.
     shown_troubles: BTreeSet<(TableId, Skip)>,
     /// The catalog, built from the same entries as on the nodes.
-    meta: MetaState,
+    pub(super) meta: MetaState,
     /// The machines that start outside the cluster.
     pub(super) spares: BTreeSet<NodeId>,
     /// Whether the run keeps its events, its curves and its chronicle.
     is_recorded: bool,
-    history: History,
-    losses: Losses,
-    record: truth::Record,
+    pub(super) history: History,
+    pub(super) losses: Losses,
+    pub(super) record: truth::Record,
     /// A node's wall clock has differed from virtual time.
     pub(super) has_wrong_clock: bool,
-    checkers: Checkers,
-    rules: Rules,
+    pub(super) checkers: Checkers,
+    pub(super) rules: Rules,
     verdict: Verdict,
-    progress: Progress,
+    pub(super) progress: Progress,
 }
 
 /// How far the run has come.
 #[derive(Default)]
-struct Progress {
+pub(super) struct Progress {
     /// When the last complete pass of each node's scrub began.
-    scrubs: BTreeMap<NodeId, Duration>,
+    pub scrubs: BTreeMap<NodeId, Duration>,
     marks: Marks,
     states: States,
 }
@@ -286,7 +287,8 @@ impl Hub {
 
     /// Returns the rules that a durable step on `node` fires. The caller injects them before the node continues.
     pub(crate) fn fired_by_step(&self, node: NodeId, seen: &Seen) -> Vec<Firing> {
-        self.state().step(node, seen)
+        let State { rules, model, .. } = &mut *self.state();
+        rules.step(model, node, seen)
     }
 
     /// Whether a rule waits for a sending.
@@ -296,7 +298,8 @@ impl Hub {
 
     /// As [`Hub::fired_by_step`], for a frame that a node is about to send, or has sent.
     pub(crate) fn fired_by_frame(&self, frame: &Frame, later: Option<LaterKind>) -> Vec<Firing> {
-        self.state().sending(frame, later)
+        let State { rules, model, .. } = &mut *self.state();
+        rules.sending(model, frame, later)
     }
 
     /// Sets the executor of the rules that must act within their event.
@@ -350,15 +353,6 @@ impl State {
     /// Whether the run began with empty disks, so that the model has every row.
     pub fn knows_history(&self) -> bool {
         !self.model.lacks_history
-    }
-
-    pub(in crate::run) fn last_scrub(&self, node: NodeId) -> Option<Duration> {
-        self.progress.scrubs.get(&node).copied()
-    }
-
-    /// The index of the last entry that any replica of the region has applied.
-    pub(in crate::run) fn last_applied(&self, region: RegionId) -> u64 {
-        self.model.log.last_index(region).unwrap_or(0)
     }
 
     /// Rows committed.

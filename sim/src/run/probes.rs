@@ -128,7 +128,8 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
     }
     let Some(status) = answer else { return skip_scan(hub, Skip::NoAnswer) };
     let Some(Response::Files(files)) = ask(cluster, hub, SCANS, node, Request::Files).await else { return };
-    if hub.state().has_lost_entries(&status) {
+    // A kept survivor may have applied an entry that a recovery has given up. The model lacks its rows.
+    if status.applied.is_some_and(|entry| hub.state().checkers.raft.is_lost_entry(status.replica, entry)) {
         return skip_scan(hub, Skip::NoHistory);
     }
     let is_consistent = hub.check(|state| {
@@ -359,7 +360,7 @@ async fn compare_at(
         Err(Error::Damaged { file, message }) => {
             let excuse = |state: &State| {
                 let awaits_repair = status.damaged.is_some() || !state.is_calm();
-                excuse::scan(&state.disk(node), &file, status.members.len() > 1, awaits_repair)
+                excuse::scan(&state.truth().disk(node), &file, status.members.len() > 1, awaits_repair)
             };
             if !hub.excuses(SCANS, excuse) && !hub.excuses_damage(SCANS, node) {
                 hub.check(|state| Err(state.scans.unreadable(region, node, &format!("{file}: {message}"))));

@@ -29,14 +29,14 @@ pub(super) async fn check(cluster: &Cluster, hub: &Hub) {
     let options = cluster.full_options();
     let period = Duration::from_millis(options.scrub_period_ms);
     let mut nodes = cluster.members();
-    nodes.retain(|node| cluster.is_up(*node) && !hub.state().disk(*node).corrupted.is_empty());
+    nodes.retain(|node| cluster.is_up(*node) && !hub.state().truth().disk(*node).corrupted.is_empty());
     if cluster.real().is_some() {
         return;
     }
     if nodes.is_empty() || period.is_zero() || period > PERIOD_MAX {
         return report_skip(cluster, hub, !nodes.is_empty());
     }
-    if hub.excuses(SCRUB, |state| excuse::progress(&state.disks())) {
+    if hub.excuses(SCRUB, |state| excuse::progress(&state.truth().disks())) {
         return;
     }
 
@@ -46,7 +46,7 @@ pub(super) async fn check(cluster: &Cluster, hub: &Hub) {
         let reading = Duration::from_millis((1_000 * disk.used()).checked_div(options.scrub_bytes_per_s).unwrap_or(0));
         // The pass in flight ends first. A pass also waits for the repair of the log, and for its disk.
         let bound = period + 2 * (reading + Duration::from_millis(options.rpc_timeout_ms)) + slow_reads(cluster, node);
-        while hub.state().last_scrub(node) < Some(since) {
+        while hub.state().progress.scrubs.get(&node).copied() < Some(since) {
             if now() > since + bound {
                 let [bound, period] = [bound, period].map(in_seconds);
                 let late = format!("{node} has completed no pass within {bound}, and its period is {period}");
@@ -75,7 +75,7 @@ pub(super) async fn check(cluster: &Cluster, hub: &Hub) {
 fn report_skip(cluster: &Cluster, hub: &Hub, has_damage: bool) {
     let period_ms = cluster.full_options().scrub_period_ms;
     let is_written = period_ms != 0 && period_ms != FullOptions::default().scrub_period_ms;
-    let has_run = cluster.ids().into_iter().any(|node| hub.state().last_scrub(node).is_some());
+    let has_run = cluster.ids().into_iter().any(|node| hub.state().progress.scrubs.contains_key(&node));
 
     let mut state = hub.state();
     state.checks.excuses(SCRUB, has_damage.then_some(Skip::RepairIsLate));
@@ -94,7 +94,7 @@ fn slow_reads(cluster: &Cluster, node: NodeId) -> Duration {
 
 /// The node's damaged SSTs whose region has no other intact replica.
 fn without_a_copy(hub: &Hub, node: NodeId) -> BTreeSet<String> {
-    let mut files = hub.state().disk(node).corrupted;
+    let mut files = hub.state().truth().disk(node).corrupted;
     files.retain(|path| {
         hub.excuses(SCRUB, |state| {
             let region = replica_of(path).and_then(|replica| state.region_of(replica));
@@ -102,7 +102,7 @@ fn without_a_copy(hub: &Hub, node: NodeId) -> BTreeSet<String> {
                 .into_iter()
                 .flat_map(|region| state.replicas_of(region))
                 .filter(|peer| peer.0 != node && !state.is_lost(peer.0, peer.1));
-            excuse::latent_file(path, &Vec::from_iter(peers.map(|(node, replica)| state.stored(node, replica))))
+            excuse::latent_file(path, &Vec::from_iter(peers.map(|(node, replica)| state.truth().stored(node, replica))))
         })
     });
     files

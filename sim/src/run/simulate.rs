@@ -481,7 +481,7 @@ impl Run {
         if let Some((node, stop)) = cluster.stopped().iter().find(|(node, stop)| !may_stop(*node, stop)) {
             return Err(Failed::new(Outcome::Safety, format!("{node} stopped by itself: {stop}")));
         }
-        self.hub.check(|state| state.images.judge_given_up(|node| state.disk(node).was_damaged));
+        self.hub.check(|state| state.images.judge_given_up(|node| state.truth().disk(node).was_damaged));
 
         super::scrub::check(cluster, &self.hub).await;
         if finale.uncover_losses(&self.is_judging).await? == Catalog::Lost {
@@ -489,7 +489,7 @@ impl Run {
         }
 
         // An ALTER may have ended only at the calm.
-        let tables = Vec::from_iter(self.hub.state().catalog().tables().cloned());
+        let tables = Vec::from_iter(self.hub.state().meta.tables().cloned());
         tables.iter().for_each(|table| self.hub.learn(table));
 
         // Compare every replica and table with the model.
@@ -503,7 +503,7 @@ impl Run {
             check_holds(clients, &plan.expect.holds).await?;
             for query in &plan.expect.result {
                 let read = rows_of(clients, query).await.map(|rows| result.push(rows));
-                let worth = self.hub.state().worth_of_query(query);
+                let worth = self.hub.worth_of_query(query);
                 account_for(&self.hub, Some(Demand::result(query)), query, read.map(|()| worth))?;
             }
         }
@@ -515,7 +515,7 @@ impl Run {
         }
 
         // The engine's ADMIN CHECK must agree with the oracles: for all fills after an upgrade, else for one drawn view.
-        if self.hub.state().is_taken_over() {
+        if self.hub.state().history.is_taken_over {
             return handover::check_fills(cluster, clients).await.map(|()| Catalog::Kept);
         }
         let views = self.hub.state().ready_views();
@@ -649,8 +649,8 @@ async fn until_removals_fire(plan: &Plan, hub: &Hub) {
         return;
     }
     let is_pending = |rule: &Rule| {
-        let mut state = hub.state();
-        state.struck(&rule.name) == 0 && state.idling().has_jobs() && now() < plan.budget.duration() / 2
+        let state = hub.state();
+        state.struck(&rule.name) == 0 && state.checkers.idling.has_jobs() && now() < plan.budget.duration() / 2
     };
     for rule in plan.rules.iter().filter(|rule| implied::removes_a_fill(rule)) {
         while is_pending(rule) {
@@ -685,7 +685,7 @@ fn summary(records: &Records, mut report: SeedReport) -> SeedReport {
     report.faults = history.faults();
     report.features = history.features();
     report.features.extend(hub.state_features());
-    report.features.extend(hub.state().ending_features().iter().cloned());
+    report.features.extend(hub.state().checkers.ending_features.iter().cloned());
     report.first_step_us = first_step.get().map_or(0, |at| at.as_micros() as u64);
     report.points = branches.points();
     let trace = hub.trace();
@@ -732,7 +732,7 @@ async fn check_holds(clients: &Clients, holds: &[Held]) -> Result<(), Failed> {
     let mut failures = Vec::new();
     for held in holds {
         let checked = check(clients, &held.sql).await.map_err(|failed| failed.at_line(&Line::Own(held.line)));
-        let worth = clients.hub().state().worth_of_query(&held.sql);
+        let worth = clients.hub().worth_of_query(&held.sql);
         failures.extend(account_for(clients.hub(), Some(held.demand()), &held.sql, checked.map(|()| worth)).err());
         if failures.last().is_some_and(|failed| failed.outcome != Outcome::Safety) {
             break;

@@ -432,7 +432,7 @@ async fn run_statement(
     let statement = Statement { sql: hub.with_job_id(&statement.sql, within).await, ..statement.clone() };
     let within = deadline.saturating_sub(now());
     let before = Before::now(&clients);
-    let truncated = hub.state().rows_to_truncate(&statement.sql);
+    let truncated = hub.state().relations().rows_to_truncate(&statement.sql);
     let answer = match node {
         _ if clients.uses_postgres(client) => clients.execute_by_postgres(client, node, &statement.sql, within).await,
         None => clients.execute(client, &statement.sql, within).await,

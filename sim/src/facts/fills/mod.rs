@@ -223,6 +223,12 @@ impl Fills {
         interruptions.insert(place, interruption);
     }
 
+    /// The fill was ready before the rule's fault took effect.
+    pub fn ended_before(&mut self, id: FillId, rule: &str) {
+        let interruptions = self.get_mut(id).interruptions.iter_mut();
+        interruptions.filter(|one| one.cause.rule == rule).for_each(|one| one.is_too_late = true);
+    }
+
     pub fn get(&self, id: FillId) -> &Fill {
         &self.all[&id]
     }

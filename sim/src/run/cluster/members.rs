@@ -32,7 +32,10 @@ pub(super) enum Store {
 impl Cluster {
     /// The nodes that are neither spare nor removed.
     pub(in crate::run) fn members(&self) -> Vec<NodeId> {
-        self.ids().into_iter().filter(|node| !self.is_spare(*node) && !self.0.hub.state().is_removed(*node)).collect()
+        self.ids()
+            .into_iter()
+            .filter(|node| !self.is_spare(*node) && !self.0.hub.state().relations().is_removed(*node))
+            .collect()
     }
 
     pub(in crate::run) fn is_spare(&self, node: NodeId) -> bool {
@@ -46,7 +49,7 @@ impl Cluster {
     /// The configuration with which `node` founds the cluster. It lacks the spares.
     pub(super) fn founding_config(&self, node: NodeId) -> NodeConfig {
         let mut config = self.config(node);
-        config.nodes.retain(|node, _| !self.0.hub.state().spares().contains(node));
+        config.nodes.retain(|node, _| !self.0.hub.state().spares.contains(node));
         config
     }
 

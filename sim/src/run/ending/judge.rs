@@ -132,7 +132,11 @@ impl Finale {
     fn report(&self, part: &'static str, verdicts: &Verdicts) {
         let mut state = self.hub.state();
         verdicts.values().for_each(|verdict| state.checks.count(part, *verdict, 1));
-        state.availability().checks.count(availability::NAME, Ok(()), verdicts.values().flatten().count() as u64);
+        state.checkers.availability.checks.count(
+            availability::NAME,
+            Ok(()),
+            verdicts.values().flatten().count() as u64,
+        );
     }
 
     /// A region counts once in a run.
@@ -195,9 +199,10 @@ impl Finale {
         for node in watch.owed.core.iter().copied() {
             let replicas = self.replicas_on(node);
             let excuse = |state: &State| {
-                let is_wiped =
-                    replicas.iter().any(|(.., id)| state.stored(node, *id).is_wiped || state.is_lost(node, *id));
-                excuse::closed_store(&state.disk(node), is_wiped)
+                let is_wiped = replicas
+                    .iter()
+                    .any(|(.., id)| state.truth().stored(node, *id).is_wiped || state.is_lost(node, *id));
+                excuse::closed_store(&state.truth().disk(node), is_wiped)
             };
             if !self.has_store(node).await && !self.hub.excuses(availability::NAME, excuse) {
                 return Some(node);

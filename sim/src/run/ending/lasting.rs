@@ -165,7 +165,7 @@ impl Finale {
     /// The running step, and a count that grows while fills or workloads advance.
     fn position(&self) -> (Option<u32>, u64) {
         let step = self.hub.state().step.as_ref().map(Step::id);
-        let advances: u64 = self.hub.state().availability().advances.values().sum();
+        let advances: u64 = self.hub.state().checkers.availability.advances.values().sum();
         (step, advances + if step.is_none() { self.hub.answers() } else { 0 })
     }
 

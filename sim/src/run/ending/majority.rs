@@ -159,7 +159,7 @@ impl Finale {
         let recover = format!("ADMIN RECOVER WITHOUT NODES {}", numbers.join(", "));
         sleep(Duration::from_millis(self.draw(4_000) as u64)).await;
 
-        self.hub.state().begin_recovery(false);
+        self.hub.state().losses.begin_recovery(false);
         let preview = preview(&self.insist(&format!("{recover} WITH EMPTY REGIONS")).await?);
         let accept = format!("{recover} ACCEPT DATA LOSS");
         match self.draw(4) {
@@ -176,7 +176,7 @@ impl Finale {
         }
         self.insist(&format!("{recover} WITH EMPTY REGIONS ACCEPT DATA LOSS")).await?;
 
-        let losses = self.hub.state().take_losses();
+        let losses = self.hub.state().losses.take_accepted();
         self.note(if losses.is_empty() { "recovery without a loss" } else { "recovery with a loss" });
         // The preview does not know a table whose creation was in flight. Its empty regions have nothing to lose.
         for loss in losses.iter().filter(|loss| loss.region == RegionId::META || written.contains(&loss.region)) {
@@ -201,7 +201,7 @@ impl Finale {
             let answer =
                 self.clients.execute(OPERATOR, &format!("SELECT * FROM {}", quoted(&view.name)), PATIENCE).await;
             // A resent REFILL may have replaced it.
-            let is_same = self.hub.state().catalog().table(&view.name).is_some_and(|now| now.id == view.id);
+            let is_same = self.hub.state().meta.table(&view.name).is_some_and(|now| now.id == view.id);
             if is_same && answer.is_ok() {
                 let evidence = format!("view {} answers after the recovery", view.name);
                 self.hub.fail(violation("a view is read after a recovery has lost its rows", evidence));

@@ -220,7 +220,7 @@ impl Finale {
         };
         let mut state = self.hub.state();
         let excused = self.excused.borrow();
-        let index = state.catalog().tables().filter(|table| !excused.contains(&table.id)).find_map(unready);
+        let index = state.meta.tables().filter(|table| !excused.contains(&table.id)).find_map(unready);
         index.or_else(|| state.laggard(&excused))
     }
 
@@ -255,7 +255,7 @@ impl Finale {
         for (_, region, _) in self.replicas_on(node) {
             let taken = self.hub.state().replicas_of(region);
             let free = nodes.iter().find(|free| taken.iter().all(|(place, _)| place != *free));
-            let table = self.hub.state().catalog().table_by_id(region.table()).map(|table| quoted(&table.name));
+            let table = self.hub.state().meta.table_by_id(region.table()).map(|table| quoted(&table.name));
             if let (Some(free), Some(table)) = (free, table) {
                 let place = format!("REGION {} FROM NODE {} TO NODE {}", region.number(), node.0, free.0);
                 has_moved |= self.execute(&format!("ADMIN MOVE REPLICA OF TABLE {table} {place}")).await?;
@@ -268,7 +268,7 @@ impl Finale {
         for node in self.nodes() {
             try_join_all(self.replicas_on(node).into_iter().map(|replica| self.elect(replica))).await?;
             self.write().await?;
-            self.hub.state().forget_goals();
+            self.hub.state().checkers.forget_goals();
             self.until(&|| self.hub.state().behind()).await?;
         }
         Ok(())
@@ -297,7 +297,7 @@ impl Finale {
     }
 
     async fn converge(&self) -> Result<(), Failed> {
-        self.hub.state().forget_goals();
+        self.hub.state().checkers.forget_goals();
         calm::converge(&self.cluster, &self.hub).await
     }
 
@@ -355,12 +355,12 @@ impl Finale {
     /// The reasons that cover every region.
     fn why_nothing_is_owed(&self) -> Option<Skip> {
         let state = self.hub.state();
-        excuse::progress(&state.disks()).or(state.is_exempt(LIVENESS).then_some(Skip::BeyondRepair))
+        excuse::progress(&state.truth().disks()).or(state.is_exempt(LIVENESS).then_some(Skip::BeyondRepair))
     }
 
     fn note(&self, feature: &str) {
         self.hub.note("step", &format!("ending: {feature}"));
-        self.hub.state().ending_features().insert(format!("ending:{feature}"));
+        self.hub.state().checkers.ending_features.insert(format!("ending:{feature}"));
     }
 
     /// A number below `count`, or 0.
@@ -399,7 +399,7 @@ impl Finale {
     fn replicas_on(&self, node: NodeId) -> Vec<(NodeId, RegionId, ReplicaId)> {
         let state = self.hub.state();
         let mut here = Vec::new();
-        for region in state.catalog().regions() {
+        for region in state.meta.regions() {
             let replicas = region.replicas.iter().filter(|(_, place)| **place == node);
             here.extend(replicas.map(|(replica, _)| (node, region.id, *replica)));
         }

@@ -80,7 +80,7 @@ impl Finale {
         let regions = self.survey().regions;
         let lost = regions.iter().filter(|(_, group)| has_no_copy(group)).map(|(region, _)| region.table());
         let lost = BTreeSet::from_iter(lost.filter(|_| self.has_operator()));
-        let mut tables = Vec::from_iter(self.hub.state().catalog().tables().cloned());
+        let mut tables = Vec::from_iter(self.hub.state().meta.tables().cloned());
         tables.retain(|table| lost.contains(&table.id));
         for table in &tables {
             let check = format!("ADMIN CHECKSUM TABLE {}", quoted(&table.name));
@@ -105,11 +105,11 @@ impl Finale {
     /// The paused jobs, while a procedure is open. A scenario without `outlast` must resume them itself.
     fn paused_fills(&self) -> Vec<u64> {
         let state = self.hub.state();
-        if !self.outlasts || state.catalog().procedures().next().is_none() {
+        if !self.outlasts || state.meta.procedures().next().is_none() {
             return Vec::new();
         }
-        let views = state.catalog().views().filter(|(_, view)| view.is_paused).map(|(_, view)| view.job.0);
-        let indexes = state.catalog().tables().flat_map(|table| {
+        let views = state.meta.views().filter(|(_, view)| view.is_paused).map(|(_, view)| view.job.0);
+        let indexes = state.meta.tables().flat_map(|table| {
             let paused = table.schema.indexes().iter().filter(|index| index.is_paused);
             paused.filter_map(move |index| Some(table.indexes.get(&index.id)?.job.0))
         });
@@ -127,7 +127,7 @@ impl Finale {
     fn time_alone(&self) -> Duration {
         let whole = calm::recovery_time(&self.cluster);
         // A procedure may still drop or move the region.
-        let is_hopeless = self.hub.state().catalog().procedures().next().is_none()
+        let is_hopeless = self.hub.state().meta.procedures().next().is_none()
             && self.survey().regions.values().any(|group| self.needs_operator(group));
         if !is_hopeless || self.hub.draws().range(format_args!("calm/patience"), 0..PATIENT_RUNS) == 0 {
             return whole;
@@ -156,12 +156,12 @@ impl Finale {
             }
             madsim::time::sleep(ASK).await;
         }
-        self.hub.state().forget_goals();
+        self.hub.state().checkers.forget_goals();
         false
     }
 
     async fn recover_losses(&self, world: &World) -> Result<Catalog, Failed> {
-        self.hub.state().begin_recovery(true);
+        self.hub.state().losses.begin_recovery(true);
         let regions = world.without_majority();
         let mut named = BTreeSet::new();
         for region in &regions {
@@ -183,7 +183,9 @@ impl Finale {
         // A node whose log is damaged waits for the majorities that are lost.
         madsim::time::sleep(ASK).await;
         for node in self.nodes() {
-            if !self.cluster.is_joining(node) && self.hub.state().disk(node).was_damaged && !self.has_store(node).await
+            if !self.cluster.is_joining(node)
+                && self.hub.state().truth().disk(node).was_damaged
+                && !self.has_store(node).await
             {
                 self.injector.discard_disk(node).await;
             }
@@ -191,7 +193,7 @@ impl Finale {
         let living = Vec::from_iter(self.nodes().into_iter().filter(|node| !self.cluster.is_joining(*node)));
         named.extend(self.cluster.ids().into_iter().filter(|node| !living.contains(node)));
 
-        let names = Vec::from_iter(regions.iter().filter_map(|region| self.hub.state().region_name(*region)));
+        let names = Vec::from_iter(regions.iter().filter_map(|region| self.hub.state().model.region_name(*region)));
         self.report_remedy(&format!(
             "ran ADMIN RECOVER, because faults destroyed the majority of {}",
             names.join(", ")
@@ -240,7 +242,7 @@ impl Finale {
         let mut closed = BTreeSet::new();
         for (node, region, replica) in self.nodes().into_iter().flat_map(|node| self.replicas_on(node)) {
             let state = self.hub.state();
-            let table = state.catalog().table_by_id(region.table());
+            let table = state.meta.table_by_id(region.table());
             let table = table.filter(|_| state.model.replicas.get(replica).is_closed);
             closed.extend(table.map(|table| (quoted(&table.name), node)));
         }
@@ -255,7 +257,7 @@ impl Finale {
         let remark = format!("at the calm, the simulator {what}");
         self.hub.note("step", &remark);
         let mut state = self.hub.state();
-        state.ending_features().insert("ending:remedy".to_string());
+        state.checkers.ending_features.insert("ending:remedy".to_string());
         state.account.entry(&Demand::oracle(LIVENESS)).remark = Some(remark);
     }
 }

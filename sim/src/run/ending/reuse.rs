@@ -202,10 +202,10 @@ impl Finale {
 
     /// The views and sinks that read `table`, also through other views. Each follows those that it reads.
     fn readers(&self, table: &TableDef) -> Vec<TableDef> {
-        let mut read = self.hub.state().with_readers([table.id].into());
+        let mut read = self.hub.state().relations().with_readers([table.id].into());
         read.remove(&table.id);
         let mut readers = self.relations();
-        readers.retain(|view| read.contains(&view.id) && !self.hub.state().catalog().is_successor(view.id));
+        readers.retain(|view| read.contains(&view.id) && !self.hub.state().meta.is_successor(view.id));
         readers.sort_unstable_by_key(|view| view.id);
         readers
     }
@@ -274,7 +274,7 @@ impl Finale {
     }
 
     fn current(&self, name: &str) -> Option<TableDef> {
-        self.hub.state().catalog().table(name).cloned()
+        self.hub.state().meta.table(name).cloned()
     }
 
     fn replicas_of(&self, table: &TableDef) -> usize {

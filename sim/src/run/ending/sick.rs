@@ -146,19 +146,19 @@ impl Finale {
         let is_safe = || Watch::new(self).owed.regions.values().all(|demands| demands.serves.is_ok());
         let open = || {
             let state = self.hub.state();
-            let step = state.catalog().procedures().find(|one| one.state.moves().is_some() && !one.state.is_decided());
+            let step = state.meta.procedures().find(|one| one.state.moves().is_some() && !one.state.is_decided());
             let step =
                 step.map(|one| format!("{} of {} is at {}", one.kind(), one.subject.name(), one.state.step().name()));
-            step.or(state.catalog().is_reshaping().then(|| "meta starts no step".to_string()))
+            step.or(state.meta.is_reshaping().then(|| "meta starts no step".to_string()))
         };
-        let placement = || Vec::from_iter(self.hub.state().catalog().regions().cloned());
+        let placement = || Vec::from_iter(self.hub.state().meta.regions().cloned());
         // An emptied node still serves the running scans of a replaced view, for `version_keep_ms`.
         let kept_until = now() + Duration::from_millis(self.cluster.options().version_keep_ms);
         let serves_scans = || {
             now() < kept_until
                 && is_removed
                 && self.replicas_on(minority.nodes[0]).is_empty()
-                && self.hub.state().catalog().procedures().any(|one| one.kind() == "drop_view")
+                && self.hub.state().meta.procedures().any(|one| one.kind() == "drop_view")
         };
         self.bound.set(Some(self.timeout() + calm::copy_time(&self.cluster)));
         let changed = self.while_advancing(&open, &|| (placement(), serves_scans().then(now))).await;

@@ -102,8 +102,7 @@ impl Finale {
         for table in self.tables() {
             self.execute(&drop_statement(&table)).await?;
         }
-        self.until(&|| self.hub.state().catalog().tables().next().map(|left| format!("{} still exists", left.name)))
-            .await
+        self.until(&|| self.hub.state().meta.tables().next().map(|left| format!("{} still exists", left.name))).await
     }
 
     /// Sends the statement until its outcome is known. False: it was refused for good.
@@ -147,9 +146,10 @@ impl Finale {
         if refusal.code() == Invalid::ViewFailed.code() {
             // The oracle `views` has checked the cause of each.
             let state = self.hub.state();
-            let mut views = state.catalog().views();
-            let is_broken =
-                views.any(|(table, view)| matches!(view.state, ViewState::Failed(_)) || state.may_have_error(table));
+            let mut views = state.meta.views();
+            let is_broken = views.any(|(table, view)| {
+                matches!(view.state, ViewState::Failed(_)) || state.relations().may_have_error(table)
+            });
             return is_broken.then_some(Skip::Refused);
         }
         // The scenario's options and tables may allow less than an ending asks for.

@@ -23,7 +23,7 @@ impl Finale {
         let members = self.cluster.members();
         let files = BTreeMap::from_iter(members.iter().map(|node| (*node, self.cluster.disk(*node).files())));
         let pairs = members.iter().flat_map(|a| members.iter().filter(move |b| a < *b).map(move |b| (*a, *b)));
-        let defs = Vec::from_iter(self.hub.state().catalog().regions().cloned());
+        let defs = Vec::from_iter(self.hub.state().meta.regions().cloned());
         World {
             nodes: members.iter().map(|node| (*node, self.machine(*node, &files[node]))).collect(),
             links: pairs.filter_map(|(a, b)| Some(((a, b), self.link(a, b)?))).collect(),
@@ -37,7 +37,7 @@ impl Finale {
     pub(super) fn newest_entries(&self) -> BTreeMap<RegionId, LogId> {
         let state = self.hub.state();
         let newest = |def: &RegionDef| def.replicas.keys().filter_map(|id| state.model.replicas.get(*id).applied).max();
-        state.catalog().regions().filter_map(|def| Some((def.id, newest(def)?))).collect()
+        state.meta.regions().filter_map(|def| Some((def.id, newest(def)?))).collect()
     }
 
     fn machine(&self, node: NodeId, files: &[FileInfo]) -> Machine {
@@ -57,7 +57,7 @@ impl Finale {
         // A follower may use up its reserve for the writes of clients, and for nothing else.
         let (free, reserve) =
             (disk.free_bytes().saturating_add(bytes_in(files, "trash/")), reserve_of(disk.total_bytes()));
-        let is_exhausted = free < reserve / 2 && !self.hub.state().is_filled_by_copies(node, reserve);
+        let is_exhausted = free < reserve / 2 && !self.hub.state().record.is_filled_by_copies(node, reserve);
         if is_exhausted && health == Health::Works {
             health = if free >= reserve / 4 { Health::Full } else { Health::Impaired };
         }
@@ -74,7 +74,7 @@ impl Finale {
         // A pin adds twice the largest file to the reserve.
         let largest = files.iter().filter(|file| file.path.starts_with("replicas/")).map(|file| file.len).max();
         let room = free.saturating_sub(reserve + MARGIN_BYTES + 2 * largest.unwrap_or(0));
-        let is_leaving = self.hub.state().catalog().node_state(node) != Some(NodeState::Active);
+        let is_leaving = self.hub.state().meta.node_state(node) != Some(NodeState::Active);
         Machine { health, fsync, apply: self.cluster.environment().apply_time(), room, is_leaving }
     }
 
@@ -117,7 +117,7 @@ impl Finale {
             behind: def.replicas.iter().filter(|(replica, _)| is_behind(replica)).map(|(_, node)| *node).collect(),
             other_voters: newest.into_iter().flat_map(|(_, sets)| sets).map(nodes_of).collect(),
             lost_voters: unlisted.filter(is_lost).map(|(node, _)| node).collect(),
-            wanted: state.catalog().wanted_replicas(def),
+            wanted: state.meta.wanted_replicas(def),
             bytes: def.replicas.iter().map(size).max().unwrap_or(0),
         }
     }
@@ -125,7 +125,7 @@ impl Finale {
     fn replica(&self, node: NodeId, replica: ReplicaId) -> Replica {
         let has_no_disk = self.cluster.is_wiped(node) || self.cluster.is_joining(node);
         let state = self.hub.state();
-        let stored = state.stored(node, replica);
+        let stored = state.truth().stored(node, replica);
         match () {
             () if has_no_disk || stored.is_wiped || state.is_lost(node, replica) => Replica::Broken,
             () if state.model.replicas.get(replica).is_closed => Replica::Closed,
@@ -137,7 +137,7 @@ impl Finale {
 
     /// Whether the node has a file whose bytes a fault has changed.
     pub(super) fn has_corruption(&self, node: NodeId) -> bool {
-        !self.hub.state().disk(node).corrupted.is_empty()
+        !self.hub.state().truth().disk(node).corrupted.is_empty()
     }
 
     fn timers(&self, members: &[NodeId]) -> Timers {

@@ -57,7 +57,7 @@ impl Finale {
         let Some(excused) = self.excuse_tables(work, &before) else { return Ok(()) };
         self.excused.replace(excused.clone());
         let Err(failed) = done.await else {
-            self.hub.state().availability().checks.held(availability::NAME);
+            self.hub.state().checkers.availability.checks.held(availability::NAME);
             self.account(Ok(()));
             return Ok(());
         };
@@ -100,7 +100,7 @@ impl Finale {
             return None;
         }
 
-        Some(self.hub.state().with_readers(excused))
+        Some(self.hub.state().relations().with_readers(excused))
     }
 
     /// Whether a new region lacks a majority in the core, and a node that still responds is among the reasons.
@@ -112,7 +112,7 @@ impl Finale {
             2 * outside.len() >= def.replicas.len() && !is_avoidable
         };
         let state = self.hub.state();
-        let creating = state.catalog().procedures().filter(|procedure| procedure.state.is_creating());
+        let creating = state.meta.procedures().filter(|procedure| procedure.state.is_creating());
         creating.flat_map(|procedure| procedure.subject.regions()).any(is_beyond)
     }
 
@@ -141,16 +141,18 @@ impl Finale {
     }
 
     async fn finish_fills(&self) -> Result<(), Failed> {
-        self.hub.state().forget_goals();
+        self.hub.state().checkers.forget_goals();
         // Only the position of the fill that is behind renews its timeout.
         let progress = || {
             let tables = self.open_fill().map(|(tables, _)| tables).unwrap_or_default();
             Vec::from_iter(
-                tables.into_iter().map(|table| (table, self.hub.state().availability().advances.get(&table).copied())),
+                tables
+                    .into_iter()
+                    .map(|table| (table, self.hub.state().checkers.availability.advances.get(&table).copied())),
             )
         };
         self.while_advancing(&|| Some(self.open_fill()?.1), &progress).await?;
-        self.hub.state().forget_goals();
+        self.hub.state().checkers.forget_goals();
         Ok(())
     }
 
@@ -205,7 +207,7 @@ impl Finale {
     pub(super) fn relations(&self) -> Vec<TableDef> {
         self.hub
             .state()
-            .catalog()
+            .meta
             .tables()
             .filter(|table| table.public_name() == table.name.as_str() && !self.excused.borrow().contains(&table.id))
             .cloned()

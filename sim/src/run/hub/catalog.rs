@@ -8,7 +8,7 @@ use engine::meta::{Command, MetaState, Outcome, Step};
 use engine::types::{LogId, RegionId};
 
 use super::{Hub, State};
-use crate::facts::Input;
+use crate::facts::{Input, Model};
 use crate::oracle::placement::Placement;
 use crate::oracle::{Notice, Oracle, excuse, recovered_by};
 use crate::run::handover::Heard;
@@ -16,29 +16,24 @@ use crate::run::handover::Heard;
 impl Hub {
     /// Registers a table with its regions and replicas.
     pub fn learn(&self, table: &TableDef) {
-        let mut state = self.state();
+        let state = &mut *self.state();
         state.history.record(|| Some(Heard::Learned { table: table.id.0 }));
-        state.learn(table);
+        learn(&mut state.model, &state.meta, table);
     }
 
     /// The run starts from stores whose catalog, as of the entry `last`, is `meta`.
     pub fn start_from(&self, last: LogId, meta: MetaState) {
-        let mut state = self.state();
+        let state = &mut *self.state();
         let made = meta.procedures().filter_map(|procedure| procedure.subject.table());
         let tables: Vec<TableDef> = meta.tables().chain(made).cloned().collect();
         state.meta = meta;
         state.model.log.start_after(RegionId::META, last.index);
-        tables.iter().for_each(|table| state.learn(table));
-        state.place_replicas();
+        tables.iter().for_each(|table| learn(&mut state.model, &state.meta, table));
+        place_replicas(&mut state.model, &state.meta);
     }
 }
 
 impl State {
-    /// The catalog as of the last entry of meta.
-    pub(in crate::run) fn catalog(&self) -> &MetaState {
-        &self.meta
-    }
-
     /// Applies the event's entry to the catalog, if it is new.
     pub(super) fn follow_meta(&mut self, at: Duration, event: &Event) {
         let Some(entry) = self.model.log.new_entry(event).cloned() else { return };
@@ -53,7 +48,7 @@ impl State {
         let has_left =
             matches!(&outcome, Outcome::Advanced { reached } if reached.iter().any(|one| one.step == Step::Leaving));
         if has_left || !recovered.is_empty() {
-            self.place_replicas();
+            place_replicas(&mut self.model, &self.meta);
         }
         // Forget the replicas of a dropped or aborted table once its procedure has ended.
         self.model.replicas.retain(|region| {
@@ -64,7 +59,7 @@ impl State {
         let made = self.meta.procedures().filter_map(|procedure| procedure.subject.table());
         for table in Vec::from_iter(made.cloned()) {
             if self.model.table(table.id).is_none() {
-                self.learn(&table);
+                learn(&mut self.model, &self.meta, &table);
             }
         }
     }
@@ -82,7 +77,7 @@ impl State {
         self.checkers.placement = placement;
 
         let former = std::mem::replace(&mut self.meta, meta);
-        self.place_replicas();
+        place_replicas(&mut self.model, &self.meta);
         former
     }
 
@@ -114,15 +109,15 @@ impl State {
             }
         }
     }
+}
 
-    fn learn(&mut self, table: &TableDef) {
-        // The catalog is newer than a delayed answer.
-        let known = self.meta.tables().find(|known| known.id == table.id);
-        self.model.learn(known.unwrap_or(table));
-    }
+fn learn(model: &mut Model, meta: &MetaState, table: &TableDef) {
+    // The catalog is newer than a delayed answer.
+    let known = meta.tables().find(|known| known.id == table.id);
+    model.learn(known.unwrap_or(table));
+}
 
-    /// A replica has taken the place of another one.
-    fn place_replicas(&mut self) {
-        self.meta.regions().for_each(|region| self.model.replicas.replace(region));
-    }
+/// A replica has taken the place of another one.
+fn place_replicas(model: &mut Model, meta: &MetaState) {
+    meta.regions().for_each(|region| model.replicas.replace(region));
 }

@@ -12,9 +12,11 @@ use engine::meta::view::ViewState;
 use engine::sql::{Statement, WaitFor};
 use engine::types::Sequence;
 
+use super::relations::Relations;
 use super::{Hub, State};
-use crate::oracle::is_shown;
 use crate::oracle::model::RegionModel;
+use crate::oracle::sinks::Sinks;
+use crate::oracle::{SourceOracle, is_shown};
 use crate::outcome::account::{Demand, Kind, Skip};
 use crate::outcome::effect::{Effect, Unit};
 use crate::plan::model::Plan;
@@ -42,8 +44,8 @@ impl Hub {
     /// A statement has got the `answer` that the scenario expects.
     pub(in crate::run) fn note_expected(&self, sql: &str, answer: Result<&Output, &Error>) {
         let mut state = self.state();
-        let shown = Vec::from_iter(state.connectors().filter_map(|(kind, table)| {
-            let trouble = state.trouble(kind, table)?;
+        let shown = Vec::from_iter(state.relations().connectors().filter_map(|(kind, table)| {
+            let trouble = state.relations().trouble(&state.sources, &state.checkers.sinks, kind, table)?;
             trouble.is_shown_by(kind, sql, answer).then_some((table.id, trouble.skip))
         }));
         state.shown_troubles.extend(shown);
@@ -53,10 +55,11 @@ impl Hub {
 impl State {
     /// Lists and reports each source and sink. Of several with one name, the last one counts.
     pub(in crate::run) fn settle_connectors(&mut self, plan: &Plan) {
-        let verdicts = Vec::from_iter(self.connectors().map(|(kind, table)| {
-            let unexpected = self.trouble(kind, table).filter(|trouble| {
-                !self.shown_troubles.contains(&(table.id, trouble.skip)) && !trouble.is_named_in(plan)
-            });
+        let verdicts = Vec::from_iter(self.relations().connectors().map(|(kind, table)| {
+            let unexpected =
+                self.relations().trouble(&self.sources, &self.checkers.sinks, kind, table).filter(|trouble| {
+                    !self.shown_troubles.contains(&(table.id, trouble.skip)) && !trouble.is_named_in(plan)
+                });
             let regions = table.regions.iter().filter_map(|region| self.model.region(region.id));
             let keys: usize = regions.filter(|_| kind == Kind::View).map(|region| shown_keys(table, region)).sum();
             let unexpected = unexpected.map(|trouble| (trouble.skip, trouble.text(kind)));
@@ -84,15 +87,17 @@ impl State {
             }
         }
     }
+}
 
+impl<'a> Relations<'a> {
     /// All sources and sinks, also the dropped ones, and the last view of each name. A scenario may drop a view
     /// before it is ready.
-    fn connectors(&self) -> impl Iterator<Item = (Kind, &TableDef)> {
-        self.model.tables().filter_map(|table| {
+    fn connectors(self) -> impl Iterator<Item = (Kind, &'a TableDef)> {
+        self.model.tables().filter_map(move |table| {
             let kind = table.schema.source().map(|_| Kind::Source).or(table.schema.sink().map(|_| Kind::Sink));
             let is_last = || match self.meta.table_by_id(table.id) {
                 Some(_) => true,
-                None if self.is_published(&table.name)
+                None if self.meta.table(&table.name).is_some()
                     || !self.views.was_ready(table) && !self.views.is_in_error(table) =>
                 {
                     false
@@ -101,17 +106,17 @@ impl State {
             };
             let kind =
                 kind.or_else(|| (table.view.is_some() && !table.is_hidden() && is_last()).then_some(Kind::View))?;
-            self.knows_history().then(|| (kind, self.meta.table_by_id(table.id).unwrap_or(table)))
+            (!self.model.lacks_history).then(|| (kind, self.meta.table_by_id(table.id).unwrap_or(table)))
         })
     }
 
-    fn trouble<'a>(&'a self, kind: Kind, table: &'a TableDef) -> Option<Trouble<'a>> {
+    fn trouble(self, sources: &SourceOracle, sinks: &Sinks, kind: Kind, table: &'a TableDef) -> Option<Trouble<'a>> {
         let own =
             |skip, what: &str, events| Some(Trouble { skip, what: what.to_string(), tables: vec![table], events });
-        if let Some(reason) = self.sources.stop_of(table) {
+        if let Some(reason) = sources.stop_of(table) {
             return own(Skip::Halted, &format!("has stopped: {reason}"), &["SourceStopped"]);
         }
-        if self.checkers.sinks.is_stopped(table.id) {
+        if sinks.is_stopped(table.id) {
             return own(Skip::Halted, "has stopped: its topic was created again", &["SinkStopped", "ViewFailed"]);
         }
 
@@ -137,12 +142,12 @@ impl State {
                 if self.views.is_in_error(cause) { &["ViewErrors", "ViewFailed"] } else { &["ViewFailed"] };
             return Some(Trouble { skip: Skip::Halted, what, tables: [vec![table], broken].concat(), events });
         }
-        let has_sent = kind == Kind::View || self.checkers.sinks.has_sent(table.id);
+        let has_sent = kind == Kind::View || sinks.has_sent(table.id);
         if has_sent { None } else { own(Skip::Unmoved, "has sent no message", &["SinkAcknowledged", "SinkSending"]) }
     }
 
     /// The views at or below `top` that have failed or have an error, each before its feeders.
-    fn broken_views<'a>(&'a self, top: &'a TableDef) -> Vec<&'a TableDef> {
+    fn broken_views(self, top: &'a TableDef) -> Vec<&'a TableDef> {
         let has_failed =
             |id| self.meta.views().any(|(it, view)| it.id == id && matches!(view.state, ViewState::Failed(_)));
         let mut broken = self.model.with_feeders(vec![top]);

@@ -4,11 +4,15 @@
 
 use std::collections::BTreeMap;
 
+use engine::meta::MetaState;
 use engine::meta::view::ViewState;
 use engine::types::{IndexId, TableId};
 
 use super::State;
+use crate::facts::Model;
 use crate::facts::fills::{Object, Subject};
+use crate::oracle::sinks::Sinks;
+use crate::oracle::{FillOracle, IndexOracle, ViewOracle};
 use crate::outcome::injected::InjectedFault;
 use crate::plan::model::Plan;
 use crate::record::fills::{Ending, Snapshot, has_snapshot};
@@ -18,25 +22,38 @@ impl State {
     pub(in crate::run) fn close_fills(&mut self, plan: &Plan, faults: &[InjectedFault], is_whole: bool) -> Snapshot {
         let mut snapshot = Snapshot::default();
         if is_whole && has_snapshot(plan) {
-            let endings = self.endings();
+            let State { model, meta, fills, views, indexes, checkers, .. } = self;
+            let endings = Endings { model, meta, fills, views, indexes, sinks: &checkers.sinks }.all();
             snapshot.find_late_rules(&mut self.model, &mut self.journal, plan, faults);
             snapshot.write(&mut self.model, &self.journal, plan, &endings, &mut self.account);
         }
         snapshot.count_resumes(&self.model, &mut self.tally);
         snapshot
     }
+}
 
-    fn endings(&mut self) -> BTreeMap<Object, Ending> {
+/// What decides how a view or an index has ended.
+struct Endings<'a> {
+    model: &'a Model,
+    meta: &'a MetaState,
+    fills: &'a FillOracle,
+    views: &'a mut ViewOracle,
+    indexes: &'a IndexOracle,
+    sinks: &'a Sinks,
+}
+
+impl Endings<'_> {
+    fn all(mut self) -> BTreeMap<Object, Ending> {
         // The last stage is the view itself.
         let subjects = BTreeMap::from_iter(self.model.fills.iter().map(|(id, fill)| (fill.object, id.subject)));
         let ending = |(object, subject): (Object, Subject)| match subject {
-            Subject::View(leg) => (object, self.ending_of_view(leg.view)),
-            Subject::Index(index) => (object, self.ending_of_index(object.0, index)),
+            Subject::View(leg) => (object, self.of_view(leg.view)),
+            Subject::Index(index) => (object, self.of_index(object.0, index)),
         };
         subjects.into_iter().map(ending).collect()
     }
 
-    fn ending_of_view(&mut self, id: TableId) -> Ending {
+    fn of_view(&mut self, id: TableId) -> Ending {
         if self.views.was_replaced(id) {
             let has_served = self.model.table(id).is_some_and(|view| self.views.was_ready(view));
             return if has_served { Ending::Replaced } else { Ending::Overtaken };
@@ -45,17 +62,17 @@ impl State {
         match view.state {
             ViewState::Filling => Ending::Unfinished,
             ViewState::Failed(_) => Ending::Failed,
-            ViewState::Ready if !self.fills.has_caught_up(&self.model, table) => Ending::Unchecked,
+            ViewState::Ready if !self.fills.has_caught_up(self.model, table) => Ending::Unchecked,
             ViewState::Ready if self.views.is_in_error(table) => Ending::InError,
-            ViewState::Ready if self.views.judge_whole(&self.model, table).is_err() => Ending::Wrong,
+            ViewState::Ready if self.views.judge_whole(self.model, table).is_err() => Ending::Wrong,
             ViewState::Ready if table.schema.sink().is_some() => {
-                Ending::Shipped { is_whole: self.is_topic_current(id) }
+                Ending::Shipped { is_whole: self.sinks.is_topic_current(id, self.model) }
             }
             ViewState::Ready => Ending::Right,
         }
     }
 
-    fn ending_of_index(&self, table: TableId, id: IndexId) -> Ending {
+    fn of_index(&self, table: TableId, id: IndexId) -> Ending {
         let Some(table) = self.meta.tables().find(|known| known.id == table) else { return Ending::Dropped };
         let Some(index) = table.schema.indexes().iter().find(|index| index.id == id) else { return Ending::Dropped };
         match self.indexes.was_right(table.id, &index.name) {

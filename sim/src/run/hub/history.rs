@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use super::{Hub, State, now};
+use super::{Hub, now};
 use crate::facts::Input;
 use crate::run::handover::{Handover, Heard};
 
 #[derive(Default)]
-pub(super) struct History {
+pub(in crate::run) struct History {
     recorded: Option<Vec<(Duration, Heard)>>,
-    is_taken_over: bool,
+    /// Another release began the run.
+    pub is_taken_over: bool,
 }
 
 impl History {
@@ -52,12 +53,5 @@ impl Hub {
         }
         madsim::time::advance(handover.at.saturating_sub(now()));
         self.note("fault", "fault upgrade: every node restarts with this release");
-    }
-}
-
-impl State {
-    /// Whether another release began the run.
-    pub(in crate::run) fn is_taken_over(&self) -> bool {
-        self.history.is_taken_over
     }
 }

@@ -9,14 +9,14 @@ use std::time::Duration;
 use engine::event::{AnyEvent, Event, FillPage, LaterEvent, Listen, Metadata};
 use engine::types::{NodeId, RegionId};
 
-use super::rules::Firing;
+use super::rules::{Firing, standing_of};
 use super::{Hub, State, now};
-use crate::facts::Input;
-use crate::record::marks::{Mark, Scene};
+use crate::facts::{Input, Model};
+use crate::record::marks::{Mark, Marks, Scene};
 use crate::run::handover::Heard;
 use crate::run::invariant::Seen;
 use crate::scenario::condition::domain::assert_listed;
-use crate::scenario::happened::Role;
+use crate::scenario::happened::{Role, Tally};
 
 /// What an input has caused.
 #[derive(Default)]
@@ -132,9 +132,9 @@ impl State {
         // Count it for the claims, the waits and the rules.
         let Some((node, event)) = input.event() else { return Caused { firings: Vec::new(), has_violation } };
         let mut firings = self.count_event(node, event, matches!(input, Input::Event(_, Event::BecameLeader { .. })));
-        firings.extend(self.fire_in_fills(at, node, &moved));
+        firings.extend(self.rules.fire_in_fills(&mut self.model, &self.journal, at, node, &moved));
         for firing in &mut firings {
-            firing.seen = self.hit(firing.it);
+            firing.seen = standing_of(&self.model, firing.it);
         }
         Caused { firings, has_violation }
     }
@@ -155,26 +155,11 @@ impl State {
             Input::Later(_, LaterEvent::BatchRepeated { .. }) => {
                 self.progress.marks.reached(Mark::BatchSentAgain, true)
             }
-            Input::Crash { node, power } => self.mark_crash(node, power),
+            Input::Crash { node, power } => {
+                mark_crash(&self.model, &mut self.tally, &mut self.progress.marks, node, power)
+            }
             _ => {}
         }
-    }
-
-    fn mark_crash(&mut self, node: NodeId, power: bool) {
-        let model = &self.model;
-        let mut orphaned = Vec::new();
-        for region in model.leaders.regions().filter(|region| model.unanswered(*region) > 0) {
-            let role = if model.leader(region) == Some(node) {
-                orphaned.push(region);
-                Role::Leader
-            } else if model.replicas.places().values().any(|place| *place == (region, node)) {
-                Role::Follower
-            } else {
-                continue;
-            };
-            self.tally.lost(role, &region.to_string(), model.unanswered(region), &|table| model.name(table));
-        }
-        self.progress.marks.lost(node, power, &orphaned);
     }
 
     /// Does what the hub itself derives from an event: the catalog, a recovery, the features and the story.
@@ -213,4 +198,20 @@ impl State {
         }
         self.rules.armed.iter_mut().filter_map(|armed| armed.hear(node, event, &table)).collect()
     }
+}
+
+fn mark_crash(model: &Model, tally: &mut Tally, marks: &mut Marks, node: NodeId, power: bool) {
+    let mut orphaned = Vec::new();
+    for region in model.leaders.regions().filter(|region| model.unanswered(*region) > 0) {
+        let role = if model.leader(region) == Some(node) {
+            orphaned.push(region);
+            Role::Leader
+        } else if model.replicas.places().values().any(|place| *place == (region, node)) {
+            Role::Follower
+        } else {
+            continue;
+        };
+        tally.lost(role, &region.to_string(), model.unanswered(region), &|table| model.name(table));
+    }
+    marks.lost(node, power, &orphaned);
 }

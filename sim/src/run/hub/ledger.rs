@@ -6,9 +6,10 @@ use engine::frontend::Output;
 use engine::meta::MetaState;
 use engine::types::Schema;
 
-use super::{State, now};
+use super::losses::Losses;
+use super::{Hub, State, now};
 use crate::clock::START_MS;
-use crate::oracle::ledger::{Ledger, NAME, Pending, Reading, Tick};
+use crate::oracle::ledger::{NAME, Pending, Reading, Tick};
 use crate::oracle::{Violation, excuse};
 use crate::outcome::account::{Account, Demand, Kind as Demanded, Need, Skip};
 use crate::plan::model::Plan;
@@ -17,16 +18,12 @@ use crate::statement::{self, Kind};
 use crate::text::counted;
 
 impl State {
-    pub(in crate::run) fn ledger(&self) -> &Ledger {
-        &self.checkers.ledger
-    }
-
     pub(super) fn begin_in_ledger(&mut self, sql: &str) -> Option<Pending> {
         if statement::kind_by_verb(sql) == Some(Kind::Query) {
             return None;
         }
         let statement = statement::parse(sql)?;
-        self.record_statement(&statement);
+        self.record.note_statement(&self.model, &statement);
         self.checkers.ledger.begin(sql, statement, &|name| describe(&self.meta, name))
     }
 
@@ -50,22 +47,27 @@ impl State {
         let rows = schema.as_ref().and_then(|schema| Rows::of_batches(batches, schema)).unwrap_or_default();
         let clock_ms = (!self.has_wrong_clock).then(|| START_MS + now().as_millis() as i64);
         let reading = Reading { table, began, schema: schema.as_ref(), rows, clock_ms };
-        let (mut losses, disks) = (self.losses.writes.clone(), self.disks());
+        let (mut losses, disks) = (self.losses.writes.clone(), self.truth().disks());
         let table = (table, self.meta.table(table).map(|table| table.id));
         self.checkers.ledger.audit(&reading, |key, at| excuse::missing_row(&mut losses, &disks, table, key, at))
     }
+}
 
+impl Hub {
     /// How a query of `[expect]` counts if it has found nothing wrong.
     pub(in crate::run) fn worth_of_query(&self, sql: &str) -> Result<(), Skip> {
+        let State { model, meta, losses, .. } = &*self.state();
         let mut tables = statement::facts(sql).map(|facts| facts.reads).unwrap_or_default();
-        let read = self.model.with_feeders(tables.iter().filter_map(|name| self.meta.table(name)).collect());
+        let read = model.with_feeders(tables.iter().filter_map(|name| meta.table(name)).collect());
         tables.extend(read.iter().map(|table| table.name.clone()));
-        excuse::query(&self.losses.writes, &tables).map_or(Ok(()), Err)
+        excuse::query(&losses.writes, &tables).map_or(Ok(()), Err)
     }
+}
 
+impl Losses {
     /// Reports the rows that were given up without the scenario's word. They make a written scenario vacuous.
     pub(in crate::run) fn settle_given_up_rows(&self, plan: &Plan, account: &mut Account) {
-        let by_remedy: u64 = self.losses.writes.iter().filter(|loss| loss.is_by_remedy).map(|loss| loss.rows).sum();
+        let by_remedy: u64 = self.writes.iter().filter(|loss| loss.is_by_remedy).map(|loss| loss.rows).sum();
         let demand = Demand::oracle(NAME);
         let what = match (by_remedy, account.entry(&demand).skipped.get(&Skip::GivenUp)) {
             (0, None) => return,
@@ -76,7 +78,7 @@ impl State {
         entry.remark = Some(what.clone());
         // No table is read once the remedy has given up the catalog.
         let unread = entry.skipped.remove(&Skip::NotReached).unwrap_or(0);
-        entry.skip(if self.losses.has_lost_all { Skip::GivenUp } else { Skip::NotReached }, unread);
+        entry.skip(if self.has_lost_all { Skip::GivenUp } else { Skip::NotReached }, unread);
 
         let is_as_written = crate::fuzz::Generator::named(&plan.scenario).is_none() && plan.branches.is_empty();
         if is_as_written && !plan.accept_data_loss {

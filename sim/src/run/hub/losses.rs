@@ -6,20 +6,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::catalog::TableDef;
+use engine::meta::MetaState;
 use engine::meta::view::ViewState;
-use engine::protocol::region::ReplicaStatus;
 use engine::types::{Key, MergeMode, NodeId, RegionId, ReplicaId, Sequence, Value, decode_key};
 
 use super::State;
-use crate::facts::Input;
+use crate::facts::{Input, Model};
 use crate::oracle::model::key_types;
 use crate::oracle::reference::rows::normalized;
 use crate::oracle::truth::{LostWrites, Stored};
-use crate::oracle::{LAST_COPY, Loss, Notice, Rewind, excuse, harm};
+use crate::oracle::{FillOracle, LAST_COPY, Loss, Notice, Rewind, excuse, harm};
 use crate::outcome::account::{Demand, Skip};
 
 #[derive(Default)]
-pub(super) struct Losses {
+pub(in crate::run) struct Losses {
     accepted: Vec<Loss>,
     pub writes: Vec<LostWrites>,
     pub has_lost_all: bool,
@@ -31,18 +31,20 @@ pub(super) struct Losses {
     pub is_reconciling: bool,
 }
 
-impl State {
+impl Losses {
     /// The recoveries that have lost committed entries since the last call.
-    pub(in crate::run) fn take_losses(&mut self) -> Vec<Loss> {
-        std::mem::take(&mut self.losses.accepted)
+    pub(in crate::run) fn take_accepted(&mut self) -> Vec<Loss> {
+        std::mem::take(&mut self.accepted)
     }
 
     /// The harness is about to send `ADMIN RECOVER`, as a remedy or for an ending.
     pub(in crate::run) fn begin_recovery(&mut self, is_remedy: bool) {
-        self.losses.accepted.clear();
-        self.losses.is_remedy = is_remedy;
+        self.accepted.clear();
+        self.is_remedy = is_remedy;
     }
+}
 
+impl State {
     /// Records the loss of each table that no recovery has adopted, or of `all` tables.
     pub(in crate::run) fn record_lost_tables(&mut self, all: bool) {
         let mut tables = std::mem::take(&mut self.losses.unlisted);
@@ -52,7 +54,7 @@ impl State {
             tables.extend(self.meta.tables().cloned());
         }
         for def in tables.iter().flat_map(|table| &table.regions) {
-            let mut survivors = self.stored_of(def.id);
+            let mut survivors = self.truth().stored_of(def.id);
             survivors.retain(|copy| copy.has_rows && excuse::erasure(copy).is_none());
             if all || survivors.iter().all(|copy| excuse::passing_over(copy).is_some()) {
                 self.record_lost_writes(def.id, Sequence(0), !survivors.is_empty());
@@ -77,7 +79,7 @@ impl State {
         let is_given_up = has_survivor || self.losses.is_remedy || self.record.trashed.contains(&region);
         self.losses.writes.push(LostWrites {
             table: Some(table.name.clone()),
-            at: self.ledger().now(),
+            at: self.checkers.ledger.now(),
             keyed: table.schema.row_id().is_none().then_some(table.id),
             writes: count(model.written(kept, model.sequence()).collect()),
             rows: count(model.changes(kept, model.sequence()).iter().map(|(key, ..)| key).collect()).values().sum(),
@@ -86,14 +88,9 @@ impl State {
         });
     }
 
-    /// Whether a kept survivor has applied an entry that a recovery has given up. The model lacks its rows.
-    pub(in crate::run) fn has_lost_entries(&self, status: &ReplicaStatus) -> bool {
-        status.applied.is_some_and(|entry| self.checkers.raft.is_lost_entry(status.replica, entry))
-    }
-
     /// `survivor` is about to become the only voter of `region`.
     pub(super) fn accept_loss(&mut self, at: Duration, node: NodeId, region: RegionId, survivor: ReplicaId) {
-        self.record_recovery(&[region]);
+        self.record.note_recovery(&mut self.model, &[region]);
         // The model can return to an earlier entry, but not to a branch that it has left.
         if self.knows_history() && region != RegionId::META && self.checkers.raft.has_lost_entries(survivor) {
             let remark =
@@ -106,7 +103,7 @@ impl State {
         if !self.knows_history() {
             self.model.log.expect_rewind(region);
             let table = if region == RegionId::META { None } else { self.table_name(region.table().0) };
-            let at = self.ledger().now();
+            let at = self.checkers.ledger.now();
             let writes = [(Vec::new(), u64::MAX)].into();
             let unproven = Some(Skip::NoHistory);
             return self.losses.writes.push(LostWrites { table, at, writes, unproven, ..LostWrites::default() });
@@ -115,7 +112,7 @@ impl State {
         let Some(loss) = self.checkers.raft.accept_loss(node, region, survivor) else { return };
         let first = loss.first.index;
         self.logbook.note(at, node.0, "fault", &format!("region {region} loses its entries from {} on", loss.first));
-        let copies = self.stored_of(region);
+        let copies = self.truth().stored_of(region);
         self.conclude(LAST_COPY, harm::check_loss(&loss, &copies));
         self.losses.accepted.push(loss);
 
@@ -125,7 +122,7 @@ impl State {
         if region != RegionId::META {
             let has_survived = |copy: &Stored| copy.has_lost_entries && excuse::erasure(copy).is_none();
             self.record_lost_writes(region, sequence, copies.iter().any(has_survived));
-            self.doom_views(region);
+            doom_views(&mut self.model, &self.meta, &self.fills, region);
         }
 
         let lost = self.model.rewind(at, region, first);
@@ -140,20 +137,20 @@ impl State {
         let rewind = Rewind { region, first, sequence, lost: &lost };
         let violations = self.check(at, Input::Notice(Notice::EntriesLost(&rewind)));
         violations.into_iter().for_each(|violation| self.fail(at, violation));
-        self.forget_goals();
+        self.checkers.forget_goals();
     }
+}
 
-    /// The views that have read or stored entries of the region must fail.
-    fn doom_views(&mut self, region: RegionId) {
-        let table = region.table();
-        let views = self.model.tables().filter(|view| view.view.is_some() && (view.id == table || view.reads(table)));
-        let mut doomed = Vec::from_iter(views.map(|view| view.id));
-        // A view that is created during the recovery has not read the lost rows. All checks stay on for it.
-        let filling = self.meta.views().filter(|(_, view)| view.state == ViewState::Filling).map(|(def, _)| def.id);
-        let creating = self.meta.procedures().filter(|one| one.state.is_creating()).map(|one| one.subject.id());
-        for new in filling.chain(creating).filter(|new| *new != table) {
-            doomed.retain(|view| *view != new || self.fills.feeds(region, new));
-        }
-        self.model.doom(&doomed);
+/// The views that have read or stored entries of the region must fail.
+fn doom_views(model: &mut Model, meta: &MetaState, fills: &FillOracle, region: RegionId) {
+    let table = region.table();
+    let views = model.tables().filter(|view| view.view.is_some() && (view.id == table || view.reads(table)));
+    let mut doomed = Vec::from_iter(views.map(|view| view.id));
+    // A view that is created during the recovery has not read the lost rows. All checks stay on for it.
+    let filling = meta.views().filter(|(_, view)| view.state == ViewState::Filling).map(|(def, _)| def.id);
+    let creating = meta.procedures().filter(|one| one.state.is_creating()).map(|one| one.subject.id());
+    for new in filling.chain(creating).filter(|new| *new != table) {
+        doomed.retain(|view| *view != new || fills.feeds(region, new));
     }
+    model.doom(&doomed);
 }

@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::TableDef;
-use engine::event::FillPage;
 use engine::meta::MetaState;
 use engine::meta::view::{View, ViewState};
 use engine::options::Options;
 use engine::protocol::region::LegStatus;
-use engine::types::{NodeId, RegionId, Sequence, TableId};
+use engine::types::{RegionId, Sequence, TableId};
 
 use super::{State, now};
 use crate::facts::Input;
@@ -17,7 +16,6 @@ use crate::oracle::availability::Availability;
 use crate::oracle::checks::Checks;
 use crate::oracle::damage::Damage;
 use crate::oracle::ids::Ids;
-use crate::oracle::images::Suspect;
 use crate::oracle::leaks::Leaks;
 use crate::oracle::ledger::Ledger;
 use crate::oracle::model::Model;
@@ -35,28 +33,28 @@ use crate::plan::model::Plan;
 /// that were there at the first check.
 const UP_TO_DATE: Duration = Duration::from_secs(5);
 
-/// The oracles that only the hub calls. The others are public fields of [`State`].
+/// The oracles that are no public fields of [`State`].
 #[derive(Default)]
-pub(super) struct Checkers {
-    pub(super) raft: RaftOracle,
+pub(in crate::run) struct Checkers {
+    pub raft: RaftOracle,
     pub(super) statements: Statements,
     pub(super) replicas: ReplicaOracle,
     pub(super) placement: Placement,
-    pub(super) damage: Damage,
+    pub damage: Damage,
     pub(super) promises: Promises,
     liveness: LivenessOracle,
-    leaks: Leaks,
+    pub leaks: Leaks,
     order: Order,
-    availability: Availability,
+    pub availability: Availability,
     ids: Ids,
     pub(super) rereads: Rereads,
-    pub(super) idling: Idling,
-    pub(super) ledger: Ledger,
-    pub(super) sinks: Sinks,
+    pub idling: Idling,
+    pub ledger: Ledger,
+    pub sinks: Sinks,
     #[cfg(test)]
     pub(super) witness: super::inputs::tests::Witness,
     /// What the ending did and skipped.
-    ending_features: BTreeSet<String>,
+    pub ending_features: BTreeSet<String>,
     /// The time of the first check that views are up to date, and the sequences that their feeders had then.
     due: Option<(Duration, BTreeMap<RegionId, Sequence>)>,
 }
@@ -69,6 +67,11 @@ impl Checkers {
         let statements = Statements::new(workloads, plan.cluster.options.view_reads);
         let sinks = Sinks::new(Duration::from_millis(plan.cluster.options.sink_interval_ms));
         Checkers { statements, sinks, ..Checkers::default() }
+    }
+
+    /// Makes [`State::behind`] wait for the rows that were written since its last call.
+    pub(in crate::run) fn forget_goals(&mut self) {
+        self.due = None;
     }
 }
 
@@ -104,16 +107,14 @@ impl State {
         let checked = match input {
             Input::Halt(_) => Ok(()),
             Input::FillPage(..) | Input::Metadata(..) if !self.knows_history() => Ok(()),
-            Input::FillPage(node, page) => self.check_fill_page(at, node, page),
+            Input::FillPage(node, page) => {
+                let reread = self.checkers.rereads.check(&self.model, &self.fills, node, page);
+                reread.and_then(|()| self.checkers.idling.on_page(at, &self.fills, page))
+            }
             Input::Metadata(node, metadata) => self.images.check_metadata(node, metadata),
             _ => return self.ask_oracles(at, input),
         };
         Vec::from_iter(checked.err())
-    }
-
-    fn check_fill_page(&mut self, at: Duration, node: NodeId, page: &FillPage<'_>) -> Result<(), Violation> {
-        self.checkers.rereads.check(&self.model, &self.fills, node, page)?;
-        self.checkers.idling.on_page(at, &self.fills, page)
     }
 
     /// A node starts with these options. They give the bounds of its fills.
@@ -121,10 +122,6 @@ impl State {
         self.fills.allow_window(options.fill_window);
         self.checkers.rereads.allow(options);
         self.checkers.idling.allow(options);
-    }
-
-    pub(in crate::run) fn idling(&mut self) -> &mut Idling {
-        &mut self.checkers.idling
     }
 
     fn ask_oracles(&mut self, at: Duration, input: Input<'_>) -> Vec<Violation> {
@@ -215,32 +212,6 @@ impl State {
         self.checkers.liveness.convergence_checked();
     }
 
-    pub(in crate::run) fn leaks(&mut self) -> &mut Leaks {
-        &mut self.checkers.leaks
-    }
-
-    pub(in crate::run) fn raft(&mut self) -> &mut RaftOracle {
-        &mut self.checkers.raft
-    }
-
-    pub(in crate::run) fn availability(&mut self) -> &mut Availability {
-        &mut self.checkers.availability
-    }
-
-    pub(in crate::run) fn ending_features(&mut self) -> &mut BTreeSet<String> {
-        &mut self.checkers.ending_features
-    }
-
-    /// The disks whose damage only a failed read has explained so far.
-    pub(in crate::run) fn take_suspects(&mut self) -> Vec<Suspect> {
-        self.checkers.damage.take_suspects()
-    }
-
-    /// Makes [`State::behind`] wait for the rows that were written since its last call.
-    pub(in crate::run) fn forget_goals(&mut self) {
-        self.checkers.due = None;
-    }
-
     /// Whether all faults are over.
     pub fn is_calm(&self) -> bool {
         self.checkers.liveness.evaluations() > 0
@@ -303,23 +274,11 @@ impl State {
             }
         }
         self.checkers.due = Some((since, due));
-        let behind = behind.or_else(|| self.sink_lag(excused));
+        let behind = behind.or_else(|| self.relations().sink_lag(&self.checkers.sinks, excused));
         if behind.is_some() || !excused.is_empty() {
             return behind;
         }
-        self.open_switch(has_pause).map(|why| (Vec::new(), why))
-    }
-
-    /// Names a view that is closed, or whose successor could take over.
-    fn open_switch(&self, has_pause: bool) -> Option<String> {
-        let is_due = |view: &TableDef| {
-            let can_switch = self.meta.successor(view.id).is_some_and(|new| !has_pause && !self.may_have_error(new));
-            can_switch || self.meta.may_be_closed(view.id)
-        };
-        self.meta
-            .tables()
-            .find(|view| is_due(view))
-            .map(|view| format!("the switch of view {} has not ended", view.name))
+        self.relations().open_switch(has_pause).map(|why| (Vec::new(), why))
     }
 
     /// At calm: compares each ready view that has caught up with its query.

@@ -7,31 +7,15 @@ use engine::meta::view::{View, ViewState};
 use engine::meta::{Action, Procedure, Target};
 use engine::protocol::cluster::NodeState;
 use engine::protocol::region::ReplicaStatus;
-use engine::sql::Statement;
 use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 
 use super::{It, State};
 use crate::scenario::target::{Region, Regions};
-use crate::statement::{kind_by_verb, parse};
 
 impl State {
     /// The leader of a region, as far as elections told.
     pub fn leader(&self, region: RegionId) -> Option<NodeId> {
         self.model.leader(region)
-    }
-
-    pub(in crate::run) fn spares(&self) -> &BTreeSet<NodeId> {
-        &self.spares
-    }
-
-    pub(in crate::run) fn is_removed(&self, node: NodeId) -> bool {
-        self.meta.node_state(node) == Some(NodeState::Removed)
-    }
-
-    /// The fewest replicas that the region has from now on, unless a statement changes that.
-    pub(in crate::run) fn fewest_replicas(&self, region: RegionId) -> usize {
-        let wanted = self.meta.regions().find(|def| def.id == region).map(|def| self.meta.wanted_replicas(def));
-        self.replicas_of(region).len().min(wanted.unwrap_or(usize::MAX))
     }
 
     /// Where a replica lives.
@@ -82,17 +66,6 @@ impl State {
     /// Whether clients wait for rows that this node has proposed.
     pub fn has_writes_pending(&self, node: NodeId) -> bool {
         self.model.led_by(node).into_iter().any(|region| self.model.unanswered(region) > 0)
-    }
-
-    /// How the region of a rule's event stands now, in words that are the same in every run.
-    pub(super) fn hit(&self, it: It) -> Option<String> {
-        let region = it.region?;
-        let name = match self.model.names().get(&region.table().0) {
-            Some(table) => format!("{table}/{}", region.number()),
-            None => region.to_string(),
-        };
-        let rows = if self.model.unanswered(region) > 0 { "rows were" } else { "no row was" };
-        Some(format!("{name}, when {rows} unacknowledged"))
     }
 
     /// The region that a scenario calls so; none: there is no such table (yet).
@@ -146,34 +119,14 @@ impl State {
         self.meta.views().map(|(table, view)| (table.clone(), view.clone())).collect()
     }
 
-    /// The `tables`, and the views and sinks that read one of them, also through other views.
-    pub(in crate::run) fn with_readers(&self, mut tables: BTreeSet<TableId>) -> BTreeSet<TableId> {
-        // The catalog lists views by id, and feeders have lower ids.
-        for (view, _) in self.meta.views() {
-            if tables.iter().any(|feeder| view.reads(*feeder)) {
-                tables.insert(view.id);
-            }
-        }
-        tables
-    }
-
     /// Whether the replica is of a ready view, and has all its entries. A repair may go back to older ones.
     pub(in crate::run) fn is_filled(&self, &ReplicaStatus { region, replica, node, .. }: &ReplicaStatus) -> bool {
         let applied = self.model.replicas.get(replica).applied;
         let view = self.meta.views().find(|(table, _)| table.id == region.table());
         view.is_some_and(|(table, view)| view.state == ViewState::Ready && self.views.was_ready(table))
-            && applied.is_some_and(|entry| entry.index == self.last_applied(region))
+            && applied.is_some_and(|entry| entry.index == self.model.last_applied(region))
             && !self.model.is_doomed(region.table())
-            && !self.disk(node).was_damaged
-    }
-
-    /// The rows that `sql` removes if it runs now. None: it is no TRUNCATE, or the model lacks them.
-    pub(in crate::run) fn rows_to_truncate(&self, sql: &str) -> Option<u64> {
-        if !self.knows_history() || kind_by_verb(sql).is_some() {
-            return None;
-        }
-        let Statement::TruncateTable { name } = parse(sql)? else { return None };
-        Some(self.model.rows(self.meta.table(&name)?).len() as u64)
+            && !self.truth().disk(node).was_damaged
     }
 
     /// Names of the views that may be read.
@@ -186,28 +139,9 @@ impl State {
         ready.map(|(table, _)| table.name.clone()).collect()
     }
 
-    /// Whether the view may refuse reads because of an error. A run from stores does not know those of a view that heals.
-    pub(crate) fn may_have_error(&self, view: &TableDef) -> bool {
-        self.views.is_in_error(view) || !self.knows_history() && view.view.as_ref().is_some_and(|def| def.heals())
-    }
-
     /// Why the table, view or index of this name cannot be used yet. None if it is ready.
     pub fn unready(&self, name: &str) -> Option<String> {
-        if !self.is_published(name) {
-            // Several tables may have an index of this name.
-            let indexes = self.meta.tables().filter_map(|table| table.indexes.get(&table.schema.index(name)?.id));
-            return match indexes.map(|index| index.is_ready).min() {
-                None => Some(format!("there is no {name}")),
-                Some(false) => Some(format!("index {name} is being filled")),
-                Some(true) => None,
-            };
-        }
-        let (table, view) = self.meta.views().find(|(table, _)| table.name == name)?;
-        match &view.state {
-            ViewState::Ready => self.views.is_in_error(table).then(|| format!("view {name} has an error")),
-            ViewState::Filling => Some(format!("view {name} is being filled")),
-            ViewState::Failed(reason) => Some(format!("view {name} has failed: {reason}")),
-        }
+        self.relations().unready(name)
     }
 
     /// Names of all tables that there were, by id.

@@ -3,18 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use engine::catalog::TableDef;
-use engine::meta::view::ViewState;
 use engine::types::{NodeId, RegionId};
 
-use super::rules::{Firing, It};
+use super::rules::{Firing, It, Rules};
 use super::{State, now};
 use crate::facts::Model;
 use crate::facts::fills::course::{Attempt, Course};
 use crate::facts::fills::resumes::Impact;
 use crate::facts::fills::{Fill, FillId, Moved, Subject};
 use crate::plan::model::Plan;
-use crate::record::fills::{impact, reads_stage, replaced_views};
+use crate::record::fills::{Journal, impact, reads_stage, replaced_views};
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Rule;
 use crate::scenario::progress::Progress;
@@ -37,34 +35,65 @@ impl Aim {
         let replaced = replaced_views(plan);
         Aim { replaced, transferring: BTreeMap::new(), deposed: BTreeMap::new() }
     }
+
+    /// The position at which the fill reached the rule's place, if the rule is to fire now.
+    ///
+    /// Batches in flight may reach the place after their leader has died. A fault for that leader then waits until the
+    /// next one has taken over, and hits it before it sends a batch. Nor is one leader deposed twice. A write waits
+    /// until every source has begun its first round, so that the round has the same rows in every run.
+    fn due(&self, model: &Model, journal: &Journal, id: FillId, rule: &Rule) -> Option<u64> {
+        let Trigger::Fill(place) = &rule.on else { return None };
+        let fill = Some(model.fills.get(id)).filter(|fill| fill.name == place.fill)?;
+        let is_older = |(_, other): (FillId, &Fill)| other.name == fill.name && other.object.0 < fill.object.0;
+        if self.replaced.contains(&fill.name) && !model.fills.iter().any(is_older) {
+            return None;
+        }
+
+        let in_flight = |region| model.fills.link(id.source, region).is_some_and(|link| link.in_flight > 0);
+        let position = reached(&fill.course, place.progress, in_flight)?;
+        let is_leaving = self.transferring.get(&id).is_some_and(|(_, attempt)| *attempt == fill.course.attempt);
+        let has_leader = model.fills.is_led(id, &model.leaders) && (!is_leaving || position >= fill.course.len());
+        let is_due = is_watched(model, id, place.region.as_ref(), rule.each.is_some())
+            && (has_leader || impact(model, id, rule) == Impact::Uncertain)
+            && !(deposes(model, id, rule) && self.deposed.get(&id) == Some(&fill.course.attempt))
+            && (!journal.is_writer(&rule.name) || have_all_begun(model, id));
+        is_due.then_some(position)
+    }
 }
 
-impl State {
+impl Rules {
     /// Fires the rules whose `progress` the `moved` fills have reached, at an event of `node`.
-    pub(super) fn fire_in_fills(&mut self, at: Duration, node: NodeId, moved: &[Moved]) -> Vec<Firing> {
+    pub(super) fn fire_in_fills(
+        &mut self,
+        model: &mut Model,
+        journal: &Journal,
+        at: Duration,
+        node: NodeId,
+        moved: &[Moved],
+    ) -> Vec<Firing> {
         let mut firings = Vec::new();
         // The leaders that these firings kill. A further fault waits for their successors.
         let mut killed = Vec::new();
-        for id in Vec::from_iter(moved.iter().flat_map(|moved| self.woken_by(*moved))) {
-            let leader = self.leader(id.source).unwrap_or(node);
+        for id in Vec::from_iter(moved.iter().flat_map(|moved| woken_by(model, journal, *moved))) {
+            let leader = model.leader(id.source).unwrap_or(node);
             // One batch may reach the places of several rules.
-            let mut in_order = Vec::from_iter(0..self.rules.armed.len());
-            in_order.sort_by_cached_key(|order| self.due(id, &self.rules.armed[*order].rule));
+            let mut in_order = Vec::from_iter(0..self.armed.len());
+            in_order.sort_by_cached_key(|order| self.aim.due(model, journal, id, &self.armed[*order].rule));
 
             for order in in_order {
-                let armed = &self.rules.armed[order];
+                let armed = &self.armed[order];
                 if armed.has_met(It { node: None, region: armed.rule.each.as_ref().map(|_| id.source) }) {
                     continue;
                 }
-                let Some(position) = self.due(id, &armed.rule) else { continue };
-                let hits_leader = impact(&self.model, id, &armed.rule) != Impact::Uncertain;
+                let Some(position) = self.aim.due(model, journal, id, &armed.rule) else { continue };
+                let hits_leader = impact(model, id, &armed.rule) != Impact::Uncertain;
                 if hits_leader && killed.contains(&leader) {
                     continue;
                 }
 
-                let table = |table: u32| self.model.name(table);
-                let Some(firing) = self.rules.armed[order].count(leader, Some(id.source), &table) else { continue };
-                self.interrupt(at, id, order, position);
+                let table = |table: u32| model.name(table);
+                let Some(firing) = self.armed[order].count(leader, Some(id.source), &table) else { continue };
+                self.interrupt(model, journal, at, id, order, position);
                 killed.extend((hits_leader && firing.at_once).then_some(leader));
                 firings.push(firing);
             }
@@ -74,89 +103,52 @@ impl State {
 
     /// The rule's fault has hit nothing.
     pub(in crate::run) fn fault_missed(&mut self, rule: &str) {
-        self.rules.aim.transferring.retain(|_, (name, _)| name != rule);
+        self.aim.transferring.retain(|_, (name, _)| name != rule);
     }
 
+    /// The rule number `order` has fired at `position`.
+    fn interrupt(
+        &mut self,
+        model: &mut Model,
+        journal: &Journal,
+        at: Duration,
+        id: FillId,
+        order: usize,
+        position: u64,
+    ) {
+        let rule = &self.armed[order].rule;
+        if deposes(model, id, rule) {
+            let attempt = model.fills.get(id).course.attempt;
+            self.aim.deposed.insert(id, attempt);
+            if matches!(rule.fault, Fault::TransferLeader { .. }) {
+                self.aim.transferring.insert(id, (rule.name.clone(), attempt));
+            }
+        }
+        let cause = journal.cause(model, id, order, rule);
+        model.fills.interrupt(at, id, cause, position);
+    }
+}
+
+impl State {
     /// The rules that have fired in the fills that have just become ready.
     pub(in crate::run) fn rules_of_finished_fills(&mut self) -> Vec<(FillId, String)> {
         let mut fired = Vec::new();
         for id in self.model.fills.ids() {
             let fill = self.model.fills.get(id);
-            if fill.ready.is_none() && !fill.interruptions.is_empty() && self.is_ready(fill) {
+            if fill.ready.is_none() && !fill.interruptions.is_empty() && self.relations().is_ready(fill) {
                 fired.extend(fill.interruptions.iter().map(|one| (id, one.cause.rule.clone())));
                 self.model.fills.get_mut(id).ready = Some(now());
             }
         }
         fired
     }
+}
 
-    /// The fill was ready before the rule's fault took effect.
-    pub(in crate::run) fn ended_before(&mut self, id: FillId, rule: &str) {
-        let interruptions = self.model.fills.get_mut(id).interruptions.iter_mut();
-        interruptions.filter(|one| one.cause.rule == rule).for_each(|one| one.is_too_late = true);
-    }
-
-    /// The fill itself. If it may have begun, also the other sources of its view or index, whose writing rules wait for that.
-    fn woken_by(&self, Moved { id, is_turn }: Moved) -> Vec<FillId> {
-        match is_turn && self.journal.has_writers() {
-            true => self.model.fills.siblings(id).map(|(sibling, _)| sibling).collect(),
-            false => vec![id],
-        }
-    }
-
-    /// The position at which the fill reached the rule's place, if the rule is to fire now.
-    ///
-    /// Batches in flight may reach the place after their leader has died. A fault for that leader then waits until the
-    /// next one has taken over, and hits it before it sends a batch. Nor is one leader deposed twice. A write waits
-    /// until every source has begun its first round, so that the round has the same rows in every run.
-    fn due(&self, id: FillId, rule: &Rule) -> Option<u64> {
-        let Trigger::Fill(place) = &rule.on else { return None };
-        let (model, aim) = (&self.model, &self.rules.aim);
-        let fill = Some(model.fills.get(id)).filter(|fill| fill.name == place.fill)?;
-        let is_older = |(_, other): (FillId, &Fill)| other.name == fill.name && other.object.0 < fill.object.0;
-        if aim.replaced.contains(&fill.name) && !model.fills.iter().any(is_older) {
-            return None;
-        }
-
-        let in_flight = |region| model.fills.link(id.source, region).is_some_and(|link| link.in_flight > 0);
-        let position = reached(&fill.course, place.progress, in_flight)?;
-        let is_leaving = aim.transferring.get(&id).is_some_and(|(_, attempt)| *attempt == fill.course.attempt);
-        let has_leader = model.fills.is_led(id, &model.leaders) && (!is_leaving || position >= fill.course.len());
-        let is_due = is_watched(model, id, place.region.as_ref(), rule.each.is_some())
-            && (has_leader || impact(model, id, rule) == Impact::Uncertain)
-            && !(deposes(model, id, rule) && aim.deposed.get(&id) == Some(&fill.course.attempt))
-            && (!self.journal.is_writer(&rule.name) || have_all_begun(model, id));
-        is_due.then_some(position)
-    }
-
-    /// The rule number `order` has fired at `position`.
-    fn interrupt(&mut self, at: Duration, id: FillId, order: usize, position: u64) {
-        let rule = &self.rules.armed[order].rule;
-        if deposes(&self.model, id, rule) {
-            let attempt = self.model.fills.get(id).course.attempt;
-            self.rules.aim.deposed.insert(id, attempt);
-            if matches!(rule.fault, Fault::TransferLeader { .. }) {
-                self.rules.aim.transferring.insert(id, (rule.name.clone(), attempt));
-            }
-        }
-        let cause = self.journal.cause(&self.model, id, order, rule);
-        self.model.fills.interrupt(at, id, cause, position);
-    }
-
-    /// Whether the catalog has the fill's view or index as ready.
-    fn is_ready(&self, fill: &Fill) -> bool {
-        match fill.object {
-            (first_stage, None) => {
-                let is_stage = |table: &TableDef| self.model.stages(table)[0].id == first_stage;
-                let mut stages = self.meta.views().filter(|(table, _)| is_stage(table)).peekable();
-                stages.peek().is_some() && stages.all(|(_, view)| view.state == ViewState::Ready)
-            }
-            (table, Some(index)) => self
-                .meta
-                .table_by_id(table)
-                .and_then(|table| table.indexes.get(&index))
-                .is_some_and(|state| state.is_ready),
-        }
+/// The fill itself. If it may have begun, also the other sources of its view or index, whose writing rules wait for that.
+fn woken_by(model: &Model, journal: &Journal, Moved { id, is_turn }: Moved) -> Vec<FillId> {
+    match is_turn && journal.has_writers() {
+        true => model.fills.siblings(id).map(|(sibling, _)| sibling).collect(),
+        false => vec![id],
     }
 }
 

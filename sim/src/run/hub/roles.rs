@@ -5,6 +5,8 @@ use engine::meta::{Procedure, ProcedureState};
 use engine::types::{NodeId, RegionId};
 
 use super::State;
+use super::relations::Relations;
+use crate::oracle::FillOracle;
 use crate::outcome::victim::VictimState;
 
 /// The kind of the procedure that backfills an index.
@@ -22,7 +24,7 @@ impl State {
             (VictimState::Leader, led.iter().any(|region| *region != RegionId::META)),
             (VictimState::MetaLeader, leads_meta),
             (VictimState::InProcedure, leads_meta && self.meta.procedures().next().is_some()),
-            (VictimState::SourceLeader, led.iter().any(|region| self.is_source(*region))),
+            (VictimState::SourceLeader, led.iter().any(|region| self.relations().is_source(&self.fills, *region))),
             (VictimState::ViewLeader, led.iter().any(|region| self.fills.is_filled(*region))),
             (VictimState::OpenWrites, self.has_writes_pending(node)),
         ];
@@ -47,23 +49,22 @@ impl State {
         let is_filling = self.is_filling();
         let is_meant = |region: RegionId| match own {
             Some(own) => region == own,
-            None => !is_filling || region == RegionId::META || self.is_source(region) || self.fills.is_filled(region),
+            None => {
+                !is_filling
+                    || region == RegionId::META
+                    || self.relations().is_source(&self.fills, region)
+                    || self.fills.is_filled(region)
+            }
         };
-        let name = |region| self.region_name(region);
+        let name = |region| self.model.region_name(region);
         let regions = self.model.leaders.regions();
         regions.filter(|region| is_meant(*region) && self.replicas_of(*region).len() > 1).filter_map(name).collect()
     }
+}
 
-    /// The region as a scenario names it.
-    pub(in crate::run) fn region_name(&self, region: RegionId) -> Option<String> {
-        match region == RegionId::META {
-            true => Some("meta".to_string()),
-            false => Some(format!("{}/{}", self.model.names().get(&region.table().0)?, region.number())),
-        }
-    }
-
+impl Relations<'_> {
     /// Whether the region may be backfilling an index. It begins before meta knows that all regions have the index.
-    pub(in crate::run) fn gets_an_index(&self, region: RegionId) -> bool {
+    pub(in crate::run) fn gets_an_index(self, region: RegionId) -> bool {
         let mut procedures = self.meta.procedures().filter(|procedure| procedure.subject.id() == region.table());
         procedures.any(|procedure| match &procedure.state {
             ProcedureState::Altering { schema, .. } => !schema.indexes().is_empty(),
@@ -71,8 +72,8 @@ impl State {
         })
     }
 
-    fn is_source(&self, region: RegionId) -> bool {
+    fn is_source(self, fills: &FillOracle, region: RegionId) -> bool {
         let indexes = |procedure: &Procedure| procedure.kind() == BACKFILL && procedure.subject.id() == region.table();
-        self.fills.is_read(region) || self.meta.procedures().any(indexes)
+        fills.is_read(region) || self.meta.procedures().any(indexes)
     }
 }

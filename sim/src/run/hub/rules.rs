@@ -10,6 +10,7 @@ use engine::types::{NodeId, RegionId};
 
 use super::progress::Aim;
 use super::{Hub, State};
+use crate::facts::Model;
 use crate::net::Frame;
 use crate::plan::model::Plan;
 use crate::record::fills::extent;
@@ -56,7 +57,7 @@ pub(crate) type FiringHandler = Arc<dyn Fn(Firing) + Send + Sync>;
 type TableNames<'a> = &'a dyn Fn(u32) -> Option<String>;
 
 /// The rules of a plan, and the conditions that its steps wait for, with their counts.
-pub(super) struct Rules {
+pub(in crate::run) struct Rules {
     pub(super) armed: Vec<Armed>,
     pub(super) waits: Vec<(Condition, u64)>,
     /// The workloads that wait for a rule to start them.
@@ -76,6 +77,58 @@ impl Rules {
     /// Whether a step waits for events of this kind.
     pub(super) fn awaits(&self, event: &dyn AnyEvent) -> bool {
         self.waits.iter().any(|(condition, _)| condition.event == event.name())
+    }
+
+    pub(super) fn step(&mut self, model: &Model, node: NodeId, seen: &Seen) -> Vec<Firing> {
+        let region = seen.replica.and_then(|replica| model.replicas.places().get(&replica)).map(|(region, _)| *region);
+        self.meet(model, node, region, |trigger, table| match trigger {
+            Trigger::Durable(durable) => durable.matches(node, seen, region, table),
+            _ => false,
+        })
+    }
+
+    pub(super) fn sending(&mut self, model: &Model, frame: &Frame, later: Option<LaterKind>) -> Vec<Firing> {
+        self.meet(model, frame.from, None, |trigger, _| match trigger {
+            Trigger::Sending(sending) => sending.matches(frame, later),
+            _ => false,
+        })
+    }
+
+    /// Counts an occurrence on `node` for each rule that `is_met` accepts. Returns those that fire.
+    fn meet(
+        &mut self,
+        model: &Model,
+        node: NodeId,
+        region: Option<RegionId>,
+        is_met: impl Fn(&Trigger, TableNames) -> bool,
+    ) -> Vec<Firing> {
+        let table = |id: u32| model.name(id);
+        let met = self.armed.iter_mut().filter(|armed| is_met(&armed.rule.on, &table));
+        let mut strikes: Vec<Firing> = met.filter_map(|armed| armed.count(node, region, &table)).collect();
+        for strike in &mut strikes {
+            strike.seen = standing_of(model, strike.it);
+        }
+        strikes
+    }
+
+    /// The name of each rule that never fired, and a sentence that says why.
+    pub(in crate::run) fn unfired(&self, model: &Model) -> Vec<(String, String)> {
+        let idle = self.armed.iter().filter(|armed| armed.struck == 0);
+        idle.map(|armed| {
+            let Rule { name, line, on, nth, .. } = &armed.rule;
+            let why = match on {
+                Trigger::Fill(place) => format!("it waits for the {place}, and {}", extent(model, &place.fill)),
+                _ => {
+                    format!("{on} happened {}, and it fires at number {nth}", counted(armed.met.values().sum(), "time"))
+                }
+            };
+            let rule = match crate::outcome::wording::is_unnamed(name) {
+                true => format!("the rule on line {line}"),
+                false => format!("rule \"{name}\" (line {line})"),
+            };
+            (name.clone(), format!("{rule} never fired: {why}"))
+        })
+        .collect()
     }
 }
 
@@ -119,38 +172,6 @@ impl Hub {
 }
 
 impl State {
-    pub(super) fn step(&mut self, node: NodeId, seen: &Seen) -> Vec<Firing> {
-        let region =
-            seen.replica.and_then(|replica| self.model.replicas.places().get(&replica)).map(|(region, _)| *region);
-        self.meet(node, region, |trigger, table| match trigger {
-            Trigger::Durable(durable) => durable.matches(node, seen, region, table),
-            _ => false,
-        })
-    }
-
-    pub(super) fn sending(&mut self, frame: &Frame, later: Option<LaterKind>) -> Vec<Firing> {
-        self.meet(frame.from, None, |trigger, _| match trigger {
-            Trigger::Sending(sending) => sending.matches(frame, later),
-            _ => false,
-        })
-    }
-
-    /// Counts an occurrence on `node` for each rule that `is_met` accepts. Returns those that fire.
-    fn meet(
-        &mut self,
-        node: NodeId,
-        region: Option<RegionId>,
-        is_met: impl Fn(&Trigger, TableNames) -> bool,
-    ) -> Vec<Firing> {
-        let table = |id: u32| self.model.name(id);
-        let met = self.rules.armed.iter_mut().filter(|armed| is_met(&armed.rule.on, &table));
-        let mut strikes: Vec<Firing> = met.filter_map(|armed| armed.count(node, region, &table)).collect();
-        for strike in &mut strikes {
-            strike.seen = self.hit(strike.it);
-        }
-        strikes
-    }
-
     /// Starts to count the events of `condition`. Returns the counter's number.
     pub fn count(&mut self, condition: &Condition) -> usize {
         if let Some(at) = self.rules.waits.iter().position(|(known, _)| known == condition) {
@@ -185,28 +206,19 @@ impl State {
 
     /// Rules that never fired, with what was seen.
     pub fn idle_rules(&self) -> Vec<String> {
-        self.unfired_rules().into_iter().map(|(_, why)| why).collect()
+        self.rules.unfired(&self.model).into_iter().map(|(_, why)| why).collect()
     }
+}
 
-    /// The name of each rule that never fired, and a sentence that says why.
-    pub(in crate::run) fn unfired_rules(&self) -> Vec<(String, String)> {
-        let idle = self.rules.armed.iter().filter(|armed| armed.struck == 0);
-        idle.map(|armed| {
-            let Rule { name, line, on, nth, .. } = &armed.rule;
-            let why = match on {
-                Trigger::Fill(place) => format!("it waits for the {place}, and {}", extent(&self.model, &place.fill)),
-                _ => {
-                    format!("{on} happened {}, and it fires at number {nth}", counted(armed.met.values().sum(), "time"))
-                }
-            };
-            let rule = match crate::outcome::wording::is_unnamed(name) {
-                true => format!("the rule on line {line}"),
-                false => format!("rule \"{name}\" (line {line})"),
-            };
-            (name.clone(), format!("{rule} never fired: {why}"))
-        })
-        .collect()
-    }
+/// How the region of a rule's event stands now, in words that are the same in every run.
+pub(super) fn standing_of(model: &Model, it: It) -> Option<String> {
+    let region = it.region?;
+    let name = match model.names().get(&region.table().0) {
+        Some(table) => format!("{table}/{}", region.number()),
+        None => region.to_string(),
+    };
+    let rows = if model.unanswered(region) > 0 { "rows were" } else { "no row was" };
+    Some(format!("{name}, when {rows} unacknowledged"))
 }
 
 impl Armed {

@@ -3,18 +3,20 @@
 use std::collections::BTreeSet;
 
 use engine::catalog::TableDef;
-use engine::meta::view::ViewState;
 use engine::types::TableId;
 
+use super::relations::Relations;
 use super::{Hub, State, now};
 use crate::oracle::Violation;
 use crate::oracle::sinks::{Arrival, Sinks};
 
 impl Hub {
     pub(in crate::run) fn check_batch(&self, arrival: &Arrival) {
-        let repeated = || self.state().sinks().repeated();
+        let repeated = || self.state().checkers.sinks.repeated();
         let before = repeated();
-        self.check(|state| if state.knows_history() { state.sinks().check_batch(now(), arrival) } else { Ok(()) });
+        self.check(
+            |state| if state.knows_history() { state.checkers.sinks.check_batch(now(), arrival) } else { Ok(()) },
+        );
         if let Some(meter) = self.meter().filter(|_| arrival.is_stored) {
             meter.on_messages(arrival.messages.len() as u64, repeated() - before);
         }
@@ -22,17 +24,19 @@ impl Hub {
 }
 
 impl State {
-    pub(in crate::run) fn sinks(&mut self) -> &mut Sinks {
-        &mut self.checkers.sinks
+    /// Checks that the sinks keep sending while statements run.
+    pub(super) fn check_sinks_advance(&mut self) -> Result<(), Violation> {
+        if self.checkers.sinks.is_empty() {
+            return Ok(());
+        }
+        let serving = Vec::from_iter(self.relations().serving_views(&BTreeSet::new()).iter().map(|table| table.id));
+        self.checkers.sinks.check_advance(now(), &serving)
     }
+}
 
-    /// Whether a new reader of the sink's topic gets exactly the feeder's rows.
-    pub(in crate::run) fn is_topic_current(&self, sink: TableId) -> bool {
-        self.checkers.sinks.is_topic_current(sink, &self.model)
-    }
-
+impl Relations<'_> {
     /// A sink whose topic is behind, and why.
-    pub(super) fn sink_lag(&self, excused: &BTreeSet<TableId>) -> Option<(Vec<TableId>, String)> {
+    pub(super) fn sink_lag(self, sinks: &Sinks, excused: &BTreeSet<TableId>) -> Option<(Vec<TableId>, String)> {
         // An outdated sink must get a new fill once its feeder serves.
         let serving = self.serving_views(excused);
         let has_feeder = |sink: &TableDef| {
@@ -48,34 +52,6 @@ impl State {
         if let Some(sink) = outdated.find(|sink| has_feeder(sink)) {
             return Some((vec![sink.id], format!("sink {} has not followed its feeder", sink.name)));
         }
-        serving.into_iter().find_map(|table| Some((vec![table.id], self.checkers.sinks.lag(table, &self.model)?)))
-    }
-
-    /// Checks that the sinks keep sending while statements run.
-    pub(super) fn check_sinks_advance(&mut self) -> Result<(), Violation> {
-        if self.checkers.sinks.is_empty() {
-            return Ok(());
-        }
-        let serving = Vec::from_iter(self.serving_views(&BTreeSet::new()).iter().map(|table| table.id));
-        self.checkers.sinks.check_advance(now(), &serving)
-    }
-
-    /// The views that can be in a cut: neither they nor a view below them is paused, in error or `excused`.
-    fn serving_views(&self, excused: &BTreeSet<TableId>) -> Vec<&TableDef> {
-        let mut blocked = excused.clone();
-        let mut serving = Vec::new();
-        let mut views = Vec::from_iter(self.meta.views());
-        // Feeders have lower ids.
-        views.sort_unstable_by_key(|(table, _)| table.id);
-        for (table, view) in views {
-            let mut needed = table.view.iter().flat_map(|def| &def.legs).map(|leg| leg.feeder).chain([table.id]);
-            let serves = view.state == ViewState::Ready && !view.is_paused && !self.may_have_error(table);
-            if !serves || needed.any(|table| blocked.contains(&table)) {
-                blocked.insert(table.id);
-            } else {
-                serving.push(table);
-            }
-        }
-        serving
+        serving.into_iter().find_map(|table| Some((vec![table.id], sinks.lag(table, self.model)?)))
     }
 }

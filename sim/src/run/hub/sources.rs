@@ -4,25 +4,29 @@ use engine::catalog::TableDef;
 use engine::types::RegionId;
 
 use super::State;
+use super::relations::Relations;
+use crate::oracle::SourceOracle;
 
 impl State {
     /// Why a running source is behind its topic. None: none is.
     pub fn source_lag(&self) -> Option<String> {
-        self.source_tables().find_map(|table| self.sources.lag(table))
+        self.relations().source_tables().find_map(|table| self.sources.lag(table))
     }
 
     /// The regions of all sources whose history is known.
     pub fn source_regions(&self) -> Vec<RegionId> {
-        self.source_tables().flat_map(|table| &table.regions).map(|region| region.id).collect()
+        self.relations().source_tables().flat_map(|table| &table.regions).map(|region| region.id).collect()
     }
+}
 
+impl<'a> Relations<'a> {
     /// The first offset of the partition that some source still needs. None: no source reads the topic.
-    pub(in crate::run) fn first_unread(&self, topic: &str, partition: u32) -> Option<u64> {
+    pub(in crate::run) fn first_unread(self, sources: &SourceOracle, topic: &str, partition: u32) -> Option<u64> {
         let readers = self.source_tables().filter(|table| table.schema.source().is_some_and(|one| one.topic == topic));
-        readers.map(|table| self.sources.least_offset(table, partition).unwrap_or(0)).min()
+        readers.map(|table| sources.least_offset(table, partition).unwrap_or(0)).min()
     }
 
-    fn source_tables(&self) -> impl Iterator<Item = &TableDef> {
-        self.meta.tables().filter(|table| self.knows_history() && table.schema.source().is_some())
+    fn source_tables(self) -> impl Iterator<Item = &'a TableDef> {
+        self.meta.tables().filter(move |table| !self.model.lacks_history && table.schema.source().is_some())
     }
 }

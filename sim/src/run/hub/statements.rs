@@ -29,7 +29,7 @@ impl Hub {
         let ticket = state.knows_history().then(|| state.checkers.statements.begin(now(), client, node, sql));
         if let Some(ticket) = ticket {
             state.views.begin_statement(ticket, sql, &state.meta, &state.model, &state.fills);
-            state.sinks().begin_statement(ticket, now(), sql);
+            state.checkers.sinks.begin_statement(ticket, now(), sql);
         }
         Followed { hub: self.clone(), ticket, pending }
     }

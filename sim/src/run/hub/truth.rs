@@ -9,15 +9,16 @@ use engine::meta::{Command, Outcome, ProcedureState};
 use engine::sql::Statement;
 use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 
+use super::relations::Relations;
 use super::{State, now};
 use crate::disk::SimDisk;
-use crate::facts::Input;
+use crate::facts::{Input, Model};
 use crate::oracle::owed::reserve_of;
 use crate::oracle::truth::{Disk, Stored, TRASH, replica_of};
-use crate::oracle::{LAST_COPY, Notice, excuse, harm, recovered_by};
+use crate::oracle::{LAST_COPY, Notice, RaftOracle, excuse, harm, recovered_by};
 
 #[derive(Default)]
-pub(super) struct Record {
+pub(in crate::run) struct Record {
     disks: BTreeMap<NodeId, SimDisk>,
     /// For each node that had its reserve when it last got a replica: the bytes that clients have written since.
     written_since_copy: BTreeMap<NodeId, u64>,
@@ -34,7 +35,53 @@ pub(super) struct Record {
     trash_keep_ms: Option<u64>,
 }
 
-impl State {
+impl Record {
+    /// Other programs have filled the node's disk, so its earlier copies are not the cause.
+    pub(in crate::run) fn note_crowding(&mut self, node: NodeId) {
+        self.written_since_copy.remove(&node);
+    }
+
+    /// Whether clients have written too little to explain why the node has used up its reserve.
+    pub(in crate::run) fn is_filled_by_copies(&self, node: NodeId, reserve: u64) -> bool {
+        self.written_since_copy.get(&node).is_some_and(|written| *written < reserve / 8)
+    }
+
+    /// A node starts with this `trash_keep_ms`.
+    pub(in crate::run) fn allow_trash_time(&mut self, keep_ms: u64) {
+        self.trash_keep_ms = self.trash_keep_ms.into_iter().chain([keep_ms]).min();
+    }
+
+    /// A statement gives up the replicas that its nodes have now. A preview gives up none.
+    pub(super) fn note_statement(&mut self, model: &Model, statement: &Statement) {
+        if let Statement::ChangeCluster(
+            Recover { without, accepts_loss: true, .. } | RecoverWithEmptyRegions { without, accepts_loss: true, .. },
+        ) = statement
+        {
+            let named = model.replicas.copies().filter(|(_, told)| without.contains(&told.node));
+            self.named = named.map(|(_, told)| told.replica).collect();
+            self.failed_calls = self.disks.iter().map(|(node, disk)| (*node, failed_calls(disk))).collect();
+        }
+    }
+
+    /// A recovery of the `regions` takes effect. A refused statement gives nothing up.
+    pub(super) fn note_recovery(&mut self, model: &mut Model, regions: &[RegionId]) {
+        model.replicas.supersede(regions);
+        for replica in std::mem::take(&mut self.named) {
+            model.replicas.update(replica, |it| it.is_given_up = true);
+        }
+    }
+}
+
+/// Says what the disks hold now.
+pub(in crate::run) struct Truth<'a> {
+    record: &'a Record,
+    model: &'a Model,
+    relations: Relations<'a>,
+    raft: &'a RaftOracle,
+    has_wrong_clock: bool,
+}
+
+impl Truth<'_> {
     pub(in crate::run) fn disk(&self, node: NodeId) -> Disk {
         let disk = self.record.disks.get(&node).map(Disk::of).unwrap_or_default();
         Disk { was_damaged: disk.was_damaged || self.model.replicas.was_wiped_in_part(node), ..disk }
@@ -55,8 +102,8 @@ impl State {
             replica,
             is_wiped: self.model.replicas.is_wiped(node, replica),
             has_expired: told.set_aside.is_some_and(|since| now().saturating_sub(since).as_millis() >= least_ms.into()),
-            has_lost_entries: told.has_lost_entries || self.checkers.raft.has_lost_entries(replica),
-            is_given_up: told.is_given_up || self.is_removed(node),
+            has_lost_entries: told.has_lost_entries || self.raft.has_lost_entries(replica),
+            is_given_up: told.is_given_up || self.relations.is_removed(node),
             ..told
         };
         let Some(disk) = self.record.disks.get(&node) else {
@@ -86,17 +133,15 @@ impl State {
         of_region.map(|(_, told)| self.stored(told.node, told.replica)).collect()
     }
 
-    /// A statement gives up the replicas that its nodes have now. A preview gives up none.
-    pub(super) fn record_statement(&mut self, statement: &Statement) {
-        if let Statement::ChangeCluster(
-            Recover { without, accepts_loss: true, .. } | RecoverWithEmptyRegions { without, accepts_loss: true, .. },
-        ) = statement
-        {
-            let named = self.model.replicas.copies().filter(|(_, told)| without.contains(&told.node));
-            self.record.named = named.map(|(_, told)| told.replica).collect();
-            self.record.failed_calls =
-                self.record.disks.iter().map(|(node, disk)| (*node, failed_calls(disk))).collect();
-        }
+    fn corrupted_files(&self, (replica, node): (&ReplicaId, &NodeId)) -> Vec<String> {
+        self.disk(*node).corrupted.into_iter().filter(|path| replica_of(path) == Some(*replica)).collect()
+    }
+}
+
+impl State {
+    pub(in crate::run) fn truth(&self) -> Truth<'_> {
+        let State { record, model, checkers, has_wrong_clock, .. } = self;
+        Truth { record, model, relations: self.relations(), raft: &checkers.raft, has_wrong_clock: *has_wrong_clock }
     }
 
     /// Follows the disks, and checks each replica that the engine gives up.
@@ -112,12 +157,12 @@ impl State {
                 record.written_since_copy.values_mut().for_each(|sum| *sum += bytes)
             }
             Input::Event(node, Event::SnapshotInstalled { replica, .. }) => {
-                let files = self.corrupted_files((replica, &node));
+                let files = self.truth().corrupted_files((replica, &node));
                 self.record.findable.values_mut().for_each(|findable| findable.extend_from_slice(&files));
             }
 
             Input::Event(node, Event::ReplicaDropping { replica, .. } | Event::ReplicaDropped { replica, .. }) => {
-                let stored = self.stored(node, *replica);
+                let stored = self.truth().stored(node, *replica);
                 if stored.set_aside.is_none() {
                     self.record_erasure(stored);
                 } else if !stored.has_files {
@@ -129,41 +174,18 @@ impl State {
                 self.record_set_aside(node, region, replica)
             }
             Input::Later(node, LaterEvent::TrashEmptied { replica, .. }) => {
-                self.record_erasure(self.stored(node, *replica))
+                self.record_erasure(self.truth().stored(node, *replica))
             }
             _ => {}
         }
     }
 
-    /// Other programs have filled the node's disk, so its earlier copies are not the cause.
-    pub(in crate::run) fn note_crowding(&mut self, node: NodeId) {
-        self.record.written_since_copy.remove(&node);
-    }
-
-    /// Whether clients have written too little to explain why the node has used up its reserve.
-    pub(in crate::run) fn is_filled_by_copies(&self, node: NodeId, reserve: u64) -> bool {
-        self.record.written_since_copy.get(&node).is_some_and(|written| *written < reserve / 8)
-    }
-
-    /// A recovery of the `regions` takes effect. A refused statement gives nothing up.
-    pub(super) fn record_recovery(&mut self, regions: &[RegionId]) {
-        self.model.replicas.supersede(regions);
-        for replica in std::mem::take(&mut self.record.named) {
-            self.model.replicas.update(replica, |it| it.is_given_up = true);
-        }
-    }
-
-    /// A node starts with this `trash_keep_ms`.
-    pub(in crate::run) fn allow_trash_time(&mut self, keep_ms: u64) {
-        self.record.trash_keep_ms = self.record.trash_keep_ms.into_iter().chain([keep_ms]).min();
-    }
-
     fn record_set_aside(&mut self, node: NodeId, region: RegionId, replica: ReplicaId) {
         self.model.replicas.update(replica, |it| _ = it.set_aside.get_or_insert(now()));
-        let stored = self.stored(node, replica);
+        let stored = self.truth().stored(node, replica);
         self.model.replicas.update(replica, |it| it.has_lost_entries = stored.has_lost_entries);
         // The successor may be damaged already. `harm::check_departure` decides whether the engine could know that.
-        let copies = self.stored_of(region);
+        let copies = self.truth().stored_of(region);
         let is_successor = |it: &Stored| it.replica != replica && it.last >= stored.applied && it.set_aside.is_none();
         self.model.replicas.update(replica, |it| it.is_superseded |= copies.iter().any(is_successor));
         if stored.has_rows && excuse::erasure(&stored).is_none() && harm::is_last(&stored, &copies) {
@@ -178,7 +200,7 @@ impl State {
             && self.model.table(region.table()).is_some_and(|table| table.view.is_none())
             && !self.record.dropped_tables.contains(&region.table())
         {
-            self.conclude(LAST_COPY, harm::check_erasure(region, &erased, &self.stored_of(region)));
+            self.conclude(LAST_COPY, harm::check_erasure(region, &erased, &self.truth().stored_of(region)));
         }
     }
 
@@ -187,7 +209,7 @@ impl State {
         if let Command::ChangeCluster { change, .. } = command
             && !recovered_by(change).is_empty()
         {
-            self.record_recovery(&recovered_by(change));
+            self.record.note_recovery(&mut self.model, &recovered_by(change));
         }
         if let (Command::StartDrop { name, .. }, Outcome::Started { .. }) = (command, outcome) {
             self.record.dropped_tables.extend(self.model.tables().filter(|it| it.name == *name).map(|it| it.id));
@@ -202,22 +224,19 @@ impl State {
             let is_recovery = of.change.stay.is_empty() && of.change.joining().is_none();
             let findable = earlier.remove(&replica);
             if def.replicas.contains_key(&replica) {
-                let files =
-                    findable.unwrap_or_else(|| def.replicas.iter().flat_map(|it| self.corrupted_files(it)).collect());
+                let files = findable
+                    .unwrap_or_else(|| def.replicas.iter().flat_map(|it| self.truth().corrupted_files(it)).collect());
                 self.record.findable.insert(replica, files);
             } else if let Some(findable) = findable
                 && !(is_recovery || self.losses.is_reconciling || self.is_lost(node, replica))
             {
-                let old = |member| self.corrupted_files(member).into_iter().find(|file| findable.contains(file));
-                let (leaver, copies) = (self.stored(node, replica), self.stored_of(def.id));
+                let old =
+                    |member| self.truth().corrupted_files(member).into_iter().find(|file| findable.contains(file));
+                let (leaver, copies) = (self.truth().stored(node, replica), self.truth().stored_of(def.id));
                 verdicts.push(harm::check_departure(def.id, &leaver, &copies, def.replicas.iter().map(old).collect()));
             }
         }
         verdicts.into_iter().for_each(|verdict| self.conclude(LAST_COPY, verdict));
-    }
-
-    fn corrupted_files(&self, (replica, node): (&ReplicaId, &NodeId)) -> Vec<String> {
-        self.disk(*node).corrupted.into_iter().filter(|path| replica_of(path) == Some(*replica)).collect()
     }
 }
 

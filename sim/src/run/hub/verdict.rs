@@ -38,6 +38,11 @@ impl Verdict {
             positions: None,
         }
     }
+
+    /// Whether the profile allows what the oracle finds. Under `unbounded`, a run may take any time.
+    fn is_waived(&self, oracle: &str) -> bool {
+        self.beyond_repair && oracle == LIVENESS
+    }
 }
 
 impl Hub {
@@ -50,7 +55,7 @@ impl Hub {
 
     /// As [`Hub::excuses`], with [`excuse::lasting_damage`].
     pub(in crate::run) fn excuses_damage(&self, part: &'static str, node: NodeId) -> bool {
-        self.excuses(part, |state| excuse::lasting_damage(&state.disk(node), state.is_beyond_repair()))
+        self.excuses(part, |state| excuse::lasting_damage(&state.truth().disk(node), state.is_beyond_repair()))
     }
 }
 
@@ -60,11 +65,6 @@ impl State {
         if let Err(violation) = self.checks.conclude(part, checked) {
             self.fail(now(), violation);
         }
-    }
-
-    /// Whether the profile allows what the oracle finds. Under `unbounded`, a run may take any time.
-    fn is_waived(&self, oracle: &str) -> bool {
-        self.verdict.beyond_repair && oracle == LIVENESS
     }
 
     /// Whether the oracle of this part is off, because the model lacks entries.
@@ -93,7 +93,7 @@ impl State {
     /// Records a violation if its oracle is exempt. Returns whether it is.
     pub fn excuse(&mut self, violation: &Violation) -> bool {
         let Some(exempted) = self.verdict.exempted.get_mut(violation.oracle) else {
-            let waiver = self.is_waived(violation.oracle).then_some(Skip::OtherMode);
+            let waiver = self.verdict.is_waived(violation.oracle).then_some(Skip::OtherMode);
             if waiver.is_some() {
                 let remark = "the profile unbounded waives a timeout".to_string();
                 self.account.entry(&Demand::oracle(LIVENESS)).remark = Some(remark);
@@ -115,7 +115,7 @@ impl State {
 
     /// Whether the scenario or its profile exempts this oracle, or the run lacks its history.
     pub fn is_exempt(&self, oracle: &str) -> bool {
-        self.verdict.exempted.contains_key(oracle) || self.is_waived(oracle) || self.lacks_history_for(oracle)
+        self.verdict.exempted.contains_key(oracle) || self.verdict.is_waived(oracle) || self.lacks_history_for(oracle)
     }
 
     /// What the exemptions have excused so far.

@@ -152,7 +152,7 @@ impl Injector {
                 let (injector, source, label) = (self.clone(), injection.source.clone(), label.to_string());
                 let statement = madsim::task::spawn(async move {
                     for (number, sql) in (1..).zip(statements) {
-                        let truncated = injector.hub.state().rows_to_truncate(&sql);
+                        let truncated = injector.hub.state().relations().rows_to_truncate(&sql);
                         let output = injector.clone().send_statement(source.clone(), label.clone(), sql).await?;
                         if let (Some(rows), Source::Rule(rule)) = (changed(&output, truncated), &source) {
                             let rule = Demand::new(Kind::Rule, rule);

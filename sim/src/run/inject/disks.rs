@@ -142,7 +142,7 @@ impl Injector {
 
     /// Whether the peers can rebuild the replica on `node`: they are intact, and a majority.
     pub(super) fn can_replace(&self, region: RegionId, node: NodeId) -> bool {
-        let replicas = self.hub.state().fewest_replicas(region);
+        let replicas = self.hub.state().relations().fewest_replicas(region);
         replicas > 2 && self.is_whole_elsewhere(region, node)
     }
 
@@ -155,7 +155,7 @@ impl Injector {
 
     /// Whether the replica is an intact copy, and is not about to go.
     pub(in crate::run) fn is_whole(&self, (node, replica): &(NodeId, ReplicaId)) -> bool {
-        !self.is_doomed(*node, *replica) && self.hub.state().stored(*node, *replica).is_a_copy()
+        !self.is_doomed(*node, *replica) && self.hub.state().truth().stored(*node, *replica).is_a_copy()
     }
 
     /// Whether a wipe has chosen the replica, or meta replaces it.

@@ -34,7 +34,7 @@ impl Injector {
     pub(in crate::run) fn excuse_for_restart(&self) -> Option<Skip> {
         let disks = self.cluster.ids().into_iter().map(|node| {
             let is_spare = self.can_lose(node);
-            (self.hub.state().disk(node), is_spare)
+            (self.hub.state().truth().disk(node), is_spare)
         });
         excuse::restart(&Vec::from_iter(disks))
     }
@@ -57,10 +57,10 @@ impl Injector {
     /// A procedure that may have to wait for a certain node. A fill never has to.
     pub(in crate::run) fn open_change(&self) -> Option<String> {
         let state = self.hub.state();
-        if state.catalog().is_reshaping() {
+        if state.meta.is_reshaping() {
             return Some("a change of the cluster has not ended".to_string());
         }
-        let open = state.catalog().procedures().find(|open| !["fill_view", "create_index"].contains(&open.kind()))?;
+        let open = state.meta.procedures().find(|open| !["fill_view", "create_index"].contains(&open.kind()))?;
         Some(format!("procedure {} ({}) has not ended", open.id, open.kind()))
     }
 

@@ -15,7 +15,7 @@ const COMMITS_OF_A_STEP: u32 = 20;
 impl Injector {
     /// Reports what may delay the next step of a fill.
     pub(super) fn report_conditions(&self) {
-        if !self.hub.state().idling().has_jobs() {
+        if !self.hub.state().checkers.idling.has_jobs() {
             return;
         }
         // A full disk and a pause may outlast the span of their fault.
@@ -28,7 +28,7 @@ impl Injector {
             false => self.history.pairs(|pairs| pairs.delays_until(|label| self.has_taken_effect(label))),
         };
         let step = self.step_time();
-        self.hub.state().idling().set_conditions(now(), faulty, step);
+        self.hub.state().checkers.idling.set_conditions(now(), faulty, step);
     }
 
     /// A batch for a region without a majority keeps its memory, so any other fill may have to wait.
@@ -38,7 +38,7 @@ impl Injector {
         let is_lost = |region: &RegionDef| {
             2 * region.replicas.values().filter(|node| down.contains(node)).count() >= region.replicas.len()
         };
-        !down.is_empty() && self.hub.state().catalog().regions().any(is_lost)
+        !down.is_empty() && self.hub.state().meta.regions().any(is_lost)
     }
 
     /// The time for the work of one step. It has no bound if it depends on chance.
@@ -67,7 +67,7 @@ impl Injector {
         let rules = self.hub.state().rules_of_finished_fills();
         for (fill, rule) in rules {
             if !self.has_taken_effect(&rule_label(&rule)) {
-                self.hub.state().ended_before(fill, &rule);
+                self.hub.state().model.fills.ended_before(fill, &rule);
             }
         }
     }

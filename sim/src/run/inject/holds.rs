@@ -144,7 +144,7 @@ impl Injector {
             _ if region == Some(RegionId::META) => false,
             Activity::Read => led.is_some(),
             Activity::ViewPage => led.is_some_and(|region| state.fills.is_read(region)),
-            Activity::IndexChunk => led.is_some_and(|region| state.gets_an_index(region)),
+            Activity::IndexChunk => led.is_some_and(|region| state.relations().gets_an_index(region)),
             _ => self.history.activity(|work| work.includes(activity, node, replica)),
         }
     }

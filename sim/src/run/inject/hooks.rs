@@ -127,7 +127,7 @@ impl Listen for Listener {
             && let Some(injector) = self.injector.get()
             && !injector.shared().calm
         {
-            let regions = Vec::from_iter(self.hub.state().region_name(region));
+            let regions = Vec::from_iter(self.hub.state().model.region_name(region));
             injector.branches.list_proposal(kind, node, regions);
         }
     }

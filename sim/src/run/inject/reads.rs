@@ -36,9 +36,9 @@ impl Injector {
     }
 
     async fn probe_read(&self, region: RegionId, node: NodeId) {
-        let committed = self.hub.state().raft().last_committed(region);
+        let committed = self.hub.state().checkers.raft.last_committed(region);
         if let Ok(Response::ReadIndex(found)) = self.cluster.ask(node, Request::ReadIndex { region }, PATIENCE).await {
-            self.hub.check(|state| state.raft().check_read_index(region, node, committed, found));
+            self.hub.check(|state| state.checkers.raft.check_read_index(region, node, committed, found));
         }
     }
 }

@@ -186,10 +186,10 @@ impl Injector {
         let membership = replicas.iter().filter_map(|(_, id)| facts.get(*id).voters.as_ref()).max();
         let is_voter = membership.is_none_or(|(_, sets)| sets.iter().all(|voters| voters.contains(&replica)));
         let applied = facts.get(replica).applied.map_or(0, |entry| entry.index);
-        let lag = state.last_applied(region).saturating_sub(applied);
+        let lag = state.model.last_applied(region).saturating_sub(applied);
 
         match () {
-            () if state.is_removed(node) => Fitness::Removed,
+            () if state.relations().is_removed(node) => Fitness::Removed,
             () if cluster.is_wiped(node) || cluster.is_joining(node) => Fitness::Wiped,
             () if facts.is_wiped(node, replica) || state.is_lost(node, replica) => Fitness::Wiped,
             () if !cluster.is_up(node) => Fitness::Down,

@@ -35,7 +35,7 @@ impl Injector {
         }
         let injection = Injection::of_rule(&fired);
         if self.inject(&injection).await != Injected::Hit {
-            return self.hub.state().fault_missed(&fired.rule);
+            return self.hub.state().rules.fault_missed(&fired.rule);
         }
         if fired.fault.is_a_death() && !self.has_killed(&injection.label) {
             self.history.take_back_hit(&injection.source);

@@ -167,7 +167,7 @@ impl Injector {
     }
 
     pub(super) fn region_name(&self, region: RegionId) -> String {
-        self.hub.state().region_name(region).unwrap_or_else(|| region.to_string())
+        self.hub.state().model.region_name(region).unwrap_or_else(|| region.to_string())
     }
 
     /// Draws one of `suitable`, which are some of `all`. A first draw among all stands if it is suitable, so a seed keeps

@@ -47,7 +47,7 @@ impl Injector {
         let before = Crowding::of(disk, None);
         let total = CROWDED_BYTES_MIN.max(2 * (disk.used() + fault.room));
         disk.crowd(total, reserve_of(total) * fault.reserve_percent.unwrap_or(100) / 100 + fault.room);
-        self.hub.state().note_crowding(node);
+        self.hub.state().record.note_crowding(node);
 
         let crowding = Crowding::of(disk, fault.lasts.and(self.current));
         self.shared().crowdings.entry(node).or_insert_with(|| vec![before]).push(crowding);

@@ -172,7 +172,7 @@ impl Kafka {
             stale.clear();
             topic.id += 1 << 64;
             hub.sources.created(name, topic.id);
-            hub.sinks().record_topic(name);
+            hub.checkers.sinks.record_topic(name);
         } else if matches!(effect, BrokerEffect::UncleanElection | BrokerEffect::Compact) {
             hub.sources.keep_version(name);
         }
@@ -205,14 +205,17 @@ impl Kafka {
                     was_open
                 }
                 BrokerEffect::Expire | BrokerEffect::ExpireAll => {
-                    let unread = hub.first_unread(name, number).filter(|_| effect == BrokerEffect::Expire);
+                    let unread = hub
+                        .relations()
+                        .first_unread(&hub.sources, name, number)
+                        .filter(|_| effect == BrokerEffect::Expire);
                     let start = unread.unwrap_or(u64::MAX).min(log.stable()).max(log.start);
                     hub.sources.expired(name, number, start);
                     start > std::mem::replace(&mut log.start, start)
                 }
                 _ => effect == BrokerEffect::ChangeId,
             };
-            hub.sinks().record_bounds(
+            hub.checkers.sinks.record_bounds(
                 now(),
                 name,
                 number,

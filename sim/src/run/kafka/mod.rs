@@ -116,7 +116,7 @@ impl Kafka {
             let topic = Topic { id, keyed_partitions: *partitions, partitions: Vec::new() };
             kafka.state().topics.insert(name.clone(), topic);
             kafka.0.hub.state().sources.created(name, id);
-            kafka.0.hub.state().sinks().record_topic(name);
+            kafka.0.hub.state().checkers.sinks.record_topic(name);
             (0..*partitions).for_each(|_| kafka.add_partition(name));
         }
         (1..=wanted.brokers).for_each(|broker| kafka.boot(broker));
@@ -164,7 +164,7 @@ impl Kafka {
                 });
             }
             self.0.hub.state().sources.produced(name, number, appended, log.stable());
-            self.0.hub.state().sinks().record_write(now(), name, number, log.messages_from(first), is_hidden);
+            self.0.hub.state().checkers.sinks.record_write(now(), name, number, log.messages_from(first), is_hidden);
         }
         self.0.changed.send_replace(());
         Ok(())

@@ -42,7 +42,7 @@ impl Kafka {
                 state.size_limit = Some(SizeLimit { bytes, until: end_of(fault), credit });
             }
             ProducerEffect::Forget => {
-                self.0.hub.state().sinks().record_forgetting(now());
+                self.0.hub.state().checkers.sinks.record_forgetting(now());
                 for (name, topic) in &mut state.topics {
                     if topic.partitions.iter_mut().fold(false, |knew_one, one| one.log.producers.truncate(0) | knew_one)
                     {

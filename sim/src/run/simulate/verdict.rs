@@ -35,7 +35,7 @@ impl Run {
 
         // Claims, rules and faults are settled once, before an ending. Damage beyond repair excuses them.
         let has_lost_data = LOSSES.iter().any(|loss| report.effects.get(loss.name()) > Some(&0));
-        let excused = excuse::demands(&state.disks(), has_lost_data, state.is_beyond_repair());
+        let excused = excuse::demands(&state.truth().disks(), has_lost_data, state.is_beyond_repair());
         match (self.verdict.get(), &self.parts) {
             _ if report.outcome != Outcome::Pass => {}
             (Some(verdict), _) => {
@@ -58,7 +58,7 @@ impl Run {
 
         let mut account = state.full_account(self.idle_oracles.get().map_or(&[], Vec::as_slice));
         blame_environment(plan, &mut account);
-        state.settle_given_up_rows(plan, &mut account);
+        state.losses.settle_given_up_rows(plan, &mut account);
         if self.real.is_some() {
             account.list(Demand::oracle(images::NAME), Need::Optional).skip(Skip::OtherMode, 1);
         }
@@ -214,7 +214,7 @@ fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(S
         state.account.void(&demand, Skip::NoEffect, why);
         idle_rules.extend(rule.cloned());
     }
-    for (skip, rules) in [(Skip::DidNotHappen, state.unfired_rules()), (Skip::TooLate, too_late)] {
+    for (skip, rules) in [(Skip::DidNotHappen, state.rules.unfired(&state.model)), (Skip::TooLate, too_late)] {
         for (name, why) in rules {
             let demand = Demand::new(Kind::Rule, &name);
             match parts.injector.why_leader_stayed(&rule_label(&name)) {

@@ -81,8 +81,8 @@ impl Client {
     fn version_of(&self, tables: &[String]) -> (u64, u64) {
         let state = self.clients.hub().state();
         let needs_all = tables.iter().any(|name| name.starts_with("sys."));
-        let read = state.catalog().tables().filter(|table| needs_all || tables.contains(&table.name));
-        let entries = read.flat_map(|table| &table.regions).map(|region| state.last_applied(region.id));
-        (state.last_applied(RegionId::META), entries.sum())
+        let read = state.meta.tables().filter(|table| needs_all || tables.contains(&table.name));
+        let entries = read.flat_map(|table| &table.regions).map(|region| state.model.last_applied(region.id));
+        (state.model.last_applied(RegionId::META), entries.sum())
     }
 }

@@ -54,7 +54,7 @@ pub(super) async fn run(client: Client, sql: &str, staleness: Option<Period>, op
         statements = script.statements.iter().map(|statement| statement.with(value_of)).collect();
         for (number, sql) in (1..).zip(&statements) {
             let hub = client.clients.hub();
-            let truncated = hub.state().rows_to_truncate(sql);
+            let truncated = hub.state().relations().rows_to_truncate(sql);
             if let Some(rows) = execute(&client, op, sql).await?.and_then(|output| changed(&output, truncated)) {
                 hub.state().account.entry(&client.demand).effects.add_write(Unit::DrawnWrites, Some(number), rows);
             }
