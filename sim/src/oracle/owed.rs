@@ -218,6 +218,10 @@ impl World {
         self.regions.iter().filter(|(_, group)| is_lost(group)).map(|(region, _)| *region).collect()
     }
 
+    pub fn has_closed_replicas(&self) -> bool {
+        self.regions.values().flat_map(|group| group.replicas.values()).any(|replica| *replica == Replica::Closed)
+    }
+
     /// Whether a region lacks the room for its writes, or for its replicas on the nodes that stay.
     pub fn lacks_room(&self) -> bool {
         let staying = Vec::from_iter(self.nodes.iter().filter(|(_, machine)| !machine.is_leaving));

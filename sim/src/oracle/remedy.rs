@@ -1,6 +1,6 @@
 //! Chooses what an operator does next for a cluster that does not converge. Pure.
 
-use super::owed::{Replica, World};
+use super::owed::World;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Remedy {
@@ -12,7 +12,6 @@ pub(crate) enum Remedy {
 
 /// None: the engine needs no help. `tried` has the earlier remedies in order.
 pub(crate) fn next(world: &World, has_paused_fills: bool, tried: &[Remedy]) -> Option<Remedy> {
-    let mut replicas = world.regions.values().flat_map(|group| group.replicas.values());
     let needed = [
         // Never twice in a row: a node that is lost for good stays without room, and needs another remedy.
         (Remedy::EnlargeDisks, world.lacks_room() && tried.last() != Some(&Remedy::EnlargeDisks)),
@@ -20,7 +19,7 @@ pub(crate) fn next(world: &World, has_paused_fills: bool, tried: &[Remedy]) -> O
         (Remedy::ResumeFills, has_paused_fills && !tried.contains(&Remedy::ResumeFills)),
         (Remedy::Recover, !world.without_majority().is_empty()),
         (Remedy::ResumeFills, has_paused_fills),
-        (Remedy::OpenReplicas, replicas.any(|one| *one == Replica::Closed)),
+        (Remedy::OpenReplicas, world.has_closed_replicas()),
     ];
     needed.into_iter().find_map(|(remedy, is_needed)| is_needed.then_some(remedy))
 }

@@ -221,7 +221,7 @@ impl Clients {
         }
     }
 
-    fn disks_refuse_to_read(&self) -> bool {
+    pub(super) fn disks_refuse_to_read(&self) -> bool {
         !self.hub.state().is_calm() && self.cluster.ids().iter().any(|node| self.cluster.has_failed_to_read(*node))
     }
 

@@ -516,6 +516,10 @@ async fn run_statement(
         (Err(err), _) if is_ignored && has_timed_out(&err) => return Ok(Err(Skip::NoAnswer)),
         // After a disk error, the statement may or may not be applied.
         (Err(Error::Io { .. }), _) if is_ignored && !hub.state().is_calm() => return Ok(Err(Skip::Refused)),
+        // The client resends after a read error, so its time has run out.
+        (Err(Error::Damaged { .. }), _) if is_ignored && clients.disks_refuse_to_read() => {
+            return Ok(Err(Skip::NoAnswer));
+        }
         (Ok(_), Some(mismatches)) => return Err(wrong(describe(mismatches))),
         (Err(err), Some(mismatches)) => {
             return Err(before.failure(&clients, &statement.sql, &err, describe(mismatches)));
