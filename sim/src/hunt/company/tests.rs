@@ -81,7 +81,7 @@ fn no_expected_row_survives_a_company_and_its_plan_replays() {
 }
 
 #[test]
-fn beside_a_company_only_the_oracles_and_the_calm_fail_a_run() {
+fn a_company_explains_only_the_failures_of_steps() {
     let mut plan = plan("");
     let recipe = Recipe { company: companies(&plan).pop(), ..Recipe::written("x", 1) };
     plan.loosen();
@@ -89,6 +89,9 @@ fn beside_a_company_only_the_oracles_and_the_calm_fail_a_run() {
         |outcome, signature| recipe.is_inconclusive(&plan, &SeedReport::failed(outcome, signature, ""));
     assert!(is_inconclusive(Outcome::Harness, "harness: line 3 of x"));
     assert!(!is_inconclusive(Outcome::Safety, "views: a view has failed"));
+    assert!(!is_inconclusive(Outcome::Safety, "safety: n# stopped by itself"));
+    assert!(!is_inconclusive(Outcome::Harness, "harness: wall limit"));
+    assert!(!is_inconclusive(Outcome::Liveness, "liveness: the ending settle does not finish"));
     assert!(!is_inconclusive(Outcome::Liveness, "liveness: not converged # s after the faults were lifted"));
 }
 
