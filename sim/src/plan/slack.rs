@@ -14,6 +14,7 @@ use crate::outcome::cause::Cause;
 use crate::outcome::line::Line;
 use crate::outcome::report::SeedReport;
 use crate::scenario::answer::{DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
+use crate::scenario::clients::{Clients, STEPS, settings};
 use crate::scenario::model::{Action, Scenario, Step};
 use crate::scenario::period::Period;
 use crate::scenario::steps::all_steps;
@@ -53,7 +54,7 @@ impl Slack {
         let budget = written.budget == Scenario::USUAL_BUDGET;
         let is_written = |step: &&Step| match step.line {
             Line::Wait { .. } => !budget,
-            _ => sets_timeout(step),
+            _ => sets_timeout(step, &written.cluster.clients),
         };
         let bounded = BTreeSet::from_iter(all_steps(&written.steps).into_iter().filter(is_written).map(Step::id));
 
@@ -89,10 +90,13 @@ fn can_be_repeated(step: &Step) -> bool {
     }
 }
 
-fn sets_timeout(step: &Step) -> bool {
+fn sets_timeout(step: &Step, clients: &Clients) -> bool {
     match &step.action {
         Action::Wait(wait) => wait.within != USUAL_WAIT,
-        Action::Sql(one) => one.within.is_some() || timeout_of(one).is_some(),
+        Action::Sql(one) => {
+            let of_client = settings(clients, one.client.as_deref().unwrap_or(STEPS)).and_then(|client| client.within);
+            one.within.is_some() || of_client.is_some() || timeout_of(one).is_some()
+        }
         _ => false,
     }
 }
@@ -119,7 +123,12 @@ step = [
 
     #[test]
     fn a_written_bound_and_a_step_that_may_never_end_get_no_overtime() {
-        for (more, budget) in [("", true), ("budget = '3m'", false)] {
+        let cases = [
+            ("", true, vec![5, 6]),
+            ("budget = '3m'", false, vec![5, 6]),
+            ("cluster.clients.steps.within = '5s'", true, vec![6]),
+        ];
+        for (more, budget, lines) in cases {
             let scenario = Scenario::parse(&format!("{STEPS}{more}"), "x.toml", "x", Path::new("."));
             let scenario = scenario.unwrap_or_else(|err| panic!("{err}"));
             let mut plan = Plan::resolve(&scenario, 1);
@@ -127,7 +136,7 @@ step = [
 
             plan.loosen();
             plan.slack = Some(Slack::of_varied(&plan, &scenario));
-            assert_eq!(plan.slack, Some(Slack { budget, steps: [5, 6].into() }));
+            assert_eq!(plan.slack, Some(Slack { budget, steps: BTreeSet::from_iter(lines) }));
             assert_eq!(Plan::read(&plan.to_toml().unwrap(), "plan.toml").ok(), Some(plan));
         }
     }
