@@ -63,6 +63,12 @@ impl Slack {
         Slack { budget, steps }
     }
 
+    /// For the same steps in another file. `lines` has the old and the new line of each.
+    pub fn renumbered(&self, lines: impl Iterator<Item = (u32, u32)>) -> Slack {
+        let steps = lines.filter(|(old, _)| self.steps.contains(old)).map(|(_, new)| new);
+        Slack { budget: self.budget, steps: steps.collect() }
+    }
+
     /// Several steps may share a line.
     pub fn covers(&self, step: &Step) -> bool {
         self.steps.contains(&step.id()) && can_be_repeated(step)

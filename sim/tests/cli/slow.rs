@@ -74,6 +74,17 @@ fn a_bound_that_a_user_wrote_stays() {
 }
 
 #[test]
+fn a_shrunk_step_gets_no_overtime_that_it_lacked() {
+    let project = with_fill("x", 8, WAIT, "");
+    project.sim("run x --seeds 1..1 --out out", 11);
+
+    // A varied run has this slack too, but needs minutes to miss its bound.
+    let plan = fs::read_to_string(project.path("out/x@1/plan.toml")).unwrap();
+    project.write("out/x@1/plan.toml", &format!("{plan}\n[slack]\nbudget = true\n"));
+    project.sim("shrink out/x@1 --for 1s", 0);
+}
+
+#[test]
 fn shards_add_up_their_slow_runs() {
     let project = with_fill("swarm", 4, WAIT, "");
     for part in 1..=2 {

@@ -13,7 +13,6 @@ use super::{Error, Lab, safety_oracles};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
 use crate::plan::model::Plan;
-use crate::plan::slack::Slack;
 use crate::reduce::trials::Halt;
 use crate::run::model::Setup;
 use crate::scenario::fault::model::Fault;
@@ -86,15 +85,11 @@ pub fn write(lab: &Lab<'_>, best: Found, mut halt: Option<Halt>, time: Duration,
     let parsed = parsed.map_err(unread)?;
     let line = goal.line.and_then(|line| Some(lines(&parsed)[lines(&scenario).iter().position(|own| *own == line)?]));
     let profile = goal.profile;
+    // The file has other lines than the plan.
+    let moved = lines(&scenario).into_iter().zip(lines(&parsed));
+    let slack = lab.kept.plan.slack.as_ref().map(|slack| slack.renumbered(moved));
     let run = |scenario: &Scenario, seed| {
-        // The file has other lines than the plan.
-        let slack = lab
-            .kept
-            .plan
-            .slack
-            .as_ref()
-            .map(|slack| Slack { budget: slack.budget, ..Slack::of_generated(&Plan::resolve(scenario, seed)) });
-        let setup = lab.kept.setup(Plan { slack, ..Plan::resolve_as(scenario, seed, profile) }, None);
+        let setup = lab.kept.setup(Plan { slack: slack.clone(), ..Plan::resolve_as(scenario, seed, profile) }, None);
         Setup { directory: parsed.directory.clone(), ..setup }
     };
 
