@@ -37,6 +37,11 @@ impl Bounds {
         goes_on
     }
 
+    /// Takes back the overrun of a demand that has turned out not to be owed.
+    pub fn forget(&mut self, what: &str) {
+        self.missed.remove(what);
+    }
+
     pub fn missed(&self) -> impl Iterator<Item = &Overrun> {
         self.missed.values()
     }

@@ -38,7 +38,7 @@ use super::model::Setup;
 use super::real::Real;
 use super::refusal::Before;
 use super::self_test::{Trial, misbehave};
-use super::steps::{Beside, Failed, Steps, account_for, check};
+use super::steps::{Beside, Failed, Steps, account_for, check, excuse_running_step};
 use super::{escapes, handover, meter, probes, scans, work, workload};
 use crate::draw::Draws;
 use crate::oracle::leaks::space::Bound;
@@ -385,6 +385,7 @@ impl Run {
             }
             ended => ended? && !self.leeway.is_used(),
         };
+        excuse_running_step(&hub);
         let has_ending = is_whole && !endings.is_empty();
         if has_ending || outlasts {
             self.is_judging.store(endings.iter().any(|part| part.is_before_calm()), Ordering::Relaxed);

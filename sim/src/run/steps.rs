@@ -412,6 +412,15 @@ fn time_of(line: &Line) -> String {
     format!("the time of the step of {line}")
 }
 
+/// A step that the run gives up without a failure was not owed, so it has missed no bound.
+pub(super) fn excuse_running_step(hub: &Hub) {
+    let mut state = hub.state();
+    let what = state.step.as_ref().map(|step| time_of(&step.line));
+    if let Some(what) = what {
+        state.bounds.forget(&what);
+    }
+}
+
 /// Whether the statement, or a part of it, got no answer in time.
 pub(super) fn has_timed_out(err: &Error) -> bool {
     match err {

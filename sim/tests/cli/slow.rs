@@ -64,6 +64,13 @@ fn a_budget_gets_overtime_too() {
 }
 
 #[test]
+fn a_step_that_an_outage_excuses_is_not_slow() {
+    let steps = "{ crash = 'n1' },\n{ sql = 'SELECT k FROM t', within = '2s' },\n{ ending = 'outlast' }";
+    let (runs, summary) = with_fill("swarm", 1, steps, "").json(&format!("{RUN} --allow slow"), 14);
+    assert_eq!((&runs[0]["overruns"], &summary["slow"]), (&Value::Null, &Value::Null));
+}
+
+#[test]
 fn a_bound_that_a_user_wrote_stays() {
     with_fill("x", 8, WAIT, "").sim("run x --seeds 1..1 --allow slow", 11);
 
