@@ -21,7 +21,6 @@ use crate::sweep::batch::Snapshots;
 use crate::sweep::case::Keeper;
 use crate::sweep::model::Sweep;
 use crate::sweep::seeds::{END, Shard};
-use crate::sweep::slow;
 use crate::text::counted;
 
 const EXAMPLES: &str = "\
@@ -141,13 +140,10 @@ impl Explore {
         let stop = stop_on_signals()?;
         let directory = self.work.directory(&project)?;
         let sweep = Sweep { allows_slow: self.allow.is_set(), ..self.work.sweep(&project, &scenarios, &directory)? };
-        let mut base = match generator {
+        let base = match generator {
             Some(generator) => sweep.generate(generator, seed).map_err(Failure::harness)?,
             None => sweep.case(&scenarios[0], seed, Snapshots::Ignore),
         };
-        if sweep.allows_slow {
-            slow::allow(&mut base.plan, &base.scenario);
-        }
         let name = base.scenario.name.clone();
         let faults = self.faults_for(&base.plan.cluster)?;
         if base.generator.is_none() {
@@ -161,7 +157,7 @@ impl Explore {
         let mut reporter = Reporter::open(&self.work, &sweep, self.words(seed), self.shard, junit, &self.deny)?;
 
         let started = Instant::now();
-        let explorer = Explorer::of(base, self.settings()).with_kinds(&faults);
+        let explorer = Explorer::of(base, self.settings()).with_kinds(&faults).with_slack_of(&sweep);
         let base = explorer.case_of(None);
         let (report, points) = list_points(&sweep, &base, &stop);
         let ran = match report.outcome {

@@ -21,7 +21,7 @@ use crate::scenario::fault::{Death, Direction, DiskEffect, DiskFault, DiskOp, Fi
 use crate::scenario::period::Period;
 use crate::scenario::target::{Regions, Target};
 use crate::sweep::batch::Snapshots;
-use crate::sweep::model::Case;
+use crate::sweep::model::{Case, Sweep};
 use crate::sweep::seeds::Shard;
 
 /// A node that is down for this long is back before an election.
@@ -213,6 +213,12 @@ impl<'a> Explorer<'a> {
         }
         base.snapshots = Snapshots::Ignore;
         Explorer { base, kinds: settings.kinds.iter().copied().map(TrialFault::Base).collect(), settings }
+    }
+
+    /// Applies the sweep's `--allow slow`. Only the relaxed plan shows which steps must end.
+    pub(crate) fn with_slack_of(mut self, sweep: &Sweep<'_>) -> Explorer<'a> {
+        sweep.allow_slow(&mut self.base);
+        self
     }
 
     /// Replaces the kinds of its settings, unless `kinds` is empty.

@@ -81,6 +81,15 @@ fn a_bound_that_a_user_wrote_stays() {
 }
 
 #[test]
+fn an_exploration_gives_a_written_statement_overtime() {
+    // The wrong row makes it keep its plan.
+    let project = with_fill("x", 1, "{ sql = 'WAIT FOR MATERIALIZED VIEW v' }", "expect.holds = ['SELECT k FROM v']");
+    project.sim("explore x --seed 1 --allow slow --out out", 10);
+    let plan = fs::read_to_string(project.path("out/x@1-base/plan.toml")).unwrap();
+    assert!(plan.contains("steps = [7]"), "{plan}");
+}
+
+#[test]
 fn a_shrunk_step_gets_no_overtime_that_it_lacked() {
     let project = with_fill("x", 8, WAIT, "");
     project.sim("run x --seeds 1..1 --out out", 11);
