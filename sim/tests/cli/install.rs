@@ -126,18 +126,18 @@ fn a_release_needs_only_x86_64_and_may_exist_already() {
 fn the_notices_are_those_of_the_used_crates() {
     let cargo = r#"cat > tools/cargo << 'END'
 #!/bin/bash
-[[ $1 == vendor ]] || exec printf '%s\n' 'sim v1 (/own)|Own|' 'a v1|MIT|url' 'a v1|MIT|url (*)' 'bare v2 (proc-macro)|ISC|'
-mkdir -p "${!#}"/{a-1/c,bare-2,unused-1}
-cd "${!#}"
-touch a-1/{LICENSE-MIT,NOTICE.txt,c/COPYING,license.rs} {a-1,bare-2}/Cargo.toml unused-1/LICENSE
+case ${!#} in
+*/licences.hbs) echo "the texts" ;;
+*/manifests.hbs) printf '%s\n' ~/{a-1,bare-2}/Cargo.toml '' ;;
+esac
 END
+        mkdir -p a-1/c bare-2 unused-1; touch a-1/{LICENSE-MIT,NOTICE.txt,c/COPYING,c/license.rs} unused-1/NOTICE
         program tools/rustc "$PWD"; mkdir -p share/doc/rust/licenses
         touch share/doc/rust/{COPYRIGHT-library.html,licenses/{Apache-2.0,MIT}.txt}"#;
     let home = Home::new();
-    home.expect(&format!("{cargo}; \"$ROOT/.ci/notices\" out $TARGET"), 0, "bare-2 is published without");
-    let files = "[a-1/LICENSE-MIT a-1/NOTICE.txt a-1/c/COPYING bare-2/Cargo.toml]";
+    home.expect(&format!("{cargo}; \"$ROOT/.ci/notices\" out; cat out/LICENSES.txt"), 0, "the texts");
+    let files = "[a-1/NOTICE.txt a-1/c/COPYING]";
     home.expect("cd out; test -f rust/MIT.txt; echo \"[$(find *-? -type f | LC_ALL=C sort | xargs)]\"", 0, files);
-    home.expect("cat out/INDEX.txt", 0, ".\na-1\tMIT\turl\nbare-2\tISC\t\n");
 }
 
 #[test]
