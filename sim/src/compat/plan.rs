@@ -280,6 +280,7 @@ impl From<&Plan> for working::Plan {
             dropped: Vec::new(),
             varied: false,
             slack: None,
+            has_company: false,
             drawn: Vec::new(),
             branches: old.branches.iter().cloned().map(branch).collect(),
         }

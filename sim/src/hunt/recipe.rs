@@ -146,21 +146,16 @@ impl Recipe {
 
     /// Whether the run ended at something that the recipe's additions may legally break.
     pub fn is_inconclusive(&self, plan: &Plan, report: &SeedReport) -> bool {
-        let cause = Cause::of(&report.signature);
-        let may_depend_on_steps = matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Harness)
-            && !matches!(cause, Cause::Oracle(..) | Cause::Convergence(_));
-
-        // The steps were written for other tables. That explains no hang, no stopped node and no failed ending.
-        if self.company.is_some() && may_depend_on_steps && !matches!(cause, Cause::Other(_)) {
+        // The steps were written for other tables or settings. That explains no hang, no stopped node and no failed ending.
+        if (self.company.is_some() || !plan.varied && !self.settings.is_empty())
+            && matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Harness)
+            && !matches!(Cause::of(&report.signature), Cause::Oracle(..) | Cause::Convergence(_) | Cause::Other(_))
+        {
             return true;
         }
         // The run itself has passed over what depends on its settings.
         if plan.varied {
             return false;
-        }
-        // The steps were written for other settings. The oracles hold under any.
-        if !self.settings.is_empty() && may_depend_on_steps {
-            return true;
         }
         // An added statement may meet a dropped table, and it may change what a step reads.
         let is_explained = |branch: &Branch| match (&branch.fault, Cause::of(&report.signature)) {

@@ -52,6 +52,9 @@ pub(crate) struct Plan {
     /// Claims, and steps that depend on drawn settings, cannot fail the run. See [`Plan::loosen`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub varied: bool,
+    /// A hunt has added statements on the scenario's tables, so the run passes over any step that fails.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_company: bool,
     /// The options and other keys of `cluster` whose values were drawn. A failure prints them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub drawn: Vec<String>,
@@ -238,6 +241,7 @@ impl Plan {
             mutes: Vec::new(),
             dropped: Vec::new(),
             varied: false,
+            has_company: false,
             slack: None,
             drawn: Vec::new(),
             branches: Vec::new(),

@@ -1,4 +1,4 @@
-//! Lets a varied run pass over a step that its drawn values may legally break.
+//! Lets a varied run pass over a step that its drawn values or its company may legally break.
 //!
 //! The later steps still run, because they may end a fault or a pause. The calm and all oracles follow as usual.
 
@@ -27,8 +27,13 @@ pub(super) struct Leeway {
 
 impl Leeway {
     pub(super) fn new(plan: &Plan, hub: &Hub) -> Leeway {
-        let has_fragile_steps = plan.varied && plan.has_fragile_steps();
-        Leeway { hub: hub.clone(), is_varied: plan.varied, has_fragile_steps, is_used: Arc::default() }
+        let has_fragile_steps = plan.has_company || plan.varied && plan.has_fragile_steps();
+        Leeway {
+            hub: hub.clone(),
+            is_varied: plan.varied || plan.has_company,
+            has_fragile_steps,
+            is_used: Arc::default(),
+        }
     }
 
     pub(super) fn is_used(&self) -> bool {

@@ -195,6 +195,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         dropped: Vec::new(),
         varied: false,
         slack: None,
+        has_company: false,
         drawn: Vec::new(),
         branches: Vec::new(),
         list_points: false,

@@ -220,3 +220,20 @@ fn a_sweep_reports_the_states_that_faults_hit_and_the_features_that_never_met() 
     assert!(told.contains("fault:restart (1 run) and procedure:create_index (1 run)"), "{told}");
     assert!(!told.contains("fault:restart (1 run) and procedure:truncate_table"), "{told}");
 }
+
+#[test]
+fn a_run_with_a_company_passes_over_a_step_and_checks_the_later_rows() {
+    let project = Project::new();
+    let text = r#"# The query's expectation is wrong.
+step = [
+    { sql = "CREATE TABLE t (k INT PRIMARY KEY)" },
+    { sql = "SELECT k FROM t", rows = 1 },
+    { sql = "INSERT INTO t VALUES (1), (2), (3)" },
+]"#;
+    project.write("scenarios/x.toml", text);
+    project.sim("run x --seeds 1..1 --out out", 10);
+
+    let plan = std::fs::read_to_string(project.path("out/x@1/plan.toml")).unwrap();
+    project.write("out/x@1/plan.toml", &format!("has_company = true\n{plan}"));
+    assert_eq!(project.json("replay out/x@1/plan.toml", 0).0[0]["oracles"]["ledger"], 3);
+}

@@ -124,7 +124,8 @@ impl Company {
         let options = &mut plan.cluster.options;
         options.fill_chunk_rows = options.fill_chunk_rows.min(self.chunk_rows.unwrap_or(u64::MAX));
 
-        // These steps may lose their answers. So a varied plan expects no rows, and passes over any step that fails.
+        plan.has_company = true;
+        // These steps may lose their answers, so a varied plan expects no rows.
         let line = plan.steps[start].line.clone();
         let steps = self.before.iter().map(|sql| Step { line: line.clone(), action: Action::Sql(impatient(sql)) });
         plan.steps.splice(start..start, steps);

@@ -76,6 +76,7 @@ fn no_expected_row_survives_a_company_and_its_plan_replays() {
 
         let expects_rows = |step: &Step| matches!(&step.action, Action::Sql(one) if one.returns.is_some());
         assert!(plan.expect.holds.is_empty() && !plan.steps.iter().any(expects_rows) && plan.has_fragile_steps());
+        assert!(plan.has_company);
         assert_eq!(Plan::read(&plan.to_toml().unwrap(), "plan.toml").ok(), Some(plan));
     }
 }
