@@ -126,16 +126,13 @@ fn a_release_needs_only_x86_64_and_may_exist_already() {
 fn the_notices_are_those_of_the_used_crates() {
     let cargo = r#"cat > tools/cargo << 'END'
 #!/bin/bash
-case ${!#} in
-*/licences.hbs) echo "the texts" ;;
-*/manifests.hbs) printf '%s\n' ~/{a-1,bare-2}/Cargo.toml '' ;;
-esac
+[[ $2 != generate ]] || printf '%s\n' ~/{a-1,bare-2}/Cargo.toml '' 'the texts' '' 'of all'
 END
         mkdir -p a-1/c bare-2 unused-1; touch a-1/{LICENSE-MIT,NOTICE.txt,c/COPYING,c/license.rs} unused-1/NOTICE
         program tools/rustc "$PWD"; mkdir -p share/doc/rust/licenses
         touch share/doc/rust/{COPYRIGHT-library.html,licenses/{Apache-2.0,MIT}.txt}"#;
     let home = Home::new();
-    home.expect(&format!("{cargo}; \"$ROOT/.ci/notices\" out; cat out/LICENSES.txt"), 0, "the texts");
+    home.expect(&format!("{cargo}; \"$ROOT/.ci/notices\" out; cat out/LICENSES.txt"), 0, "the texts\n\nof all");
     let files = "[a-1/NOTICE.txt a-1/c/COPYING]";
     home.expect("cd out; test -f rust/MIT.txt; echo \"[$(find *-? -type f | LC_ALL=C sort | xargs)]\"", 0, files);
 }
