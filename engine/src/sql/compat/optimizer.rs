@@ -1,10 +1,11 @@
-//! DataFusion's logical optimizer, with workarounds for four of its rules and with a deadline.
+//! DataFusion's logical optimizer, with workarounds for five of its rules and with a deadline.
 //!
 //! Each workaround has a test that runs DataFusion's own rule and fails when the workaround can go.
 
 mod case;
 mod distinct;
 mod having;
+mod joins;
 mod projections;
 
 use std::sync::Arc;
@@ -25,6 +26,7 @@ pub(in crate::sql) fn rules() -> Vec<Rule> {
     let corrected = |rule: Rule| -> Rule {
         match rule.name() {
             "simplify_expressions" => Arc::new(case::KeepCase(rule)),
+            "eliminate_cross_join" => Arc::new(joins::KeepJoinKeys(rule)),
             "optimize_projections" => Arc::new(projections::KeepProjections(rule)),
             "push_down_filter" => Arc::new(having::KeepHaving(rule)),
             "single_distinct_aggregation_to_group_by" => Arc::new(distinct::SumOnce(rule)),
