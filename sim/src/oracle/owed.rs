@@ -222,6 +222,11 @@ impl World {
         self.regions.values().flat_map(|group| group.replicas.values()).any(|replica| *replica == Replica::Closed)
     }
 
+    /// The statement that opens a replica needs meta.
+    pub fn can_open_replicas(&self) -> bool {
+        self.has_closed_replicas() && !self.without_majority().contains(&RegionId::META)
+    }
+
     /// Whether a region lacks the room for its writes, or for its replicas on the nodes that stay.
     pub fn lacks_room(&self) -> bool {
         let staying = Vec::from_iter(self.nodes.iter().filter(|(_, machine)| !machine.is_leaving));

@@ -17,6 +17,8 @@ pub(crate) fn next(world: &World, has_paused_fills: bool, tried: &[Remedy]) -> O
         (Remedy::EnlargeDisks, world.lacks_room() && tried.last() != Some(&Remedy::EnlargeDisks)),
         // The pause may be the only obstacle.
         (Remedy::ResumeFills, has_paused_fills && !tried.contains(&Remedy::ResumeFills)),
+        // A recovery leaves a region alone whose closed replicas may still give it a majority.
+        (Remedy::OpenReplicas, tried.last() == Some(&Remedy::Recover) && world.can_open_replicas()),
         (Remedy::Recover, !world.without_majority().is_empty()),
         (Remedy::ResumeFills, has_paused_fills),
         (Remedy::OpenReplicas, world.has_closed_replicas()),

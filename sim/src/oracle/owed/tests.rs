@@ -236,3 +236,16 @@ fn a_remedy_loses_rows_only_after_the_harmless_ones() {
     world.node(1).room = 0;
     assert_eq!([&[][..], &[EnlargeDisks]].map(|tried| next(&world, false, tried)), [Some(EnlargeDisks), Some(Recover)]);
 }
+
+#[test]
+fn closed_replicas_are_opened_before_a_second_recovery() {
+    use crate::oracle::remedy::Remedy::*;
+    use crate::oracle::remedy::next;
+
+    let mut world = world(3, &[&[1, 2, 3]]);
+    world.set(1, Replica::Broken);
+    world.set(2, Replica::Closed);
+    world.set(3, Replica::Broken);
+    let tried = [&[][..], &[Recover], &[Recover, OpenReplicas]];
+    assert_eq!(tried.map(|tried| next(&world, false, tried)), [Some(Recover), Some(OpenReplicas), Some(Recover)]);
+}

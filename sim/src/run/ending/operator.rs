@@ -237,10 +237,8 @@ impl Finale {
             if deadline.is_over() {
                 return Err(failed(&err, format!("the operator's recovery does not end: {sql}: {err}")));
             }
-            // The statement waits for each view that it fails. Opening a replica needs meta.
-            let world = self.survey();
-            let has_meta = !world.without_majority().contains(&RegionId::META);
-            if matches!(err, Error::Unknown { .. }) && has_meta && world.has_closed_replicas() {
+            // The statement waits for each view that it fails.
+            if matches!(err, Error::Unknown { .. }) && self.survey().can_open_replicas() {
                 self.open_replicas().await?;
             }
             madsim::time::sleep(ASK).await;
