@@ -11,21 +11,23 @@ use crate::error::Result;
 use crate::frontend::Output;
 use crate::frontend::system::{batch, texts};
 use crate::protocol::inventory::OpenReplica;
-use crate::types::RegionId;
+use crate::types::{LogId, RegionId};
 
 struct Row<'a> {
     table: &'a str,
     survivor: Option<&'a OpenReplica>,
+    /// The last entry that is sure to stay.
+    kept: Option<LogId>,
     may_lose: String,
 }
 
 pub(super) fn rows(survey: &Survey, findings: &Findings, tables: &[TableDef]) -> Result<Output> {
     let mut rows = BTreeMap::new();
-    if let Some((meta, last)) = survey.best(RegionId::META).and_then(|meta| Some((meta, meta.last?)))
-        && findings.is_of_meta()
-    {
-        let may_lose = format!("changes of the catalog after entry {last}");
-        rows.insert(RegionId::META, Row { table: "meta", survivor: Some(meta), may_lose });
+    if let Some(meta) = survey.best(RegionId::META).filter(|_| findings.is_of_meta()) {
+        // The survivor gives up the doubtful end of its log, which it has not applied.
+        let kept = meta.status.applied.unwrap_or_default();
+        let may_lose = format!("changes of the catalog after entry {kept}");
+        rows.insert(RegionId::META, Row { table: "meta", survivor: Some(meta), kept: Some(kept), may_lose });
     }
 
     // The tables of the catalog, and those that only the regions know.
@@ -51,20 +53,48 @@ pub(super) fn rows(survey: &Survey, findings: &Findings, tables: &[TableDef]) ->
                 _ => "all rows: no open replica survives, and the region stays unavailable".to_string(),
             };
             let survivor = if is_dropped { None } else { survivor };
-            rows.insert(region, Row { table: &table.name, survivor, may_lose });
+            let kept = survivor.and_then(|one| one.last);
+            rows.insert(region, Row { table: &table.name, survivor, kept, may_lose });
         }
     }
 
-    let numbers = |of: fn(&OpenReplica) -> Option<u64>| -> ArrayRef {
-        Arc::new(UInt64Array::from_iter(rows.values().map(|row| row.survivor.and_then(of))))
-    };
+    let numbers =
+        |of: fn(&Row<'_>) -> Option<u64>| -> ArrayRef { Arc::new(UInt64Array::from_iter(rows.values().map(of))) };
     let (schema, rows) = batch(vec![
         ("region", false, texts(rows.keys().map(|region| Some(region.to_string())))),
         ("table_name", true, texts(rows.values().map(|row| Some(row.table.to_string())))),
-        ("survivor_node", true, numbers(|one| Some(one.status.node.0))),
+        ("survivor_node", true, numbers(|row| Some(row.survivor?.status.node.0))),
         ("may_lose", false, texts(rows.values().map(|row| Some(row.may_lose.clone())))),
-        ("last_term", true, numbers(|one| Some(one.last?.term))),
-        ("last_index", true, numbers(|one| Some(one.last?.index))),
+        ("last_term", true, numbers(|row| Some(row.kept?.term))),
+        ("last_index", true, numbers(|row| Some(row.kept?.index))),
     ])?;
     Ok(Output::Rows { schema, batches: vec![rows] })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use arrow::array::AsArray;
+    use arrow::datatypes::UInt64Type;
+
+    use super::*;
+    use crate::protocol::inventory::Inventory;
+    use crate::protocol::region::ReplicaStatus;
+    use crate::types::{NodeId, ReplicaId};
+
+    #[test]
+    fn meta_may_lose_the_entries_that_its_survivor_has_not_applied() {
+        let entry = |index| Some(LogId { term: 6, index });
+        let voters = vec![[1, 2, 3].map(ReplicaId).into()];
+        let (region, replica) = (RegionId::META, ReplicaId(2));
+        let status = ReplicaStatus { region, replica, voters, applied: entry(52), ..ReplicaStatus::default() };
+        let inventory = Inventory { open: vec![OpenReplica { status, last: entry(55) }], ..Inventory::default() };
+        let survey = Survey::new([(NodeId(2), inventory)].into(), &BTreeSet::new());
+
+        let Ok(Output::Rows { batches, .. }) = rows(&survey, &survey.findings(&[], false), &[]) else {
+            panic!("a preview has rows");
+        };
+        assert_eq!(batches[0]["last_index"].as_primitive::<UInt64Type>().value(0), 52);
+    }
 }
