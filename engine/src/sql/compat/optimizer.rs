@@ -1,4 +1,4 @@
-//! DataFusion's logical optimizer, with workarounds for five of its rules and with a deadline.
+//! DataFusion's logical optimizer, with workarounds for six of its rules and with a deadline.
 //!
 //! Each workaround has a test that runs DataFusion's own rule and fails when the workaround can go.
 
@@ -26,6 +26,7 @@ pub(in crate::sql) fn rules() -> Vec<Rule> {
     let corrected = |rule: Rule| -> Rule {
         match rule.name() {
             "simplify_expressions" => Arc::new(case::KeepCase(rule)),
+            "extract_equijoin_predicate" => Arc::new(joins::KeepNullsApart(rule)),
             "eliminate_cross_join" => Arc::new(joins::KeepJoinKeys(rule)),
             "optimize_projections" => Arc::new(projections::KeepProjections(rule)),
             "push_down_filter" => Arc::new(having::KeepHaving(rule)),
