@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use seedbed_io::runtime::timeout;
+
 use super::{Replica, State, Store};
 use crate::catalog::{ClusterChange, Findings, Traces};
 use crate::error::{Error, Result};
@@ -27,6 +29,11 @@ impl Store {
         };
         for replica in open {
             let mut status = self.status_of(&replica);
+            if status.region == RegionId::META {
+                // A preview promises the applied entries, so their commit must outlast a crash. A bad disk still answers.
+                let within = Duration::from_millis(self.context.options.rpc_timeout_ms / 4);
+                let _ = timeout(within, replica.group.log().append(Vec::new())).await;
+            }
             match replica.add_traces(&mut inventory.traces).await {
                 Err(Error::Damaged { file, .. }) => status.damaged = Some(file),
                 other => other?,
