@@ -20,6 +20,7 @@ const SUCCESS: &str = "success";
 pub(super) struct Leeway {
     hub: Hub,
     is_varied: bool,
+    has_company: bool,
     has_fragile_steps: bool,
     /// A step was passed over. Later expectations may rely on it.
     is_used: Arc<AtomicBool>,
@@ -31,6 +32,7 @@ impl Leeway {
         Leeway {
             hub: hub.clone(),
             is_varied: plan.varied || plan.has_company,
+            has_company: plan.has_company,
             has_fragile_steps,
             is_used: Arc::default(),
         }
@@ -62,7 +64,10 @@ impl Leeway {
     }
 
     fn skip(&self, demand: Demand, failed: Failed) -> Result<(), Failed> {
-        if !matches!(failed.outcome, Outcome::Safety | Outcome::Liveness) || matches!(failed.cause, Cause::Oracle(..)) {
+        // A justified refusal counts too. A view whose fill is stuck refuses its queries, and only the calm finds that fill.
+        let is_refusal = self.has_company && failed.outcome == Outcome::Harness && failed.cause.line().is_some();
+        let is_failure = is_refusal || matches!(failed.outcome, Outcome::Safety | Outcome::Liveness);
+        if !is_failure || matches!(failed.cause, Cause::Oracle(..)) {
             return Err(failed);
         }
         self.is_used.store(true, Ordering::Relaxed);

@@ -237,3 +237,22 @@ step = [
     project.write("out/x@1/plan.toml", &format!("has_company = true\n{plan}"));
     assert_eq!(project.json("replay out/x@1/plan.toml", 0).0[0]["oracles"]["ledger"], 3);
 }
+
+#[test]
+fn a_run_with_a_company_reaches_the_calm_after_a_query_of_a_late_view() {
+    let project = Project::new();
+    let text = r#"# The fill is too slow for the wait, so the view refuses the query.
+step = [
+    { sql = "CREATE TABLE t (k INT PRIMARY KEY)" },
+    { sql = "INSERT INTO t SELECT value FROM generate_series(1, 300)" },
+    { sql = "CREATE MATERIALIZED VIEW v WITH (fill_rate_limit = 10, fill_chunk_rows = 5) AS SELECT k FROM t" },
+    { sql = "WAIT FOR MATERIALIZED VIEW v", within = "2s" },
+    { sql = "SELECT * FROM v" },
+]"#;
+    project.write("scenarios/x.toml", text);
+    project.sim("run x --seeds 1..1 --out out", 11);
+
+    let plan = std::fs::read_to_string(project.path("out/x@1/plan.toml")).unwrap();
+    project.write("out/x@1/plan.toml", &format!("has_company = true\n{plan}"));
+    project.sim("replay out/x@1/plan.toml", 0);
+}
