@@ -4,7 +4,7 @@
 
 mod case;
 mod distinct;
-mod having;
+mod filters;
 mod joins;
 mod projections;
 
@@ -29,7 +29,7 @@ pub(in crate::sql) fn rules() -> Vec<Rule> {
             "extract_equijoin_predicate" => Arc::new(joins::KeepNullsApart(rule)),
             "eliminate_cross_join" => Arc::new(joins::KeepJoinKeys(rule)),
             "optimize_projections" => Arc::new(projections::KeepProjections(rule)),
-            "push_down_filter" => Arc::new(having::KeepHaving(rule)),
+            "push_down_filter" => Arc::new(filters::KeepFilters(rule)),
             "single_distinct_aggregation_to_group_by" => Arc::new(distinct::SumOnce(rule)),
             _ => rule,
         }
