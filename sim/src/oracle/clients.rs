@@ -41,6 +41,8 @@ pub struct ClientOracle {
     /// How often each row was sent.
     pub(crate) sent: BTreeMap<(RegionId, Key), Vec<(Row, usize)>>,
     pub(crate) checks: Checks,
+    /// A read by key has returned a row.
+    pub(crate) has_compared_a_row: bool,
 }
 
 impl super::Oracle for ClientOracle {
@@ -112,6 +114,8 @@ impl ClientOracle {
                 return self.checks.report(NAME, fail(NAME, "a read by key returns several rows", evidence));
             }
         };
+
+        self.has_compared_a_row |= found.is_some();
 
         // The read may have begun before a recovery lost the version of its floor.
         let floor = match self.rewound.contains(&region) {

@@ -414,8 +414,8 @@ fn a_profile_reaches_disks_that_lie_and_damage_beyond_repair() {
     let early = STORM.replace("from = \"1s\"", "from = \"0ms\"\nevery = \"300ms\"").replace("ops = 30", "ops = 300");
     let storm = |kinds: &str| early.replace(r#"["crash", "pause"]"#, kinds);
     project.write("scenarios/lies.toml", &storm(r#"["lying_disk"]"#));
-    // A run in which the damage comes before the first row is vacuous.
-    project.write("scenarios/rots.toml", &storm(r#"["crash", "rot"]"#).replace("\"0ms\"", "\"1s\""));
+    // The clients read rows before the damage, so a run that loses every replica is not vacuous.
+    project.write("scenarios/rots.toml", &storm(r#"["crash", "rot"]"#).replace("\"0ms\"", "\"3s\""));
     let effect =
         |arguments: &str, code: i32, name: &str| project.json(arguments, code).1["effects"][name].as_u64().unwrap_or(0);
     assert_eq!(effect("run lies --seeds 1..1", 0, "syncs_lied"), 0);
