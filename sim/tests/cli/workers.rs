@@ -97,10 +97,14 @@ fn a_worker_without_an_end_says_how_far_it_got_and_is_killed_if_it_does_not() {
 #[test]
 #[ignore = "repeat: it has to reach a large limit"]
 fn what_is_tried_again_and_again_without_waiting_is_found_wherever_it_runs() {
-    let report = run(SelfTest::Flood, 1);
+    // The limit is a count of events. A slow machine needs more than the usual real time to reach it.
+    let workers = Workers::new(PathBuf::from(env!("CARGO_BIN_EXE_sim")), Duration::from_secs(600));
+    let flood = Job { wall_ms: 600_000, ..job(SelfTest::Flood, 1) };
+    let run = || workers.run(&flood, &Keep::default(), &AtomicBool::new(false));
+    let report = run();
     assert_eq!(report.outcome, Outcome::Panic, "{:?}", report.failure);
     assert!(report.signature.ends_with("something tries again without waiting"), "{}", report.signature);
-    assert_eq!(report.fingerprint, run(SelfTest::Flood, 1).fingerprint);
+    assert_eq!(report.fingerprint, run().fingerprint);
 }
 
 #[test]
