@@ -42,7 +42,7 @@ impl OptimizerRule for KeepJoinKeys {
     }
 }
 
-/// DataFusion's rule `extract_equijoin_predicate`, which chooses anew the keys of an inner join that matches NULLs.
+/// DataFusion's rule `extract_equijoin_predicate`, which recomputes the keys of an inner join that matches NULLs.
 #[derive(Debug)]
 pub(super) struct KeepNullsApart(pub(super) Rule);
 
