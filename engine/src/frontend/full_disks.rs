@@ -39,7 +39,7 @@ pub(super) struct FullDisks {
 }
 
 /// The frontend's next step.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Ask the next node in turn.
     AskNext,

@@ -1,0 +1,399 @@
+//! The retries of one request to the leader of a group. This is pure: the caller sends, sleeps and passes the time.
+//!
+//! Each turn of the caller's loop asks three questions:
+//!
+//! 1. [`Retry::begin_refresh`]: should meta say where the replicas are now?
+//! 2. [`Retry::plan`]: which node gets the request, for how long, and with which [`Caution`]?
+//! 3. [`Retry::judge`]: which [`Rule`] applies to the error? [`Retry::advance`] then names the next node and the wait.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::error::{Error, IoKind};
+use crate::frontend::full_disks::{FullDisks, Step, added_bytes};
+use crate::options::{Options, Pauses};
+use crate::protocol::Request;
+use crate::protocol::full::FullRequest;
+use crate::protocol::meta::MetaRequest;
+use crate::types::{NodeId, RegionId};
+
+/// Each node is asked in vain this many times before meta is asked where the replicas are.
+const IN_VAIN: usize = 4;
+
+/// What the rules need to know of a request.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Traits {
+    /// A lost answer leaves open what it did.
+    pub has_effect: bool,
+    /// A client's write of rows.
+    pub is_write: bool,
+    /// The leader first reads the rows that it replaces.
+    pub replaces_rows: bool,
+    /// It may read a whole region, and starts again at each attempt.
+    pub is_large: bool,
+    /// A batch of a fill, which waits behind the earlier ones.
+    pub is_batch: bool,
+    /// The bytes that it adds. None: a node with a full disk accepts it.
+    pub added_bytes: Option<usize>,
+}
+
+/// The state of one request.
+pub(super) struct Retry {
+    is_meta: bool,
+    request: Traits,
+    turns: Turns,
+    /// The node of the next attempt.
+    node: NodeId,
+    /// The timeout of the first attempt, and of the next one.
+    patience_min: Duration,
+    patience: Duration,
+    /// An election that began with the request is over after this time.
+    election: Duration,
+    pauses: Pauses,
+    /// An earlier attempt may have been applied.
+    is_uncertain: bool,
+    /// Failed attempts since the last refresh.
+    in_vain: usize,
+    /// Hints that were followed since the last pause.
+    hops: usize,
+    /// Answers in a row that the node has no replica.
+    missing: usize,
+    /// An answer was lost before its timeout.
+    has_failed_early: bool,
+    has_asked_back: bool,
+    /// The last node that let the request wait and then refused it, as a node without a lease does.
+    held_by: Option<NodeId>,
+    disks: FullDisks,
+}
+
+/// The nodes of the group, which are asked in turn.
+struct Turns {
+    nodes: Vec<NodeId>,
+    position: usize,
+}
+
+/// The attempts in a row that reached no replica of a region. They may belong to several requests.
+#[derive(Default)]
+pub(super) struct Unreached {
+    pub attempts: usize,
+    pub nodes: BTreeSet<NodeId>,
+}
+
+/// What the beats say of a node.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Health {
+    pub is_silent: bool,
+    pub is_sick: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Attempt {
+    pub node: NodeId,
+    pub within: Duration,
+    pub caution: Option<Caution>,
+}
+
+/// Why the request is not simply sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Caution {
+    /// Skip a node with a sick disk, without a pause. It has most likely handed over, and another replica knows to whom.
+    HandedOver,
+    /// Skip a silent node. A call to a dead leader would outlast the election of its successor.
+    Electing,
+    /// Another node has refused the write, so this one may be behind a partition. A copy that is lost there would turn
+    /// the refusal into an unknown outcome.
+    PingFirst,
+}
+
+/// An attempt that has failed.
+pub(super) struct Failure<'a> {
+    pub attempt: Attempt,
+    pub error: &'a Error,
+    /// The time of the attempt. None: its caution kept the request from being sent.
+    pub took: Option<Duration>,
+    /// Whether the node misses its beats now.
+    pub is_silent: bool,
+}
+
+/// What an error means, and so what follows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Rule {
+    /// The attempt was skipped as [`Caution::HandedOver`]. Ask the next node at once.
+    Skipped,
+    /// A full disk explains the answer, and `full_disks` has chosen this step.
+    FullDisk(Step),
+    /// The node names the leader. Ask that one at once. Pause after a full circle, because two nodes may name each other.
+    FollowHint(NodeId),
+    /// The leader needs more time to read the rows that the write replaces. Ask it again, with twice the time.
+    MoreTime,
+    /// The request was certainly not applied. The node may be dead or busy, so pause and ask the next one.
+    NotApplied,
+    /// The request may have been applied. Ask the next node. A timeout was pause enough, but a node whose log has
+    /// failed answers at once, again and again.
+    LostAnswer,
+    /// The node has no replica. It may have moved, or the table is gone, so ask meta. If all nodes say so of a region
+    /// that exists, their replicas are closed for a repair or a switch: pause.
+    Missing,
+    /// No retry would change the answer.
+    GiveUp,
+}
+
+/// The next attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Next {
+    pub node: NodeId,
+    /// The pause before it.
+    pub wait: Option<Duration>,
+}
+
+impl Traits {
+    pub fn of(request: &FullRequest) -> Traits {
+        let base = request.base();
+        Traits {
+            has_effect: base.is_some_and(has_effect),
+            is_write: matches!(base, Some(Request::Write { .. })),
+            replaces_rows: matches!(base, Some(Request::Write { .. } | Request::Feed { .. })),
+            is_large: matches!(base, Some(Request::CheckIndex { .. } | Request::Scan { .. })),
+            is_batch: matches!(request, FullRequest::Retract { .. }) || matches!(base, Some(Request::Absorb { .. })),
+            added_bytes: added_bytes(request),
+        }
+    }
+}
+
+impl Retry {
+    /// Starts at `leader`, or else at the first of `nodes`. `left` is the request's whole time. None: there is no node.
+    pub fn new(
+        group: RegionId,
+        request: Traits,
+        nodes: Vec<NodeId>,
+        leader: Option<NodeId>,
+        left: Duration,
+        options: &Options,
+    ) -> Option<Retry> {
+        let mut turns = Turns { nodes, position: 0 };
+        let node = leader.or_else(|| turns.next(None))?;
+
+        // Rows travel to the leader, and from there to its followers.
+        let travel = 2 * Options::travel_time(request.added_bytes.unwrap_or(0));
+        let patience = Duration::from_millis(options.rpc_timeout_ms) + travel;
+        Some(Retry {
+            is_meta: group == RegionId::META,
+            request,
+            turns,
+            node,
+            patience_min: patience,
+            patience,
+            election: Duration::from_millis(options.election_max_ms).min(left / 2),
+            pauses: options.pauses(),
+            is_uncertain: false,
+            in_vain: 0,
+            hops: 0,
+            missing: 0,
+            has_failed_early: false,
+            has_asked_back: false,
+            held_by: None,
+            disks: FullDisks::default(),
+        })
+    }
+
+    /// The node of the next attempt.
+    pub fn node(&self) -> NodeId {
+        self.node
+    }
+
+    /// Whether an earlier attempt may have been applied.
+    pub fn is_uncertain(&self) -> bool {
+        self.is_uncertain
+    }
+
+    /// Whether to ask meta where the replicas are: all nodes were asked in vain for longer than an election takes.
+    pub fn begin_refresh(&mut self, unreached: Option<&Unreached>) -> bool {
+        let nodes = &self.turns.nodes;
+        let is_unreached = unreached
+            .is_some_and(|so_far| so_far.attempts > IN_VAIN && nodes.iter().all(|node| so_far.nodes.contains(node)));
+        let is_due = !self.is_meta && (is_unreached || self.in_vain > IN_VAIN * nodes.len());
+        if is_due {
+            self.in_vain = 0;
+        }
+        is_due
+    }
+
+    /// Takes meta's answer. A node that has lost its replica is not asked next.
+    pub fn reroute(&mut self, places: Vec<NodeId>) {
+        let has_left = self.turns.nodes.contains(&self.node) && !places.contains(&self.node);
+        self.turns.nodes = places;
+        if has_left {
+            self.node = self.turns.next(None).unwrap_or(self.node);
+        }
+    }
+
+    /// Takes meta's answer after [`Step::Fail`]. Returns the nodes to go on with, if a replica has moved to one that
+    /// may have room. A full node refuses a write even if it has no replica.
+    pub fn reroute_around_full_disks(&mut self, places: Option<Vec<NodeId>>) -> Option<Vec<NodeId>> {
+        let nodes = &mut self.turns.nodes;
+        let places = places.unwrap_or_else(|| nodes.clone());
+        if self.is_meta || places.iter().all(|node| nodes.contains(node)) && self.disks.are_among(&places) {
+            return None;
+        }
+        nodes.clone_from(&places);
+        self.disks = FullDisks::default();
+        Some(places)
+    }
+
+    /// The next attempt. `health` is that of its node. The request is `age` old, and has `left` to its deadline.
+    pub fn plan(&self, health: Health, age: Duration, left: Duration) -> Attempt {
+        // Leave time for another node.
+        let share = (left / 2).max(self.patience_min).min(left);
+        let within = self.patience.min(share).max(Duration::from_millis(1));
+
+        let count = self.turns.nodes.len();
+        let has_successor = count > 2;
+        let is_held_elsewhere = self.held_by.is_some_and(|holder| holder != self.node);
+        let caution = if has_successor && health.is_sick && self.in_vain < count && self.hops == 0 {
+            Some(Caution::HandedOver)
+        } else if has_successor && health.is_silent && age < self.election {
+            Some(Caution::Electing)
+        } else if is_held_elsewhere && self.request.is_write && !self.is_uncertain {
+            Some(Caution::PingFirst)
+        } else {
+            None
+        };
+        Attempt { node: self.node, within, caution }
+    }
+
+    /// The rule for a failure. Unless that is [`Rule::GiveUp`], [`Retry::advance`] follows.
+    pub fn judge(&mut self, failure: &Failure) -> Rule {
+        let Failure { attempt, error, .. } = *failure;
+        if self.request.added_bytes.is_some()
+            && let Some(step) = self.disks.record(attempt.node, error, self.turns.nodes.len())
+        {
+            return Rule::FullDisk(step);
+        }
+        match error {
+            _ if attempt.caution == Some(Caution::HandedOver) => Rule::Skipped,
+            Error::NotLeader { hint: Some((_, leader)), .. } if *leader != attempt.node => Rule::FollowHint(*leader),
+            Error::Deadline { .. } if self.request.replaces_rows && !failure.has_timed_out() => Rule::MoreTime,
+            Error::NotLeader { .. } | Error::Busy { .. } | Error::Deadline { .. } | Error::Stopped => Rule::NotApplied,
+            // Meta is never gone, so the node is starting. A statement that began again would not know what this one did.
+            Error::RegionNotFound { .. } if self.is_meta => Rule::NotApplied,
+            Error::RegionNotFound { .. } => Rule::Missing,
+            Error::Unknown { .. } | Error::Io { kind: IoKind::ConnectionLost | IoKind::TimedOut, .. } => {
+                Rule::LostAnswer
+            }
+            _ => Rule::GiveUp,
+        }
+    }
+
+    /// Applies `rule`, and returns whom to ask next and when.
+    pub fn advance(&mut self, rule: &Rule, failure: &Failure) -> Next {
+        let count = self.turns.nodes.len();
+        let (named, must_wait) = match *rule {
+            Rule::Skipped => (None, false),
+            Rule::FullDisk(_) | Rule::NotApplied => (None, true),
+            Rule::FollowHint(leader) => {
+                self.hops += 1;
+                (Some(leader), self.hops > count)
+            }
+            Rule::MoreTime => {
+                self.patience = self.patience.saturating_mul(2);
+                (Some(self.node), true)
+            }
+            Rule::LostAnswer => (None, self.record_lost_answer(failure)),
+            Rule::Missing => {
+                self.missing += 1;
+                self.in_vain = IN_VAIN * count;
+                (None, self.missing > count)
+            }
+            Rule::GiveUp => unreachable!("no attempt follows a final answer"),
+        };
+
+        // Count the failure.
+        self.in_vain += 1;
+        if *rule != Rule::Missing {
+            self.missing = 0;
+        }
+        let lease_wait = self.patience_min / 8..self.patience_min;
+        if matches!(failure.error, Error::Busy { .. }) && failure.took.is_some_and(|took| lease_wait.contains(&took)) {
+            self.held_by = Some(self.node);
+        }
+
+        self.node = named.or_else(|| self.turns.next(Some(self.node))).unwrap_or(self.node);
+        if must_wait {
+            self.hops = 0;
+        }
+        Next { node: self.node, wait: must_wait.then(|| self.pauses.next_pause()) }
+    }
+
+    /// Returns whether to pause.
+    fn record_lost_answer(&mut self, failure: &Failure) -> bool {
+        self.is_uncertain |= self.request.has_effect;
+
+        // A node that still answers its beats is only slow.
+        let is_queued = self.request.is_batch && !failure.is_silent;
+        if (self.request.is_large || is_queued) && failure.has_timed_out() {
+            self.patience = self.patience.saturating_mul(2);
+        }
+
+        // A statement may outlast an attempt. The node that named meta's leader is alive, and the next one may not be.
+        // So every second time, that node is asked again.
+        if self.is_meta && self.hops > 0 && self.is_uncertain {
+            self.has_asked_back = !self.has_asked_back;
+            self.turns.position = self.turns.position.saturating_sub(usize::from(self.has_asked_back));
+            self.hops = 0;
+        }
+        !failure.has_timed_out() && std::mem::replace(&mut self.has_failed_early, true)
+    }
+}
+
+impl Attempt {
+    /// Whether the node gets no message at all.
+    pub fn is_skipped(&self) -> bool {
+        matches!(self.caution, Some(Caution::HandedOver | Caution::Electing))
+    }
+}
+
+impl Failure<'_> {
+    fn has_timed_out(&self) -> bool {
+        self.took.is_some_and(|took| took >= self.attempt.within)
+    }
+}
+
+impl Turns {
+    /// The next node, and another one than `asked` if there is one.
+    fn next(&mut self, asked: Option<NodeId>) -> Option<NodeId> {
+        for _ in 0..self.nodes.len() {
+            let next = self.nodes[self.position % self.nodes.len()];
+            self.position += 1;
+            if Some(next) != asked {
+                return Some(next);
+            }
+        }
+        self.nodes.first().copied()
+    }
+}
+
+fn has_effect(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::Write { .. }
+            | Request::Pin { .. }
+            | Request::Unpin { .. }
+            | Request::Meta(
+                MetaRequest::CreateTable { .. }
+                    | MetaRequest::DropTable { .. }
+                    | MetaRequest::TruncateTable { .. }
+                    | MetaRequest::AlterTable { .. }
+                    | MetaRequest::MoveReplica { .. }
+                    | MetaRequest::RefillView { .. }
+                    | MetaRequest::RedefineView { .. }
+                    | MetaRequest::ControlJob { .. }
+                    | MetaRequest::ChangeUser { .. }
+                    | MetaRequest::Join { .. }
+                    | MetaRequest::ChangeCluster { .. }
+                    | MetaRequest::RepartitionView { .. }
+            )
+    )
+}
