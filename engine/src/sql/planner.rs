@@ -43,9 +43,10 @@ use datafusion::sql::sqlparser::ast;
 use super::budget::Budget;
 use super::cast::{repeat, to_column, to_scalar};
 use super::compat::aggregates::aggregate_functions;
+use super::compat::barrier::Barriers;
 use super::compat::buckets::widened;
 use super::compat::chain::{ChainUnions, OnePartition};
-use super::compat::checked::{CheckedArithmetic, OpaqueFilters};
+use super::compat::checked::CheckedArithmetic;
 use super::compat::exact::{exact, folded};
 use super::compat::literals::with_all_digits;
 use super::compat::namesakes::told_apart;
@@ -278,7 +279,7 @@ fn session(version: PlanVersion, is_metered: bool) -> SessionState {
     // It finds columns by their names only, and so asks of one table what was asked of the other. Regions get their conditions before.
     rules.retain(|rule| !rule.name().starts_with("FilterPushdown"));
     rules.insert(0, Arc::new(ChainUnions));
-    rules.insert(1, Arc::new(OpaqueFilters));
+    rules.insert(1, Arc::new(Barriers));
     rules.push(Arc::new(CheckedArithmetic));
     rules.push(Arc::new(OnePartition));
     let mut session = SessionStateBuilder::new()

@@ -79,7 +79,7 @@ const FOR_SUBQUERIES: [&str; 5] = [
 /// tasks. So is the second, without which DataFusion drops a sort that is needed.
 const PHYSICAL: [&str; 7] = [
     "chain_unions",
-    "opaque_filters",
+    "barriers",
     "OutputRequirements",
     "join_selection",
     "EnsureRequirements",

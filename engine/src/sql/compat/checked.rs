@@ -72,42 +72,6 @@ impl PhysicalOptimizerRule for CheckedArithmetic {
     }
 }
 
-/// Keeps DataFusion from deriving constants from a condition that computes. It runs before the rules that remove sorts.
-///
-/// DataFusion takes `k` for a constant after `k / 4 = 0` or `CAST(k AS INT) = 2`, and then does not sort by it. A right
-/// conclusion does harm too: it is lost when the condition is checked, and a window then finds its input unordered.
-#[derive(Debug)]
-pub(in crate::sql) struct OpaqueFilters;
-
-impl PhysicalOptimizerRule for OpaqueFilters {
-    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _config: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
-        let computes = |expr: &Arc<dyn PhysicalExpr>| {
-            Ok(expr.downcast_ref::<BinaryExpr>().is_some_and(|binary| binary.op().is_numerical_operators())
-                || expr.downcast_ref::<CastExpr>().is_some()
-                || expr.downcast_ref::<NegativeExpr>().is_some()
-                || expr.downcast_ref::<ScalarFunctionExpr>().is_some())
-        };
-        plan.transform_up(|plan| match plan.downcast_ref::<FilterExec>() {
-            Some(filter) if filter.predicate().exists(computes)? => {
-                let of = ordered(filter.predicate(), &filter.input().schema())?
-                    .unwrap_or_else(|| filter.predicate().clone());
-                let opaque = FilterExecBuilder::from(filter).with_predicate(Arc::new(Settled { of })).build()?;
-                Ok(Transformed::yes(Arc::new(opaque) as _))
-            }
-            _ => Ok(Transformed::no(plan)),
-        })
-        .data()
-    }
-
-    fn name(&self) -> &str {
-        "opaque_filters"
-    }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
-}
-
 fn projection(projection: &ProjectionExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let mut all = All::over(projection.input().schema());
     let expr = |of: &ProjectionExpr| Ok(ProjectionExpr { expr: all.checked(&of.expr)?, alias: of.alias.clone() });

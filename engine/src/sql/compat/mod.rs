@@ -11,7 +11,8 @@
 //! | `scalar` | scalar subqueries that count as never NULL |
 //! | `namesakes` | different expressions that get the same name |
 //! | `optimizer` | logical optimizer rules that change results |
-//! | `checked` | integer arithmetic that wraps, and conditions that do not short-circuit or that make a sort seem needless |
+//! | `barrier` | physical operators that claim a false order or a false constant |
+//! | `checked` | integer arithmetic that wraps, and conditions that do not short-circuit |
 //! | `sealed` | the same in sorts, joins, windows and folded constants |
 //! | `sums` | sums that wrap |
 //! | `quotient` | divisions of DECIMALs that overflow although the result fits |
@@ -23,6 +24,7 @@
 //! | `chain` | UNION ALL, which would spawn tasks |
 
 pub(super) mod aggregates;
+pub(super) mod barrier;
 pub(super) mod buckets;
 pub(super) mod chain;
 pub(super) mod checked;
