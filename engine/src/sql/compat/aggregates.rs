@@ -9,6 +9,7 @@
 //! * DataFusion assumes that the result of `max(x) OVER (ORDER BY k)` and similar calls is sorted, and omits a sort by
 //!   it. That is wrong with leading NULLs, and when rows leave the frame. Here no order is declared.
 //! * DataFusion's sums wrap around. Here they [fail](super::sums).
+//! * DataFusion's DISTINCT aggregates follow the order of a hash map. Here their values are [sorted](super::distinct).
 
 use std::sync::Arc;
 
@@ -25,17 +26,20 @@ use datafusion::logical_expr::{
 };
 use datafusion::scalar::ScalarValue;
 
+use super::distinct::ascending;
 use super::sums::Widening;
 
 /// All aggregates that a query may use.
 pub(in crate::sql) fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
-    let corrected = |of: Arc<AggregateUDF>| match of.name() {
-        "avg" | "corr" | "count" | "max" | "min" | "percentile_cont" | "sum" => {
-            Arc::new(AggregateUDF::from(Corrected { of }))
-        }
-        _ => of,
-    };
     SessionStateDefaults::default_aggregate_functions().into_iter().map(corrected).collect()
+}
+
+fn corrected(of: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
+    match of.name() {
+        "array_agg" | "avg" | "corr" | "count" | "max" | "min" | "percentile_cont" | "string_agg" | "sum" | "var"
+        | "var_pop" => Arc::new(AggregateUDF::from(Corrected { of })),
+        _ => of,
+    }
 }
 
 /// One of DataFusion's aggregates, with the corrections above.
@@ -72,6 +76,9 @@ impl AggregateUDFImpl for Corrected {
     fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
         if let Some(widening) = Widening::of(&self.of, &args.return_field) {
             return widening.accumulator(&self.of, args);
+        }
+        if let Some(sorted) = ascending(&self.of, &args)? {
+            return Ok(sorted);
         }
         if self.name() != "percentile_cont" {
             return self.of.accumulator(args);
@@ -116,7 +123,7 @@ impl AggregateUDFImpl for Corrected {
             return widening.sliding(&self.of, args);
         }
         match self.name() {
-            "percentile_cont" => self.accumulator(args),
+            "array_agg" | "percentile_cont" => self.accumulator(args),
             _ => self.of.create_sliding_accumulator(args),
         }
     }
@@ -125,12 +132,24 @@ impl AggregateUDFImpl for Corrected {
         self.of.supports_within_group_clause()
     }
 
+    fn supports_null_handling_clause(&self) -> bool {
+        self.of.supports_null_handling_clause()
+    }
+
+    fn with_beneficial_ordering(self: Arc<Self>, is_ordered: bool) -> Result<Option<Arc<dyn AggregateUDFImpl>>> {
+        let of = AggregateUDF::clone(&self.of).with_beneficial_ordering(is_ordered)?;
+        Ok(of.map(|of| Arc::new(Corrected { of: Arc::new(of) }) as _))
+    }
+
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {
         self.of.order_sensitivity()
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {
-        self.of.reverse_udf()
+        match self.of.reverse_udf() {
+            ReversedUDAF::Reversed(reversed) => ReversedUDAF::Reversed(corrected(reversed)),
+            other => other,
+        }
     }
 
     fn is_descending(&self) -> Option<bool> {

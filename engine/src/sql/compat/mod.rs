@@ -19,6 +19,7 @@
 //! | `literals` | numbers that lose digits when they are read |
 //! | `conversions` | casts that convert text differently from an INSERT |
 //! | `aggregates` | aggregates that lose precision or mishandle NaN |
+//! | `distinct` | DISTINCT aggregates that follow the order of a hash map |
 //! | `buckets` | `date_trunc` and `date_bin` outside the years 1677 to 2262 |
 //! | `using` | columns of USING that it calls ambiguous |
 //! | `chain` | UNION ALL, which would spawn tasks |
@@ -29,6 +30,7 @@ pub(super) mod buckets;
 pub(super) mod chain;
 pub(super) mod checked;
 pub(super) mod conversions;
+mod distinct;
 pub(super) mod exact;
 pub(super) mod literals;
 pub(super) mod namesakes;

@@ -30,7 +30,7 @@ pub(in crate::sql) fn rules() -> Vec<Rule> {
             "eliminate_cross_join" => Arc::new(joins::KeepJoinKeys(rule)),
             "optimize_projections" => Arc::new(projections::KeepProjections(rule)),
             "push_down_filter" => Arc::new(filters::KeepFilters(rule)),
-            "single_distinct_aggregation_to_group_by" => Arc::new(distinct::SumOnce(rule)),
+            "single_distinct_aggregation_to_group_by" => Arc::new(distinct::KeepDistinct(rule)),
             _ => rule,
         }
     };

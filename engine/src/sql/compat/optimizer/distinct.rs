@@ -1,6 +1,7 @@
 //! DataFusion computes `count(DISTINCT a), sum(b)` by grouping by `a` first, and then sums the sums. A sum of floats is then
 //! rounded twice, even where it must be exact. A partial sum of integers may overflow although the total fits. Here an
-//! aggregate that has a SUM keeps its plan.
+//! aggregate that has a SUM keeps its plan. So does one with `array_agg`, whose values would no longer be
+//! [sorted](crate::sql::compat::distinct).
 
 use datafusion::common::tree_node::Transformed;
 use datafusion::error::Result;
@@ -10,11 +11,11 @@ use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 use super::Rule;
 use crate::sql::compat::parts::has_part;
 
-/// DataFusion's rule for one DISTINCT argument, except beside a SUM.
+/// DataFusion's rule for one DISTINCT argument, except beside a SUM or `array_agg`.
 #[derive(Debug)]
-pub(super) struct SumOnce(pub(super) Rule);
+pub(super) struct KeepDistinct(pub(super) Rule);
 
-impl OptimizerRule for SumOnce {
+impl OptimizerRule for KeepDistinct {
     fn name(&self) -> &str {
         self.0.name()
     }
@@ -24,8 +25,11 @@ impl OptimizerRule for SumOnce {
     }
 
     fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
-        let is_sum = |part: &Expr| matches!(part, Expr::AggregateFunction(call) if call.func.name() == "sum" && !call.params.distinct);
-        if matches!(plan, LogicalPlan::Aggregate(_)) && has_part(&plan, &is_sum)? {
+        let keeps_plan = |part: &Expr| {
+            let Expr::AggregateFunction(call) = part else { return false };
+            matches!((call.func.name(), call.params.distinct), ("sum", false) | ("array_agg", true))
+        };
+        if matches!(plan, LogicalPlan::Aggregate(_)) && has_part(&plan, &keeps_plan)? {
             return Ok(Transformed::no(plan));
         }
         self.0.rewrite(plan, config)
