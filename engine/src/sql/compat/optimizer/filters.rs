@@ -1,21 +1,23 @@
-//! Moving a filter down must not change its rows. DataFusion 55 (`push_down_filter`) does so in two ways.
+//! Moving a filter down must not change its rows. DataFusion 55 (`push_down_filter`) does so in three ways.
 //!
 //! - It moves each conjunct that names no column. But an aggregate without GROUP BY returns a row even if it reads none.
 //!   `HAVING count(*) NOT IN (1, NULL)` has such a conjunct once it is simplified, and then returns the aggregates of no
 //!   rows. The same holds for the empty set of a ROLLUP.
 //! - It merges the comparisons of a column as if each had its constant on the right. It takes `1 = k AND k = 1` for a
 //!   contradiction, and `k >= 1 AND 1 < k` for `k >= 1`. A join's condition or a subquery's constant gives that order.
+//! - It takes NULL for the least constant, and so drops `k > NULL` beside `k > 1`. A subquery's constant gives that NULL.
 
+use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::Transformed;
 use datafusion::error::Result;
-use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, binary_expr};
+use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, binary_expr, lit};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 
 use super::Rule;
 use crate::sql::tree::{PlanTree, Tree};
 
-/// DataFusion's rule `push_down_filter`, which sees constants on the right, and stops at an aggregate that makes a row
-/// of no rows.
+/// DataFusion's rule `push_down_filter`, which sees constants on the right and no NULL among them. It stops at an aggregate
+/// that makes a row of no rows.
 #[derive(Debug)]
 pub(super) struct KeepFilters(pub(super) Rule);
 
@@ -55,11 +57,17 @@ fn turn_filters(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     }
 }
 
-/// Puts the column first in each conjunct that compares a constant with a column.
+/// Puts the column first in each conjunct that compares a constant with a column. A comparison with NULL becomes NULL.
 fn turn(predicate: Expr) -> Result<Transformed<Expr>> {
     use Operator::{And, Eq, Gt, GtEq, Lt, LtEq};
+    let is_null = |side: &Expr| side.as_literal().is_some_and(ScalarValue::is_null);
     match predicate {
         Expr::BinaryExpr(BinaryExpr { op: And, .. }) => predicate.map_children(turn),
+        Expr::BinaryExpr(BinaryExpr { left, op: Eq | Gt | GtEq | Lt | LtEq, right })
+            if is_null(&left) || is_null(&right) =>
+        {
+            Ok(Transformed::yes(lit(ScalarValue::Boolean(None))))
+        }
         Expr::BinaryExpr(BinaryExpr { left, op: op @ (Eq | Gt | GtEq | Lt | LtEq), right })
             if matches!((&*left, &*right), (Expr::Literal(..), Expr::Column(_))) =>
         {
@@ -102,5 +110,17 @@ mod tests {
         };
         assert_eq!(predicate(&PushDownFilter::new()), [lit(false)], "DataFusion sees both sides now: remove `turn`");
         assert_eq!(predicate(&KeepFilters(Arc::new(PushDownFilter::new()))), [col("column1").eq(lit(1))]);
+    }
+
+    #[test]
+    fn datafusion_still_drops_a_comparison_with_null() {
+        let keeps_null = |rule: &dyn OptimizerRule| {
+            let rows = LogicalPlanBuilder::values(vec![vec![lit(2)]]).unwrap();
+            let bounds = col("column1").gt(lit(ScalarValue::Int32(None))).and(col("column1").gt(lit(1)));
+            let plan = rows.filter(bounds).unwrap().build().unwrap();
+            rule.rewrite(plan, &OptimizerContext::new()).unwrap().data.to_string().contains("NULL")
+        };
+        assert!(!keeps_null(&PushDownFilter::new()), "DataFusion keeps the NULL now: remove its case from `turn`");
+        assert!(keeps_null(&KeepFilters(Arc::new(PushDownFilter::new()))));
     }
 }
