@@ -42,7 +42,9 @@ pub(super) use self::times::unit;
 use self::times::{Time, compared, finer, in_unit, is_span, parsed, span_beside};
 use super::conversions::converted;
 use super::scalar::with_nullable_subqueries;
-use super::subquery::{refuse_condition, refuse_correlated, refuse_lateral, renamed, with_unknown_in};
+use super::subquery::{
+    exists_by_total, refuse_condition, refuse_correlated, refuse_lateral, refuse_total, renamed, with_unknown_in,
+};
 use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid};
 use crate::sql::budget::Budget;
@@ -85,7 +87,10 @@ pub(in crate::sql) fn exact(
         match &plan {
             LogicalPlan::Filter(filter) => refuse_condition(filter)?,
             LogicalPlan::Subquery(lateral) => refuse_lateral(lateral)?,
-            LogicalPlan::Join(join) => refuse_keys(join)?,
+            LogicalPlan::Join(join) => {
+                refuse_keys(join)?;
+                refuse_total(&join.right)?;
+            }
             _ => {}
         }
         let names = NamePreserver::new(&plan);
@@ -254,6 +259,9 @@ struct Sides<'a> {
 
 impl Sides<'_> {
     fn written(&self, expr: Expr) -> Result<Transformed<Expr>> {
+        if let Some(decided) = exists_by_total(&expr) {
+            return Ok(Transformed::yes(decided));
+        }
         refuse_correlated(&expr)?;
         match expr {
             Expr::BinaryExpr(binary) => {
