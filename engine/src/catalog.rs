@@ -225,13 +225,21 @@ impl PlanVersion {
     /// - A scalar subquery without a row is NULL, also below a UNION.
     /// - A quotient of DECIMALs fails only if the result does not fit.
     pub(crate) const EIGHTH: PlanVersion = PlanVersion(8);
-    /// New views get this one. It computes the same as version 8, and its stages store fewer rows:
+    /// Version 9 computes the same as version 8, and its stages store fewer rows:
     ///
     /// - Joins are ordered so that filters and subqueries apply early.
     /// - A filter on a join key applies to both sides.
-    ///
-    /// A view that is valid only with its joins in the written order gets version 8.
-    pub const CURRENT: PlanVersion = PlanVersion(9);
+    pub(crate) const NINTH: PlanVersion = PlanVersion(9);
+    /// Version 10 is version 11 with its joins in the written order. A new view gets it if it is valid only in that order.
+    pub(crate) const TENTH: PlanVersion = PlanVersion(10);
+    /// New views get this one. It differs from version 9 in one thing: two lists of one column stay unknown for NULL, also
+    /// if they come from different columns of a subquery.
+    pub const CURRENT: PlanVersion = PlanVersion(11);
+
+    /// Whether a view of this version may change the order of its joins.
+    pub(crate) fn reorders_joins(self) -> bool {
+        self > PlanVersion::EIGHTH && self != PlanVersion::TENTH
+    }
 
     /// The [`ViewDef::query`] of a view of `sql` that has this version.
     pub fn mark(self, sql: &str) -> String {

@@ -96,7 +96,8 @@ pub(in crate::sql) fn exact(
         let names = NamePreserver::new(&plan);
         let written = |expr: Expr| {
             let name = names.save(&expr);
-            let of = Sides { schema: &schema, simplifier: &simplifier, listed: listed_again(&expr)?, version };
+            let listed = if version > PlanVersion::NINTH { Vec::new() } else { listed_again(&expr)? };
+            let of = Sides { schema: &schema, simplifier: &simplifier, listed, version };
             let written = expr.transform_up(|expr| budget.check_time().and_then(|()| of.written(expr)))?;
             Ok(written.update_data(|expr| name.restore(expr)))
         };
@@ -186,7 +187,7 @@ fn with_all_casts(plan: LogicalPlan) -> Result<LogicalPlan> {
 }
 
 /// The expressions that `expr` tests against more than one list. DataFusion merges such lists, and loses the unknown
-/// result for NULL.
+/// result for NULL. Only views up to plan version 9 need this: later ones keep the lists apart when they simplify.
 fn listed_again(expr: &Expr) -> Result<Vec<Expr>> {
     let (mut listed, mut again) = (Vec::new(), Vec::new());
     lists(expr, &mut |of| if listed.contains(of) { &mut again } else { &mut listed }.push(of.clone()))?;

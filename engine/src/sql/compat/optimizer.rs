@@ -6,6 +6,7 @@ mod case;
 mod distinct;
 mod filters;
 mod joins;
+mod lists;
 mod projections;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 
 pub(in crate::sql) use self::case::keeping_case;
+pub(in crate::sql) use self::lists::keeping_lists;
 use crate::sql::budget::Budget;
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
@@ -25,7 +27,7 @@ type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 pub(in crate::sql) fn rules() -> Vec<Rule> {
     let corrected = |rule: Rule| -> Rule {
         match rule.name() {
-            "simplify_expressions" => Arc::new(case::KeepCase(rule)),
+            "simplify_expressions" => Arc::new(case::KeepCase(Arc::new(lists::KeepLists(rule)))),
             "extract_equijoin_predicate" => Arc::new(joins::KeepNullsApart(rule)),
             "eliminate_cross_join" => Arc::new(joins::KeepJoinKeys(rule)),
             "optimize_projections" => Arc::new(projections::KeepProjections(rule)),

@@ -30,7 +30,7 @@ use super::version::stored_plan;
 use super::{Call, Function, LegPlan, StagePlan, ViewPlan};
 use crate::catalog::{PlanVersion, ViewDef, columns};
 use crate::error::{Error, Invalid, Result};
-use crate::sql::compat::optimizer::keeping_case;
+use crate::sql::compat::optimizer::{keeping_case, keeping_lists};
 use crate::sql::compat::sealed::seal_constant;
 use crate::sql::error::invalid;
 use crate::sql::tree::Tree;
@@ -151,7 +151,7 @@ pub(crate) fn as_staged(view: &ViewDef, plan: LogicalPlan, state: &SessionState)
 
 /// Sorts `legs`, one for each of [`ViewDef::scans`], into the order that the scans have before the joins are reordered.
 pub(crate) fn in_query_order<T: Clone>(view: &ViewDef, legs: &[T]) -> Result<Vec<T>> {
-    if view.plan_version() <= PlanVersion::EIGHTH || view.stage().is_none() {
+    if !view.plan_version().reorders_joins() || view.stage().is_none() {
         return Ok(legs.to_vec());
     }
     let order = stages_as(view, view.plan_version())?.scan_order;
@@ -357,7 +357,10 @@ impl Walk<'_> {
             true => expr.transform_up(seal_constant).data().map_err(invalid)?,
             false => expr,
         };
-        keeping_case(expr, schema, |expr| ExprSimplifier::new(context).simplify(expr)).map_err(invalid)
+        let simplify = |expr| ExprSimplifier::new(context).simplify(expr);
+        let keeps_lists = self.version > PlanVersion::NINTH;
+        keeping_case(expr, schema, |expr| if keeps_lists { keeping_lists(expr, simplify) } else { simplify(expr) })
+            .map_err(invalid)
     }
 }
 

@@ -23,7 +23,6 @@ use self::graph::{Graph, Tree};
 use super::join::Pairing;
 use super::plan::{Walk, column, unqualified};
 use super::stages::{Feeder, Leg, Select, Stage, Work};
-use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid, Result};
 
 impl Walk<'_> {
@@ -31,7 +30,7 @@ impl Walk<'_> {
     pub(super) fn with_ordered_joins(&mut self, mut stage: Stage) -> Result<Stage> {
         self.sort_conditions(&mut stage)?;
         let Work::Pairing(pairing) = &stage.work else { return Ok(stage) };
-        if self.version <= PlanVersion::EIGHTH {
+        if !self.version.reorders_joins() {
             return Ok(stage);
         }
 

@@ -246,7 +246,7 @@ impl CreateView {
 /// Defines a view with its joins reordered, or else as they are written. PARTITION ON COLUMNS may name the key of the
 /// last written join, and reordered expressions may exceed a limit.
 fn in_valid_order(define: impl Fn(PlanVersion) -> Result<catalog::CreateTable>) -> Result<catalog::CreateTable> {
-    define(PlanVersion::CURRENT).or_else(|_| define(PlanVersion::EIGHTH))
+    define(PlanVersion::CURRENT).or_else(|_| define(PlanVersion::TENTH))
 }
 
 /// Whether the stage has a join key, GROUP BY or PARTITION BY.

@@ -50,7 +50,7 @@ fn other_text(view: &ViewDef, catalog: &[TableDef]) -> Result<Option<String>> {
     let mut query = read(view.sql())?;
     // The order of the joins does not change the meaning, and every view can be planned in the written one.
     let meaning = |schemas| {
-        let stages = take_apart(&query, schemas, PlanVersion::EIGHTH, &Budget::default()).ok()?;
+        let stages = take_apart(&query, schemas, PlanVersion::TENTH, &Budget::default()).ok()?;
         Some(Vec::from_iter(stages.planned.iter().map(|(stage, _)| meaning_of_stage(stage))))
     };
     if meaning(&then) == meaning(&now) {
