@@ -13,11 +13,12 @@
 //! | differs | same | wrong if the query is [portable](traits), because then the planner changed its meaning; otherwise right |
 //! | differs | differs | wrong |
 //!
-//! Whatever cannot be decided is a [`Skip`], and is counted.
+//! A wrong result is excused if [ties] in a sort leave it open. Whatever cannot be decided is a [`Skip`], and is counted.
 
 pub mod rows;
 #[cfg(test)]
 mod tests;
+mod ties;
 mod traits;
 
 use std::cell::{Cell, OnceCell};
@@ -58,6 +59,7 @@ use engine::types::{Column, Schema, Timestamp};
 use futures::executor::{block_on, block_on_stream};
 
 use self::rows::{Expected, Found, Window};
+use self::ties::{Order, key_columns};
 use self::traits::{COALESCING, Traits};
 use super::checks::Checks;
 use super::model::Row;
@@ -76,7 +78,7 @@ const FOR_SUBQUERIES: [&str; 5] = [
     "extract_equijoin_predicate",
 ];
 /// The physical rules that every plan needs. The first and the last are the engine's: they keep a query from spawning
-/// tasks. So is the second, without which DataFusion drops a sort that is needed.
+/// tasks. So is the second, without which DataFusion drops or moves a sort that is needed.
 const PHYSICAL: [&str; 7] = [
     "chain_unions",
     "barriers",
@@ -179,6 +181,8 @@ pub struct Prepared<'a> {
     schemas: &'a BTreeMap<String, &'a Schema>,
     sums: Sums,
     traits: Traits,
+    /// Its result depends on an [`Order`].
+    is_sorted_inside: bool,
     /// The most rows that a table function in it gives.
     series: u64,
     /// The plan as DataFusion's SQL planner made it.
@@ -268,10 +272,22 @@ impl Reference {
         if traits.depends_on_order {
             return Err(Skip::Unordered);
         }
+        let is_sorted_inside = !Order::all_of(&written.plan).ok_or(Skip::Unordered)?.is_empty();
         let plain = sums.apply(written.plan.clone()).and_then(|plan| runnable(state, plan, &traits)).ok();
         let series = names.series.get();
         let of_engine = OnceCell::new();
-        Ok(Prepared { reference: self, query, schemas, sums, traits, series, written, plain, of_engine })
+        Ok(Prepared {
+            reference: self,
+            query,
+            schemas,
+            sums,
+            traits,
+            is_sorted_inside,
+            series,
+            written,
+            plain,
+            of_engine,
+        })
     }
 
     fn plain(&self) -> &SessionState {
@@ -302,6 +318,27 @@ impl Prepared<'_> {
 
     /// Checks that `found` is the result in one of `states` states. `inputs` gives the rows of each scan in a state.
     pub fn check(
+        &self,
+        states: usize,
+        inputs: &dyn Fn(usize) -> Vec<Vec<Row>>,
+        found: &Found,
+        tally: &mut Tally,
+    ) -> Verdict {
+        let Some(difference) = self.compare(states, inputs, found, tally)? else { return Ok(None) };
+
+        // The engine may have broken a tie differently.
+        if self.is_sorted_inside {
+            for state in 0..states {
+                let batches = self.batches(&inputs(state), tally)?;
+                if self.has_tie(&batches) != Ok(false) {
+                    return Err(Skip::Unordered);
+                }
+            }
+        }
+        Ok(Some(difference))
+    }
+
+    fn compare(
         &self,
         states: usize,
         inputs: &dyn Fn(usize) -> Vec<Vec<Row>>,
@@ -381,29 +418,51 @@ impl Prepared<'_> {
         let plan = self.plain.as_ref().ok_or(Skip::Uncomputable)?;
         let physical =
             block_on(state.query_planner().create_physical_plan(plan, state)).map_err(|_| Skip::Uncomputable)?;
-        self.run(&self.written, physical, batches, found)
+        let result = self.run(&self.written, physical, batches)?;
+        Expected::new(&result, self.written.window, self.traits.is_rounded, found).ok_or(Skip::Uncomputable)
     }
 
     fn run_engine(&self, batches: &[RecordBatch], found: &Found) -> Result<Expected, Skip> {
+        let planned = self.of_engine()?;
+        let result = self.run(planned, self.optimized(&planned.plan)?, batches)?;
+        Expected::new(&result, planned.window, self.traits.is_rounded, found).ok_or(Skip::Uncomputable)
+    }
+
+    /// Whether a tie leaves the result open. The engine's plan computes the keys, because it may round them differently.
+    fn has_tie(&self, batches: &[RecordBatch]) -> Result<bool, Skip> {
+        let planned = self.of_engine()?;
+        for order in Order::all_of(&planned.plan).ok_or(Skip::Unordered)? {
+            let keys = self.run(planned, self.optimized(&order.keys)?, batches)?;
+            if order.has_tie(&rows::of(keys.columns(), keys.num_rows()).ok_or(Skip::Uncomputable)?) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn of_engine(&self) -> Result<&Planned, Skip> {
         let planner = &self.reference.planner;
-        let state = planner.at(Timestamp(0));
         let planned = self.of_engine.get_or_init(|| {
-            let plan = planner.plan(&state, self.query, &empty_tables(self.schemas)).ok()?;
+            let plan = planner.plan(&planner.at(Timestamp(0)), self.query, &empty_tables(self.schemas)).ok()?;
             let planned = Planned::new(self.sums.apply(plan).ok()?, self.query, self.schemas).ok()?;
             (planned.scans == self.written.scans).then_some(planned)
         });
-        let planned = planned.as_ref().ok_or(Skip::Uncomputable)?;
-        let physical = block_on(planner.physical(&state, &planned.plan)).map_err(|_| Skip::Uncomputable)?;
-        self.run(planned, physical, batches, found)
+        planned.as_ref().ok_or(Skip::Uncomputable)
     }
 
+    /// `plan` as the engine runs it.
+    fn optimized(&self, plan: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>, Skip> {
+        let planner = &self.reference.planner;
+        block_on(planner.physical(&planner.at(Timestamp(0)), plan)).map_err(|_| Skip::Uncomputable)
+    }
+
+    /// The rows of `physical`, whose scans are those of `planned`.
     fn run(
         &self,
         planned: &Planned,
         physical: Arc<dyn ExecutionPlan>,
         batches: &[RecordBatch],
-        found: &Found,
-    ) -> Result<Expected, Skip> {
+    ) -> Result<RecordBatch, Skip> {
         for (feed, batch) in planned.feeds.iter().zip(batches) {
             feed.set(batch.clone());
         }
@@ -419,8 +478,7 @@ impl Prepared<'_> {
             }
             result.push(batch);
         }
-        let result = concat_batches(&schema, &result).map_err(|_| Skip::Uncomputable)?;
-        Expected::new(&result, planned.window, self.traits.is_rounded, found).ok_or(Skip::Uncomputable)
+        concat_batches(&schema, &result).map_err(|_| Skip::Uncomputable)
     }
 }
 
@@ -469,9 +527,7 @@ fn with_sort_keys(plan: LogicalPlan) -> Result<LogicalPlan> {
         _ => (plan.schema().columns().into_iter().map(Expr::Column).collect(), Arc::new(plan.clone())),
     };
     let LogicalPlan::Sort(sort) = sorted.as_ref() else { return Ok(plan) };
-    columns.extend(
-        sort.expr.iter().enumerate().map(|(at, key)| key.expr.clone().unalias().alias(format!("__order_{at}"))),
-    );
+    columns.extend(key_columns(&sort.expr));
     Projection::try_new(columns, sorted).map(LogicalPlan::Projection)
 }
 

@@ -143,7 +143,7 @@ fn strangers<'a>(pool: impl IntoIterator<Item = &'a Cells>, rows: &'a [Cells]) -
     (rest, pool)
 }
 
-fn are_about(one: &Cells, other: &Cells) -> bool {
+pub(super) fn are_about(one: &Cells, other: &Cells) -> bool {
     one.len() == other.len() && one.iter().zip(other).all(|(one, other)| is_about(one, other))
 }
 

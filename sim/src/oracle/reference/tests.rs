@@ -64,6 +64,24 @@ fn rows_with_equal_sort_keys_may_come_in_any_order() {
 }
 
 #[test]
+fn an_inner_limit_or_rank_is_compared_unless_it_cuts_a_tie() {
+    let page = |clause: &str| format!("SELECT sum(k) FROM (SELECT k FROM t ORDER BY {clause}) p");
+    let second = |window: &str| format!("SELECT k FROM t QUALIFY row_number() OVER ({window}) = 2");
+    for (sql, right) in [
+        (page("k LIMIT 2 OFFSET 1"), 5),
+        (page("n DESC NULLS LAST OFFSET 2"), 5),
+        (page("n LIMIT 3"), 6),
+        (second("PARTITION BY n ORDER BY k"), 3),
+    ] {
+        assert_eq!(verdict(&sql, &[&[right]]).0, Ok(true), "{sql}");
+        assert_eq!(verdict(&sql, &[&[99]]).0, Ok(false), "{sql}");
+    }
+    for sql in [page("n LIMIT 2"), page("n OFFSET 2"), second("ORDER BY n")] {
+        assert_eq!(verdict(&sql, &[&[99]]).0, Err(Skip::Unordered), "{sql}");
+    }
+}
+
+#[test]
 fn what_cannot_be_decided_is_skipped() {
     for (sql, skip) in [
         ("SELECT max(k) FROM (SELECT k FROM t LIMIT 1)", Skip::Unordered),

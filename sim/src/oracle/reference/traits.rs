@@ -1,9 +1,9 @@
 //! What a plan shows about how its result can be compared.
 //!
 //! A query is *portable* if the engine means the same by it as DataFusion. It may use joins, UNION of equal types,
-//! DISTINCT, GROUP BY, uncorrelated subqueries, comparisons of equal types, and the common operators, functions and
-//! aggregates on booleans, integers, doubles and strings. It may not compute with decimals, times, FLOATs, NaN or
-//! infinity, sort floats, or use windows: `engine/src/sql/compat` corrects those.
+//! DISTINCT, GROUP BY, LIMIT, ranks, totals of whole partitions, uncorrelated subqueries, comparisons of equal types, and
+//! the common operators, functions and aggregates on booleans, integers, doubles and strings. It may not compute with
+//! decimals, times, FLOATs, NaN or infinity, sort floats, or use other windows: `engine/src/sql/compat` corrects those.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +12,7 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType, Float64Type};
 use datafusion::common::DFSchema;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{BinaryExpr, Distinct, Expr, ExprSchemable, LogicalPlan, Operator, WindowFrameUnits};
 use datafusion::scalar::ScalarValue;
@@ -52,7 +53,7 @@ const ORDINARY: f64 = 1e30;
 #[derive(Debug, Default)]
 pub(super) struct Traits {
     pub(super) is_portable: bool,
-    /// The result depends on the order in which rows are read.
+    /// The result depends on the order in which rows are read. Limits and windows are left to [`ties`](super::ties).
     pub(super) depends_on_order: bool,
     /// An aggregate computes a float.
     pub(super) is_rounded: bool,
@@ -84,7 +85,7 @@ impl Traits {
 
     fn note_node(&mut self, node: &LogicalPlan) {
         match node {
-            LogicalPlan::Limit(_) | LogicalPlan::Distinct(Distinct::On(_)) => self.depends_on_order = true,
+            LogicalPlan::Distinct(Distinct::On(_)) => self.depends_on_order = true,
             LogicalPlan::Distinct(_) => self.has_distinct = true,
             LogicalPlan::Subquery(_) => self.has_subquery = true,
             // DataFusion sorts -0.0 before 0.0.
@@ -125,21 +126,29 @@ impl Traits {
                         matches!(name, "sum" | "avg") && matches!(call.params.args[..], [Expr::Column(_)]);
                 }
             }
-            Expr::WindowFunction(call) if !RANKING.contains(&call.fun.name()) => {
+            Expr::WindowFunction(call) => {
                 let name = call.fun.name();
-                let frame = &call.params.window_frame;
-                let is_whole = frame.start_bound.is_unbounded() && frame.end_bound.is_unbounded();
-                self.depends_on_order |= frame.units == WindowFrameUnits::Rows && !is_whole;
-                if !CHOOSING.contains(&name) {
-                    self.depends_on_order |= !is_computing(name);
-                    if is_float() {
-                        (self.is_rounded, self.sums_only_columns) = (true, false);
-                    }
+                if !RANKING.contains(&name) && !CHOOSING.contains(&name) && is_float() {
+                    (self.is_rounded, self.sums_only_columns) = (true, false);
                 }
             }
             _ => {}
         }
     }
+}
+
+/// Whether `call` can give different values to rows with equal sort keys, or depends on their order.
+pub(super) fn counts_rows(call: &WindowFunction) -> bool {
+    let name = call.fun.name();
+    let has_row_frame = call.params.window_frame.units == WindowFrameUnits::Rows && !is_whole(call);
+    let is_symmetric = CHOOSING.contains(&name) || is_computing(name);
+    !RANKING.contains(&name) && (has_row_frame || !is_symmetric)
+}
+
+/// Whether the frame of `call` is its whole partition.
+fn is_whole(call: &WindowFunction) -> bool {
+    let frame = &call.params.window_frame;
+    frame.start_bound.is_unbounded() && frame.end_bound.is_unbounded()
 }
 
 fn is_computing(aggregate: &str) -> bool {
@@ -212,6 +221,12 @@ fn is_portable(expr: &Expr, schema: &DFSchema) -> bool {
             "sum" | "avg" | "bool_and" | "bool_or" => operands(&is_common),
             name => CHOOSING.contains(&name),
         },
+        Expr::WindowFunction(call) => {
+            let name = call.fun.name();
+            let is_rank = matches!(name, "row_number" | "rank" | "dense_rank");
+            let is_total = (name == "sum" || CHOOSING.contains(&name)) && is_whole(call) && !call.params.distinct;
+            (is_rank || is_total) && operands(&|of| is_common(of) && *of != Float64)
+        }
         _ => false,
     }
 }
