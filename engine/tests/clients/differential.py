@@ -1,7 +1,8 @@
 """Compares the real server with DuckDB, which shares no code with its planner.
 
 Each seed draws three small tables, then views, queries and writes with subqueries and joins. Both systems must have the
-same rows after each statement. The generator draws only what the manual allows, so an error of the server is a
+same rows after each statement. It also draws sorted queries, whose rows must have the same order; some of them read a
+table that is larger than one batch. The generator draws only what the manual allows, so an error of the server is a
 failure too.
 
 All numbers are multiples of 0.25, which every type adds and compares exactly. The systems differ on purpose in integer
@@ -25,6 +26,12 @@ INTEGERS = {"id": "INT", "k": "INT", "n": "BIGINT"}
 FRACTIONS = {"d": "DECIMAL(10, 2)", "f": "DOUBLE", "p": "DECIMAL(38, 10)"}
 COLUMNS = INTEGERS | FRACTIONS
 COMPARISONS = ["=", "<>", "<", "<=", ">", ">="]
+
+# DataFusion works in batches of 8,192 rows. A false claim about an order may show only between two batches.
+LARGE = [
+    "CREATE TABLE large (id INT PRIMARY KEY, k INT, n BIGINT)",
+    "INSERT INTO large SELECT i, nullif(i % 5, 4), i % 3 FROM generate_series(1, 8300) AS s(i)",
+]
 
 
 class Generator:
@@ -200,7 +207,7 @@ class Generator:
         return f"SELECT {items} FROM {tables} WHERE {' AND '.join(map(condition, filtered))}"
 
     def write(self, table):
-        match self.pick("insert", "insert", "copy", "update", "update", "delete"):
+        match self.pick("insert", "insert", "copy", "update", "update", "delete", "page"):
             case "insert":
                 return self.insert(table)
             case "copy":
@@ -213,11 +220,106 @@ class Generator:
                 return f"UPDATE {table} SET {change} WHERE {self.condition(table, 0)}"
             case "delete":
                 return f"DELETE FROM {table} WHERE {self.condition(table, 1)}"
+            case "page":
+                return f"DELETE FROM {table} WHERE id IN (SELECT x FROM ({Sorts(self).page(2)}) p)"
 
 
-def numbers(rows):
-    """Sorted rows of floats. NULL becomes infinity."""
-    return sorted(tuple(math.inf if cell is None else float(cell) for cell in row) for row in rows)
+class Sorts:
+    """Draws one query of sorts, pages, joins, groups and windows. Each part has the integer columns x, y and z.
+
+    Every order names all three columns. So rows that tie are equal, and the query has one result.
+    """
+
+    def __init__(self, generator):
+        self.pick, self.chance, self.alias = generator.pick, generator.chance, generator.alias
+        self.usual_order = self.new_order()
+
+    def shuffled(self, *choices):
+        rest = list(choices)
+        return [rest.pop(self.pick(*range(len(rest)))) for _ in choices]
+
+    def new_order(self):
+        directions = ["", "", "", " DESC", " NULLS FIRST", " DESC NULLS LAST"]
+        return [f"{column}{self.pick(*directions)}" for column in self.shuffled(*"xyz")]
+
+    def order(self, row):
+        """Most parts of a query have the same order, so that the optimizer finds sorts to remove."""
+        return ", ".join(f"{row}.{key}" for key in (self.usual_order if self.chance(0.7) else self.new_order()))
+
+    def select(self, values):
+        return f"SELECT {', '.join(f'{value} AS {name}' for value, name in zip(values, 'xyz'))}"
+
+    def part(self, depth):
+        """An item of FROM, and its alias."""
+        draw = self.pick(self.table, self.page, self.page, self.join, self.join, self.groups, self.window)
+        row = self.alias()
+        return f"({(draw if depth > 0 else self.table)(depth)}) {row}", row
+
+    def table(self, _depth, name=None):
+        condition = self.pick("", "", "", "", f" WHERE k = {self.pick(1, 2)}", " WHERE k + 1 = 2", " WHERE n > 0")
+        return f"{self.select(self.shuffled(*INTEGERS))} FROM {name or self.pick(*TABLES)}{condition}"
+
+    def limit(self):
+        limit, offset = f" LIMIT {self.pick(1, 2, 3, 9)}", f" OFFSET {self.pick(1, 2, 3)}"
+        return self.pick(limit, offset, limit + offset, limit + offset)
+
+    def page(self, depth):
+        """It may drop a sort key."""
+        rows, row = self.part(depth - 1)
+        rest = f"FROM {rows} ORDER BY {self.order(row)}{self.limit()}"
+        if self.chance(0.6):
+            return f"SELECT * {rest}"
+        first, second, _ = self.shuffled(*"xyz")
+        return f"{self.select(['p', 'q', 'p'])} FROM (SELECT {row}.{first} AS p, {row}.{second} AS q {rest}) {self.alias()}"
+
+    def join(self, depth, large=None):
+        """ON mostly compares a selected column with a constant."""
+        sides = [self.part(depth - 1), large or self.part(depth - 1)]
+        (left, a), (right, b) = self.shuffled(*sides)
+        fixed = f"{self.pick(a, b, b)}.{self.pick(*'xyz')}"
+        on = f"{a}.{self.pick(*'xyz')} {self.pick('=', '=', '=', '<')} {b}.{self.pick(*'xyz')}"
+        if self.chance(0.7):
+            on += f" AND {fixed} = {self.pick(0, 1, 2)}"
+        values = self.shuffled(fixed, f"{a}.{self.pick(*'xyz')}", f"{b}.{self.pick(*'xyz')}")
+        return f"{self.select(values)} FROM {left} {self.pick('', 'LEFT ', 'LEFT ', 'RIGHT ', 'FULL ')}JOIN {right} ON {on}"
+
+    def groups(self, depth, part=None):
+        rows, row = part or self.part(depth - 1)
+        first, second, _ = (f"{row}.{column}" for column in self.shuffled(*"xyz"))
+        values, keys = self.pick(
+            ([first, f"max({second})", "count(*)"], first),
+            ([first, second, "count(*)"], f"{first}, {second}"),
+            ([first, f"min({second})", "count(*)"], f"ROLLUP ({first})"),
+        )
+        return f"{self.select(self.shuffled(*values))} FROM {rows} GROUP BY {keys}"
+
+    def window(self, depth):
+        rows, row = self.part(depth - 1)
+        first, second, third = (f"{row}.{column}" for column in self.shuffled(*"xyz"))
+        partition = self.pick("", f"PARTITION BY {first} ")
+        rank = f"{self.pick('row_number', 'rank')}() OVER ({partition}ORDER BY {self.order(row)})"
+        call = self.pick(f"CAST({rank} AS BIGINT)", f"sum({third}) OVER ({partition})")
+        return f"{self.select(self.shuffled(first, second, call))} FROM {rows}"
+
+    def query(self):
+        rows, row = self.part(self.pick(1, 2, 2, 3))
+        return self.sorted(rows, row, self.limit() * self.chance(0.3))
+
+    def large_query(self):
+        """The groups of a join with the large table."""
+        large, joined, grouped = self.alias(), self.alias(), self.alias()
+        join = self.join(1, (f"({self.table(0, 'large')}) {large}", large))
+        groups = self.groups(0, (f"({join}) {joined}", joined))
+        return self.sorted(f"({groups}) {grouped}", grouped, " LIMIT 20")
+
+    def sorted(self, rows, row, limit):
+        return f"SELECT * FROM {rows} ORDER BY {self.order(row)}{limit}"
+
+
+def numbers(rows, is_ordered):
+    """Rows of floats, sorted unless their order counts. NULL becomes infinity."""
+    rows = [tuple(math.inf if cell is None else float(cell) for cell in row) for row in rows]
+    return rows if is_ordered else sorted(rows)
 
 
 def are_equal(found, expected):
@@ -229,12 +331,12 @@ def are_equal(found, expected):
 class Run:
     """One seed on both systems."""
 
-    def __init__(self, server, seed):
+    def __init__(self, server, reference, seed):
         self.server = server
-        self.reference = duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False})
+        self.reference = reference
         self.generator = Generator(seed)
         self.seed = seed
-        self.unprinted = []
+        self.unprinted = list(LARGE)
         self.compared = 0
         self.failures = 0
 
@@ -257,10 +359,10 @@ class Run:
         if self.on_server(sql):
             self.reference.execute(sql.replace("INSERT", "INSERT OR REPLACE"))
 
-    def compare(self, sql, meaning=None):
-        expected = numbers(self.reference.execute(meaning or sql).fetchall())
+    def compare(self, sql, meaning=None, is_ordered=False):
+        expected = numbers(self.reference.execute(meaning or sql).fetchall(), is_ordered)
         try:
-            found = numbers(self.server.execute(sql).fetchall())
+            found = numbers(self.server.execute(sql).fetchall(), is_ordered)
         except psycopg.Error as error:
             return self.fail(sql, error)
         self.compared += 1
@@ -280,9 +382,14 @@ class Run:
             if is_created and self.on_server(f"WAIT FOR MATERIALIZED VIEW {view}"):
                 views[view] = query
 
+        for _ in range(2):
+            self.compare(Sorts(draw).large_query(), is_ordered=True)
+
         for _ in range(6):
-            for _ in range(5):
+            for _ in range(3):
                 self.compare(draw.query())
+            for _ in range(2):
+                self.compare(Sorts(draw).query(), is_ordered=True)
             table = draw.pick(*TABLES)
             self.on_both(draw.write(table))
             # After a wrong write, later differences say nothing.
@@ -302,6 +409,7 @@ class Run:
     def clear(self):
         for table in TABLES:
             self.server.execute(f"DROP TABLE IF EXISTS {table} CASCADE")
+            self.reference.execute(f"DROP TABLE IF EXISTS {table}")
 
 
 def compare_seeds(cluster, seeds):
@@ -312,11 +420,17 @@ def compare_seeds(cluster, seeds):
         server.execute("SELECT * FROM sys.tables")
         return server
 
+    # By default, DuckDB sorts NULL last in both directions.
+    settings = {"threads": 1, "autoinstall_known_extensions": False, "default_null_order": "nulls_last_on_asc_first_on_desc"}
+    reference = duckdb.connect(config=settings)
     failed = []
     compared = 0
     with until("the server answers", connect, psycopg.Error) as server:
+        for sql in LARGE:
+            server.execute(sql)
+            reference.execute(sql)
         for seed in seeds:
-            run = Run(server, seed)
+            run = Run(server, reference, seed)
             run.play()
             if run.failures:
                 failed.append(seed)
