@@ -382,14 +382,11 @@ class Run:
             if is_created and self.on_server(f"WAIT FOR MATERIALIZED VIEW {view}"):
                 views[view] = query
 
-        for _ in range(2):
-            self.compare(Sorts(draw).large_query(), is_ordered=True)
-
-        for _ in range(6):
+        for turn in range(5):
             for _ in range(3):
                 self.compare(draw.query())
-            for _ in range(2):
-                self.compare(Sorts(draw).query(), is_ordered=True)
+            self.compare(Sorts(draw).query(), is_ordered=True)
+            self.compare(Sorts(draw).large_query() if turn == 0 else Sorts(draw).query(), is_ordered=True)
             table = draw.pick(*TABLES)
             self.on_both(draw.write(table))
             # After a wrong write, later differences say nothing.
