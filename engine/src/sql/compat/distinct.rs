@@ -15,24 +15,32 @@ use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
 use datafusion::scalar::ScalarValue;
 
+/// Whether the order of its values shows in the `result` of the aggregate `name`.
+pub(super) fn shows_order(name: &str, result: &DataType) -> bool {
+    match name {
+        "array_agg" | "string_agg" => true,
+        "avg" | "sum" | "var" | "var_pop" => *result == DataType::Float64,
+        _ => false,
+    }
+}
+
 /// The accumulator of a call of `function`. None: its result does not depend on a hash map.
 pub(super) fn ascending(function: &Arc<AggregateUDF>, args: &AccumulatorArgs) -> Result<Option<Box<dyn Accumulator>>> {
-    if !args.is_distinct {
+    let result = args.return_field.data_type();
+    if !args.is_distinct || !shows_order(function.name(), result) {
         return Ok(None);
     }
-    match function.name() {
-        "array_agg" | "string_agg" if args.order_bys.is_empty() => {
-            let nulls_last = SortOptions { descending: false, nulls_first: false };
-            let order_bys = [PhysicalSortExpr::new(args.exprs[0].clone(), nulls_last)];
-            function.accumulator(AccumulatorArgs { order_bys: &order_bys, ..args.clone() }).map(Some)
-        }
-        "avg" | "sum" | "var" | "var_pop" if *args.return_field.data_type() == DataType::Float64 => {
-            let values = function.accumulator(args.clone())?;
-            let (input, result) = (args.expr_fields[0].clone(), args.return_field.clone());
-            Ok(Some(Box::new(SortedFloats { values, function: function.clone(), input, result })))
-        }
-        _ => Ok(None),
+    if result.is_floating() {
+        let values = function.accumulator(args.clone())?;
+        let (input, result) = (args.expr_fields[0].clone(), args.return_field.clone());
+        return Ok(Some(Box::new(SortedFloats { values, function: function.clone(), input, result })));
     }
+
+    // A list sorts itself if the call has an ORDER BY.
+    let nulls_last = SortOptions { descending: false, nulls_first: false };
+    let by_value = [PhysicalSortExpr::new(args.exprs[0].clone(), nulls_last)];
+    let order_bys = if args.order_bys.is_empty() { &by_value } else { args.order_bys };
+    function.accumulator(AccumulatorArgs { order_bys, ..args.clone() }).map(Some)
 }
 
 /// Collects the distinct values with DataFusion's accumulator. Its result is that of the call without DISTINCT, over the
