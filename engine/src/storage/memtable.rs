@@ -19,6 +19,12 @@ use super::scan::Plan;
 use super::shape::Shape;
 use crate::types::{Key, Op, ROW_BYTES, Schema, Sequence, encode_keys};
 
+/// A scan steps over so many unwanted versions in a row, and then seeks.
+const STEPS_MAX: usize = 8;
+
+/// A batch ends after so many versions of one row that are folded. The merge may not need the others.
+const FOLDED_MAX: usize = 256;
+
 /// Versions of rows in memory.
 #[derive(Debug)]
 pub struct Memtable {
@@ -231,6 +237,13 @@ impl MemtableScan {
         self.from.key.clone()
     }
 
+    /// Leaves out the unread versions of `key`, if the scan has stopped at that key.
+    pub(crate) fn skip(&mut self, key: &Key) {
+        if self.from.key == *key {
+            (self.from.sequence, self.is_behind) = (Reverse(Sequence(0)), true);
+        }
+    }
+
     /// The next admitted versions, possibly none, and the number examined. `None` at the end.
     pub(crate) fn next(&mut self) -> Result<Option<(Rows, usize)>, ArrowError> {
         let Some(rows) = self.read()? else { return Ok(None) };
@@ -273,7 +286,9 @@ impl MemtableScan {
         let before = self.taken();
         let mut ranges = self.plan.ranges_from(&self.from.key).unwrap_or_default();
         let mut versions = self.unread(&content);
+        let (mut passed, mut folded) = (0, 0);
         while found.keys.len() < batch_rows
+            && folded < FOLDED_MAX
             && let Some((version, slot)) = versions.next_if(|version| !self.is_behind_all(&version.key))
         {
             ranges = &ranges[ranges.iter().take_while(|range| range.end <= version.key).count()..];
@@ -281,9 +296,19 @@ impl MemtableScan {
                 versions.seek(&InternalKey::newest(next.start.clone()));
                 continue;
             }
-            let is_older = self.plan.wants_newest() && found.keys.last().or(before) == Some(&version.key);
-            if !is_older && version.sequence.0 > self.plan.since {
+
+            let is_same_row = found.keys.last().or(before) == Some(&version.key);
+            let is_too_old = (is_same_row && self.plan.wants_newest()) || version.sequence.0 <= self.plan.since;
+            if !is_too_old && version.sequence.0 <= self.upto {
                 found.take(&content, self.upto, version, slot);
+                (passed, folded) = (0, if is_same_row && self.plan.folds() { folded + 1 } else { 0 });
+                continue;
+            }
+
+            // A hot row has any number of unwanted versions.
+            passed += 1;
+            if passed % STEPS_MAX == 0 {
+                versions.seek(&InternalKey::new(version.key.clone(), if is_too_old { Sequence(0) } else { self.upto }));
             }
         }
         found

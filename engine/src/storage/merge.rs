@@ -437,6 +437,9 @@ impl Merge {
                     cursor.at += 1;
                 }
                 let is_over = cursor.rows.as_ref().is_none_or(|rows| cursor.at == rows.len());
+                if is_over && self.plan.folds() && self.current.has_closed(&head.key) {
+                    cursor.source.skip(&head.key);
+                }
                 if is_over && !cursor.load(&mut self.taken).await? {
                     break;
                 }
@@ -523,6 +526,11 @@ impl Merge {
 }
 
 impl Current {
+    /// Whether the older versions of `key` no longer count.
+    fn has_closed(&self, key: &Key) -> bool {
+        !self.is_open && self.key.as_ref() == Some(key)
+    }
+
     /// Notes the NULL columns that a version fills. Once all are filled, older versions are skipped.
     fn fill(&mut self, taken: Taken, batch: &RecordBatch, row: usize, gathered: &[usize]) {
         if taken == Taken::Row {
@@ -559,6 +567,13 @@ impl Source {
         match self {
             Source::Memtable(_) => 1,
             Source::Sst(scan) => scan.block_rows(),
+        }
+    }
+
+    /// Tells the input that the remaining versions of `key` are not needed.
+    fn skip(&mut self, key: &Key) {
+        if let Source::Memtable(scan) = self {
+            scan.skip(key);
         }
     }
 

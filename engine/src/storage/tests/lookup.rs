@@ -1,8 +1,9 @@
-//! Bulk lookups, against a scan of all rows.
+//! Lookups, against a scan of all rows.
 
-use super::modes::{build, modes, whole_rows};
+use super::modes::{Step, build, modes, whole_rows};
 use super::*;
 use crate::storage::rows::less_than;
+use crate::types::MergeMode;
 
 proptest! {
     #[test]
@@ -52,4 +53,30 @@ fn a_read_finds_both_ends_of_bulk_writes() {
     }
     let all = collect(Merge::all_versions(&rules(&schema()), [written()], [], 1_000));
     assert!(all.into_iter().map(|(key, ..)| key).eq((0..10_000).map(key)));
+}
+
+#[test]
+fn a_read_passes_the_old_versions_of_a_hot_row_by() {
+    for mode in [MergeMode::LastRow, MergeMode::LastNonNull] {
+        // The hot row lies between two others. Its version `n` has the sequence and the value `n`.
+        let version = |number, value| (number, Some((Value::Int(value), Value::String("x".into()))));
+        let writes = (1..=2_000).map(|n| version(4, n)).chain([version(3, 0), version(5, 0)]).collect();
+        let (written, flushed) = (Step::Write(writes), Step::Flush);
+
+        let mut cases = vec![vec![written.clone()]];
+        cases.extend((mode == MergeMode::LastRow).then(|| vec![written, flushed]));
+        for steps in cases {
+            let (version, _, last) = build(&disk(), mode, Sequence(0), &steps);
+            for upto in [last, Sequence(1_234), Sequence(1)] {
+                let mut merge = version.scan(&whole_rows(&version, upto), 8_192).unwrap();
+                let mut found = Vec::new();
+                while let Some(rows) = block_on(merge.next()).unwrap() {
+                    found.extend(rows.sequences);
+                }
+                let expected = if upto == last { vec![2_001, 2_000, 2_002] } else { vec![upto.0] };
+                assert_eq!(found, Vec::from_iter(expected.into_iter().map(Sequence)), "{mode:?} at {upto}");
+                assert!(merge.taken() < 600, "{mode:?} at {upto}: {} versions were examined", merge.taken());
+            }
+        }
+    }
 }
