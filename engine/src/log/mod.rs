@@ -163,6 +163,12 @@ impl Log {
         self.shared.newest.subscribe()
     }
 
+    /// The segment and the offset at which the written records end.
+    pub(crate) fn end(&self) -> (u64, u64) {
+        let written = self.shared.core().written;
+        (written.segment, written.offset)
+    }
+
     /// How many segments there are.
     pub fn segments(&self) -> u64 {
         self.shared.core().files.len() as u64
