@@ -345,24 +345,34 @@ fn the_store_and_the_backup_of_7b4d0f3d_give_their_answers() {
     check_release("store-7b4d0f3d", 28411, &[("half", 30)]);
 }
 
+#[test]
+fn the_store_and_the_backup_of_7a75f323_give_their_answers() {
+    check_release("store-7a75f323", 23401, &[("half", 30)]);
+}
+
 /// `expected-*.txt` is a transcript: each statement follows `> `, and its rows follow it. The logins at its end need psql.
 /// `paused` names the paused fills, and the rows that each has at least.
 fn check_release(name: &str, first_port: u16, paused: &[(&str, u64)]) {
-    let mut stored = Cluster { folder: tempfile::tempdir().unwrap(), nodes: vec![None, None, None] };
+    let (count, nodes) = if name == "store-7a75f323" { (4, "four") } else { (3, "three") };
+    let mut stored = Cluster { folder: tempfile::tempdir().unwrap(), nodes: (0..count).map(|_| None).collect() };
     let folder = stored.folder.path().to_path_buf();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../scenarios/data/{name}.tar.gz"));
-    for part in [["--strip-components=1", "--exclude=three"], ["--strip-components=2", &format!("{name}/three")]] {
+    for part in
+        [["--strip-components=1", &format!("--exclude={nodes}")], ["--strip-components=2", &format!("{name}/{nodes}")]]
+    {
         done(&Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(&folder).args(part).output().unwrap());
     }
 
-    let addresses = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()).map(|port| port.local_addr().unwrap());
+    let ports = Vec::from_iter((0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()));
+    let addresses = Vec::from_iter(ports.iter().map(|port| port.local_addr().unwrap()));
     // It stands for the broker of sources and sinks, and never answers.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let broker = silent.local_addr().unwrap().to_string();
-    for node in 1..=3 {
+    drop(ports);
+    for node in 1..=usize::from(count) {
         let mut config = std::fs::read_to_string(stored.config(node)).unwrap();
-        config = config.replace(&format!("127.0.0.1:{}", first_port + 4), &broker);
-        for (port, address) in (first_port..).zip(addresses) {
+        config = config.replace(&format!("127.0.0.1:{}", first_port + count + 1), &broker);
+        for (port, address) in (first_port..).zip(&addresses) {
             config = config.replace(&format!("127.0.0.1:{port}"), &address.to_string());
         }
         // The unoptimized program would spend most of the test on heartbeats.
@@ -374,7 +384,7 @@ fn check_release(name: &str, first_port: u16, paused: &[(&str, u64)]) {
         stored.sql(1, &format!("SELECT 1 / count(*) FROM sys.fills WHERE {is_reported}"));
     }
     // A sink that waits to follow its feeder has no count.
-    let sinks = if name == "store-7b4d0f3d" { 3 } else { 2 };
+    let sinks = if matches!(name, "store-7b4d0f3d" | "store-7a75f323") { 3 } else { 2 };
     stored.sql(1, &format!("SELECT 1 / (count(unsent_keys) >= least(count(*), {sinks}))::INT FROM sys.sinks"));
 
     let restored = Cluster::start_with(1, &format!("[brokers.main]\naddresses = [\"{broker}\"]\n"));
@@ -397,7 +407,9 @@ fn check_release(name: &str, first_port: u16, paused: &[(&str, u64)]) {
             let moved = csv("SELECT max(replica) FROM sys.trash WHERE node = 1 AND table_name = 'moved'");
             transcript = transcript.replace("@trash", moved.lines().last().unwrap_or_default());
         }
-        for step in transcript[2..].split("\n> ").take_while(|step| !step.starts_with("as ")) {
+        // Steps in lower case are no statements.
+        let steps = transcript[2..].split("\n> ").take_while(|step| !step.starts_with("as "));
+        for step in steps.filter(|step| !step.starts_with(char::is_lowercase)) {
             let (sql, expected) = step.split_once('\n').unwrap_or((step, ""));
             if let Some(code) = expected.strip_prefix("FAILED\n") {
                 let output = run(sql);
