@@ -2,21 +2,25 @@
 //!
 //! Compaction has two goals:
 //!
-//! * **Few files for a read.** `merges` keeps the sorted runs of each time window few.
-//! * **Little garbage.** `space` frees a tree's dead versions once they may be half of it, in whichever windows they
-//!   are. A `survey` of the keys finds them.
+//! * **Few files for a read.** `merges` keeps the sorted runs and the files few. It merges only those of `similar`
+//!   size, so that a row is seldom rewritten.
+//! * **Little garbage.** `space` frees a tree's dead versions before they are half of it, in whichever windows they
+//!   are. A `survey` of the keys finds them, and `widths` weighs them.
 //!
 //! The choice affects only cost. The survey and [`Retention`](super::scan::Retention) decide what may be dropped.
 
 mod merges;
 mod overlap;
+mod similar;
 mod size;
 mod space;
 mod survey;
+mod widths;
 
 pub use self::merges::runs;
 pub(crate) use self::space::{Task, Tree};
 pub(crate) use self::survey::Survey;
+pub(crate) use self::widths::Widths;
 use super::FileId;
 use super::sst::FileMeta;
 use crate::types::{Sequence, TimeUnit};
@@ -28,11 +32,11 @@ pub struct Strategy {
     pub window: i64,
     /// Whether to split files that span several windows.
     pub is_strict: bool,
-    /// Runs that a window may have while it is being written.
+    /// Runs of similar size that a window may have while it is being written. With 1, it has one run in all.
     pub active_runs: usize,
     /// Runs that any other window may have.
     pub inactive_runs: usize,
-    /// Adjacent files of a run are combined when this many fit in one output.
+    /// Adjacent files of a run are combined when this many of similar size fit in one output.
     pub small_files: usize,
     /// Files that one compaction merges at most.
     pub max_inputs: usize,
@@ -54,11 +58,14 @@ pub struct Pick {
 }
 
 /// The window lengths that can be inferred, in seconds: a day, a week, a year, ten years. Shorter ones would be costly:
-/// windows are never merged, and a read in key order opens a file of each.
+/// only small windows are merged, and a read in key order opens a file of each.
 const BUCKETS: [i64; 4] = [86_400, 604_800, 31_536_000, 315_360_000];
 
 /// Rewriting fewer bytes than this is cheap, and not worth avoiding.
 pub(crate) const COSTLY_BYTES: u64 = 1 << 20;
+
+/// The [level](FileMeta::level) of the files that a strict compaction writes. Their windows share no file afterwards.
+pub(crate) const STRICT_LEVEL: u8 = 2;
 
 /// The next compaction that the files' metadata alone justify. Reads at `oldest` and later must remain possible.
 ///
@@ -69,7 +76,7 @@ pub fn pick<'a>(files: impl IntoIterator<Item = &'a FileMeta>, strategy: &Strate
         let dead = size::Size::part_of(file, file.dead);
         file.last_sequence <= oldest && dead.reaches(strategy.dead_percent, size::Size::of(file))
     };
-    merges::pick(&files, strategy).or_else(|| {
+    merges::pick(&files, strategy, merges::Leeway::default()).or_else(|| {
         let mut files = files.iter().zip(overlap::neighbours(&files));
         let (file, _) = files.find(|(file, neighbours)| neighbours.is_empty() && is_dead(file))?;
         let window = strategy.window_of(file).saturating_mul(strategy.window);

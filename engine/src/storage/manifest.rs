@@ -167,6 +167,8 @@ pub struct Manifest {
     /// The last version that is in a checkpoint.
     checkpointed: u64,
     uncertain: bool,
+    /// The last edit has failed, even if it was durable after all, and no checkpoint has succeeded since.
+    has_failed: bool,
 }
 
 impl Manifest {
@@ -195,6 +197,7 @@ impl Manifest {
             state: ManifestState::new(region, replica, past),
             checkpointed: 0,
             uncertain: false,
+            has_failed: false,
         };
         manifest.checkpoint().await?;
         Ok(manifest)
@@ -211,6 +214,7 @@ impl Manifest {
             state: read.state,
             checkpointed: read.checkpointed,
             uncertain: false,
+            has_failed: false,
         };
         manifest.remove_leftovers(&read.leftovers).await;
         Ok(Some(manifest))
@@ -236,9 +240,9 @@ impl Manifest {
         }
         let path = delta_path(&self.dir, next.version);
         let delta = encode(DELTA, &Delta { version: next.version, action: action.clone() });
-        self.uncertain = true;
+        (self.uncertain, self.has_failed) = (true, true);
         write(&*self.disk, &path, delta).await?;
-        self.uncertain = false;
+        (self.uncertain, self.has_failed) = (false, false);
         self.state = next;
         let (replica, version) = (self.state.replica, self.state.version);
         self.events.emit(|| Event::ManifestEdited { replica, version });
@@ -260,6 +264,15 @@ impl Manifest {
         self.checkpointed = read.checkpointed;
         self.remove_leftovers(&read.leftovers).await;
         self.uncertain = false;
+        Ok(())
+    }
+
+    /// After a failed edit that is settled, writes a checkpoint to show that the disk takes writes again.
+    pub(crate) async fn probe(&mut self) -> Result<()> {
+        if self.has_failed && !self.uncertain {
+            self.checkpoint().await?;
+            self.has_failed = false;
+        }
         Ok(())
     }
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use arrow::array::{ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray, TimestampMillisecondArray};
+use arrow::array::{ArrayRef, AsArray, Float64Array, Int64Array, RecordBatch, StringArray, TimestampMillisecondArray};
+use arrow::datatypes::Float64Type;
 use engine::clock::{Clock, OsClock};
 use engine::options::Options;
 use engine::types::Timestamp;
@@ -39,7 +40,14 @@ enum Load {
     Ttl,
     /// Each flush replaces random rows of a fixed range.
     RandomUpdates,
+    /// The table only grows, and its keys ascend.
+    Ascending,
+    /// The table only grows, and its keys are random.
+    Scattered,
 }
+
+const LOADS: [Load; 6] =
+    [Load::Queue, Load::DailyDelete, Load::Ttl, Load::RandomUpdates, Load::Ascending, Load::Scattered];
 
 /// A clock that the bench moves ahead.
 #[derive(Debug, Default)]
@@ -58,11 +66,15 @@ struct Figures {
     stored_max: u64,
     /// All that the process has written so far, also to its log, for each inserted row.
     written_per_row: f64,
+    /// How often compactions have written a row. fjall does not tell.
+    rewrites: f64,
 }
 
+/// Runs the loads that the arguments name, or else all.
 pub fn run() {
     note(format_args!("{ROWS} rows a flush; KiB of data files, as the mean and the most of {SAMPLES} flushes"));
-    for load in [Load::Queue, Load::DailyDelete, Load::Ttl, Load::RandomUpdates] {
+    let is_named = |load: &Load| std::env::args().any(|arg| arg == format!("{load:?}"));
+    for load in LOADS.into_iter().filter(|load| is_named(load) || !LOADS.iter().any(is_named)) {
         let (ours, theirs) = (ours(load), theirs(load));
         for ((age, ours), theirs) in AGES.iter().zip(ours).zip(theirs) {
             let shown = |one: Figures| {
@@ -70,7 +82,10 @@ pub fn run() {
                 format!("stores {mean} ({most}), writes {:.0} bytes a row", one.written_per_row)
             };
             let ratio = ours.stored_mean / theirs.stored_mean;
-            say(format_args!("  {load:?}, {age} flushes: {}; fjall {}; ratio {ratio:.2}", shown(ours), shown(theirs)));
+            let (rewrites, ours, theirs) = (ours.rewrites, shown(ours), shown(theirs));
+            say(format_args!(
+                "  {load:?}, {age} flushes: {ours}, {rewrites:.1} rewrites; fjall {theirs}; ratio {ratio:.2}"
+            ));
         }
     }
 }
@@ -82,7 +97,7 @@ fn ours(load: Load) -> [Figures; 2] {
     let one = One::with_clock(options, clock.clone());
     let start_ms = clock.now().0;
     let keys = match load {
-        Load::Queue | Load::RandomUpdates => "PRIMARY KEY (id))".to_string(),
+        Load::Queue | Load::RandomUpdates | Load::Ascending | Load::Scattered => "PRIMARY KEY (id))".to_string(),
         Load::DailyDelete => "ts TIMESTAMP(3), PRIMARY KEY (id), TIME INDEX (ts))".to_string(),
         Load::Ttl => format!("ts TIMESTAMP(3), PRIMARY KEY (id), TIME INDEX (ts)) WITH (ttl = '{KEPT}h')"),
     };
@@ -102,11 +117,17 @@ fn ours(load: Load) -> [Figures; 2] {
                 clock.0.store(start_ms + flush * HOUR_MS + HOUR_MS / 2 - OsClock.now().0, Ordering::Relaxed);
                 std::thread::sleep(Duration::from_millis(15));
             }
-            Load::DailyDelete | Load::RandomUpdates => {}
+            Load::DailyDelete | Load::RandomUpdates | Load::Ascending | Load::Scattered => {}
         }
         one.sql("ADMIN FLUSH TABLE t");
     };
-    age(round, || bytes_in(one.folder(), &|file| file.extension().is_some_and(|extension| extension == "parquet")))
+    let stored = || bytes_in(one.folder(), &|file| file.extension().is_some_and(|extension| extension == "parquet"));
+    let rewritten = || {
+        let rows =
+            one.sql("SELECT CAST(sum(value) AS DOUBLE) FROM sys.metrics WHERE name = 'seedbed_compaction_rows_total'");
+        rows[0].column(0).as_primitive::<Float64Type>().value(0)
+    };
+    age(round, stored, rewritten)
 }
 
 fn theirs(load: Load) -> [Figures; 2] {
@@ -117,16 +138,17 @@ fn theirs(load: Load) -> [Figures; 2] {
         let gone = match load {
             Load::Queue | Load::Ttl => flush - KEPT..=flush - KEPT,
             Load::DailyDelete if flush % 24 == 0 => flush - KEPT - 23..=flush - KEPT,
-            Load::DailyDelete | Load::RandomUpdates => 0..=0,
+            Load::DailyDelete | Load::RandomUpdates | Load::Ascending | Load::Scattered => 0..=0,
         };
         store.delete(gone.filter(|flush| *flush > 0).flat_map(|flush| written(load, flush)));
         store.flush();
     };
-    age(round, || bytes_in(folder.path(), &|file| file.parent().is_some_and(|folder| folder.ends_with("tables"))))
+    let stored = || bytes_in(folder.path(), &|file| file.parent().is_some_and(|folder| folder.ends_with("tables")));
+    age(round, stored, || f64::NAN)
 }
 
 /// Runs all rounds, each of which ends with a flush.
-fn age(round: impl Fn(i64), stored: impl Fn() -> u64) -> [Figures; 2] {
+fn age(round: impl Fn(i64), stored: impl Fn() -> u64, rewritten: impl Fn() -> f64) -> [Figures; 2] {
     let (before, mut done) = (bytes_written(), 0);
     AGES.map(|age| {
         let mut figures = Figures::default();
@@ -139,7 +161,8 @@ fn age(round: impl Fn(i64), stored: impl Fn() -> u64) -> [Figures; 2] {
             }
         }
         done = age;
-        Figures { written_per_row: (bytes_written() - before) as f64 / (age * ROWS) as f64, ..figures }
+        let rows = (age * ROWS) as f64;
+        Figures { written_per_row: (bytes_written() - before) as f64 / rows, rewrites: rewritten() / rows, ..figures }
     })
 }
 
@@ -157,7 +180,8 @@ fn at_rest(stored: &impl Fn() -> u64) -> u64 {
 /// The keys that a flush writes. That of a series has its host, and then its hour.
 fn written(load: Load, flush: i64) -> Vec<i64> {
     let key = |row: i64| match load {
-        Load::Queue => flush * ROWS + row,
+        Load::Queue | Load::Ascending => flush * ROWS + row,
+        Load::Scattered => (noise(flush * ROWS + row) >> 1) as i64,
         Load::DailyDelete | Load::Ttl => (row << 32) + flush,
         Load::RandomUpdates => (noise(flush * ROWS + row) % (KEPT * ROWS) as u64) as i64,
     };

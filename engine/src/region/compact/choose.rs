@@ -1,25 +1,35 @@
 //! Tells the pure rule of [`compaction`](crate::storage::compaction) what it needs to know of a replica: its files, its
 //! thresholds, its room, and the oldest sequence that scans and pins need.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+
+use seedbed_io::runtime::Instant;
 
 use crate::disk::room_of;
 use crate::region::Region;
-use crate::storage::compaction::{COSTLY_BYTES, Strategy, Survey, Task, Tree, inferred_window};
+use crate::storage::FileId;
+use crate::storage::compaction::{COSTLY_BYTES, Strategy, Survey, Task, Tree, Widths, inferred_window};
 use crate::storage::version::Version;
 use crate::types::{IndexId, Purpose, Room, Sequence, TimeUnit};
 
-/// A tree is cleaned at this share of garbage, so it holds at most twice what a full merge leaves.
-const DEAD_PERCENT: u64 = 50;
+/// A tree is cleaned at this share of garbage, so it holds less than twice what a full merge leaves.
+const DEAD_PERCENT: u64 = 40;
 
 /// The same on a disk that is short of space.
 const SHORT_DEAD_PERCENT: u64 = 12;
 
+/// After a survey, a tree is not weighed for this long, or for [`WEIGH_PAUSE_FACTOR`] times the survey's duration. So
+/// the surveys that a few wide rows cause take at most a hundredth of the time.
+const WEIGH_PAUSE: Duration = Duration::from_secs(30);
+const WEIGH_PAUSE_FACTOR: u32 = 100;
+
 /// What a round of the worker aims at.
 pub(super) struct Goal {
     pub strategy: Strategy,
-    /// For a manual compaction: the newest flushed sequence when it began. It does not chase later garbage.
+    /// For a manual compaction: the newest flushed sequence when it began. It chases no later garbage or flush.
     pub asked_at: Option<Sequence>,
 }
 
@@ -46,17 +56,70 @@ impl Chosen {
     }
 }
 
-/// The last survey of each tree.
+/// The findings of each tree.
 #[derive(Default)]
-pub(super) struct Surveys(BTreeMap<Option<IndexId>, (Premise, Survey)>);
+pub(super) struct Surveys(BTreeMap<Option<IndexId>, Findings>);
 
-/// A survey is forgotten when this changes.
+/// What the worker has learned from reading the files of a tree.
+pub(super) struct Findings {
+    premise: Premise,
+    /// The last survey.
+    pub survey: Survey,
+    /// An entry for each file whose versions may differ in width.
+    pub widths: BTreeMap<FileId, Widths>,
+    /// The files that a task could not read. The replica is reopened when one is readable again.
+    pub damaged: BTreeSet<FileId>,
+    /// The end of the pause between weighings.
+    weighs_from: Instant,
+}
+
+/// The findings are forgotten when this changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Premise {
     /// Marks name files by their ids, and positions in them.
     generation: u64,
     /// A backfill adds entries with old sequences, which the rule would not count as new.
     is_backfilling: bool,
+}
+
+impl Surveys {
+    /// Leaves a file out of the later tasks.
+    pub fn record_damage(&mut self, index: Option<IndexId>, file: FileId) {
+        if let Some(findings) = self.0.get_mut(&index) {
+            findings.damaged.insert(file);
+        }
+    }
+
+    pub fn forget_damage(&mut self) {
+        self.0.values_mut().for_each(|findings| findings.damaged.clear());
+    }
+}
+
+impl Findings {
+    fn new(premise: Premise) -> Findings {
+        let (widths, damaged) = (BTreeMap::new(), BTreeSet::new());
+        Findings { premise, survey: Survey::default(), widths, damaged, weighs_from: Instant::now() + WEIGH_PAUSE }
+    }
+
+    pub fn record_survey(&mut self, survey: Survey, took: Duration) {
+        self.survey = survey.after(&self.survey);
+        self.weighs_from = Instant::now() + WEIGH_PAUSE.max(took * WEIGH_PAUSE_FACTOR);
+    }
+
+    /// Follows the files of `tree`.
+    fn update(&mut self, premise: Premise, tree: &Version) {
+        if self.premise != premise {
+            *self = Findings::new(premise);
+        }
+        self.widths.retain(|file, _| tree.ssts.contains_key(file));
+        for (file, sst) in &tree.ssts {
+            if let Entry::Vacant(entry) = self.widths.entry(*file)
+                && let Some(widths) = Widths::of(sst)
+            {
+                entry.insert(widths);
+            }
+        }
+    }
 }
 
 impl Region {
@@ -97,13 +160,13 @@ impl Region {
         }
     }
 
-    /// The next task of a tree, and the tree's survey. `None` if the tree is at rest or gone.
+    /// The next task of a tree, and the tree's findings. `None` if the tree is at rest or gone.
     pub(super) fn choose<'a>(
         &self,
         index: Option<IndexId>,
         goal: &Goal,
         surveys: &'a mut Surveys,
-    ) -> Option<(Chosen, &'a mut Survey)> {
+    ) -> Option<(Chosen, &'a mut Findings)> {
         let (version, passed) = {
             let mut state = self.state.lock().expect("no panic holds the lock");
             (state.version.clone(), state.horizon.passed())
@@ -113,11 +176,11 @@ impl Region {
         let passed = if index.is_none() && self.is_bulk_filled(None) { Some(flushed.sequence) } else { passed };
         let bounds = [Some(passed.unwrap_or(Sequence(0))), flushed.pinned, goal.asked_at];
         let oldest = bounds.into_iter().flatten().fold(flushed.sequence, Sequence::min);
-        self.choose_at(version, index, oldest, goal, surveys)
+        self.choose_at(version, index, oldest, goal, Instant::now(), surveys)
     }
 
     /// Whether a task will be due once the running scans have ended, and the present pins are flushed.
-    pub(super) fn will_have_work(&self, surveys: &mut Surveys) -> bool {
+    pub(super) fn will_have_work(&self, now: Instant, surveys: &mut Surveys) -> bool {
         let (version, pinned) = {
             let state = self.state.lock().expect("no panic holds the lock");
             (state.version.clone(), state.side.pinned())
@@ -125,7 +188,13 @@ impl Region {
         surveys.0.retain(|index, _| version.tree(*index).is_some());
         let oldest = pinned.into_iter().fold(version.flushed.sequence, Sequence::min);
         let goal = self.goal(false, false);
-        version.trees().any(|(index, _)| self.choose_at(version.clone(), index, oldest, &goal, surveys).is_some())
+        version.trees().any(|(index, _)| self.choose_at(version.clone(), index, oldest, &goal, now, surveys).is_some())
+    }
+
+    /// When the pause of a tree ends that is to be weighed.
+    pub(super) fn next_weighing(&self, now: Instant, surveys: &mut Surveys) -> Option<Instant> {
+        let ends = BTreeSet::from_iter(surveys.0.values().map(|findings| findings.weighs_from));
+        ends.into_iter().find(|end| *end > now && self.will_have_work(*end, surveys))
     }
 
     /// Whether the files keep versions for a pin that has gone or moved. Compaction knows only the flushed pins.
@@ -152,29 +221,36 @@ impl Region {
         index: Option<IndexId>,
         oldest: Sequence,
         goal: &Goal,
+        now: Instant,
         surveys: &'a mut Surveys,
-    ) -> Option<(Chosen, &'a mut Survey)> {
+    ) -> Option<(Chosen, &'a mut Findings)> {
         let tree = version.tree(index)?;
         let has_backfilled_rows =
             || tree.memtables().filter_map(|one| one.sequences()).any(|(first, _)| first <= tree.flushed.sequence);
         let is_backfilling = index.is_some() && (self.is_tree_filling(index) || has_backfilled_rows());
-        let now = Premise { generation: tree.generation, is_backfilling };
-        let (premise, survey) = surveys.0.entry(index).or_insert_with(|| (now, Survey::default()));
-        if *premise != now {
-            (*premise, *survey) = (now, Survey::default());
-        }
+        let premise = Premise { generation: tree.generation, is_backfilling };
+        let findings = surveys.0.entry(index).or_insert_with(|| Findings::new(premise));
+        findings.update(premise, tree);
 
         let rules = &tree.flushed.rules;
         let dropped = tree.ssts.iter().map(|(id, sst)| (*id, sst.dropped_bytes(&rules.schema)));
         let room = |room: Room| room.free_bytes.saturating_sub(room.needed(0, Purpose::Rewrite));
-        let oldest = oldest.max(tree.oldest).max(survey.horizon);
+        let oldest = oldest.max(tree.oldest).max(findings.survey.horizon);
+        let (damaged, files) =
+            tree.ssts.values().map(|sst| sst.meta()).partition(|file| findings.damaged.contains(&file.id));
         let known = Tree {
-            files: tree.ssts.values().map(|sst| sst.meta()).collect(),
+            files,
+            damaged,
+            widths: &findings.widths,
             dropped: dropped.filter(|(_, bytes)| *bytes > 0).collect(),
             rules,
             oldest,
-            survey,
+            survey: &findings.survey,
             room: room_of(self.spec.disk.as_ref()).map_or(u64::MAX, room),
+            asked_at: goal.asked_at,
+            // A table that names its windows keeps them apart.
+            shares_windows: version.schema().options().compaction_window_ms.is_none(),
+            may_weigh: goal.asked_at.is_none() && now >= findings.weighs_from && !self.is_bulk_filled(index),
         };
 
         let task = match goal.asked_at.is_none() && self.is_deferred(index) {
@@ -182,7 +258,7 @@ impl Region {
             true => known.next(&deferring(&goal.strategy)).filter(|task| index.is_some() || *task != Task::Survey)?,
             false => known.next(&goal.strategy)?,
         };
-        Some((Chosen { task, version, index, oldest }, survey))
+        Some((Chosen { task, version, index, oldest }, findings))
     }
 
     /// Whether a large fill reads little of this tree, because it folds no groups.
@@ -210,12 +286,8 @@ impl Region {
     }
 }
 
-/// Lets a tree collect as many files as one compaction can merge.
+/// Lets a tree collect as many runs as one compaction can merge, and any number of small files.
 fn deferring(strategy: &Strategy) -> Strategy {
-    let Strategy { active_runs, small_files, max_inputs, .. } = *strategy;
-    Strategy {
-        active_runs: active_runs.max(max_inputs - 1),
-        small_files: small_files.max(max_inputs.saturating_add(1)),
-        ..strategy.clone()
-    }
+    let active_runs = strategy.active_runs.max(strategy.max_inputs - 1);
+    Strategy { active_runs, small_files: usize::MAX, ..strategy.clone() }
 }

@@ -1,22 +1,39 @@
-//! Keeps the files that a read opens few (time-window compaction).
+//! Keeps the files that a read opens few (size-tiered compaction within time windows).
 //!
 //! A file belongs to the *window* of its latest time. A window's files form *runs* with disjoint key ranges, so a lookup
-//! reads at most one file of each run. Windows are checked latest first:
+//! reads at most one file of each run. [One rule](super::similar) merges three kinds of parts:
 //!
-//! * If a window has too many runs, the smallest are merged. Each further run joins them if it is no larger than their
-//!   sum. Otherwise all runs would grow to the same size, and each flush would rewrite one.
-//! * Small adjacent files of a run are combined.
+//! 1. The runs of a window.
+//! 2. The adjacent small files of a run.
+//! 3. Adjacent small windows, which then share a file.
 //!
-//! An *active* window may have more runs than the others. The latest window is active, and so is any that is being written.
+//! The latest window is *active*, and so is any that is being written. Any other window has a fixed limit of runs.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::{COSTLY_BYTES, Pick, Strategy};
+use super::similar::{Part, Rule, Scale};
+use super::{COSTLY_BYTES, Pick, STRICT_LEVEL, Strategy};
 use crate::storage::FileId;
 use crate::storage::sst::FileMeta;
 
+/// Windows share a file up to this size. A read of one of them, or its expiry, then costs little more than before.
+const SHARED_BYTES: u64 = 8 << 20;
+
+/// Files are remnants if their footers are at least this part of their bytes.
+const REMNANT_PART: u64 = 8;
+
+/// What a merge may do beyond its [`Strategy`].
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Leeway {
+    /// Small windows may share a file.
+    pub shares_windows: bool,
+    /// Small files are merged even if their sizes differ.
+    pub is_manual: bool,
+}
+
 /// The next merge or split, if one is due. Any prefix of two or more of its inputs is a useful merge too.
-pub(super) fn pick(files: &[&FileMeta], strategy: &Strategy) -> Option<Pick> {
+pub(super) fn pick(files: &[&FileMeta], strategy: &Strategy, leeway: Leeway) -> Option<Pick> {
     let length = strategy.window;
     if strategy.is_strict
         && let Some(file) = files.iter().find(|file| spans_windows(file, strategy))
@@ -25,21 +42,34 @@ pub(super) fn pick(files: &[&FileMeta], strategy: &Strategy) -> Option<Pick> {
         return Some(Pick { window, inputs: vec![file.id], is_split: true });
     }
 
-    let mut windows: BTreeMap<i64, Vec<&FileMeta>> = BTreeMap::new();
-    for file in files {
-        windows.entry(strategy.window_of(file)).or_default().push(file);
-    }
+    let mut windows = windows(files, strategy);
     let latest = *windows.keys().next_back()?;
-    let (_, newest) = sequences(files);
-    windows.into_iter().rev().find_map(|(window, files)| {
+    let (scale, (_, newest)) = (Scale::of(files), sequences(files));
+    let of_files = Rule::of_files(strategy.small_files, strategy.max_inputs);
+    let of_files = if leeway.is_manual { of_files.of_any_size() } else { of_files };
+
+    // Merge within a window, the latest first.
+    let within = windows.iter().rev().find_map(|(window, files)| {
         // A window is being written until it has been quiet for half of its life, counted in versions. So late rows
         // make it merge into one run at ever longer intervals.
-        let (first, last) = sequences(&files);
-        let is_active = window == latest || (newest - last).saturating_mul(2) < last.saturating_sub(first);
-        let runs = if is_active { strategy.active_runs } else { strategy.inactive_runs };
-        let inputs = too_many_runs(&files, runs, strategy).or_else(|| small_files(&files, strategy))?;
-        Some(Pick { window: window.saturating_mul(length), inputs, is_split: false })
-    })
+        let (first, last) = sequences(files);
+        let of_runs = match *window == latest || (newest - last).saturating_mul(2) < last.saturating_sub(first) {
+            true => Rule::of_runs(strategy.active_runs, strategy.max_inputs),
+            false => Rule::of_runs(strategy.inactive_runs, strategy.max_inputs).of_any_size(),
+        };
+        similar_runs(files, of_runs, scale).or_else(|| small_files(files, of_files, scale, strategy.output_bytes))
+    });
+
+    // Then let the earlier windows share files.
+    let inputs = match within {
+        Some(inputs) => inputs,
+        None if leeway.shares_windows && !strategy.is_strict => {
+            windows.remove(&latest);
+            small_windows(&Vec::from_iter(windows.into_values()), of_files, scale, strategy.output_bytes)?
+        }
+        None => return None,
+    };
+    Some(merge_of(inputs, strategy))
 }
 
 /// The next step that brings the overlapping `files` into one run, or into one for each window.
@@ -48,10 +78,39 @@ pub(super) fn join(files: &[&FileMeta], strategy: &Strategy) -> Option<Pick> {
     let crosses_windows = files.iter().any(|file| strategy.window_of(file) != strategy.window_of(files[0]));
     let is_dense = files.iter().any(|file| file.bytes >= COSTLY_BYTES && !spans_windows(file, strategy));
     if crosses_windows && is_dense {
-        return pick(files, &Strategy { is_strict: true, active_runs: 1, inactive_runs: 1, ..strategy.clone() });
+        let strict = Strategy { is_strict: true, active_runs: 1, inactive_runs: 1, ..strategy.clone() };
+        return pick(files, &strict, Leeway::default());
     }
-    let window = strategy.window_of(files[0]).saturating_mul(strategy.window);
-    Some(Pick { window, inputs: too_many_runs(files, 1, strategy)?, is_split: false })
+    let inputs = similar_runs(files, Rule::of_runs(1, strategy.max_inputs), Scale::of(files))?;
+    Some(merge_of(inputs, strategy))
+}
+
+/// Merges the files of a window, whatever their sizes, if they are so small that their footers matter.
+pub(super) fn remnants(files: &[&FileMeta], strategy: &Strategy) -> Option<Pick> {
+    let are_remnants = |files: &Vec<&FileMeta>| {
+        let bytes: u64 = files.iter().map(|file| file.bytes).sum();
+        let footers: u64 = files.iter().map(|file| u64::from(file.footer_bytes)).sum();
+        files.len() > 1 && bytes <= strategy.output_bytes && footers * REMNANT_PART >= bytes
+    };
+    Some(merge_of(windows(files, strategy).into_values().find(are_remnants)?, strategy))
+}
+
+/// The files of each window, by its number.
+fn windows<'a>(files: &[&'a FileMeta], strategy: &Strategy) -> BTreeMap<i64, Vec<&'a FileMeta>> {
+    let mut windows: BTreeMap<i64, Vec<&FileMeta>> = BTreeMap::new();
+    for file in files {
+        windows.entry(strategy.window_of(file)).or_default().push(file);
+    }
+    windows
+}
+
+/// The merge of as many of `inputs` as one compaction takes.
+fn merge_of(mut inputs: Vec<&FileMeta>, strategy: &Strategy) -> Pick {
+    assert!(inputs.len() > 1, "a merge of one file would be picked forever");
+    inputs.truncate(strategy.max_inputs.max(2));
+    let window = inputs.iter().map(|file| strategy.window_of(file)).max().unwrap_or(0);
+    let inputs: Vec<FileId> = inputs.iter().map(|file| file.id).collect();
+    Pick { window: window.saturating_mul(strategy.window), inputs, is_split: false }
 }
 
 fn spans_windows(file: &FileMeta, strategy: &Strategy) -> bool {
@@ -65,62 +124,56 @@ fn sequences(files: &[&FileMeta]) -> (u64, u64) {
     (first.unwrap_or(0), last.unwrap_or(0))
 }
 
-/// If there are more than `most` runs, picks overlapping files from the smallest ones.
-fn too_many_runs(files: &[&FileMeta], most: usize, strategy: &Strategy) -> Option<Vec<FileId>> {
-    let mut runs = runs(files);
-    if runs.len() <= most.max(1) {
-        return None;
-    }
-    let bytes = |run: &Vec<&FileMeta>| run.iter().map(|file| file.bytes).sum::<u64>();
-    runs.sort_by_key(|run| (bytes(run), run[0].id));
-    let mut merged = runs.len() - most.max(1) + 1;
-    let mut total: u64 = runs[..merged].iter().map(bytes).sum();
-    while let Some(next) = runs.get(merged).map(bytes).filter(|next| total >= COSTLY_BYTES && *next <= total) {
-        (merged, total) = (merged + 1, total + next);
-    }
-    let mut chosen: Vec<&FileMeta> = runs.into_iter().take(merged).flatten().collect();
-    sort(&mut chosen);
-    // Rewriting a file that overlaps no other removes no run, so it would be picked forever.
-    let mut inputs = overlapping(&chosen)?;
-    inputs.truncate(strategy.max_inputs.max(2));
-    Some(inputs.iter().map(|file| file.id).collect())
+/// Overlapping files of runs that are due. Each chain is judged alone, because no read by key meets two.
+fn similar_runs<'a>(files: &[&'a FileMeta], rule: Rule, scale: Scale) -> Option<Vec<&'a FileMeta>> {
+    chains(files.to_vec()).into_iter().filter(|chain| chain.len() > 1).find_map(|chain| {
+        let mut by_weight = runs(&chain);
+        by_weight.sort_by_cached_key(|run| (scale.part(run).weight, run[0].id));
+        let parts = Vec::from_iter(by_weight.iter().map(|run| scale.part(run)));
+        let chosen = by_weight[rule.among_sorted(&parts)?].concat();
+
+        // Only a merge at the keys where all chosen runs meet removes a run.
+        chains(chosen).into_iter().min_by_key(|chain| Reverse(runs(chain).len()))
+    })
 }
 
-/// The first chain of overlapping files. Each prefix of two or more files is a chain too.
-fn overlapping<'a>(sorted: &[&'a FileMeta]) -> Option<Vec<&'a FileMeta>> {
-    let mut together: Vec<&FileMeta> = Vec::new();
-    for file in sorted {
-        if together.iter().all(|before| before.last_key < file.first_key) {
-            if together.len() > 1 {
-                break;
-            }
-            together.clear();
-        }
-        together.push(file);
-    }
-    Some(together).filter(|together| together.len() > 1)
+/// Adjacent files of one run that are due, and fit in one output.
+fn small_files<'a>(files: &[&'a FileMeta], rule: Rule, scale: Scale, output_bytes: u64) -> Option<Vec<&'a FileMeta>> {
+    runs(files).into_iter().find_map(|run| {
+        let parts = Vec::from_iter(run.chunks(1).map(|file| scale.part(file)));
+        Some(run[rule.among_adjacent(&parts, output_bytes)?].to_vec())
+    })
 }
 
-/// At least `small_files` adjacent files of one run that fit in one output.
-fn small_files(files: &[&FileMeta], strategy: &Strategy) -> Option<Vec<FileId>> {
-    let enough = strategy.small_files.max(2);
-    for run in runs(files) {
-        let (mut from, mut bytes, mut longest) = (0, 0_u64, 0..0);
-        for (at, file) in run.iter().enumerate() {
-            bytes = bytes.saturating_add(file.bytes);
-            while bytes > strategy.output_bytes || at + 1 - from > strategy.max_inputs.max(2) {
-                bytes -= run[from].bytes;
-                from += 1;
-            }
-            if at + 1 - from > longest.len() {
-                longest = from..at + 1;
-            }
+/// The files of adjacent `windows` that are due, and fit in one shared file.
+fn small_windows<'a>(
+    windows: &[Vec<&'a FileMeta>],
+    rule: Rule,
+    scale: Scale,
+    output_bytes: u64,
+) -> Option<Vec<&'a FileMeta>> {
+    // A window that a user has split off fits nowhere.
+    let part = |files: &Vec<&FileMeta>| match files.iter().any(|file| file.level == STRICT_LEVEL) {
+        true => Part { bytes: u64::MAX, ..scale.part(files) },
+        false => scale.part(files),
+    };
+    let parts = Vec::from_iter(windows.iter().map(part));
+    Some(windows[rule.among_adjacent(&parts, output_bytes.min(SHARED_BYTES))?].concat())
+}
+
+/// Cuts `files` into chains that overlaps of keys connect. Each is in key order, so each prefix is a chain too.
+fn chains(mut files: Vec<&FileMeta>) -> Vec<Vec<&FileMeta>> {
+    sort(&mut files);
+    let mut chains: Vec<Vec<&FileMeta>> = Vec::new();
+    let mut reached = None;
+    for file in files {
+        match chains.last_mut() {
+            Some(chain) if reached >= Some(&file.first_key) => chain.push(file),
+            _ => chains.push(vec![file]),
         }
-        if longest.len() >= enough {
-            return Some(run[longest].iter().map(|file| file.id).collect());
-        }
+        reached = reached.max(Some(&file.last_key));
     }
-    None
+    chains
 }
 
 /// The fewest sets of files with disjoint key ranges, each in key order.
@@ -129,9 +182,10 @@ pub fn runs<'a>(files: &[&'a FileMeta]) -> Vec<Vec<&'a FileMeta>> {
     sort(&mut files);
     let mut runs: Vec<Vec<&FileMeta>> = Vec::new();
     for file in files {
-        let behind = |run: &&mut Vec<&FileMeta>| run.last().is_some_and(|last| last.last_key < file.first_key);
-        match runs.iter_mut().find(behind) {
-            Some(run) => run.push(file),
+        // A file continues the run that ends closest before it. So the outputs of one merge stay in one run.
+        let ends = runs.iter().enumerate().map(|(at, run)| (&run[run.len() - 1].last_key, at));
+        match ends.filter(|(end, _)| **end < file.first_key).max() {
+            Some((_, at)) => runs[at].push(file),
             None => runs.push(vec![file]),
         }
     }

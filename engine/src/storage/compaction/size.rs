@@ -19,7 +19,12 @@ impl Size {
 
     /// So many versions of `file`, each of its average size.
     pub(super) fn part_of(file: &FileMeta, versions: u64) -> Size {
-        let bytes = u128::from(Size::of(file).bytes) * u128::from(versions) / u128::from(file.rows.max(1));
+        Size::of(file).part(versions)
+    }
+
+    /// So many of these versions, each of their average size.
+    pub(super) fn part(self, versions: u64) -> Size {
+        let bytes = u128::from(self.bytes) * u128::from(versions) / u128::from(self.versions.max(1));
         Size { versions, bytes: u64::try_from(bytes).unwrap_or(u64::MAX) }
     }
 

@@ -10,14 +10,20 @@
 //! Step 3 leaves less than step 2 needs. So a tree at rest is below the percentage, and each survey is paid for by new
 //! versions. A tombstone weighs on the file whose version holds it, because only the sweep of that file releases it.
 //! Versions after a pin are no garbage, so they start nothing.
+//!
+//! These steps take most versions for average ones, although a few may have most bytes. So from time to time the bound
+//! assumes that the garbage is the widest versions. If it then reaches the percentage, the files are
+//! [weighed](super::widths), and the tree is surveyed if that is still needed. New versions do not pay for this work, so
+//! the caller limits how often it runs.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use super::merges::{self, Leeway};
 use super::overlap::{components, neighbours};
 use super::size::Size;
 use super::survey::{Marks, Survey, dead_at_most};
-use super::{Pick, Strategy, merges};
+use super::widths::{Widths, widest};
+use super::{Pick, Strategy};
 use crate::storage::FileId;
 use crate::storage::rules::Rules;
 use crate::storage::sst::FileMeta;
@@ -25,7 +31,12 @@ use crate::types::{MergeMode, Sequence};
 
 /// What compaction knows of a tree.
 pub(crate) struct Tree<'a> {
+    /// The intact files.
     pub files: Vec<&'a FileMeta>,
+    /// The files that cannot be read. No task takes them, except their removal.
+    pub damaged: Vec<&'a FileMeta>,
+    /// The widths in each file whose versions may differ in width.
+    pub widths: &'a BTreeMap<FileId, Widths>,
     /// The bytes of dropped columns in each file that has some.
     pub dropped: BTreeMap<FileId, u64>,
     /// The rules as of the last flush.
@@ -35,6 +46,12 @@ pub(crate) struct Tree<'a> {
     pub survey: &'a Survey,
     /// The bytes that a task may write before the disk is full.
     pub room: u64,
+    /// For a manual compaction: the newest flushed sequence when it began. Later flushes are not merged.
+    pub asked_at: Option<Sequence>,
+    /// Whether small windows may share a file.
+    pub shares_windows: bool,
+    /// Whether the tasks that can wait may run now: those that find wide garbage, and merge what its sweeps leave.
+    pub may_weigh: bool,
 }
 
 /// One step of compaction.
@@ -48,23 +65,41 @@ pub(crate) enum Task {
     Merge(Pick),
     /// Finds the garbage.
     Survey,
+    /// Finds the widths of a file's versions, and so the bytes of its garbage.
+    Weigh(FileId),
+}
+
+/// Which versions a bound takes for the garbage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Assume {
+    Average,
+    Widest,
 }
 
 impl Tree<'_> {
     /// The next task, or `None` if the tree is at rest. A task that may lack room comes after all others.
     pub fn next(&self, strategy: &Strategy) -> Option<Task> {
         assert!(self.oldest >= self.survey.horizon, "the marks would drop versions that a read needs");
-        let gone = Vec::from_iter(self.files.iter().filter(|file| self.is_all_garbage(file)).map(|file| file.id));
+        let all = self.files.iter().chain(&self.damaged);
+        let gone = Vec::from_iter(all.filter(|file| self.is_all_garbage(file)).map(|file| file.id));
         if !gone.is_empty() {
             return Some(Task::Remove(gone));
         }
 
-        let merge = || merges::pick(&self.files, strategy).map(|pick| self.fitted(pick));
-        let rewrites = [self.sweep(strategy), self.fold(strategy), merge()];
+        let leeway = Leeway { shares_windows: self.shares_windows, is_manual: self.asked_at.is_some() };
+        let merge = merges::pick(&self.mergeable(), strategy, leeway).map(|pick| self.fitted(pick));
+        let rewrites = [self.sweep(strategy), self.fold(strategy), merge];
         let (fitting, large): (Vec<_>, Vec<_>) =
             rewrites.into_iter().flatten().partition(|(_, bytes)| *bytes <= self.room);
         let first = |tasks: Vec<(Task, u64)>| tasks.into_iter().next().map(|(task, _)| task);
-        first(fitting).or_else(|| self.needs_survey(strategy).then_some(Task::Survey)).or_else(|| first(large))
+        first(fitting).or_else(|| self.search(strategy)).or_else(|| self.gather(strategy)).or_else(|| first(large))
+    }
+
+    /// The files that a merge may take. A manual compaction that took later flushes would never end.
+    fn mergeable(&self) -> Vec<&FileMeta> {
+        // The versions that can be folded are all at or before `oldest`.
+        let upto = self.asked_at.map_or(Sequence(u64::MAX), |asked_at| asked_at.max(self.oldest));
+        self.files.iter().copied().filter(|file| file.first_sequence <= upto).collect()
     }
 
     fn is_all_garbage(&self, file: &FileMeta) -> bool {
@@ -94,7 +129,8 @@ impl Tree<'_> {
         }
 
         // Later flushes are left out, or this would never end. The outputs of this work have no marks.
-        let files = Vec::from_iter(self.files.iter().copied().filter(|file| file.last_sequence <= self.survey.newest));
+        let mut files = self.mergeable();
+        files.retain(|file| file.last_sequence <= self.survey.newest);
         let may_fold = |file: &&FileMeta| self.marks(file).is_none_or(|marks| marks.foldable.versions > 0);
         let merge = components(&neighbours(&files)).into_iter().find_map(|group| {
             let group = Vec::from_iter(group.into_iter().map(|at| files[at]));
@@ -104,6 +140,16 @@ impl Tree<'_> {
             let file = files.iter().find(|file| self.marks(file).is_some() && may_fold(file))?;
             Some((Task::Sweep(file.id), file.bytes))
         })
+    }
+
+    /// Sweeps leave a small file for each large one. If they have freed more than is left, that pays for merging those.
+    fn gather(&self, strategy: &Strategy) -> Option<Task> {
+        let files = Vec::from_iter(self.files.iter().copied().filter(|file| file.last_sequence <= self.survey.newest));
+        if !self.may_weigh || self.survey.freed_bytes < files.iter().map(|file| file.bytes).sum() {
+            return None;
+        }
+        let (task, bytes) = self.fitted(merges::remnants(&files, strategy)?);
+        (bytes <= self.room).then_some(task)
     }
 
     /// Shortens a merge to the inputs that have room, but not below two. Also returns their bytes.
@@ -116,61 +162,96 @@ impl Tree<'_> {
         (Task::Merge(pick), bytes)
     }
 
-    fn needs_survey(&self, strategy: &Strategy) -> bool {
-        let suspected = self.newly_replaced() + self.newly_hidden();
-        let remaining = self.files.iter().filter(|file| self.marks(file).is_some()).count();
-        let has_changed = suspected != Size::default() || remaining < self.survey.files.len();
-
-        let dropped: Size = self.files.iter().map(|file| self.dropped_of(file)).sum();
+    /// The task that finds garbage, if enough may be there.
+    fn search(&self, strategy: &Strategy) -> Option<Task> {
         let stored: Size = self.files.iter().map(|file| Size::of(file)).sum();
-        let garbage = self.survey.garbage() + dropped + suspected;
-        has_changed && stored.versions > 0 && garbage.reaches(strategy.dead_percent, stored)
+        let dropped: Size = self.files.iter().map(|file| self.dropped_of(file)).sum();
+        let known = self.survey.garbage() + dropped;
+        let may_be_enough = |more: Size| stored.versions > 0 && (known + more).reaches(strategy.dead_percent, stored);
+
+        let neighbours = neighbours(&self.files);
+        let (replaced, hidden) =
+            (self.newly_replaced(&neighbours, Assume::Average), self.newly_hidden(Assume::Average));
+        let remaining = self.files.iter().filter(|file| self.marks(file).is_some()).count();
+        let has_changed = replaced + hidden != Size::default() || remaining < self.survey.files.len();
+        // Hidden rows count twice. They gather in the oldest files, whose sweeps write little and free much.
+        if has_changed && may_be_enough(replaced + hidden + hidden) {
+            return Some(Task::Survey);
+        }
+        if !self.may_weigh {
+            return None;
+        }
+
+        // Assume the worst.
+        let unweighed =
+            Size { versions: 0, bytes: self.survey.files.values().map(|marks| marks.unweighed_bytes).sum() };
+        let suspected = self.newly_replaced(&neighbours, Assume::Widest) + self.newly_hidden(Assume::Widest);
+        if !may_be_enough(suspected + unweighed) {
+            return None;
+        }
+        let doubtful = self.files.iter().zip(&neighbours).filter(|(file, others)| self.needs_weighing(file, others));
+        let largest = doubtful.map(|(file, _)| (file.bytes, file.id)).max();
+        largest.map(|(_, file)| Task::Weigh(file)).or(has_changed.then_some(Task::Survey))
+    }
+
+    /// Whether the widths of a file can tell more of its garbage.
+    fn needs_weighing(&self, file: &FileMeta, neighbours: &[usize]) -> bool {
+        let may_have_garbage = !neighbours.is_empty()
+            || dead_at_most(file, self.rules) > 0
+            || self.rules.ranges.upto(self.oldest).may_hide_of(file, self.has_time());
+        let is_unknown = self.widths.get(&file.id).is_some_and(|widths| !widths.is_measured);
+        (is_unknown && may_have_garbage) || self.marks(file).is_some_and(|marks| marks.unweighed_bytes > 0)
     }
 
     /// An upper bound of the garbage that the versions after the survey's horizon have made. Each of them replaces at
     /// most one older version, and may itself be a tombstone.
-    fn newly_replaced(&self) -> Size {
+    fn newly_replaced(&self, neighbours: &[Vec<usize>], assume: Assume) -> Size {
         let appends = self.rules.mode() == MergeMode::Append;
         let upto = if appends { self.oldest.min(self.rules.appends_after) } else { self.oldest };
-        let width = |file: &FileMeta| Size::part_of(file, 1).bytes;
 
         let mut garbage = Size::default();
-        for (file, neighbours) in self.files.iter().zip(neighbours(&self.files)) {
+        for (file, neighbours) in self.files.iter().zip(neighbours) {
             // An index has up to two entries for each sequence.
             let since = self.survey.horizon.0.max(file.first_sequence.0.saturating_sub(1));
             let sequences = file.last_sequence.min(upto).0.saturating_sub(since);
             let new = sequences.saturating_mul(if file.index.is_some() { 2 } else { 1 }).min(file.rows);
-            garbage = garbage + Size::part_of(file, dead_at_most(file, self.rules).min(new.saturating_mul(2)));
+            if new == 0 {
+                continue;
+            }
+            let own = dead_at_most(file, self.rules).min(new.saturating_mul(2));
+            garbage = garbage + widest(self.classes(file, assume), own);
 
             let mut older = Vec::from_iter(neighbours.iter().map(|other| self.files[*other]));
             older.retain(|other| other.first_sequence <= file.last_sequence);
             let replacing = new.min(older.iter().map(|other| other.rows).sum());
 
-            // Assume that they replace the widest versions within their reach. If the last survey has refuted that, assume
-            // it only of tombstones. Otherwise a few wide rows would cost a survey after each flush of narrow ones.
-            let mut of_widest = if self.survey.was_futile { replacing.min(file.dead) } else { replacing };
-            garbage = garbage + Size::part_of(file, replacing - of_widest);
-            older.sort_by_key(|other| Reverse(width(other)));
-            for other in older {
-                let replaced = of_widest.min(other.rows);
-                garbage = garbage + Size::part_of(other, replaced);
-                of_widest -= replaced;
-            }
+            // On average, a put replaces a version of its own width. A tombstone has no width that would tell.
+            let of_widest = if assume == Assume::Widest { replacing } else { replacing.min(file.dead) };
+            let within_reach = older.iter().flat_map(|other| self.classes(other, assume)).collect();
+            garbage = garbage + Size::part_of(file, replacing - of_widest) + widest(within_reach, of_widest);
         }
         garbage
     }
 
     /// An upper bound of the versions that truncations and expiries have hidden since the survey.
-    fn newly_hidden(&self) -> Size {
+    fn newly_hidden(&self, assume: Assume) -> Size {
         let hidden = self.rules.ranges.upto(self.oldest);
         if hidden == self.survey.hidden {
             return Size::default();
         }
         let of_file = |file: &&FileMeta| match self.marks(file).and_then(|marks| marks.times.as_ref()) {
-            Some(times) => Size::part_of(file, times.hidden_by(&hidden)),
+            Some(times) => widest(self.classes(file, assume), times.hidden_by(&hidden)),
             None => Size::of(file),
         };
         self.files.iter().filter(|file| hidden.may_hide_of(file, self.has_time())).map(of_file).sum()
+    }
+
+    /// The versions of `file`, in classes of similar width.
+    fn classes(&self, file: &FileMeta, assume: Assume) -> Vec<Size> {
+        match self.widths.get(&file.id) {
+            Some(widths) if assume == Assume::Widest => widths.classes.clone(),
+            _ => vec![Size::of(file)],
+        }
     }
 
     fn marks(&self, file: &FileMeta) -> Option<&Marks> {

@@ -7,6 +7,7 @@
 //!
 //! * A marked version can be dropped at any later time, whichever other files have been swept or merged by then.
 //! * So a tombstone is not marked while another file has an older version of its row. That version *holds* it.
+//! * Nor is it marked while a damaged file, which the survey leaves out, may have one.
 //! * Marks are only in memory. A reopened replica surveys again if its files give a reason.
 
 use std::collections::BTreeMap;
@@ -17,19 +18,18 @@ use arrow::buffer::BooleanBuffer;
 
 use super::overlap::{components, neighbours};
 use super::size::Size;
+use super::widths::{Weighing, Widths, widest};
 use crate::error::Result;
 use crate::storage::FileId;
 use crate::storage::merge::Merge;
 use crate::storage::range::Hidden;
 use crate::storage::rules::Rules;
+use crate::storage::scan::{Left, Retention};
 use crate::storage::sst::{FileMeta, Sst};
 use crate::types::{Key, MergeMode, Op, Sequence};
 
 /// The most buckets of a file's [`Times`].
 const BUCKETS: usize = 256;
-
-/// A survey that finds less garbage than this was futile.
-const FUTILE_PERCENT: u64 = 5;
 
 /// What a survey found. The default is that of a tree that was never surveyed.
 #[derive(Debug, Default)]
@@ -42,8 +42,8 @@ pub(crate) struct Survey {
     pub(super) newest: Sequence,
     /// The size of those files.
     pub(super) size: Size,
-    /// Whether those files had hardly any garbage.
-    pub(super) was_futile: bool,
+    /// The bytes that sweeps have freed in them.
+    pub(super) freed_bytes: u64,
     /// An entry for each of those files. It outlives the file, whose dead versions a merge may have kept.
     pub(super) files: BTreeMap<FileId, Marks>,
 }
@@ -59,6 +59,10 @@ pub(super) struct Marks {
     pub held: Size,
     /// With [`MergeMode::LastNonNull`]: the versions that a merge would fold into newer ones.
     pub foldable: Size,
+    /// For each version: whether it is foldable. `None`: none is.
+    pub folded: Option<BooleanBuffer>,
+    /// The dead and foldable versions count as average ones until they are weighed. They may have so many more bytes.
+    pub unweighed_bytes: u64,
     /// The times of the versions that stay, if some rows of the tree have expired.
     pub times: Option<Times>,
 }
@@ -73,15 +77,42 @@ pub(super) struct Times {
 }
 
 impl Survey {
-    /// Surveys the files of one tree.
-    pub async fn take(ssts: &[Arc<Sst>], rules: &Arc<Rules>, horizon: Sequence, batch_rows: usize) -> Result<Survey> {
+    /// Surveys the intact files of one tree. `widths` has those whose versions differ in width.
+    pub async fn take(
+        ssts: &[Arc<Sst>],
+        damaged: &[&FileMeta],
+        widths: &BTreeMap<FileId, Widths>,
+        rules: &Arc<Rules>,
+        horizon: Sequence,
+        batch_rows: usize,
+    ) -> Result<Survey> {
         let files = Vec::from_iter(ssts.iter().map(|sst| sst.meta()));
-        let mut marker = Marker::new(&files, rules, horizon);
+        let mut marker = Marker::new(&files, damaged, rules, horizon);
         for group in marker.groups() {
             let versions = Merge::keys(rules, group.iter().map(|at| ssts[*at].clone()), batch_rows);
             versions.walk(&mut |input, key, sequence, op| marker.see(group[input], key, sequence, op)).await?;
         }
-        Ok(marker.finish())
+        Ok(marker.finish(widths))
+    }
+
+    /// Takes over what was freed after the `previous` survey, if no flush has come since.
+    pub fn after(self, previous: &Survey) -> Survey {
+        Survey { freed_bytes: if self.newest <= previous.newest { previous.freed_bytes } else { 0 }, ..self }
+    }
+
+    /// Reads the widths of a file's versions, and gives its marked versions their own bytes.
+    pub async fn weigh(&mut self, sst: &Sst) -> Result<Widths> {
+        let marks = self.files.get_mut(&sst.meta().id);
+        let (kept, folded) = marks.as_ref().map(|marks| (marks.kept.clone(), marks.folded.clone())).unwrap_or_default();
+        let mut weighing = Weighing::new(kept, folded);
+        sst.weigh(&mut |bytes| weighing.see(bytes)).await?;
+
+        if let Some(marks) = marks {
+            marks.dead.bytes = weighing.dead_bytes as u64;
+            marks.foldable.bytes = weighing.foldable_bytes as u64;
+            marks.unweighed_bytes = 0;
+        }
+        Ok(weighing.widths())
     }
 
     /// For each version of `file`: whether it stays. `None`: all do.
@@ -92,6 +123,7 @@ impl Survey {
     /// Notes that the marked versions of `file` are gone. The tombstones that they held are still there.
     pub fn swept(&mut self, file: FileId) {
         if let Some(marks) = self.files.get_mut(&file) {
+            self.freed_bytes = self.freed_bytes.saturating_add(marks.dead.bytes);
             *marks = Marks { held: marks.held, foldable: marks.foldable, ..Marks::default() };
         }
     }
@@ -110,6 +142,8 @@ impl Survey {
 /// Marks versions. It must see those of each group in the order of a merge: by key, and then newest first.
 pub(super) struct Marker<'a> {
     files: &'a [&'a FileMeta],
+    /// Tells which rows the damaged files may have.
+    damaged: Retention,
     rules: &'a Rules,
     horizon: Sequence,
     hidden: Hidden,
@@ -120,7 +154,8 @@ pub(super) struct Marker<'a> {
 /// The marks of a file so far.
 struct Tally {
     kept: BooleanBufferBuilder,
-    foldable: u64,
+    /// It ends with the last foldable version.
+    folded: BooleanBufferBuilder,
     /// The number of tombstones that it holds, by their file.
     held: BTreeMap<usize, u64>,
     times: Option<Times>,
@@ -137,10 +172,13 @@ struct Row {
 }
 
 impl<'a> Marker<'a> {
-    pub fn new(files: &'a [&'a FileMeta], rules: &'a Rules, horizon: Sequence) -> Marker<'a> {
+    pub fn new(files: &'a [&'a FileMeta], damaged: &[&FileMeta], rules: &'a Rules, horizon: Sequence) -> Marker<'a> {
         let hidden = rules.ranges.upto(horizon);
-        let tally = |_| Tally { kept: BooleanBufferBuilder::new(0), foldable: 0, held: BTreeMap::new(), times: None };
-        Marker { files, rules, horizon, hidden, tallies: files.iter().map(tally).collect(), row: Row::default() }
+        let damaged = Retention { horizon, hidden, left: damaged.iter().map(|file| Left::of(file)).collect() };
+        let bits = || BooleanBufferBuilder::new(0);
+        let tally = |_| Tally { kept: bits(), folded: bits(), held: BTreeMap::new(), times: None };
+        let tallies = files.iter().map(tally).collect();
+        Marker { files, damaged, rules, horizon, hidden, tallies, row: Row::default() }
     }
 
     /// The files to read, by their positions. No two groups share a row. The other files have no dead version.
@@ -159,7 +197,8 @@ impl<'a> Marker<'a> {
         if self.hidden.hides(sequence, time) {
             return self.tallies[file].kept.append(false);
         }
-        let is_kept = sequence > self.horizon || self.rules.appends(sequence) || self.is_needed(file, key, op);
+        let is_kept =
+            sequence > self.horizon || self.rules.appends(sequence) || self.is_needed(file, key, sequence, op);
 
         let tally = &mut self.tallies[file];
         tally.kept.append(is_kept);
@@ -174,7 +213,7 @@ impl<'a> Marker<'a> {
     }
 
     /// Whether a read at the horizon needs this version, as far as the newer ones tell.
-    fn is_needed(&mut self, file: usize, key: &Key, op: Op) -> bool {
+    fn is_needed(&mut self, file: usize, key: &Key, sequence: Sequence, op: Op) -> bool {
         let is_newest = self.row.key.as_ref() != Some(key);
         if is_newest {
             self.row = Row { key: Some(key.clone()), ..Row::default() };
@@ -192,7 +231,16 @@ impl<'a> Marker<'a> {
         match op {
             Op::Put => {
                 self.row.is_closed = self.rules.mode() != MergeMode::LastNonNull;
-                self.tallies[file].foldable += u64::from(!is_newest);
+                // No merge folds two versions that may have one of a damaged file between them.
+                if !is_newest && !self.damaged.has_older(key, Sequence(u64::MAX)) {
+                    let tally = &mut self.tallies[file];
+                    tally.folded.resize(tally.kept.len());
+                    tally.folded.append(true);
+                }
+                true
+            }
+            Op::Delete if self.damaged.has_older(key, sequence) => {
+                self.row.is_closed = true;
                 true
             }
             Op::Delete => {
@@ -203,29 +251,38 @@ impl<'a> Marker<'a> {
         }
     }
 
-    pub fn finish(self) -> Survey {
+    pub fn finish(self, widths: &BTreeMap<FileId, Widths>) -> Survey {
         let marks = |(file, mut tally): (&&FileMeta, Tally)| {
             let kept = tally.kept.finish();
             assert!(kept.is_empty() || kept.len() as u64 == file.rows, "a survey has read only a part of {}", file.id);
-            let dead = (kept.len() - kept.count_set_bits()) as u64;
+            let dead = Size::part_of(file, (kept.len() - kept.count_set_bits()) as u64);
+            if !tally.folded.is_empty() {
+                tally.folded.resize(kept.len());
+            }
+            let folded = tally.folded.finish();
+            let foldable = Size::part_of(file, folded.count_set_bits() as u64);
+
+            let marked = dead + foldable;
+            let bytes_max = |widths: &Widths| widest(widths.classes.clone(), marked.versions).bytes;
             let marks = Marks {
-                kept: (dead > 0).then_some(kept),
-                dead: Size::part_of(file, dead),
+                kept: (dead.versions > 0).then_some(kept),
+                dead,
                 held: tally.held.iter().map(|(other, count)| Size::part_of(self.files[*other], *count)).sum(),
-                foldable: Size::part_of(file, tally.foldable),
+                foldable,
+                folded: (foldable.versions > 0).then_some(folded),
+                unweighed_bytes: widths.get(&file.id).map_or(0, bytes_max).saturating_sub(marked.bytes),
                 times: tally.times,
             };
             (file.id, marks)
         };
-        let survey = Survey {
+        Survey {
             horizon: self.horizon,
             hidden: self.hidden,
             newest: self.files.iter().map(|file| file.last_sequence).max().unwrap_or_default(),
             size: self.files.iter().map(|file| Size::of(file)).sum(),
-            was_futile: false,
+            freed_bytes: 0,
             files: self.files.iter().zip(self.tallies).map(marks).collect(),
-        };
-        Survey { was_futile: !survey.garbage().reaches(FUTILE_PERCENT, survey.size), ..survey }
+        }
     }
 }
 

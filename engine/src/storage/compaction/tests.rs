@@ -2,7 +2,8 @@
 //!
 //! - `unit UNIT`, `strategy [window=N] [active=N] [inactive=N] [small=N] [inputs=N] [output=BYTES] [strict=0|1] [dead=PERCENT]
 //!   [oldest=SEQUENCE]`: what is not named stays
-//! - `file ID keys=FIRST..LAST times=FIRST..LAST bytes=N [level=N] [rows=N] [dead=N] [sequence=N]`: times in units of the TIME INDEX; none: no TIME INDEX
+//! - `file ID keys=FIRST..LAST times=FIRST..LAST bytes=N [level=N] [rows=N] [dead=N] [sequence=N]`: times in units of the TIME INDEX; none: no TIME INDEX.
+//!   By default a row has one byte
 //! - `drop ID ..`
 //! - `runs`: how all files are cut into runs
 //! - `pick`: the window and its files
@@ -10,6 +11,7 @@
 //!   picked
 
 mod aging;
+mod growth;
 
 use std::collections::BTreeMap;
 use std::error::Error as StdError;
@@ -137,7 +139,7 @@ impl Script {
                 first_time: inputs.iter().map(|file| file.first_time).min().unwrap(),
                 last_time: inputs.iter().map(|file| file.last_time).max().unwrap(),
                 bytes: bytes / outputs,
-                rows: inputs.iter().map(|file| file.rows - file.dead).sum(),
+                rows: inputs.iter().map(|file| file.rows - file.dead).sum::<u64>().div_ceil(outputs),
                 dead: 0,
                 level: 1,
                 ..inputs[0].clone()
@@ -162,6 +164,7 @@ fn file(args: &mut ArgumentConsumer<'_>) -> Result<FileMeta, Box<dyn StdError>> 
         None => (i64::MIN, i64::MAX),
     };
     let sequence = Sequence(number(args, "sequence")?.unwrap_or(1));
+    let bytes = number(args, "bytes")?.unwrap_or(10);
     Ok(FileMeta {
         id,
         index: None,
@@ -171,9 +174,9 @@ fn file(args: &mut ArgumentConsumer<'_>) -> Result<FileMeta, Box<dyn StdError>> 
         last_time,
         first_sequence: sequence,
         last_sequence: sequence,
-        rows: number(args, "rows")?.unwrap_or(1),
+        rows: number(args, "rows")?.unwrap_or(bytes),
         dead: number(args, "dead")?.unwrap_or(0),
-        bytes: number(args, "bytes")?.unwrap_or(10),
+        bytes,
         level: number(args, "level")?.unwrap_or(0),
         checksum: 0,
         schema_version: 1,

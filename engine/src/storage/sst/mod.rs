@@ -14,6 +14,7 @@ mod fetch;
 mod overlap;
 mod reader;
 mod stretch;
+mod weigh;
 mod writer;
 
 pub use cache::BlockCache;

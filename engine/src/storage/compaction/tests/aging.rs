@@ -44,6 +44,7 @@ struct Model {
     rules: Rules,
     strategy: Strategy,
     version_bytes: u64,
+    shares_windows: bool,
     files: BTreeMap<FileId, (FileMeta, Vec<Stored>)>,
     survey: Survey,
     next_file: u64,
@@ -69,6 +70,7 @@ impl Model {
             rules: Rules::of(Arc::new(schema)),
             strategy: Strategy { window: if has_time { WINDOW } else { i64::MAX }, ..strategy },
             version_bytes,
+            shares_windows: false,
             files: BTreeMap::new(),
             survey: Survey::default(),
             next_file: 1,
@@ -151,10 +153,23 @@ impl Model {
         for tasks in 0..2_000 {
             let files = self.files.values().map(|(meta, _)| meta).collect();
             let (rules, survey, oldest) = (&self.rules, &self.survey, self.oldest());
-            let tree = Tree { files, dropped: BTreeMap::new(), rules, oldest, survey, room: u64::MAX };
+            let tree = Tree {
+                files,
+                damaged: Vec::new(),
+                widths: &BTreeMap::new(),
+                dropped: BTreeMap::new(),
+                rules,
+                oldest,
+                survey,
+                room: u64::MAX,
+                asked_at: (strategy.dead_percent == 0).then_some(self.sequence),
+                shares_windows: self.shares_windows,
+                may_weigh: false,
+            };
             match tree.next(strategy) {
                 None => return tasks,
                 Some(Task::Survey) => self.take_survey(),
+                Some(Task::Weigh(file)) => panic!("the versions of {file} have one width"),
                 Some(Task::Remove(files)) => files.into_iter().for_each(|file| {
                     self.files.remove(&file);
                     self.survey.swept(file);
@@ -180,14 +195,14 @@ impl Model {
 
     fn take_survey(&mut self) {
         let (files, contents): (Vec<_>, Vec<_>) = self.files.values().map(|(meta, versions)| (meta, versions)).unzip();
-        let mut marker = Marker::new(&files, &self.rules, self.oldest());
+        let mut marker = Marker::new(&files, &[], &self.rules, self.oldest());
         for group in marker.groups() {
             let mut versions = Vec::from_iter(group.iter().flat_map(|at| contents[*at].iter().map(|one| (*at, one))));
             versions.sort_by_key(|(_, one)| (&one.key, Reverse(one.sequence)));
             self.surveyed += versions.len() as u64;
             versions.into_iter().for_each(|(file, one)| marker.see(file, &one.key, one.sequence, one.op));
         }
-        self.survey = marker.finish();
+        self.survey = marker.finish(&BTreeMap::new());
     }
 
     /// Writes what [`Retention`] keeps of `versions`, whose files are already removed.
@@ -252,10 +267,10 @@ impl Model {
 }
 
 /// A xorshift generator. A case is too long for proptest to shrink.
-struct Dice(u64);
+pub(super) struct Dice(pub u64);
 
 impl Dice {
-    fn below(&mut self, bound: u64) -> u64 {
+    pub fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
@@ -299,11 +314,12 @@ fn age(load: Load, seed: u64) {
         small_files: dice.pick(&[8, 8, 3]),
         max_inputs: dice.pick(&[32, 32, 2]),
         output_bytes: dice.pick(&[1 << 29, 20 * version_bytes]),
-        dead_percent: 50,
+        dead_percent: 40,
     };
     let has_time = matches!(load, Load::Expiring) || dice.below(2) == 0;
     let mut model =
         Model::new(has_time, dice.pick(&[MergeMode::LastRow, MergeMode::LastNonNull]), strategy, version_bytes);
+    model.shares_windows = dice.below(2) == 0;
     let strategy = model.strategy.clone();
 
     // The versions that were rewritten or surveyed, for each flushed one, after each half of the run.

@@ -1,0 +1,129 @@
+//! The one rule of all merges: merge parts of similar size. A *part* is a sorted run, a file or a time window.
+//!
+//! Parts are *similar* if their sum is at least `growth` times the largest. Two bounds follow:
+//!
+//! * **Work.** A merge multiplies the size of each row's part by `growth`. So a row is rewritten a logarithmic number
+//!   of times.
+//! * **Reads.** Where no merge is due, each further run is a fixed fraction of all smaller ones together. So the number
+//!   of runs is logarithmic too.
+//!
+//! RocksDB's universal compaction also merges runs by their sizes. Its runs must be neighbours in age. Ours need not
+//! be, because each version has its sequence.
+
+use std::cmp::Reverse;
+use std::ops::Range;
+
+use super::size::Size;
+use crate::storage::sst::FileMeta;
+
+/// The growth of a merge of runs. Each run costs every read, so they wait for less than files do.
+const RUN_GROWTH: usize = 3;
+
+/// The growth of a merge of files or windows, of which a read by key opens only one.
+const FILE_GROWTH: usize = 7;
+
+/// Once the parts are this many times their limit, doubling the largest is enough. Sizes that vary widely need that.
+const CROWDED: usize = 3;
+
+/// When parts are merged.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rule {
+    /// So many similar parts may stay.
+    most: usize,
+    growth: usize,
+    /// The parts that one merge takes at most.
+    inputs: usize,
+}
+
+/// What the rule knows of a part.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Part {
+    pub weight: u64,
+    /// The length of its files.
+    pub bytes: u64,
+}
+
+/// Weighs the parts of one tree.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Scale {
+    version_bytes: u64,
+}
+
+impl Rule {
+    pub fn of_runs(most: usize, inputs: usize) -> Rule {
+        Rule::new(most, RUN_GROWTH, inputs)
+    }
+
+    /// `enough` similar files are merged.
+    pub fn of_files(enough: usize, inputs: usize) -> Rule {
+        Rule::new(enough.saturating_sub(1), FILE_GROWTH, inputs)
+    }
+
+    /// The growth is at most the limit, so one part above the limit is due if all are equal.
+    fn new(most: usize, growth: usize, inputs: usize) -> Rule {
+        Rule { most: most.max(1), growth: growth.min(most.max(1)), inputs: inputs.max(2) }
+    }
+
+    /// Makes the limit hold for parts of any size.
+    pub fn of_any_size(self) -> Rule {
+        Rule { growth: 1, ..self }
+    }
+
+    /// The parts to merge, of those that ascend by weight. Smaller ones join the similar ones, which costs little.
+    pub fn among_sorted(self, parts: &[Part]) -> Option<Range<usize>> {
+        self.starting_at(0, parts, u64::MAX)
+    }
+
+    /// The first neighbours to merge. Together they have at most `bytes_max`.
+    pub fn among_adjacent(self, parts: &[Part], bytes_max: u64) -> Option<Range<usize>> {
+        (0..parts.len().saturating_sub(self.most)).find_map(|first| self.starting_at(first, parts, bytes_max))
+    }
+
+    /// Finds the most parts from `first` on that are due.
+    fn starting_at(self, first: usize, parts: &[Part], bytes_max: u64) -> Option<Range<usize>> {
+        let (mut bytes, mut total, mut largest) = (0_u64, 0_u128, 0_u128);
+        let mut due = None;
+        for (count, part) in (1..).zip(&parts[first..]) {
+            bytes = bytes.saturating_add(part.bytes);
+            if bytes > bytes_max {
+                break;
+            }
+            total += u128::from(part.weight);
+            largest = largest.max(u128::from(part.weight));
+
+            let growth = if count > self.most.saturating_mul(CROWDED) { self.growth.min(2) } else { self.growth };
+            if count > self.most && total >= largest * growth as u128 {
+                due = Some(first..first + count);
+            }
+        }
+        Some(self.narrowed(due?, parts))
+    }
+
+    /// If one merge cannot take all parts that are `due`, it takes the most similar neighbours.
+    fn narrowed(self, due: Range<usize>, parts: &[Part]) -> Range<usize> {
+        let len = due.len().min(self.inputs);
+        let growth_permille = |first: &usize| {
+            let weights = parts[*first..*first + len].iter().map(|part| u128::from(part.weight));
+            Reverse(weights.clone().sum::<u128>() * 1_000 / weights.max().unwrap_or(0).max(1))
+        };
+        let first = (due.start..=due.end - len).min_by_key(growth_permille).unwrap_or(due.start);
+        first..first + len
+    }
+}
+
+impl Scale {
+    pub fn of(files: &[&FileMeta]) -> Scale {
+        let all: Size = files.iter().map(|file| Size::of(file)).sum();
+        Scale { version_bytes: (all.bytes / all.versions.max(1)).max(1) }
+    }
+
+    /// A part weighs its bytes, and the tree's average bytes for each version. Bytes alone would miss the growth of
+    /// rows that compress well, and versions alone the cost of wide rows.
+    pub fn part(self, files: &[&FileMeta]) -> Part {
+        let size: Size = files.iter().map(|file| Size::of(file)).sum();
+        Part {
+            weight: size.bytes.saturating_add(size.versions.saturating_mul(self.version_bytes)),
+            bytes: files.iter().map(|file| file.bytes).fold(0, u64::saturating_add),
+        }
+    }
+}
