@@ -20,6 +20,7 @@
 //! the error [`Partial`](crate::Error::Partial) names the regions that were written.
 
 mod admin;
+mod admission;
 mod change;
 mod check;
 mod checkpoint;
@@ -73,6 +74,7 @@ use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryPool};
 use seedbed_io::compute::Threads;
 use tokio::sync::Semaphore;
 
+pub(crate) use self::admission::{Admission, Pass, interruption};
 pub(crate) use self::cut::Cutter;
 use self::deadline::Deadline;
 pub(crate) use self::full_disks::added_bytes;
@@ -134,6 +136,7 @@ struct Shared {
     view_reads: ViewReads,
     /// Limits the requests that wait for a cut. Each occupies a slot of its connection, which writes need too.
     cut_slots: Semaphore,
+    admission: Admission,
 }
 
 impl Frontend {
@@ -166,6 +169,7 @@ impl Frontend {
             query_tasks: AtomicU64::new(0),
             view_reads,
             cut_slots,
+            admission: Admission::default(),
         };
         Frontend { shared: Arc::new(shared) }
     }
@@ -218,6 +222,10 @@ impl Frontend {
     /// Sends `request` to the leader of meta. Times out after `within`.
     pub async fn ask_meta(&self, request: MetaRequest, within: Duration) -> Result<MetaAnswer> {
         self.routes().meta(request, Deadline::after(within)).await.result
+    }
+
+    pub(crate) fn admission(&self) -> &Admission {
+        &self.shared.admission
     }
 
     fn routes(&self) -> &Routes {

@@ -43,6 +43,14 @@ pub struct FullOptions {
     /// A replica that has left its region stays in the node's trash for this long, unless the disk needs the room. 0: it is deleted.
     #[serde(default = "trash_keep_ms")]
     pub trash_keep_ms: u64,
+    /// The longest time from SIGTERM to the end of the node. It hands over, dismisses its clients and flushes in that time.
+    /// Running statements get half of it. 0: the node stops at once.
+    #[serde(default = "drain_timeout_ms")]
+    pub drain_timeout_ms: u64,
+}
+
+fn drain_timeout_ms() -> u64 {
+    20_000
 }
 
 fn sink_batch_bytes() -> u64 {
@@ -86,6 +94,7 @@ impl From<Options> for FullOptions {
             sink_batch_bytes: sink_batch_bytes(),
             sink_interval_ms: sink_interval_ms(),
             trash_keep_ms: trash_keep_ms(),
+            drain_timeout_ms: drain_timeout_ms(),
         }
     }
 }
@@ -116,6 +125,10 @@ impl FullOptions {
         }
         if self.trash_keep_ms > YEAR_MS {
             let message = format!("trash_keep_ms = {}: must be 0 to {YEAR_MS}", self.trash_keep_ms);
+            return Err(Error::invalid(Invalid::Option, message));
+        }
+        if self.drain_timeout_ms > YEAR_MS {
+            let message = format!("drain_timeout_ms = {}: must be 0 to {YEAR_MS}", self.drain_timeout_ms);
             return Err(Error::invalid(Invalid::Option, message));
         }
         for (name, value, most) in [

@@ -60,6 +60,11 @@ impl Block {
         self.savepoints.clear();
     }
 
+    /// Whether the client may expect a rollback of something that is committed.
+    pub fn has_open_writes(&self) -> bool {
+        self.is_open && self.has_written
+    }
+
     /// The client was sent an error.
     pub fn note_error(&mut self) {
         self.has_failed = self.is_open;

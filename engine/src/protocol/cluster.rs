@@ -1,9 +1,11 @@
 //! An operator's changes to the cluster, and their status.
 
+use std::fmt;
+
 use serde::{Deserialize, Deserializer, Serialize};
 
 pub use crate::catalog::ClusterChange;
-use crate::types::{NodeId, TableId, Timestamp};
+use crate::types::{NodeId, RegionId, TableId, Timestamp};
 
 /// A node's place in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,4 +110,36 @@ pub(crate) struct NodeStatus {
     pub has_meta: bool,
     /// What its removal, or the repair of its replicas, waits for.
     pub waits_for: Option<String>,
+}
+
+/// Why no other node should stop yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Lag {
+    /// The node is opening its store.
+    Starting,
+    /// It is about to stop itself.
+    Draining,
+    /// It follows a leader on this node, which has not said how far it is.
+    #[non_exhaustive]
+    Unanswered(NodeId),
+    /// One of its replicas is behind the others.
+    #[non_exhaustive]
+    Behind {
+        /// The first such region.
+        region: RegionId,
+        /// The entries that the replica has yet to apply.
+        entries: u64,
+    },
+}
+
+impl fmt::Display for Lag {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Lag::Starting => f.write_str("it is opening its store"),
+            Lag::Draining => f.write_str("it is shutting down"),
+            Lag::Unanswered(leader) => write!(f, "{leader} has not told it how far its regions are"),
+            Lag::Behind { region, entries } => write!(f, "its replica of region {region} is {entries} entries behind"),
+        }
+    }
 }

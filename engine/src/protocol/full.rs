@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::cluster::Lag;
 use super::cut::{CutAnswer, CutId, Goal, Probe, Probed};
 use super::inventory::Inventory;
 use super::region::{Absorb, ScanRequest};
@@ -118,6 +119,12 @@ pub enum FullRequest {
     /// Tells meta's leader that this node has stored a roster with its own removal. The answer is `Done`.
     #[non_exhaustive]
     Depart(NodeId),
+    /// As [`Request::Transfer`], but only if `to` catches up soon. `applied` is from its latest status. The answer is
+    /// `Done` in either case.
+    #[non_exhaustive]
+    HandOver { region: RegionId, to: ReplicaId, applied: Option<LogId> },
+    /// The answer is [`FullResponse::Lag`]. It may take `rpc_timeout_ms` and `election_min_ms`.
+    Lag,
 }
 
 /// Declares the kinds from one list, so that a request cannot lack a kind, and a kind cannot lack a name.
@@ -174,6 +181,8 @@ later_kinds! {
     SetAside = "set_aside",
     Trash | DescribeTrash | ScanTrash | LendTrash = "trash",
     Copied = "copied",
+    HandOver = "hand_over",
+    Lag = "lag",
 }
 
 /// The successor of [`Response`], whose variants are frozen.
@@ -216,6 +225,9 @@ pub enum FullResponse {
     /// When a node last had a request from each peer.
     #[non_exhaustive]
     Silences(Silences),
+    /// None: the node has caught up.
+    #[non_exhaustive]
+    Lag(Option<Lag>),
 }
 
 impl FullResponse {
@@ -263,7 +275,9 @@ impl FullRequest {
             | FullRequest::Fence(_)
             | FullRequest::Depart(_)
             | FullRequest::Copied(_)
+            | FullRequest::Lag
             | FullRequest::ConfirmFenced { .. } => Kind::Status,
+            FullRequest::HandOver { .. } => Kind::Transfer,
             FullRequest::SetAside { .. } => Kind::DropReplica,
             FullRequest::Trash => Kind::Files,
             FullRequest::DescribeTrash(_) | FullRequest::ScanTrash { .. } => Kind::Scan,
@@ -307,6 +321,7 @@ impl FullRequest {
     pub(crate) fn into_base(self) -> Result<Request> {
         match self {
             FullRequest::Base(request) => Ok(request),
+            FullRequest::HandOver { region, to, .. } => Ok(Request::Transfer { region, to }),
             other => {
                 Err(Error::invalid(Invalid::Request, format!("the request {} is not supported here", other.name())))
             }

@@ -57,6 +57,8 @@ pub(super) struct Lease {
     /// Wakes the requests that wait for the lease.
     answered: Notify,
     started: Instant,
+    /// When the first beats were sent. Before that the store was being opened, and no peer could vouch.
+    beating_since: Mutex<Option<Instant>>,
     /// When the last request of each peer has arrived.
     heard: Mutex<BTreeMap<NodeId, Instant>>,
     /// When the node has last asked by itself for a lease that had ended.
@@ -99,6 +101,7 @@ impl Lease {
             due: watch::Sender::new(()),
             answered: Notify::new(),
             started,
+            beating_since: Mutex::default(),
             heard: Mutex::default(),
             retried: Mutex::new(started),
             is_lost: AtomicBool::new(false),
@@ -275,7 +278,8 @@ impl Leased for Lease {
 impl Vouches for Lease {
     fn tick(&self) {
         // A node that starts has the time of one lease to get its first.
-        let age = self.tally().age(Moment::now(self.clock.as_ref())).min(self.started.elapsed());
+        let since = *self.beating_since.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(Instant::now);
+        let age = self.tally().age(Moment::now(self.clock.as_ref())).min(since.elapsed());
         if (LEASE / 2..LEASE).contains(&age) || age >= LEASE && self.begin_retry() {
             self.due.send_replace(());
         }

@@ -1,7 +1,8 @@
 //! One node: it hosts replicas of regions and of meta, and serves its peers and clients.
 //!
 //! [`Node::run`] opens the store (identity, log, replicas) and serves requests. `node` dispatches each request to a
-//! handler of the `store`. `fills` and `expiry` run the background work of leaders.
+//! handler of the `store`. `fills` and `expiry` run the background work of leaders. `drain` precedes a clean stop,
+//! and `lag` says when a node has caught up after one.
 //!
 //! Recovery depends on what failed:
 //!
@@ -12,11 +13,13 @@
 
 mod ballast;
 mod disk_watch;
+mod drain;
 mod expiry;
 mod fills;
 mod follower;
 mod identity;
 mod inspect;
+mod lag;
 mod lease;
 mod membership;
 mod meta_replica;
