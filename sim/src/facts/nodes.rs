@@ -62,6 +62,11 @@ impl Nodes {
         self.halted.contains(&node) || self.is_killed(node)
     }
 
+    /// Whether the node is down because it has stopped by itself.
+    pub fn has_stopped(&self, node: NodeId) -> bool {
+        self.outages.get(&node).is_some_and(|outage| matches!(outage.cause, Cause::Stop(_)))
+    }
+
     /// The number of nodes that were killed and have not started again.
     pub fn killed(&self) -> usize {
         self.outages.values().filter(|outage| outage.is_killed).count()

@@ -163,7 +163,7 @@ fn intrusion(recipe: &Recipe, scenario: &Scenario, point: &Point, draws: &Draws)
             |count| draws.range(format_args!("lasting/{}", drawn.replace(drawn.get() + 1)), 0..count as u64) as usize;
         Some(lasting::draw_outage(scenario.cluster.nodes.into(), &scenario.cluster.options, &draw)?.1)
     };
-    match draws.range("intrusion", 0..26) {
+    match draws.range("intrusion", 0..28) {
         0..3 => Some(Fault::PowerLoss(Death { target, restart_after: lasts })),
         3 => Some(Fault::PowerLoss(Death { target: Target::EveryNode, restart_after: lasts })),
         4..6 => Some(Fault::Crash(Death { target, restart_after: lasts })),
@@ -179,6 +179,7 @@ fn intrusion(recipe: &Recipe, scenario: &Scenario, point: &Point, draws: &Draws)
             super::statements::draw(scenario, point, draws).map(Fault::Sql)
         }
         22..25 => lasting(),
+        25..27 => Some(Fault::Stop(Death { target, restart_after: lasts })),
         _ => None,
     }
 }

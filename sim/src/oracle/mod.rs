@@ -43,6 +43,7 @@ mod scans;
 pub(crate) mod sinks;
 mod sources;
 pub(crate) mod statements;
+pub(crate) mod stops;
 mod stored;
 pub(crate) mod truth;
 mod views;
@@ -113,6 +114,8 @@ pub(crate) const REGIONS_BESIDE_FAULTS: &str = "availability/regions_beside_faul
 pub(crate) const READS: &str = "ledger/reads";
 /// The checks of [`harm`].
 pub(crate) const LAST_COPY: &str = "availability/last_copy";
+/// The promises of a clean [stop](stops).
+pub(crate) const STOPS: &str = "availability/stops";
 /// The demand that the scrub removes latent damage.
 pub(crate) const SCRUB: &str = "disk_images/scrub";
 /// The bounds on the rows that a fill reads again, and on the time that it idles.
@@ -132,6 +135,7 @@ pub(crate) const PARTS: &[&str] = &[
     REGIONS,
     REGIONS_BESIDE_FAULTS,
     LAST_COPY,
+    STOPS,
     READS,
     SCRUB,
     REREADS,

@@ -108,6 +108,7 @@ worded! {
         #[serde(alias = "open_change")]
         ReliesOnSickNode = "a region needs the sick node for its majority",
         OtherFaults = "other faults were in effect",
+        ShortDrain = "drain_timeout_ms was too short for the node's work",
 
         // What a region is not owed.
         #[serde(alias = "apart_from_meta")]

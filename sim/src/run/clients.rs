@@ -33,6 +33,7 @@ use super::hub::{Hub, now};
 use super::steps::has_timed_out;
 use crate::oracle::model::{Row, row_at};
 use crate::oracle::reference::rows::shown_columns;
+use crate::oracle::stops::Unanswered;
 use crate::oracle::{Job, SILENT, ViewOracle, judge_checksums};
 use crate::outcome::account::Skip;
 use crate::plan::model::Plan;
@@ -67,6 +68,7 @@ struct Shared {
     answered: u64,
     history: BTreeMap<String, Vec<u32>>,
     refused_as_full: u64,
+    unanswered: Vec<Unanswered>,
 }
 
 /// A statement in flight.
@@ -75,6 +77,7 @@ struct Asked<'a> {
     client: &'a str,
     /// The client in one word.
     word: String,
+    sent: Duration,
     /// When it was sent, if it is a write and the run measures costs.
     write_sent: Option<Duration>,
 }
@@ -144,11 +147,25 @@ impl Clients {
         self.hub.trace().event(now(), CLIENTS.0, "statement.begins", what.as_bytes(), text);
         self.hub.state().logbook.sent(now(), number, client, what);
         let write_sent = (self.hub.meter().is_some() && kind(what).is_some_and(Kind::is_write)).then(now);
-        Asked { number, client, word, write_sent }
+        Asked { number, client, word, sent: now(), write_sent }
+    }
+
+    /// Keeps an unknown outcome that came before the statement's time was nearly over. No clean stop may cause one.
+    fn note_outcome<T>(&self, asked: &Asked<'_>, within: Duration, native_port: Option<NodeId>, result: &Result<T>) {
+        if let Err(err @ Error::Unknown { .. }) = result
+            && now() - asked.sent < within / 2
+        {
+            let text = format!("statement {} of {}: {err}", asked.number, asked.client);
+            self.shared().unanswered.push(Unanswered { sent: asked.sent, at: now(), native_port, text });
+        }
+    }
+
+    pub(super) fn with_unanswered<T>(&self, read: impl FnOnce(&[Unanswered]) -> T) -> T {
+        read(&self.shared().unanswered)
     }
 
     fn answered_with<T>(&self, asked: Asked<'_>, answer: &str, result: &Result<T>) {
-        let Asked { number, client, word, write_sent } = asked;
+        let Asked { number, client, word, write_sent, .. } = asked;
         self.hub.record_answer();
         if let Some((meter, sent)) = self.hub.meter().zip(write_sent) {
             meter.on_write(now() - sent);
@@ -192,6 +209,7 @@ impl Clients {
             madsim::time::sleep(Duration::from_millis(200)).await;
             output = followed.run(&session, session.execute_within(sql, until.saturating_sub(now()))).await;
         }
+        self.note_outcome(&asked, within, None, &output);
         self.answered_with(asked, &answer_text(&output), &output);
         if let Ok(Output::Rows { batches, .. }) = &output {
             self.selected(sql, batches.iter().map(|batch| batch.num_rows() as u64).sum());
@@ -309,6 +327,7 @@ impl Clients {
             Ok(_) => "something else".to_string(),
             Err(err) => err.code().to_string(),
         };
+        self.note_outcome(&asked, within, Some(node), &answer);
         self.answered_with(asked, &told, &answer);
         let output = answer.and_then(|answer| {
             let Response::Sql(answer) = answer else { return Err(Error::Stopped) };
@@ -350,6 +369,7 @@ impl Clients {
         if let Some(connection) = connection.filter(|_| settings.session_statements.is_none_or(|most| used < most)) {
             self.shared().connections.entry(place).or_default().push((connection, used));
         }
+        self.note_outcome(&asked, within, None, &output);
         self.answered_with(asked, &answer_text(&output), &output);
         if let Ok(Output::Rows { batches, .. }) = &output {
             self.selected(sql, batches.iter().map(|batch| batch.num_rows() as u64).sum());

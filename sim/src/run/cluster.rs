@@ -4,6 +4,7 @@
 //! A kill stops the node's tasks, then its network, then its disk. The dead process has no effect after the kill
 //! returns. A start calls `Node::run` on the disk's current contents, as the server does.
 
+mod drains;
 mod members;
 mod restore;
 
@@ -30,6 +31,8 @@ use engine::types::{NodeId, RegionId};
 use engine::{Error, Result};
 use madsim::runtime::{Handle, NodeHandle};
 
+use self::drains::Drain;
+pub(super) use self::drains::Exit;
 use self::members::Store;
 use self::restore::restore;
 use super::exposure::Exposure;
@@ -139,6 +142,7 @@ struct State {
     reconfigured: u64,
     /// The process ended by itself.
     stopped: Option<Stop>,
+    drain: Drain,
     /// The state of its store.
     store: Store,
 }
@@ -408,6 +412,7 @@ impl Cluster {
         state.up = true;
         state.start += 1;
         state.stopped = None;
+        state.drain = Drain::NotAsked;
         let start = state.start;
         drop(state);
         let runtime = Handle::current();
@@ -436,7 +441,9 @@ impl Cluster {
                 None => cluster.run_node(config, options, seams, brokers, start).await,
             };
             let mut state = cluster.machine(node).state();
-            if state.start == start {
+            if state.start == start && state.drain == Drain::Running && ended.is_ok() {
+                state.drain = Drain::Done;
+            } else if state.start == start {
                 state.up = false;
                 state.node = None;
                 state.stopped = ended.err();
@@ -506,7 +513,8 @@ impl Cluster {
             std::mem::take(&mut state.up)
         };
         if was_up {
-            self.tell(node, "down.begins", if power { " power loss" } else { " crash" });
+            let how = if machine.state().drain == Drain::Done { " clean stop" } else { " crash" };
+            self.tell(node, "down.begins", if power { " power loss" } else { how });
         }
         if power && was_paused {
             // Cut the network first. Suspended tasks are dropped at once, which would close their connections cleanly.

@@ -49,6 +49,8 @@ const CASES: &[Case] = {
         case("power_loss = 'n2', restart_after = '100ms'", NoTarget),
         case("crash = 'n2', restart_after = '100ms'", NoTarget),
         case("restart = 'n2'", NoTarget),
+        case("stop = 'n2', restart_after = '100ms'", NoTarget),
+        case("rolling_restart = 'n2'", NoTarget),
         case("crash_loop = 'n2', times = 2, every = '100ms'", NoTarget),
         case("wipe = 'n2', restart_after = '100ms'", NoTarget),
         case("wipe_replica = 'n2', restart_after = '100ms'", NoTarget),
@@ -176,7 +178,7 @@ fn every_verb_works_in_a_step_a_rule_and_a_mute_and_is_vacuous_without_work() {
 
 #[test]
 fn the_released_reader_refuses_each_newer_fault() {
-    let newer = ["corrupt", "crowd", "slow_cpu", "producers", "isolate_from_brokers"];
+    let newer = ["corrupt", "crowd", "slow_cpu", "producers", "isolate_from_brokers", "stop", "rolling_restart"];
     for case in CASES.iter().filter(|case| newer.contains(&case.verb().as_str())) {
         let parse = |text: String| sim::scenario::parse(&text, "x", "x", ".".as_ref());
         let plan = sim::plan::Plan::resolve(&parse(case.scenario("{ crash = 'n1' }", "")).unwrap(), 1);

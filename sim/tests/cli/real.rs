@@ -55,6 +55,16 @@ fn rows_return_from_the_trash_of_a_real_disk() {
 
 #[test]
 #[ignore = "needs the real server"]
+fn a_fill_survives_a_rolling_restart_of_real_processes() {
+    let project = project(&[]);
+    let scenario = include_str!("../../../scenarios/restart/rolling_restart_during_fills.toml");
+    project.write("scenarios/roll.toml", scenario);
+    project.sim("run roll --real server --seeds 1..1", 0);
+    assert_eq!(servers(&project), 0);
+}
+
+#[test]
+#[ignore = "needs the real server"]
 fn another_fill_fails_and_keeps_the_stores() {
     let project = project(&["resume_on_a_single_node"]);
     project.write("snapshots/resume/resume_on_a_single_node.fill.snap", "---\n---\nanother fill\n");

@@ -264,6 +264,28 @@ impl Walk {
         self.note_kind("rule", kind);
     }
 
+    /// May add a clean stop or a rolling restart to a finished walk. The draws have their own stream.
+    pub(super) fn add_clean_stop(&mut self, seed: u64) {
+        let dice = Dice::new(seed ^ (11 << 60));
+        if !self.faults.are_injected() || self.faults.only_intrude || !dice.percent(15) {
+            return;
+        }
+
+        let kind = dice.pick(&[StormKind::Stop, StormKind::Stop, StormKind::RollingRestart]);
+        let Some(fault) = self.draw_kind(kind, Target::It, seed) else { return };
+        let rule = match dice.any(self.catalog.jobs.iter().filter(|job| job.name.starts_with('v'))) {
+            Some(job) if dice.percent(50) => build::rule_in_fill(&job.name, dice.pick(PROGRESS), false, fault),
+            _ => build::rule(named(dice.pick(&["WriteProposed", "ProcedureStep"])), dice.spread(1, 6), fault),
+        };
+        self.scenario.add_rule(rule);
+        self.note_kind("rule", kind);
+
+        // The bound then ends the drain in any of its steps.
+        if dice.percent(25) {
+            self.scenario.cluster.options.drain_timeout_ms = dice.pick(&[0, 10, 60, 400]);
+        }
+    }
+
     /// May aim at the later kinds of request. They are rare among those of their class, which use up other faults.
     pub(super) fn aim_at_later_requests(&mut self, seed: u64) {
         let dice = Dice::new(seed ^ (3 << 60));

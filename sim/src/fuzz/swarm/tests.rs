@@ -139,6 +139,7 @@ fn every_option_message_type_and_fault_is_generated() {
     );
     wanted.extend(["corrupt", "crowd", "slow_cpu", "producers", "isolate_from_brokers"].map(|it| format!("rule:{it}")));
     wanted.extend(crate::scenario::fault::wear::StoredFile::WORDS.iter().map(|file| format!("corrupted:{file}")));
+    wanted.extend(["stop", "rolling_restart"].map(|it| format!("rule:{it}")));
     wanted.extend(["option", "SET"].map(|how| format!("view_reads:{how}")));
     wanted.extend(["hold", "drain", "verify", "release"].map(|step| format!("trigger:cut {step}")));
     let mut kinds =

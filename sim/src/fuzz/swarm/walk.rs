@@ -156,6 +156,7 @@ impl Walk {
             walk.add_consistent_reads(seed);
             walk.add_slow_cpus(seed);
             walk.add_drawn_fault(seed);
+            walk.add_clean_stop(seed);
             walk.aim_at_later_requests(seed);
             return Some(walk);
         }

@@ -110,6 +110,10 @@ impl Logbook {
             }
             Input::Later(_, event) => self.push(Entry::new(at, node.0, What::Later(event.clone()))),
             Input::Crash { power: true, .. } => self.note(at, node.0, "down", &format!("{node} lost power")),
+            // The process of a node that has stopped is only removed.
+            Input::Crash { .. } if model.nodes.has_stopped(node) => {
+                self.note(at, node.0, "down", &format!("{node} exited"))
+            }
             Input::Crash { power: false, .. } => self.note(at, node.0, "down", &format!("{node} crashed")),
             _ => {}
         }

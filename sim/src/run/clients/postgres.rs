@@ -1,6 +1,7 @@
 //! A client of the PostgreSQL port. It shares no code with the port: its messages and its SCRAM come from `postgres-protocol`.
 //!
 //! Like a real driver it never resends a statement, and it learns from the SQLSTATE alone whether a failed write may have been applied.
+//! The exception is 57P01: the node has not run the statement, so the client connects again, as a pool does.
 
 mod rows;
 
@@ -44,6 +45,22 @@ pub(super) async fn execute(
     within: Duration,
 ) -> (Result<Output>, Option<Connection>) {
     let until = now() + within;
+    loop {
+        match attempt(net, addr, client, idle.take(), sql, until).await {
+            (Err(Error::Stopped), None) => {}
+            ended => return ended,
+        }
+    }
+}
+
+async fn attempt(
+    net: &dyn Net,
+    addr: &str,
+    client: &Client,
+    mut idle: Option<Connection>,
+    sql: &str,
+    until: Duration,
+) -> (Result<Output>, Option<Connection>) {
     let left = || until.saturating_sub(now());
     let mut connection = loop {
         if left().is_zero() {

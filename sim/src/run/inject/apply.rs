@@ -35,6 +35,8 @@ impl Injector {
         let (reach, it) = (injection.reach, injection.it);
         match fault {
             Fault::PowerLoss(death) | Fault::Crash(death) => self.kill_nodes(injection, death).await,
+            Fault::Stop(death) => self.stop_nodes(injection, death).await,
+            Fault::RollingRestart(death) => self.roll(injection, death).await,
             Fault::Restart(target) => self.restart_nodes(injection, target).await,
             Fault::AddNode(target) => self.add_nodes(injection, target).await,
             Fault::RemoveNode(target) => self.remove_nodes(injection, target).await,

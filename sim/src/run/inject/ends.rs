@@ -108,6 +108,13 @@ impl Injector {
         }
     }
 
+    /// Sets what the fault of this account would lack if it ended now.
+    pub(super) fn fall_short(&self, label: &str, shortfall: Option<Effect>) {
+        let shortfalls = &mut self.shared().ends.shortfalls;
+        shortfalls.remove(label);
+        shortfalls.extend(shortfall.map(|shortfall| (label.to_string(), shortfall)));
+    }
+
     /// The real figure and the remedy, if the fault of this account was lifted before its written end.
     pub(in crate::run) fn shortfall_of(&self, label: &str) -> Option<Effect> {
         self.shared().ends.shortfalls.get(label).cloned()

@@ -6,7 +6,7 @@
 //! | `images` | power losses of copies of a disk, which the cluster does not notice |
 //! | `reads` | reads of a new leader, of the old one, and of an index that has just been filled |
 //! | `targets`, `roles` | which nodes it hits, and which can play a role now |
-//! | `apply` | what each kind does, with `processes`, `transfers`, `links`, `disks`, `holds`, `members`, `wear` and `wipes` |
+//! | `apply` | what each kind does, with `processes`, `stops`, `transfers`, `links`, `disks`, `holds`, `members`, `wear` and `wipes` |
 //! | `accounts`, `ends`, `fills`, `history`, `pairs` | what it did, for the report |
 
 mod accounts;
@@ -30,6 +30,7 @@ mod processes;
 mod reads;
 mod roles;
 mod schedule;
+mod stops;
 mod targets;
 mod transfers;
 mod wear;
@@ -232,7 +233,8 @@ impl Injector {
 
     fn end(&self, injection: &Injection, hit: bool) {
         let Injection { name, fault, .. } = injection;
-        if hit {
+        // A clean stop is over by now, and has recorded its own time.
+        if hit && !matches!(fault, Fault::Stop(_) | Fault::RollingRestart(_)) {
             self.follow_end(injection);
             self.history.pairs(|pairs| pairs.add_fault(now(), &injection.label, fault));
         }
@@ -312,6 +314,7 @@ impl Injector {
             shared.cuts.clear();
             shared.aims.clear();
         }
+        self.end_drains();
         self.cluster.tap().clear();
         self.cluster.cpus().calm();
         self.cluster.kafka().into_iter().for_each(|kafka| kafka.calm());

@@ -107,6 +107,11 @@ impl Pairs {
         ends.fold(self.ending_until, Duration::max)
     }
 
+    /// The verbs of the faults that were in effect at `since` or later.
+    pub(super) fn verbs_since(&self, since: Duration) -> Vec<&'static str> {
+        self.faults.iter().filter(|fault| *fault.span.end() >= since).map(|fault| fault.verb).collect()
+    }
+
     pub(super) fn end_faults(&mut self, at: Duration, is_ended: impl Fn(Option<End>) -> bool) {
         for fault in self.faults.iter_mut().filter(|fault| is_ended(fault.awaits)) {
             fault.span = *fault.span.start()..=at.min(*fault.span.end());

@@ -82,7 +82,10 @@ impl Real {
             self.trouble.send_replace(Some(format!("{} cannot run {node}: {err}", self.servers.program.display())));
             return std::future::pending().await;
         }
-        let Some((process, _)) = self.running().remove(&node) else { return std::future::pending().await };
+        let Some((mut process, _)) = self.running().remove(&node) else { return std::future::pending().await };
+        if process.has_stopped_cleanly() {
+            return Ok(());
+        }
         Err(Stop(Error::Unknown { message: process.last_words(node) }))
     }
 
@@ -118,6 +121,13 @@ impl Real {
             () = relay::inbound(listener, port) => {}
         }
         Ok(())
+    }
+
+    /// Sends SIGTERM. None: the process does not handle that yet.
+    pub(super) fn terminate(&self, node: NodeId) -> Option<()> {
+        let running = self.running();
+        let (process, port) = running.get(&node)?;
+        port.map(|_| process.terminate())
     }
 
     /// Sends SIGKILL, and waits for the process to end.

@@ -14,6 +14,8 @@ use engine::event::{Event, Events};
 use engine::options::FullOptions;
 use engine::server::NodeConfig;
 use engine::types::NodeId;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::json;
 
 use super::when_ready;
@@ -58,6 +60,16 @@ impl Process {
             .stderr(OpenOptions::new().create(true).append(true).open(&log)?)
             .spawn()?;
         Ok((Process { child, log: log.clone() }, Link { socket: BufReader::new(ours), clock, log }))
+    }
+
+    pub(super) fn terminate(&self) {
+        // It may have ended already. Its id stays taken until it is waited for.
+        let _ = kill(Pid::from_raw(self.child.id() as i32), Signal::SIGTERM);
+    }
+
+    /// Waits for the end of the process. Only a drain ends it with success.
+    pub(super) fn has_stopped_cleanly(&mut self) -> bool {
+        self.child.wait().is_ok_and(|status| status.success())
     }
 
     /// Why a process has ended by itself.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::network::{FrameKind, MessageFault};
 use super::producers::ProducerFault;
-use super::properties::{End, Kill, Loss, Meets, Outage, Properties, Role, dies, erases, hits};
+use super::properties::{End, Kill, Loss, Meets, Outage, Properties, Role, dies, erases, hits, stops};
 use super::wear::{Corrupt, Crowd, SlowCpu};
 use super::{Cutoff, Death, Direction, DiskFault, Hold, Side, SlowLink, Stay};
 use crate::scenario::kafka::BrokerFault;
@@ -168,6 +168,10 @@ pub(crate) enum Fault {
     Producers(ProducerFault),
     /// Cuts nodes off from all brokers, and from nothing else.
     IsolateFromBrokers(Stay),
+    /// The process gets SIGTERM: the node drains, and exits.
+    Stop(Death),
+    /// Stops and starts the nodes one by one, and waits for the cluster after each.
+    RollingRestart(Death),
 }
 
 impl Fault {
@@ -191,6 +195,8 @@ impl Fault {
                 ..hits("restart", Meets::Process, [target])
             }
             .causing("restart of", Interrupted),
+            Fault::Stop(death) => stops("stop", "clean stop of", death).until(death.restart_after, Restart),
+            Fault::RollingRestart(death) => stops("rolling_restart", "rolling restart of", death),
             Fault::CrashLoop { target, .. } => {
                 Properties { kills: Some(Kill::Process), ..hits("crash_loop", Meets::Process, [target]) }
             }
@@ -269,6 +275,7 @@ impl Fault {
             PowerLoss(death) | Crash(death) | Wipe(death) | WipeReplica(death) | WipeLog(death) | LoseLogEnd(death) => {
                 Some(&mut death.restart_after)
             }
+            Stop(death) | RollingRestart(death) => Some(&mut death.restart_after),
             Pause(stay) | Starve(stay) | IsolateFromBrokers(stay) => Some(&mut stay.lasts),
             Slow { lasts, .. } | Partition { lasts, .. } | Clog { lasts, .. } | Clock { lasts, .. } => Some(lasts),
             Isolate(it) => Some(&mut it.lasts),
@@ -330,6 +337,10 @@ impl fmt::Display for Fault {
         let (what, lasts) = match self {
             Fault::PowerLoss(death) => (format!("power loss of {}{}", death.target, back(&death.restart_after)), None),
             Fault::Crash(death) => (format!("crash of {}{}", death.target, back(&death.restart_after)), None),
+            Fault::Stop(death) => (format!("clean stop of {}{}", death.target, back(&death.restart_after)), None),
+            Fault::RollingRestart(of) => {
+                (format!("rolling restart of {}{}", of.target, clause(", each down for ", &of.restart_after, "")), None)
+            }
             Fault::Restart(target) => (format!("restart of {target}"), None),
             Fault::AddNode(target) => (format!("addition of {target}"), None),
             Fault::RemoveNode(target) => (format!("removal of {target}"), None),

@@ -46,6 +46,10 @@ pub(super) fn verbs() -> Vec<Key> {
         death("power_loss", "Powers these nodes off. Unsynced writes may be lost, and peers are not notified."),
         death("crash", "Kills the process on these nodes. The page cache survives, and peers see closed connections."),
         target("restart", "Starts these nodes. A running node is crashed first."),
+        death("stop", "Stops these nodes cleanly, as SIGTERM does. It returns when they have drained and exited, and with \
+            `restart_after` when they start again."),
+        death("rolling_restart", "Stops these nodes cleanly and starts them again, one by one. It runs `WAIT FOR CLUSTER` \
+            after each. A node starts at once, or after `restart_after`."),
         target("crash_loop", "Kills the process on these nodes repeatedly, each time soon after it starts.")
             .beside(&["times", "every"]),
         death("wipe", "Powers these nodes off and erases their disks. Without `restart_after` they never \

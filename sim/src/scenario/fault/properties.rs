@@ -172,6 +172,12 @@ pub(super) fn dies<'a>(
     Properties { kills: Some(kill), destroys, ..down.until(death.restart_after, End::Restart) }
 }
 
+/// The process ends only after its drain, so this is no death within an event.
+pub(super) fn stops<'a>(verb: &'static str, noun: &'static str, death: &'a Death) -> Properties<'a> {
+    let ends = hits(verb, Meets::Process, [&death.target]).causing(noun, Outage::Interrupted);
+    Properties { kills: Some(Kill::Process), ..ends }
+}
+
 pub(super) fn erases<'a>(verb: &'static str, noun: &'static str, death: &'a Death) -> Properties<'a> {
     Properties { meets: Meets::StoredData, ..dies(verb, noun, death, Kill::Power, Loss::Durable) }
 }

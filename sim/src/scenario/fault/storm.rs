@@ -107,6 +107,10 @@ words! {
         Producers = "producers",
         /// See [`Fault::IsolateFromBrokers`].
         IsolateFromBrokers = "isolate_from_brokers",
+        /// See [`Fault::Stop`].
+        Stop = "stop",
+        /// Of every node: see [`Fault::RollingRestart`].
+        RollingRestart = "rolling_restart",
     }
 }
 
@@ -159,7 +163,9 @@ impl StormKind {
             Partition | TransferLeader | TransferAndBack | Starve => (2, false),
             // A storm's bad sector becomes readable again, and its disks lie only under a profile of their own.
             BadSector | LyingDisk => (1, false),
-            PowerLoss | Crash | CrashLoop | Pause | SlowNode | Clock | FrozenClock => (1, false),
+            PowerLoss | Crash | CrashLoop | Stop | RollingRestart | Pause | SlowNode | Clock | FrozenClock => {
+                (1, false)
+            }
             Isolate | SlowLink | LossyLink | Clog | Reset | HalfOpen | Cut | LateRequests => (1, false),
             SlowDisk | FailingDisk | FullDisk | StalledDisk | DyingDisk | Crowd | SlowCpu => (1, false),
             Messages | Hold | Broker | Producers | IsolateFromBrokers => (1, false),
@@ -186,6 +192,11 @@ impl FaultDraw<'_> {
         Some(match kind {
             StormKind::PowerLoss => Fault::PowerLoss(Death { target, restart_after: restart_after(&self) }),
             StormKind::Crash => Fault::Crash(Death { target, restart_after: restart_after(&self) }),
+            StormKind::Stop => Fault::Stop(Death { target, restart_after: restart_after(&self) }),
+            StormKind::RollingRestart => {
+                let restart_after = Some(self.between("restart_after", 10, 1_000));
+                Fault::RollingRestart(Death { target: Target::EveryNode, restart_after })
+            }
             StormKind::CrashLoop => {
                 Fault::CrashLoop { target, times: self.number("times", 2, 5), every: self.between("every", 100, 1_500) }
             }
