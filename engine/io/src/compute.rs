@@ -2,7 +2,7 @@
 //!
 //! On a multi-threaded runtime they get other threads, which the operating system preempts. The simulated runtime has
 //! one thread, and computing takes none of its time. There a computation runs in its caller's task, and [`pause`] lets
-//! time pass. A simulator can also give a [`scheduled`] task a slow CPU.
+//! time pass. A simulator can also give a [`scheduled`] task a slow CPU, and stall a loop at its [`preemption_point`].
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -78,6 +78,8 @@ pub async fn pause() {
 thread_local! {
     /// What the task that is being polled has to wait for before its next poll.
     static BUSY: Cell<Option<Boxed<()>>> = const { Cell::new(None) };
+    /// What the running code has to wait for at its next preemption point.
+    static PREEMPTED: Cell<Option<Boxed<()>>> = const { Cell::new(None) };
 }
 
 /// The future to spawn for `task`. It obeys [`occupy`].
@@ -99,6 +101,22 @@ pub fn scheduled<T>(mut task: Boxed<T>) -> impl Future<Output = T> + Send {
 /// later call replaces an earlier one, and a task that is not [`scheduled`] ignores it.
 pub fn occupy(done: Boxed<()>) {
     BUSY.set(Some(done));
+}
+
+/// Offers the thread to other tasks, in a loop that may never have to wait. It returns at once unless the task has used
+/// up its turn, or a simulator has called [`preempt`].
+pub async fn preemption_point() {
+    if !is_simulated() {
+        os_tokio::task::coop::consume_budget().await;
+    } else if let Some(until) = PREEMPTED.take() {
+        until.await;
+    }
+}
+
+/// Stalls the running code at its [`preemption_point`] until `until`, as if its thread had lost its core. That point
+/// must come before the code's next suspension. The futures beside it go on.
+pub fn preempt(until: Boxed<()>) {
+    PREEMPTED.set(Some(until));
 }
 
 fn has_workers() -> bool {
