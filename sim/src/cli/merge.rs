@@ -111,6 +111,7 @@ impl Merge {
         let json = summary.json(&run.build, &run.command).map_err(Failure::harness)?;
         let detail = Detail { is_verbose: self.verbose, page: self.html.as_deref() };
         self.format.tell(&summary, &run, &json, Some(wall_ms), detail);
+        how_to_accept(&summary.base).iter().for_each(note);
         written?;
         if let Some(page) = &self.html {
             let parts: Vec<&Path> = parts.iter().map(|part| part.path.as_path()).collect();
@@ -151,6 +152,15 @@ impl Part {
         let changed = self.run.build.contains('+');
         (!changed && self.run.commit != "unknown").then_some(self.run.commit.as_str())
     }
+}
+
+/// The pending snapshots are on the machines of the shards, so a review needs a local run first.
+fn how_to_accept(summary: &Summary) -> Option<String> {
+    let changed = summary.failures.values().filter(|(done, _)| done.report.outcome == Outcome::Snapshot);
+    let scenarios: BTreeSet<&str> = changed.map(|(done, _)| done.scenario.as_str()).collect();
+    let run = crate::text::command(&Vec::from_iter(["run"].into_iter().chain(scenarios.iter().copied())));
+    let review = crate::text::command(&["review"]);
+    (!scenarios.is_empty()).then(|| format!("to accept or reject the changed snapshots: {run}, and then {review}"))
 }
 
 /// The run directories that are meant, each once.

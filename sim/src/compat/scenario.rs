@@ -291,8 +291,9 @@ impl working::Scenario {
             steps: unlabelled(&self.steps),
             cells: self.cells.iter().map(|(name, cell)| (name.clone(), cell.unlabelled())).collect(),
             picked: Default::default(),
-            former_batches: None,
+            former_batches: Vec::new(),
             workload_lines: Vec::new(),
+            counted_lines: Default::default(),
             stated_options: Default::default(),
             sql_files: Vec::new(),
             ..self.clone()

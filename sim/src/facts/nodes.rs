@@ -67,6 +67,11 @@ impl Nodes {
         self.outages.get(&node).is_some_and(|outage| matches!(outage.cause, Cause::Stop(_)))
     }
 
+    /// Whether a hook has stopped the node, and it has not started again.
+    pub fn is_halted(&self, node: NodeId) -> bool {
+        self.halted.contains(&node)
+    }
+
     /// The number of nodes that were killed and have not started again.
     pub fn killed(&self) -> usize {
         self.outages.values().filter(|outage| outage.is_killed).count()

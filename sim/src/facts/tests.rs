@@ -144,6 +144,7 @@ impl Run {
             delay: Duration::ZERO,
             disrupts: true,
             kills_at_once: impact == Impact::Moves,
+            kills: false,
             removes_a_node: false,
             writes: None,
         };

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::effect::{Effect, Effects, Unit};
 use super::help;
 use super::wording::{is_numbered, plain};
-use crate::text::counted;
+use crate::text::{counted, without_numbers};
 
 /// Declares an enum whose variants have words for people, and their names in JSON.
 macro_rules! worded {
@@ -61,6 +61,7 @@ worded! {
         // These only report their effects.
         Write = "write",
         View = "view",
+        Fill = "fill",
     }
 }
 
@@ -228,6 +229,7 @@ impl fmt::Display for Demand {
                 return write!(f, "the {kind} on {}", self.place.as_deref().unwrap_or_default());
             }
             (Kind::Cell, "") => write!(f, "the whole scenario")?,
+            (Kind::Fill, "") => write!(f, "its fills")?,
             (kind, "") => write!(f, "any {kind}")?,
             (kind @ (Kind::Oracle | Kind::Environment | Kind::Ending | Kind::Snapshot), name) => {
                 write!(f, "{kind} {name}")?
@@ -312,7 +314,7 @@ impl Account {
 
     /// The entry of an item that reports only its effects. Such an item is optional, so the plan need not list it.
     pub fn item(&mut self, demand: Demand) -> &mut Entry {
-        assert!(matches!(demand.kind, Kind::Write | Kind::View), "{demand} must be listed before the run");
+        assert!(matches!(demand.kind, Kind::Write | Kind::View | Kind::Fill), "{demand} must be listed before the run");
         self.0.entry(demand).or_default()
     }
 
@@ -356,6 +358,18 @@ impl Account {
     pub fn place(&mut self, kind: Kind, name: &str, place: &str) {
         if let Some((demand, entry)) = self.0.remove_entry(&Demand::new(kind, name)) {
             self.0.insert(demand.at(place), entry);
+        }
+    }
+
+    /// Makes one item of the writes at `place` that differ only in their numbers. They are the rounds of a counter.
+    pub fn merge_rounds(&mut self, place: &str) {
+        let is_round = |demand: &Demand| demand.kind == Kind::Write && demand.place.as_deref() == Some(place);
+        for (demand, round) in Vec::from_iter(self.0.extract_if(.., |demand, _| is_round(demand))) {
+            // A long statement is cut, and ends with its checksum.
+            let text = demand.name.rsplit_once(".. ").map_or(demand.name.as_str(), |(start, _)| start);
+            let sum = self.0.entry(Demand::new(Kind::Write, without_numbers(text)).at(place)).or_default();
+            sum.add_counts(&round);
+            sum.effects.add_all(round.effects);
         }
     }
 

@@ -9,6 +9,9 @@ use crate::text::without_numbers;
 /// The finding of a `check` workload whose query returned a row.
 pub(crate) const CHECK_FAILED: &str = "a query returned rows that must return none at any time";
 
+/// The signature of a claim that is beyond its bound, up to the scenario's name.
+pub(crate) const BROKEN_CLAIM: &str = "safety: `happened` of ";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     /// An oracle's name and its finding.

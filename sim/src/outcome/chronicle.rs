@@ -1,4 +1,4 @@
-//! The elections and the stored positions of a recorded run, which `sim diff` compares.
+//! The elections and the stored positions of a recorded run, which `sim diff` compares, and its held pages.
 //!
 //! Times are microseconds of virtual time. Regions are named by id.
 
@@ -10,6 +10,19 @@ pub(crate) struct Chronicle {
     /// By region, and then oldest first.
     pub reigns: Vec<Reign>,
     pub positions: Vec<Positions>,
+    /// Oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub holds: Vec<Held>,
+}
+
+/// A page of a fill has waited for a rule.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Held {
+    pub node: u64,
+    pub from_us: u64,
+    pub until_us: u64,
+    /// In words.
+    pub what: String,
 }
 
 /// The time for which one node led a region.

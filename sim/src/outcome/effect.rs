@@ -31,6 +31,8 @@ pub(crate) enum Unit {
     Crashes,
     /// The different keys among the rows of a load.
     Keys,
+    /// Whether a fault has met an unfinished fill.
+    FaultsInFills,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,6 +103,8 @@ impl fmt::Display for Effect {
                 write!(f, "{} of its {asked} rows replaced an earlier one, because they have {keys}", asked - done)
             }
             Unit::ViewRows => write!(f, "it had {rows} to read"),
+            Unit::FaultsInFills if done == 0 => f.write_str("no fault met an unfinished fill"),
+            Unit::FaultsInFills => f.write_str("a fault met an unfinished fill"),
             Unit::Firings => write!(f, "it fired {}", share("time")),
             Unit::Injections => write!(f, "{} had an effect", share("injection")),
             Unit::StormFaults => write!(f, "the calm came after {done} of its {}", counted(asked, "fault")),
@@ -123,6 +127,11 @@ impl Effects {
             }
             Err(at) => self.0.insert(at, effect),
         }
+    }
+
+    /// Adds the effects of another part of the same run.
+    pub fn add_all(&mut self, other: Effects) {
+        other.0.into_iter().for_each(|effect| self.add(effect));
     }
 
     /// Adds one execution of a write, which `unit` counts. `number` is its place among the item's statements.

@@ -21,7 +21,7 @@ impl Kind {
             Kind::Source | Kind::Sink => "sim/docs/vacuous.md#a-source-or-a-sink-did-no-work",
             Kind::Ending => "sim/docs/vacuous.md#an-ending-was-skipped",
             Kind::Snapshot | Kind::Cell => "sim/docs/vacuous.md#no-seed-checked-a-cell-or-a-snapshot",
-            Kind::Write | Kind::View => "sim/docs/vacuous.md#an-item-did-less-than-the-file-says",
+            Kind::Write | Kind::View | Kind::Fill => "sim/docs/vacuous.md#an-item-did-less-than-the-file-says",
             Kind::Branch => OTHER_RUNS,
         }
     }

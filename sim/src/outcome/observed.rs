@@ -14,6 +14,9 @@ pub(crate) struct Resumed {
     pub fill: String,
     /// The `progress` rule that injected the fault, if one did.
     pub rule: Option<String>,
+    /// Where that rule is written, if it has no name. Only the summary of a sweep uses it.
+    #[serde(skip)]
+    pub place: Option<String>,
     pub round: u64,
     /// The first row that was stored after the fault, counted from 1 within its round.
     pub row: u64,
@@ -59,11 +62,21 @@ impl Resumed {
     }
 
     /// `revenue <- orders/0 after rule 1`. `cause` stands for a fault that no `progress` rule injected.
-    pub(crate) fn subject(&self, cause: &str) -> String {
-        let faults = self.by_fault().map(|one| match &one.rule {
-            Some(rule) if is_unnamed(rule) => rule.clone(),
-            Some(rule) => format!("{rule:?}"),
-            None => cause.to_string(),
+    fn subject(&self, cause: &str) -> String {
+        self.subject_with(cause, |_| None)
+    }
+
+    /// The same, with an unnamed rule by its line.
+    pub(crate) fn subject_by_line(&self, cause: &str) -> String {
+        self.subject_with(cause, |one| one.place.as_ref())
+    }
+
+    fn subject_with(&self, cause: &str, place: fn(&Resumed) -> Option<&String>) -> String {
+        let faults = self.by_fault().map(|one| match (&one.rule, place(one)) {
+            (_, Some(place)) => format!("the rule on {place}"),
+            (Some(rule), _) if is_unnamed(rule) => rule.clone(),
+            (Some(rule), _) => format!("{rule:?}"),
+            (None, _) => cause.to_string(),
         });
         format!("{} after {}", self.fill, Vec::from_iter(faults).join(" and "))
     }

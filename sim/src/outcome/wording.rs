@@ -103,6 +103,11 @@ pub(crate) fn is_unnamed(rule: &str) -> bool {
     is_numbered("rule", rule)
 }
 
+/// `rule 2`, or `rule "lights out"`
+pub(crate) fn rule_words(rule: &str) -> String {
+    if is_unnamed(rule) { rule.to_string() } else { format!("rule {rule:?}") }
+}
+
 /// Whether `name` is only the `noun` and a number.
 pub(crate) fn is_numbered(noun: &str, name: &str) -> bool {
     name.split_once(' ').is_some_and(|(first, number)| first == noun && number.parse::<u64>().is_ok())

@@ -8,7 +8,7 @@ use engine::types::{FillPosition, RegionId};
 use crate::facts::Model;
 use crate::facts::fills::{Fill, FillId, Subject};
 use crate::oracle::evidence::{epoch_text, position_text, schema_of};
-use crate::outcome::chronicle::{Chronicle, Positions, Reign};
+use crate::outcome::chronicle::{Chronicle, Held, Positions, Reign};
 
 pub(crate) fn chronicle(model: &Model) -> Chronicle {
     let mut chronicle = Chronicle::default();
@@ -25,7 +25,14 @@ pub(crate) fn chronicle(model: &Model) -> Chronicle {
         chronicle
             .positions
             .extend(fill.course.destinations.iter().filter_map(|region| positions(model, id, fill, *region)));
+        chronicle.holds.extend(fill.holds.iter().map(|hold| Held {
+            node: hold.node.0,
+            from_us: micros(hold.during.start),
+            until_us: micros(hold.during.end),
+            what: hold.what.clone(),
+        }));
     }
+    chronicle.holds.sort_by_key(|held| held.from_us);
     chronicle
 }
 

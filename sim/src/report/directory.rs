@@ -18,7 +18,7 @@ use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::outcome::wording::plain;
 use crate::plan::model::Plan;
-use crate::text::candidates;
+use crate::text::{candidates, printable_line, seconds};
 
 /// The directory of one run.
 #[derive(Clone, Debug)]
@@ -286,12 +286,23 @@ fn read_sum_as<T: serde::de::DeserializeOwned>(directory: &Path) -> Result<T, St
     serde_json::from_str(&text).map_err(|err| format!("{}: {err}", path.display()))
 }
 
+/// A heading, and a line for each page that has waited for a rule. Empty if none has.
+fn holds(report: &FullReport) -> String {
+    let mut text = String::new();
+    for held in report.observed.chronicle.iter().flat_map(|chronicle| &chronicle.holds) {
+        let [from, lasted] = [held.from_us, held.until_us.saturating_sub(held.from_us)].map(|us| seconds(us / 1000));
+        text += &format!("{from}  n{}: {}, for {lasted}\n", held.node, printable_line(&held.what));
+    }
+    if text.is_empty() { text } else { format!("breakpoints:\n{text}") }
+}
+
 /// Writes what is known of a seed into its directory, and the pictures; events and log are there already.
 pub(crate) fn write_seed_files(directory: &Path, repro: &Repro<FullReport>, plan: &Plan) -> Result<(), String> {
     let around = repro.report.failure.as_ref().map(|failure| failure.around.as_slice()).unwrap_or_default();
     let faults = faults::lines(&repro.report, usize::MAX).join("\n");
     let events = columns(around, usize::MAX).join("\n");
-    let story = format!("{}\nfaults: {faults}\n\n{events}\n", plain(&story_text(&repro.report.story)));
+    let holds = holds(&repro.report);
+    let story = format!("{}\nfaults: {faults}\n{holds}\n{events}\n", plain(&story_text(&repro.report.story)));
     write(&directory.join(PLAN), &plan.to_toml()?)?;
     write(&directory.join(STORY), &story)?;
     for kind in Kind::ALL.into_iter().filter(|kind| *kind != Kind::Fill || !repro.report.fills.is_empty()) {

@@ -151,6 +151,7 @@ impl FullSummary {
     pub fn findings(&self) -> Vec<Finding> {
         let mut findings = self.slow.as_slow(self.seeds(), self.denies_slow);
         findings.extend(self.cut_off.as_cut_off(self.seeds()));
+        findings.extend(self.without_runs());
         findings.extend(self.base.findings());
 
         for zero in self.ledger.zeros() {
@@ -175,6 +176,18 @@ impl FullSummary {
         }
         findings.extend(self.denied_files());
         findings
+    }
+
+    /// The error of a sweep whose time was over before its first run.
+    fn without_runs(&self) -> Option<Finding> {
+        let (scenario, totals) = self.base.scenarios.iter().next()?;
+        (self.seeds() == 0 && self.cut_off.is_empty() && self.base.unrun > 0).then(|| Finding {
+            scenario: scenario.clone(),
+            file: totals.file.clone(),
+            is_error: true,
+            outcome: Outcome::Harness,
+            message: "no run has ended, so the sweep has checked nothing; give it more time".to_string(),
+        })
     }
 
     /// The errors of `--deny unused`. The file takes the place of the scenario that it lacks.

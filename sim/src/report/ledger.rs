@@ -81,7 +81,7 @@ impl Ledger {
             let demand = match demand.kind {
                 _ if scenario.is_some() => demand.clone(),
                 Kind::Oracle | Kind::Ending | Kind::Snapshot => Demand::new(demand.kind, &demand.name),
-                Kind::Write | Kind::View => continue,
+                Kind::Write | Kind::View | Kind::Fill => continue,
                 kind => Demand::new(kind, ""),
             };
             add(run.entry(demand).or_default(), entry);

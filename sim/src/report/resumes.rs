@@ -1,6 +1,6 @@
 //! The ranges of the resumes in a sweep, and the share of its runs that have one. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,8 @@ pub(crate) struct Resumes(BTreeMap<(String, u64, &'static str), Ranges>);
 #[derive(Debug, Default)]
 struct Ranges {
     count: u64,
+    /// The runs that had any.
+    runs: u64,
     row: Range,
     rows_resent: Range,
     took_ms: Range,
@@ -28,13 +30,13 @@ impl Resumes {
     /// Adds a run. `cause` describes the interruptions that no `progress` rule injected.
     pub(crate) fn add(&mut self, done: &Done<FullReport>, cause: &str) {
         let cell = done.cell.as_ref().map(|cell| format!(" ({cell})")).unwrap_or_default();
+        let mut of_run = BTreeSet::new();
         for resumed in &done.report.observed.resumes {
-            let subject = resumed.subject(cause);
-            let ranges = self
-                .0
-                .entry((format!("{}{cell}: {subject}", done.scenario), resumed.round, resumed.verb()))
-                .or_default();
+            let subject = resumed.subject_by_line(cause);
+            let key = (format!("{}{cell}: {subject}", done.scenario), resumed.round, resumed.verb());
+            let ranges = self.0.entry(key.clone()).or_default();
             ranges.count += 1;
+            ranges.runs += u64::from(of_run.insert(key));
             ranges.row.add(resumed.row);
             ranges.rows_resent.add(resumed.rows_resent);
             ranges.took_ms.add(resumed.took_ms);
@@ -46,7 +48,8 @@ impl Resumes {
             let row = ranges.row.text(|row| row.to_string());
             let resent = ranges.rows_resent.text(|rows| rows.to_string());
             let time = ranges.took_ms.text(seconds);
-            let count = counted(ranges.count, "time");
+            let times = if ranges.count > ranges.runs { format!("{} times ", ranges.count) } else { String::new() };
+            let count = format!("{times}in {}", counted(ranges.runs, "run"));
             format!("  {subject}: {verb} {count} at row {row} of round {round}, {resent} rows resent, in {time}")
         };
         self.0.iter().map(line).collect()

@@ -43,7 +43,11 @@ pub struct FailureScreen<'a> {
 impl FailureScreen<'_> {
     /// At most [`SCREEN_LINES`] lines. The last one is the replay command.
     pub fn lines(&self) -> Vec<String> {
-        let failure = self.report.failure.clone().unwrap_or_default();
+        let mut failure = self.report.failure.clone().unwrap_or_default();
+        // No event explains why something did not happen.
+        if self.report.outcome == Outcome::Vacuous {
+            failure.around.clear();
+        }
         let (mut lines, tail) = (self.head(&failure), self.tail());
         let mut room = SCREEN_LINES - lines.len() - tail.len();
 

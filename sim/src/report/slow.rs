@@ -17,7 +17,7 @@ use crate::text::counted;
 /// The share of slow runs that a sweep of any size accepts.
 const SLOW_SHARE: f64 = 0.01;
 
-/// From this many on, the runs that were cut off must not outnumber those that ended.
+/// From this many on, the runs that were cut off must not outnumber those that ended. One run must end in any case.
 const CUT_OFF_MIN: u64 = 5;
 
 /// The most runs of a list. The others are only counted.
@@ -83,7 +83,7 @@ impl Runs {
 
     /// The findings about runs that were cut off, in a sweep in which `ended` others have ended.
     pub fn as_cut_off(&self, ended: u64) -> Vec<Finding> {
-        let error = (self.runs >= CUT_OFF_MIN && self.runs > ended)
+        let error = (ended == 0 || self.runs >= CUT_OFF_MIN && self.runs > ended)
             .then(|| format!("{} of {} runs were cut off; raise --wall", self.runs, self.runs + ended));
         self.findings(Outcome::Harness, error, |run| {
             format!("was cut off at --wall while it advanced; to run it whole, give it more time: {}", run.replay)
@@ -161,8 +161,8 @@ mod tests {
         assert!(fails(&runs([101]).as_slow(100, true)));
         assert!(runs([]).as_slow(100, true).is_empty());
 
-        assert!(!fails(&runs(1..=4).as_cut_off(0)) && !fails(&runs(1..=5).as_cut_off(5)));
-        assert!(fails(&runs(1..=5).as_cut_off(4)));
+        assert!(!fails(&runs(1..=4).as_cut_off(1)) && !fails(&runs(1..=5).as_cut_off(5)));
+        assert!(fails(&runs(1..=5).as_cut_off(4)) && fails(&runs([1]).as_cut_off(0)));
     }
 
     #[test]

@@ -15,8 +15,9 @@ mod jobs;
 mod ledger;
 mod losses;
 mod oracles;
+pub(in crate::run) mod pending;
 mod places;
-mod progress;
+pub(in crate::run) mod progress;
 mod relations;
 mod replies;
 mod reports;
@@ -60,7 +61,8 @@ use crate::oracle::{
 use crate::outcome::account::{Account, Skip};
 use crate::outcome::full::FailedCheck;
 use crate::plan::model::Plan;
-use crate::record::fills::Journal;
+use crate::record::failure::Impairments;
+use crate::record::fills::{Journal, Misses};
 use crate::record::logbook::Logbook;
 use crate::record::marks::Marks;
 use crate::record::states::States;
@@ -113,6 +115,9 @@ pub struct State {
     pub story: Story,
     /// What the rules have done in fills.
     pub(super) journal: Journal,
+    pub(super) misses: Misses,
+    /// The faults that no event shows, as the run has ended with them.
+    pub(super) impairments: Impairments,
     /// The events that a failure may show.
     pub(super) logbook: Logbook,
     /// What the scenario is doing now. A run that does not end reports it.
@@ -194,6 +199,8 @@ impl Hub {
             tally: Tally::new(&plan.expect.happened),
             story: Story::default(),
             journal: Journal::new(plan),
+            misses: Misses::default(),
+            impairments: Impairments::default(),
             logbook: Logbook::default(),
             under_way: BTreeSet::new(),
             step: None,

@@ -29,6 +29,7 @@ use super::breakpoint::Armed;
 use super::calm::{self, late};
 use super::clients::{Clients, as_text, quoted};
 use super::ending::{Catalog, Finale};
+use super::hub::pending::Awaited;
 use super::hub::{Firing, Hub, now};
 use super::inject::{History, Injector, Listener};
 use super::invariant::Seen;
@@ -162,6 +163,8 @@ leeway: Leeway::new(plan, &hub),
         if let Err(err) = dumped {
             report.base = report.base.turned(Outcome::Harness, "harness: the disks cannot be kept", err.to_string());
         }
+        let impairments = run.parts.as_ref().map(|parts| parts.injector.impairments());
+        hub.state().impairments = impairments.unwrap_or_default();
         hub.state().explain(&mut report);
         hub.state().report_overruns(&mut report);
         report.observed.stall_ms = real.map(|real| real.stall_ms.load(Ordering::Relaxed));
@@ -652,8 +655,10 @@ fn spawn_workloads(plan: &Plan, hub: &Hub, clients: &Clients, beside: &Beside) -
             hub.until_workload_starts(&planned.name).await;
             let name = format!("the workload {}", planned.name);
             hub.state().under_way.insert(name.clone());
+            let awaited = Awaited::Write(planned.name.clone());
             let ended = workload::run(clients, planned, first_client, &clients_beside).await;
             hub.state().under_way.remove(&name);
+            hub.state().rules.pending.fulfil_all(&awaited);
             ended
         });
         workloads.push((name, task));
@@ -679,6 +684,7 @@ async fn run_actors(
     }
 
     until_removals_fire(plan, hub).await;
+    injector.until_rules_had_their_turns().await;
     if plan.wait_for_faults {
         injector.until_faults_end().await;
     }

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use super::answers::{self, one_line};
 use super::clients::Clients;
 use super::deadline::Deadline;
-use super::hub::{Hub, It, now};
+use super::hub::{Hub, It, State, now};
 use super::inject::{Injector, Seek};
 use super::leeway::Leeway;
 use super::probes;
@@ -27,7 +27,7 @@ use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::line::Line;
 use crate::plan::slack::{Slack, timeout_of};
 use crate::run::cluster::Cluster;
-use crate::scenario::answer::Answer;
+use crate::scenario::answer::{Answer, DEADLINE, UNKNOWN_OUTCOME};
 use crate::scenario::clients::{CHECK, STEPS, of_checks};
 use crate::scenario::model::{Action, Step};
 use crate::scenario::overlap::Operation;
@@ -221,6 +221,10 @@ impl Steps {
                 self.hub.state().story.step(step.id(), told);
             }
         }
+        if waits_for_fills(step) {
+            let State { misses, model, .. } = &mut *self.hub.state();
+            misses.note_wait(model);
+        }
         self.hub.state().under_way.remove(&what);
         self.hub.state().step = None;
         super::script::done(step.id());
@@ -291,22 +295,28 @@ impl Steps {
     async fn wait_with_overtime(&mut self, step: &Step, wait: &Wait) -> Result<(), Failed> {
         let (hub, what) = (self.hub.clone(), time_of(&step.line));
         let mut deadline = Deadline::new(&hub, &what, wait.within.duration());
+        let mut within = wait.within.duration();
         loop {
-            let waited = self.wait(wait).await;
-            if !(self.has_overtime(step) && deadline.repeats(waited.is_err())) {
+            let held = hub.held_time();
+            let waited = self.wait(wait, within).await;
+            // The step gets back the time that a breakpoint has taken.
+            if waited.is_err() && hub.held_time() > held {
+                within = (hub.held_time() - held).max(RETURNED_MIN);
+                deadline = Deadline::new(&hub, &what, within);
+            } else if !(self.has_overtime(step) && deadline.repeats(waited.is_err())) {
                 return waited;
             }
         }
     }
 
-    async fn wait(&mut self, wait: &Wait) -> Result<(), Failed> {
+    async fn wait(&mut self, wait: &Wait, within: Duration) -> Result<(), Failed> {
         let mut nodes = Vec::new();
         let counter = match &wait.until {
             Until::Event(condition) => Some(self.hub.state().count(condition)),
             _ => None,
         };
         let used = counter.map_or(0, |counter| *self.waited.entry(counter).or_default());
-        let deadline = now() + wait.within.duration();
+        let deadline = now() + within;
         let mut last = String::new();
         while now() < deadline {
             if let (true, Until::Up(target) | Until::Down(target)) = (nodes.is_empty(), &wait.until) {
@@ -407,6 +417,24 @@ fn deadline_of(clients: &Clients, client: &str, within: Option<Period>, unknown:
     within.map(Period::duration).or_else(|| clients.deadline(client)).unwrap_or(usual)
 }
 
+/// A wait that is repeated after a hold gets at least this time, so that its request can arrive.
+const RETURNED_MIN: Duration = Duration::from_secs(1);
+
+/// Whether the step returns only when a fill has ended.
+fn waits_for_fills(step: &Step) -> bool {
+    match &step.action {
+        Action::Sql(statement) => statement.start.is_none() && must_see_fills_end(statement),
+        Action::Wait(wait) => matches!(wait.until, Until::Ready(_)),
+        _ => false,
+    }
+}
+
+/// Whether the statement waits for a fill, and fails at its timeout.
+fn must_see_fills_end(statement: &Statement) -> bool {
+    let may_time_out = statement.unknown == Unknown::Ignore || statement.accepts(&[DEADLINE, UNKNOWN_OUTCOME]);
+    !may_time_out && kind(&statement.sql).is_some_and(Kind::waits_for_fills)
+}
+
 /// The name of a step's time in the list of slow runs.
 fn time_of(line: &Line) -> String {
     format!("the time of the step of {line}")
@@ -467,20 +495,25 @@ async fn run_statement(
     let within = deadline_of(&clients, client, statement.within, statement.unknown);
     let deadline = now() + within;
     let statement = Statement { sql: hub.with_job_id(&statement.sql, within).await, ..statement.clone() };
-    let within = deadline.saturating_sub(now());
+    let mut within = deadline.saturating_sub(now());
     let before = Before::now(&clients);
     let truncated = hub.state().relations().rows_to_truncate(&statement.sql);
     let what = time_of(line);
     let timeout = if has_overtime { timeout_of(&statement) } else { None };
     let mut deadline = Deadline::new(&hub, &what, timeout.map_or(within, |timeout| timeout.min(within)));
     let answer = loop {
-        let (sql, within) = (&statement.sql, deadline.timeout(within));
+        let (sql, timeout, held) = (&statement.sql, deadline.timeout(within), hub.held_time());
         let answer = match node {
-            _ if clients.uses_postgres(client) => clients.execute_by_postgres(client, node, sql, within).await,
-            None => clients.execute(client, sql, within).await,
-            Some(node) => clients.execute_at(client, node, sql, within).await,
+            _ if clients.uses_postgres(client) => clients.execute_by_postgres(client, node, sql, timeout).await,
+            None => clients.execute(client, sql, timeout).await,
+            Some(node) => clients.execute_at(client, node, sql, timeout).await,
         };
-        if !(has_overtime && deadline.repeats(answer.as_ref().is_err_and(has_timed_out))) {
+        // The statement gets back the time that a breakpoint has taken.
+        let is_late = answer.as_ref().is_err_and(has_timed_out);
+        if is_late && hub.held_time() > held && must_see_fills_end(&statement) {
+            within = (hub.held_time() - held).max(RETURNED_MIN);
+            deadline = Deadline::new(&hub, &what, within);
+        } else if !(has_overtime && deadline.repeats(is_late)) {
             break answer;
         }
     };

@@ -1,40 +1,36 @@
-//! Picks a batch size for a scenario that sets none, if a `progress` rule could not otherwise interrupt its fill.
+//! Picks a batch size for a scenario that sets none, so that each `progress` rule has a batch of its own.
 //!
-//! The size comes from an estimate of the rows, and becomes part of the plan. If the estimate is far too high, the run is
-//! vacuous and names the option.
+//! The size comes from an estimate of the rows, and becomes part of the plan. It only separates the rules' places from
+//! each other and from the end. The run then holds the fill until each rule has taken effect.
 
-use std::collections::BTreeMap;
+mod estimate;
+mod former;
+
 use std::fmt;
-use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, FunctionArg, FunctionArgExpr, TableFactor, UnaryOperator, Visitor,
-};
-use engine::sql::{Partition, Source, Statement};
-
-use super::model::{Action, Rule, Scenario, Step, WorkloadKind};
-use super::progress::Progress;
-use super::steps::all_steps;
-use super::target::Region;
+use self::estimate::Estimate;
+pub(crate) use self::former::Former;
+use super::model::{Rule, Scenario};
+use super::progress::{Progress, share_of};
+use super::storage_size;
 use super::trigger::Trigger;
-use super::{Each, data, storage_size};
 use crate::outcome::Outcome;
-use crate::statement::parse_on_storage;
+use crate::text::counted;
 
-/// Windows of batches that should be left when a leader dies. One may be in flight.
-const WINDOWS_AFTER_A_DEATH: u64 = 3;
-/// The same for other faults and for writes, which take several round trips.
-const WINDOWS_AFTER_OTHERS: u64 = 10;
-/// A view or a later round is assumed to have this many times fewer rows than its table.
+/// The batches after a rule's place. They race its fault, and they allow for an estimate that is too high.
+const BATCHES_AFTER_A_RULE: u64 = 12;
+/// The batches between the places of two rules.
+const BATCHES_BETWEEN_RULES: u64 = 4;
+/// Close rules do not split a region into more batches than this. They share a place instead, with a warning.
+const BATCHES_MAX: u64 = 4_096;
+/// An aggregate with many groups combines larger pages, so its whole fill can be one batch.
+const BATCH_ROWS_MAX: u64 = 1_024;
+/// A later round is assumed to have this many times fewer rows than its table.
 const DERIVED: u64 = 8;
-/// Earlier releases suited the size to a fill's smallest table, unless the watched one then had more batches than this.
-const FORMER_BATCHES_MAX: u64 = 1_000;
+/// A region that may have far fewer rows than its estimate gets at least this many batches for that estimate.
+const BATCHES_IN_DOUBT: u64 = 512;
 /// More batches of a table that no rule watches get a warning.
 const UNWATCHED_BATCHES_MAX: u64 = 200;
-/// An aggregate combines pages of so many rows, so its whole fill can be one batch.
-const COMBINED_PAGE_ROWS: u64 = 32_768;
-/// The assumed size of a row that no file holds.
-const ROW_BYTES: u64 = 64;
 
 /// Sets the options that the rules need. `is_set` tells whether the file has an option.
 pub(super) fn pick(scenario: &mut Scenario, is_set: &dyn Fn(&str) -> bool) -> Option<Picked> {
@@ -48,50 +44,74 @@ pub(super) fn pick(scenario: &mut Scenario, is_set: &dyn Fn(&str) -> bool) -> Op
     let estimate = Estimate::of(scenario);
     let is_later = |rule: &Rule| matches!(&rule.on, Trigger::Fill(place) if place.progress.round() > Some(1));
     let fill_live_rows = (!is_set("fill_live_rows") && rules().any(is_later)).then_some(1);
-    let of_size = |fill_chunk_rows: u64| Batches { fill_chunk_rows, fill_live_rows };
-    let suited = rules().filter_map(|rule| estimate.batch_for(rule)).min().map(of_size);
-    let former = rules().filter_map(|rule| estimate.former_batch_for(rule)).min().map(of_size);
+    let rows = rules().filter_map(|rule| estimate.batch_for(rule)).min();
+    let batches = rows.map(|fill_chunk_rows| Batches { fill_chunk_rows, fill_live_rows });
+    scenario.former_batches = former::other_than(&estimate, batches, fill_live_rows);
 
-    scenario.former_batches = if former == suited { None } else { former };
-    suited.map(|batches| batches.apply(scenario))
+    let batches = batches?;
+    let options = &mut scenario.cluster.options;
+    options.fill_chunk_rows = batches.fill_chunk_rows;
+    options.fill_live_rows = fill_live_rows.unwrap_or(options.fill_live_rows);
+    Some(Picked::Batches(batches))
 }
 
 /// The picked options of the fills.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Batches {
-    pub fill_chunk_rows: u64,
+    fill_chunk_rows: u64,
     fill_live_rows: Option<u64>,
 }
 
-impl Batches {
-    fn apply(self, scenario: &mut Scenario) -> Picked {
-        let options = &mut scenario.cluster.options;
-        options.fill_chunk_rows = self.fill_chunk_rows;
-        options.fill_live_rows = self.fill_live_rows.unwrap_or(options.fill_live_rows);
-        Picked::Batches(self)
+impl Estimate<'_> {
+    /// The batch size that the rule needs. None if it has no place among the rows, or its fill has such batches anyway.
+    fn batch_for(&self, rule: &Rule) -> Option<u64> {
+        let Trigger::Fill(place) = &rule.on else { return None };
+        let (sources, most) = self.fills.get(&place.fill)?;
+
+        // An empty table gets its rows from clients or from a topic, and nothing tells how many.
+        let Some((_, size)) = Estimate::watched(rule, sources) else {
+            return inside(place.progress, 0).filter(|_| self.scenario.cluster.store.is_none()).map(|_| 1);
+        };
+        let rows = size.rows_of_a_region();
+        let wanted = inside(place.progress, rows)?;
+
+        // A place beyond the estimate shows that the estimate is too low.
+        let left = if wanted < rows { rows - wanted } else { wanted };
+        let between = self.distance_to_next_rule(rule).map_or(u64::MAX, |distance| distance / BATCHES_BETWEEN_RULES);
+        let fewer = if place.progress.round() > Some(1) { DERIVED } else { 1 };
+        let suited = (left / BATCHES_AFTER_A_RULE).min(between.max(rows / BATCHES_MAX)) / fewer;
+        let suited = if size.may_be_fewer { suited.min(rows / BATCHES_IN_DOUBT) } else { suited };
+
+        let batch = 1 << suited.clamp(1, BATCH_ROWS_MAX).ilog2();
+        (batch < *most || place.progress.round() > Some(1)).then_some(batch)
+    }
+
+    /// The rows from the rule's place to the next one in the same round of the same source.
+    fn distance_to_next_rule(&self, rule: &Rule) -> Option<u64> {
+        let (track, own) = self.place_of(rule)?;
+        let places = self.scenario.rules.iter().filter_map(|other| self.place_of(&other.rule));
+        places.filter(|(other, place)| *other == track && *place > own).map(|(_, place)| place - own).min()
+    }
+
+    /// The rule's fill, source and round, and the rows before its place.
+    fn place_of<'r>(&'r self, rule: &'r Rule) -> Option<((&'r str, &'r str, Option<u64>), u64)> {
+        let Trigger::Fill(place) = &rule.on else { return None };
+        let (source, size) = Estimate::watched(rule, &self.fills.get(&place.fill)?.0)?;
+        Some(((&place.fill, source, place.progress.round()), inside(place.progress, size.rows_of_a_region())?))
     }
 }
 
-impl Scenario {
-    /// Whether earlier releases picked another size for it, or for one of its cells.
-    pub(crate) fn has_former_batches(&self) -> bool {
-        self.seeds_of_cells().any(|seed| self.of_seed(seed).0.former_batches.is_some())
-    }
-
-    /// Gives that size to the cell of `seed`, which is one of [`Scenario::seeds_of_cells`].
-    pub(crate) fn use_former_batches(&mut self, seed: u64) {
-        if let Some((_, cell)) = self.cells.get_mut(seed as usize) {
-            cell.use_former_batches(0);
-            self.picked = self.cells.iter().flat_map(|(_, cell)| cell.picked.clone()).collect();
-        } else if let Some(former) = self.former_batches {
-            let picked = former.apply(self);
-            self.picked.retain(|other| !matches!(other, Picked::Batches(_)));
-            self.picked.insert(picked);
-        }
+/// The rows that `progress` asks for in a round of `rows`. None: it is at the start or the end of its round.
+fn inside(progress: Progress, rows: u64) -> Option<u64> {
+    match progress {
+        Progress::Percent { percent: percent @ 1..100, .. } => Some(share_of(rows, percent)),
+        Progress::Rows { rows, .. } => Some(rows),
+        _ => None,
     }
 }
 
-/// A warning for each large table that is read in tiny batches, because a rule watches a small one.
+/// A warning for rules that may share a batch, and for each large table that is read in tiny batches because a rule
+/// watches a small one.
 pub(super) fn warnings(scenario: &Scenario) -> Vec<String> {
     if !scenario.picked.iter().any(|picked| matches!(picked, Picked::Batches(_))) {
         return Vec::new();
@@ -102,6 +122,14 @@ pub(super) fn warnings(scenario: &Scenario) -> Vec<String> {
         let Trigger::Fill(place) = &rule.on else { continue };
         let Some((sources, _)) = estimate.fills.get(&place.fill) else { continue };
         let Some((small, watched)) = Estimate::watched(rule, sources) else { continue };
+        if let Some(distance) = estimate.distance_to_next_rule(rule).filter(|distance| *distance < rows) {
+            warnings.push(format!(
+                "with the picked fill_chunk_rows = {rows}, the rule on line {} may share its batch with the next one, \
+                 which is {} later; set a smaller fill_chunk_rows to separate them",
+                rule.line,
+                counted(distance, "row")
+            ));
+        }
         for (large, size) in sources.iter().filter(|(_, size)| size.rows > DERIVED.saturating_mul(watched.rows)) {
             if size.rows / rows > UNWATCHED_BATCHES_MAX {
                 warnings.push(format!(
@@ -153,221 +181,37 @@ impl fmt::Display for Picked {
     }
 }
 
-struct Estimate<'a> {
-    scenario: &'a Scenario,
-    /// By name, in lower case.
-    relations: BTreeMap<String, Size>,
-    /// By view or index: its sources, and the most rows of a batch.
-    fills: BTreeMap<String, (Sources, u64)>,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-type Sources = Vec<(String, Size)>;
-
-#[derive(Clone, Copy, Default)]
-struct Size {
-    rows: u64,
-    bytes: u64,
-    regions: u64,
-    is_view: bool,
-}
-
-impl Estimate<'_> {
-    fn of(scenario: &Scenario) -> Estimate<'_> {
-        let mut estimate = Estimate { scenario, relations: BTreeMap::new(), fills: BTreeMap::new() };
-        estimate.follow(&scenario.steps);
-        estimate
+    /// The batch of a view with these `options`, with a rule at each of the `places` in a table of `rows`.
+    fn batch(rows: u64, options: &str, places: &[u64]) -> u64 {
+        let rule = |place: &u64| format!("{{ fill = 'v', progress = '{place}%', do.transfer_leader = 'it' }}");
+        let text = format!(
+            "# Goal.
+            sql = '''
+            CREATE TABLE t (k INT PRIMARY KEY);
+            INSERT INTO t SELECT value FROM generate_series(1, {rows});
+            CREATE MATERIALIZED VIEW v {options} AS SELECT count(*) AS n FROM t;'''
+            on = [{}]",
+            Vec::from_iter(places.iter().map(rule)).join(", ")
+        );
+        let scenario = Scenario::parse(&text, "x.toml", "x", ".".as_ref()).unwrap();
+        scenario.cluster.options.fill_chunk_rows.min(Estimate::of(&scenario).fills["v"].1)
     }
 
-    /// A repeated step counts once, because it usually writes the same keys again.
-    fn follow(&mut self, steps: &[Step]) {
-        for step in all_steps(steps) {
-            match &step.action {
-                Action::Sql(step) => parse_on_storage(&step.sql).into_iter().for_each(|parsed| self.statement(parsed)),
-                Action::Load(load) => {
-                    let (rows, bytes) = data::size(&self.scenario.directory, load).unwrap_or_default();
-                    self.add(&load.table, rows, bytes);
+    #[test]
+    fn each_rule_has_a_batch_of_its_own_and_none_has_the_last() {
+        for rows in [20, 160, 3_000, 40_000, 131_072, 200_000] {
+            for options in ["", "WITH (fill_rate_limit = 100)"] {
+                for places in [&[50][..], &[20, 40], &[10, 15, 90], &[99]] {
+                    let batch = batch(rows, options, places);
+                    let mut batches = Vec::from_iter(places.iter().map(|place| share_of(rows, *place).div_ceil(batch)));
+                    batches.push(rows.div_ceil(batch));
+                    assert!(batches.is_sorted_by(|a, b| a < b), "{rows} rows {options} at {places:?}: {batches:?}");
                 }
-                _ => {}
             }
         }
     }
-
-    fn statement(&mut self, statement: Statement) {
-        let sources = self.sizes(&statement.relations());
-        let options = &self.scenario.cluster.options;
-        match statement {
-            Statement::CreateTable(table) => {
-                let regions = regions(&table.partition, &table.options);
-                self.relations.insert(table.name.to_lowercase(), Size { regions, ..Size::default() });
-            }
-            Statement::Insert(insert) => {
-                let rows = match &insert.source {
-                    Source::Values(values) => values.rows() as u64,
-                    Source::Query(query) => {
-                        let mut series = Series(sources.iter().map(|(_, size)| size.rows).max().unwrap_or(1));
-                        let _ = Statement::Query(query.clone()).visit(&mut series);
-                        series.0
-                    }
-                };
-                self.add(&insert.table, rows, rows.saturating_mul(ROW_BYTES));
-            }
-            Statement::CreateIndex { name, table, .. } => {
-                let batch = options.fill_chunk_rows.min(options.write_batch_rows);
-                self.fills.insert(name, (self.sizes(&[table]), batch));
-            }
-            Statement::ChangeCluster(engine::catalog::ClusterChange::ReplaceView { view, .. }) => {
-                view.parse().into_iter().for_each(|view| self.statement(Statement::CreateView(Box::new(view))));
-            }
-            Statement::CreateView(view) => {
-                let largest = sources.iter().map(|(_, size)| *size).max_by_key(|size| size.rows).unwrap_or_default();
-                if number(&view.options, "fill_chunk_rows").is_none() {
-                    let batch =
-                        number(&view.options, "fill_rate_limit").unwrap_or(u64::MAX).min(options.fill_chunk_rows);
-                    self.fills.insert(view.name.clone(), (sources, batch.max(1)));
-                }
-                let regions = regions(&view.partition, &view.options);
-                self.relations.insert(view.name.to_lowercase(), Size { regions, is_view: true, ..largest });
-            }
-            _ => {}
-        }
-    }
-
-    fn add(&mut self, table: &str, rows: u64, bytes: u64) {
-        let size = self.relations.entry(table.to_lowercase()).or_default();
-        size.rows = size.rows.saturating_add(rows);
-        size.bytes = size.bytes.saturating_add(bytes);
-    }
-
-    fn sizes(&self, names: &[String]) -> Sources {
-        names.iter().filter_map(|name| Some((name.clone(), *self.relations.get(&name.to_lowercase())?))).collect()
-    }
-
-    /// The source that decides the rule's batch size: the one that it watches, or the smallest of several.
-    fn watched<'s>(rule: &Rule, sources: &'s Sources) -> Option<&'s (String, Size)> {
-        let Trigger::Fill(place) = &rule.on else { return None };
-        let named = match (&place.region, &rule.each) {
-            (Some(Region::Of(table, _)), _) | (_, Some(Each::RegionOf(table))) => {
-                sources.iter().find(|(name, _)| name == table)
-            }
-            (_, Some(_)) => None,
-            (_, None) => sources.first(),
-        };
-
-        // The estimate knows neither a hidden stage, nor the rows that clients write.
-        let has_rows = |(_, size): &&(String, Size)| size.rows > 0;
-        named.filter(has_rows).or_else(|| sources.iter().filter(has_rows).min_by_key(|(_, size)| size.rows))
-    }
-
-    /// The batch size that the rule needs. None if it can fire without a change.
-    fn batch_for(&self, rule: &Rule) -> Option<u64> {
-        let Trigger::Fill(place) = &rule.on else { return None };
-        let (sources, batch) = self.fills.get(&place.fill)?;
-        self.batch_of(rule, Estimate::watched(rule, sources).map(|(_, size)| size), batch)
-    }
-
-    /// The same as earlier releases computed it.
-    fn former_batch_for(&self, rule: &Rule) -> Option<u64> {
-        let Trigger::Fill(place) = &rule.on else { return None };
-        let (sources, batch) = self.fills.get(&place.fill)?;
-        let smallest = sources.iter().map(|(_, size)| size).filter(|size| size.rows > 0).min_by_key(|size| size.rows);
-        let for_all = self.batch_of(rule, smallest, batch)?;
-
-        let watches_one = matches!(place.region, Some(Region::Of(..))) || rule.each.is_none();
-        let is_slow =
-            Estimate::watched(rule, sources).is_some_and(|(_, size)| size.rows / for_all > FORMER_BATCHES_MAX);
-        if watches_one && is_slow { self.batch_for(rule) } else { Some(for_all) }
-    }
-
-    /// The same if the rule watches a source of `size`, whose batches have at most `batch` rows.
-    fn batch_of(&self, rule: &Rule, size: Option<&Size>, batch: &u64) -> Option<u64> {
-        let Trigger::Fill(place) = &rule.on else { return None };
-        let options = &self.scenario.cluster.options;
-        let is_limited = *batch < options.write_batch_rows;
-        let writes = |kind: &WorkloadKind| {
-            !matches!(kind, WorkloadKind::Check { .. } | WorkloadKind::Script { .. })
-                || !kind.scripted_writes().is_empty()
-        };
-        let has_clients = self.scenario.workloads.iter().any(|one| writes(&one.kind));
-
-        // An empty table gets its rows from clients or from a topic, and nothing tells how many.
-        let Some(size) = size else {
-            let is_inside = matches!(place.progress, Progress::Percent { percent: 1..100, .. } | Progress::Rows { .. });
-            return (is_inside && !is_limited && (has_clients || self.scenario.cluster.kafka.is_some())).then_some(1);
-        };
-        let regions = size.regions.max(1);
-        let rows = size.rows.div_ceil(regions);
-        let wanted = match place.progress {
-            Progress::Percent { percent: percent @ 1..100, .. } => rows.saturating_mul(percent).div_ceil(100),
-            Progress::Rows { rows, .. } => rows,
-            _ => return None,
-        };
-        let leaves_a_batch = wanted.div_ceil(*batch).saturating_mul(*batch) < rows;
-        let has_several_pages = leaves_a_batch || size.bytes / regions > options.fill_chunk_bytes;
-        let may_combine = *batch >= COMBINED_PAGE_ROWS && rows > *batch;
-        if wanted >= rows || has_several_pages && !may_combine {
-            return None;
-        }
-
-        let windows = if rule.at_once { WINDOWS_AFTER_A_DEATH } else { WINDOWS_AFTER_OTHERS };
-        let fewer = if size.is_view || place.progress.round() > Some(1) { DERIVED } else { 1 };
-        let most = (rows - wanted) / fewer / windows / options.fill_window.max(1);
-        Some(1 << most.clamp(1, COMBINED_PAGE_ROWS - 1).ilog2())
-    }
-}
-
-/// Multiplies a number of rows by the length of each `generate_series` or `range`.
-struct Series(u64);
-
-impl Visitor for Series {
-    type Break = ();
-
-    fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
-        if let TableFactor::Table { args: Some(call), .. } = factor {
-            let arguments: Vec<i64> = call
-                .args
-                .iter()
-                .map_while(|one| match one {
-                    FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => constant(expr),
-                    _ => None,
-                })
-                .collect();
-            self.0 = self.0.saturating_mul(match arguments[..] {
-                [] => 1,
-                [end] => end.unsigned_abs(),
-                [from, to] => from.abs_diff(to).saturating_add(1),
-                [from, to, step, ..] => (from.abs_diff(to) / step.unsigned_abs().max(1)).saturating_add(1),
-            });
-        }
-        ControlFlow::Continue(())
-    }
-}
-
-/// The value of arithmetic on whole numbers.
-fn constant(expr: &Expr) -> Option<i64> {
-    match expr {
-        Expr::Nested(expr) | Expr::Cast { expr, .. } | Expr::UnaryOp { op: UnaryOperator::Plus, expr } => {
-            constant(expr)
-        }
-        Expr::UnaryOp { op: UnaryOperator::Minus, expr } => constant(expr)?.checked_neg(),
-        Expr::BinaryOp { left, op, right } => {
-            let apply = match op {
-                BinaryOperator::Plus => i64::checked_add,
-                BinaryOperator::Minus => i64::checked_sub,
-                BinaryOperator::Multiply => i64::checked_mul,
-                BinaryOperator::Divide => i64::checked_div,
-                BinaryOperator::Modulo => i64::checked_rem,
-                _ => return None,
-            };
-            apply(constant(left)?, constant(right)?)
-        }
-        other => other.to_string().parse().ok(),
-    }
-}
-
-fn regions(partition: &Option<Partition>, options: &[(String, String)]) -> u64 {
-    partition.as_ref().map(|partition| partition.expressions.len() as u64).or(number(options, "regions")).unwrap_or(1)
-}
-
-fn number(options: &[(String, String)], name: &str) -> Option<u64> {
-    options.iter().find(|(known, _)| known == name)?.1.parse().ok()
 }

@@ -61,8 +61,9 @@ impl Scenario {
             cells: Vec::new(),
             is_skipped: false,
             picked: Default::default(),
-            former_batches: None,
+            former_batches: Vec::new(),
             workload_lines: Vec::new(),
+            counted_lines: Default::default(),
             stated_options: Default::default(),
             sql_files: Vec::new(),
         }

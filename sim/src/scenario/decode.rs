@@ -150,6 +150,7 @@ impl Decoder<'_> {
             cluster: self.cluster.clone(),
             stated_options: stated.map(|option| option.name.get_ref().clone()).collect(),
             workload_lines,
+            counted_lines: std::mem::take(&mut self.unrolled.lines),
             steps,
             rules,
             workloads,

@@ -456,7 +456,7 @@ impl Tally {
 
     fn instead(&self, sentence: &Happened) -> String {
         if sentence.text.starts_with(WRITTEN) {
-            return " (start the writes with a `progress` rule, or slow the fill down)".to_string();
+            return " (start the writes with a `progress` rule)".to_string();
         }
         if sentence.is_about_resumed_fills() && self.has_shared_resume {
             return " (faults shared a resume, because no row was stored between them; move their `progress` further apart)".to_string();

@@ -55,10 +55,12 @@ pub(crate) struct Scenario {
     pub is_skipped: bool,
     /// The options that the simulator picked, for the scenario or for its cells.
     pub picked: BTreeSet<batch_size::Picked>,
-    /// What earlier releases picked instead. Reviewed snapshots may have that size.
-    pub former_batches: Option<batch_size::Batches>,
+    /// What earlier releases used instead. Reviewed snapshots may have such a size.
+    pub former_batches: Vec<batch_size::Former>,
     /// The name and the line of each workload.
     pub workload_lines: Vec<(String, u32)>,
+    /// The lines of the steps that a counter repeats. Reports sum their rounds.
+    pub counted_lines: BTreeSet<Line>,
     /// The names of the options that the file sets.
     pub stated_options: BTreeSet<String>,
     /// The SQL files that it includes, as it names them.

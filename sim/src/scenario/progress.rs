@@ -79,6 +79,12 @@ impl Progress {
     }
 }
 
+/// The rows that `percent` of a round of `rows` stands for. Only 100 % includes the last row, unless that is the only one.
+pub(crate) fn share_of(rows: u64, percent: u64) -> u64 {
+    let share = rows.saturating_mul(percent).div_ceil(100);
+    if percent < 100 && rows > 1 { share.min(rows - 1) } else { share }
+}
+
 const EXAMPLES: &[&str] = &["50%", "128 rows", "first batch", "50% of round 2", "end of round 1", "going live"];
 
 impl FromStr for Progress {

@@ -4,7 +4,7 @@
 //! hundreds of flushes. A scenario keeps the defaults if any part of it could depend on the storage's work.
 
 use super::batch_size::{Picked, table_rows};
-use super::fault::properties::Meets;
+use super::fault::properties::{Meets, Role};
 use super::model::{Action, Scenario};
 use super::steps::all_steps;
 use super::trigger::Trigger;
@@ -37,12 +37,14 @@ pub(super) fn pick(scenario: &mut Scenario, set: &[&str]) -> Option<Picked> {
     Some(Picked::Storage { factor })
 }
 
-/// Whether the scenario only loads rows, and then kills nodes or moves leaders at some progress of its fills.
+/// Whether the scenario only loads rows, and then kills, stalls or deposes nodes at some progress of its fills.
 fn only_interrupts_fills(scenario: &Scenario) -> bool {
     let Scenario { rules, steps, expect, .. } = scenario;
     let has_plain_rules = rules.iter().map(|drawn| &drawn.rule).all(|rule| {
+        let properties = rule.fault.properties();
+        let hits_a_node = matches!(properties.meets, Meets::Leader | Meets::Task | Meets::Traffic);
         matches!(rule.on, Trigger::Fill(_))
-            && (rule.fault.is_a_death() || rule.fault.properties().meets == Meets::Leader)
+            && (rule.fault.is_a_death() || hits_a_node || matches!(properties.role, Role::Ends(_)))
     });
     let statements = all_steps(steps).into_iter().filter_map(|step| match &step.action {
         Action::Sql(statement) => Some(statement.sql.as_str()),

@@ -322,7 +322,8 @@ pub(crate) mod tests {
         let mut scenario = Scenario { cells: Vec::new(), ..scenario.clone() };
         steps::each_step(&mut scenario.steps, &mut |step| step.line = crate::outcome::line::Line::Own(0));
         scenario.picked.clear();
-        scenario.former_batches = None;
+        scenario.former_batches.clear();
+        scenario.counted_lines.clear();
         scenario.workload_lines.clear();
         scenario.stated_options.clear();
         scenario.sql_files.clear();

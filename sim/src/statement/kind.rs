@@ -114,6 +114,11 @@ impl Kind {
         matches!(self, WaitForFill | WaitForSource | WaitForSink | WaitForCluster)
     }
 
+    /// Whether it can return only when a fill has ended.
+    pub fn waits_for_fills(self) -> bool {
+        matches!(self, WaitForFill | WaitForSink | Flush)
+    }
+
     pub fn is_create(self) -> bool {
         matches!(self, CreateTable | CreateView | CreateIndex | CreateSink)
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use crate::outcome::account::Kind;
 use crate::outcome::full::FullReport;
 use crate::outcome::injected::Source;
+use crate::outcome::observed::Resumed;
 use crate::outcome::wording::{is_numbered, plain};
 use crate::scenario::model::Scenario;
 
@@ -30,6 +31,16 @@ pub(super) fn locate(report: &mut FullReport, scenario: &Scenario) {
     let account = &mut report.observed.checks;
     items.iter().for_each(|item| account.place(item.kind, item.name, &item.place));
     account.reword(&reword);
+    scenario.counted_lines.iter().for_each(|line| account.merge_rounds(&line.to_string()));
+
+    let place = |resumed: &Resumed| {
+        let rule = items.iter().find(|item| item.kind == Kind::Rule && Some(item.name) == resumed.rule.as_deref());
+        rule.map(|rule| rule.place.clone())
+    };
+    for resumed in &mut report.observed.resumes {
+        resumed.place = place(resumed);
+        resumed.shared.iter_mut().for_each(|shared| shared.place = place(shared));
+    }
 
     let report = &mut report.base;
     let Some(failure) = &mut report.failure else { return };

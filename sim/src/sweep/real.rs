@@ -30,7 +30,8 @@ use crate::scenario::trigger::Trigger;
 pub(crate) const NODES: &str = "nodes";
 
 pub(super) const CAVEAT: &str = "on real processes, `power_loss` is SIGKILL and loses no unsynced data. The oracle \
-    disk_images reads no disk, the oracle leaks and endings are off, and stories are not compared.";
+    disk_images reads no disk, the oracle leaks and endings are off, and stories are not compared. A `progress` rule cannot \
+    hold its fill, so the fill may end before a slow fault takes effect.";
 
 /// The parts of a plan that need a simulated disk, broker or node.
 pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {

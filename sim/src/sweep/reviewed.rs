@@ -1,7 +1,6 @@
 //! Reads a scenario of a project, with the batch size that its reviewed fill snapshot was made with.
 //!
-//! Earlier releases picked the size for the smallest table of a fill. A snapshot with that size keeps passing, until
-//! `--update-snapshots` records it with the size for the watched table.
+//! A snapshot with the size of an earlier release keeps passing, until `--update-snapshots` records it with today's.
 
 use std::path::Path;
 
@@ -9,7 +8,6 @@ use crate::report::snapshot::{Kind, Stored};
 use crate::scenario::file::{Cells, Check};
 use crate::scenario::model::Scenario;
 use crate::scenario::position::Problems;
-use crate::scenario::trigger::Trigger;
 
 impl Scenario {
     /// Reads the scenario at `path`, and checks it as [`Scenario::dry_run`] does. Messages name the file `shown`.
@@ -42,14 +40,9 @@ impl Scenario {
         let Some(project) = project else { return self };
 
         for seed in self.seeds_of_cells() {
-            let (cell, _) = self.of_seed(seed);
             let file = Kind::Fill.path(&project.snapshots(), &self, seed);
-            let reviewed = file.and_then(|file| Stored::read(&file).ok().flatten());
-            if let (Some(former), Some(reviewed)) = (cell.former_batches, reviewed)
-                && batch_sizes(&reviewed.text)
-                    .any(|(fill, rows)| rows == former.fill_chunk_rows && is_watched(cell, fill))
-            {
-                self.use_former_batches(seed);
+            if let Some(reviewed) = file.and_then(|file| Stored::read(&file).ok().flatten()) {
+                self.use_reviewed_batches(seed, &Vec::from_iter(batch_sizes(&reviewed.text)));
             }
         }
         self
@@ -63,9 +56,4 @@ fn batch_sizes(snapshot: &str) -> impl Iterator<Item = (&str, u64)> {
         let rows = facts.rsplit_once("batches of ")?.1.split_whitespace().last()?.parse().ok()?;
         Some((title.split_once(' ')?.1, rows))
     })
-}
-
-/// Another fill may have a size of its own.
-fn is_watched(scenario: &Scenario, fill: &str) -> bool {
-    scenario.rules.iter().any(|drawn| matches!(&drawn.rule.on, Trigger::Fill(place) if place.fill == fill))
 }

@@ -70,7 +70,8 @@ fn a_batch_size_is_picked_only_if_the_rule_needs_one() {
         assert!(picked.sim(command, 0).contains("picked fill_chunk_rows = 1,"));
     }
     edit(&picked, "VIEW v AS", "VIEW v WITH (fill_rate_limit = 10) AS");
-    for other in [picked, project("", "\"going live\""), project(SMALL_BATCHES, "\"50%\"")] {
+    assert!(picked.sim("check x", 0).contains("picked fill_chunk_rows = 1,"));
+    for other in [project("", "\"going live\""), project(SMALL_BATCHES, "\"50%\"")] {
         assert!(!other.sim("check x", 0).contains("picked"));
     }
 }
@@ -82,7 +83,7 @@ fn a_resume_is_printed_and_can_be_bounded() {
         'fills resumed with at most 0 rows resent'";
     edit(&project, "\"a fill was resumed\"", bounds);
     assert!(project.sim("replay x --seed 1", 0).contains("resumed at row 11 of round 1, 0 rows resent, in "));
-    assert!(project.sim("run x --seeds 1..2", 0).contains("resumed 2 times at row 11 of round 1"));
+    assert!(project.sim("run x --seeds 1..2", 0).contains("resumed in 2 runs at row 11 of round 1"));
 
     edit(&project, "9s", "200ms");
     edit(&project, "11 and 11", "12 and 20");

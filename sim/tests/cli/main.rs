@@ -6,6 +6,7 @@ mod account;
 mod artifact;
 mod bounds;
 mod branch;
+mod breakpoints;
 mod browser;
 mod builds;
 mod ci;

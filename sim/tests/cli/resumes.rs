@@ -26,10 +26,10 @@ fn halfway(action: &str, more: &str) -> Project {
 
 #[test]
 fn the_snapshot_the_marks_and_the_summary_agree_on_a_resume() {
-    for (batch, code, resumes) in [(2, 0, 1), (10, 14, 0)] {
+    for (batch, code, resumes) in [(2, 0, 1), (10, 0, 1), (40, 14, 0)] {
         let project = halfway("crash = 'leader of it'", &format!("cluster.options.fill_chunk_rows = {batch}"));
         let (seeds, summary) = project.json("run x --seeds 1..1", code);
-        assert_eq!(seeds[0]["outcome"], "pass");
+        assert_eq!(seeds[0]["outcome"], if code == 0 { "pass" } else { "vacuous" });
         assert_eq!(summary["resumed"]["half_done"], resumes);
         assert_eq!(summary["marks"]["a fill was resumed in its first round"], resumes);
     }
@@ -73,8 +73,8 @@ fn curve_and_resumes(project: &Project) -> (Vec<u64>, usize) {
 
 #[test]
 fn the_timeline_marks_a_resend_and_no_takeover_without_rows() {
-    for (victim, batch, resumes) in [("v/0", 2, 1), ("it", 10, 0)] {
-        let options = format!("cluster.options.fill_chunk_rows = {batch}");
+    for (victim, batch, resumes) in [("v/0", 2, 1), ("it", 40, 0)] {
+        let options = format!("cluster.options.fill_chunk_rows = {batch}\nexpect.may_idle = true");
         assert_eq!(curve_and_resumes(&halfway(&format!("crash = 'leader of {victim}'"), &options)).1, resumes);
     }
 }
@@ -198,7 +198,7 @@ fn a_bound_on_resumes_says_so_if_no_seed_resumed() {
 
 #[test]
 fn a_sweep_needs_a_seed_whose_workload_wrote_during_the_fill() {
-    for (sleep, code) in [("1ms", 0), ("2s", 14)] {
+    for (sleep, code) in [("2s", 0), ("30s", 14)] {
         let insert = "INSERT INTO t VALUES (100 + :op)";
         let more = format!("workload = [{{ name = 'w', ops = 2, sleep = '{sleep}', sql = '{insert}' }}]");
         let (seeds, _) = halfway("sql = 'START WORKLOAD w'", &more).json("run x --seeds 1..1", code);

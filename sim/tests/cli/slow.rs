@@ -120,7 +120,7 @@ fn a_generated_run_is_cut_off_unless_it_stands_still() {
     let project = Project::new();
     let steps = "step = [{ sql = 'CREATE TABLE t (k INT PRIMARY KEY)' }, { sleep = '20h' }]";
     project.write("scenarios/swarm.toml", &format!("# Goal.\nbudget = '23h'\n{steps}\n"));
-    let (runs, summary) = project.json(&format!("{RUN} --wall 3s"), 0);
+    let (runs, summary) = project.json(&format!("{RUN} --wall 3s"), 16);
     assert_eq!((runs.len(), &summary["seeds"], &summary["cut_off"]["runs"]), (0, &Value::from(0), &Value::from(1)));
     project.sim("fuzz --short --seeds 1..1 --wall 2s --self-test spin", 16);
 }

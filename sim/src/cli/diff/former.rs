@@ -23,6 +23,7 @@ pub(super) fn chronicle(events: &Path) -> Result<Chronicle, String> {
     Ok(Chronicle {
         reigns: reader.reigns.into_values().flatten().collect(),
         positions: reader.positions.into_values().collect(),
+        holds: Vec::new(),
     })
 }
 

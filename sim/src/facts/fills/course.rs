@@ -97,6 +97,11 @@ impl Course {
         self.rounds.iter().take(round).map(|round| round.rows.len() as u64).sum()
     }
 
+    /// The end of the round that has the row after `position`. None: no round has it.
+    pub fn end_of_round_after(&self, position: u64) -> Option<u64> {
+        (1..=self.rounds.len()).map(|round| self.start_of(round)).find(|end| *end > position)
+    }
+
     /// The engine's position as one in the stream. What follows the last round counts as the stream's end.
     pub fn position(&self, position: &FillPosition) -> u64 {
         let Some(upto) = position.upto() else { return 0 };

@@ -13,6 +13,7 @@ pub(crate) mod resumes;
 mod views;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,10 +21,10 @@ use engine::event::{Event, LaterEvent};
 use engine::options::Options;
 use engine::protocol::region::Taken;
 use engine::region::command::Command;
-use engine::types::{FillPosition, IndexId, Key, LegId, MergeMode, RegionId, ReplicaId, Sequence, TableId};
+use engine::types::{FillPosition, IndexId, Key, LegId, MergeMode, NodeId, RegionId, ReplicaId, Sequence, TableId};
 
 use self::course::{Attempt, Batch, Course, Round};
-use self::resumes::{Cause, Interruption};
+use self::resumes::{Cause, Hit, Interruption};
 use super::Input;
 use super::leaders::{Leaders, Led};
 use super::log::Entry;
@@ -99,7 +100,15 @@ pub(crate) struct Fill {
     begun: Duration,
     /// When the catalog first had its view or index as ready, after an interruption.
     pub ready: Option<Duration>,
+    /// The pages that have waited for a rule, in the order of their release.
+    pub holds: Vec<Hold>,
+    /// The times in which only a hold kept it from going on.
+    delays: Vec<Range<Duration>>,
     takeovers: Vec<Takeover>,
+    /// The term of the source's latest leader.
+    leader_term: u64,
+    /// The node that has died in an attempt, if no later attempt has stored a row.
+    dead: Option<NodeId>,
     /// When the source lost its leader, if no later attempt has stored a row.
     stalled: Option<Duration>,
     /// The attempt that began the first round or stored rows last.
@@ -140,6 +149,16 @@ struct Takeover {
     /// The epoch that worked before it, and when that was interrupted.
     epoch: u64,
     since: Duration,
+    /// The node whose death caused it, if one did.
+    dead: Option<NodeId>,
+}
+
+/// A page has waited for a rule.
+pub(crate) struct Hold {
+    pub node: NodeId,
+    pub during: Range<Duration>,
+    /// In words.
+    pub what: String,
 }
 
 /// A region of a view has got a leader again.
@@ -198,16 +217,19 @@ impl Fills {
             }
             // Its attempts have ended, even if it leads the same term again.
             Input::Halt(node) | Input::Crash { node, .. } => {
-                self.all.values_mut().for_each(|fill| fill.has_died |= fill.course.attempt.node == Some(node));
+                for fill in self.all.values_mut().filter(|fill| fill.course.attempt.node == Some(node)) {
+                    fill.has_died = true;
+                    fill.dead.get_or_insert(node);
+                }
             }
             _ => {}
         }
-        led.map(|led| self.lead_again(scene.at, led)).unwrap_or_default().into_iter().map(moved).collect()
+        led.map(|led| self.lead_again(scene, led)).unwrap_or_default().into_iter().map(moved).collect()
     }
 
     /// A rule has fired at `position`.
     pub fn interrupt(&mut self, at: Duration, id: FillId, cause: Cause, position: u64) {
-        let Fill { course, interruptions, .. } = self.get_mut(id);
+        let Fill { course, interruptions, leader_term, .. } = self.get_mut(id);
         assert!(position <= course.len(), "a rule fires at row {position} of {}", course.len());
         let place = interruptions.partition_point(|other| other.cause.order <= cause.order);
         let interruption = Interruption {
@@ -217,10 +239,25 @@ impl Fills {
             time: at,
             attempt: course.attempt,
             batches: course.batches.len(),
+            leader_term: *leader_term,
+            hit: Hit::default(),
             written: None,
             is_too_late: false,
         };
         interruptions.insert(place, interruption);
+    }
+
+    /// The newest fill from `source` in which the rule has fired.
+    pub fn interrupted_by(&self, rule: &str, source: RegionId) -> Option<FillId> {
+        let mut fills = self.all.iter().filter(|(id, fill)| id.source == source && fill.interruption(rule).is_some());
+        fills.next_back().map(|(id, _)| *id)
+    }
+
+    /// The rule's fault is injected.
+    pub fn hit(&mut self, id: FillId, rule: &str, hit: Hit) {
+        if let Some(interruption) = self.get_mut(id).interruptions.iter_mut().find(|one| one.cause.rule == rule) {
+            interruption.hit = hit;
+        }
     }
 
     /// The fill was ready before the rule's fault took effect.
@@ -231,6 +268,11 @@ impl Fills {
 
     pub fn get(&self, id: FillId) -> &Fill {
         &self.all[&id]
+    }
+
+    /// None: the fill has not begun.
+    pub fn find(&self, id: FillId) -> Option<&Fill> {
+        self.all.get(&id)
     }
 
     pub fn get_mut(&mut self, id: FillId) -> &mut Fill {
@@ -254,6 +296,18 @@ impl Fills {
 
     pub fn link(&self, source: RegionId, destination: RegionId) -> Option<&Link> {
         self.links.get(&(source, destination))
+    }
+
+    /// The source, and the regions that store the fill's batches.
+    pub fn regions(&self, id: FillId) -> Vec<RegionId> {
+        let others = self.get(id).course.destinations.iter().copied().filter(|region| *region != id.source);
+        [id.source].into_iter().chain(others).collect()
+    }
+
+    /// Whether the source has sent a batch that its view has not stored.
+    pub fn has_batch_in_flight(&self, id: FillId) -> bool {
+        let mut links = self.get(id).course.destinations.iter().filter_map(|region| self.link(id.source, *region));
+        links.any(|link| link.in_flight > 0)
     }
 
     /// Whether the source's latest leader runs, and has taken over the fill.
@@ -292,7 +346,8 @@ impl Fills {
     }
 
     /// The region has a running leader again. Returns its indexes, which need no fence.
-    fn lead_again(&mut self, at: Duration, Led { region, vacated }: Led) -> Vec<FillId> {
+    fn lead_again(&mut self, scene: &Scene<'_>, Led { region, vacated }: Led) -> Vec<FillId> {
+        let (at, term) = (scene.at, scene.leaders.of(region).map_or(0, |leader| leader.election.term));
         let mut moved = Vec::new();
         for (id, fill) in &mut self.all {
             // A leader that has not died was interrupted at its last batch. Batches after the election do not count.
@@ -302,6 +357,7 @@ impl Fills {
             };
             if id.source == region {
                 fill.stalled = fill.stalled.or(Some(since(&|_| true)));
+                fill.leader_term = term;
                 fill.refused_in_a_row.0 = 0;
                 moved.extend(matches!(id.subject, Subject::Index(_)).then_some(*id));
             } else if fill.course.destinations.contains(&region) && !fill.course.is_live {
@@ -328,6 +384,20 @@ impl Fill {
         self.interruptions.iter().find(|one| one.cause.rule == rule)
     }
 
+    /// Only a hold has kept the fill from going on `during` this time.
+    pub fn delay(&mut self, during: Range<Duration>) {
+        match self.delays.last_mut() {
+            Some(last) if last.end >= during.start => last.end = last.end.max(during.end),
+            _ => self.delays.push(during),
+        }
+    }
+
+    /// The time from `since` to `until` that no hold explains.
+    fn unheld(&self, since: Duration, until: Duration) -> Duration {
+        let overlap = |delay: &Range<Duration>| delay.end.min(until).saturating_sub(delay.start.max(since));
+        until.saturating_sub(since).saturating_sub(self.delays.iter().map(overlap).sum())
+    }
+
     /// Whether the source has a write after the start of the first round.
     fn meets_a_write(&self, rows: &Rows, source: RegionId) -> bool {
         let (Some(region), Some(first)) = (rows.region(source), self.course.rounds.first()) else { return false };
@@ -343,7 +413,7 @@ impl Fill {
         if batch.attempt.epoch > self.worked {
             let next = self.course.batches.len();
             let since = self.stalled.take().unwrap_or_else(|| self.stored_before(next));
-            self.takeovers.push(Takeover { batch: next, epoch: self.worked, since });
+            self.takeovers.push(Takeover { batch: next, epoch: self.worked, since, dead: self.dead.take() });
         }
         self.worked = self.worked.max(batch.attempt.epoch);
         self.course.batches.push(batch);

@@ -1,13 +1,14 @@
 //! The interruptions and the resumes of a fill. Claims, marks, the summary, the snapshot and the timeline all read these.
 //!
 //! A fill has *resumed* if it stored further rows of a round after an interruption, and that took a new attempt, a
-//! resend, or a new leader of the view after a rule's fault. Its time counts from the interruption.
+//! resend, or a new leader of the view after a rule's fault. Its time counts from the interruption, without the time
+//! for which a breakpoint held the fill. A resume belongs to the fault that hit the node whose work it continues.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
-use engine::types::NodeId;
+use engine::types::{NodeId, RegionId};
 
 use super::course::{Attempt, Sequel};
 use super::{Failover, Fill, FillId, Fills, Subject, Takeover};
@@ -38,9 +39,21 @@ pub(crate) struct Cause {
     pub disrupts: bool,
     /// The source's leader sends nothing after the rule has fired.
     pub kills_at_once: bool,
+    /// It ends the process of each node that it hits.
+    pub kills: bool,
     pub removes_a_node: bool,
     /// The first table whose rows it changes.
     pub writes: Option<String>,
+}
+
+/// What a rule's fault has hit in this run.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Hit {
+    pub nodes: Vec<NodeId>,
+    /// The regions of the fill whose leader it has hit.
+    pub regions: Vec<RegionId>,
+    /// It has only asked the leader of one region to hand over.
+    pub is_handover: bool,
 }
 
 /// A rule has fired.
@@ -53,6 +66,9 @@ pub(crate) struct Interruption {
     pub stored: u64,
     pub time: Duration,
     pub attempt: Attempt,
+    /// The term of the source's leader, or 0 if the fill has seen no election.
+    pub leader_term: u64,
+    pub hit: Hit,
     /// The batches that were stored by then.
     pub batches: usize,
     /// If the rule writes to the source first: the stored position when the next write was applied.
@@ -81,6 +97,25 @@ pub(crate) struct Resume {
     pub shared: Vec<Resume>,
 }
 
+impl Interruption {
+    fn injected(&self) -> Duration {
+        self.time + self.cause.delay
+    }
+
+    /// Whether the attempt that read `source` cannot have survived it.
+    fn ends_attempt(&self, source: RegionId) -> bool {
+        self.cause.impact != Impact::Uncertain || self.cause.kills && self.hit.regions.contains(&source)
+    }
+
+    /// Whether it can explain the takeover.
+    fn may_cause(&self, takeover: &Takeover) -> bool {
+        match takeover.dead {
+            Some(dead) => self.hit.nodes.contains(&dead),
+            None => !self.hit.is_handover || !self.hit.regions.is_empty(),
+        }
+    }
+}
+
 impl Resume {
     /// Whether the fill had to resume after this rule.
     pub fn follows(&self, rule: &str) -> bool {
@@ -98,11 +133,11 @@ impl Fills {
         // Each resume comes with the index of its first batch.
         let mut found: Vec<(usize, Option<Resume>)> = Vec::new();
         for fault in fill.faults() {
-            if let Some((next, since)) = fill.end_of_outage(fault) {
+            if let Some((next, since)) = fill.end_of_outage(id.source, fault) {
                 found.push((next, self.measure(id, Some(fault), next, fault.attempt.epoch, since)));
             }
         }
-        for &Takeover { batch: next, epoch, since } in &fill.takeovers {
+        for &Takeover { batch: next, epoch, since, .. } in &fill.takeovers {
             if found.iter().all(|(known, _)| *known != next) {
                 found.push((next, self.measure(id, None, next, epoch, since)));
             }
@@ -119,9 +154,9 @@ impl Fills {
         // Several faults may share a resume. Each leader that is killed or deposed makes another one take over.
         let fault_of = |resume: &Resume| fill.interruption(resume.rule.as_ref()?);
         let ends_another_leader = |first: &Resume, later: &Resume| {
-            let is_later =
-                |fault: &Interruption| fault_of(first).is_some_and(|one| one.attempt.epoch < fault.attempt.epoch);
-            let ends = |fault: &Interruption| fault.cause.impact != Impact::Uncertain && is_later(fault);
+            let reign = |fault: &Interruption| (fault.attempt.epoch, fault.leader_term);
+            let is_later = |fault: &Interruption| fault_of(first).is_some_and(|one| reign(one) < reign(fault));
+            let ends = |fault: &Interruption| fault.ends_attempt(id.source) && is_later(fault);
             fault_of(later).is_some_and(|fault| fault.cause.kills_at_once || ends(fault))
         };
         let mut resumes: Vec<(usize, Resume)> = Vec::new();
@@ -151,19 +186,24 @@ impl Fills {
         let sequel = course.sequel(fault.map_or(0, |fault| fault.position), next)?;
         let (round, row, _) = course.row_after(sequel.at)?;
 
+        // A resend counts until the window of that batch is stored. After the next fault it is that fault's.
+        let first = course.batches[next];
         let last = next.saturating_add(fill.batches_in_flight()).min(course.batches.len() - 1);
-        let period = fault.map_or(since, |fault| fault.time)..=course.batches[last].time;
+        let next_fault = fault.and_then(|fault| fill.next_fault(fault)).map_or(Duration::MAX, Interruption::injected);
+        let until = course.batches[last].time.min(next_fault.max(first.time));
+        let period = fault.map_or(since, |fault| fault.time)..=until;
         let rows_resent = self.rows_resent(id, epoch..sequel.attempt.epoch, next, period);
-        let is_of_same_attempt = course.batches[last].attempt.epoch == epoch;
+
+        let is_of_same_attempt = first.attempt.epoch <= epoch;
         let has_new_leader = fault.and_then(|fault| fill.failover_after(fault)).is_some();
         Some(Resume {
             rule: fault.map(|fault| fault.cause.rule.clone()),
-            at: course.batches[next].time,
-            node: course.batches[next].attempt.node.unwrap_or_default(),
+            at: first.time,
+            node: first.attempt.node.unwrap_or_default(),
             round: round as u64,
             row,
             rows_resent,
-            took: course.batches[next].time.saturating_sub(since),
+            took: fill.unheld(since, first.time),
             was_undisturbed: is_of_same_attempt && rows_resent == 0 && !has_new_leader,
             shared: Vec::new(),
         })
@@ -210,43 +250,68 @@ impl Fill {
         self.interruptions.iter().filter(|one| one.cause.disrupts)
     }
 
-    /// The index of the first batch that shows how the fill went on.
+    /// The first fault that came after further batches were stored.
+    fn next_fault(&self, fault: &Interruption) -> Option<&Interruption> {
+        self.faults().filter(|other| other.batches > fault.batches).min_by_key(|other| other.batches)
+    }
+
+    /// The index of the first batch that shows how the fill went on, under every schedule.
     fn first_batch_after(&self, interruption: &Interruption) -> usize {
-        let batches = &self.course.batches;
-        let epoch = interruption.attempt.epoch;
         match interruption.cause.impact {
             Impact::Uncertain => interruption.batches,
-            _ => batches.iter().position(|batch| batch.attempt.epoch > epoch).unwrap_or(batches.len()),
+            _ => self.first_batch_of_successor(interruption),
         }
+    }
+
+    fn first_batch_of_successor(&self, fault: &Interruption) -> usize {
+        let batches = &self.course.batches;
+        batches.iter().position(|batch| batch.attempt.epoch > fault.attempt.epoch).unwrap_or(batches.len())
     }
 
     /// The index of the first batch after the fault's outage, and the time at which that outage began.
-    fn end_of_outage(&self, fault: &Interruption) -> Option<(usize, Duration)> {
+    fn end_of_outage(&self, source: RegionId, fault: &Interruption) -> Option<(usize, Duration)> {
         let batches = &self.course.batches;
-        let injected = fault.time + fault.cause.delay;
-        if fault.cause.impact != Impact::Uncertain {
-            return Some((self.first_batch_after(fault), injected));
+        let injected = fault.injected();
+        if fault.ends_attempt(source) {
+            return Some((self.first_batch_of_successor(fault), injected));
         }
 
-        if let Some(next) = self.failover_after(fault) {
-            return Some((next, injected));
+        // The fault answers for the batches up to the next fault, or up to a takeover with another cause.
+        let before_next = fault.batches..self.next_fault(fault).map_or(batches.len(), |next| next.batches);
+        let is_after = |next: usize| before_next.contains(&next) && batches[next].time >= injected;
+        let takeovers = Vec::from_iter(self.takeovers.iter().filter(|takeover| is_after(takeover.batch)));
+        let foreign = takeovers.iter().find(|takeover| !fault.may_cause(takeover));
+        let end = foreign.map_or(before_next.end, |takeover| takeover.batch);
+
+        // It has hit a leader. The old attempt's batches in flight may be stored first, and they are no resume.
+        let takeover = takeovers.first().map(|takeover| takeover.batch).filter(|batch| *batch < end);
+        let hits_source = fault.hit.regions.contains(&source);
+        match (takeover, self.failover_after(fault)) {
+            (Some(takeover), Some(failover)) if hits_source || takeover <= failover + self.batches_in_flight() => {
+                return Some((takeover, injected));
+            }
+            (_, Some(failover)) => return Some((failover, injected)),
+            (Some(takeover), None) if !fault.hit.regions.is_empty() => return Some((takeover, injected)),
+            _ => {}
         }
 
-        // The attempt may survive. The fault then shows as the longest pause before the next fault.
-        let end = self.faults().map(|other| other.batches).filter(|later| *later > fault.batches).min();
+        // The attempt may survive. The fault then shows as the longest pause.
         let since = |next: usize| self.stored_before(next).max(injected);
-        let after = (fault.batches..end.unwrap_or(batches.len())).filter(|next| batches[*next].time >= injected);
         // A removal hands the leadership over, which may take less time than a batch does.
-        let is_handover =
-            |next: &usize| fault.cause.removes_a_node && self.takeovers.iter().any(|takeover| takeover.batch == *next);
-        let next = after.max_by_key(|next| (is_handover(next), batches[*next].time - since(*next)))?;
+        let is_handover = |next: usize| fault.cause.removes_a_node && takeover == Some(next);
+        let after = (fault.batches..end).filter(|next| is_after(*next));
+        let next = after.max_by_key(|next| (is_handover(*next), self.unheld(since(*next), batches[*next].time)))?;
         Some((next, since(next)))
     }
 
-    /// If the fault hits a leader of the view: the index of the first batch that the next leader stored.
+    /// If the fault has taken a leader from the view: the index of the first batch that the next leader stored.
     fn failover_after(&self, fault: &Interruption) -> Option<usize> {
-        let injected = fault.time + fault.cause.delay;
-        self.first_batch_under(self.failovers.iter().find(|failover| fault.cause.hits_view && failover.at >= injected)?)
+        let next_fault = self.next_fault(fault).map_or(Duration::MAX, Interruption::injected);
+        let is_caused = |failover: &&Failover| {
+            let is_hit = fault.hit.regions.contains(&failover.region) && failover.at < next_fault;
+            failover.at >= fault.injected() && (fault.cause.hits_view || is_hit)
+        };
+        self.first_batch_under(self.failovers.iter().find(is_caused)?)
     }
 
     fn first_batch_under(&self, failover: &Failover) -> Option<usize> {

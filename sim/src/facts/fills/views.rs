@@ -36,7 +36,7 @@ impl Fills {
 
         if let Some(upto) = now.upto.filter(|_| now.round > fill.course.rounds.len() as u64) {
             if fill.course.rounds.is_empty() {
-                (fill.worked, fill.stalled) = (now.epoch, None);
+                (fill.worked, fill.stalled, fill.dead) = (now.epoch, None, None);
             }
             fill.course.rounds.push(round(scene, id.source, now.done, upto));
         }

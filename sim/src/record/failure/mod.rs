@@ -9,6 +9,7 @@ use engine::catalog::TableDef;
 use engine::meta::MetaState;
 use engine::types::{FillPosition, Key, NodeId, RegionId, Sequence, Source};
 
+pub(crate) use self::stall::Impairments;
 use crate::facts::Model;
 use crate::oracle::evidence::{fields_text, key_text, list, position_text, schema_of, source_text};
 use crate::oracle::{ClientOracle, FillOracle, LIVENESS};
@@ -35,6 +36,7 @@ pub(crate) struct Explainer<'a> {
     pub meta: &'a MetaState,
     pub logbook: &'a Logbook,
     pub fills: &'a FillOracle,
+    pub impairments: &'a Impairments,
     /// A procedure of meta that has not ended, and where it is.
     pub procedure: Option<String>,
 }
@@ -52,8 +54,8 @@ impl Explainer<'_> {
     /// those at the failure, if the run went on after it.
     pub fn explain(&self, report: &mut SeedReport, positions: Option<Vec<Positions>>) {
         let Some(failure) = &mut report.failure else { return };
-        // The failure's time is cut to milliseconds.
-        let end = Duration::from_millis(failure.at_ms.unwrap_or_default() + 1);
+        // The failure's time is cut to milliseconds. A missed claim is found at the end of the run.
+        let end = Duration::from_millis(failure.at_ms.unwrap_or(report.virtual_ms) + 1);
         let is_panic = failure.what.is_empty();
         let mut text = format!("{}\n{}", failure.what, failure.evidence.join("\n"));
         if is_panic {

@@ -22,6 +22,14 @@ const ELECTIONS: usize = 4;
 /// A moment, and what happened then.
 type Moment = (Duration, String);
 
+/// The faults in effect that no event shows.
+#[derive(Default)]
+pub(crate) struct Impairments {
+    pub paused: BTreeSet<NodeId>,
+    /// Each pair of nodes between which traffic does not flow both ways, in both orders.
+    pub broken_links: BTreeSet<(NodeId, NodeId)>,
+}
+
 impl Explainer<'_> {
     /// Describes the stall and returns its moment. Narrows `focus` to the regions that hold the run up.
     pub(super) fn stall(&self, text: &str, focus: &mut Focus, end: Duration) -> (Stall, Duration) {
@@ -51,6 +59,8 @@ impl Explainer<'_> {
             };
             (node, format!("down since {} ({why})", in_seconds(outage.since)))
         })));
+
+        waits_for.extend(grouped(self.impairments.paused.iter().map(|node| (node, "paused".to_string()))));
 
         let open: Vec<_> = self.logbook.open_statements(end).collect();
         let sent = open.first().map(|statement| (statement.sent, "the statement was sent".to_string()));
@@ -104,17 +114,20 @@ impl Explainer<'_> {
     /// Why a region cannot serve, as far as events show it.
     fn trouble_of(&self, region: RegionId, end: Duration) -> Option<String> {
         let is_down = |node: &NodeId| self.model.nodes.outages().contains_key(node);
-        let replicas = self.model.replicas.of_region(region);
-        let down = replicas.iter().filter(|(node, _)| is_down(node)).count();
+        let hosts = Vec::from_iter(self.model.replicas.of_region(region).into_iter().map(|(node, _)| node));
+        if let Some(why) = self.lost_quorum(&hosts) {
+            return Some(why);
+        }
+
         let lately = self.logbook.entries().iter().rev().take_while(|entry| entry.last + LATELY >= end);
         let lately: Vec<&Event> = lately.filter_map(event_of).filter(|event| event.region() == Some(region)).collect();
         let elections = lately.iter().filter(|event| matches!(event, Event::BecameLeader { .. })).count();
         match self.model.leader(region) {
-            _ if down > 0 && 2 * down >= replicas.len() => {
-                Some(format!("no quorum, {down} of {} are down", counted(replicas.len() as u64, "replica")))
-            }
             None => Some("no leader was ever elected".to_string()),
             Some(leader) if is_down(&leader) => Some(format!("no leader was elected since {leader} went down")),
+            Some(leader) if self.absence(leader, &hosts).is_some() => {
+                Some(format!("no leader was elected, and the last one, {leader}, is {}", self.absence(leader, &hosts)?))
+            }
             Some(_) if elections >= ELECTIONS => {
                 Some(format!("no stable leader, {elections} elections in the last {} s", LATELY.as_secs()))
             }
@@ -127,6 +140,39 @@ impl Explainer<'_> {
             }
             Some(_) => None,
         }
+    }
+
+    /// Why no node can get a majority of the replicas on `hosts`, if that is so.
+    fn lost_quorum(&self, hosts: &[NodeId]) -> Option<String> {
+        let (all, outages) = (counted(hosts.len() as u64, "replica"), self.model.nodes.outages());
+        let down = hosts.iter().filter(|node| outages.contains_key(node)).count();
+        if down > 0 && 2 * down >= hosts.len() {
+            return Some(format!("no quorum, {down} of {all} are down"));
+        }
+
+        let runs = |node: &&NodeId| !outages.contains_key(node) && !self.impairments.paused.contains(node);
+        let votes = |node: &NodeId| hosts.iter().filter(runs).filter(|other| self.are_linked(*node, **other)).count();
+        if hosts.is_empty() || hosts.iter().filter(runs).any(|node| 2 * votes(node) > hosts.len()) {
+            return None;
+        }
+        let absent = hosts.iter().filter_map(|node| Some(format!("{node} is {}", self.absence(*node, hosts)?)));
+        Some(format!("no quorum of {all}, because {}", Vec::from_iter(absent).join(", ")))
+    }
+
+    /// Why the node takes no part in a region with replicas on `hosts`.
+    fn absence(&self, node: NodeId, hosts: &[NodeId]) -> Option<&'static str> {
+        let reached = hosts.iter().filter(|other| self.are_linked(node, **other)).count();
+        if self.model.nodes.outages().contains_key(&node) {
+            Some("down")
+        } else if self.impairments.paused.contains(&node) {
+            Some("paused")
+        } else {
+            (reached < hosts.len() && 2 * reached <= hosts.len()).then_some("cut off")
+        }
+    }
+
+    fn are_linked(&self, one: NodeId, other: NodeId) -> bool {
+        !self.impairments.broken_links.contains(&(one, other))
     }
 
     fn last_step_of_a_fill(&self, focus: &Focus) -> Option<Moment> {

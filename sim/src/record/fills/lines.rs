@@ -16,7 +16,7 @@ use crate::facts::fills::resumes::Impact;
 use crate::outcome::wording::plain;
 use crate::scenario::fault::model::Fault;
 use crate::scenario::model::Rule;
-use crate::scenario::progress::{FillDetail, Progress};
+use crate::scenario::progress::{FillDetail, Progress, share_of};
 use crate::text::counted;
 
 pub(super) struct Writer<'a> {
@@ -136,10 +136,13 @@ impl<'a> Writer<'a> {
         let is_in_last_window =
             (1..=self.record.fill.window.saturating_mul(self.record.fill.batch_rows)).contains(&left);
         let is_late = fired.rule.after.is_none() && is_in_last_window && fired.at.written? >= end;
-        is_late.then(|| format!(
+        is_late.then(|| {
+            format!(
                 "rule \"{}\" did not write during the fill of {}: its first write was applied after the round's last row. \
-                 Use more rows, an earlier `progress`, a smaller `fill_window` or a `fill_rate_limit` for the view",
-fired.rule.name, self.record.fill.name))
+                 Put the write before any statement that waits, or choose an earlier `progress`",
+                fired.rule.name, self.record.fill.name
+            )
+        })
     }
 
     /// Whether the fill may have ended before its last row.
@@ -186,7 +189,7 @@ fired.rule.name, self.record.fill.name))
         let needed = if fired.progress.round() == Some(1) { Rounds::First } else { Rounds::All };
         let round = self.record.round(fired.progress);
         (self.fixed.rounds >= needed).then(|| match fired.progress {
-            Progress::Percent { percent, .. } => round.start + ((round.end - round.start) * percent).div_ceil(100),
+            Progress::Percent { percent, .. } => round.start + share_of(round.end - round.start, percent),
             Progress::Rows { rows, .. } => round.start + rows,
             Progress::EndOfRound(_) | Progress::GoingLive => round.end,
         })
@@ -302,15 +305,9 @@ fired.rule.name, self.record.fill.name))
             }
             None if fired.at.position >= course.len() => "no rows were left to send".to_string(),
             None => {
-                let slow = match fired.rule.fault {
-                    Fault::TransferLeader { .. } => {
-                        ". The old leader sends rows until its receiver takes over, which is slow after a restart"
-                    }
-                    _ => "",
-                };
                 return Err(format!(
-                    "rule \"{}\" did not interrupt the fill of {} from {}: the next leader had no rows left to send. Use \
-                     more rows, an earlier `progress`, a smaller `fill_window` or a `fill_rate_limit` for the view{slow}",
+                    "rule \"{}\" did not interrupt the fill of {} from {}: no other leader took over while rows were \
+                     left. Make sure that a majority runs and that its replicas can lead",
                     fired.rule.name,
                     record.fill.name,
                     region(record.model, record.id.source)

@@ -1,6 +1,7 @@
 //! The fill snapshot, and the rules that missed their fill. It checks nothing: a wrong fill shows as a wrong snapshot.
 //!
 //! * `outline`, `impact`: what the scenario fixes, and what the schedule decides.
+//! * `misses`: whether any fault has met an unfinished fill.
 //! * `touch`: whether a rule has touched its fill.
 //! * `record`: the [facts](crate::facts::fills) of one fill, as phrases.
 //! * `snapshot`, `lines`, `former`: the text.
@@ -8,6 +9,7 @@
 mod former;
 mod impact;
 mod lines;
+mod misses;
 mod outline;
 mod record;
 mod snapshot;
@@ -19,6 +21,7 @@ use std::time::Duration;
 use engine::frontend::Output;
 use engine::types::RegionId;
 
+pub(crate) use self::misses::{AIM_AT_THE_FILL, Misses};
 pub(crate) use self::outline::replaced_views;
 pub(crate) use self::snapshot::{Ending, FAILOVER, Snapshot, has_snapshot};
 use crate::facts::Model;
@@ -26,6 +29,7 @@ use crate::facts::fills::resumes::{Cause, Impact};
 use crate::facts::fills::{FillId, Subject};
 use crate::plan::model::Plan;
 use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::properties::Outage;
 use crate::scenario::model::Rule;
 use crate::scenario::target::Region;
 use crate::statement::{Facts, parse_on_storage};
@@ -38,6 +42,8 @@ pub(crate) struct Journal {
     has_changed: BTreeMap<(String, String), bool>,
     /// The rules whose fault has found no target in a fill.
     missed: BTreeSet<(FillId, String)>,
+    /// The tables that each workload writes.
+    written: BTreeMap<String, Vec<String>>,
     /// When a client of each workload began its first operation.
     begun: BTreeMap<String, Duration>,
 }
@@ -50,6 +56,7 @@ impl Journal {
             writers: writers.collect(),
             has_changed: BTreeMap::new(),
             missed: BTreeSet::new(),
+            written: plan.workloads.iter().map(|one| (one.name.clone(), outline::written_by(&one.kind))).collect(),
             begun: BTreeMap::new(),
         }
     }
@@ -74,6 +81,7 @@ impl Journal {
             delay: rule.after.map_or(Duration::ZERO, |after| after.duration()),
             disrupts: impact::disrupts(&rule.fault),
             kills_at_once: impact != Impact::Uncertain && rule.fault.is_a_death() && rule.after.is_none(),
+            kills: matches!(rule.fault.properties().outage, Outage::Down(_)),
             removes_a_node: matches!(rule.fault, Fault::RemoveNode(_)),
             writes: self.writers.get(&rule.name).cloned(),
         }

@@ -181,7 +181,7 @@ impl Snapshot {
 fn resumed(fill: &str, resume: Resume) -> Resumed {
     let Resume { rule, round, row, rows_resent, took, was_undisturbed, shared, .. } = resume;
     let (took_ms, shared) = (took.as_millis() as u64, shared.into_iter().map(|one| resumed(fill, one)).collect());
-    Resumed { fill: fill.to_string(), rule, round, row, rows_resent, took_ms, was_undisturbed, shared }
+    Resumed { fill: fill.to_string(), rule, place: None, round, row, rows_resent, took_ms, was_undisturbed, shared }
 }
 
 /// The snapshot says that the fill resumed after these rules.
@@ -189,8 +189,8 @@ fn demand_resumes(record: &Record<'_>, claimed: &[Fired<'_>], account: &mut Acco
     let resumes = record.model.fills.resumes(record.id);
     for fired in claimed {
         let name = if fired.impact == Impact::Uncertain { FAILOVER } else { "resume" };
-        let why = "the fill did not resume, because all its remaining rows were in flight. Use more rows, an earlier \
-                   `progress`, or a smaller `fill_chunk_rows` or `fill_window`";
+        let why = "the fill did not resume, because the fault left its leader in place, or no batch after it. Choose a \
+                   longer fault, an earlier `progress` or a smaller `fill_chunk_rows`";
         let has_resumed = resumes.iter().any(|resume| resume.follows(&fired.rule.name));
         demand_of_sweep(record, fired, name, (!has_resumed).then_some(why), account);
     }
@@ -200,8 +200,7 @@ fn demand_resumes(record: &Record<'_>, claimed: &[Fired<'_>], account: &mut Acco
 fn demand_writes(record: &Record<'_>, journal: &Journal, account: &mut Account) {
     for fired in record.fired() {
         let Some(has_written) = journal.has_written(record, &fired) else { continue };
-        let why = "its workload did not write during the fill. Use more rows, an earlier `progress`, a shorter `sleep`, or a \
-                   `fill_rate_limit` for the view";
+        let why = "its workload did not write while the fill waited for it. Give the workload a shorter `sleep`";
         demand_of_sweep(record, &fired, "write", (!has_written).then_some(why), account);
     }
 }

@@ -1,12 +1,12 @@
 //! Decides whether a rule has touched the fill in which it fired. The snapshot lists it only then.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use engine::catalog::TableDef;
 use engine::types::{NodeId, RegionId};
 
 use super::Journal;
-use super::outline::written_by;
 use super::record::{Fired, Record};
 use crate::facts::Model;
 use crate::facts::fills::{FillId, Subject};
@@ -30,18 +30,28 @@ impl Journal {
     pub(super) fn has_written(&self, record: &Record<'_>, fired: &Fired<'_>) -> Option<bool> {
         let Record { model, plan, id, fill } = *record;
         let workload = plan.workloads.iter().find(|workload| fired.rule.starts(&workload.name))?;
-        let written = written_by(&workload.kind);
-        let mut tables = related_tables(model, id);
-        tables.retain(|table| written.contains(&table.name));
+        let tables = self.tables_written_by(model, id, &workload.name);
         // A rule at the end aims past the rows.
         if tables.is_empty() || fired.at.position >= fill.course.len() {
             return None;
         }
 
         let Some(begun) = self.begun.get(&workload.name) else { return Some(false) };
-        let during = *begun..=fill.ready.unwrap_or(Duration::MAX);
-        let mut writes = tables.iter().flat_map(|table| &table.regions).flat_map(|region| model.log.writes(region.id));
-        Some(writes.any(|entry| during.contains(&entry.at)))
+        Some(has_write(model, &tables, *begun..=fill.ready.unwrap_or(Duration::MAX)))
+    }
+
+    /// Whether the workload has begun, and has written if it writes a table that the fill depends on.
+    pub fn has_had_effect(&self, model: &Model, id: FillId, workload: &str) -> bool {
+        let Some(begun) = self.begun.get(workload) else { return false };
+        let tables = self.tables_written_by(model, id, workload);
+        tables.is_empty() || has_write(model, &tables, *begun..=Duration::MAX)
+    }
+
+    /// The tables that the workload writes and the fill depends on.
+    fn tables_written_by<'a>(&self, model: &'a Model, id: FillId, workload: &str) -> Vec<&'a TableDef> {
+        let mut tables = related_tables(model, id);
+        tables.retain(|table| self.written.get(workload).is_some_and(|written| written.contains(&table.name)));
+        tables
     }
 
     fn why_untouched(&self, model: &Model, id: FillId, rule: &Rule, faults: &[InjectedFault]) -> Option<&'static str> {
@@ -56,9 +66,7 @@ impl Journal {
 
         // A rule at the end aims past the rows.
         if fired.is_too_late && fired.position < fill.course.len() {
-            return Some(
-                "its fault had no effect during the fill. Aim it at work of the fill, or set a `fill_rate_limit`",
-            );
+            return Some("its fault had no effect during the fill. Aim it at work that the fill does");
         }
 
         let source = Source::Rule(rule.name.clone());
@@ -71,6 +79,11 @@ impl Journal {
         (victims.map(is_host).max() == Some(false))
             .then_some("its fault hit no node with a replica that the fill needs")
     }
+}
+
+fn has_write(model: &Model, tables: &[&TableDef], during: RangeInclusive<Duration>) -> bool {
+    let mut regions = tables.iter().flat_map(|table| &table.regions);
+    regions.any(|region| model.log.writes(region.id).rev().any(|entry| during.contains(&entry.at)))
 }
 
 /// The stages of the view or the table of the index, and all that feed them.

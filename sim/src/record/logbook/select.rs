@@ -96,11 +96,13 @@ fn fold(entries: Vec<(Entry, Reach)>, is_before: bool) -> Vec<(Entry, Reach)> {
     let mut folded: Vec<(Entry, Reach)> = Vec::new();
     let mut open: BTreeMap<&Kind, usize> = BTreeMap::new();
     for ((entry, reach), kind) in entries.into_iter().zip(&kinds) {
-        if let Some(at) = open.get(kind) {
+        // A rare turn after the moment stays apart, because its second time may be the one that matters.
+        let is_rare_turn = reach >= Reach::Turn && counts[kind] <= FREQUENT;
+        if let Some(at) = open.get(kind).filter(|_| is_before || !is_rare_turn) {
             folded[*at].0.absorb(entry);
             continue;
         }
-        if is_before && reach >= Reach::Turn && counts[kind] <= FREQUENT {
+        if is_before && is_rare_turn {
             open.clear();
         }
         open.insert(kind, folded.len());
@@ -114,7 +116,7 @@ fn reach(focus: &Focus, moment: Duration, entry: &Entry) -> Reach {
         What::Note("write", _) => return Reach::Pinned,
         What::Note("down", _) => return Reach::Fault,
         What::Note("fault", _) => return Reach::Turn,
-        What::Note("calm" | "answer" | "one of many faults", _) => return Reach::Work,
+        What::Note("calm" | "answer" | "held" | "one of many faults", _) => return Reach::Work,
         What::Note(..) => return Reach::Noise,
         What::Later(event) => return reach_of_later(event),
         What::Event(event) => event,

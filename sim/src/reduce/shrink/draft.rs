@@ -44,9 +44,12 @@ pub fn draft(kept: &Kept, source: Option<&Scenario>, goal: &Goal, seen: &Seen) -
     draft.expect.scan_percent = plan.expect.scan_percent;
     draft.expect.image_percent = plan.expect.image_percent;
     draft.expect.holds = plan.expect.holds.iter().filter(|held| Some(held.line) == goal.line).cloned().collect();
-    // Without such a claim a view that fails is a finding.
-    let failures = plan.expect.happened.iter().filter(|claim| claim.is_about(&["ViewFailed", "LegFailed"]));
-    draft.expect.happened.extend(failures.cloned());
+    for claim in &plan.expect.happened {
+        // Without a claim about it, a view that fails is a finding.
+        if goal.claim() == Some(claim.text.as_str()) || claim.is_about(&["ViewFailed", "LegFailed"]) {
+            draft.expect.happened.push(claim.clone());
+        }
+    }
     match cell {
         Some(cell) => draft.storms = cell.storms.clone(),
         None => expand_storms(&mut draft, plan, seen),

@@ -179,6 +179,7 @@ fn probe(lab: &Lab<'_>, scenario: &mut Scenario, seed: u64) -> Result<Option<Str
     let has_ended = |report: &SeedReport| matches!(report.outcome, Outcome::Pass | Outcome::Vacuous);
     let mut probed = scenario.clone();
     probed.expect.holds.clear();
+    probed.expect.happened.retain(|claim| Some(claim.text.as_str()) != lab.goal.claim());
     retain_steps(&mut probed.steps, &|step| Some(step.id()) != lab.goal.line);
     let (mut report, mut doubt) = (lab.run_without(&oracles, &probed, seed)?, None);
     if !has_ended(&report) {

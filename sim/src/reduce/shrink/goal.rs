@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::parts::{ends, faults, made_by, words, workload_words};
 use crate::outcome::Outcome;
-use crate::outcome::cause::{CHECK_FAILED, Cause, headline};
+use crate::outcome::cause::{BROKEN_CLAIM, CHECK_FAILED, Cause, headline};
 use crate::outcome::report::SeedReport;
 use crate::scenario::build::statement;
 use crate::scenario::fault::Profile;
@@ -27,7 +27,7 @@ pub struct Goal {
     pub signature: String,
     /// The step or `holds` query that failed. None if an oracle, a panic or the budget ended the run.
     pub line: Option<u32>,
-    /// How that step failed: the code of its error, or the first words of the message.
+    /// How that step failed: the code of its error, or the first words of the message. Of a broken claim: its text.
     pub cause: String,
     /// How far storms go.
     pub profile: Profile,
@@ -51,7 +51,10 @@ impl Goal {
     pub fn of(report: &SeedReport, profile: Profile) -> Goal {
         let what = report.failure.as_ref().map_or("", |failure| failure.what.as_str());
         let line = Cause::of(&report.signature).line();
-        let cause = line.and(what.split_once(": ")).map_or_else(String::new, |(_, message)| cause(message));
+        let cause = match broken_claim(report) {
+            Some(claim) => claim.to_string(),
+            None => line.and(what.split_once(": ")).map_or_else(String::new, |(_, message)| cause(message)),
+        };
         Goal { outcome: report.outcome, signature: report.signature.clone(), line, cause, profile, has_control: false }
     }
 
@@ -60,13 +63,19 @@ impl Goal {
         let found = Goal::of(report, self.profile);
         match self.line {
             Some(_) => (found.outcome, found.line, &found.cause) == (self.outcome, self.line, &self.cause),
+            None if self.claim().is_some() => found.claim() == self.claim(),
             None => found.signature == self.signature,
         }
     }
 
+    /// The claim of `happened` whose bound was exceeded, if that is the failure.
+    pub fn claim(&self) -> Option<&str> {
+        self.signature.starts_with(BROKEN_CLAIM).then_some(self.cause.as_str())
+    }
+
     /// Whether a mistake in the scenario could cause it too.
     pub fn is_expectation(&self) -> bool {
-        self.line.is_some() || self.outcome == Outcome::Liveness || self.is_of_a_check()
+        self.line.is_some() || self.outcome == Outcome::Liveness || self.is_of_a_check() || self.claim().is_some()
     }
 
     fn is_of_a_check(&self) -> bool {
@@ -105,6 +114,10 @@ impl Goal {
             return Grounds::default();
         }
         let steps = all_steps(&scenario.steps);
+        if self.claim().is_some() {
+            let relations = steps.iter().copied().filter_map(made_by).collect();
+            return Grounds { relations, is_monotone: false, needs_faults: true };
+        }
         let step = steps.iter().find(|step| Some(step.id()) == self.line).map(|step| &step.action);
         let held = scenario.expect.holds.iter().find(|held| Some(held.line) == self.line).map(|held| &held.sql);
         let of_workloads = scenario.workloads.iter().filter_map(|workload| match &workload.kind {
@@ -235,6 +248,12 @@ fn is_same(one: &Step, other: &Step) -> bool {
         (Action::Load(one), Action::Load(other)) => (one.rows, &one.file) == (other.rows, &other.file),
         (one, other) => one == other,
     }
+}
+
+/// The first claim that the run has broken. Its message quotes it.
+fn broken_claim(report: &SeedReport) -> Option<&str> {
+    let what = &report.failure.as_ref().filter(|_| report.signature.starts_with(BROKEN_CLAIM))?.what;
+    Some(what.strip_prefix('"')?.split_once("\" does not hold")?.0)
 }
 
 /// The code of the error in `message`, or else its first words without numbers.

@@ -76,7 +76,9 @@ pub(crate) fn shrink_kept(
     let first = lab.repeat(source)?;
     trials.allow(Some((time / 100 * SEARCH_PERCENT).saturating_sub(started.elapsed())));
 
-    let control = lab.goal.is_expectation() && passes::without_faults(&first.scenario) != first.scenario;
+    // Any scenario keeps an upper bound without its faults, so such a run would show nothing about a claim.
+    let can_be_controlled = lab.goal.is_expectation() && lab.goal.claim().is_none();
+    let control = can_be_controlled && passes::without_faults(&first.scenario) != first.scenario;
     let control = if control { lab.passes_without_faults(&first.scenario, first.seed) } else { Ok(false) };
     lab.goal.has_control = control == Ok(true);
     let mut search = Search::new(first, &lab.goal, &lab);

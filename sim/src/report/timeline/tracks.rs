@@ -25,6 +25,9 @@ const PAIRS: &[(&str, &[&str])] = &[
 const BEGINS: &str = ".begins";
 const ENDS: &str = ".ends";
 
+/// A fill begins to wait for a rule. That is no fault.
+const BREAKPOINT: &str = "breakpoint.begins";
+
 /// A node has won one.
 const ELECTION: &str = "BecameLeader";
 
@@ -188,7 +191,8 @@ impl<'a> Drawing<'a> {
                     Some(_) => (told, Tone::Plain),
                     None => {
                         let what = stem.replace(['_', '.'], " ");
-                        (if told.is_empty() { what } else { format!("{what}: {told}") }, Tone::Bad)
+                        let tone = if event.kind == BREAKPOINT { Tone::Plain } else { Tone::Bad };
+                        (if told.is_empty() { what } else { format!("{what}: {told}") }, tone)
                     }
                 }
             }

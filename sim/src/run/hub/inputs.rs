@@ -91,7 +91,7 @@ impl Hub {
         self.check(|state| state.invariants.check(seen, state.model.names()));
     }
 
-    fn inject(&self, firings: Vec<Firing>) {
+    pub(super) fn inject(&self, firings: Vec<Firing>) {
         for firing in firings {
             let executor = self.0.executor.lock().unwrap_or_else(PoisonError::into_inner).clone();
             match executor.filter(|_| firing.at_once) {

@@ -1,63 +1,106 @@
-//! Decides when a rule with `progress` fires. It reads the [facts of fills](crate::facts::fills).
+//! Decides when a rule with `progress` fires, and which pages of its fill must wait for it. It reads the
+//! [facts of fills](crate::facts::fills).
+//!
+//! A *stop* is the place of a rule, or the end of a round. A page that reaches a stop is held while an earlier rule is
+//! [pending](super::pending), or is about to fire. All other pages leave at once, so batches still race each fault.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
-use engine::types::{NodeId, RegionId};
+use engine::event::{FillPage, PageReader};
+use engine::types::{NodeId, Position, RegionId};
 
-use super::rules::{Firing, It, Rules};
-use super::{State, now};
+use super::pending::{Awaited, Control};
+use super::rules::{Armed, Firing, It, Rules, standing_of};
+use super::{Hub, State, now};
 use crate::facts::Model;
-use crate::facts::fills::course::{Attempt, Course};
+use crate::facts::fills::course::Course;
 use crate::facts::fills::resumes::Impact;
-use crate::facts::fills::{Fill, FillId, Moved, Subject};
+use crate::facts::fills::{EPOCH_ATTEMPTS, Fill, FillId, Moved, Subject};
 use crate::plan::model::Plan;
 use crate::record::fills::{Journal, impact, reads_stage, replaced_views};
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::properties::Outage;
 use crate::scenario::model::Rule;
-use crate::scenario::progress::Progress;
-use crate::scenario::target::Region;
+use crate::scenario::progress::{FillPlace, Progress, share_of};
+use crate::scenario::target::{Region, Target};
 use crate::scenario::trigger::Trigger;
 
-/// What the rules that have fired mean for the next ones.
+/// Finds the fills that rules watch.
 pub(super) struct Aim {
     /// The views that a step replaces. Rules pass over their first fill.
     replaced: BTreeSet<String>,
-    /// The last rule that has transferred the leadership, and the attempt that it ends. Later faults of that leader wait
-    /// for the next one.
-    transferring: BTreeMap<FillId, (String, Attempt)>,
-    /// The last attempt whose leader a rule has deposed.
-    deposed: BTreeMap<FillId, Attempt>,
+}
+
+/// A rule whose place is stored.
+#[derive(Clone, Copy)]
+struct Reached {
+    position: u64,
+    /// False while it waits for a leader, or for the other sources to begin.
+    is_due: bool,
+}
+
+/// A page of a round that a leader has read and not sent.
+#[derive(Clone, Debug)]
+pub(in crate::run) struct Page {
+    pub id: FillId,
+    pub positions: Range<u64>,
+    /// The term of its reader.
+    term: u64,
+}
+
+/// Why a page must not leave yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::run) struct Blocker {
+    pub rule: String,
+    pub phase: Phase,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::run) enum Phase {
+    /// The pages before it reach the rule's place, so the rule is about to fire.
+    Unfired,
+    /// The rule's fault has taken a leader from the fill, which could not go on anyway.
+    Outage,
+    /// The rule has fired, and awaits something else.
+    Pending,
+    /// The rule has started a storm, and the page is ahead of it.
+    Storm,
 }
 
 impl Aim {
     pub(super) fn new(plan: &Plan) -> Aim {
-        let replaced = replaced_views(plan);
-        Aim { replaced, transferring: BTreeMap::new(), deposed: BTreeMap::new() }
+        Aim { replaced: replaced_views(plan) }
     }
 
-    /// The position at which the fill reached the rule's place, if the rule is to fire now.
-    ///
-    /// Batches in flight may reach the place after their leader has died. A fault for that leader then waits until the
-    /// next one has taken over, and hits it before it sends a batch. Nor is one leader deposed twice. A write waits
-    /// until every source has begun its first round, so that the round has the same rows in every run.
-    fn due(&self, model: &Model, journal: &Journal, id: FillId, rule: &Rule) -> Option<u64> {
+    /// The rule's place, if it watches this fill and has not fired in it.
+    fn place<'a>(&self, model: &Model, id: FillId, armed: &'a Armed) -> Option<&'a FillPlace> {
+        let rule = &armed.rule;
         let Trigger::Fill(place) = &rule.on else { return None };
-        let fill = Some(model.fills.get(id)).filter(|fill| fill.name == place.fill)?;
-        let is_older = |(_, other): (FillId, &Fill)| other.name == fill.name && other.object.0 < fill.object.0;
-        if self.replaced.contains(&fill.name) && !model.fills.iter().any(is_older) {
+        let fill = model.fills.get(id);
+        let has_fired = armed.has_met(It { node: None, region: rule.each.as_ref().map(|_| id.source) });
+        if fill.name != place.fill || has_fired {
             return None;
         }
 
+        let is_older = |(_, other): (FillId, &Fill)| other.name == fill.name && other.object.0 < fill.object.0;
+        let is_to_be_replaced = self.replaced.contains(&fill.name) && !model.fills.iter().any(is_older);
+        (!is_to_be_replaced && is_watched(model, id, place.region.as_ref(), rule.each.is_some())).then_some(place)
+    }
+}
+
+impl Reached {
+    /// None: the place is not stored yet.
+    ///
+    /// Batches in flight may reach the place after their leader has died. A fault for that leader then waits until the
+    /// next one has taken over, and hits it before it sends a batch. A write waits until every source has begun its
+    /// first round, so that the round has the same rows in every run.
+    fn of(model: &Model, journal: &Journal, id: FillId, rule: &Rule, progress: Progress) -> Option<Reached> {
         let in_flight = |region| model.fills.link(id.source, region).is_some_and(|link| link.in_flight > 0);
-        let position = reached(&fill.course, place.progress, in_flight)?;
-        let is_leaving = self.transferring.get(&id).is_some_and(|(_, attempt)| *attempt == fill.course.attempt);
-        let has_leader = model.fills.is_led(id, &model.leaders) && (!is_leaving || position >= fill.course.len());
-        let is_due = is_watched(model, id, place.region.as_ref(), rule.each.is_some())
-            && (has_leader || impact(model, id, rule) == Impact::Uncertain)
-            && !(deposes(model, id, rule) && self.deposed.get(&id) == Some(&fill.course.attempt))
-            && (!journal.is_writer(&rule.name) || have_all_begun(model, id));
-        is_due.then_some(position)
+        let position = reached(&model.fills.get(id).course, progress, in_flight)?;
+        let has_victim = model.fills.is_led(id, &model.leaders) || impact(model, id, rule) == Impact::Uncertain;
+        let may_write = !journal.is_writer(&rule.name) || have_all_begun(model, id);
+        Some(Reached { position, is_due: has_victim && may_write })
     }
 }
 
@@ -76,18 +119,20 @@ impl Rules {
         let mut killed = Vec::new();
         for id in Vec::from_iter(moved.iter().flat_map(|moved| woken_by(model, journal, *moved))) {
             let leader = model.leader(id.source).unwrap_or(node);
-            // One batch may reach the places of several rules.
-            let mut in_order = Vec::from_iter(0..self.armed.len());
-            in_order.sort_by_cached_key(|order| self.aim.due(model, journal, id, &self.armed[*order].rule));
+            for (order, Reached { position, is_due }) in self.reached_rules(model, journal, id) {
+                let rule = &self.armed[order].rule;
+                let hits_leader = impact(model, id, rule) != Impact::Uncertain;
+                let has_rows_left = position < model.fills.get(id).course.len();
+                let can_hold = has_rows_left && self.pending.control == Control::Hold;
 
-            for order in in_order {
-                let armed = &self.armed[order];
-                if armed.has_met(It { node: None, region: armed.rule.each.as_ref().map(|_| id.source) }) {
-                    continue;
-                }
-                let Some(position) = self.aim.due(model, journal, id, &armed.rule) else { continue };
-                let hits_leader = impact(model, id, &armed.rule) != Impact::Uncertain;
-                if hits_leader && killed.contains(&leader) {
+                // A rule that cannot fire yet keeps the later ones back, as long as the fill waits for it.
+                let must_follow = can_hold || has_rows_left && hits_leader;
+                let follows_another =
+                    must_follow && self.pending.of_fill(id).any(|other| !(other.at_once && rule.at_once));
+                if follows_another || !is_due || hits_leader && killed.contains(&leader) {
+                    if can_hold && !self.pending.is_excused(id, &rule.name) {
+                        break;
+                    }
                     continue;
                 }
 
@@ -101,9 +146,27 @@ impl Rules {
         firings
     }
 
-    /// The rule's fault has hit nothing.
-    pub(in crate::run) fn fault_missed(&mut self, rule: &str) {
-        self.aim.transferring.retain(|_, (name, _)| name != rule);
+    /// Whether a rule that has not fired in this fill will pause or isolate a leader for a limited time.
+    pub(in crate::run) fn will_cut_a_leader_off(&self, model: &Model, id: FillId) -> bool {
+        self.armed.iter().filter(|armed| self.aim.place(model, id, armed).is_some()).any(|armed| {
+            let properties = armed.rule.fault.properties();
+            let is_leader = |target: &&Target| matches!(target, Target::Leader(_) | Target::It);
+            matches!(properties.outage, Outage::Unreachable(Some(_))) && properties.targets.iter().any(is_leader)
+        })
+    }
+
+    /// The unfired rules whose place is stored, by their index. Those of one batch are in the order of the file.
+    fn reached_rules(&self, model: &Model, journal: &Journal, id: FillId) -> Vec<(usize, Reached)> {
+        let mut found = Vec::new();
+        for (order, armed) in self.armed.iter().enumerate() {
+            if let Some(place) = self.aim.place(model, id, armed)
+                && let Some(reached) = Reached::of(model, journal, id, &armed.rule, place.progress)
+            {
+                found.push((order, reached));
+            }
+        }
+        found.sort_by_key(|(_, reached)| reached.position);
+        found
     }
 
     /// The rule number `order` has fired at `position`.
@@ -117,19 +180,107 @@ impl Rules {
         position: u64,
     ) {
         let rule = &self.armed[order].rule;
-        if deposes(model, id, rule) {
-            let attempt = model.fills.get(id).course.attempt;
-            self.aim.deposed.insert(id, attempt);
-            if matches!(rule.fault, Fault::TransferLeader { .. }) {
-                self.aim.transferring.insert(id, (rule.name.clone(), attempt));
+        let cause = journal.cause(model, id, order, rule);
+        let rest = position..model.fills.get(id).course.end_of_round_after(position).unwrap_or(position);
+        self.pending.begin(id, &rule.name, rule.at_once, (at, cause.delay), rest);
+        model.fills.interrupt(at, id, cause, position);
+    }
+
+    /// The rule that the page must wait for, at the time `at`.
+    fn blocker(&self, model: &Model, journal: &Journal, page: &Page, at: Duration) -> Option<Blocker> {
+        let (id, Range { start, end }) = (page.id, page.positions.clone());
+        let course = &model.fills.get(id).course;
+
+        // The page of a fenced leader can do no harm.
+        let is_deposed = model.leaders.of(id.source).is_some_and(|leader| leader.election.term > page.term);
+        if is_deposed && model.fills.is_led(id, &model.leaders) {
+            return None;
+        }
+
+        // Sort the unfired rules into those that the page reaches, and those that the earlier pages will fire.
+        let mut reaches_a_stop = end >= course.end_of_round_after(start)?;
+        let mut unfired: Vec<&Rule> = Vec::new();
+        for armed in self.armed.iter().filter(|armed| !self.pending.is_excused(id, &armed.rule.name)) {
+            let Some(FillPlace { progress, .. }) = self.aim.place(model, id, armed) else { continue };
+            let Some(wanted) = wanted(course, *progress) else { continue };
+            if wanted > start {
+                reaches_a_stop |= wanted <= end;
+            } else if model.fills.has_batch_in_flight(id)
+                || Reached::of(model, journal, id, &armed.rule, *progress).is_some()
+            {
+                // Otherwise the earlier pages made no batch, and the rule needs this one.
+                unfired.push(&armed.rule);
             }
         }
-        let cause = journal.cause(model, id, order, rule);
-        model.fills.interrupt(at, id, cause, position);
+
+        // A rule that shares its batch with an earlier one is a stop that the fill has reached already.
+        let pending = self.pending.of_fill(id).next();
+        if reaches_a_stop || unfired.len() > usize::from(pending.is_none()) {
+            if let Some(pending) = pending {
+                let is_outage = |awaited: &Awaited| matches!(awaited, Awaited::Leader { region, .. } if model.fills.regions(id).contains(region));
+                let phase = if pending.awaited.iter().any(is_outage) { Phase::Outage } else { Phase::Pending };
+                return Some(Blocker { rule: pending.rule.clone(), phase });
+            }
+            if let Some(rule) = unfired.first() {
+                return Some(Blocker { rule: rule.name.clone(), phase: Phase::Unfired });
+            }
+        }
+        let rule = self.pending.outrun_storm(id, end, at)?;
+        Some(Blocker { rule: rule.to_string(), phase: Phase::Storm })
+    }
+}
+
+impl Hub {
+    /// Forgets the rules that have taken effect, and fires those that have waited for them.
+    pub(in crate::run) fn settle_rules(&self) {
+        let firings = {
+            let State { rules, model, journal, .. } = &mut *self.state();
+            let settled = rules.pending.remove_settled(now());
+            let moved = Vec::from_iter(settled.into_iter().map(|id| Moved { id, is_turn: false }));
+            let mut firings = rules.fire_in_fills(model, journal, now(), NodeId::default(), &moved);
+            firings.iter_mut().for_each(|firing| firing.seen = standing_of(model, firing.it));
+            firings
+        };
+        if !firings.is_empty() {
+            self.inject(firings);
+            self.0.pulse.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// The time for which pages have been held so far. It counts against no timeout of a step.
+    pub(in crate::run) fn held_time(&self) -> Duration {
+        self.state().rules.pending.held
     }
 }
 
 impl State {
+    /// The page as positions of its fill. None: it belongs to no round, or no rule names its fill.
+    pub(in crate::run) fn page_of_round(&self, page: &FillPage<'_>) -> Option<Page> {
+        let (subject, term, upto) = match page.reader {
+            PageReader::Leg { leg, epoch, upto, .. } => (Subject::View(leg), epoch >> EPOCH_ATTEMPTS, Some(upto)),
+            PageReader::Index { index, term, .. } => (Subject::Index(index), term, None),
+            _ => return None,
+        };
+        let id = FillId { subject, source: page.region };
+        let Fill { name, course, .. } = self.model.fills.find(id)?;
+        let names_it = |armed: &Armed| matches!(&armed.rule.on, Trigger::Fill(place) if place.fill == *name);
+        if course.is_live || self.rules.pending.control != Control::Hold || !self.rules.armed.iter().any(names_it) {
+            return None;
+        }
+
+        let round = course.rounds.iter().rposition(|round| upto.is_none_or(|upto| round.upto == upto))?;
+        let position = |place: &Position| course.start_of(round) + course.rounds[round].rows_until(place);
+        let start = page.after.map_or(course.start_of(round), position);
+        let end = page.next.map_or(course.start_of(round + 1), position);
+        (start < end).then_some(Page { id, positions: start..end, term })
+    }
+
+    /// The rule that the page must wait for now.
+    pub(in crate::run) fn blocker_of(&self, page: &Page) -> Option<Blocker> {
+        self.model.fills.find(page.id)?;
+        self.rules.blocker(&self.model, &self.journal, page, now())
+    }
+
     /// The rules that have fired in the fills that have just become ready.
     pub(in crate::run) fn rules_of_finished_fills(&mut self) -> Vec<(FillId, String)> {
         let mut fired = Vec::new();
@@ -159,14 +310,20 @@ fn reached(course: &Course, progress: Progress, in_flight: impl Fn(RegionId) -> 
         Progress::EndOfRound(round) => (course.ended() >= round).then(|| course.start_of(round as usize)),
         Progress::Rows { rows, round } => course.reached(round, rows, in_flight),
         Progress::Percent { percent, round } => {
-            course.reached(round, (course.rows_of(round)? * percent).div_ceil(100), in_flight)
+            course.reached(round, share_of(course.rows_of(round)?, percent), in_flight)
         }
     }
 }
 
-/// Whether the rule makes the source's leader give way, while it goes on running for a moment.
-fn deposes(model: &Model, id: FillId, rule: &Rule) -> bool {
-    rule.after.is_none() && rule.fault.properties().kills.is_none() && impact(model, id, rule) == Impact::Moves
+/// The first position that satisfies `progress`. None: its round has not begun, or it has no place among the rows.
+fn wanted(course: &Course, progress: Progress) -> Option<u64> {
+    let round = progress.round()?;
+    let (rows, start) = (course.rows_of(round)?, course.start_of(round as usize - 1));
+    match progress {
+        Progress::Percent { percent, .. } => Some(start + share_of(rows, percent)),
+        Progress::Rows { rows: wanted, .. } => (wanted <= rows).then(|| start + wanted),
+        Progress::EndOfRound(_) | Progress::GoingLive => Some(start + rows),
+    }
 }
 
 /// Whether every source of the view or index has begun its first round. Hidden stages are read later.

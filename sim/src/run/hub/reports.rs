@@ -43,6 +43,7 @@ impl State {
 
     pub(super) fn explainer(&self) -> Explainer<'_> {
         let procedure = self.unfinished(&BTreeSet::new());
-        Explainer { model: &self.model, meta: &self.meta, logbook: &self.logbook, fills: &self.fills, procedure }
+        let State { model, meta, logbook, fills, impairments, .. } = self;
+        Explainer { model, meta, logbook, fills, impairments, procedure }
     }
 }

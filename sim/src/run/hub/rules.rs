@@ -8,6 +8,7 @@ use engine::event::AnyEvent;
 use engine::protocol::full::LaterKind;
 use engine::types::{NodeId, RegionId};
 
+use super::pending::Pendings;
 use super::progress::Aim;
 use super::{Hub, State};
 use crate::facts::Model;
@@ -63,6 +64,7 @@ pub(in crate::run) struct Rules {
     /// The workloads that wait for a rule to start them.
     held: BTreeSet<String>,
     pub(super) aim: Aim,
+    pub(in crate::run) pending: Pendings,
 }
 
 impl Rules {
@@ -71,7 +73,8 @@ impl Rules {
         let waits = plan.awaited().into_iter().map(|condition| (condition.clone(), 0));
         let names = plan.workloads.iter().map(|workload| workload.name.clone());
         let held = names.filter(|name| plan.rules.iter().any(|rule| rule.starts(name)));
-        Rules { armed: armed.collect(), waits: waits.collect(), held: held.collect(), aim: Aim::new(plan) }
+        let (aim, pending) = (Aim::new(plan), Pendings::new(plan));
+        Rules { armed: armed.collect(), waits: waits.collect(), held: held.collect(), aim, pending }
     }
 
     /// Whether a step waits for events of this kind.
@@ -193,6 +196,9 @@ impl State {
 
     /// Takes back a firing whose victim was already dead. The rule's next event counts instead.
     pub(crate) fn take_back(&mut self, strike: &Firing) {
+        if let Some(id) = self.rules.pending.get_mut(&strike.rule, strike.it.region).map(|pending| pending.id) {
+            self.rules.pending.excuse(id, &strike.rule);
+        }
         if let Some(source) = strike.it.region {
             self.journal.missed(&mut self.model, source, &strike.rule);
         }

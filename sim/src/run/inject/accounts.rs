@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{Injection, Injector};
+use super::{Injection, Injector, WAIT_FOR_IT};
 use crate::outcome::account::Skip;
 use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::injected::Source;
@@ -149,14 +149,18 @@ impl Injector {
         let mut idle: Vec<(String, String)> = Vec::new();
         for (label, account) in &shared.accounts {
             if !self.has_met(label, account) && !is_excused(label) && !has_needless(account) {
-                idle.push((label.clone(), account.idle_sentence(&shared.misses)));
+                let edit = "Add that work after the fault, or give the fault another target or a later end";
+                idle.push((label.clone(), format!("{}. {edit}", account.idle_sentence(&shared.misses))));
             }
         }
         let declared = planned.iter().map(PlannedFault::label).chain(met.iter().map(String::as_str));
         let late: BTreeSet<&str> =
             declared.filter(|label| !shared.accounts.contains_key(*label) && !shared.muted.contains(*label)).collect();
         idle.extend(late.into_iter().map(|label| {
-            (label.to_string(), format!("{label} was never injected: the steps and workloads ended first"))
+            (
+                label.to_string(),
+                format!("{label} was never injected: the steps and workloads ended first, so {WAIT_FOR_IT}"),
+            )
         }));
         idle
     }

@@ -17,6 +17,7 @@ use crate::run::answers::changed;
 use crate::run::cluster::Still;
 use crate::run::exposure::Spot;
 use crate::run::hub::now;
+use crate::run::hub::pending::Awaited;
 use crate::run::kafka::{Credit, Kafka};
 use crate::run::steps::{Failed, PATIENCE, failed};
 use crate::scenario::fault::model::Fault;
@@ -26,7 +27,7 @@ use crate::scenario::period::Period;
 use crate::scenario::rule_sql;
 use crate::scenario::target::Target;
 use engine::frontend::Output;
-use engine::types::NodeId;
+use engine::types::{NodeId, RegionId};
 
 impl Injector {
     /// Applies the fault. Returns whether it found a target.
@@ -146,31 +147,47 @@ impl Injector {
             }
             Fault::Sql(sql) => {
                 if let Some(workload) = rule_sql::started_workload(sql) {
+                    self.rule_awaits(&injection.source, it.region, Awaited::Write(workload.to_string()));
                     self.hub.start_workload(workload);
                     self.credit(label, 1);
                     return true;
                 }
-                let statements = rule_sql::statements(sql);
+                self.rule_awaits(&injection.source, it.region, Awaited::Answer);
                 let (injector, source, label) = (self.clone(), injection.source.clone(), label.to_string());
+                let statements = rule_sql::statements(sql);
                 let statement = madsim::task::spawn(async move {
-                    for (number, sql) in (1..).zip(statements) {
-                        let truncated = injector.hub.state().relations().rows_to_truncate(&sql);
-                        let output = injector.clone().send_statement(source.clone(), label.clone(), sql).await?;
-                        if let (Some(rows), Source::Rule(rule)) = (changed(&output, truncated), &source) {
-                            let rule = Demand::new(Kind::Rule, rule);
-                            injector.hub.state().account.entry(&rule).effects.add_write(
-                                Unit::Writes,
-                                Some(number),
-                                rows,
-                            );
-                        }
-                    }
-                    Ok::<(), Failed>(())
+                    let sent = injector.send_statements(&source, it.region, &label, statements).await;
+                    injector.rule_has_got(&source, it.region, &Awaited::Answer);
+                    sent
                 });
                 self.shared().statements.push(statement);
                 true
             }
         }
+    }
+
+    /// Sends the statements in order. `region` is that of the rule's trigger.
+    async fn send_statements(
+        &self,
+        source: &Source,
+        region: Option<RegionId>,
+        label: &str,
+        statements: Vec<String>,
+    ) -> Result<(), Failed> {
+        for (number, sql) in (1..).zip(statements) {
+            // The fill must not wait for a statement that waits for the fill.
+            if self.may_wait_for_its_fill(source, region, &sql) {
+                self.rule_has_got(source, region, &Awaited::Answer);
+            }
+
+            let truncated = self.hub.state().relations().rows_to_truncate(&sql);
+            let output = self.clone().send_statement(source.clone(), label.to_string(), sql).await?;
+            if let (Some(rows), Source::Rule(rule)) = (changed(&output, truncated), source) {
+                let rule = Demand::new(Kind::Rule, rule);
+                self.hub.state().account.entry(&rule).effects.add_write(Unit::Writes, Some(number), rows);
+            }
+        }
+        Ok(())
     }
 
     fn disturb_kafka(

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use engine::catalog::RegionDef;
 
-use super::{Injector, rule_label};
+use super::{Injection, Injector, rule_label};
 use crate::disk::DiskOptions;
 use crate::outcome::account::Skip;
-use crate::run::hub::now;
+use crate::outcome::injected::Source;
+use crate::run::hub::{State, now};
 
 /// The commits that one step of a fill may wait for, with those of other work in its regions.
 const COMMITS_OF_A_STEP: u32 = 20;
@@ -60,6 +61,14 @@ impl Injector {
                 + disk.read_page.mul_f64(bytes / 4096.0);
         }
         Ok(COMMITS_OF_A_STEP * (environment.round_trip_time() + 2 * disk.sync_max + work))
+    }
+
+    /// Reports whether the current injection, which has hit, came while a fill ran.
+    pub(super) fn report_timing(&self, injection: &Injection) {
+        if self.record(|record| record.disrupts) == Some(true) {
+            let State { misses, model, checkers, .. } = &mut *self.hub.state();
+            misses.note_fault(model, checkers.idling.has_jobs(), matches!(injection.source, Source::Step(_)));
+        }
     }
 
     /// For each fill that has just become ready: reports the faults of its rules that have done nothing so far.

@@ -13,6 +13,8 @@ use engine::protocol::full::LaterKind;
 use engine::types::{NodeId, RegionId};
 use tokio::sync::mpsc;
 
+use super::awaited::may_settle_at;
+use super::held_pages::HeldPage;
 use super::images::DiskCopy;
 use super::reads::Probe;
 use super::{History, Injection, Injector, Reach, rule_label};
@@ -22,6 +24,7 @@ use crate::net::{Frame, FrameFate};
 use crate::oracle::Idling;
 use crate::run::cluster::{CLIENTS, is_client};
 use crate::run::exposure::Spot;
+use crate::run::hub::pending::Awaited;
 use crate::run::hub::{Firing, Hub, It};
 use crate::scenario::durable::Seen;
 use crate::scenario::fault::Death;
@@ -42,6 +45,7 @@ pub(super) enum Deferred {
     Inject(Box<Injection>),
     Check(Box<DiskCopy>),
     Probe(NodeId, Probe),
+    Hold(HeldPage),
 }
 
 /// A node that a hook has stopped.
@@ -90,9 +94,13 @@ impl Listener {
             injector.report_conditions();
         }
         self.hub.receive(input);
+        if may_settle_at(input) {
+            injector.settle_rules();
+        }
 
         match input {
             _ if input.node() == CLIENTS => {}
+            Input::FillPage(node, page) => injector.hold_if_blocked(node, page),
             Input::Event(node, event) => {
                 injector.cluster.exposure().report(Meets::Task, || Spot::Node(node));
                 injector.cluster.cpus().receive(input);
@@ -173,7 +181,13 @@ impl Injector {
     pub(super) async fn run_deferred(self, mut pending: mpsc::UnboundedReceiver<Deferred>) {
         while let Some(deferred) = pending.recv().await {
             match deferred {
-                Deferred::Kill(doomed) => self.working_on(doomed.injection).kill_doomed(doomed).await,
+                Deferred::Kill(doomed) => {
+                    let node = doomed.node;
+                    self.working_on(doomed.injection).kill_doomed(doomed).await;
+                    self.hub.state().rules.pending.fulfil_all(&Awaited::Kill(node));
+                    self.settle_rules();
+                }
+                Deferred::Hold(page) => drop(madsim::task::spawn(self.clone().keep_page(page))),
                 Deferred::Check(copy) => drop(madsim::task::spawn(self.clone().check_copy(*copy))),
                 Deferred::Probe(node, probe) => drop(madsim::task::spawn(self.clone().run_probe(node, probe))),
                 Deferred::Inject(injection) => {
@@ -300,11 +314,19 @@ impl Injector {
             return Vec::new();
         };
         let killer = || Killer::Rule(Box::new(fired.clone()));
-        let Some(nodes) = self.inject_death(&Injection::of_rule(&fired), death, killer) else { return Vec::new() };
-        if nodes.is_empty() {
-            self.hub.state().take_back(&fired);
-        } else {
-            self.hub.state().story.fault(&fired.rule, fired.fault.to_string(), fired.seen);
+        let nodes = self.inject_death(&Injection::of_rule(&fired), death, killer);
+        match &nodes {
+            None => {}
+            Some(nodes) if nodes.is_empty() => self.hub.state().take_back(&fired),
+            Some(_) => self.hub.state().story.fault(&fired.rule, fired.fault.to_string(), fired.seen.clone()),
+        }
+
+        // The rule stays pending until its kills are complete. The other firings of this event have not acted yet, so the
+        // next event settles it.
+        let nodes = nodes.unwrap_or_default();
+        if let Some(pending) = self.hub.state().rules.pending.get_mut(&fired.rule, fired.it.region) {
+            pending.awaited.retain(|awaited| *awaited != Awaited::Injection);
+            pending.awaited.extend(nodes.iter().copied().map(Awaited::Kill));
         }
         nodes
     }
@@ -366,7 +388,7 @@ impl Injector {
         self.defer(Deferred::Kill(Doomed { node, incarnation, power, restart_after, by, injection }));
     }
 
-    fn defer(&self, work: Deferred) {
+    pub(super) fn defer(&self, work: Deferred) {
         // The run may be over already.
         let _ = self.deferred.send(work);
     }

@@ -6,6 +6,7 @@ use tokio::sync::oneshot;
 
 use super::{Injection, Injector};
 use crate::outcome::injected::Source;
+use crate::run::hub::pending::Awaited;
 use crate::scenario::target::Target;
 
 const POLL: Duration = Duration::from_millis(10);
@@ -28,6 +29,8 @@ impl Injector {
         let has_target = !nodes.is_empty();
         let (injector, source, label) = (self.clone(), injection.source.clone(), injection.label.clone());
         let (running, ended) = oneshot::channel::<()>();
+        let region = injection.it.region;
+        self.rule_awaits(&source, region, Awaited::Answer);
         self.shared().statements.push(madsim::task::spawn(async move {
             let _running = running;
             // The replicas may need a node that another rule adds at this moment.
@@ -37,6 +40,7 @@ impl Injector {
                 let sql = format!("ADMIN REMOVE NODE {}", node.0);
                 injector.clone().send_statement(source.clone(), label.clone(), sql).await?;
             }
+            injector.rule_has_got(&source, region, &Awaited::Answer);
             Ok(())
         }));
         if matches!(injection.source, Source::Step(_)) {

@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `schedule`, `hooks` | when a fault is injected: by a step, a rule or a storm, or at an exact point |
+//! | `awaited`, `held_pages` | when a `progress` rule has taken effect, and how its fill waits for that |
 //! | `images` | power losses of copies of a disk, which the cluster does not notice |
 //! | `reads` | reads of a new leader, of the old one, and of an index that has just been filled |
 //! | `targets`, `roles` | which nodes it hits, and which can play a role now |
@@ -12,10 +13,12 @@
 mod accounts;
 mod activity;
 mod apply;
+mod awaited;
 mod disks;
 mod endings;
 mod ends;
 mod fills;
+mod held_pages;
 mod history;
 mod holds;
 mod hooks;
@@ -46,6 +49,7 @@ use tokio::sync::mpsc;
 
 use super::branch::Branches;
 use super::clients::Clients;
+use super::hub::pending::Control;
 use super::hub::{Firing, Hub, It, now};
 use super::steps::Failed;
 use crate::oracle::truth::replica_of;
@@ -187,6 +191,7 @@ impl Injector {
     pub fn new(cluster: Cluster, clients: Clients, listener: &Listener, branches: Branches) -> Injector {
         let (deferred, pending) = mpsc::unbounded_channel();
         let (hub, history) = (listener.hub.clone(), listener.history.clone());
+        hub.state().rules.pending.control = if cluster.real().is_some() { Control::Order } else { Control::Hold };
         let (shared, seek) = (Arc::default(), Seek::Able);
         let injector = Injector { cluster, clients, hub, branches, history, current: None, seek, shared, deferred };
         injector.install_hooks(listener);
@@ -236,6 +241,8 @@ impl Injector {
         // A clean stop is over by now, and has recorded its own time.
         if hit && !matches!(fault, Fault::Stop(_) | Fault::RollingRestart(_)) {
             self.follow_end(injection);
+            self.await_consequences(injection);
+            self.report_timing(injection);
             self.history.pairs(|pairs| pairs.add_fault(now(), &injection.label, fault));
         }
         let missed = if hit { "" } else { ": no target" };

@@ -9,6 +9,7 @@ use engine::types::{NodeId, RegionId, ReplicaId};
 use super::{Injection, Injector};
 use crate::disk::Effect;
 use crate::outcome::injected::Source;
+use crate::record::failure::Impairments;
 use crate::run::cluster::Still;
 use crate::scenario::fault::properties::{End, Loss, Outage, Role};
 
@@ -208,9 +209,19 @@ impl Injector {
         replicas.into_iter().find(|(place, _)| *place == node).map(|(_, replica)| replica)
     }
 
-    fn applied_term(&self, region: RegionId, node: NodeId) -> Option<u64> {
+    pub(super) fn applied_term(&self, region: RegionId, node: NodeId) -> Option<u64> {
         let replica = self.replica_on(region, node)?;
         self.hub.state().model.replicas.get(replica).applied.map(|entry| entry.term)
+    }
+
+    /// The paused nodes and the broken links, for the report of a stall.
+    pub(in crate::run) fn impairments(&self) -> Impairments {
+        let nodes = self.cluster.members();
+        let pairs = nodes.iter().flat_map(|one| nodes.iter().map(move |other| (*one, *other)));
+        Impairments {
+            paused: nodes.iter().copied().filter(|node| self.cluster.is_paused_by(*node, Still::Paused)).collect(),
+            broken_links: pairs.filter(|(one, other)| !self.are_linked(*one, *other)).collect(),
+        }
     }
 
     /// Whether traffic flows in both directions.

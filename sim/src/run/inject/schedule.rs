@@ -8,9 +8,12 @@ use tokio::sync::mpsc;
 
 use super::{Injected, Injection, Injector};
 use crate::plan::model::PlannedFault;
+use crate::run::hub::pending::Pending;
 use crate::run::hub::{Firing, now};
 use crate::scenario::fault::model::Fault;
 use crate::scenario::target::{Regions, Target};
+
+const TURN_POLL: Duration = Duration::from_millis(2);
 
 impl Injector {
     /// Injects the fault of the step on `line`. Returns the line for the story.
@@ -31,18 +34,36 @@ impl Injector {
 
     async fn inject_fired(self, fired: Firing) {
         let _pending = self.delay_calm();
+        self.until_its_turn(&fired).await;
         if !fired.after.is_zero() {
             madsim::time::sleep(fired.after).await;
         }
+
         let injection = Injection::of_rule(&fired);
-        if self.inject(&injection).await != Injected::Hit {
-            return self.hub.state().rules.fault_missed(&fired.rule);
+        if self.inject(&injection).await == Injected::Hit {
+            if fired.fault.is_a_death() && !self.has_killed(&injection.label) {
+                self.history.take_back_hit(&injection.source);
+                self.hub.state().take_back(&fired);
+            } else {
+                self.hub.state().story.fault(&fired.rule, fired.fault.to_string(), fired.seen.clone());
+            }
         }
-        if fired.fault.is_a_death() && !self.has_killed(&injection.label) {
-            self.history.take_back_hit(&injection.source);
-            self.hub.state().take_back(&fired);
-        } else {
-            self.hub.state().story.fault(&fired.rule, fired.fault.to_string(), fired.seen);
+        self.rule_is_injected(&fired);
+    }
+
+    /// Keeps the order of the rules that have fired where their fill cannot be held: at its end, or on real processes.
+    async fn until_its_turn(&self, fired: &Firing) {
+        let is_own = |pending: &Pending| pending.rule == fired.rule && Some(pending.id.source) == fired.it.region;
+        while self.hub.state().rules.pending.queued().any(is_own) {
+            madsim::time::sleep(TURN_POLL).await;
+            self.settle_rules();
+        }
+    }
+
+    /// Waits until each rule that has fired has had its turn.
+    pub(in crate::run) async fn until_rules_had_their_turns(&self) {
+        while self.hub.state().rules.pending.queued().next().is_some() {
+            madsim::time::sleep(10 * TURN_POLL).await;
         }
     }
 
@@ -83,12 +104,15 @@ impl Injector {
             Fault::TransferLeader { .. } => Some(Target::RandomNode),
             _ => None,
         };
+        // A half-done fill that waits for this storm is its pending work.
+        let rule = planned.after_rule.as_deref();
+        let is_in_a_fill = rule.is_some_and(|rule| self.hub.state().rules.pending.waits_for_storm(rule, now()));
         let mut pulse = self.hub.pulse();
         let deadline = now() + Duration::from_secs(5);
         while now() < deadline {
             let fits = |node: NodeId| {
                 let runs = self.cluster.is_up(node) && !self.cluster.is_paused(node);
-                runs && (!planned.writes_pending || self.hub.state().has_writes_pending(node))
+                runs && (!planned.writes_pending || is_in_a_fill || self.hub.state().has_writes_pending(node))
             };
             let targets: Vec<&Target> = planned.fault.targets().into_iter().chain(&leader).collect();
             let mut victims = targets.iter().flat_map(|target| self.would_hit(&planned.name, target));
@@ -101,6 +125,9 @@ impl Injector {
         let (injection, deadline) = (Injection::of_storm(&planned), now() + Duration::from_secs(20));
         while self.inject(&injection).await == Injected::NoTarget && leader.is_some() && now() < deadline {
             madsim::time::sleep(Duration::from_secs(1)).await;
+        }
+        if let Some(rule) = rule {
+            self.hub.state().rules.pending.count_storm_fault(rule, now());
         }
     }
 }

@@ -26,6 +26,8 @@ pub(super) struct Handover {
     pub(super) leader: NodeId,
     receiver: NodeId,
     replica: ReplicaId,
+    /// The leader's term.
+    term: u64,
 }
 
 /// Why there is no handover, in words.
@@ -45,7 +47,7 @@ impl Injector {
         back_after: Option<Period>,
     ) -> bool {
         let deadline = now() + ELECTIONS_MAX * self.election_timeout();
-        let Handover { region, leader, receiver, .. } = loop {
+        let Handover { region, leader, receiver, term, .. } = loop {
             let asked = match self.handover(injection, regions, to) {
                 Ok(handover) => self.request(handover).await.map(|()| handover),
                 Err(hindrance) => Err(hindrance),
@@ -73,9 +75,11 @@ impl Injector {
         } else {
             self.did(&injection.label, Did::Transfers, 1);
             self.hit_leader(&injection.name, leader);
-            if !self.fitness(region, receiver).takes_part() {
+            let can_succeed = self.fitness(region, receiver).takes_part();
+            if !can_succeed {
                 self.miss(Miss::Receiver(self.describe(region, &[receiver])));
             }
+            self.await_handover(injection, region, term, can_succeed);
         }
         if let Some(after) = back_after {
             madsim::task::spawn(self.clone().give_back(injection.label.clone(), region, leader, after.duration()));
@@ -119,7 +123,7 @@ impl Injector {
         let receiver = self.receiver(injection, region, leader, to)?;
         self.add_victims(&[receiver]);
         match self.replica_on(region, receiver) {
-            Some(replica) => Ok(Handover { region, leader, receiver, replica }),
+            Some(replica) => Ok(Handover { region, leader, receiver, replica, term: self.term_of(region) }),
             None => Err(Hindrance::Lasting(format!("{receiver} had no replica of {}", self.region_name(region)))),
         }
     }
@@ -164,7 +168,7 @@ impl Injector {
         self.seek != Seek::Any && !matches!(to, Some(Target::Node(_) | Target::RandomNode | Target::EveryNode))
     }
 
-    async fn request(&self, Handover { region, leader, receiver, replica }: Handover) -> Result<(), Hindrance> {
+    async fn request(&self, Handover { region, leader, receiver, replica, .. }: Handover) -> Result<(), Hindrance> {
         match self.cluster.ask(leader, Request::Transfer { region, to: replica }, Duration::from_secs(2)).await {
             Ok(_) if receiver == leader => Ok(()),
             Ok(_) => {
@@ -187,7 +191,7 @@ impl Injector {
             // It may have been moved meanwhile.
             let Some(replica) = self.replica_on(region, receiver) else { return };
             let Some(leader) = self.hub.state().leader(region).filter(|leader| *leader != receiver) else { return };
-            if self.request(Handover { region, leader, receiver, replica }).await.is_ok() {
+            if self.request(Handover { region, leader, receiver, replica, term: self.term_of(region) }).await.is_ok() {
                 return self.did(&label, Did::Transfers, 1);
             }
             madsim::time::sleep(POLL).await;

@@ -6,12 +6,13 @@ use super::{Ended, Parts, Run};
 use crate::oracle::{LIVENESS, READS, excuse, images};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
-use crate::outcome::cause::Cause;
+use crate::outcome::cause::{BROKEN_CLAIM, Cause};
 use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::full::{FailedCheck, FullReport};
 use crate::outcome::injected::{InjectedFault, Source};
 use crate::outcome::report::{Effect as Did, Failure};
 use crate::plan::model::Plan;
+use crate::record::fills::AIM_AT_THE_FILL;
 use crate::run::hub::State;
 use crate::run::inject::{WAIT_FOR_IT, rule_label, step_label};
 use crate::run::steps::Failed;
@@ -49,6 +50,10 @@ impl Run {
                 settle_faults(plan, parts, state, too_late);
                 settle_storms(plan, parts, &report.faults, &mut state.account);
                 settle_environment(plan, state);
+                if !plan.expect.may_idle {
+                    let has_resumed = report.observed.resumes.iter().any(|resumed| !resumed.was_undisturbed);
+                    state.misses.report(has_resumed, &mut state.account);
+                }
                 state.settle_connectors(plan);
                 self.records.branches.account(report.events, &mut state.account);
                 self.idle_oracles.get_or_init(|| state.idle_oracles(plan.expect.may_idle));
@@ -143,7 +148,7 @@ fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: FullRepo
     let mut proofs = effects.clone();
     *proofs.entry(Did::DiskFull).or_default() += parts.clients.refused_as_full();
 
-    let signature = format!("safety: `happened` of {}", plan.scenario);
+    let signature = format!("{BROKEN_CLAIM}{}", plan.scenario);
     let mut exceeded = Vec::new();
     for claim in &plan.expect.happened {
         let demand = Demand::new(Kind::Claim, claim);
@@ -155,7 +160,10 @@ fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: FullRepo
             continue;
         }
         match shortfall {
-            Some(why) if excess.is_empty() => state.account.void(&demand, Skip::DidNotHappen, why),
+            Some(why) if excess.is_empty() => {
+                let edit = "Add the work or the fault that causes it";
+                state.account.void(&demand, Skip::DidNotHappen, format!("{why}. {edit}"))
+            }
             // Other seeds may resume. The sweep says so if none does.
             None if excess.is_empty() && claim.lacks_a_resume(&report.observed.resumes) => {
                 state.account.list(demand, Need::Optional).skip(Skip::NoResume, 1)
@@ -217,14 +225,20 @@ fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(S
         let written = labels.iter().find(|(known, _)| *known == label).map(|(_, demand)| demand.clone());
         let demand = written.or(rule.map(|name| Demand::new(Kind::Rule, name))).unwrap_or_else(|| {
             // A branch has added the fault.
-            let added = Demand::new(Kind::Fault, label);
+            let added = Demand::new(Kind::Fault, &label);
             state.account.list(added.clone(), if plan.expect.may_idle { Need::Optional } else { Need::EachRun });
             added
         });
-        state.account.void(&demand, Skip::NoEffect, why);
+        let is_storm = plan.faults.iter().any(|fault| fault.label() == label && fault.after_rule.is_none());
+        let has_fill = state.model.fills.iter().any(|(_, fill)| fill.course.len() > 0);
+        let aim = if is_storm && has_fill { format!(". To hit a fill: {AIM_AT_THE_FILL}") } else { String::new() };
+        state.account.void(&demand, Skip::NoEffect, format!("{why}{aim}"));
         idle_rules.extend(rule.cloned());
     }
-    for (skip, rules) in [(Skip::DidNotHappen, state.rules.unfired(&state.model)), (Skip::TooLate, too_late)] {
+    let unfired_edit = ". Add the work that leads to it, or choose another trigger";
+    let late_edit = if parts.cluster.real().is_some() { ". On real processes a rule cannot hold its fill" } else { "" };
+    let unfired = state.rules.unfired(&state.model);
+    for (skip, rules, edit) in [(Skip::DidNotHappen, unfired, unfired_edit), (Skip::TooLate, too_late, late_edit)] {
         for (name, why) in rules {
             let demand = Demand::new(Kind::Rule, &name);
             match parts.injector.why_leader_stayed(&rule_label(&name)) {
@@ -233,7 +247,7 @@ fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(S
                     state.account.void(&demand, Skip::NoEffect, cause);
                     idle_rules.insert(name);
                 }
-                None => state.account.void(&demand, skip, why),
+                None => state.account.void(&demand, skip, format!("{why}{edit}")),
             }
         }
     }

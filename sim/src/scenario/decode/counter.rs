@@ -1,10 +1,14 @@
 //! A `repeat` with a `counter`. Its rounds differ, so they are written out as plain steps.
 
+use std::collections::BTreeSet;
+
 use toml::Value;
 
 use super::{Decoder, Node};
+use crate::outcome::line::Line;
 use crate::scenario::SCENARIO_BYTES_MAX;
 use crate::scenario::model::Step;
+use crate::scenario::steps::all_steps;
 
 /// The most values and tables that the counters of a scenario may write out.
 const VALUES_MAX: usize = 30_000;
@@ -14,6 +18,8 @@ const VALUES_MAX: usize = 30_000;
 pub(super) struct Unrolled {
     values: usize,
     bytes: usize,
+    /// The lines of their steps.
+    pub lines: BTreeSet<Line>,
 }
 
 impl Decoder<'_> {
@@ -54,6 +60,7 @@ impl Decoder<'_> {
                 break;
             }
         }
+        self.unrolled.lines.extend(all_steps(&steps).into_iter().map(|step| step.line.clone()));
         Some(steps)
     }
 }

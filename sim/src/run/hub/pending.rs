@@ -1,0 +1,234 @@
+//! The `progress` rules that have fired and have not taken effect yet. They make each such rule a breakpoint. Pure.
+//!
+//! A rule is *pending* in one fill from its firing until nothing that it awaits is left, or until its bound is over.
+//! Meanwhile the next rule of that fill waits, and the fill [stops](super::progress) before that rule's place.
+//!
+//! Not here: what a fault awaits (`inject::awaited`), and how a page is held (`inject::held_pages`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use engine::types::{NodeId, RegionId};
+
+use crate::facts::fills::FillId;
+use crate::plan::model::Plan;
+
+/// A rule may take so many election timeouts. That allows for an election with split votes, and a handover after it.
+const ELECTIONS_MAX: u32 = 10;
+/// The bound under short election timeouts. Statements and workloads do not get faster with those.
+const BOUND_MIN: Duration = Duration::from_secs(20);
+/// A fill outlasts the last fault of its storm by this time.
+const AFTER_A_STORM: Duration = Duration::from_millis(100);
+
+/// What must happen before a rule has taken effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::run) enum Awaited {
+    Injection,
+    /// A hook has halted the node, and its kill is not complete.
+    Kill(NodeId),
+    /// A later term than `term` has a leader. If a `victim` was cut off or killed, its return is enough.
+    Leader {
+        region: RegionId,
+        term: u64,
+        victim: Option<NodeId>,
+    },
+    /// The reachable replicas of the fill's regions have caught up.
+    CatchUp,
+    /// The region has all its replicas back, or so many that it keeps its majority without one more.
+    Spare(RegionId),
+    Join(NodeId),
+    /// The rule's statements have returned, or the next one waits for the fill.
+    Answer,
+    /// The workload of this name has written, or has ended.
+    Write(String),
+}
+
+#[derive(Clone, Debug)]
+pub(in crate::run) struct Pending {
+    pub id: FillId,
+    pub rule: String,
+    /// It kills within its event. Such rules act together if they share a place.
+    pub at_once: bool,
+    pub awaited: Vec<Awaited>,
+    /// From its firing to the end of its bound.
+    times: Range<Duration>,
+}
+
+/// How much a run can do for its rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::run) enum Control {
+    /// No injector reports the effects of rules.
+    None,
+    /// Rules act in order. A real process cannot be held.
+    Order,
+    Hold,
+}
+
+/// The faults that a rule starts with `after_rule`.
+#[derive(Default)]
+struct Storm {
+    /// The planned time of the last one, from the rule's firing.
+    last: Duration,
+    /// How many are not injected yet. A fault comes late if its victim is down.
+    left: usize,
+    /// When one was last injected.
+    injected: Duration,
+}
+
+/// A storm that a rule has started. The rest of the round is spread over the storm's time.
+struct Pace {
+    id: FillId,
+    rule: String,
+    positions: Range<u64>,
+    times: Range<Duration>,
+}
+
+pub(in crate::run) struct Pendings {
+    pub control: Control,
+    /// The longest time that a rule may take, after its own delay.
+    pub bound: Duration,
+    /// The time for which pages have been held so far.
+    pub held: Duration,
+    /// In the order of their firings.
+    all: Vec<Pending>,
+    /// The rules that no fill waits for any more: they have exceeded the bound, or have found their victim dead.
+    excused: BTreeSet<(FillId, String)>,
+    /// By rule.
+    storms: BTreeMap<String, Storm>,
+    paces: Vec<Pace>,
+}
+
+impl Pendings {
+    pub(super) fn new(plan: &Plan) -> Pendings {
+        let mut storms: BTreeMap<String, Storm> = BTreeMap::new();
+        for fault in &plan.faults {
+            if let Some(rule) = &fault.after_rule {
+                let storm = storms.entry(rule.clone()).or_default();
+                storm.last = fault.at.duration().max(storm.last);
+                storm.left += 1;
+            }
+        }
+
+        let election = Duration::from_millis(plan.cluster.options.election_max_ms);
+        Pendings {
+            control: Control::None,
+            bound: election.saturating_mul(ELECTIONS_MAX).max(BOUND_MIN),
+            held: Duration::ZERO,
+            all: Vec::new(),
+            excused: BTreeSet::new(),
+            storms,
+            paces: Vec::new(),
+        }
+    }
+
+    /// The rule has fired at the time `at`, and is injected after `delay`. `rest` has the positions that its round has left.
+    pub(super) fn begin(
+        &mut self,
+        id: FillId,
+        rule: &str,
+        at_once: bool,
+        times: (Duration, Duration),
+        rest: Range<u64>,
+    ) {
+        let (at, delay) = times;
+        if self.control == Control::None || self.is_excused(id, rule) {
+            return;
+        }
+        let until = at.saturating_add(delay).saturating_add(self.bound);
+        self.all.push(Pending {
+            id,
+            rule: rule.to_string(),
+            at_once,
+            awaited: vec![Awaited::Injection],
+            times: at..until,
+        });
+
+        if let Some(Storm { last, .. }) = self.storms.get(rule) {
+            let lasts = last.saturating_add(AFTER_A_STORM).min(self.bound);
+            self.paces.push(Pace { id, rule: rule.to_string(), positions: rest, times: at..at.saturating_add(lasts) });
+        }
+    }
+
+    pub fn all(&self) -> &[Pending] {
+        &self.all
+    }
+
+    /// The rules that are pending in one fill, oldest first.
+    pub fn of_fill(&self, id: FillId) -> impl Iterator<Item = &Pending> {
+        self.all.iter().filter(move |pending| pending.id == id)
+    }
+
+    /// The rule, if it is pending in a fill from `source`.
+    pub fn get_mut(&mut self, rule: &str, source: Option<RegionId>) -> Option<&mut Pending> {
+        self.all.iter_mut().find(|pending| pending.rule == rule && Some(pending.id.source) == source)
+    }
+
+    /// The rules that wait for their turn: the same event has fired an earlier rule of their fill, which is still pending.
+    pub fn queued(&self) -> impl Iterator<Item = &Pending> {
+        let is_together = |one: &Pending, other: &Pending| one.id == other.id && one.times.start == other.times.start;
+        let queued = self
+            .all
+            .iter()
+            .enumerate()
+            .filter(move |(at, one)| self.all[..*at].iter().any(|other| is_together(one, other)));
+        queued.map(|(_, one)| one).filter(|one| one.awaited.contains(&Awaited::Injection))
+    }
+
+    /// No rule awaits this any more.
+    pub fn fulfil_all(&mut self, awaited: &Awaited) {
+        self.all.iter_mut().for_each(|pending| pending.awaited.retain(|other| other != awaited));
+    }
+
+    /// Removes the rules that have taken effect or have exceeded their bound. Returns their fills.
+    pub(super) fn remove_settled(&mut self, now: Duration) -> Vec<FillId> {
+        let settled = self.all.extract_if(.., |pending| pending.awaited.is_empty() || pending.times.end <= now);
+        settled.map(|pending| pending.id).collect()
+    }
+
+    /// From now on the fill does not wait for the rule.
+    pub fn excuse(&mut self, id: FillId, rule: &str) {
+        self.excused.insert((id, rule.to_string()));
+        if let Some(pending) = self.get_mut(rule, Some(id.source)) {
+            pending.awaited.clear();
+        }
+    }
+
+    pub(super) fn is_excused(&self, id: FillId, rule: &str) -> bool {
+        self.excused.iter().any(|(fill, name)| *fill == id && name == rule)
+    }
+
+    /// The rule whose storm the page that ends at `position` would outrun.
+    pub(super) fn outrun_storm(&self, id: FillId, position: u64, now: Duration) -> Option<&str> {
+        let is_ahead = |pace: &&Pace| {
+            let ends_the_round = position == pace.positions.end;
+            now < pace.time_of(position) || ends_the_round && self.waits_for_storm(&pace.rule, now)
+        };
+        self.paces.iter().filter(|pace| pace.id == id).find(is_ahead).map(|pace| pace.rule.as_str())
+    }
+
+    /// Whether the end of a round waits for further faults of the rule's storm.
+    pub fn waits_for_storm(&self, rule: &str, now: Duration) -> bool {
+        let Some(storm) = self.storms.get(rule).filter(|_| self.control == Control::Hold) else { return false };
+        let is_open = storm.left > 0 || now < storm.injected + AFTER_A_STORM;
+        is_open && self.paces.iter().any(|pace| pace.rule == rule && now < pace.times.start + self.bound)
+    }
+
+    pub fn count_storm_fault(&mut self, rule: &str, now: Duration) {
+        if let Some(storm) = self.storms.get_mut(rule) {
+            (storm.left, storm.injected) = (storm.left.saturating_sub(1), now);
+        }
+    }
+}
+
+impl Pace {
+    /// The earliest time at which a page that ends at `position` may leave.
+    fn time_of(&self, position: u64) -> Duration {
+        let Pace { positions, times, .. } = self;
+        if position <= positions.start || position > positions.end {
+            return times.start;
+        }
+        let share = (position - positions.start) as f64 / (positions.end - positions.start) as f64;
+        times.start + (times.end - times.start).mul_f64(share)
+    }
+}

@@ -1,0 +1,225 @@
+//! Decides what a [pending](crate::run::hub::pending) rule awaits, and notices when that has happened.
+//!
+//! It only reads the hub and the cluster. It spawns no task and sets no timer, so it changes no schedule.
+
+use engine::catalog::TableDef;
+use engine::event::Event;
+use engine::sql::{Statement, WaitFor};
+use engine::types::{NodeId, RegionId};
+
+use super::roles::Fitness;
+use super::{Injection, Injector};
+use crate::facts::Input;
+use crate::facts::fills::resumes::Hit;
+use crate::facts::fills::{FillId, Subject};
+use crate::outcome::injected::Source;
+use crate::run::hub::pending::{Awaited, Pending};
+use crate::run::hub::{Firing, State};
+use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::properties::{Outage, Role};
+use crate::scenario::target::{Region, Target};
+use crate::statement::{kind, parse_on_storage};
+
+/// Whether the input can show the effect of a rule, or needs to know it.
+pub(super) fn may_settle_at(input: Input<'_>) -> bool {
+    let Input::Event(_, event) = input else { return matches!(input, Input::FillPage(..)) };
+    matches!(event, Event::Applied { .. } | Event::BecameLeader { .. } | Event::IndexBackfilled { .. })
+}
+
+impl Injector {
+    /// Follows an injection that has hit. If a `progress` rule made it, that rule now awaits its consequences.
+    pub(super) fn await_consequences(&self, injection: &Injection) {
+        let Injection { source: Source::Rule(rule), fault, it, .. } = injection else { return };
+        let properties = fault.properties();
+        // A transfer has named its one region already.
+        if matches!(properties.outage, Outage::Handover(..)) {
+            return;
+        }
+        let victims = self.record(|record| record.victims.clone()).unwrap_or_default();
+        let victims = Vec::from_iter(victims.into_iter().map(NodeId));
+
+        // Tell the facts which leaders were hit. The nodes decide that, and not the words of the target.
+        let state = &mut *self.hub.state();
+        let Some(id) = it.region.and_then(|source| state.model.fills.interrupted_by(rule, source)) else { return };
+        let is_hit = |state: &State, region| state.leader(region).is_some_and(|leader| victims.contains(&leader));
+        let mut regions = state.model.fills.regions(id);
+        regions.retain(|region| is_hit(state, *region));
+        let hit = Hit { nodes: victims.clone(), regions: regions.clone(), is_handover: false };
+        state.model.fills.hit(id, rule, hit);
+
+        let awaited: Vec<Awaited> = match (properties.role, properties.outage) {
+            (Role::Ends(_), _) => vec![Awaited::CatchUp],
+            (_, Outage::Down(lasts) | Outage::Unreachable(lasts)) => {
+                let named = properties.targets.iter().filter_map(|target| match target {
+                    Target::Leader(region) => state.region(region, *it),
+                    Target::It => state.region(&Region::It, *it),
+                    _ => None,
+                });
+                regions.extend(named.filter(|region| is_hit(state, *region)));
+                let leader =
+                    |region| Awaited::Leader { region, term: term_of(state, region), victim: state.leader(region) };
+
+                // Without a majority, a later pause or isolation could end before any election, and depose nobody.
+                let ends_soon = lasts.is_some_and(|lasts| lasts.duration() < state.rules.pending.bound);
+                let needs_spare = ends_soon && state.rules.will_cut_a_leader_off(&state.model, id);
+                let spares = regions.iter().filter(|_| needs_spare).copied().map(Awaited::Spare);
+                regions.iter().copied().map(leader).chain(spares).collect()
+            }
+            _ if matches!(fault, Fault::AddNode(_)) => victims.iter().copied().map(Awaited::Join).collect(),
+            _ if matches!(fault, Fault::RemoveNode(_)) => {
+                let leader = |region| Awaited::Leader { region, term: term_of(state, region), victim: None };
+                regions.into_iter().map(leader).collect()
+            }
+            _ => Vec::new(),
+        };
+        if let Some(pending) = state.rules.pending.get_mut(rule, it.region) {
+            pending.awaited.extend(awaited);
+        }
+    }
+
+    /// The term in which the region has its latest leader.
+    pub(super) fn term_of(&self, region: RegionId) -> u64 {
+        term_of(&self.hub.state(), region)
+    }
+
+    /// The leader of `term` has accepted the injection's transfer. With `can_succeed`, a rule awaits the next leader.
+    pub(super) fn await_handover(&self, injection: &Injection, region: RegionId, term: u64, can_succeed: bool) {
+        let Injection { source: Source::Rule(rule), it, .. } = injection else { return };
+        {
+            let fills = &mut self.hub.state().model.fills;
+            if let Some(id) = it.region.and_then(|source| fills.interrupted_by(rule, source)) {
+                let regions = Vec::from_iter(fills.regions(id).into_iter().filter(|own| *own == region));
+                fills.hit(id, rule, Hit { nodes: Vec::new(), regions, is_handover: true });
+            }
+        }
+        if can_succeed {
+            self.rule_awaits(&injection.source, it.region, Awaited::Leader { region, term, victim: None });
+        }
+    }
+
+    /// If `source` is a rule that is pending in a fill from `region`, it awaits this too.
+    pub(super) fn rule_awaits(&self, source: &Source, region: Option<RegionId>, awaited: Awaited) {
+        let Source::Rule(rule) = source else { return };
+        if let Some(pending) = self.hub.state().rules.pending.get_mut(rule, region) {
+            pending.awaited.push(awaited);
+        }
+    }
+
+    /// The counterpart of [`Injector::rule_awaits`], for what only its own task can see.
+    pub(super) fn rule_has_got(&self, source: &Source, region: Option<RegionId>, awaited: &Awaited) {
+        let Source::Rule(rule) = source else { return };
+        if let Some(pending) = self.hub.state().rules.pending.get_mut(rule, region) {
+            pending.awaited.retain(|other| other != awaited);
+        }
+        self.settle_rules();
+    }
+
+    /// Whether a statement of a rule may return only after the rule's fill from `region` has ended.
+    pub(super) fn may_wait_for_its_fill(&self, source: &Source, region: Option<RegionId>, sql: &str) -> bool {
+        let (table, is_index) = match parse_on_storage(sql) {
+            Some(Statement::WaitFor { what: WaitFor::View(name), .. }) => (name, false),
+            Some(Statement::WaitFor { what: WaitFor::Index { table, .. }, .. }) => (table, true),
+            _ => return kind(sql).is_some_and(|kind| kind.waits_for_fills() || kind.is_check()),
+        };
+        let (Source::Rule(rule), Some(region)) = (source, region) else { return true };
+        let model = &self.hub.state().model;
+        let Some(id) = model.fills.interrupted_by(rule, region) else { return true };
+
+        // A view waits for its feeders. One task backfills all indexes of a region.
+        let awaited = Vec::from_iter(model.tables().filter(|known| known.name == table));
+        let is_own = |table: &&TableDef| match id.subject {
+            Subject::View(leg) => table.id == leg.view || table.name == model.fills.get(id).name,
+            Subject::Index(_) => is_index && table.id == region.table(),
+        };
+        awaited.is_empty() || model.with_feeders(awaited).iter().any(is_own)
+    }
+
+    /// The rule's fault is injected, is muted, or has found no target.
+    pub(super) fn rule_is_injected(&self, fired: &Firing) {
+        self.rule_has_got(&Source::Rule(fired.rule.clone()), fired.it.region, &Awaited::Injection);
+    }
+
+    /// Ends the wait of each rule that has taken effect. The calm ends all.
+    pub(super) fn settle_rules(&self) {
+        let all: Vec<Pending> = self.hub.state().rules.pending.all().to_vec();
+        if all.is_empty() {
+            return;
+        }
+
+        let is_calm = self.shared().calm;
+        for Pending { id, rule, mut awaited, .. } in all {
+            awaited.retain(|awaited| !is_calm && !self.has_happened(id, awaited));
+            if let Some(pending) = self.hub.state().rules.pending.get_mut(&rule, Some(id.source)) {
+                pending.awaited = awaited;
+            }
+        }
+        self.hub.settle_rules();
+    }
+
+    fn has_happened(&self, id: FillId, awaited: &Awaited) -> bool {
+        match awaited {
+            Awaited::Injection | Awaited::Kill(_) | Awaited::Answer => false,
+            Awaited::Leader { region, term, victim } => self.has_leader_again(id, *region, *term, *victim),
+            Awaited::CatchUp => {
+                let regions = self.hub.state().model.fills.regions(id);
+                !regions.into_iter().any(|region| self.has_lagging_replica(region))
+            }
+            Awaited::Spare(region) => {
+                let (present, all) = self.present_replicas(*region);
+                present == all || 2 * present > all + 2
+            }
+            Awaited::Join(node) => !self.cluster.is_joining(*node),
+            Awaited::Write(workload) => {
+                let state = self.hub.state();
+                state.journal.has_had_effect(&state.model, id, workload)
+            }
+        }
+    }
+
+    /// Whether the outage or the handover of the region's leader is over, or cannot end by itself.
+    fn has_leader_again(&self, id: FillId, region: RegionId, term: u64, victim: Option<NodeId>) -> bool {
+        let mut needed = self.hub.state().model.fills.regions(id);
+        needed.push(region);
+        if !needed.into_iter().all(|region| self.has_majority(region)) {
+            return true;
+        }
+
+        // The old leader of the source must stay held until its successor has fenced it.
+        if self.term_of(region) > term {
+            let model = &self.hub.state().model;
+            return region != id.source || model.fills.is_led(id, &model.leaders);
+        }
+        victim.is_some_and(|victim| self.takes_part(region, victim))
+    }
+
+    fn has_majority(&self, region: RegionId) -> bool {
+        let (present, all) = self.present_replicas(region);
+        2 * present > all
+    }
+
+    /// The number of the region's replicas that take part, and the number of all.
+    fn present_replicas(&self, region: RegionId) -> (usize, usize) {
+        let replicas = self.hub.state().replicas_of(region);
+        (replicas.iter().filter(|(node, _)| self.takes_part(region, *node)).count(), replicas.len())
+    }
+
+    fn takes_part(&self, region: RegionId, node: NodeId) -> bool {
+        let is_dead = self.hub.state().model.nodes.is_halted(node);
+        !is_dead && self.fitness(region, node).takes_part()
+    }
+
+    /// Whether a replica that hears the region's leader has not caught up with it.
+    fn has_lagging_replica(&self, region: RegionId) -> bool {
+        let term = self.term_of(region);
+        let replicas = self.hub.state().replicas_of(region);
+        let lags = |node: NodeId| match self.fitness(region, node) {
+            Fitness::Fit => self.applied_term(region, node) < Some(term),
+            fitness => fitness.takes_part(),
+        };
+        self.has_majority(region) && replicas.into_iter().any(|(node, _)| lags(node))
+    }
+}
+
+fn term_of(state: &State, region: RegionId) -> u64 {
+    state.model.leaders.of(region).map_or(0, |leader| leader.election.term)
+}

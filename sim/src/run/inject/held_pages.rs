@@ -1,0 +1,109 @@
+//! Holds a page of a fill between its read and its send, while a [rule](crate::run::hub::progress) must act first.
+//!
+//! The reader stalls at its preemption point. Its batches in flight, the node's other views and raft go on. So a hold
+//! causes no timeout, no election and no new attempt. A reader that is killed or deposed ends its own hold.
+
+use std::time::Duration;
+
+use engine::event::FillPage;
+use engine::types::NodeId;
+use seedbed_world::io::compute::preempt;
+use tokio::sync::oneshot;
+
+use super::Injector;
+use super::hooks::Deferred;
+use crate::facts::fills::{FillId, Hold, Subject};
+use crate::outcome::account::Skip;
+use crate::outcome::wording::rule_words;
+use crate::run::hub::now;
+use crate::run::hub::progress::{Blocker, Page, Phase};
+
+/// Events wake the keeper of a page. It notices the end of a timer within this time.
+const POLL: Duration = Duration::from_millis(20);
+
+pub(super) struct HeldPage {
+    node: NodeId,
+    page: Page,
+    /// The reader goes on when this is dropped.
+    release: oneshot::Sender<()>,
+}
+
+impl Injector {
+    /// `node` has read a page. This runs in the reader's task.
+    pub(super) fn hold_if_blocked(&self, node: NodeId, page: &FillPage<'_>) {
+        let Some(page) = self.hub.state().page_of_round(page) else { return };
+        if self.blocker_of(&page).is_some() {
+            let (release, released) = oneshot::channel();
+            preempt(Box::pin(async move { _ = released.await }));
+            self.defer(Deferred::Hold(HeldPage { node, page, release }));
+        }
+    }
+
+    /// Keeps the page until no rule blocks it.
+    pub(super) async fn keep_page(self, HeldPage { node, page, release }: HeldPage) {
+        let Some(mut blocker) = self.blocker_of(&page) else { return };
+        let (began, what) = (now(), self.describe_hold(&page, &blocker));
+        self.trace_hold(node, "breakpoint.begins", &page, &what);
+        self.hub.state().logbook.note(began, node.0, "held", &what);
+
+        let mut blocked_since = began;
+        let mut pulse = self.hub.pulse();
+        loop {
+            let (since, is_idle) = (now(), !self.hub.state().model.fills.has_batch_in_flight(page.id));
+            let _ = madsim::time::timeout(POLL, pulse.changed()).await;
+            self.account_for_hold(&page, since, is_idle && blocker.phase != Phase::Outage);
+
+            // A pending rule and a storm have their own bounds.
+            let bound = self.hub.state().rules.pending.bound;
+            if blocker.phase == Phase::Unfired && now() >= blocked_since + bound {
+                self.hub.state().rules.pending.excuse(page.id, &blocker.rule);
+            }
+
+            self.settle_rules();
+            match self.blocker_of(&page) {
+                Some(next) if !release.is_closed() && next != blocker => (blocker, blocked_since) = (next, now()),
+                Some(_) if !release.is_closed() => {}
+                _ => break,
+            }
+        }
+
+        self.trace_hold(node, "breakpoint.ends", &page, "");
+        self.hub.state().model.fills.get_mut(page.id).holds.push(Hold { node, during: began..now(), what });
+    }
+
+    fn blocker_of(&self, page: &Page) -> Option<Blocker> {
+        if self.shared().calm { None } else { self.hub.state().blocker_of(page) }
+    }
+
+    /// The page was held from `since` until now. With `is_delay`, nothing else kept the fill from going on.
+    fn account_for_hold(&self, page: &Page, since: Duration, is_delay: bool) {
+        let mut state = self.hub.state();
+        state.rules.pending.held += now() - since;
+        state.checkers.idling.set_conditions(now(), now(), Err(Skip::OtherFaults));
+
+        // One task backfills all indexes of a region, so they wait together.
+        let is_index = |id: FillId| matches!(id.subject, Subject::Index(_));
+        for id in state.model.fills.ids() {
+            let is_stalled = id == page.id || is_index(id) && is_index(page.id) && id.source == page.id.source;
+            if is_delay && is_stalled {
+                state.model.fills.get_mut(id).delay(since..now());
+            }
+        }
+    }
+
+    /// `revenue waits before row 401 of orders/0 for rule 1`
+    fn describe_hold(&self, page: &Page, blocker: &Blocker) -> String {
+        let model = &self.hub.state().model;
+        let fill = model.fills.get(page.id);
+        let row = fill.course.row_after(page.positions.start).map_or(0, |(_, row, _)| row);
+        let source = model.region_name(page.id.source).unwrap_or_default();
+        let storm = if blocker.phase == Phase::Storm { "the storm of " } else { "" };
+        format!("{} waits before row {row} of {source} for {storm}{}", fill.name, rule_words(&blocker.rule))
+    }
+
+    /// The timeline pairs a beginning with its end by their first word.
+    fn trace_hold(&self, node: NodeId, kind: &'static str, page: &Page, what: &str) {
+        let text = format!("{} {what}", page.id.source);
+        self.hub.trace().event(now(), node.0, kind, text.as_bytes(), format_args!("{text}"));
+    }
+}
