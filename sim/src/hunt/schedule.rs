@@ -15,6 +15,10 @@ const COST_WEIGHT: f64 = 0.25;
 /// The weight that the sources share by their yield. It is small, because coverage saturates long before bugs do.
 const BY_YIELD: f64 = 8.0;
 
+/// The weight that variations pass on to fresh short seeds, which find more for their time. A hunt without generated
+/// scenarios has no such seeds, so its variations keep it.
+const TO_FRESH_SEEDS: f64 = 55.0;
+
 /// Where the runs of a hunt come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
@@ -148,7 +152,13 @@ impl Scheduler {
         let floors: f64 = self.accounts.keys().map(|source| source.floor()).sum();
         let rates: f64 = self.accounts.values().map(rate).sum();
         let part = if rates > 0.0 { rate(&self.accounts[&source]) / rates } else { source.floor() / floors };
-        source.floor() + BY_YIELD * part
+        let has_both = [Source::Swarm, Source::Vary].iter().all(|source| self.accounts.contains_key(source));
+        let moved = match source {
+            Source::Swarm if has_both => TO_FRESH_SEEDS,
+            Source::Vary if has_both => -TO_FRESH_SEEDS,
+            _ => 0.0,
+        };
+        source.floor() + moved + BY_YIELD * part
     }
 }
 
@@ -220,6 +230,19 @@ mod tests {
             old += u32::from(is_old(ticket.source));
         }
         assert!((220..=290).contains(&old), "{old}");
+    }
+
+    #[test]
+    fn fresh_seeds_take_time_only_from_the_variations_of_a_hunt_that_generates() {
+        let percent = |source, sources: &[Source]| {
+            let scheduler = Scheduler::new(sources);
+            let all: f64 = sources.iter().map(|source| scheduler.share(*source)).sum();
+            (100.0 * scheduler.share(source) / all).round()
+        };
+        let own = [Source::Corpus, Source::Vary, Source::Scenarios, Source::Explore];
+        let all = [&own[..], &[Source::Swarm, Source::Overlap, Source::Fuzz]].concat();
+        assert_eq!([percent(Source::Swarm, &all), percent(Source::Vary, &all)], [65.0, 12.0]);
+        assert_eq!(percent(Source::Vary, &own), 68.0);
     }
 
     #[test]
