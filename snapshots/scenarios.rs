@@ -3,8 +3,9 @@
 //!
 //! `cargo sim review` or `cargo insta review` shows what changed.
 //!
-//! A test decodes only its own cell of a matrix, and the first. `cargo sim check` checks all. With the variable
-//! `ONLY_FILLS`, which `cargo test-quick` sets, the scenarios without a fill snapshot are ignored.
+//! A test decodes only its own cell of a matrix, and the first. `cargo sim check` checks all. A few fixed seeds of the short
+//! generator are tests too. With the variable `ONLY_FILLS`, which `cargo test-quick` sets, only those and the
+//! [quick](is_quick) scenarios run.
 //!
 //! The ignored tests run the other cells of a large matrix, and repeat runs. `REPEATS_SHARD=3/8` selects a part of them.
 //! The repeats show that the files record the product and not the scheduler:
@@ -13,6 +14,7 @@
 #![allow(clippy::disallowed_types, reason = "these tests use the released API")]
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -64,11 +66,58 @@ fn may_select(filter: &str, file: &Path) -> bool {
     stem.contains(before_seed) || format!("seed-{STIRRED}").contains(&filter.replace(|c: char| c.is_ascii_digit(), ""))
 }
 
+/// The quick tests have the scenarios of the README's table of inherited states, and those with a fill snapshot that do
+/// not only repeat a state.
+fn is_quick(name: &str, has_fill: bool) -> bool {
+    let (_, states) = README.split_once("## What a new leader inherits").expect("the README has the table of states");
+    states.contains(&format!("/{name}.toml)")) || has_fill && !REPEATS.contains(&name)
+}
+
+const README: &str = include_str!("../scenarios/README.md");
+
+/// These interrupt a state that another quick scenario has. They differ in the query, the fault or the place.
+const REPEATS: &[&str] = &[
+    "dead_node_is_removed_during_a_fill",
+    "fill_goes_on_beside_a_cut_link",
+    "fill_goes_on_beside_a_hung_disk",
+    "fill_goes_on_beside_a_lossy_link",
+    "fill_goes_on_beside_a_paused_node",
+    "fill_goes_on_beside_a_slow_link",
+    "fill_goes_on_beside_an_isolated_node",
+    "fill_goes_on_beside_hung_reads",
+    "fill_resumes_after_all_nodes_lost_power",
+    "fill_resumes_after_leader_power_loss",
+    "fill_resumes_after_leader_transfer",
+    "fill_waits_for_room_on_nearly_full_disks",
+    "flights_join_their_carriers",
+    "full_disk_halfway_through_a_fill",
+    "new_node_gets_its_share_during_a_fill",
+    "replicas_grow_and_shrink_during_a_fill",
+    "resume_across_two_sites",
+    "resume_after_a_follower_crashes",
+    "resume_after_the_first_batch",
+    "resume_after_two_close_crashes",
+    "resume_boolean_aggregates",
+    "resume_filtered_aggregates",
+    "resume_three_times",
+    "resume_under_a_script",
+    "rule_names_the_job_of_an_index_at_its_first_batch",
+    "sink_fill_follows_leader_transfers",
+    "sink_fill_of_a_join_is_read_back",
+    "sink_fill_resumes_after_the_feeders_leader_crashes",
+    "slow_cpu_halfway_through_a_fill",
+    "source_fill_resumes_after_all_nodes_lose_power",
+    "source_fill_resumes_after_leader_transfers",
+    "source_fill_resumes_beside_an_isolated_reader",
+    "standard_fill_resumes_within_a_round",
+];
+
 fn tests_of_file(project: &Project, file: &Path) -> Result<Vec<Trial>, String> {
     let written = Written::parse(project, file, &[])?;
     let scenario = &written.outline;
     let seeds = seeds(project, &written);
-    let is_left_out = std::env::var_os("ONLY_FILLS").is_some() && !seeds.iter().any(|(_, has_fill)| *has_fill);
+    let has_fill = seeds.iter().any(|(_, has_fill)| *has_fill);
+    let is_left_out = std::env::var_os("ONLY_FILLS").is_some() && !is_quick(&scenario.name, has_fill);
 
     let mut tests = Vec::new();
     for (seed, has_fill) in seeds {
@@ -92,12 +141,30 @@ fn tests(project: &Project, arguments: &Arguments) -> Result<Vec<Trial>, String>
             tests.extend(tests_of_file(project, &file)?);
         }
     }
+    tests.extend(GENERATED_SEEDS.map(|seed| generated(project, seed)));
     tests.extend(same_answers(project));
     let project = project.clone();
     let name = "the_result_is_one_for_every_seed_and_every_set_of_options";
     tests
         .push(Trial::test(name, move || one_result(&project, "leader_power_loss_during_load")).with_ignored_flag(true));
     Ok(tests)
+}
+
+/// Generated runs combine statements and faults in ways that no written scenario does.
+const GENERATED_SEEDS: RangeInclusive<u64> = 1..=25;
+
+/// A change of the generator gives a seed another scenario, whose faults may miss. Only a found bug fails the test.
+fn generated(project: &Project, seed: u64) -> Trial {
+    let project = project.clone();
+    Trial::test(format!("short_generated_run@seed-{seed}"), move || {
+        let out = run_directory(&project)?;
+        let (seed, directory) = (seed.to_string(), out.path().to_string_lossy());
+        let lines = sim(&project.root, &["fuzz", "--short", "--seed", &seed, "--wall", "5m", "--out", &directory])?;
+        match lines[0]["outcome"].as_str() {
+            Some("pass" | "vacuous") => Ok(()),
+            _ => Err(format!("{:#}\nfiles: {}", lines[0], out.keep().display()).into()),
+        }
+    })
 }
 
 /// The pinned seeds, or seed 1; and a seed for each other cell of a matrix that has a fill snapshot. Each comes with
