@@ -44,7 +44,13 @@ impl Injector {
         let is_hit = |state: &State, region| state.leader(region).is_some_and(|leader| victims.contains(&leader));
         let mut regions = state.model.fills.regions(id);
         regions.retain(|region| is_hit(state, *region));
-        let hit = Hit { nodes: victims.clone(), regions: regions.clone(), is_handover: false };
+        let mut hit = Hit { nodes: victims.clone(), regions: regions.clone(), is_handover: false };
+        // A clean stop has handed its regions over by now.
+        let reader = state.model.fills.get(id).interruption(rule).and_then(|fired| fired.attempt.node);
+        let has_read = reader.is_some_and(|reader| victims.contains(&reader));
+        if matches!(properties.outage, Outage::Interrupted) && has_read && !hit.regions.contains(&id.source) {
+            hit.regions.push(id.source);
+        }
         state.model.fills.hit(id, rule, hit);
 
         let awaited: Vec<Awaited> = match (properties.role, properties.outage) {
