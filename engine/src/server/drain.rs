@@ -42,9 +42,19 @@ impl Shared {
         };
         let _ = timeout(until_eighth(5), futures::future::join(self.hand_over_all(&mut kept), dismissing)).await;
 
-        // A new table or a late transfer may have brought another leader meanwhile.
+        // A new table or a late transfer may bring another leader, also during a long flush.
         if let Ok(store) = self.store() {
-            let _ = timeout(until_eighth(7), store.flush_all()).await;
+            let handing_over = async {
+                loop {
+                    sleep(Duration::from_millis(self.options().heartbeat_ms)).await;
+                    self.hand_over_all(&mut kept).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                _ = timeout(until_eighth(7), store.flush_all()) => {}
+                () = handing_over => {}
+            }
         }
         let _ = timeout(until_eighth(7), self.hand_over_all(&mut kept)).await;
 
