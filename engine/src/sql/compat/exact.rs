@@ -43,7 +43,8 @@ use self::times::{Time, compared, finer, in_unit, is_span, parsed, span_beside};
 use super::conversions::converted;
 use super::scalar::with_nullable_subqueries;
 use super::subquery::{
-    exists_by_total, refuse_condition, refuse_correlated, refuse_lateral, refuse_total, renamed, with_unknown_in,
+    exists_by_total, refuse_condition, refuse_correlated, refuse_lateral, refuse_lateral_total, renamed,
+    with_unknown_in,
 };
 use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid};
@@ -89,7 +90,7 @@ pub(in crate::sql) fn exact(
             LogicalPlan::Subquery(lateral) => refuse_lateral(lateral)?,
             LogicalPlan::Join(join) => {
                 refuse_keys(join)?;
-                refuse_total(&join.right)?;
+                refuse_lateral_total(join)?;
             }
             _ => {}
         }

@@ -106,8 +106,15 @@ fn loses_total(plan: &LogicalPlan) -> bool {
     has_total && !aggregate.input.all_out_ref_exprs().is_empty()
 }
 
+/// Checks the right side of a join, if it names columns of the left one.
+pub(super) fn refuse_lateral_total(join: &Join) -> Result<()> {
+    let is_left =
+        |outer: &Expr| matches!(outer, Expr::OuterReferenceColumn(_, column) if join.left.schema().has_column(column));
+    if join.right.all_out_ref_exprs().iter().any(is_left) { refuse_total(&join.right) } else { Ok(()) }
+}
+
 /// Refuses `rows`, a subquery or the right side of a join, if a total in it would be lost.
-pub(super) fn refuse_total(rows: &LogicalPlan) -> Result<()> {
+fn refuse_total(rows: &LogicalPlan) -> Result<()> {
     if rows.exists(|plan| Ok(loses_total(plan)))? {
         let what = "the total of ROLLUP, CUBE or GROUPING SETS in a subquery that names outer columns";
         return Err(unsupported(what, "compute the total in a subquery of its own, without GROUP BY"));
