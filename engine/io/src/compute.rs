@@ -105,6 +105,7 @@ pub fn occupy(done: Boxed<()>) {
 
 /// Offers the thread to other tasks, in a loop that may never have to wait. It returns at once unless the task has used
 /// up its turn, or a simulator has called [`preempt`].
+#[expect(clippy::disallowed_methods, reason = "the value lasts for one poll")]
 pub async fn preemption_point() {
     if !is_simulated() {
         os_tokio::task::coop::consume_budget().await;

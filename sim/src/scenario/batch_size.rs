@@ -62,6 +62,9 @@ pub(crate) struct Batches {
     fill_live_rows: Option<u64>,
 }
 
+/// A fill, one of its sources, and a round.
+type Track<'a> = (&'a str, &'a str, Option<u64>);
+
 impl Estimate<'_> {
     /// The batch size that the rule needs. None if it has no place among the rows, or its fill has such batches anyway.
     fn batch_for(&self, rule: &Rule) -> Option<u64> {
@@ -93,8 +96,8 @@ impl Estimate<'_> {
         places.filter(|(other, place)| *other == track && *place > own).map(|(_, place)| place - own).min()
     }
 
-    /// The rule's fill, source and round, and the rows before its place.
-    fn place_of<'r>(&'r self, rule: &'r Rule) -> Option<((&'r str, &'r str, Option<u64>), u64)> {
+    /// The rule's track, and the rows before its place.
+    fn place_of<'r>(&'r self, rule: &'r Rule) -> Option<(Track<'r>, u64)> {
         let Trigger::Fill(place) = &rule.on else { return None };
         let (source, size) = Estimate::watched(rule, &self.fills.get(&place.fill)?.0)?;
         Some(((&place.fill, source, place.progress.round()), inside(place.progress, size.rows_of_a_region())?))
