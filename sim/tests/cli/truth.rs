@@ -68,9 +68,9 @@ fn a_comment_hides_neither_a_fill_nor_a_wait() {
 }
 
 #[test]
-fn a_write_after_the_fill_is_vacuous_and_one_within_it_has_a_bound() {
+fn a_late_write_holds_its_fill_and_an_early_one_has_a_bound() {
     let project = with("late_write");
-    project.sim("replay x --seed 1", 14);
+    project.sim("replay x --seed 1", 0);
     edit(&project, "scenarios/x.toml", "90%", "20%");
     edit(&project, "scenarios/x.toml", "chunk_rows = 8", "chunk_rows = 1");
     project.sim("replay x --seed 1 --out out", 0);

@@ -90,7 +90,7 @@ fn reports_say_served_and_resumed_only_if_that_happened() {
 
     let hang = CRASH.replace(r#"crash = "leader of it""#, r#"disk = { node = "leader of it", effect = "stall" }"#);
     let output = project(&[&TABLE.replace("40", "41 - 1"), VIEW], &[&hang]).sim("run x --seeds 1..1", 0);
-    assert!(output.contains(": went on 1 time"), "{output}");
+    assert!(output.contains(": went on in 1 run"), "{output}");
 }
 
 #[test]
