@@ -54,6 +54,9 @@ pub(crate) struct Observed {
     /// The fill snapshot as commit 7b4d0f3d wrote it, if that differs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_fills: Option<Vec<String>>,
+    /// The fill snapshot with bounds for the batches of hidden stages, if that differs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bounded_fills: Option<Vec<String>>,
     /// The costs of each phase, on request.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub phases: Vec<super::costs::Phase>,
@@ -144,6 +147,7 @@ const RESUMES: &str = "observed/resumes";
 const FORMER_FILLS: &str = "observed/fills in format 1";
 const EARLIER_FILLS: &str = "observed/earlier fills";
 const PREVIOUS_FILLS: &str = "observed/previous fills";
+const BOUNDED_FILLS: &str = "observed/bounded fills";
 const QUOTED_RESULT: &str = "observed/quoted result";
 
 impl From<SeedReport> for FullReport {
@@ -157,6 +161,7 @@ impl From<FullReport> for SeedReport {
         put(&mut base, FORMER_FILLS, observed.former_fills);
         put(&mut base, EARLIER_FILLS, observed.earlier_fills);
         put(&mut base, PREVIOUS_FILLS, observed.previous_fills);
+        put(&mut base, BOUNDED_FILLS, observed.bounded_fills);
         put(&mut base, RESUMES, Some(observed.resumes).filter(|resumes| !resumes.is_empty()));
         put(&mut base, QUOTED_RESULT, observed.quoted_result);
         base
@@ -168,6 +173,7 @@ fn unpack(mut base: SeedReport, mut observed: Observed) -> FullReport {
     observed.former_fills = take(&mut base, FORMER_FILLS).or(observed.former_fills);
     observed.earlier_fills = take(&mut base, EARLIER_FILLS).or(observed.earlier_fills);
     observed.previous_fills = take(&mut base, PREVIOUS_FILLS).or(observed.previous_fills);
+    observed.bounded_fills = take(&mut base, BOUNDED_FILLS).or(observed.bounded_fills);
     observed.quoted_result = take(&mut base, QUOTED_RESULT).or(observed.quoted_result);
     FullReport { base, observed }
 }

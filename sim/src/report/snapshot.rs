@@ -101,9 +101,8 @@ impl Kind {
         let observed = &report.observed;
         match self {
             Kind::Fill if reviewed.has_format(FORMAT) => {
-                let mut texts =
-                    [&observed.previous_fills, &observed.earlier_fills].into_iter().flatten().map(|it| story_text(it));
-                texts.find(|text| is_same(&reviewed.text, text))
+                let texts = [&observed.bounded_fills, &observed.previous_fills, &observed.earlier_fills];
+                texts.into_iter().flatten().map(|it| story_text(it)).find(|text| is_same(&reviewed.text, text))
             }
             Kind::Fill => observed.former_fills.as_deref().map(story_text),
             Kind::Result if reviewed.has_format(RESULT_FORMAT) => None,

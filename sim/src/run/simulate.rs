@@ -624,6 +624,7 @@ impl Run {
                 phases: self.hub.meter().map(meter::Meter::phases).unwrap_or_default(),
                 earlier_fills: Some(fills.earlier).filter(|earlier| *earlier != report.fills),
                 previous_fills: Some(fills.previous).filter(|previous| *previous != report.fills),
+                bounded_fills: Some(fills.bounded).filter(|bounded| *bounded != report.fills),
                 misapplied_rows: Some(fills.misapplied_rows).filter(|rows| *rows > 0),
                 former_fills: Some(fills.former).filter(|former| *former != report.fills),
                 quoted_result: Some(quoted_result).filter(|quoted| *quoted != report.result),

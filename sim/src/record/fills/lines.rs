@@ -36,6 +36,8 @@ pub(super) enum Words {
     /// Those of commit 7b4d0f3d. They call only a takeover of the source a resume, and quote faults as they are recorded.
     Previous,
     Current,
+    /// The current ones, as if a page of a hidden stage had ended early. The stage's files decide whether one does.
+    Bounded,
 }
 
 /// The other faults that may come before a rule's fault.
@@ -181,7 +183,8 @@ impl<'a> Writer<'a> {
         let end = fill.course.start_of(1);
         let are_full =
             fill.course.batches.iter().all(|batch| batch.to >= end || batch.to.is_multiple_of(fill.batch_rows));
-        are_full && !meets_writes && !self.fixed.is_resized
+        let is_bounded = self.words == Words::Bounded && reads_stage(self.record.model, self.record.id);
+        are_full && !meets_writes && !self.fixed.is_resized && !is_bounded
     }
 
     /// The position that the rule asks for, if the rows before it are the same in every run.
@@ -335,8 +338,8 @@ impl<'a> Writer<'a> {
     /// What the fill does after a fault that the source's leader may survive.
     fn verb_if_uncertain(&self, fired: &Fired<'_>) -> &'static str {
         match self.words {
-            Words::Current if self.record.fails_over(fired) => "resumed",
-            Words::Current if fired.at.cause.disrupts => "went on or resumed",
+            Words::Current | Words::Bounded if self.record.fails_over(fired) => "resumed",
+            Words::Current | Words::Bounded if fired.at.cause.disrupts => "went on or resumed",
             _ => "went on",
         }
     }

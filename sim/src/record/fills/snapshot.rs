@@ -40,6 +40,8 @@ pub(crate) struct Snapshot {
     pub earlier: Vec<String>,
     /// The same as commit 7b4d0f3d wrote it.
     pub previous: Vec<String>,
+    /// The same with bounds for the batches of hidden stages.
+    pub bounded: Vec<String>,
     /// The rows that were skipped or applied twice.
     pub misapplied_rows: u64,
     pub resumes: Vec<Resumed>,
@@ -154,6 +156,7 @@ impl Snapshot {
                         account.entry(&Demand::new(Kind::Rule, rule)).remark = Some(remark);
                     }
                     Writer::new(&record, &outline, ending, Words::Previous).write(&title, &mut self.previous);
+                    Writer::new(&record, &outline, ending, Words::Bounded).write(&title, &mut self.bounded);
                     Writer::new(&record, &guessed, ending, Words::Earlier).write(&title, &mut self.earlier);
                     let (skipped, twice) = record.skipped_and_repeated();
                     self.misapplied_rows += skipped + twice;
@@ -164,13 +167,13 @@ impl Snapshot {
             self.former.extend([format!("{title}: {end}"), String::new()]);
             if is_listed {
                 let end = if has_rows { end } else { "not followed, because the run starts from stores" };
-                for lines in [&mut self.lines, &mut self.previous, &mut self.earlier] {
+                for lines in [&mut self.lines, &mut self.bounded, &mut self.previous, &mut self.earlier] {
                     lines.extend([format!("{title}: {end}"), String::new()]);
                 }
             }
         }
 
-        for lines in [&mut self.lines, &mut self.former, &mut self.previous, &mut self.earlier] {
+        for lines in [&mut self.lines, &mut self.bounded, &mut self.former, &mut self.previous, &mut self.earlier] {
             if lines.pop().is_none() {
                 lines.push(format!("no view or index {}was filled", if fills.is_empty() { "" } else { "of a step " }));
             }
