@@ -124,9 +124,12 @@ fn a_vacuous_run_does_not_fail_a_hunt_and_an_empty_project_is_hunted_with_genera
     // The self-test replaces what each generated scenario does.
     let (runs, _) = project.json("hunt --seed 1 --jobs 1 --fail-fast --no-shrink --self-test panic", 12);
     assert_eq!((&runs[0]["source"], &runs[0]["scenario"]), (&Value::from("swarm"), &Value::from("swarm")));
+    assert!(refusal(&project, "hunt --sources scenarios").contains("there is no scenario"));
+
+    // A replay by name needs a project, which may be empty.
+    std::fs::create_dir(project.path("scenarios")).unwrap();
     let replay = shlex::split(runs[0]["replay"].as_str().unwrap()).unwrap();
     project.sim(replay.join(" ").strip_prefix("cargo sim ").unwrap(), 12);
-    assert!(refusal(&project, "hunt --sources scenarios").contains("there is no scenario"));
 }
 
 #[test]

@@ -198,7 +198,7 @@ fn a_bound_on_resumes_says_so_if_no_seed_resumed() {
 
 #[test]
 fn a_sweep_needs_a_seed_whose_workload_wrote_during_the_fill() {
-    for (sleep, code) in [("2s", 0), ("60s", 14)] {
+    for (sleep, code) in [("2s", 0), ("90s", 14)] {
         let insert = "INSERT INTO t VALUES (100 + :op)";
         let more = format!("workload = [{{ name = 'w', ops = 2, sleep = '{sleep}', sql = '{insert}' }}]");
         let (seeds, _) = halfway("sql = 'START WORKLOAD w'", &more).json("run x --seeds 1..1", code);
