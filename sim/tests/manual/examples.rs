@@ -1,4 +1,4 @@
-//! Quoted scenarios are valid, and quoted files equal the real ones.
+//! Quoted scenarios are valid, quoted files equal the real ones, and shell commands have no comments.
 
 use crate::page::{Block, Page, read, root, without_snapshot_header};
 
@@ -57,4 +57,53 @@ fn every_quoted_file_equals_the_real_one() {
         }
     }
     assert!(checked > 0, "no quoted file was found");
+}
+
+/// Whether a word of the line starts with `#`, outside quotes.
+fn has_comment(line: &str) -> bool {
+    let mut open_quote = None;
+    let mut previous = ' ';
+    for letter in line.chars() {
+        match open_quote {
+            None if letter == '#' && previous.is_whitespace() => return true,
+            None if letter == '"' || letter == '\'' => open_quote = Some(letter),
+            Some(quote) if letter == quote => open_quote = None,
+            _ => {}
+        }
+        previous = letter;
+    }
+    false
+}
+
+/// The numbers of the lines that have a comment, in the page's `sh` blocks. Unlike `Page::blocks`, it reads those in lists too.
+fn shell_comments(page: &Page) -> Vec<usize> {
+    let mut found = Vec::new();
+    let mut is_shell = false;
+    for (index, line) in page.text.lines().enumerate() {
+        if let Some(language) = line.trim_start().strip_prefix("```") {
+            is_shell = language == "sh";
+        } else if is_shell && has_comment(line) {
+            found.push(index + 1);
+        }
+    }
+    found
+}
+
+/// An interactive zsh has no comments by default, so it passes a pasted one to the command as arguments.
+#[test]
+fn no_shell_command_has_a_comment() {
+    let mut found = Vec::new();
+    for page in Page::all() {
+        for line in shell_comments(&page) {
+            found.push(format!("{}:{line}", page.name));
+        }
+    }
+    assert!(found.is_empty(), "move these comments into the text of their pages:\n{}", found.join("\n"));
+}
+
+#[test]
+fn a_shell_comment_is_found_unless_it_is_quoted() {
+    let text = "```sh\n# a\nls # b\ngrep ' # c' d#e\n```\n# Heading\n   ```sh\n   ls 'f' # g\n   ```\n";
+    let page = Page { name: "x.md".to_string(), text: text.to_string() };
+    assert_eq!(shell_comments(&page), [2, 3, 8]);
 }
