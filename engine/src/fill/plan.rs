@@ -16,7 +16,7 @@ use crate::types::{FillPosition, Position, RegionId, Sequence, Timestamp};
 pub(super) struct Destination {
     /// The position that it reported last.
     pub position: FillPosition,
-    /// Number of feeder rows read for its part of its current or last window.
+    /// Number of feeder rows that were read in the destination's current or last window, up to its position.
     pub read: u64,
     /// End of the last window that was sent whole to this destination.
     pub sent: Option<Sequence>,
@@ -69,6 +69,7 @@ pub(super) fn next(
     visible: Sequence,
     live_rows: u64,
 ) -> Next {
+    // Choose the end of the window, unless a round must start or end first.
     let all_have = reached(leg, destinations);
     let upto = match (leg.is_live, leg.upto) {
         (false, None) => return Next::Round { goes_live: false },
@@ -86,9 +87,13 @@ pub(super) fn next(
             }
         }
     };
+
+    // The window goes to the destinations that are furthest behind, and starts at their sequence.
     let behind = || destinations.iter().filter(|(_, one)| one.has(leg) < Some(upto));
     let Some(since) = behind().map(|(_, one)| one.has(leg)).min() else { return Next::Wait };
     let mut to = BTreeMap::new();
+
+    // A destination that has a part of the window continues after its last key.
     for (region, one) in behind().filter(|(_, one)| one.has(leg) == since) {
         let from = match one.open(leg) {
             Some((end, _)) if *end != upto => {
@@ -109,11 +114,12 @@ pub(super) fn reached(leg: &Leg, destinations: &BTreeMap<RegionId, Destination>)
     destinations.values().map(|one| one.has(leg)).min().flatten()
 }
 
-/// Returns why a leg that retains `kept` bytes is stale, or none. A leg without progress would retain them forever.
+/// Returns why the leg is stale, or none. A leg is stale if it retains too many bytes of old versions, or retains them
+/// for too long. Without this limit, a leg that makes no progress would retain them forever.
 ///
-/// `quiet` is the time for which this leader has seen no progress. It caps the age, because the leg may have lagged
-/// only for lack of a leader, and a wall clock may jump. `limits` are the maximum bytes and the maximum age in
-/// milliseconds, where 0 means no limit.
+/// `kept` is the retained bytes. `quiet` is the time for which this leader has seen no progress. It caps the age of the
+/// versions, because the leg may have lagged only for lack of a leader, and a wall clock may jump. `limits` are the
+/// maximum bytes and the maximum age in milliseconds, where 0 means no limit.
 pub(super) fn stale(leg: &Leg, kept: u64, quiet: Duration, now: Timestamp, limits: (u64, u64)) -> Option<String> {
     let age_ms = u64::try_from(now.0.saturating_sub(leg.at.0)).unwrap_or(0);
     let quiet_ms = u64::try_from(quiet.as_millis()).unwrap_or(u64::MAX);

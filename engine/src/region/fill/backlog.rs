@@ -12,7 +12,8 @@ use crate::region::{Region, State};
 use crate::types::LogId;
 
 impl Region {
-    /// Whether the leader should log a `Settle`. Deferred groups and unpaired rows wait for the end of the fill.
+    /// Whether the leader should log a `Settle`. The backlog of a join's pairs is processed at once. Deferred groups,
+    /// and join rows that are not paired yet, wait until meta asks the view to become ready.
     pub(crate) fn must_settle(&self) -> bool {
         let state = self.state.lock().expect("no panic holds the lock");
         let view = &state.sections.view;

@@ -9,7 +9,7 @@ use crate::types::Sequence;
 #[derive(Debug)]
 pub(in crate::region) struct Ends {
     ends: VecDeque<Sequence>,
-    /// How many rows they reach back.
+    /// Ends are kept for this many of the newest sequences.
     rows: u64,
 }
 
@@ -28,14 +28,14 @@ impl Ends {
         if self.ends.back().is_none_or(|last| *last < end) {
             self.ends.push_back(end);
         }
-        // Keep the newest end that is out of reach, so that all ends after it are known.
+        // Drop old ends, but keep the newest one that is at least `rows` old. A window may start there.
         while self.ends.get(1).is_some_and(|second| second.0.saturating_add(self.rows) <= end.0) {
             self.ends.pop_front();
         }
     }
 
-    /// The last end at most `rows` after the end `since`, or the end of the next entry if that is longer. None: there
-    /// is no later end, or `since` is too old.
+    /// The end of a window that starts at `since`: the last end within `rows` rows, but at least the next end. None:
+    /// there is no later end, or `since` is older than all known ends.
     pub fn behind(&self, since: Sequence, rows: u64) -> Option<Sequence> {
         let known = self.ends.partition_point(|end| *end <= since);
         let near = self.ends.partition_point(|end| end.0 <= since.0.saturating_add(rows));

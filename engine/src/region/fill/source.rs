@@ -63,9 +63,9 @@ impl Region {
         !self.state.lock().expect("no panic holds the lock").side.legs.is_empty()
     }
 
-    /// The entries of `reached` that the log does not have yet. Each is a leg with an epoch and a sequence, as in
-    /// [`Command::Advance`](crate::region::command::Command::Advance). With `again`, also logged entries after which
-    /// nothing was written.
+    /// The part of `reached` that the log does not have yet: for each leg an epoch and a sequence, as in
+    /// [`Command::Advance`](crate::region::command::Command::Advance). With `again`, it also has the legs whose logged
+    /// progress is the region's newest sequence. Logging those again renews their timestamp.
     pub fn unlogged(
         &self,
         reached: &BTreeMap<LegId, (u64, Sequence)>,

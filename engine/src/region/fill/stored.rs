@@ -32,7 +32,7 @@ impl Groups for Stored {
         let batch_rows = keys.len().clamp(1, 8_192);
         let mut merge = match self.is_filling && keys.len() >= BULK_KEYS {
             true => {
-                // A large batch takes long to apply, and lookups in memtables wait for nothing.
+                // A large batch takes long to apply, and lookups in memtables never yield. Let other tasks run.
                 yield_now().await;
                 self.version.scan_uncached(&scan, batch_rows)?
             }
