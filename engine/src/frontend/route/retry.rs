@@ -26,7 +26,7 @@ const IN_VAIN: usize = 4;
 /// What the rules need to know of a request.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Traits {
-    /// A lost answer leaves open what it did.
+    /// The request changes state, so its outcome is unknown if the answer is lost.
     pub has_effect: bool,
     /// A client's write of rows.
     pub is_write: bool,
@@ -59,12 +59,13 @@ pub(super) struct Retry {
     in_vain: usize,
     /// Hints that were followed since the last pause.
     hops: usize,
-    /// Answers in a row that the node has no replica.
+    /// Number of consecutive answers that said that the asked node has no replica of the region.
     missing: usize,
     /// An answer was lost before its timeout.
     has_failed_early: bool,
     has_asked_back: bool,
-    /// The last node that let the request wait and then refused it, as a node without a lease does.
+    /// The last node that answered `Busy` only after a delay. A node does that while it waits in vain for its lease to
+    /// serve requests.
     held_by: Option<NodeId>,
     disks: FullDisks,
 }
@@ -82,7 +83,7 @@ pub(super) struct Unreached {
     pub nodes: BTreeSet<NodeId>,
 }
 
-/// What the beats say of a node.
+/// A node's health according to the heartbeats: whether it missed the last one, and whether its disk is sick.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Health {
     pub is_silent: bool,
@@ -96,15 +97,17 @@ pub(super) struct Attempt {
     pub caution: Option<Caution>,
 }
 
-/// Why the request is not simply sent.
+/// A reason to skip the node of an attempt, or to ping it first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Caution {
-    /// Skip a node with a sick disk, without a pause. It has most likely handed over, and another replica knows to whom.
+    /// Skip a node with a sick disk, without a pause. It has most likely transferred its leadership, and another
+    /// replica knows the new leader.
     HandedOver,
     /// Skip a silent node. A call to a dead leader would outlast the election of its successor.
     Electing,
-    /// Another node has refused the write, so this one may be behind a partition. A copy that is lost there would turn
-    /// the refusal into an unknown outcome.
+    /// Ping the node before it gets the write. Another node has refused the write as if it had no lease, so the network
+    /// may be partitioned. So far the write has certainly not been applied. If it were sent and lost, its outcome would
+    /// be unknown.
     PingFirst,
 }
 
@@ -123,7 +126,7 @@ pub(super) struct Failure<'a> {
 pub(super) enum Rule {
     /// The attempt was skipped as [`Caution::HandedOver`]. Ask the next node at once.
     Skipped,
-    /// A full disk explains the answer, and `full_disks` has chosen this step.
+    /// The error is due to a full disk. The module `full_disks` has chosen the next step.
     FullDisk(Step),
     /// The node names the leader. Ask that one at once. Pause after a full circle, because two nodes may name each other.
     FollowHint(NodeId),
@@ -131,8 +134,8 @@ pub(super) enum Rule {
     MoreTime,
     /// The request was certainly not applied. The node may be dead or busy, so pause and ask the next one.
     NotApplied,
-    /// The request may have been applied. Ask the next node. A timeout was pause enough, but a node whose log has
-    /// failed answers at once, again and again.
+    /// The request may have been applied. Ask the next node. After a timeout no pause is needed. Pause after repeated
+    /// early failures, because a node whose log has failed returns this error at once, and the retries would spin.
     LostAnswer,
     /// The node has no replica. It may have moved, or the table is gone, so ask meta. If all nodes say so of a region
     /// that exists, their replicas are closed for a repair or a switch: pause.
@@ -230,8 +233,11 @@ impl Retry {
         }
     }
 
-    /// Takes meta's answer after [`Step::Fail`]. Returns the nodes to go on with, if a replica has moved to one that
-    /// may have room. A full node refuses a write even if it has no replica.
+    /// Updates the nodes from meta's `places` after [`Step::Fail`]. Returns the nodes to continue with, or none if the
+    /// request must fail.
+    ///
+    /// The request continues if a replica has moved to a new node, which may have room. It also continues if one of the
+    /// refusals came from a node outside `places`: a full node refuses a write even if it has no replica.
     pub fn reroute_around_full_disks(&mut self, places: Option<Vec<NodeId>>) -> Option<Vec<NodeId>> {
         let nodes = &mut self.turns.nodes;
         let places = places.unwrap_or_else(|| nodes.clone());
@@ -277,7 +283,8 @@ impl Retry {
             Error::NotLeader { hint: Some((_, leader)), .. } if *leader != attempt.node => Rule::FollowHint(*leader),
             Error::Deadline { .. } if self.request.replaces_rows && !failure.has_timed_out() => Rule::MoreTime,
             Error::NotLeader { .. } | Error::Busy { .. } | Error::Deadline { .. } | Error::Stopped => Rule::NotApplied,
-            // Meta is never gone, so the node is starting. A statement that began again would not know what this one did.
+            // Meta always exists, so the node is still starting. Retry here: if the error restarted the statement, the
+            // new run would not know what this one has done.
             Error::RegionNotFound { .. } if self.is_meta => Rule::NotApplied,
             Error::RegionNotFound { .. } => Rule::Missing,
             Error::Unknown { .. } | Error::Io { kind: IoKind::ConnectionLost | IoKind::TimedOut, .. } => {
@@ -290,6 +297,9 @@ impl Retry {
     /// Applies `rule`, and returns whom to ask next and when.
     pub fn advance(&mut self, rule: &Rule, failure: &Failure) -> Next {
         let count = self.turns.nodes.len();
+        assert_eq!(failure.attempt.node, self.node, "the failure is not that of the current attempt");
+
+        // The rule may name the next node, and decides whether to pause.
         let (named, must_wait) = match *rule {
             Rule::Skipped => (None, false),
             Rule::FullDisk(_) | Rule::NotApplied => (None, true),
@@ -320,6 +330,7 @@ impl Retry {
             self.held_by = Some(self.node);
         }
 
+        // Go to the named node, or else to the next one in turn.
         self.node = named.or_else(|| self.turns.next(Some(self.node))).unwrap_or(self.node);
         if must_wait {
             self.hops = 0;
@@ -337,8 +348,9 @@ impl Retry {
             self.patience = self.patience.saturating_mul(2);
         }
 
-        // A statement may outlast an attempt. The node that named meta's leader is alive, and the next one may not be.
-        // So every second time, that node is asked again.
+        // A statement at meta may take longer than one attempt. The node that gave the hint to meta's leader is known
+        // to be alive, and the next node in turn may not be. So after every second lost answer, the former is asked
+        // again.
         if self.is_meta && self.hops > 0 && self.is_uncertain {
             self.has_asked_back = !self.has_asked_back;
             self.turns.position = self.turns.position.saturating_sub(usize::from(self.has_asked_back));
@@ -362,7 +374,7 @@ impl Failure<'_> {
 }
 
 impl Turns {
-    /// The next node, and another one than `asked` if there is one.
+    /// The next node in turn. Skips `asked`, unless it is the only node.
     fn next(&mut self, asked: Option<NodeId>) -> Option<NodeId> {
         for _ in 0..self.nodes.len() {
             let next = self.nodes[self.position % self.nodes.len()];
