@@ -14,7 +14,7 @@ use crate::disk::SimDisk;
 #[derive(Clone, Copy)]
 pub(crate) enum Input<'a> {
     Event(NodeId, &'a Event),
-    /// An event that is newer than the frozen [`Event`].
+    /// An event of a kind that was added after the enum [`Event`] was closed to new variants.
     Later(NodeId, &'a LaterEvent),
     /// A page that a fill has read.
     FillPage(NodeId, &'a FillPage<'a>),
@@ -101,7 +101,8 @@ pub enum Promise {
     Entry {
         /// The entry.
         entry: LogId,
-        /// The term of the leader that is told. None: the promise is an event.
+        /// The term of the leader to which the replica acknowledges the entry. None: the replica reported the entry as
+        /// durable in an event, and not in a message.
         to_term: Option<u64>,
     },
 }

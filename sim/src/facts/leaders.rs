@@ -97,7 +97,8 @@ impl Leaders {
         self.elections.get(&region).map_or(&[], Vec::as_slice)
     }
 
-    /// For each region, the elections that no higher term had overtaken. Each lasts until its node dies or the next one.
+    /// For each region, its elections, each with the time at which that leadership ended: at the node's death or at the
+    /// next election. Omits an election that was reported after one of a higher term.
     pub fn reigns(&self, nodes: &Nodes) -> impl Iterator<Item = (RegionId, Vec<(Election, Option<Duration>)>)> {
         self.elections.keys().map(|region| {
             let mut reigns: Vec<(Election, Option<Duration>)> = Vec::new();

@@ -133,7 +133,9 @@ impl Log {
         self.0.entry(region).or_default().rewind(first)
     }
 
-    /// A recovery has lost entries that the run cannot name. Meta's stay, because its catalog cannot be built again.
+    /// Records that a recovery may have lost entries, in a run that lacks the history to tell which. The first entry of
+    /// a later term will show where the log was cut. Meta's entries are always kept, because the simulator cannot
+    /// rebuild its copy of the catalog.
     pub fn expect_rewind(&mut self, region: RegionId) {
         self.0.entry(region).or_default().may_rewind = region != RegionId::META;
     }
@@ -144,7 +146,8 @@ impl Log {
         self.fresh(*region).filter(|entry| entry.id == *log_id)
     }
 
-    /// The region's last entry, until a replica applies any entry again. Until then, events report its own effects.
+    /// The region's last entry, if the region's latest `Applied` event was the first for that entry. While that holds,
+    /// the region's events report the effects of this entry, and not those of a replay.
     pub fn fresh(&self, region: RegionId) -> Option<&Arc<Entry>> {
         self.last(region).filter(|_| self.0[&region].is_fresh)
     }

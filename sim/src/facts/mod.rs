@@ -1,6 +1,8 @@
-//! The record of what happened in a run. Each fact is worked out here, once. Pure: no lock, clock, check or wording.
+//! The record of what happened in a run. Each fact is derived here, once. This module takes no lock, reads no clock,
+//! checks nothing and formats no report.
 //!
-//! The hub gives each [`Input`] to the [`Model`] first. Oracles, rules, claims, snapshots and reports then read it.
+//! The *hub* (`run::hub`) receives the events of all nodes. It gives each [`Input`] to the [`Model`] first. Oracles,
+//! rules, claims, snapshots and reports then read the model.
 //!
 //! | Question | Module |
 //! |---|---|
@@ -138,7 +140,7 @@ impl Model {
         self.leader(region).map_or(0, |leader| self.leaders.unanswered(region, leader))
     }
 
-    /// The sequences that all entries have taken, also the lost ones.
+    /// The number of sequences that committed entries have used in all regions, including entries that a recovery lost.
     pub(crate) fn committed_rows(&self) -> u64 {
         self.committed_rows
     }

@@ -20,7 +20,7 @@ pub(crate) struct Nodes {
 pub(crate) struct Outage {
     pub since: Duration,
     pub cause: Cause,
-    /// The harness has ended its process, perhaps after a stop.
+    /// Whether the simulator has killed the node's process. The node may have stopped by itself before that.
     is_killed: bool,
 }
 

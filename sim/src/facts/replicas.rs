@@ -28,7 +28,7 @@ pub(crate) struct Replicas {
     wiped_in_part: BTreeSet<NodeId>,
 }
 
-/// What the events of one replica have told.
+/// The state of one replica, according to its events.
 #[derive(Debug)]
 pub(crate) struct Replica {
     /// None until it is created or opened.
@@ -49,7 +49,7 @@ pub(crate) struct Replica {
     pub stored: Option<Stored>,
 }
 
-/// A replica of which no event has told.
+/// The state of a replica that no event has named.
 static UNKNOWN: Replica = Replica::NEW;
 
 impl Replica {
@@ -70,13 +70,13 @@ impl Replica {
 pub(crate) struct Stored {
     pub node: NodeId,
     pub replica: ReplicaId,
-    /// The last entry in its log or its files, and the last one in its rows.
+    /// `last` is the last entry in the replica's log or files. `applied` is the last entry that it has applied.
     pub last: Option<LogId>,
     pub applied: Option<LogId>,
     pub has_rows: bool,
-    /// It has committed entries that a recovery has left behind.
+    /// Whether the replica holds committed entries that a recovery has dropped from its region's history.
     pub has_lost_entries: bool,
-    /// A replica that was created without its node has none yet.
+    /// Whether the replica has files on its disk. A replica that its node has not yet set up has none.
     pub has_files: bool,
     /// A fault or a remedy has deleted its files or its log.
     pub is_wiped: bool,
@@ -88,16 +88,18 @@ pub(crate) struct Stored {
     /// When it went to the trash, and whether `trash_keep_ms` may have passed since.
     pub set_aside: Option<Duration>,
     pub has_expired: bool,
-    /// A recovery may have passed it over, or another replica had its entries when it went to the trash.
+    /// Whether the region has moved on without this replica: a recovery may have chosen another survivor, or another
+    /// replica had all its entries when it went to the trash.
     pub is_superseded: bool,
-    /// A statement has given up its node, or its node has discarded it after damage.
+    /// Whether the replica was abandoned: a statement removed its node or declared it lost, or its node discarded it
+    /// after damage.
     pub is_given_up: bool,
     /// It is closed or stopped, or its disk has failed a call during the last `ADMIN RECOVER`.
     pub is_out_of_reach: bool,
 }
 
 impl Replicas {
-    /// The first replica of meta on each founder has the node's number.
+    /// Starts with one replica of meta on each founding node. The replica's id is the node's id.
     pub(super) fn new(founders: impl Iterator<Item = NodeId>) -> Replicas {
         let places = founders.map(|node| (ReplicaId(node.0), (RegionId::META, node))).collect();
         Replicas { places, ..Replicas::default() }
@@ -199,7 +201,8 @@ impl Replicas {
         state.stored.take().and(state.region)
     }
 
-    /// A recovery of the `regions` takes effect, and may pass over any of their replicas. One of meta may lose any table.
+    /// Records a recovery of `regions`, which may leave out any of their replicas. A recovery of meta may lose any
+    /// table, so it affects the replicas of all regions.
     pub fn supersede(&mut self, regions: &[RegionId]) {
         for state in self.states.values_mut() {
             if let Some((region, stored)) = state.region.zip(state.stored.as_mut()) {
@@ -244,7 +247,8 @@ impl Replicas {
     fn open(&mut self, node: NodeId, region: RegionId, replica: ReplicaId, flushed: Option<LogId>) {
         self.opened.entry(region).or_default().insert(replica);
         self.hosts.insert((region.table(), node));
-        // A complete log replaces a lost catalog file.
+        // A replica of meta that opens no longer counts as wiped: it can rebuild a lost catalog file from a complete
+        // log.
         if region == RegionId::META {
             self.wiped.remove(&(node, replica));
         }

@@ -342,7 +342,8 @@ impl RegionModel {
             (Some((was, first)), Some((is, last))) if (from.since, was) == (to.since, is) && first.key <= last.key => {
                 (Included(&first.key), Included(&last.key))
             }
-            // The start, the end or all of the first window.
+            // The next three cases are in a fill's first window, which has all keys: its first part, its last part, or
+            // the whole window.
             (None, Some((_, last))) if from.since.or(to.since).is_none() => (Unbounded, Included(&last.key)),
             (Some((was, first)), None) if (from.since, to.since) == (None, Some(*was)) => {
                 (Included(&first.key), Unbounded)
@@ -471,7 +472,7 @@ impl RegionModel {
         self.emptied
     }
 
-    /// The highest entry that is in it.
+    /// The index of the last log entry that this model has applied.
     pub fn last(&self) -> Option<u64> {
         self.last
     }

@@ -1,4 +1,5 @@
-//! What each region has done that a region at rest does not do.
+//! Records the activity that an idle, healthy region does not have: elections, leader transfers, raft snapshots, new
+//! replicas and repairs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +17,8 @@ pub(crate) enum Unrest {
     Snapshot,
     NewReplica,
     Repair,
-    /// Any event of a node, by its name. A retry may repeat it, at the pace of its backoff.
+    /// Any event, with its name and its node. Recorded only while all events are watched. A node that retries may
+    /// repeat the event once for each backoff.
     Other(&'static str, NodeId),
 }
 
@@ -48,7 +50,8 @@ impl Disturbances {
         let (region, kind, replica) = match *event {
             Event::BecameLeader { region, replica, .. } => (region, Unrest::Election, replica),
             Event::TransferStarted { region, to, .. } => (region, Unrest::Transfer, to),
-            // A damaged replica may not open. It then refuses the first message, which counts as a retry.
+            // A snapshot to a damaged replica does not count. That replica may be unable to open and refuse the first
+            // message, so the sending counts as a retry.
             Event::SnapshotSending { region, to, .. } if !replicas.get(to).is_broken => (region, Unrest::Snapshot, to),
             Event::ReplicaCreated { region, replica } => (region, Unrest::NewReplica, replica),
             Event::ReplicaMended { region, replica, .. } => (region, Unrest::Repair, replica),

@@ -9,7 +9,7 @@ use engine::types::{FillPosition, Key, NodeId, Position, RegionId, Sequence};
 
 use crate::facts::rows::is_before;
 
-/// See the module.
+/// The rounds and the stored batches of one fill from one source region.
 #[derive(Debug, Default)]
 pub(crate) struct Course {
     /// The regions that store its batches. For an index that is the source region itself.
@@ -23,9 +23,10 @@ pub(crate) struct Course {
     pub attempt: Attempt,
     /// In the order in which they became durable.
     pub batches: Vec<Batch>,
-    /// The batches of a run that lacks its history, at the positions that the engine has counted. No check reads them.
+    /// If the run lacks the cluster's earlier history, the model cannot compute positions. This then has the batches,
+    /// with the engine's own row counts as their ends. No check reads them.
     pub counted: Vec<Batch>,
-    /// Of an index: each time that a recovery took it back.
+    /// For an index: each recovery of its region that lost stored batches.
     pub setbacks: Vec<Setback>,
 }
 
@@ -66,7 +67,7 @@ pub(crate) struct Batch {
 #[derive(Debug)]
 pub(crate) struct Setback {
     pub at: Duration,
-    /// The position that was left.
+    /// The stored position after the loss.
     pub to: u64,
     pub lost: Vec<Batch>,
 }
@@ -102,7 +103,8 @@ impl Course {
         (1..=self.rounds.len()).map(|round| self.start_of(round)).find(|end| *end > position)
     }
 
-    /// The engine's position as one in the stream. What follows the last round counts as the stream's end.
+    /// Converts the engine's position to a position in the stream. Any position after the last round maps to the
+    /// stream's end.
     pub fn position(&self, position: &FillPosition) -> u64 {
         let Some(upto) = position.upto() else { return 0 };
         let Some(round) = self.rounds.iter().rposition(|round| round.upto == upto) else { return self.len() };
@@ -112,7 +114,7 @@ impl Course {
         }
     }
 
-    /// The engine's position for one in the stream.
+    /// Converts a position in the stream to the engine's position.
     pub fn place(&self, position: u64) -> FillPosition {
         let Some((round, row, _)) = position.checked_sub(1).and_then(|before| self.row_after(before)) else {
             return FillPosition::default();
@@ -133,10 +135,12 @@ impl Course {
         Some((round + 1, row + 1, &self.rounds[round].rows[row as usize].0))
     }
 
-    /// The position at which the `wanted` rows of a round are stored, once every destination has all rows before it.
+    /// The position at which the fill reached `wanted` rows of `round`. None: some destination may still lack its share
+    /// of those rows.
     ///
-    /// That is the end of the first batch that reaches them, whichever destination stores its share first. A destination with no
-    /// batch `in_flight` has had no share of these rows.
+    /// The position is the end of the first batch that reaches that row, whichever destination stores its share first.
+    /// A destination without such a batch and with none `in_flight` is not waited for, because it had no share of the
+    /// rows.
     pub fn reached(&self, round: u64, wanted: u64, in_flight: impl Fn(RegionId) -> bool) -> Option<u64> {
         let rows = self.rows_of(round).filter(|rows| *rows > 0 && wanted <= *rows)?;
         let start = self.start_of(round as usize - 1);
@@ -147,7 +151,8 @@ impl Course {
         let mut has_crossed_now = false;
         for batch in self.batches.iter().filter(|batch| batch.to >= start + wanted) {
             crossed.entry(batch.destination).or_insert(batch.to);
-            // An earlier attempt may have lost the shares of other destinations.
+            // Only a batch of the current attempt shows that nothing more is due. An earlier attempt may have ended
+            // before the other destinations stored their shares.
             has_crossed_now |= batch.attempt == self.attempt;
         }
         let is_settled = |region: &RegionId| crossed.contains_key(region) || !in_flight(*region);
@@ -197,7 +202,7 @@ impl Course {
 }
 
 impl Round {
-    /// Its rows up to `place`.
+    /// Number of the round's rows at or before `place`, in the order of sending.
     pub fn rows_until(&self, place: &Position) -> u64 {
         self.rows.partition_point(|(key, sequence)| is_before(key, *sequence, place)) as u64
     }

@@ -34,6 +34,8 @@ impl Fills {
                 setbacks: lost.map(|lost| lost.course.setbacks).unwrap_or_default(),
                 ..Course::default()
             };
+
+            // Record the fill.
             let fill = Fill {
                 name: index.name.clone(),
                 own_name: index.name.clone(),
@@ -71,6 +73,7 @@ impl Fills {
         }
 
         // Compare the chunk with the rows that it has passed.
+        assert_eq!(course.rounds.len(), 1, "the fill of an index has one round");
         let (round, region) = (&course.rounds[0], scene.rows.region(id.source)?);
         let until = |key: &Key| round.rows_until(&Position { key: key.clone(), sequence: Sequence(0) });
         let (from, to) = (chunk.from.as_ref().map_or(0, until), chunk.to.as_ref().map_or(course.len(), until));
@@ -87,7 +90,8 @@ impl Fills {
         Some(id)
     }
 
-    /// The replica applies another entry. So it has refused the chunk before it, if that is still open.
+    /// Called when the replica applies another entry. If no event has reported its previous chunk as stored, this
+    /// counts that chunk as refused.
     pub(super) fn refuse_chunk(&mut self, replica: ReplicaId) {
         let Some(entry) = self.chunks.remove(&replica) else { return };
         let Some(fill) = self.all.get_mut(&chunk_of(&entry).0) else { return };
@@ -96,8 +100,8 @@ impl Fills {
         *fill.refused.entry(fill.course.attempt.epoch).or_default() += 1;
     }
 
-    /// A recovery has lost the entries of `region` from the index `first` on. An index goes back with its region. A view
-    /// fails.
+    /// A recovery has lost the entries of `region` from the log index `first` on. Takes the lost chunks out of the
+    /// region's index fills. The fills of views are left alone, because such a view must fail.
     pub(in crate::facts) fn rewind(&mut self, at: Duration, region: RegionId, first: u64) {
         let indexes =
             self.all.iter_mut().filter(|(id, _)| id.source == region && matches!(id.subject, Subject::Index(_)));

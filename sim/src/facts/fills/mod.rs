@@ -47,18 +47,19 @@ pub(crate) enum Subject {
     Index(IndexId),
 }
 
-/// The same for all fills of one view or index: the first stage of the view, or the table and its index.
+/// Identifies the view or index that a fill builds: the id of the view's first stage, or the ids of the table and the
+/// index. All fills of one view or index share it.
 pub(crate) type Object = (TableId, Option<IndexId>);
 
 /// A fill that an input has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Moved {
     pub id: FillId,
-    /// A round may have begun.
+    /// Whether the input may have started or ended a round.
     pub is_turn: bool,
 }
 
-/// The other facts, which have received the input.
+/// The time of an input, and the other parts of the model. They have already been updated with that input.
 pub(super) struct Scene<'a> {
     pub at: Duration,
     pub lacks_history: bool,
@@ -92,7 +93,7 @@ pub(crate) struct Fill {
     /// Whether some batch held several pages of `batch_rows`.
     pub is_combined: bool,
     pub course: Course,
-    /// In the order of their rules.
+    /// The scenario's rules that have fired in this fill, in the scenario's order.
     pub interruptions: Vec<Interruption>,
     /// Whether the source was written between the start of the first round and the end of the last.
     pub was_written: bool,
@@ -100,18 +101,18 @@ pub(crate) struct Fill {
     begun: Duration,
     /// When the catalog first had its view or index as ready, after an interruption.
     pub ready: Option<Duration>,
-    /// The pages that have waited for a rule, in the order of their release.
+    /// The pages that the simulator held at a breakpoint, in the order of their release.
     pub holds: Vec<Hold>,
-    /// The times in which only a hold kept it from going on.
+    /// The periods in which only a breakpoint kept the fill from making progress.
     delays: Vec<Range<Duration>>,
     takeovers: Vec<Takeover>,
     /// The term of the source's latest leader.
     leader_term: u64,
-    /// The node that has died in an attempt, if no later attempt has stored a row.
+    /// The node that died while it ran an attempt. Cleared when a later attempt stores a row.
     dead: Option<NodeId>,
     /// When the source lost its leader, if no later attempt has stored a row.
     stalled: Option<Duration>,
-    /// The attempt that began the first round or stored rows last.
+    /// The epoch of the last attempt that stored rows, or else of the one that began the first round.
     worked: u64,
     /// The node of the current attempt has died.
     has_died: bool,
@@ -132,7 +133,8 @@ pub(crate) struct Fill {
 
     /// Of an index: rows that a chunk passed over although no write had touched them.
     pub omitted: u64,
-    /// Of an index: chunks that were refused since the last stored one or the last new leader, and the most that this was.
+    /// Of an index: the number of chunks refused since the last stored chunk or new leader, and the maximum of that
+    /// number.
     pub refused_in_a_row: (u64, u64),
     /// Of an index: refused chunks, by the epoch of the last stored one.
     refused: BTreeMap<u64, u64>,
@@ -146,18 +148,18 @@ pub(crate) struct Fill {
 struct Takeover {
     /// The index of that batch.
     batch: usize,
-    /// The epoch that worked before it, and when that was interrupted.
+    /// The epoch of the previous attempt that made progress, and when that attempt was interrupted.
     epoch: u64,
     since: Duration,
     /// The node whose death caused it, if one did.
     dead: Option<NodeId>,
 }
 
-/// A page has waited for a rule.
+/// A period in which the simulator held a page of the fill at a breakpoint, until a rule had taken effect.
 pub(crate) struct Hold {
     pub node: NodeId,
     pub during: Range<Duration>,
-    /// In words.
+    /// A description for reports, such as `revenue waits before row 401 of orders/0 for rule 1`.
     pub what: String,
 }
 
@@ -170,7 +172,7 @@ struct Failover {
 }
 
 pub(crate) struct Resent {
-    /// With the time at which it was sent again.
+    /// The batch. Its `time` is when it was sent again.
     pub batch: Batch,
     pub was_refused: bool,
 }
@@ -182,7 +184,7 @@ pub(crate) struct Link {
     attempt: Attempt,
     /// Sent by that attempt, and not stored.
     pub in_flight: u64,
-    /// The batches that each earlier attempt sent in vain, by epoch.
+    /// By epoch: the number of batches that an earlier attempt still had in flight when it was fenced.
     pub lost: BTreeMap<u64, u64>,
 }
 
@@ -191,7 +193,8 @@ impl Fills {
         Fills { options: options.clone(), ..Fills::default() }
     }
 
-    /// `entry` is the input's entry if it is new. `led` is the region to which the input has given a running leader.
+    /// Updates the fills with `input`, and returns those that have changed. `entry` is the log entry that the input
+    /// applies for the first time, if any. `led` is the region that has just got a running leader, if any.
     pub(super) fn receive(
         &mut self,
         scene: &Scene<'_>,
@@ -215,7 +218,7 @@ impl Fills {
             Input::Later(node, event @ LaterEvent::BatchResent { .. }) if !scene.nodes.is_dead(node) => {
                 self.resend(scene.at, event)
             }
-            // Its attempts have ended, even if it leads the same term again.
+            // The node's attempts have ended, even if it restarts and continues to lead in the same term.
             Input::Halt(node) | Input::Crash { node, .. } => {
                 for fill in self.all.values_mut().filter(|fill| fill.course.attempt.node == Some(node)) {
                     fill.has_died = true;
@@ -345,12 +348,14 @@ impl Fills {
         ids.into_iter().map(|id| Moved { id, is_turn }).collect()
     }
 
-    /// The region has a running leader again. Returns its indexes, which need no fence.
+    /// Records that the region has a running leader again. Returns its index fills: they need no fence, so the new
+    /// leader has taken them over already.
     fn lead_again(&mut self, scene: &Scene<'_>, Led { region, vacated }: Led) -> Vec<FillId> {
         let (at, term) = (scene.at, scene.leaders.of(region).map_or(0, |leader| leader.election.term));
         let mut moved = Vec::new();
         for (id, fill) in &mut self.all {
-            // A leader that has not died was interrupted at its last batch. Batches after the election do not count.
+            // The outage began when the old leader died. If it did not die, the outage began at the last batch that was
+            // stored before this election.
             let since = |is_own: &dyn Fn(&&Batch) -> bool| {
                 let progress = fill.course.batches.iter().rfind(is_own).map(|batch| batch.time);
                 vacated.or(progress).unwrap_or_default().max(fill.begun)
@@ -384,7 +389,7 @@ impl Fill {
         self.interruptions.iter().find(|one| one.cause.rule == rule)
     }
 
-    /// Only a hold has kept the fill from going on `during` this time.
+    /// Records a period in which only a breakpoint kept the fill from making progress.
     pub fn delay(&mut self, during: Range<Duration>) {
         match self.delays.last_mut() {
             Some(last) if last.end >= during.start => last.end = last.end.max(during.end),
@@ -404,7 +409,8 @@ impl Fill {
         region.written(first.upto, region.sequence()).next().is_some()
     }
 
-    /// A batch without rows leaves no trace.
+    /// Records a stored batch, and a takeover if it is the first of a new attempt. Ignores a batch that covers no row
+    /// of a round.
     fn store(&mut self, batch: Batch) {
         assert!(batch.to <= self.course.len(), "a batch ends at row {} of {}", batch.to, self.course.len());
         if batch.from >= batch.to {

@@ -1,8 +1,10 @@
 //! The interruptions and the resumes of a fill. Claims, marks, the summary, the snapshot and the timeline all read these.
 //!
-//! A fill has *resumed* if it stored further rows of a round after an interruption, and that took a new attempt, a
-//! resend, or a new leader of the view after a rule's fault. Its time counts from the interruption, without the time
-//! for which a breakpoint held the fill. A resume belongs to the fault that hit the node whose work it continues.
+//! A fill has *resumed* if it stored further rows of a round after an interruption, and needed one of these to do so: a
+//! new attempt, a resend, or a new leader of the view after a rule's fault.
+//!
+//! The duration of a resume counts from the interruption. It excludes the time for which a breakpoint held the fill. A
+//! resume continues the work of some node, and is attributed to the fault that hit that node.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -13,7 +15,7 @@ use engine::types::{NodeId, RegionId};
 use super::course::{Attempt, Sequel};
 use super::{Failover, Fill, FillId, Fills, Subject, Takeover};
 
-/// What a fault does to the leader of a source region, under every schedule.
+/// The effect of a fault on the leader of a source region, as far as it is certain for every seed and task order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Impact {
     /// That leader may go on.
@@ -31,7 +33,7 @@ pub(crate) struct Cause {
     /// The rule's place among those of the scenario.
     pub order: usize,
     pub impact: Impact,
-    /// It ends the work of a leader of the view, under every schedule.
+    /// Whether the fault is certain to end the work of the leader of one of the view's regions.
     pub hits_view: bool,
     /// The time between the firing and the fault.
     pub delay: Duration,
@@ -60,9 +62,10 @@ pub(crate) struct Hit {
 #[derive(Debug)]
 pub(crate) struct Interruption {
     pub cause: Cause,
-    /// The end of the first batch that reached the rule's progress.
+    /// The end of the first batch that reached the row at which the rule is set to fire.
     pub position: u64,
-    /// All rows before it were stored. It is after `position` if the rule had to wait.
+    /// The position up to which all rows were stored when the rule fired. It is after `position` if the rule fired
+    /// late.
     pub stored: u64,
     pub time: Duration,
     pub attempt: Attempt,
@@ -71,7 +74,8 @@ pub(crate) struct Interruption {
     pub hit: Hit,
     /// The batches that were stored by then.
     pub batches: usize,
-    /// If the rule writes to the source first: the stored position when the next write was applied.
+    /// For a rule that writes to the source's table before any other: the fill's stored position when the next write to
+    /// that table was applied.
     pub written: Option<u64>,
     /// The fill was ready before the fault took effect.
     pub is_too_late: bool,
@@ -102,12 +106,12 @@ impl Interruption {
         self.time + self.cause.delay
     }
 
-    /// Whether the attempt that read `source` cannot have survived it.
+    /// Whether this fault has certainly ended the attempt that was reading `source`.
     fn ends_attempt(&self, source: RegionId) -> bool {
         self.cause.impact != Impact::Uncertain || self.cause.kills && self.hit.regions.contains(&source)
     }
 
-    /// Whether it can explain the takeover.
+    /// Whether this fault can have caused the takeover. If a node's death caused it, the fault must have hit that node.
     fn may_cause(&self, takeover: &Takeover) -> bool {
         match takeover.dead {
             Some(dead) => self.hit.nodes.contains(&dead),
@@ -124,8 +128,9 @@ impl Resume {
 }
 
 impl Fills {
-    /// One for each fault of a `progress` rule that left rows to store, and one for each other new attempt or
-    /// leader of a destination. They are in the order of their times.
+    /// The resumes of a fill, in the order of time. There is one for each fault of a `progress` rule after which rows
+    /// were left to store. There is also one for each new attempt, and each new leader of a destination, that no such
+    /// fault explains.
     pub fn resumes(&self, id: FillId) -> Vec<Resume> {
         let fill = self.get(id);
         let batches = &fill.course.batches;
@@ -151,7 +156,8 @@ impl Fills {
         }
         found.sort_by_key(|(next, _)| *next);
 
-        // Several faults may share a resume. Each leader that is killed or deposed makes another one take over.
+        // Merge the resumes that start at the same batch, because several faults may share one. A fault that kills or
+        // deposes a further leader keeps its own resume, because it forces another takeover.
         let fault_of = |resume: &Resume| fill.interruption(resume.rule.as_ref()?);
         let ends_another_leader = |first: &Resume, later: &Resume| {
             let reign = |fault: &Interruption| (fault.attempt.epoch, fault.leader_term);
@@ -186,7 +192,8 @@ impl Fills {
         let sequel = course.sequel(fault.map_or(0, |fault| fault.position), next)?;
         let (round, row, _) = course.row_after(sequel.at)?;
 
-        // A resend counts until the window of that batch is stored. After the next fault it is that fault's.
+        // Count the resends until one full window of batches after `next` is stored. Resends after the next fault
+        // belong to that fault.
         let first = course.batches[next];
         let last = next.saturating_add(fill.batches_in_flight()).min(course.batches.len() - 1);
         let next_fault = fault.and_then(|fault| fill.next_fault(fault)).map_or(Duration::MAX, Interruption::injected);
@@ -209,8 +216,8 @@ impl Fills {
         })
     }
 
-    /// The rows of the batches from `next` on that one of these attempts had sent already, and of those that were
-    /// sent again in `period`: the most of any destination.
+    /// The number of rows that were sent twice, for the destination that got the most. It counts the batches from
+    /// `next` on that replace those lost by an attempt in `epochs`, and the batches that were resent during `period`.
     fn rows_resent(&self, id: FillId, epochs: Range<u64>, next: usize, period: RangeInclusive<Duration>) -> u64 {
         let fill = self.get(id);
         let resent = fill.course.destinations.iter().map(|region| {
@@ -255,7 +262,8 @@ impl Fill {
         self.faults().filter(|other| other.batches > fault.batches).min_by_key(|other| other.batches)
     }
 
-    /// The index of the first batch that shows how the fill went on, under every schedule.
+    /// The index of the first batch that shows how the fill continued. If the fault is certain to end the attempt, that
+    /// is the first batch of a later attempt. Otherwise it is the next batch that was stored.
     fn first_batch_after(&self, interruption: &Interruption) -> usize {
         match interruption.cause.impact {
             Impact::Uncertain => interruption.batches,
@@ -276,14 +284,15 @@ impl Fill {
             return Some((self.first_batch_of_successor(fault), injected));
         }
 
-        // The fault answers for the batches up to the next fault, or up to a takeover with another cause.
+        // Only the batches before the next fault, and before any takeover with another cause, can belong to this fault.
         let before_next = fault.batches..self.next_fault(fault).map_or(batches.len(), |next| next.batches);
         let is_after = |next: usize| before_next.contains(&next) && batches[next].time >= injected;
         let takeovers = Vec::from_iter(self.takeovers.iter().filter(|takeover| is_after(takeover.batch)));
         let foreign = takeovers.iter().find(|takeover| !fault.may_cause(takeover));
         let end = foreign.map_or(before_next.end, |takeover| takeover.batch);
 
-        // It has hit a leader. The old attempt's batches in flight may be stored first, and they are no resume.
+        // If the fault hit a leader, the outage ends with the first batch after the takeover or failover. Batches that
+        // the old attempt had in flight may be stored earlier, but they are not a resume.
         let takeover = takeovers.first().map(|takeover| takeover.batch).filter(|batch| *batch < end);
         let hits_source = fault.hit.regions.contains(&source);
         match (takeover, self.failover_after(fault)) {
@@ -295,7 +304,7 @@ impl Fill {
             _ => {}
         }
 
-        // The attempt may survive. The fault then shows as the longest pause.
+        // Otherwise the attempt may have survived. Take the longest gap between two batches as the outage.
         let since = |next: usize| self.stored_before(next).max(injected);
         // A removal hands the leadership over, which may take less time than a batch does.
         let is_handover = |next: usize| fault.cause.removes_a_node && takeover == Some(next);

@@ -12,7 +12,7 @@ use engine::types::{ColumnId, Key, Schema, Value, encode_keys};
 
 use super::{Cells, RegionModel, Row, Versions, row_at};
 
-/// A row that is none of its key's latest versions is built from the batch.
+/// A scanned row is compared with this many of its key's newest versions. If none matches, it is built from the batch.
 const VERSIONS_TRIED: usize = 2;
 
 /// The rows of `batch` with their keys. The result is equal with and without `model`.
