@@ -232,8 +232,9 @@ impl PlanVersion {
     pub(crate) const NINTH: PlanVersion = PlanVersion(9);
     /// Version 10 is version 11 with its joins in the written order. A new view gets it if it is valid only in that order.
     pub(crate) const TENTH: PlanVersion = PlanVersion(10);
-    /// New views get this one. It differs from version 9 in one thing: two lists of one column stay unknown for NULL, also
-    /// if they come from different columns of a subquery.
+    /// New views get this one. It differs from version 9 in one thing: a condition with two IN lists on one column
+    /// stays unknown if the column is NULL. That also holds if the lists reach the column through different columns of
+    /// a subquery.
     pub const CURRENT: PlanVersion = PlanVersion(11);
 
     /// Whether a view of this version may change the order of its joins.

@@ -112,7 +112,7 @@ pub(crate) struct NodeStatus {
     pub waits_for: Option<String>,
 }
 
-/// Why no other node should stop yet.
+/// Why a node has not caught up. A rolling restart should not stop the next node yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Lag {
@@ -120,7 +120,7 @@ pub enum Lag {
     Starting,
     /// It is about to stop itself.
     Draining,
-    /// It follows a leader on this node, which has not said how far it is.
+    /// It follows a leader on the given node, and that node has not reported what it has applied.
     #[non_exhaustive]
     Unanswered(NodeId),
     /// One of its replicas is behind the others.

@@ -57,7 +57,7 @@ pub(super) struct Lease {
     /// Wakes the requests that wait for the lease.
     answered: Notify,
     started: Instant,
-    /// When the first beats were sent. Before that the store was being opened, and no peer could vouch.
+    /// When the node sent its first beats. Before that it was opening its store, so no peer could renew its lease.
     beating_since: Mutex<Option<Instant>>,
     /// When the last request of each peer has arrived.
     heard: Mutex<BTreeMap<NodeId, Instant>>,

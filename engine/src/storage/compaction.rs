@@ -64,7 +64,8 @@ const BUCKETS: [i64; 4] = [86_400, 604_800, 31_536_000, 315_360_000];
 /// Rewriting fewer bytes than this is cheap, and not worth avoiding.
 pub(crate) const COSTLY_BYTES: u64 = 1 << 20;
 
-/// The [level](FileMeta::level) of the files that a strict compaction writes. Their windows share no file afterwards.
+/// The [level](FileMeta::level) of the files that a strict compaction writes. A window with such a file is never merged
+/// with other small windows.
 pub(crate) const STRICT_LEVEL: u8 = 2;
 
 /// The next compaction that the files' metadata alone justify. Reads at `oldest` and later must remain possible.

@@ -167,7 +167,7 @@ pub struct Manifest {
     /// The last version that is in a checkpoint.
     checkpointed: u64,
     uncertain: bool,
-    /// The last edit has failed, even if it was durable after all, and no checkpoint has succeeded since.
+    /// The last edit has returned an error, and no checkpoint has succeeded since. The edit may be durable anyway.
     has_failed: bool,
 }
 
@@ -267,7 +267,8 @@ impl Manifest {
         Ok(())
     }
 
-    /// After a failed edit that is settled, writes a checkpoint to show that the disk takes writes again.
+    /// Writes a checkpoint if the last edit has failed, to test whether the disk accepts writes again. It does nothing
+    /// while the outcome of that edit is uncertain.
     pub(crate) async fn probe(&mut self) -> Result<()> {
         if self.has_failed && !self.uncertain {
             self.checkpoint().await?;

@@ -22,7 +22,8 @@ use crate::types::{Key, Op, ROW_BYTES, Schema, Sequence, encode_keys};
 /// A scan steps over so many unwanted versions in a row, and then seeks.
 const STEPS_MAX: usize = 8;
 
-/// A batch ends after so many versions of one row that are folded. The merge may not need the others.
+/// In a scan that folds a row's versions into one, a batch ends after this many older versions of one row. The merge
+/// may then skip the others.
 const FOLDED_MAX: usize = 256;
 
 /// Versions of rows in memory.

@@ -15,21 +15,22 @@ use crate::storage::compaction::{COSTLY_BYTES, Strategy, Survey, Task, Tree, Wid
 use crate::storage::version::Version;
 use crate::types::{IndexId, Purpose, Room, Sequence, TimeUnit};
 
-/// A tree is cleaned at this share of garbage, so it holds less than twice what a full merge leaves.
+/// A tree's garbage is freed when it reaches this percentage. So the tree is less than twice as large as after a full
+/// merge.
 const DEAD_PERCENT: u64 = 40;
 
 /// The same on a disk that is short of space.
 const SHORT_DEAD_PERCENT: u64 = 12;
 
-/// After a survey, a tree is not weighed for this long, or for [`WEIGH_PAUSE_FACTOR`] times the survey's duration. So
-/// the surveys that a few wide rows cause take at most a hundredth of the time.
+/// The pause between a survey and the next weighing of the tree's files. It lasts at least [`WEIGH_PAUSE_FACTOR`] times
+/// as long as the survey did. A weighing can trigger another survey, so this limits such surveys to 1 % of the time.
 const WEIGH_PAUSE: Duration = Duration::from_secs(30);
 const WEIGH_PAUSE_FACTOR: u32 = 100;
 
 /// What a round of the worker aims at.
 pub(super) struct Goal {
     pub strategy: Strategy,
-    /// For a manual compaction: the newest flushed sequence when it began. It chases no later garbage or flush.
+    /// For a manual compaction: the newest flushed sequence when it began. It ignores later garbage and later flushes.
     pub asked_at: Option<Sequence>,
 }
 
@@ -69,11 +70,11 @@ pub(super) struct Findings {
     pub widths: BTreeMap<FileId, Widths>,
     /// The files that a task could not read. The replica is reopened when one is readable again.
     pub damaged: BTreeSet<FileId>,
-    /// The end of the pause between weighings.
+    /// The tree's files are not weighed before this time. See [`WEIGH_PAUSE`].
     weighs_from: Instant,
 }
 
-/// The findings are forgotten when this changes.
+/// The state of a tree that its [`Findings`] depend on. They are discarded when it changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Premise {
     /// Marks name files by their ids, and positions in them.
@@ -106,7 +107,7 @@ impl Findings {
         self.weighs_from = Instant::now() + WEIGH_PAUSE.max(took * WEIGH_PAUSE_FACTOR);
     }
 
-    /// Follows the files of `tree`.
+    /// Discards the findings if `premise` has changed. Then updates `widths` to the current files of `tree`.
     fn update(&mut self, premise: Premise, tree: &Version) {
         if self.premise != premise {
             *self = Findings::new(premise);
@@ -191,7 +192,7 @@ impl Region {
         version.trees().any(|(index, _)| self.choose_at(version.clone(), index, oldest, &goal, now, surveys).is_some())
     }
 
-    /// When the pause of a tree ends that is to be weighed.
+    /// The earliest end of a pause between weighings at which a task will be due.
     pub(super) fn next_weighing(&self, now: Instant, surveys: &mut Surveys) -> Option<Instant> {
         let ends = BTreeSet::from_iter(surveys.0.values().map(|findings| findings.weighs_from));
         ends.into_iter().find(|end| *end > now && self.will_have_work(*end, surveys))
@@ -224,6 +225,7 @@ impl Region {
         now: Instant,
         surveys: &'a mut Surveys,
     ) -> Option<(Chosen, &'a mut Findings)> {
+        // Bring the tree's findings up to date.
         let tree = version.tree(index)?;
         let has_backfilled_rows =
             || tree.memtables().filter_map(|one| one.sequences()).any(|(first, _)| first <= tree.flushed.sequence);
@@ -232,6 +234,7 @@ impl Region {
         let findings = surveys.0.entry(index).or_insert_with(|| Findings::new(premise));
         findings.update(premise, tree);
 
+        // Describe the tree for the pure rule.
         let rules = &tree.flushed.rules;
         let dropped = tree.ssts.iter().map(|(id, sst)| (*id, sst.dropped_bytes(&rules.schema)));
         let room = |room: Room| room.free_bytes.saturating_sub(room.needed(0, Purpose::Rewrite));
@@ -248,11 +251,12 @@ impl Region {
             survey: &findings.survey,
             room: room_of(self.spec.disk.as_ref()).map_or(u64::MAX, room),
             asked_at: goal.asked_at,
-            // A table that names its windows keeps them apart.
+            // If the table sets its own window length, its windows never share a file.
             shares_windows: version.schema().options().compaction_window_ms.is_none(),
             may_weigh: goal.asked_at.is_none() && now >= findings.weighs_from && !self.is_bulk_filled(index),
         };
 
+        // Choose the task. Automatic merges wait longer while a large fill writes the tree.
         let task = match goal.asked_at.is_none() && self.is_deferred(index) {
             // An index takes its table's writes while its backfill is paused. A view takes only its fill.
             true => known.next(&deferring(&goal.strategy)).filter(|task| index.is_some() || *task != Task::Survey)?,

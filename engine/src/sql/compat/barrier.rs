@@ -72,7 +72,8 @@ fn reads_claims(plan: &Plan) -> bool {
     plan.is::<SortExec>() || plan.is::<AggregateExec>() || plan.required_input_ordering().iter().any(Option::is_some)
 }
 
-/// Whether `plan` is in the module's table. A projection stays below the barrier, so that a join or a filter can absorb it.
+/// Whether `plan` is one of the operators in the module's table, or a projection of one. The barrier goes above such a
+/// projection, so that the optimizer can still merge it into a join or a filter.
 fn is_doubtful(plan: &Plan) -> Result<bool> {
     if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
         return is_doubtful(projection.input());
@@ -104,7 +105,7 @@ fn keep_sort(plan: Plan, config: &ConfigOptions) -> Result<Transformed<Plan>> {
     }
     let marked = OutputRequirements::new_add_mode().optimize(plan.clone(), config)?;
 
-    // Without a sort, the mark is on top.
+    // If the limit has no sort below it, DataFusion puts the requirement on top of the plan. That one is not needed.
     Ok(if marked.is::<OutputRequirementExec>() { Transformed::no(plan) } else { Transformed::yes(marked) })
 }
 

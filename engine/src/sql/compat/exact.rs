@@ -188,7 +188,7 @@ fn with_all_casts(plan: LogicalPlan) -> Result<LogicalPlan> {
 }
 
 /// The expressions that `expr` tests against more than one list. DataFusion merges such lists, and loses the unknown
-/// result for NULL. Only views up to plan version 9 need this: later ones keep the lists apart when they simplify.
+/// result for NULL. Only views up to plan version 9 need this. Later versions stop the simplifier from merging them.
 fn listed_again(expr: &Expr) -> Result<Vec<Expr>> {
     let (mut listed, mut again) = (Vec::new(), Vec::new());
     lists(expr, &mut |of| if listed.contains(of) { &mut again } else { &mut listed }.push(of.clone()))?;

@@ -81,8 +81,9 @@ pub(super) fn refuse_condition(filter: &Filter) -> Result<()> {
     Ok(())
 }
 
-/// Decides `expr` if it is EXISTS of a correlated ROLLUP, which always has a row. The subquery stays until the optimizer
-/// removes it, so that the plan still scans its tables.
+/// Folds `expr` to a constant if it is EXISTS of a correlated aggregate with a grand total, such as a ROLLUP. Such a
+/// subquery always has a row. It stays in the expression until the optimizer removes it, so that the plan still scans
+/// its tables.
 pub(super) fn exists_by_total(expr: &Expr) -> Option<Expr> {
     let Expr::Exists(Exists { subquery, negated }) = expr else { return None };
     let mut rows = subquery.subquery.as_ref();
@@ -95,7 +96,8 @@ pub(super) fn exists_by_total(expr: &Expr) -> Option<Expr> {
     Some(if *negated { lit(false).and(expr.clone()) } else { lit(true).or(expr.clone()) })
 }
 
-/// Whether `plan` groups correlated rows by an empty grouping set. As a join, it would have no total where no row matches.
+/// Whether `plan` aggregates correlated rows with an empty grouping set, which yields a grand total. Decorrelated into
+/// a join, it would lack that total for an outer row without matches.
 fn loses_total(plan: &LogicalPlan) -> bool {
     let LogicalPlan::Aggregate(aggregate) = plan else { return false };
     let has_total = match &aggregate.group_expr[..] {

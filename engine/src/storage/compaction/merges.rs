@@ -20,7 +20,7 @@ use crate::storage::sst::FileMeta;
 /// Windows share a file up to this size. A read of one of them, or its expiry, then costs little more than before.
 const SHARED_BYTES: u64 = 8 << 20;
 
-/// Files are remnants if their footers are at least this part of their bytes.
+/// Files are *remnants* if their footers make up at least `1 / REMNANT_PART` of their bytes.
 const REMNANT_PART: u64 = 8;
 
 /// What a merge may do beyond its [`Strategy`].
@@ -34,6 +34,7 @@ pub(super) struct Leeway {
 
 /// The next merge or split, if one is due. Any prefix of two or more of its inputs is a useful merge too.
 pub(super) fn pick(files: &[&FileMeta], strategy: &Strategy, leeway: Leeway) -> Option<Pick> {
+    // A strict compaction first splits the files that span several windows.
     let length = strategy.window;
     if strategy.is_strict
         && let Some(file) = files.iter().find(|file| spans_windows(file, strategy))
@@ -85,7 +86,7 @@ pub(super) fn join(files: &[&FileMeta], strategy: &Strategy) -> Option<Pick> {
     Some(merge_of(inputs, strategy))
 }
 
-/// Merges the files of a window, whatever their sizes, if they are so small that their footers matter.
+/// Merges all files of a window if they are remnants and fit in one output. Their sizes need not be similar.
 pub(super) fn remnants(files: &[&FileMeta], strategy: &Strategy) -> Option<Pick> {
     let are_remnants = |files: &Vec<&FileMeta>| {
         let bytes: u64 = files.iter().map(|file| file.bytes).sum();
@@ -124,7 +125,8 @@ fn sequences(files: &[&FileMeta]) -> (u64, u64) {
     (first.unwrap_or(0), last.unwrap_or(0))
 }
 
-/// Overlapping files of runs that are due. Each chain is judged alone, because no read by key meets two.
+/// The overlapping files of the runs that `rule` wants merged. The rule applies to each of the [`chains`] separately,
+/// because a lookup reads only one chain.
 fn similar_runs<'a>(files: &[&'a FileMeta], rule: Rule, scale: Scale) -> Option<Vec<&'a FileMeta>> {
     chains(files.to_vec()).into_iter().filter(|chain| chain.len() > 1).find_map(|chain| {
         let mut by_weight = runs(&chain);
@@ -132,7 +134,8 @@ fn similar_runs<'a>(files: &[&'a FileMeta], rule: Rule, scale: Scale) -> Option<
         let parts = Vec::from_iter(by_weight.iter().map(|run| scale.part(run)));
         let chosen = by_weight[rule.among_sorted(&parts)?].concat();
 
-        // Only a merge at the keys where all chosen runs meet removes a run.
+        // The chosen runs may form several chains. Take the one in which most runs overlap, because a merge lowers the
+        // number of runs only there.
         chains(chosen).into_iter().min_by_key(|chain| Reverse(runs(chain).len()))
     })
 }
@@ -152,7 +155,7 @@ fn small_windows<'a>(
     scale: Scale,
     output_bytes: u64,
 ) -> Option<Vec<&'a FileMeta>> {
-    // A window that a user has split off fits nowhere.
+    // A window that a strict compaction has written must not share a file, so it counts as too large.
     let part = |files: &Vec<&FileMeta>| match files.iter().any(|file| file.level == STRICT_LEVEL) {
         true => Part { bytes: u64::MAX, ..scale.part(files) },
         false => scale.part(files),

@@ -16,19 +16,20 @@ use std::ops::Range;
 use super::size::Size;
 use crate::storage::sst::FileMeta;
 
-/// The growth of a merge of runs. Each run costs every read, so they wait for less than files do.
+/// The `growth` for runs. It is lower than that for files, so runs merge sooner, because each run slows every read.
 const RUN_GROWTH: usize = 3;
 
 /// The growth of a merge of files or windows, of which a read by key opens only one.
 const FILE_GROWTH: usize = 7;
 
-/// Once the parts are this many times their limit, doubling the largest is enough. Sizes that vary widely need that.
+/// With more than this many times the allowed number of parts, a `growth` of 2 is enough. Otherwise parts of widely
+/// varying sizes would pile up.
 const CROWDED: usize = 3;
 
 /// When parts are merged.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rule {
-    /// So many similar parts may stay.
+    /// The number of similar parts that may stay unmerged.
     most: usize,
     growth: usize,
     /// The parts that one merge takes at most.
@@ -59,7 +60,7 @@ impl Rule {
         Rule::new(enough.saturating_sub(1), FILE_GROWTH, inputs)
     }
 
-    /// The growth is at most the limit, so one part above the limit is due if all are equal.
+    /// Caps `growth` at `most`, so that `most + 1` parts of equal size are always merged.
     fn new(most: usize, growth: usize, inputs: usize) -> Rule {
         Rule { most: most.max(1), growth: growth.min(most.max(1)), inputs: inputs.max(2) }
     }
@@ -69,7 +70,8 @@ impl Rule {
         Rule { growth: 1, ..self }
     }
 
-    /// The parts to merge, of those that ascend by weight. Smaller ones join the similar ones, which costs little.
+    /// The parts to merge. `parts` must ascend by weight. The merge also takes the parts that are smaller than the
+    /// similar ones, because they cost little.
     pub fn among_sorted(self, parts: &[Part]) -> Option<Range<usize>> {
         self.starting_at(0, parts, u64::MAX)
     }
@@ -99,7 +101,7 @@ impl Rule {
         Some(self.narrowed(due?, parts))
     }
 
-    /// If one merge cannot take all parts that are `due`, it takes the most similar neighbours.
+    /// Narrows `due` to as many parts as one merge takes. It keeps the adjacent parts whose weights are most similar.
     fn narrowed(self, due: Range<usize>, parts: &[Part]) -> Range<usize> {
         let len = due.len().min(self.inputs);
         let growth_permille = |first: &usize| {
@@ -117,8 +119,9 @@ impl Scale {
         Scale { version_bytes: (all.bytes / all.versions.max(1)).max(1) }
     }
 
-    /// A part weighs its bytes, and the tree's average bytes for each version. Bytes alone would miss the growth of
-    /// rows that compress well, and versions alone the cost of wide rows.
+    /// The part that `files` form. Its weight is its bytes, plus its number of versions times the tree's average
+    /// version size. Bytes alone would miss the growth of rows that compress well. Versions alone would miss the cost
+    /// of wide rows.
     pub fn part(self, files: &[&FileMeta]) -> Part {
         let size: Size = files.iter().map(|file| Size::of(file)).sum();
         Part {

@@ -22,7 +22,7 @@ impl Size {
         Size::of(file).part(versions)
     }
 
-    /// So many of these versions, each of their average size.
+    /// The size of `versions` of these versions, if each has their average size.
     pub(super) fn part(self, versions: u64) -> Size {
         let bytes = u128::from(self.bytes) * u128::from(versions) / u128::from(self.versions.max(1));
         Size { versions, bytes: u64::try_from(bytes).unwrap_or(u64::MAX) }

@@ -11,10 +11,10 @@
 //! versions. A tombstone weighs on the file whose version holds it, because only the sweep of that file releases it.
 //! Versions after a pin are no garbage, so they start nothing.
 //!
-//! These steps take most versions for average ones, although a few may have most bytes. So from time to time the bound
-//! assumes that the garbage is the widest versions. If it then reaches the percentage, the files are
-//! [weighed](super::widths), and the tree is surveyed if that is still needed. New versions do not pay for this work, so
-//! the caller limits how often it runs.
+//! These steps mostly assume that a version has the average size, although a few wide versions may hold most bytes. So
+//! from time to time the bound assumes that the widest versions are the garbage. If that bound reaches the percentage,
+//! the files are [weighed](super::widths): the size of each version is measured. The tree is then surveyed if the bound
+//! still reaches the percentage. This work is not amortized over new writes, so the caller limits how often it runs.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,8 @@ pub(crate) struct Tree<'a> {
     pub asked_at: Option<Sequence>,
     /// Whether small windows may share a file.
     pub shares_windows: bool,
-    /// Whether the tasks that can wait may run now: those that find wide garbage, and merge what its sweeps leave.
+    /// Whether the tasks that are not urgent may run now. They search for garbage among wide versions, and merge the
+    /// small files that sweeps leave.
     pub may_weigh: bool,
 }
 
@@ -142,7 +143,8 @@ impl Tree<'_> {
         })
     }
 
-    /// Sweeps leave a small file for each large one. If they have freed more than is left, that pays for merging those.
+    /// Merges the small files that sweeps leave, one for each large file. It does so only if the sweeps have freed at
+    /// least as many bytes as remain, which bounds the write amplification.
     fn gather(&self, strategy: &Strategy) -> Option<Task> {
         let files = Vec::from_iter(self.files.iter().copied().filter(|file| file.last_sequence <= self.survey.newest));
         if !self.may_weigh || self.survey.freed_bytes < files.iter().map(|file| file.bytes).sum() {
@@ -174,7 +176,8 @@ impl Tree<'_> {
             (self.newly_replaced(&neighbours, Assume::Average), self.newly_hidden(Assume::Average));
         let remaining = self.files.iter().filter(|file| self.marks(file).is_some()).count();
         let has_changed = replaced + hidden != Size::default() || remaining < self.survey.files.len();
-        // Hidden rows count twice. They gather in the oldest files, whose sweeps write little and free much.
+        // Truncated and expired rows count twice, so they trigger a survey sooner. They are mostly in the oldest files,
+        // whose sweeps write little and free much.
         if has_changed && may_be_enough(replaced + hidden + hidden) {
             return Some(Task::Survey);
         }
@@ -182,7 +185,7 @@ impl Tree<'_> {
             return None;
         }
 
-        // Assume the worst.
+        // Compute the bound again, assuming that the widest versions are the garbage.
         let unweighed =
             Size { versions: 0, bytes: self.survey.files.values().map(|marks| marks.unweighed_bytes).sum() };
         let suspected = self.newly_replaced(&neighbours, Assume::Widest) + self.newly_hidden(Assume::Widest);
@@ -194,7 +197,7 @@ impl Tree<'_> {
         largest.map(|(_, file)| Task::Weigh(file)).or(has_changed.then_some(Task::Survey))
     }
 
-    /// Whether the widths of a file can tell more of its garbage.
+    /// Whether weighing `file` could improve the estimate of its garbage.
     fn needs_weighing(&self, file: &FileMeta, neighbours: &[usize]) -> bool {
         let may_have_garbage = !neighbours.is_empty()
             || dead_at_most(file, self.rules) > 0
@@ -225,7 +228,8 @@ impl Tree<'_> {
             older.retain(|other| other.first_sequence <= file.last_sequence);
             let replacing = new.min(older.iter().map(|other| other.rows).sum());
 
-            // On average, a put replaces a version of its own width. A tombstone has no width that would tell.
+            // On average, a put replaces a version of its own width. A tombstone's width says nothing about the version
+            // that it deletes, so assume the widest.
             let of_widest = if assume == Assume::Widest { replacing } else { replacing.min(file.dead) };
             let within_reach = older.iter().flat_map(|other| self.classes(other, assume)).collect();
             garbage = garbage + Size::part_of(file, replacing - of_widest) + widest(within_reach, of_widest);

@@ -42,7 +42,7 @@ pub(crate) struct Survey {
     pub(super) newest: Sequence,
     /// The size of those files.
     pub(super) size: Size,
-    /// The bytes that sweeps have freed in them.
+    /// The bytes that sweeps have freed. The count restarts at the first survey after a flush.
     pub(super) freed_bytes: u64,
     /// An entry for each of those files. It outlives the file, whose dead versions a merge may have kept.
     pub(super) files: BTreeMap<FileId, Marks>,
@@ -61,7 +61,8 @@ pub(super) struct Marks {
     pub foldable: Size,
     /// For each version: whether it is foldable. `None`: none is.
     pub folded: Option<BooleanBuffer>,
-    /// The dead and foldable versions count as average ones until they are weighed. They may have so many more bytes.
+    /// An upper bound of the bytes that `dead` and `foldable` miss. Until the file is weighed, both assume versions of
+    /// average size.
     pub unweighed_bytes: u64,
     /// The times of the versions that stay, if some rows of the tree have expired.
     pub times: Option<Times>,
@@ -95,7 +96,7 @@ impl Survey {
         Ok(marker.finish(widths))
     }
 
-    /// Takes over what was freed after the `previous` survey, if no flush has come since.
+    /// Carries `freed_bytes` over from the `previous` survey, unless a flush has added newer versions since.
     pub fn after(self, previous: &Survey) -> Survey {
         Survey { freed_bytes: if self.newest <= previous.newest { previous.freed_bytes } else { 0 }, ..self }
     }
@@ -142,7 +143,7 @@ impl Survey {
 /// Marks versions. It must see those of each group in the order of a merge: by key, and then newest first.
 pub(super) struct Marker<'a> {
     files: &'a [&'a FileMeta],
-    /// Tells which rows the damaged files may have.
+    /// The key ranges of the damaged files. The survey cannot read them, so they may hold any row in those ranges.
     damaged: Retention,
     rules: &'a Rules,
     horizon: Sequence,
@@ -154,7 +155,7 @@ pub(super) struct Marker<'a> {
 /// The marks of a file so far.
 struct Tally {
     kept: BooleanBufferBuilder,
-    /// It ends with the last foldable version.
+    /// Whether each version is foldable, up to the last one that is. [`Marker::finish`] pads the rest.
     folded: BooleanBufferBuilder,
     /// The number of tombstones that it holds, by their file.
     held: BTreeMap<usize, u64>,
@@ -231,7 +232,7 @@ impl<'a> Marker<'a> {
         match op {
             Op::Put => {
                 self.row.is_closed = self.rules.mode() != MergeMode::LastNonNull;
-                // No merge folds two versions that may have one of a damaged file between them.
+                // A damaged file may hold a version between this one and the newer one. No merge can fold them then.
                 if !is_newest && !self.damaged.has_older(key, Sequence(u64::MAX)) {
                     let tally = &mut self.tallies[file];
                     tally.folded.resize(tally.kept.len());

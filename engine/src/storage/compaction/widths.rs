@@ -18,7 +18,8 @@ pub(crate) struct Widths {
 /// Adds up the widths of a file's versions. It must see them in the file's order.
 #[derive(Default)]
 pub(super) struct Weighing {
-    /// The versions that stay, and those that would be folded. See [`Marks`](super::survey::Marks).
+    /// For each version: whether it stays (`kept`), and whether a merge would fold it into a newer one (`folded`). See
+    /// [`Marks`](super::survey::Marks).
     kept: Option<BooleanBuffer>,
     folded: Option<BooleanBuffer>,
     seen: usize,
@@ -29,13 +30,13 @@ pub(super) struct Weighing {
 }
 
 impl Widths {
-    /// What the footer tells. `None`: all versions have the same width.
+    /// The worst case that the file's footer allows. `None`: all versions have the same width.
     pub fn of(sst: &Sst) -> Option<Widths> {
         let uneven_bytes = sst.uneven_bytes();
         (uneven_bytes > 0).then(|| Widths::at_worst(sst.meta(), uneven_bytes))
     }
 
-    /// One version has all `uneven_bytes`.
+    /// Assumes that a single version holds all `uneven_bytes`, the bytes of the columns whose cells differ in length.
     fn at_worst(file: &FileMeta, uneven_bytes: u64) -> Widths {
         let all = Size::of(file);
         let even_bytes = all.bytes.saturating_sub(uneven_bytes);

@@ -38,7 +38,7 @@ impl OptimizerRule for KeepDistinct {
             is_distinct && call.get_type(aggregate.input.schema()).is_ok_and(|result| shows_order(name, &result))
         })?;
 
-        // These have no DISTINCT of their own.
+        // DataFusion computes these aggregates with DISTINCT only through this rule.
         let needs_rule = has_call(&|name, _, _| name.starts_with("stddev") || name.starts_with("approx_"))?;
         if has_sum || is_sorted && !needs_rule {
             return Ok(Transformed::no(plan));

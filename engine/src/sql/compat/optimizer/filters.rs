@@ -16,8 +16,8 @@ use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 use super::Rule;
 use crate::sql::tree::{PlanTree, Tree};
 
-/// DataFusion's rule `push_down_filter`, which sees constants on the right and no NULL among them. It stops at an aggregate
-/// that makes a row of no rows.
+/// Wraps DataFusion's rule `push_down_filter`. It first moves the constant of each comparison to the right, and
+/// replaces comparisons with NULL. It pushes no filter below an aggregate that returns a row for an empty input.
 #[derive(Debug)]
 pub(super) struct KeepFilters(pub(super) Rule);
 

@@ -67,7 +67,7 @@ struct Test {
     column: Tested,
     /// The operator that joins such tests into one list: OR for `=` and IN, and AND for their negations.
     joiner: Operator,
-    /// How many comparisons it counts for. A list needs two.
+    /// 1 for a comparison, and 2 for an IN list, because it takes two comparisons to form a list.
     weight: usize,
 }
 
