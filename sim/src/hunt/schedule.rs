@@ -15,8 +15,8 @@ const COST_WEIGHT: f64 = 0.25;
 /// The weight that the sources share by their yield. It is small, because coverage saturates long before bugs do.
 const BY_YIELD: f64 = 8.0;
 
-/// The weight that variations pass on to fresh short seeds, which find more for their time. A hunt without generated
-/// scenarios has no such seeds, so its variations keep it.
+/// The weight that moves from `Source::Vary` to `Source::Swarm`, whose short scenarios find more bugs in the same time.
+/// It moves only in a hunt that has both sources.
 const TO_FRESH_SEEDS: f64 = 55.0;
 
 /// Where the runs of a hunt come from.

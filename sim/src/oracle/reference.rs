@@ -77,8 +77,8 @@ const FOR_SUBQUERIES: [&str; 5] = [
     "decorrelate_lateral_join",
     "extract_equijoin_predicate",
 ];
-/// The physical rules that every plan needs. The first and the last are the engine's: they keep a query from spawning
-/// tasks. So is the second, without which DataFusion drops or moves a sort that is needed.
+/// The physical rules that every plan needs. Three are the engine's own. `chain_unions` and `one_partition` keep a
+/// query from spawning tasks. `barriers` keeps DataFusion from dropping or moving a sort that is needed.
 const PHYSICAL: [&str; 7] = [
     "chain_unions",
     "barriers",
@@ -260,6 +260,7 @@ impl Reference {
         sums: Sums,
         tally: &mut Tally,
     ) -> Result<Prepared<'a>, Skip> {
+        // Plan the query as it is written.
         tally.work += PLANNING;
         let state = self.plain();
         let names = Names { state, tables: empty_tables(schemas), series: Cell::new(0) };
@@ -268,11 +269,15 @@ impl Reference {
         let plan =
             plan.map_err(|_| if names.series.get() > rows::MOST as u64 { Skip::TooLarge } else { Skip::Uncomputable })?;
         let written = Planned::new(plan, query, schemas)?;
+
+        // Skip a query whose result depends on the order in which rows are read.
         let traits = Traits::of(&written.plan);
         if traits.depends_on_order {
             return Err(Skip::Unordered);
         }
         let is_sorted_inside = !Order::all_of(&written.plan).ok_or(Skip::Unordered)?.is_empty();
+
+        // Prepare the plain plan now. The engine's plan is made on first use.
         let plain = sums.apply(written.plan.clone()).and_then(|plan| runnable(state, plan, &traits)).ok();
         let series = names.series.get();
         let of_engine = OnceCell::new();

@@ -53,7 +53,8 @@ impl Stop {
 
     /// Shortly after the node's exit: none of the run's `unanswered` statements is due to the stop.
     pub fn check_statements(self, unanswered: &[Unanswered]) -> Result<(), Violation> {
-        // The native port cannot dismiss an idle client, so a new request may cross the end of its connection.
+        // The native protocol cannot tell an idle client that the node stops. So a request that is sent during the stop
+        // may race with the closing of its connection.
         let has_crossed = |one: &Unanswered| one.native_port == Some(self.node) && one.sent >= self.began;
         match unanswered.iter().find(|one| one.at >= self.began && !has_crossed(one)) {
             Some(one) => fail(NAME, "a clean stop causes an unknown outcome", [one.text.clone()]),

@@ -361,7 +361,8 @@ impl Account {
         }
     }
 
-    /// Makes one item of the writes at `place` that differ only in their numbers. They are the rounds of a counter.
+    /// Merges the writes at `place` that differ only in their numbers into one item. They come from a step that a
+    /// counter repeats.
     pub fn merge_rounds(&mut self, place: &str) {
         let is_round = |demand: &Demand| demand.kind == Kind::Write && demand.place.as_deref() == Some(place);
         for (demand, round) in Vec::from_iter(self.0.extract_if(.., |demand, _| is_round(demand))) {

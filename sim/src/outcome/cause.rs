@@ -9,7 +9,7 @@ use crate::text::without_numbers;
 /// The finding of a `check` workload whose query returned a row.
 pub(crate) const CHECK_FAILED: &str = "a query returned rows that must return none at any time";
 
-/// The signature of a claim that is beyond its bound, up to the scenario's name.
+/// How the signature of a failure begins if a claim of `happened` has exceeded its bound. The scenario's name follows.
 pub(crate) const BROKEN_CLAIM: &str = "safety: `happened` of ";
 
 #[derive(Clone, Debug, PartialEq, Eq)]

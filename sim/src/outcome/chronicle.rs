@@ -21,7 +21,7 @@ pub(crate) struct Held {
     pub node: u64,
     pub from_us: u64,
     pub until_us: u64,
-    /// In words.
+    /// A sentence that names the fill, the row and the rule.
     pub what: String,
 }
 

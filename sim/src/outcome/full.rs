@@ -54,7 +54,7 @@ pub(crate) struct Observed {
     /// The fill snapshot as commit 7b4d0f3d wrote it, if that differs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_fills: Option<Vec<String>>,
-    /// The fill snapshot with bounds for the batches of hidden stages, if that differs.
+    /// The fill snapshot with bounds instead of exact figures for the batches of hidden stages, if that differs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bounded_fills: Option<Vec<String>>,
     /// The costs of each phase, on request.

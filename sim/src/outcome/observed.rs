@@ -14,7 +14,7 @@ pub(crate) struct Resumed {
     pub fill: String,
     /// The `progress` rule that injected the fault, if one did.
     pub rule: Option<String>,
-    /// Where that rule is written, if it has no name. Only the summary of a sweep uses it.
+    /// The rule's place in the scenario file, if the rule has no name. Only the summary of a sweep uses it.
     #[serde(skip)]
     pub place: Option<String>,
     pub round: u64,
@@ -66,7 +66,7 @@ impl Resumed {
         self.subject_with(cause, |_| None)
     }
 
-    /// The same, with an unnamed rule by its line.
+    /// The same subject, but it identifies an unnamed rule by its line in the scenario file.
     pub(crate) fn subject_by_line(&self, cause: &str) -> String {
         self.subject_with(cause, |one| one.place.as_ref())
     }

@@ -508,7 +508,7 @@ async fn run_statement(
             None => clients.execute(client, sql, timeout).await,
             Some(node) => clients.execute_at(client, node, sql, timeout).await,
         };
-        // The statement gets back the time that a breakpoint has taken.
+        // If the statement timed out while a breakpoint held a fill, repeat it for as long as that hold lasted.
         let is_late = answer.as_ref().is_err_and(has_timed_out);
         if is_late && hub.held_time() > held && must_see_fills_end(&statement) {
             within = (hub.held_time() - held).max(RETURNED_MIN);

@@ -17,7 +17,8 @@ use super::trigger::Trigger;
 use crate::outcome::Outcome;
 use crate::text::counted;
 
-/// The batches after a rule's place. They race its fault, and they allow for an estimate that is too high.
+/// The number of batches that should follow a rule's place. They race the rule's fault, and they leave a margin if the
+/// estimate of the rows is too high.
 const BATCHES_AFTER_A_RULE: u64 = 12;
 /// The batches between the places of two rules.
 const BATCHES_BETWEEN_RULES: u64 = 4;
@@ -27,7 +28,7 @@ const BATCHES_MAX: u64 = 4_096;
 const BATCH_ROWS_MAX: u64 = 1_024;
 /// A later round is assumed to have this many times fewer rows than its table.
 const DERIVED: u64 = 8;
-/// A region that may have far fewer rows than its estimate gets at least this many batches for that estimate.
+/// If a region may have far fewer rows than estimated, the batch size is at most the estimate divided by this.
 const BATCHES_IN_DOUBT: u64 = 512;
 /// More batches of a table that no rule watches get a warning.
 const UNWATCHED_BATCHES_MAX: u64 = 200;
@@ -66,7 +67,8 @@ pub(crate) struct Batches {
 type Track<'a> = (&'a str, &'a str, Option<u64>);
 
 impl Estimate<'_> {
-    /// The batch size that the rule needs. None if it has no place among the rows, or its fill has such batches anyway.
+    /// The batch size that the rule needs. None if its place is not inside a round, or if the fill's batches are small
+    /// enough already.
     fn batch_for(&self, rule: &Rule) -> Option<u64> {
         let Trigger::Fill(place) = &rule.on else { return None };
         let (sources, most) = self.fills.get(&place.fill)?;

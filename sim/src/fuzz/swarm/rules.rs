@@ -280,7 +280,7 @@ impl Walk {
         self.scenario.add_rule(rule);
         self.note_kind("rule", kind);
 
-        // The bound then ends the drain in any of its steps.
+        // A short timeout can cut the drain off in any of its steps.
         if dice.percent(25) {
             self.scenario.cluster.options.drain_timeout_ms = dice.pick(&[0, 10, 60, 400]);
         }

@@ -36,7 +36,8 @@ pub(super) enum Words {
     /// Those of commit 7b4d0f3d. They call only a takeover of the source a resume, and quote faults as they are recorded.
     Previous,
     Current,
-    /// The current ones, as if a page of a hidden stage had ended early. The stage's files decide whether one does.
+    /// The current wording, but with bounds instead of exact figures for the batches of a hidden stage. A page of such
+    /// a stage may end early, depending on the stage's files.
     Bounded,
 }
 

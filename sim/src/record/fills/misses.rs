@@ -1,4 +1,5 @@
-//! Notices a scenario whose faults all came after its fills had ended, although no step had waited for those.
+//! Detects a scenario whose faults all missed its fills, because the fills had already ended. A fault is no miss if a
+//! step has waited for the fill first.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +32,7 @@ impl Misses {
     /// A fault has hit. `is_filling` says whether the catalog has an unfinished fill.
     pub fn note_fault(&mut self, model: &Model, is_filling: bool, is_step: bool) {
         let with_rows = Vec::from_iter(model.fills.iter().filter(|(_, fill)| fill.course.len() > 0));
-        // A step before the first fill may be meant to last through it.
+        // A fault step before the first fill counts too, because its fault may be meant to last through that fill.
         self.has_met |= is_filling || is_step && with_rows.is_empty();
 
         let unawaited = with_rows.into_iter().filter(|(id, _)| !self.awaited.contains(id));

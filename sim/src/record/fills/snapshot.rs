@@ -40,7 +40,7 @@ pub(crate) struct Snapshot {
     pub earlier: Vec<String>,
     /// The same as commit 7b4d0f3d wrote it.
     pub previous: Vec<String>,
-    /// The same with bounds for the batches of hidden stages.
+    /// The same with bounds instead of exact figures for the batches of hidden stages.
     pub bounded: Vec<String>,
     /// The rows that were skipped or applied twice.
     pub misapplied_rows: u64,

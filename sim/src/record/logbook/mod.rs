@@ -110,7 +110,7 @@ impl Logbook {
             }
             Input::Later(_, event) => self.push(Entry::new(at, node.0, What::Later(event.clone()))),
             Input::Crash { power: true, .. } => self.note(at, node.0, "down", &format!("{node} lost power")),
-            // The process of a node that has stopped is only removed.
+            // After a clean stop, the simulator kills the node's process only to remove it. That is no crash.
             Input::Crash { .. } if model.nodes.has_stopped(node) => {
                 self.note(at, node.0, "down", &format!("{node} exited"))
             }

@@ -96,7 +96,8 @@ fn fold(entries: Vec<(Entry, Reach)>, is_before: bool) -> Vec<(Entry, Reach)> {
     let mut folded: Vec<(Entry, Reach)> = Vec::new();
     let mut open: BTreeMap<&Kind, usize> = BTreeMap::new();
     for ((entry, reach), kind) in entries.into_iter().zip(&kinds) {
-        // A rare turn after the moment stays apart, because its second time may be the one that matters.
+        // After the moment, repeats of a rare turn or fault are not merged, because the second one may be the one that
+        // matters.
         let is_rare_turn = reach >= Reach::Turn && counts[kind] <= FREQUENT;
         if let Some(at) = open.get(kind).filter(|_| is_before || !is_rare_turn) {
             folded[*at].0.absorb(entry);

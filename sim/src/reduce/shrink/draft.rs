@@ -45,7 +45,8 @@ pub fn draft(kept: &Kept, source: Option<&Scenario>, goal: &Goal, seen: &Seen) -
     draft.expect.image_percent = plan.expect.image_percent;
     draft.expect.holds = plan.expect.holds.iter().filter(|held| Some(held.line) == goal.line).cloned().collect();
     for claim in &plan.expect.happened {
-        // Without a claim about it, a view that fails is a finding.
+        // Keep the claim that has failed. Also keep the claims that expect a view to fail, or the run would report that
+        // failure as a bug.
         if goal.claim() == Some(claim.text.as_str()) || claim.is_about(&["ViewFailed", "LegFailed"]) {
             draft.expect.happened.push(claim.clone());
         }

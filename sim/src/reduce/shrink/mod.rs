@@ -76,7 +76,8 @@ pub(crate) fn shrink_kept(
     let first = lab.repeat(source)?;
     trials.allow(Some((time / 100 * SEARCH_PERCENT).saturating_sub(started.elapsed())));
 
-    // Any scenario keeps an upper bound without its faults, so such a run would show nothing about a claim.
+    // The control run has no faults. It would trivially keep a claim's upper bound, so a broken claim gets no control
+    // run.
     let can_be_controlled = lab.goal.is_expectation() && lab.goal.claim().is_none();
     let control = can_be_controlled && passes::without_faults(&first.scenario) != first.scenario;
     let control = if control { lab.passes_without_faults(&first.scenario, first.seed) } else { Ok(false) };

@@ -174,7 +174,8 @@ impl Finale {
         }
     }
 
-    /// The running step, and a count that grows while fills or workloads advance, or a breakpoint holds a fill.
+    /// The running step, and a counter of progress. The counter grows while fills or workloads advance, and while a
+    /// breakpoint holds a fill.
     fn position(&self) -> (Option<u32>, u64) {
         let step = self.hub.state().step.as_ref().map(Step::id);
         let advances: u64 = self.hub.state().checkers.availability.advances.values().sum();

@@ -1,6 +1,6 @@
-//! The `progress` rules that have fired and have not taken effect yet. They make each such rule a breakpoint. Pure.
+//! Tracks the `progress` rules that have fired and have not taken effect yet, so that each acts as a breakpoint. Pure.
 //!
-//! A rule is *pending* in one fill from its firing until nothing that it awaits is left, or until its bound is over.
+//! A rule is *pending* in one fill from its firing until everything that it awaits has happened, or until it times out.
 //! Meanwhile the next rule of that fill waits, and the fill [stops](super::progress) before that rule's place.
 //!
 //! Not here: what a fault awaits (`inject::awaited`), and how a page is held (`inject::held_pages`).
@@ -27,7 +27,8 @@ pub(in crate::run) enum Awaited {
     Injection,
     /// A hook has halted the node, and its kill is not complete.
     Kill(NodeId),
-    /// A later term than `term` has a leader. If a `victim` was cut off or killed, its return is enough.
+    /// The region has a leader in a term after `term`. If the old leader, `victim`, was cut off or killed, its return
+    /// is enough too.
     Leader {
         region: RegionId,
         term: u64,
@@ -35,7 +36,7 @@ pub(in crate::run) enum Awaited {
     },
     /// The reachable replicas of the fill's regions have caught up.
     CatchUp,
-    /// The region has all its replicas back, or so many that it keeps its majority without one more.
+    /// All replicas of the region are back, or so many that it would keep its majority if one more failed.
     Spare(RegionId),
     Join(NodeId),
     /// The rule's statements have returned, or the next one waits for the fill.
@@ -48,14 +49,14 @@ pub(in crate::run) enum Awaited {
 pub(in crate::run) struct Pending {
     pub id: FillId,
     pub rule: String,
-    /// It kills within its event. Such rules act together if they share a place.
+    /// The rule kills before the code that emitted its event continues. Such rules fire together if they share a place.
     pub at_once: bool,
     pub awaited: Vec<Awaited>,
     /// From its firing to the end of its bound.
     times: Range<Duration>,
 }
 
-/// How much a run can do for its rules.
+/// How far a run can make a fill wait for its rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::run) enum Control {
     /// No injector reports the effects of rules.
@@ -122,7 +123,8 @@ impl Pendings {
         }
     }
 
-    /// The rule has fired at the time `at`, and is injected after `delay`. `rest` has the positions that its round has left.
+    /// Makes a rule pending. `times` has the time of its firing, and the delay until its injection. `rest` is the range
+    /// of positions from the rule's place to the end of the round.
     pub(super) fn begin(
         &mut self,
         id: FillId,
@@ -198,7 +200,8 @@ impl Pendings {
         self.excused.iter().any(|(fill, name)| *fill == id && name == rule)
     }
 
-    /// The rule whose storm the page that ends at `position` would outrun.
+    /// The rule whose storm holds back the page that ends at `position`. A page waits if it would be ahead of the
+    /// storm's [`Pace`], or would end the round before the storm has ended.
     pub(super) fn outrun_storm(&self, id: FillId, position: u64, now: Duration) -> Option<&str> {
         let is_ahead = |pace: &&Pace| {
             let ends_the_round = position == pace.positions.end;

@@ -1,8 +1,11 @@
 //! Decides when a rule with `progress` fires, and which pages of its fill must wait for it. It reads the
 //! [facts of fills](crate::facts::fills).
 //!
+//! A rule's *place* is the position in the fill that its `progress` names. A *page* is a range of rows that the leader
+//! of the source has read and will send as batches.
+//!
 //! A *stop* is the place of a rule, or the end of a round. A page that reaches a stop is held while an earlier rule is
-//! [pending](super::pending), or is about to fire. All other pages leave at once, so batches still race each fault.
+//! [pending](super::pending), or is about to fire. All other pages are sent at once, so batches still race each fault.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -32,11 +35,11 @@ pub(super) struct Aim {
     replaced: BTreeSet<String>,
 }
 
-/// A rule whose place is stored.
+/// A rule whose place the fill has reached: the rows up to that place are stored.
 #[derive(Clone, Copy)]
 struct Reached {
     position: u64,
-    /// False while it waits for a leader, or for the other sources to begin.
+    /// Whether the rule may fire now. It may have to wait for a new leader, or for the fill's other sources to begin.
     is_due: bool,
 }
 
@@ -58,9 +61,9 @@ pub(in crate::run) struct Blocker {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::run) enum Phase {
-    /// The pages before it reach the rule's place, so the rule is about to fire.
+    /// The earlier pages reach the rule's place, so the rule will fire when they are stored.
     Unfired,
-    /// The rule's fault has taken a leader from the fill, which could not go on anyway.
+    /// The rule's fault has removed a leader that the fill needs. So the fill would stall even without the hold.
     Outage,
     /// The rule has fired, and awaits something else.
     Pending,
@@ -90,11 +93,11 @@ impl Aim {
 }
 
 impl Reached {
-    /// None: the place is not stored yet.
+    /// None: the rows up to the rule's place are not stored yet.
     ///
-    /// Batches in flight may reach the place after their leader has died. A fault for that leader then waits until the
-    /// next one has taken over, and hits it before it sends a batch. A write waits until every source has begun its
-    /// first round, so that the round has the same rows in every run.
+    /// Batches in flight may reach the place after their leader has died. A rule that targets the leader then waits
+    /// until the next leader has taken over, and hits it before it sends a batch. A rule that writes waits until every
+    /// source has begun its first round, so that the round has the same rows in every run.
     fn of(model: &Model, journal: &Journal, id: FillId, rule: &Rule, progress: Progress) -> Option<Reached> {
         let in_flight = |region| model.fills.link(id.source, region).is_some_and(|link| link.in_flight > 0);
         let position = reached(&model.fills.get(id).course, progress, in_flight)?;
@@ -125,7 +128,8 @@ impl Rules {
                 let has_rows_left = position < model.fills.get(id).course.len();
                 let can_hold = has_rows_left && self.pending.control == Control::Hold;
 
-                // A rule that cannot fire yet keeps the later ones back, as long as the fill waits for it.
+                // While rows are left, a rule waits for the pending ones if the fill can be held or it hits a leader.
+                // If a rule cannot fire yet and the fill is held for it, the later rules wait too.
                 let must_follow = can_hold || has_rows_left && hits_leader;
                 let follows_another =
                     must_follow && self.pending.of_fill(id).any(|other| !(other.at_once && rule.at_once));
@@ -136,6 +140,7 @@ impl Rules {
                     continue;
                 }
 
+                // Fire the rule, and make it pending.
                 let table = |table: u32| model.name(table);
                 let Some(firing) = self.armed[order].count(leader, Some(id.source), &table) else { continue };
                 self.interrupt(model, journal, at, id, order, position);
@@ -189,6 +194,7 @@ impl Rules {
     /// The rule that the page must wait for, at the time `at`.
     fn blocker(&self, model: &Model, journal: &Journal, page: &Page, at: Duration) -> Option<Blocker> {
         let (id, Range { start, end }) = (page.id, page.positions.clone());
+        assert!(start < end, "a page of a round has rows");
         let course = &model.fills.get(id).course;
 
         // The page of a fenced leader can do no harm.
@@ -197,7 +203,7 @@ impl Rules {
             return None;
         }
 
-        // Sort the unfired rules into those that the page reaches, and those that the earlier pages will fire.
+        // Find whether the page reaches a stop, and which unfired rules have their place before the page.
         let mut reaches_a_stop = end >= course.end_of_round_after(start)?;
         let mut unfired: Vec<&Rule> = Vec::new();
         for armed in self.armed.iter().filter(|armed| !self.pending.is_excused(id, &armed.rule.name)) {
@@ -208,12 +214,12 @@ impl Rules {
             } else if model.fills.has_batch_in_flight(id)
                 || Reached::of(model, journal, id, &armed.rule, *progress).is_some()
             {
-                // Otherwise the earlier pages made no batch, and the rule needs this one.
+                // The earlier pages will fire this rule. If they had made no batch, it would need this page to fire.
                 unfired.push(&armed.rule);
             }
         }
 
-        // A rule that shares its batch with an earlier one is a stop that the fill has reached already.
+        // Hold the page at a stop. Two rules that share a batch count as a stop too, because the second one waits.
         let pending = self.pending.of_fill(id).next();
         if reaches_a_stop || unfired.len() > usize::from(pending.is_none()) {
             if let Some(pending) = pending {
@@ -225,6 +231,8 @@ impl Rules {
                 return Some(Blocker { rule: rule.name.clone(), phase: Phase::Unfired });
             }
         }
+
+        // Otherwise only a storm can hold the page.
         let rule = self.pending.outrun_storm(id, end, at)?;
         Some(Blocker { rule: rule.to_string(), phase: Phase::Storm })
     }

@@ -20,7 +20,8 @@ use crate::scenario::fault::properties::{Outage, Role};
 use crate::scenario::target::{Region, Target};
 use crate::statement::{kind, parse_on_storage};
 
-/// Whether the input can show the effect of a rule, or needs to know it.
+/// Whether the pending rules must be checked at this input. An event may show that a rule has taken effect, and the
+/// decision to hold a page depends on that.
 pub(super) fn may_settle_at(input: Input<'_>) -> bool {
     let Input::Event(_, event) = input else { return matches!(input, Input::FillPage(..)) };
     matches!(event, Event::Applied { .. } | Event::BecameLeader { .. } | Event::IndexBackfilled { .. })
@@ -31,21 +32,23 @@ impl Injector {
     pub(super) fn await_consequences(&self, injection: &Injection) {
         let Injection { source: Source::Rule(rule), fault, it, .. } = injection else { return };
         let properties = fault.properties();
-        // A transfer has named its one region already.
+        // For a leader transfer, `await_handover` has already recorded the region.
         if matches!(properties.outage, Outage::Handover(..)) {
             return;
         }
         let victims = self.record(|record| record.victims.clone()).unwrap_or_default();
         let victims = Vec::from_iter(victims.into_iter().map(NodeId));
 
-        // Tell the facts which leaders were hit. The nodes decide that, and not the words of the target.
+        // Record which of the fill's regions had their leader hit. Use the actual victims, not the fault's written
+        // target.
         let state = &mut *self.hub.state();
         let Some(id) = it.region.and_then(|source| state.model.fills.interrupted_by(rule, source)) else { return };
         let is_hit = |state: &State, region| state.leader(region).is_some_and(|leader| victims.contains(&leader));
         let mut regions = state.model.fills.regions(id);
         regions.retain(|region| is_hit(state, *region));
         let mut hit = Hit { nodes: victims.clone(), regions: regions.clone(), is_handover: false };
-        // A clean stop has handed its regions over by now.
+
+        // A node that stops cleanly leads nothing by now. It still counts as a hit if it was reading the source.
         let reader = state.model.fills.get(id).interruption(rule).and_then(|fired| fired.attempt.node);
         let has_read = reader.is_some_and(|reader| victims.contains(&reader));
         if matches!(properties.outage, Outage::Interrupted) && has_read && !hit.regions.contains(&id.source) {
@@ -53,6 +56,7 @@ impl Injector {
         }
         state.model.fills.hit(id, rule, hit);
 
+        // Decide what the rule awaits, by the kind of its fault.
         let awaited: Vec<Awaited> = match (properties.role, properties.outage) {
             (Role::Ends(_), _) => vec![Awaited::CatchUp],
             (_, Outage::Down(lasts) | Outage::Unreachable(lasts)) => {
@@ -65,7 +69,8 @@ impl Injector {
                 let leader =
                     |region| Awaited::Leader { region, term: term_of(state, region), victim: state.leader(region) };
 
-                // Without a majority, a later pause or isolation could end before any election, and depose nobody.
+                // If the victim returns soon, wait for it before a later rule pauses or isolates a leader. Otherwise
+                // the region could lack a majority during that fault, and would elect no new leader.
                 let ends_soon = lasts.is_some_and(|lasts| lasts.duration() < state.rules.pending.bound);
                 let needs_spare = ends_soon && state.rules.will_cut_a_leader_off(&state.model, id);
                 let spares = regions.iter().filter(|_| needs_spare).copied().map(Awaited::Spare);
@@ -88,7 +93,8 @@ impl Injector {
         term_of(&self.hub.state(), region)
     }
 
-    /// The leader of `term` has accepted the injection's transfer. With `can_succeed`, a rule awaits the next leader.
+    /// Records that the leader of `term` has accepted the injection's transfer. If the transfer `can_succeed`, the rule
+    /// that injected it awaits the next leader.
     pub(super) fn await_handover(&self, injection: &Injection, region: RegionId, term: u64, can_succeed: bool) {
         let Injection { source: Source::Rule(rule), it, .. } = injection else { return };
         {
@@ -111,7 +117,8 @@ impl Injector {
         }
     }
 
-    /// The counterpart of [`Injector::rule_awaits`], for what only its own task can see.
+    /// Ends a wait that [`Injector::rule_awaits`] began. The rule's own task calls this for effects that no event
+    /// shows.
     pub(super) fn rule_has_got(&self, source: &Source, region: Option<RegionId>, awaited: &Awaited) {
         let Source::Rule(rule) = source else { return };
         if let Some(pending) = self.hub.state().rules.pending.get_mut(rule, region) {
@@ -145,7 +152,7 @@ impl Injector {
         self.rule_has_got(&Source::Rule(fired.rule.clone()), fired.it.region, &Awaited::Injection);
     }
 
-    /// Ends the wait of each rule that has taken effect. The calm ends all.
+    /// Ends the wait of each rule that has taken effect. In the calm it ends the waits of all rules.
     pub(super) fn settle_rules(&self) {
         let all: Vec<Pending> = self.hub.state().rules.pending.all().to_vec();
         if all.is_empty() {
@@ -190,7 +197,7 @@ impl Injector {
             return true;
         }
 
-        // The old leader of the source must stay held until its successor has fenced it.
+        // A new leader of the source counts only when it has fenced the old one, whose page stays held until then.
         if self.term_of(region) > term {
             let model = &self.hub.state().model;
             return region != id.source || model.fills.is_led(id, &model.leaders);

@@ -108,7 +108,7 @@ impl Injector {
         }
     }
 
-    /// Sets what the fault of this account would lack if it ended now.
+    /// Sets the shortfall that the account reports for the fault `label` if the fault ends now. `None` clears it.
     pub(super) fn fall_short(&self, label: &str, shortfall: Option<Effect>) {
         let shortfalls = &mut self.shared().ends.shortfalls;
         shortfalls.remove(label);

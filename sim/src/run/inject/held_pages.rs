@@ -18,7 +18,7 @@ use crate::outcome::wording::rule_words;
 use crate::run::hub::now;
 use crate::run::hub::progress::{Blocker, Page, Phase};
 
-/// Events wake the keeper of a page. It notices the end of a timer within this time.
+/// [`Injector::keep_page`] checks its page at each event, and at this interval so that it notices timeouts.
 const POLL: Duration = Duration::from_millis(20);
 
 pub(super) struct HeldPage {
@@ -75,7 +75,8 @@ impl Injector {
         if self.shared().calm { None } else { self.hub.state().blocker_of(page) }
     }
 
-    /// The page was held from `since` until now. With `is_delay`, nothing else kept the fill from going on.
+    /// Records that the page was held from `since` until now. `is_delay`: only the hold kept the fill from making
+    /// progress.
     fn account_for_hold(&self, page: &Page, since: Duration, is_delay: bool) {
         let mut state = self.hub.state();
         state.rules.pending.held += now() - since;

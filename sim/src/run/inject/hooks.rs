@@ -321,8 +321,8 @@ impl Injector {
             Some(_) => self.hub.state().story.fault(&fired.rule, fired.fault.to_string(), fired.seen.clone()),
         }
 
-        // The rule stays pending until its kills are complete. The other firings of this event have not acted yet, so the
-        // next event settles it.
+        // The rule stays pending until its kills are complete. Do not settle the rules here, because the other rules
+        // that this event has fired have not acted yet. The next event settles them.
         let nodes = nodes.unwrap_or_default();
         if let Some(pending) = self.hub.state().rules.pending.get_mut(&fired.rule, fired.it.region) {
             pending.awaited.retain(|awaited| *awaited != Awaited::Injection);

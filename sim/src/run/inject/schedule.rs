@@ -104,7 +104,7 @@ impl Injector {
             Fault::TransferLeader { .. } => Some(Target::RandomNode),
             _ => None,
         };
-        // A half-done fill that waits for this storm is its pending work.
+        // A half-done fill that waits for this storm satisfies `writes_pending`.
         let rule = planned.after_rule.as_deref();
         let is_in_a_fill = rule.is_some_and(|rule| self.hub.state().rules.pending.waits_for_storm(rule, now()));
         let mut pulse = self.hub.pulse();

@@ -52,7 +52,7 @@ impl Injector {
         let nodes = self.running(&injection.name, &death.target, injection.it);
         let label = &injection.label;
         for (done, node) in (0..).zip(&nodes) {
-            // The calm may come at any moment.
+            // The calm may end the restart at any moment, so record how many nodes are done.
             let so_far = Effect::new(Unit::Hits, done).of(nodes.len() as u64);
             self.fall_short(label, Some(so_far.clone().or_else(WAIT_FOR_IT)));
             if !self.cluster.is_up(*node) {
@@ -79,7 +79,7 @@ impl Injector {
     }
 
     async fn stop_node(&self, injection: &Injection, node: NodeId, restart_after: Option<Period>) {
-        // Keeping down a node that would have come back is an effect too.
+        // The fault also counts as a hit if the node is down already, and the fault cancels its restart.
         let (was_up, stays) = (self.cluster.is_up(node), restart_after.is_none());
         let stays = (was_up || stays) && self.keep_down(node, stays);
         if was_up || stays {
@@ -96,12 +96,13 @@ impl Injector {
 
     /// Sends the signal, and returns when the process has ended.
     async fn drain(&self, injection: &Injection, node: NodeId) {
+        // Note the regions that the node must hand over.
         let stop = Stop { node, began: now() };
         let bound = Duration::from_millis(self.cluster.options_of(node).drain_timeout_ms);
         let mut led = self.hub.state().model.led_by(node);
         led.retain(|region| self.has_heirs(*region, node));
 
-        // A node that has only just been started has no handler for the signal yet.
+        // Send the signal. It kills a node that has only just been started, and has no handler for it yet.
         let Some(start) = self.cluster.drain(node) else { return self.kill(node, false).await };
         self.hub.note("fault", &format!("{node} begins a clean stop"));
         self.history.pairs(|pairs| pairs.add_fault(now(), &injection.label, &injection.fault));
@@ -118,6 +119,7 @@ impl Injector {
             }
         };
 
+        // Check the stop unless it is excused, and remove the process.
         match exit {
             Exit::Clean => {
                 match self.excuse_stop(stop, bound, is_healthy) {
@@ -140,7 +142,8 @@ impl Injector {
         }
     }
 
-    /// Checks the regions that the node `led` now, and the statements in a moment.
+    /// Checks at once that the node has handed over the regions that it `led`. Checks the clients' statements after
+    /// [`NOTICED`].
     fn check_stop(&self, stop: Stop, bound: Duration, mut led: Vec<RegionId>) {
         // A vote may wait behind other work on a slow disk, and real processes share their cores.
         let (disk, usual) = (self.cluster.disk(stop.node).options(), DiskOptions::default());

@@ -22,7 +22,7 @@ pub(super) struct Estimate<'a> {
     pub scenario: &'a Scenario,
     /// By name, in lower case.
     pub relations: BTreeMap<String, Size>,
-    /// By view or index: its sources, and the most rows of a batch under any `fill_chunk_rows`.
+    /// By view or index: its sources, and a limit on the rows of a batch that holds whatever `fill_chunk_rows` is.
     pub fills: BTreeMap<String, (Sources, u64)>,
 }
 

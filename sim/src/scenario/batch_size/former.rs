@@ -8,10 +8,11 @@ use crate::scenario::model::{Rule, Scenario, WorkloadKind};
 use crate::scenario::target::Region;
 use crate::scenario::trigger::Trigger;
 
-/// Windows of batches that were left when a leader died, and after any other rule.
+/// How many times `fill_window` batches had to follow the place of a rule that kills at once, and of any other rule.
 const WINDOWS_AFTER_A_DEATH: u64 = 3;
 const WINDOWS_AFTER_OTHERS: u64 = 10;
-/// The size suited a fill's smallest table, unless the watched one then had more batches than this.
+/// The oldest formula sized the batches for a fill's smallest table, unless the watched table then had more batches
+/// than this.
 const BATCHES_MAX: u64 = 1_000;
 /// An aggregate combines pages of so many rows.
 const COMBINED_PAGE_ROWS: u64 = 32_768;
@@ -25,7 +26,8 @@ pub(crate) struct Former {
     fill_live_rows: u64,
 }
 
-/// The options of those releases that did not pick `now`, the newest first. `scenario` has no picked option yet.
+/// The options that earlier releases picked, newest first, except those that equal today's pick, `now`. The estimate's
+/// scenario must not have a picked option yet.
 pub(super) fn other_than(estimate: &Estimate<'_>, now: Option<Batches>, live_rows: Option<u64>) -> Vec<Former> {
     let options = &estimate.scenario.cluster.options;
     let rules = || estimate.scenario.rules.iter().map(|drawn| &drawn.rule);
@@ -49,7 +51,8 @@ impl Scenario {
         self.seeds_of_cells().any(|seed| !self.of_seed(seed).0.former_batches.is_empty())
     }
 
-    /// Gives the cell of `seed` the size that explains most of the `reviewed` ones. Each comes with the name of its fill.
+    /// Gives the cell of `seed` the batch size, current or former, that matches most entries of `reviewed`. Each entry
+    /// is the name of a fill, and its batch size in the reviewed snapshot.
     pub(crate) fn use_reviewed_batches(&mut self, seed: u64, reviewed: &[(&str, u64)]) {
         if let Some((_, cell)) = self.cells.get_mut(seed as usize) {
             cell.use_reviewed_batches(0, reviewed);
@@ -76,7 +79,7 @@ impl Scenario {
 }
 
 impl Estimate<'_> {
-    /// The size of commit 7a75f323. None if the rule could fire without a change.
+    /// The size that commit 7a75f323 picked. None if the rule could fire with the default size.
     fn for_watched_table(&self, rule: &Rule) -> Option<u64> {
         let Trigger::Fill(place) = &rule.on else { return None };
         let (sources, most) = self.fills.get(&place.fill)?;
@@ -95,7 +98,8 @@ impl Estimate<'_> {
         if watches_one && is_slow { self.for_watched_table(rule) } else { Some(for_all) }
     }
 
-    /// The size if the rule watches a source of `size`, whose fill allows `most` rows in a batch.
+    /// The former batch size for a rule that watches a source of `size`. The fill allows at most `most` rows in a
+    /// batch.
     fn for_table(&self, rule: &Rule, size: Option<&Size>, most: u64) -> Option<u64> {
         let Trigger::Fill(place) = &rule.on else { return None };
         let options = &self.scenario.cluster.options;

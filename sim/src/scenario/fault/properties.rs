@@ -172,7 +172,8 @@ pub(super) fn dies<'a>(
     Properties { kills: Some(kill), destroys, ..down.until(death.restart_after, End::Restart) }
 }
 
-/// The process ends only after its drain, so this is no death within an event.
+/// The properties of a clean stop. Unlike a crash, it cannot kill at the triggering event, because the node drains
+/// first.
 pub(super) fn stops<'a>(verb: &'static str, noun: &'static str, death: &'a Death) -> Properties<'a> {
     let ends = hits(verb, Meets::Process, [&death.target]).causing(noun, Outage::Interrupted);
     Properties { kills: Some(Kill::Process), ..ends }
