@@ -6,12 +6,11 @@ use crate::page::{Block, Page, read, root, without_snapshot_header};
 const OTHER_TOML: [&str; 6] = ["[[failure]]", "[nodes]", "[brokers.", "[options]", "[dependencies]", "[patch."];
 
 /// The table and the view that a fragment of a scenario may refer to.
-const FRAGMENT_STEPS: &str = r#"
-[[step]]
-sql = """CREATE TABLE flights (origin STRING, carrier STRING, flight INT, sched_dep TIMESTAMP(3), dep_delay INT,
-    PRIMARY KEY (origin, carrier, flight), TIME INDEX (sched_dep)) WITH (regions = 2)"""
-[[step]]
-sql = "CREATE MATERIALIZED VIEW delays AS SELECT carrier, count(*) AS flights FROM flights GROUP BY carrier"
+const FRAGMENT_SQL: &str = r#"sql = """
+CREATE TABLE flights (origin STRING, carrier STRING, flight INT, sched_dep TIMESTAMP(3), dep_delay INT,
+    PRIMARY KEY (origin, carrier, flight), TIME INDEX (sched_dep)) WITH (regions = 2);
+CREATE MATERIALIZED VIEW delays AS SELECT carrier, count(*) AS flights FROM flights GROUP BY carrier;
+"""
 "#;
 
 /// The block as a whole scenario; none if it is another kind of text, or if `projects` runs it.
@@ -23,8 +22,7 @@ fn scenario(block: &Block) -> Option<String> {
     if has_line("title = ") || has_line("sql = ") && block.text.starts_with("# ") {
         return Some(block.text.clone());
     }
-    let expect = if has_line("[expect]") { "" } else { "[expect]\nresult = [\"SELECT count(*) FROM flights\"]" };
-    Some(format!("# Goal: an example.\ntitle = \"example\"\n{FRAGMENT_STEPS}{}{expect}", block.text))
+    Some(format!("# Goal: an example.\n{FRAGMENT_SQL}{}", block.text))
 }
 
 #[test]
