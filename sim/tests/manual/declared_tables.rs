@@ -48,6 +48,7 @@ fn snake_case(variant: &str) -> String {
     parted.skip(1).collect()
 }
 
+/// The source has only the words and the name of each reason, so its rule is kept from the page.
 #[test]
 fn the_reasons_for_a_skip_are_current() {
     let of_skip = |call: TokenStream| match &Vec::from_iter(call)[..] {
@@ -57,10 +58,20 @@ fn the_reasons_for_a_skip_are_current() {
     let declared = calls(&items("sim/src/outcome/account.rs"), "worded").into_iter().find_map(of_skip);
     let reasons = worded(declared.expect("account.rs declares `Skip`"));
 
+    let page = Page::read("sim/docs/account.md");
+    let (_, old, _) = page.around_generated();
+    let mut rows = Vec::new();
+    for (variant, words) in &reasons {
+        let name = format!("`{}`", snake_case(variant));
+        let name_cell = format!(" | {name} |");
+        let old_row = old.lines().find_map(|row| row.split_once(name_cell.as_str()));
+        let rule = old_row.map_or("", |(_, rest)| rest.trim_end_matches('|').trim());
+        rows.push([cell(words), name, rule.to_string()]);
+    }
+
     // A reader has seen the words, and looks them up.
-    let mut rows = Vec::from_iter(reasons.iter().map(|(name, words)| [cell(words), format!("`{}`", snake_case(name))]));
     rows.sort();
-    Page::read("sim/docs/account.md").assert_generated(&table(["Printed", "In JSON"], rows));
+    page.assert_generated(&table(["Printed", "In JSON", "Rule"], rows));
 }
 
 /// The variants of the enum `name` that `code` has outside brackets.
