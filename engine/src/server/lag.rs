@@ -34,7 +34,8 @@ impl Shared {
         for own in store.status(None).unwrap_or_default() {
             let Ok(replica) = store.replica(own.replica) else { continue };
             let peers = by_region.get(&own.region);
-            // The entries that a node lacks may fill its link, and delay all answers.
+            // The leader is alive but has not answered. The entries that it sends to this node may saturate the link
+            // and delay its answers, so this counts as lag.
             if let (None, Some((_, leader))) = (peers, own.leader)
                 && !own.is_leader
                 && !running.contains(&leader)
@@ -46,7 +47,8 @@ impl Shared {
             goals.extend(goal.map(|goal| (replica, goal)));
         }
 
-        // After a restart, beats may still be in their backoff in either direction. That is worth the wait, but is no lag.
+        // After a restart, this node and its peers may still back off their beats to each other. Wait for the beats
+        // too, but do not report missing beats as lag.
         let is_in_touch = || {
             goals.iter().all(|(replica, _)| replica.group.has_met_leader())
                 && running.iter().all(|node| !self.router().vitals().is_silent(*node))

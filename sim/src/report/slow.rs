@@ -17,7 +17,8 @@ use crate::text::counted;
 /// The share of slow runs that a sweep of any size accepts.
 const SLOW_SHARE: f64 = 0.01;
 
-/// From this many on, the runs that were cut off must not outnumber those that ended. One run must end in any case.
+/// A sweep fails if at least this many runs were cut off, and they outnumber the runs that ended. It also fails if no
+/// run ended.
 const CUT_OFF_MIN: u64 = 5;
 
 /// The most runs of a list. The others are only counted.

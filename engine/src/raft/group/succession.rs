@@ -1,8 +1,9 @@
-//! A planned hand-over: the leader serves until its heir has caught up.
+//! A planned leader transfer: the leader keeps serving until its successor, the *heir*, has caught up.
 //!
-//! A leader takes no write from the start of a transfer until its heir has the whole log and has won. Under writes, an
-//! heir never has all entries. So it counts as caught up if it reaches, within a short time, what was committed at the
-//! start of that time. What was written meanwhile takes it no longer.
+//! A leader accepts no write from the start of a transfer until the heir has the whole log and has won the election.
+//! Under constant writes, an heir never has all entries. So it counts as caught up if it reaches, within a short time,
+//! the commit index from the start of that time. It then needs no longer than that for the entries that were written
+//! meanwhile.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::raft::stall::heir;
 use crate::raft::types::log_id;
 use crate::types::{LogId, NodeId, ReplicaId};
 
-/// An heir that has this many entries left to apply is not asked again. Its status is always a few entries old.
+/// An heir counts as caught up with at most this many entries left to apply, because its status is always a little old.
 const UNAPPLIED_MAX: u64 = 32;
 
 impl Group {
@@ -28,7 +29,8 @@ impl Group {
         applied: Option<LogId>,
         within: Duration,
     ) -> Result<bool> {
-        // In all other cases `transfer` fails, does nothing, or repeats itself.
+        // Wait only if this call would start a transfer. Otherwise `transfer` fails, does nothing, or repeats an
+        // earlier one.
         let raft = self.standing();
         let is_voter = raft.membership.voters.iter().all(|set| set.contains(&to));
         let is_serving = raft.is_leader && !self.contact().has_resigned(raft.term);
@@ -43,7 +45,8 @@ impl Group {
             if !has_caught_up || heir(&followers, self.stall.patience()).is_none() {
                 return Ok(false);
             }
-            // An heir that has restarted accepts a transfer only after an append, and none is sent once that has begun.
+            // A restarted heir accepts a transfer only after it has received an append. The leader sends none during a
+            // transfer, so send one now.
             self.raft.trigger().heartbeat().await.map_err(fatal)?;
         }
         self.transfer(to).await.map(|()| true)
