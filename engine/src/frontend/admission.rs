@@ -1,6 +1,7 @@
 //! Admits the clients of a node, and sends them away when it drains.
 //!
-//! A PostgreSQL connection holds a [`Pass`] from its login to its end. A request on the native port holds one while it runs.
+//! A PostgreSQL connection holds a [`Pass`] from its login to its end. A request on the native port holds one until its
+//! answer is written.
 
 use tokio::sync::watch;
 
@@ -23,15 +24,20 @@ enum Phase {
 }
 
 /// A drain waits until this is dropped.
-pub(crate) struct Pass<'a>(&'a Admission);
+pub(crate) struct Pass(watch::Sender<u64>);
 
 impl Admission {
     /// Fails with `Stopped` once the node drains.
-    pub fn enter(&self) -> Result<Pass<'_>> {
+    pub fn enter(&self) -> Result<Pass> {
         // Count first, so that a drain on another thread cannot miss this client.
-        self.passes.send_modify(|count| *count += 1);
-        let pass = Pass(self);
+        let pass = self.hold();
         if self.is_closed() { Err(Error::Stopped) } else { Ok(pass) }
+    }
+
+    /// Makes a drain wait, even if it has begun. A refusal has to reach its client too.
+    pub fn hold(&self) -> Pass {
+        self.passes.send_modify(|count| *count += 1);
+        Pass(self.passes.clone())
     }
 
     pub fn is_closed(&self) -> bool {
@@ -78,9 +84,9 @@ impl Admission {
     }
 }
 
-impl Drop for Pass<'_> {
+impl Drop for Pass {
     fn drop(&mut self) {
-        self.0.passes.send_modify(|count| *count -= 1);
+        self.0.send_modify(|count| *count -= 1);
     }
 }
 

@@ -83,6 +83,11 @@ pub trait Handler: Send + Sync + 'static {
     ) -> Result<FullResponse> {
         self.handle_full(from, user, request, within).await.map(FullResponse::Base)
     }
+
+    /// A guard for a request of this kind. The connection drops it when the answer is written or cannot be sent any more.
+    fn track(&self, _kind: Kind) -> Option<Box<dyn Send>> {
+        None
+    }
 }
 
 /// A class of traffic with its own connection. Lanes never wait for each other, so neither a snapshot nor a large write

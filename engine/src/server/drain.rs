@@ -32,7 +32,7 @@ impl Shared {
         tracing::info!(node = %self.id(), "draining");
         self.events().emit_later(LaterEvent::DrainStarted { leaders: leaders() });
 
-        // Statements go on under the new leaders.
+        // Hand over all leaders while the clients leave. Their statements go on under the new leaders.
         let clients = self.admission();
         let mut kept = BTreeSet::new();
         let dismissing = async {
@@ -42,7 +42,7 @@ impl Shared {
         };
         let _ = timeout(until_eighth(5), futures::future::join(self.hand_over_all(&mut kept), dismissing)).await;
 
-        // A new table or a late transfer may bring another leader, also during a long flush.
+        // Flush. Keep handing over, because a new table or a late transfer may make this node a leader again.
         if let Ok(store) = self.store() {
             let handing_over = async {
                 loop {
@@ -81,7 +81,7 @@ impl Shared {
             nodes.retain(|node| round > 0 || !self.router().vitals().is_silent(*node));
             let asks_all = nodes.len() == self.peers().count();
 
-            // Beats would take a while to show that a peer has died or drains too. A ping fails in both cases.
+            // Ping each peer. A ping fails if the peer has died or drains too, while beats would show that only later.
             let within = Duration::from_millis(self.options().rpc_timeout_ms);
             let peers = join_all(nodes.into_iter().map(|node| async move {
                 let ping = self.router().call(node, Request::Ping, within);
