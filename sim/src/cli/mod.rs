@@ -143,7 +143,7 @@ struct Work {
     /// Real time after which a worker is killed.
     #[arg(long, value_name = "TIME", default_value = "5m")]
     wall: Period,
-    /// Memory limit of each worker.
+    /// Memory limit of each worker. macOS does not enforce it.
     #[arg(long, value_name = "MB", default_value_t = 4096, value_parser = clap::value_parser!(u64).range(64..))]
     memory_mb: u64,
     /// How much damage storms do. default: only what replicas can repair. unbounded: any damage; only wrong answers and

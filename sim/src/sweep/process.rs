@@ -239,11 +239,8 @@ impl Workers {
 
     /// Starts a worker. It is killed when the calling thread ends.
     pub(super) fn start(&self, host: Option<&Host>, stderr: Stdio) -> Result<Child, String> {
-        if let Err(err) = set_aslr(self.aslr) {
-            warn(format!(
-                "address randomisation cannot be switched off ({err}); `sim doctor` checks that no run depends on it"
-            ));
-        }
+        // macOS and many containers refuse this. No run depends on its addresses, which `sim doctor` checks.
+        let _ = set_aslr(self.aslr);
         match host {
             Some(host) => start(host.worker().envs(ALLOCATOR), stderr),
             None => start(&mut self.command(), stderr),

@@ -121,7 +121,7 @@ impl Project {
         let mut found = self.listed(name)?;
         if found.is_empty() && is_path(name) {
             let on_disk = glob::glob(name).into_iter().flatten().flatten();
-            found = on_disk.filter(|file| is_toml(file)).map(|file| absolute(&file)).collect();
+            found = on_disk.filter(|file| is_toml(file) && !is_hidden(file)).map(|file| absolute(&file)).collect();
         }
         if found.is_empty()
             && is_path(name)
@@ -291,7 +291,7 @@ pub fn absolute(path: &Path) -> PathBuf {
     resolved
 }
 
-/// The files below `top` with this extension, except in hidden folders and run directories.
+/// The files below `top` with this extension, except hidden ones and those in hidden folders and run directories.
 pub(crate) fn files_below(top: &Path, extension: &str) -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
     let mut folders = VecDeque::from([top.to_path_buf()]);
@@ -306,9 +306,9 @@ pub(crate) fn files_below(top: &Path, extension: &str) -> Result<Vec<PathBuf>, S
 
         for entry in fs::read_dir(&folder).map_err(unread)? {
             let path = entry.map_err(unread)?.path();
-            let is_hidden = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
             match path.is_dir() {
-                true if is_hidden || path.join(REPRO).exists() => {}
+                _ if is_hidden(&path) => {}
+                true if path.join(REPRO).exists() => {}
                 true if path.is_symlink() => folders.push_back(path),
                 true => folders.push_front(path),
                 false => files.extend((path.extension() == Some(extension.as_ref())).then_some(path)),
@@ -320,6 +320,11 @@ pub(crate) fn files_below(top: &Path, extension: &str) -> Result<Vec<PathBuf>, S
 
 fn is_same(one: &Path, other: &Path) -> bool {
     fs::canonicalize(one).ok() == fs::canonicalize(other).ok()
+}
+
+/// Editors and macOS keep their own files under such names, as in `.#one.toml` and `._one.toml`.
+fn is_hidden(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
 }
 
 fn is_toml(path: &Path) -> bool {

@@ -272,7 +272,10 @@ fn limit(memory_mb: u64) -> Vec<String> {
         warnings
             .push(format!("workers get {} MB, not {memory_mb}: the system allows no more (ulimit -v)", bytes >> 20));
     }
-    if let Err(err) = setrlimit(Resource::RLIMIT_AS, bytes, bytes) {
+    // macOS always refuses this limit. The help of `--memory-mb` says so.
+    if let Err(err) = setrlimit(Resource::RLIMIT_AS, bytes, bytes)
+        && !cfg!(target_os = "macos")
+    {
         warnings.push(format!("--memory-mb is not enforced: the limit was refused ({err})"));
     }
     if let Err(err) = setrlimit(Resource::RLIMIT_CORE, 0, 0) {
