@@ -13,7 +13,7 @@ use clap::{ArgGroup, Args};
 use self::debugger::Debugger;
 use self::prefix::{Reference, Runner, check_checkpoints};
 use self::until::{Found, Until};
-use super::{AllowSlow, Ended, Failure, Format, Work, note, project_for, say, show, stop_on_signals};
+use super::{AllowSlow, Ended, Failure, Format, Work, here, note, project_for, say, show, stop_on_signals};
 use crate::fuzz;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
@@ -110,11 +110,17 @@ struct Subject {
     before: Option<(PathBuf, Repro)>,
     /// The warning that another build recorded it, unless that was printed already.
     other_build: Vec<String>,
+    /// The signature of the recorded run's failure, if it had one.
+    failure: Option<String>,
 }
 
 impl Replay {
     pub(super) fn run(self) -> Ended {
-        let project = project_for(std::slice::from_ref(&self.what))?;
+        let project = match project_for(std::slice::from_ref(&self.what)) {
+            // A generated scenario needs no project.
+            Err(_) if fuzz::Generator::named(&self.what).is_some() => here()?,
+            found => found?,
+        };
         self.check_flags()?;
         let mut subject = self.subject(&project)?;
         subject.check_data()?;
@@ -123,7 +129,7 @@ impl Replay {
             subject.plan.stir = stir;
             subject.command.push_str(&format!(" --stir {stir}"));
             // It is another run than the one that was kept.
-            subject.before = None;
+            (subject.before, subject.failure) = (None, None);
         }
         if let Some(until) = &self.until {
             subject.command.push_str(&format!("{UNTIL}{}", quoted(&until.to_string())));
@@ -336,6 +342,7 @@ impl Replay {
                 text: None,
                 before: None,
                 other_build: Vec::new(),
+                failure: None,
             });
         }
         // Run directories are printed relative to the project, also in its subfolders.
@@ -373,6 +380,7 @@ impl Replay {
             scenario: Some(scenario),
             before: None,
             other_build: Vec::new(),
+            failure: None,
         })
     }
 
@@ -417,7 +425,9 @@ impl Replay {
             false => command(&["replay", &near(&absolute(&directory))]) + &self.self_test(),
         };
         let is_comparable = !was_cut_short && !was_edited && found.changed.is_empty();
+        let failure = Some(repro.report.signature.clone()).filter(|signature| !signature.is_empty());
         Ok(Subject {
+            failure,
             data: found.data,
             source: repro.source.clone(),
             text: None,
@@ -464,6 +474,13 @@ impl Subject {
             Some(scenario) => judge_plan(report, scenario, &self.plan),
             None => report.map(|report| judge_alone(report, self.plan.expect.outcome)),
         };
+        if let Some(recorded) = &self.failure
+            && !report.stopped
+            && report.signature != *recorded
+        {
+            let now = if report.signature.is_empty() { "no failure" } else { &report.signature };
+            note(format!("warning: the recorded failure did not repeat\n  recorded: {recorded}\n  now: {now}"));
+        }
         report.map(|report| self.compare(report, is_same_build))
     }
 

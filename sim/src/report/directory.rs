@@ -144,8 +144,11 @@ impl Repro {
             return lines;
         }
         match Program::that_wrote(&directory.join(REPRO)) {
-            Some(recorded) => lines.extend(recorded.advice(&self.compiler)),
+            Some(recorded) => lines.extend(recorded.advice(&self.compiler, Program::this())),
             None => lines.push("that program did not record its commit of Seedbed".to_string()),
+        }
+        if !self.target.is_empty() && self.target != TARGET {
+            lines.push(format!("the run may need its own platform: replay it on {}", self.target));
         }
         let heading = "warning: this seed was recorded by another build, so its schedule and fingerprint may differ";
         [heading.to_string()].into_iter().chain(lines.iter().map(|line| format!("  {line}"))).collect()

@@ -66,15 +66,22 @@ impl Program {
         }
     }
 
-    /// How this recorded program differs from the running one, and how to get it. `compiler` built it.
-    pub(crate) fn advice(&self, compiler: &str) -> Vec<String> {
-        let this = Program::this();
+    /// How this recorded program differs from `this`, the running one, and how to get it. `compiler` built it.
+    pub(crate) fn advice(&self, compiler: &str, this: &Program) -> Vec<String> {
         let mut lines = Vec::new();
+        let has_same_rust = toolchain(compiler) == toolchain(COMPILER);
         if self.sources != this.sources {
             lines.push(format!("Seedbed: recorded with {}, now {}", self.revision(), this.revision()));
+        } else if has_same_rust {
+            return lines;
         }
+
         if self.commit.is_empty() {
             lines.push("that program was built outside git, so only a copy of it can be used".to_string());
+            return lines;
+        }
+        if has_same_rust && self.commit == this.commit && !this.modified {
+            lines.push("git does not have that program's changes, so only a copy of it can be used".to_string());
             return lines;
         }
 
@@ -138,6 +145,28 @@ pub(crate) fn toolchain(compiler: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::remote::public_url;
+    use super::*;
+
+    #[test]
+    fn the_advice_never_installs_the_running_program() {
+        let program = |commit: &str, modified: bool, sources: &str| Program {
+            commit: commit.into(),
+            modified,
+            sources: sources.into(),
+            ..Program::default()
+        };
+        let installs = |recorded: &Program, compiler: &str, this: &Program| {
+            recorded.advice(compiler, this).iter().any(|line| line.starts_with("  bash "))
+        };
+        let (clean, edited) = (program("a", false, "1"), program("a", true, "2"));
+
+        assert!(!installs(&clean, COMPILER, &clean), "only the platform can differ");
+        assert!(!installs(&program("b", false, "1"), COMPILER, &clean), "the other commit has the same sources");
+        assert!(!installs(&edited, COMPILER, &clean), "the commit lacks the edits");
+        assert!(installs(&clean, COMPILER, &edited));
+        assert!(installs(&clean, "rustc 1.0.0", &clean));
+        assert!(installs(&program("b", false, "3"), COMPILER, &clean));
+    }
 
     #[test]
     fn a_url_keeps_no_credential_and_no_path_of_a_machine() {

@@ -63,8 +63,42 @@ fn a_replay_names_the_compiler_and_the_target_where_they_differ() {
         assert!(told.contains(part) && !told.contains("profile"), "{told}");
     }
 
+    // The same commit and Rust on another platform.
+    let mut foreign = recorded.clone();
+    foreign["target"] = "sparc-sun-solaris".into();
+    foreign["build"] = "unknown-00000000".into();
+    foreign["report"]["fingerprint"] = "another".into();
+    let told = replayed(&foreign);
+    assert!(told.contains("replay it on sparc-sun-solaris") && !told.contains("install"), "{told}");
+    assert!(!told.contains("did not repeat"), "{told}");
+
+    foreign["report"]["signature"] = "views: a row is missing".into();
+    let told = replayed(&foreign);
+    assert!(told.contains("failure did not repeat") && told.contains("recorded: views: a row is missing"), "{told}");
+
     // The files of format 1 have none of these fields.
     let mut older = recorded;
     older.as_object_mut().unwrap().retain(|key, _| key != "compiler" && key != "target" && key != "seedbed");
     assert!(!replayed(&older).contains("another build"));
+}
+
+#[test]
+fn the_hidden_files_of_editors_and_of_macos_are_no_scenarios() {
+    let project = Project::new();
+    std::os::unix::fs::symlink("user@laptop.1234", project.path("scenarios/.#one.toml")).unwrap();
+    project.write("scenarios/._one.toml", "\0\u{5}\u{16}\u{7}");
+    project.sim("check", 0);
+
+    fs::create_dir(project.path("more")).unwrap();
+    fs::copy(project.path("scenarios/one.toml"), project.path("more/two.toml")).unwrap();
+    project.write("more/._two.toml", "\0");
+    project.sim("check more/*.toml", 0);
+}
+
+#[test]
+fn a_generated_seed_replays_outside_a_project() {
+    let project = Project::new();
+    fs::remove_dir_all(project.path("scenarios")).unwrap();
+    let told = project.sim("replay swarm --seed 1 --until 1s", 0);
+    assert!(told.contains("swarm with seed 1: stopped at 1s"), "{told}");
 }
