@@ -48,7 +48,7 @@ jobs:
             snapshots/**/*.snap.new
           if-no-files-found: ignore
 
-  # Records a run for `macos`, and aims a hunt at the lines that a pull request changes. Its checkout is a merge commit, whose
+  # Records the runs for `arm`, and aims a hunt at the lines that a pull request changes. Its checkout is a merge commit, whose
   # first parent is the base. On main, this job writes the cache that pull requests start from.
   changes:
     runs-on: ubuntu-24.04
@@ -60,12 +60,11 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: dev
-      - run: cargo sim replay fill_resumes_after_leader_power_loss --seed 1 --out from-linux
+      - run: .ci/fingerprints --save x86.json target/debug/sim --portable --jobs 2
       - uses: actions/upload-artifact@v7
         with:
-          name: from-linux
-          path: from-linux
-          include-hidden-files: true
+          name: x86-runs
+          path: x86.json
       - uses: actions/upload-artifact@v7
         if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
         with:
@@ -83,26 +82,25 @@ jobs:
           path: hunt
           if-no-files-found: ignore
 
-  # Builds both programs on ARM. A replay of its own run fails if the fingerprint differs. A replay of the run from x86-64
-  # must pass with the same snapshots, and the job's summary says whether the fingerprint is the same too.
-  macos:
+  # Builds both programs on ARM. The job fails if a run has another fingerprint, outcome or account than on x86-64.
+  arm:
     needs: changes
-    runs-on: macos-latest
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04-arm, macos-latest]
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
         with:
-          cache: macos
+          cache: arm
           build: cargo build --workspace --locked
-      - run: cargo sim replay fill_resumes_after_leader_power_loss --seed 1 --out kept
-      - run: cargo sim replay kept
       - uses: actions/download-artifact@v8
         with:
-          name: from-linux
-          path: from-linux
-      - run: cargo sim replay from-linux --out replayed
-      - run: jq -r '"- \(.target) \(.report.fingerprint)"' {from-linux,replayed}/*/repro.json >> "$GITHUB_STEP_SUMMARY"
+          name: x86-runs
+      - run: .ci/fingerprints x86.json target/debug/sim
 
   # A seed repeats in the default build and in the one for sweeps, which releases have. The two come from different machines.
   fingerprints:
