@@ -95,7 +95,9 @@ fn cluster(scenario: &Scenario) -> Result<Entries, String> {
     });
     let (mut keys, usual) = (table(&cluster)?, table(&engine::options::FullOptions::from(default_options()))?);
     if let Some(Value::Table(options)) = keys.get_mut("options") {
-        options.retain(|name, value| usual.get(name) != Some(&*value));
+        // A reviewed snapshot can keep the default batch size. The new file has no snapshot, so it must state that size.
+        let is_kept = |name: &str| name == "fill_chunk_rows" && !scenario.former_batches.is_empty();
+        options.retain(|name, value| usual.get(name) != Some(&*value) || is_kept(name));
     }
     Ok(entries(&[], keys))
 }
@@ -351,6 +353,14 @@ pub(crate) mod tests {
             assert_read_back(&scenario);
             scenario.cells.iter().for_each(|(_, cell)| assert_read_back(cell));
         }
+    }
+
+    #[test]
+    fn a_batch_size_that_only_a_snapshot_keeps_is_read_back() {
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/resume/resume_late_under_a_rate_limit.toml");
+        let scenario = Scenario::read_quickly(file.as_ref(), file).unwrap();
+        assert_eq!(scenario.cluster.options.fill_chunk_rows, default_options().fill_chunk_rows);
+        assert_read_back(&scenario);
     }
 
     #[test]
