@@ -66,10 +66,10 @@ impl Identity {
     pub async fn refuse_taken(disk: &dyn Disk) -> Result<()> {
         check_format(disk).await?;
         let taken = disk.list("").await.map_err(|err| Error::io(&err, "list the store"))?;
-        // A crash during an earlier attempt leaves a temporary file or the format number. A new file system has `lost+found`.
-        if let Some(name) =
-            taken.iter().find(|name| !name.ends_with(".tmp") && *name != FORMAT && *name != "lost+found")
-        {
+        // A crash during an earlier attempt leaves a temporary file or the format number. A new file system has
+        // `lost+found`, and macOS adds `.DS_Store`.
+        let is_harmless = |name: &str| name.ends_with(".tmp") || [FORMAT, "lost+found", ".DS_Store"].contains(&name);
+        if let Some(name) = taken.iter().find(|name| !is_harmless(name)) {
             let message = format!("the store is not empty (it holds {name:?}); a new store needs an empty folder");
             return Err(Error::invalid(Invalid::Mismatch, message));
         }

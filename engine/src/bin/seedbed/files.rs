@@ -19,12 +19,12 @@ pub fn make_private_folder(path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The names in a folder, sorted. The `lost+found` of a new file system does not count.
+/// The names in a folder, sorted. The `lost+found` of a new file system and the `.DS_Store` of macOS do not count.
 pub fn names(folder: &Path) -> Result<Vec<String>> {
     let entries: io::Result<Vec<_>> = fs::read_dir(folder).map_err(at(folder))?.collect();
     let mut names: Vec<String> =
         entries.map_err(at(folder))?.iter().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    names.retain(|name| name != "lost+found");
+    names.retain(|name| name != "lost+found" && name != ".DS_Store");
     names.sort();
     Ok(names)
 }

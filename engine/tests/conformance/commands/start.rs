@@ -37,6 +37,18 @@ fn a_folder_with_other_files_is_left_alone() {
 }
 
 #[test]
+fn the_files_of_the_finder_stop_no_start() {
+    let mut local = Local::new();
+    fs::create_dir(local.path("seedbed-data")).unwrap();
+    local.write("seedbed-data/.DS_Store", "");
+    assert!(local.start(&["--port", "0"]).contains("(created)"));
+    assert_eq!(local.stop(), Some(0));
+
+    local.write("seedbed-data/data1/replicas/.DS_Store", "");
+    assert!(local.start(&["--port", "0"]).contains("(reopened)"));
+}
+
+#[test]
 fn an_interrupted_creation_is_completed() {
     let mut local = Local::new();
     fs::create_dir_all(local.path("half done/certs")).unwrap();
