@@ -23,16 +23,8 @@ use crate::sweep::model::Sweep;
 use crate::sweep::seeds::{END, Shard};
 use crate::text::counted;
 
-const EXAMPLES: &str = "\
-Examples:
-  sim explore SCENARIO                       # each fault at each point of its fills
-  sim explore SCENARIO --for 1m              # as many kinds of points as fit into a minute
-  sim explore SCENARIO --faults all --for 5m # every kind of fault
-  sim explore SCENARIO --depth 2 --for 10m   # also a second fault inside each recovery
-  sim explore SCENARIO --shard 1/4 --out p1  # a quarter of the points; `merge` adds up the parts";
-
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES, mut_arg("jobs", |arg| arg.help("Runs at a time [default: one per core]")))]
+#[command(mut_arg("jobs", |arg| arg.help("Runs at a time [default: one per core]")))]
 pub(super) struct Explore {
     /// A scenario by name or by path. `swarm` and `fuzz` are the generated ones.
     #[arg(value_name = "SCENARIO")]

@@ -144,6 +144,29 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
         &[("upgrade 'resume_*' --from old/sim --seeds 1..20", "upgrade at 20 points of each scenario")],
         EXIT_CODES,
     ),
+    (
+        "hunt",
+        &[
+            ("hunt --for 2m", "on your machine"),
+            ("hunt --no-generated --allow slow", "for a project's gate: only its own scenarios, varied"),
+            ("hunt --diff main --seed git --format github", "for a pull request"),
+            ("hunt --for 1h --corpus target/corpus", "keep what it learns for the next hunt"),
+            ("hunt --for 1h --seed 7 --shard 1/4 --out part-1", "on one of four machines; `merge` adds up the parts"),
+            ("hunt --sources swarm,explore --fail-fast", "two strategies, until the first failure"),
+        ],
+        EXIT_CODES,
+    ),
+    (
+        "explore",
+        &[
+            ("explore SCENARIO", "each fault at each point of its fills"),
+            ("explore SCENARIO --for 1m", "as many kinds of points as fit into a minute"),
+            ("explore SCENARIO --faults all --for 5m", "every kind of fault"),
+            ("explore SCENARIO --depth 2 --for 10m", "also a second fault inside each recovery"),
+            ("explore SCENARIO --shard 1/4 --out p1", "a quarter of the points; `merge` adds up the parts"),
+        ],
+        EXIT_CODES,
+    ),
     ("doctor", &[("doctor --seeds 20", "check that 20 fresh seeds are deterministic")], EXIT_CODES),
     ("merge", &[("merge part-1 part-2 --junit report.xml", "one summary and one report of two shards")], EXIT_CODES),
     ("list", &[("list", "every scenario"), ("list 'fill_*'", "those that match")], PLAIN_CODES),
@@ -156,18 +179,12 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
     ),
 ];
 
-/// The grammar with the examples and exit codes of each command. A command that is not listed here has its own.
+/// The grammar with the examples and exit codes of each command.
 pub(super) fn complete(grammar: Command) -> Command {
     let complete = |command: Command| {
-        let text = match COMMANDS.iter().find(|(name, ..)| *name == command.get_name()) {
-            Some((_, examples, codes)) => text(examples, codes),
-            None => {
-                let own = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-                let own = own.replace("\n  sim ", &format!("\n  {} ", program()));
-                if own.contains("Exit code") { own } else { format!("{own}\n\n{EXIT_CODES}") }
-            }
-        };
-        command.after_help(text)
+        let listed = COMMANDS.iter().find(|(name, ..)| *name == command.get_name());
+        let (_, examples, codes) = listed.expect("each command has examples");
+        command.after_help(text(examples, codes))
     };
     let template = grouped(&grammar);
     grammar
@@ -192,9 +209,9 @@ fn grouped(grammar: &Command) -> String {
     template + &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}")
 }
 
+/// Each explanation has its own line, because zsh passes a pasted comment to the command as arguments.
 fn text(examples: &[Example], codes: &str) -> String {
-    let width = examples.iter().map(|(arguments, _)| arguments.len()).max().unwrap_or(0);
-    let line = |(arguments, what): &Example| format!("  {} {arguments:width$}  # {what}\n", program());
+    let line = |(arguments, what): &Example| format!("  {} {arguments}\n      {what}\n", program());
     format!("Examples:\n{}\n{codes}", examples.iter().map(line).collect::<String>())
 }
 
@@ -211,6 +228,7 @@ mod tests {
             let examples: Vec<&str> = help.lines().filter_map(|line| line.trim().strip_prefix(program())).collect();
             assert!(!examples.is_empty() && help.contains("Exit code"), "{}: {help}", command.get_name());
             for example in examples {
+                assert!(!example.contains(" #"), "zsh has no comments: {example}");
                 let words = shlex::split(&format!("sim {}", example.split(" > ").next().unwrap())).unwrap();
                 grammar().try_get_matches_from(words).unwrap_or_else(|err| panic!("{example}: {err}"));
             }

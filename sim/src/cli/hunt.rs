@@ -30,15 +30,6 @@ use crate::sweep::project::Project;
 use crate::sweep::seeds::{self, END, Shard};
 use crate::text::counted;
 
-const EXAMPLES: &str = "\
-Examples:
-  sim hunt --for 2m                                     # on your machine
-  sim hunt --no-generated --allow slow                  # for a project's gate: only its own scenarios, varied
-  sim hunt --diff main --seed git --format github       # for a pull request
-  sim hunt --for 1h --corpus target/corpus              # keep what it learns for the next hunt
-  sim hunt --for 1h --seed 7 --shard 1/4 --out part-1   # on one of four machines; `merge` adds up the parts
-  sim hunt --sources swarm,explore --fail-fast          # two strategies, until the first failure";
-
 /// With less time than this, shrinking one of several failures achieves little.
 const SHRINK_MIN: Duration = Duration::from_secs(30);
 
@@ -50,7 +41,7 @@ const READ_AT_START: usize = 40;
 const FEW_RUNS: u64 = 10;
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES, mut_arg("jobs", |arg| arg.help("Runs at a time [default: one per core]")))]
+#[command(mut_arg("jobs", |arg| arg.help("Runs at a time [default: one per core]")))]
 pub(super) struct Hunt {
     /// The written scenarios that take part, by name, by pattern ('fill_*') or by path [default: all].
     #[arg(value_name = "SCENARIO")]
