@@ -29,7 +29,7 @@ use crate::outcome::Outcome;
 use crate::scenario::period::Period;
 use crate::scenario::position::one_of;
 use crate::sweep::process::{cpu_ms_of_children, run_within};
-use crate::sweep::project::Project;
+use crate::sweep::project::{Project, is_hidden};
 use crate::sweep::seeds::Shard;
 use crate::text;
 
@@ -155,7 +155,7 @@ impl Planted {
         let directory = project.root.join("sim").join("planted");
         let entries = fs::read_dir(&directory).map_err(|err| format!("{}: {err}", directory.display()))?;
         let mut paths: Vec<PathBuf> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();
-        paths.retain(|path| path.extension().is_some_and(|extension| extension == "patch"));
+        paths.retain(|path| !is_hidden(path) && path.extension().is_some_and(|extension| extension == "patch"));
         paths.sort();
         let mut bugs = Vec::new();
         for path in paths {

@@ -120,8 +120,11 @@ impl Project {
         // First the project's own scenarios, then any files, then the project that the path leads into.
         let mut found = self.listed(name)?;
         if found.is_empty() && is_path(name) {
+            // A wildcard matches no hidden file or folder.
+            let is_named = |part: &Path| path.iter().any(|named| Some(named) == part.file_name());
+            let is_visible = |file: &Path| file.ancestors().all(|part| !is_hidden(part) || is_named(part));
             let on_disk = glob::glob(name).into_iter().flatten().flatten();
-            found = on_disk.filter(|file| is_toml(file) && !is_hidden(file)).map(|file| absolute(&file)).collect();
+            found = on_disk.filter(|file| is_toml(file) && is_visible(file)).map(|file| absolute(&file)).collect();
         }
         if found.is_empty()
             && is_path(name)
@@ -323,7 +326,7 @@ fn is_same(one: &Path, other: &Path) -> bool {
 }
 
 /// Editors and macOS keep their own files under such names, as in `.#one.toml` and `._one.toml`.
-fn is_hidden(path: &Path) -> bool {
+pub(crate) fn is_hidden(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
 }
 

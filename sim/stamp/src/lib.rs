@@ -53,6 +53,7 @@ pub fn stamp(_: TokenStream) -> TokenStream {
 fn add_sources(digest: u64, path: &Path) -> u64 {
     if let Ok(entries) = fs::read_dir(path) {
         let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+        paths.retain(|path| !path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".")));
         paths.sort();
         return paths.iter().fold(digest, |digest, path| add_sources(digest, path));
     }
