@@ -319,11 +319,14 @@ impl Replay {
             let plan = Plan::open(path).map_err(Failure::usage)?;
             let beside = path.parent().unwrap_or(Path::new(".")).to_path_buf();
             // A plan that was kept has its inputs beside it.
+            let (mut other_build, mut failure) = (Vec::new(), None);
             let (data, source, scenario) =
                 match read_repro(&beside).ok().filter(|repro| repro.scenario == plan.scenario) {
                     Some(repro) => {
                         let found = inputs::find(project, &beside, &repro, &plan).map_err(Failure::usage)?;
                         found.changed.iter().for_each(note);
+                        other_build = repro.advice(&beside, &project.build());
+                        failure = failure_of(&repro);
                         (found.data, repro.source, found.scenario)
                     }
                     None => match scenario_of(project, &plan) {
@@ -341,8 +344,8 @@ impl Replay {
                 plan,
                 text: None,
                 before: None,
-                other_build: Vec::new(),
-                failure: None,
+                other_build,
+                failure,
             });
         }
         // Run directories are printed relative to the project, also in its subfolders.
@@ -425,9 +428,8 @@ impl Replay {
             false => command(&["replay", &near(&absolute(&directory))]) + &self.self_test(),
         };
         let is_comparable = !was_cut_short && !was_edited && found.changed.is_empty();
-        let failure = Some(repro.report.signature.clone()).filter(|signature| !signature.is_empty());
         Ok(Subject {
-            failure,
+            failure: failure_of(&repro),
             data: found.data,
             source: repro.source.clone(),
             text: None,
@@ -518,6 +520,11 @@ impl Subject {
         );
         Err(Failure::usage(message))
     }
+}
+
+/// The signature of a recorded run's failure, if it had one.
+fn failure_of(repro: &Repro) -> Option<String> {
+    Some(repro.report.signature.clone()).filter(|signature| !signature.is_empty())
 }
 
 /// Whether the plan is exactly what the scenario says for its seed.

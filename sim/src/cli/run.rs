@@ -213,7 +213,17 @@ impl Run {
         let scenarios = project.read_scenarios(&again.files()).map_err(Failure::usage)?;
         let seeds = again.failures.iter().map(|(failed, _)| Seeds::List(vec![failed.seed])).collect();
         let choice = Choice { seeds, option: ("--failed", sweep), pinned: false, endless: false };
-        self.sweep(project, scenarios, &choice, Some(&again))
+
+        // A seed that passes in another program does not show that its failure is fixed.
+        let build = project.build();
+        let mut warnings = again.failures.iter().map(|(failed, _)| failed.advice(&build));
+        let other_build = warnings.find(|lines| !lines.is_empty()).unwrap_or_default();
+        let outcome = self.sweep(project, scenarios, &choice, Some(&again))?;
+        if outcome == Outcome::Pass && !other_build.is_empty() {
+            note("the recorded failures did not repeat");
+            other_build.iter().for_each(note);
+        }
+        Ok(outcome)
     }
 
     /// Runs the seeds of `choice`. It has an entry for each failure of `again`, or else for each scenario.

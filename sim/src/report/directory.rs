@@ -143,7 +143,11 @@ impl Repro {
         if lines.is_empty() {
             return lines;
         }
+        let has_same_tools = self.compiler == COMPILER && self.target == TARGET;
         match Program::that_wrote(&directory.join(REPRO)) {
+            Some(recorded) if has_same_tools && recorded.sources == Program::this().sources => {
+                lines.push("the sources are equal, so compare `target-cpu` in the RUSTFLAGS of both builds".to_string())
+            }
             Some(recorded) => lines.extend(recorded.advice(&self.compiler, Program::this())),
             None => lines.push("that program did not record its commit of Seedbed".to_string()),
         }

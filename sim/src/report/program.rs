@@ -69,7 +69,7 @@ impl Program {
     /// How this recorded program differs from `this`, the running one, and how to get it. `compiler` built it.
     pub(crate) fn advice(&self, compiler: &str, this: &Program) -> Vec<String> {
         let mut lines = Vec::new();
-        let has_same_rust = toolchain(compiler) == toolchain(COMPILER);
+        let has_same_rust = compiler.is_empty() || toolchain(compiler) == toolchain(COMPILER);
         if self.sources != this.sources {
             lines.push(format!("Seedbed: recorded with {}, now {}", self.revision(), this.revision()));
         } else if has_same_rust {
@@ -163,6 +163,7 @@ mod tests {
         assert!(!installs(&clean, COMPILER, &clean), "only the platform can differ");
         assert!(!installs(&program("b", false, "1"), COMPILER, &clean), "the other commit has the same sources");
         assert!(!installs(&edited, COMPILER, &clean), "the commit lacks the edits");
+        assert!(!installs(&clean, "", &clean), "no other Rust is known");
         assert!(installs(&clean, COMPILER, &edited));
         assert!(installs(&clean, "rustc 1.0.0", &clean));
         assert!(installs(&program("b", false, "3"), COMPILER, &clean));

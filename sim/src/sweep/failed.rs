@@ -125,6 +125,12 @@ impl Failed {
         }
     }
 
+    /// The warning that another program than `build` recorded this failure. Empty if it did not, or kept no record.
+    pub(crate) fn advice(&self, build: &str) -> Vec<String> {
+        let advise = |directory: &Path| Some(read_repro(directory).ok()?.advice(directory, build));
+        self.directory.as_deref().map(Path::new).and_then(advise).unwrap_or_default()
+    }
+
     /// The source of this failure's plan. None if it needs a run directory and has none.
     pub(crate) fn origin(&self, project: &Project) -> Option<Origin> {
         let by_seed = match &self.source {

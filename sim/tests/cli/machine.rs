@@ -63,11 +63,12 @@ fn a_replay_names_the_compiler_and_the_target_where_they_differ() {
         assert!(told.contains(part) && !told.contains("profile"), "{told}");
     }
 
-    // The same commit and Rust on another platform.
+    // The same commit and Rust for another CPU, and then on another platform.
     let mut foreign = recorded.clone();
-    foreign["target"] = "sparc-sun-solaris".into();
     foreign["build"] = "unknown-00000000".into();
     foreign["report"]["fingerprint"] = "another".into();
+    assert!(replayed(&foreign).contains("`target-cpu`"));
+    foreign["target"] = "sparc-sun-solaris".into();
     let told = replayed(&foreign);
     assert!(told.contains("replay it on sparc-sun-solaris") && !told.contains("install"), "{told}");
     assert!(!told.contains("did not repeat"), "{told}");
@@ -75,6 +76,15 @@ fn a_replay_names_the_compiler_and_the_target_where_they_differ() {
     foreign["report"]["signature"] = "views: a row is missing".into();
     let told = replayed(&foreign);
     assert!(told.contains("failure did not repeat") && told.contains("recorded: views: a row is missing"), "{told}");
+
+    // The kept plan and `--failed` lead to the same record.
+    project.write(file, &foreign.to_string());
+    let failed = r#"{"scenario":"one","seed":1,"profile":"default","outcome":"safety","source":"scenarios/one.toml","directory":"one@1"}"#;
+    project.write("kept/failed.jsonl", failed);
+    for command in ["replay kept/one@1/plan.toml", "run --failed kept"] {
+        let told = all(&project.command(command).output().unwrap());
+        assert!(told.contains("did not repeat") && told.contains("replay it on sparc-sun-solaris"), "{told}");
+    }
 
     // The files of format 1 have none of these fields.
     let mut older = recorded;
@@ -93,6 +103,9 @@ fn the_hidden_files_of_editors_and_of_macos_are_no_scenarios() {
     fs::copy(project.path("scenarios/one.toml"), project.path("more/two.toml")).unwrap();
     project.write("more/._two.toml", "\0");
     project.sim("check more/*.toml", 0);
+    fs::create_dir(project.path("more/.old")).unwrap();
+    project.write("more/.old/three.toml", "\0");
+    project.sim("check ./more/../more/**/*.toml", 0);
 }
 
 #[test]
