@@ -32,9 +32,9 @@ use super::route::mismatch;
 use super::snapshot::Snapshot;
 use crate::catalog::{RegionDef, TableDef, columns};
 use crate::error::{Error, Invalid, Result};
+use crate::protocol::Response;
 use crate::protocol::full::FullRequest;
 use crate::protocol::region::{ScanAnswer, ScanRequest};
-use crate::protocol::{Request, Response};
 use crate::sql::lookup::SEQUENCE;
 use crate::sql::to_value;
 use crate::task::try_join_all;
@@ -458,10 +458,7 @@ impl RegionScan {
                 let request = FullRequest::ScanTrash { replica, scan: Box::new(scan) };
                 Box::pin(routes.node(format!("node {node}"), node, request, deadline)).await
             }
-            (None, Duration::ZERO) => {
-                let request = Request::Scan { region: region.id, scan };
-                routes.region(region, &request, deadline).await.result
-            }
+            (None, Duration::ZERO) => routes.scan(region, scan, deadline).await,
             (None, staleness) => routes.scan_anywhere(region, scan, staleness, deadline).await,
         };
         match answer? {
