@@ -128,7 +128,7 @@ impl Walk {
         }
 
         match activity {
-            Write => self.in_background(&self.dice.pick(&[Walk::update, Walk::delete, Walk::insert_select])),
+            Write => self.in_background(&self.dice.pick(&[Walk::update, Walk::delete, Walk::insert_select][..])),
             Scan | Read => self.in_background(&Walk::read),
             Batch if !self.catalog.readers(name).is_empty() && self.dice.percent(50) => self.start_feeding(table),
             Commit | Fetch | Delivery => self.start_feeding(table),
@@ -154,7 +154,11 @@ impl Walk {
                     self.flush_of(table);
                 }
                 self.feed(table);
-                self.inject(build::kill(self.dice.pick(&[Fault::Crash, Fault::PowerLoss]), build::leader(name), 10));
+                self.inject(build::kill(
+                    self.dice.pick(&[Fault::Crash, Fault::PowerLoss][..]),
+                    build::leader(name),
+                    10,
+                ));
                 Some(Started::default())
             }
 

@@ -168,7 +168,7 @@ impl Walk {
         let (write, start) = (self.by_client(1, write), Some(self.name("s")));
         self.push(Statement { start, ..write });
         self.sleep(self.dice.range(20, 60));
-        let how = self.dice.pick(&[Fault::Crash, Fault::PowerLoss]);
+        let how = self.dice.pick(&[Fault::Crash, Fault::PowerLoss][..]);
         let ms = if self.dice.percent(60) { deadline + 100 } else { self.outage_ms() };
         self.inject(build::kill(how, build::leader(&table.name), ms));
         self.note("history", "lost answer");
@@ -250,7 +250,7 @@ impl Walk {
             self.join_all();
         }
         self.short_sleep();
-        let how = self.dice.pick(&[Fault::PowerLoss, Fault::PowerLoss, Fault::Crash]);
+        let how = self.dice.pick(&[Fault::PowerLoss, Fault::PowerLoss, Fault::Crash][..]);
         self.inject(build::kill(how, Target::EveryNode, 100));
     }
 }

@@ -518,7 +518,7 @@ impl Walk {
         // A copy takes a round trip for each chunk, so the wait grows as the run's budget does.
         let within = Period::ms(240_000 * super::environment::slowdown(self.scenario.cluster.environment));
         for _ in 0..2 {
-            let how = self.dice.pick(&[Fault::Wipe, Fault::Wipe, Fault::WipeLog, Fault::WipeReplica]);
+            let how = self.dice.pick(&[Fault::Wipe, Fault::Wipe, Fault::WipeLog, Fault::WipeReplica][..]);
             self.inject(build::kill(how, node.clone(), 100));
             self.steps.push(Action::Wait(Wait { until: Until::Converged(Regions::All), within }));
             self.act(true);

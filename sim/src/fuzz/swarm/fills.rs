@@ -351,7 +351,7 @@ impl Walk {
     pub(super) fn flush_views(&mut self) -> bool {
         let Some(view) = self.relation(Relation::is_view) else { return false };
         // Each kind of change reaches a view in its own way, and some leave it as it is.
-        self.dice.pick(&[Walk::insert_some, Walk::insert_range, Walk::update, Walk::delete])(self);
+        self.dice.pick(&[Walk::insert_some, Walk::insert_range, Walk::update, Walk::delete][..])(self);
         self.aim(&topics::FLUSH_VIEWS, view.feeders.first().unwrap_or(&view.name));
         match self.dice.percent(40) {
             true => self.flush_view(&view.name),

@@ -141,7 +141,7 @@ impl Walk {
         }
         self.write_everywhere(cast);
         for node in victims {
-            let how = self.dice.pick(&[Fault::PowerLoss, Fault::PowerLoss, Fault::Wipe]);
+            let how = self.dice.pick(&[Fault::PowerLoss, Fault::PowerLoss, Fault::Wipe][..]);
             self.inject(how(Death { target: Target::Node(node as u32), restart_after: None }));
         }
         self.sleep(self.settings.most("node_dead_ms").min(60_000));

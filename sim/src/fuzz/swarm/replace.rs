@@ -38,7 +38,7 @@ impl Walk {
         // Other actions cannot know which columns and regions the name has meanwhile.
         self.catalog.remove(&old.name);
         for _ in 0..self.dice.range(2, 6) {
-            self.dice.pick(&[Walk::insert_some, Walk::insert_some, Walk::update, Walk::delete])(self);
+            self.dice.pick(&[Walk::insert_some, Walk::insert_some, Walk::update, Walk::delete][..])(self);
             match self.dice.range(0, 5) {
                 0 | 1 => self.read_either(2, &either),
                 2 if !either.is_fragile => self.flush_view(&old.name),

@@ -26,7 +26,7 @@ pub(super) struct Stutter {
 
 impl Stutter {
     pub(super) fn draw(dice: &Dice, is_single: bool) -> Stutter {
-        let kills = is_single.then(|| dice.pick(&[Fault::Crash, Fault::PowerLoss]));
+        let kills = is_single.then(|| dice.pick(&[Fault::Crash, Fault::PowerLoss][..]));
         Stutter { kills, percent: dice.pick(&[25, 50, 80]), is_everywhere: dice.percent(35) }
     }
 

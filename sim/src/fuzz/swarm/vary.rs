@@ -108,7 +108,7 @@ fn intrusion(dice: &Dice, scenario: &Scenario, before: &[Step], relation: &str) 
     match dice.range(0, 4) {
         0 if scenario.cluster.nodes > 1 => Action::Fault(build::transfer(Region::Of(relation.to_string(), 0), None)),
         0 | 1 => {
-            let how = dice.pick(&[Fault::Crash, Fault::PowerLoss]);
+            let how = dice.pick(&[Fault::Crash, Fault::PowerLoss][..]);
             Action::Fault(build::kill(how, build::leader(relation), dice.spread(5, 300)))
         }
         _ => {
