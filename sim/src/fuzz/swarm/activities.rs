@@ -154,11 +154,8 @@ impl Walk {
                     self.flush_of(table);
                 }
                 self.feed(table);
-                self.inject(build::kill(
-                    self.dice.pick(&[Fault::Crash, Fault::PowerLoss][..]),
-                    build::leader(name),
-                    10,
-                ));
+                let how = self.dice.pick(&[Fault::Crash, Fault::PowerLoss][..]);
+                self.inject(build::kill(how, build::leader(name), 10));
                 Some(Started::default())
             }
 
