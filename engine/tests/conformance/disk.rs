@@ -202,6 +202,7 @@ async fn put(disk: &dyn Disk, path: &str, content: &'static [u8]) -> Arc<dyn Fil
 }
 
 /// Checks a file on a disk without any room.
+#[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux has a full device"))]
 pub async fn full(file: &dyn File) {
     let err = file.write_at(0, Bytes::from_static(b"too much")).await.unwrap_err();
     assert_eq!(err.kind(), ErrorKind::StorageFull);

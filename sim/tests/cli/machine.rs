@@ -1,7 +1,6 @@
 //! Machines that differ from the one a seed was made on: lower limits, another compiler, another target.
 
 use std::fs;
-use std::process::Command;
 
 use serde_json::Value;
 
@@ -12,7 +11,7 @@ use super::command::{Project, all};
 fn a_lower_limit_of_memory_is_one_warning_and_the_seeds_run_within_it() {
     let project = Project::new();
     let script = "ulimit -v 4000000 && exec \"$0\" run one --seeds 1..3";
-    let mut shell = Command::new("sh");
+    let mut shell = std::process::Command::new("sh");
     let output = shell.args(["-c", script, env!("CARGO_BIN_EXE_sim")]).current_dir(project.path("")).output().unwrap();
     let told = all(&output);
     assert!(output.status.success() && told.contains("one: 3 pass"), "{told}");

@@ -1,7 +1,7 @@
 use std::io::Read;
 use std::process::Stdio;
 
-use super::{Local, PROGRAM, until};
+use super::{Local, PROGRAM};
 
 const ROWS: &str = "CREATE TABLE t (k INT PRIMARY KEY, s STRING, d DOUBLE, n DECIMAL(30, 2), b BINARY, y BOOLEAN);
     INSERT INTO t VALUES (1, NULL, NULL, NULL, NULL, NULL), (2, '', 'NaN', '1234567890123456789012.50', X'00ff', true),
@@ -95,7 +95,7 @@ fn wait_for_shows_its_progress_on_a_terminal_only() {
          CREATE MATERIALIZED VIEW v WITH (fill_rate_limit = 10, fill_chunk_rows = 5) AS SELECT k FROM t",
     );
     local.write("wait.sql", "WAIT FOR MATERIALIZED VIEW v TIMEOUT '3s'");
-    let shown = until("a terminal shows the progress", || {
+    let shown = super::until("a terminal shows the progress", || {
         let mut script = local.command("script");
         script.env("SEEDBED", PROGRAM).args(["-qc", "\"$SEEDBED\" sql -f wait.sql", "/dev/null"]);
         let shown = String::from_utf8(script.stdin(Stdio::null()).output().unwrap().stdout).unwrap();
