@@ -63,6 +63,8 @@ fn opened(page: &Path) -> String {
 /// What somebody does with a timeline, by the events that a browser makes of it; what comes of it is noted at the body.
 const VISITOR: &str = r##"<script>
 {
+// The canvas gets its size in the first frame, which may come after this script.
+drawNow();
 const plot = document.getElementById("plot"), box = plot.getBoundingClientRect(), noted = document.body.dataset;
 const lanes = () => document.querySelectorAll("#names [data-lane]").length;
 const at = (x, y) => ({ clientX: box.left + x * box.width, clientY: box.top + y, bubbles: true, cancelable: true });
