@@ -84,7 +84,7 @@ pub fn run() {
             let ratio = ours.stored_mean / theirs.stored_mean;
             let (rewrites, ours, theirs) = (ours.rewrites, shown(ours), shown(theirs));
             say(format_args!(
-                "  {load:?}, {age} flushes: {ours}, {rewrites:.1} rewrites; fjall {theirs}; ratio {ratio:.2}"
+                "  {load:?}, {age} flushes: {ours}, {rewrites:.2} rewrites; fjall {theirs}; ratio {ratio:.2}"
             ));
         }
     }

@@ -22,8 +22,8 @@ const RUN_GROWTH: usize = 3;
 /// The growth of a merge of files or windows, of which a read by key opens only one.
 const FILE_GROWTH: usize = 7;
 
-/// With more than this many times the allowed number of parts, a `growth` of 2 is enough. Otherwise parts of widely
-/// varying sizes would pile up.
+/// More than this many times the allowed number of parts are a *crowd*. A `growth` of 2 makes a crowd due. Otherwise
+/// parts of widely varying sizes would pile up.
 const CROWDED: usize = 3;
 
 /// When parts are merged.
@@ -42,6 +42,13 @@ pub(super) struct Part {
     pub weight: u64,
     /// The length of its files.
     pub bytes: u64,
+}
+
+/// The weights of some parts.
+#[derive(Clone, Copy, Debug, Default)]
+struct Sum {
+    total: u128,
+    largest: u128,
 }
 
 /// Weighs the parts of one tree.
@@ -81,35 +88,56 @@ impl Rule {
         (0..parts.len().saturating_sub(self.most)).find_map(|first| self.starting_at(first, parts, bytes_max))
     }
 
-    /// Finds the most parts from `first` on that are due.
+    /// Finds the most parts from `first` on that are due. Returns them all if they are similar and fit in one merge.
     fn starting_at(self, first: usize, parts: &[Part], bytes_max: u64) -> Option<Range<usize>> {
-        let (mut bytes, mut total, mut largest) = (0_u64, 0_u128, 0_u128);
+        let (mut bytes, mut sum) = (0_u64, Sum::default());
         let mut due = None;
         for (count, part) in (1..).zip(&parts[first..]) {
             bytes = bytes.saturating_add(part.bytes);
             if bytes > bytes_max {
                 break;
             }
-            total += u128::from(part.weight);
-            largest = largest.max(u128::from(part.weight));
-
-            let growth = if count > self.most.saturating_mul(CROWDED) { self.growth.min(2) } else { self.growth };
-            if count > self.most && total >= largest * growth as u128 {
-                due = Some(first..first + count);
+            sum.add(part);
+            let are_similar = count > self.most && sum.grows_by(self.growth);
+            let are_crowded = count > self.most.saturating_mul(CROWDED) && sum.grows_by(2);
+            if are_similar || are_crowded {
+                due = Some((first..first + count, are_similar));
             }
         }
-        Some(self.narrowed(due?, parts))
+        let (due, are_similar) = due?;
+        Some(if are_similar && due.len() <= self.inputs { due } else { self.most_similar(due, parts) })
     }
 
-    /// Narrows `due` to as many parts as one merge takes. It keeps the adjacent parts whose weights are most similar.
-    fn narrowed(self, due: Range<usize>, parts: &[Part]) -> Range<usize> {
-        let len = due.len().min(self.inputs);
-        let growth_permille = |first: &usize| {
-            let weights = parts[*first..*first + len].iter().map(|part| u128::from(part.weight));
-            Reverse(weights.clone().sum::<u128>() * 1_000 / weights.max().unwrap_or(0).max(1))
+    /// The neighbours among `due` whose merge has the highest growth. Flushes that pile up behind a long merge make a
+    /// crowd. They are then merged with each other, and the large parts beside them are not rewritten.
+    fn most_similar(self, due: Range<usize>, parts: &[Part]) -> Range<usize> {
+        let fewest = self.inputs.min(self.most + 1);
+        let starting_at = |first: usize| {
+            let mut sum = Sum::default();
+            let merges = parts[first..due.end].iter().zip(1..=self.inputs).map(move |(part, count)| {
+                sum.add(part);
+                (sum.growth_permille(), count, Reverse(first))
+            });
+            merges.skip(fewest - 1)
         };
-        let first = (due.start..=due.end - len).min_by_key(growth_permille).unwrap_or(due.start);
-        first..first + len
+        let best = due.clone().flat_map(starting_at).max();
+        let (_, count, Reverse(first)) = best.expect("more than `most` parts are due");
+        first..first + count
+    }
+}
+
+impl Sum {
+    fn add(&mut self, part: &Part) {
+        self.total += u128::from(part.weight);
+        self.largest = self.largest.max(u128::from(part.weight));
+    }
+
+    fn grows_by(self, growth: usize) -> bool {
+        self.total >= self.largest * growth as u128
+    }
+
+    fn growth_permille(self) -> u128 {
+        self.total * 1_000 / self.largest.max(1)
     }
 }
 

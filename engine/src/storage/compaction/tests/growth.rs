@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use super::aging::Dice;
 use crate::storage::FileId;
-use crate::storage::compaction::Strategy;
 use crate::storage::compaction::merges::{self, Leeway};
+use crate::storage::compaction::{Pick, Strategy};
 use crate::storage::sst::FileMeta;
 use crate::types::{Key, Sequence};
 
@@ -50,6 +50,8 @@ struct Table {
     next_file: u64,
     flushed: u64,
     rewritten: u64,
+    /// The merge that has not ended, and the rows that it has written so far.
+    in_flight: Option<(Pick, u64)>,
 }
 
 impl Row {
@@ -59,6 +61,29 @@ impl Row {
 }
 
 impl Table {
+    fn new(strategy: Strategy) -> Table {
+        Table { strategy, files: BTreeMap::new(), next_file: 1, flushed: 0, rewritten: 0, in_flight: None }
+    }
+
+    /// Writes the file of flush number `flush`, with `count` rows of `bytes` each. Returns the middle row.
+    fn flush(&mut self, flush: u64, keys: Keys, (count, bytes): (u64, u64), dice: &mut Dice) -> Row {
+        let rows = Vec::from_iter((0..count).map(|host| {
+            let sequence = self.flushed + host + 1;
+            let id = match keys {
+                Keys::Straggling if dice.below(20) == 0 => dice.below(2 * sequence) | 1,
+                Keys::Ascending | Keys::Straggling => 2 * sequence,
+                Keys::Descending => u64::MAX - sequence,
+                Keys::Scattered => dice.below(1 << 40),
+                Keys::TimeOrdered => host,
+            };
+            Row { id, time: if keys == Keys::TimeOrdered { flush as i64 } else { 0 }, sequence, bytes }
+        }));
+        let middle = rows[rows.len() / 2];
+        self.flushed += count;
+        self.write(rows, u64::MAX);
+        middle
+    }
+
     /// Sorts `rows` into files that end at `limit` bytes.
     fn write(&mut self, mut rows: Vec<Row>, limit: u64) {
         rows.sort();
@@ -92,17 +117,32 @@ impl Table {
         }
     }
 
-    fn rest(&mut self) {
+    /// Merges until no merge is due, or until `budget` rows are written.
+    fn merge(&mut self, mut budget: u64) {
         for _ in 0..1_000 {
             let files = Vec::from_iter(self.files.values().map(|(meta, _)| meta));
             let leeway = Leeway { shares_windows: true, is_manual: false };
-            let Some(pick) = merges::pick(&files, &self.strategy, leeway) else { return };
+            let next = || merges::pick(&files, &self.strategy, leeway).map(|pick| (pick, 0));
+            let Some((pick, written)) = self.in_flight.take().or_else(next) else { return };
             assert!(pick.inputs.len() <= self.strategy.max_inputs);
+
+            let left = pick.inputs.iter().map(|file| self.files[file].0.rows).sum::<u64>() - written;
+            if left > budget {
+                self.in_flight = Some((pick, written + budget));
+                return;
+            }
+            budget -= left;
             let rows = Vec::from_iter(pick.inputs.iter().flat_map(|file| self.files.remove(file).unwrap().1));
             self.rewritten += rows.len() as u64;
             self.write(rows, self.strategy.output_bytes);
         }
         panic!("the merges do not end");
+    }
+
+    /// Finishes all due merges. Returns how often a row has been rewritten.
+    fn rest(&mut self) -> f64 {
+        self.merge(u64::MAX);
+        self.rewritten as f64 / self.flushed as f64
     }
 
     /// The files that a read of `row` opens.
@@ -118,30 +158,17 @@ impl Table {
 /// Returns the rewrites of a row after a tenth of the flushes and after all, and the files at the end.
 fn grow(keys: Keys, strategy: Strategy, mut size: impl FnMut(&mut Dice) -> (u64, u64)) -> ([f64; 2], usize) {
     let mut dice = Dice(0x9e37_79b9_7f4a_7c15 + keys as u64);
-    let mut table = Table { strategy, files: BTreeMap::new(), next_file: 1, flushed: 0, rewritten: 0 };
+    let mut table = Table::new(strategy);
     let mut rewrites = Vec::new();
     for flush in 1..=FLUSHES {
-        let (count, bytes) = size(&mut dice);
-        let rows = Vec::from_iter((0..count).map(|host| {
-            let sequence = table.flushed + host + 1;
-            let id = match keys {
-                Keys::Straggling if dice.below(20) == 0 => dice.below(2 * sequence) | 1,
-                Keys::Ascending | Keys::Straggling => 2 * sequence,
-                Keys::Descending => u64::MAX - sequence,
-                Keys::Scattered => dice.below(1 << 40),
-                Keys::TimeOrdered => host,
-            };
-            Row { id, time: if keys == Keys::TimeOrdered { flush as i64 } else { 0 }, sequence, bytes }
-        }));
-        table.flushed += count;
-        table.write(rows.clone(), u64::MAX);
-        table.rest();
+        let row = table.flush(flush, keys, size(&mut dice), &mut dice);
+        let so_far = table.rest();
 
-        let opened = table.opened_by(&rows[rows.len() / 2]);
+        let opened = table.opened_by(&row);
         let opened_max = table.strategy.active_runs + table.flushed.ilog2() as usize;
         assert!((1..=opened_max).contains(&opened), "{keys:?}: a read opens {opened} files after flush {flush}");
         if flush == FLUSHES / 10 || flush == FLUSHES {
-            rewrites.push(table.rewritten as f64 / table.flushed as f64);
+            rewrites.push(so_far);
         }
     }
     ([rewrites[0], rewrites[1]], table.files.len())
@@ -164,6 +191,25 @@ fn flushes_of_any_size_are_rewritten_a_few_times() {
         let size = |dice: &mut Dice| (1 << (dice.below(256) | 256).trailing_zeros(), 8 << dice.below(11));
         let ([_, old], files) = grow(keys, SERVER, size);
         assert!(old <= 8.0 && files <= 100, "{keys:?}: {old} rewrites, {files} files");
+    }
+}
+
+#[test]
+fn flushes_during_a_merge_cause_no_more_rewrites() {
+    const ROWS: u64 = 4;
+    for keys in [Keys::Ascending, Keys::Descending, Keys::Scattered] {
+        // Merges write `speed` times as many rows as flushes do. So many flushes pile up behind a large merge.
+        for speed in [3, 4, 6, 8, 12, 20] {
+            let (mut table, mut dice) = (Table::new(SERVER), Dice(0x9e37_79b9_7f4a_7c15 + speed));
+            let [young, old] = [1..=100, 101..=1_000].map(|flushes| {
+                for flush in flushes {
+                    table.flush(flush, keys, (ROWS, 4_000), &mut dice);
+                    table.merge(speed * ROWS);
+                }
+                table.rest()
+            });
+            assert!(old <= 5.0 && old <= 2.0 * young, "{keys:?} at speed {speed}: {young}, then {old}");
+        }
     }
 }
 
