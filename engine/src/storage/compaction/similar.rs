@@ -109,7 +109,7 @@ impl Rule {
     }
 
     /// The neighbours among `due` whose merge has the highest growth. Flushes that pile up behind a long merge make a
-    /// crowd. They are then merged with each other, and the large parts beside them are not rewritten.
+    /// crowd. If they are more similar than the large parts beside them, they are merged without those.
     fn most_similar(self, due: Range<usize>, parts: &[Part]) -> Range<usize> {
         let fewest = self.inputs.min(self.most + 1);
         let starting_at = |first: usize| {
