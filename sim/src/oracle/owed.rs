@@ -56,7 +56,7 @@ pub(crate) enum Health {
     Works,
     /// Its disk refuses new rows, and still stores votes and small entries.
     Full,
-    /// It responds, but some calls of its disk fail or hang.
+    /// It responds, but some calls of its disk fail or hang, or it cannot have a store yet.
     Impaired,
     /// It is down or paused, or its whole disk hangs.
     Silent,
@@ -210,6 +210,18 @@ impl Timers {
 }
 
 impl World {
+    /// These `nodes` have lost their logs. Each is impaired while one of its regions has no majority, because it cannot
+    /// rejoin until then.
+    pub fn note_rejoining(&mut self, nodes: &BTreeSet<NodeId>) {
+        let blocks = |node: &NodeId, group: &Group| group.replicas.contains_key(node) && self.serves(group).is_err();
+        let waiting = Vec::from_iter(nodes.iter().filter(|node| self.regions.values().any(|it| blocks(node, it))));
+        for (_, machine) in self.nodes.iter_mut().filter(|(node, _)| waiting.contains(node)) {
+            if machine.health != Health::Silent {
+                machine.health = Health::Impaired;
+            }
+        }
+    }
+
     /// The regions whose intact replicas are no majority. A closed replica can vote again.
     pub fn without_majority(&self) -> Vec<RegionId> {
         let is_there = |node: &NodeId| self.nodes[node].health != Health::Silent;

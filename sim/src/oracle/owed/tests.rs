@@ -63,6 +63,23 @@ impl World {
 }
 
 #[test]
+fn a_node_without_its_log_is_owed_replicas_only_if_it_can_rejoin() {
+    let goal = |dead: u64| {
+        let mut world = world(5, &[&[1, 2, 3, 4, 5], &[1, 2, 3], &[4]]);
+        world
+            .regions
+            .values_mut()
+            .filter_map(|it| it.replicas.get_mut(&NodeId(1)))
+            .for_each(|it| *it = Replica::Broken);
+        world.node(dead).health = Health::Silent;
+        world.note_rejoining(&BTreeSet::from([NodeId(1)]));
+        world.goal()
+    };
+    // Table 2 has no majority without n1 and n2. Table 3 has none without n4, but n1 has no replica of it.
+    assert_eq!([2, 4].map(goal), [Err(Skip::NoFreeNode), Ok((3, 4))]);
+}
+
+#[test]
 fn an_excuse_covers_only_its_region() {
     let mut world = world(3, &[&[1, 2, 3], &[3], &[1]]);
     world.node(3).health = Health::Silent;

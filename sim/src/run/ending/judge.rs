@@ -374,7 +374,7 @@ impl Finale {
             let state = if watch.world.is_silent(*node, &watch.owed.core) { Health::Silent } else { machine.health };
             lines.push(match state {
                 Health::Silent => format!("sick: {node} is silent"),
-                Health::Impaired => format!("sick: the disk of {node} fails, hangs or is full"),
+                Health::Impaired => format!("sick: the disk of {node} fails, hangs, is full or has no store"),
                 Health::Full => format!("sick: the disk of {node} is full"),
                 Health::Works => format!("sick: {node} has a poor link or a slow disk"),
             });

@@ -24,13 +24,24 @@ impl Finale {
         let files = BTreeMap::from_iter(members.iter().map(|node| (*node, self.cluster.disk(*node).files())));
         let pairs = members.iter().flat_map(|a| members.iter().filter(move |b| a < *b).map(move |b| (*a, *b)));
         let defs = Vec::from_iter(self.hub.state().meta.regions().cloned());
-        World {
+        let mut world = World {
             nodes: members.iter().map(|node| (*node, self.machine(*node, &files[node]))).collect(),
             links: pairs.filter_map(|(a, b)| Some(((a, b), self.link(a, b)?))).collect(),
             regions: defs.iter().map(|def| (def.id, self.group(def, &files))).collect(),
             timers: self.timers(&members),
             log_bytes: files.values().map(|files| bytes_in(files, "log/")).max().unwrap_or(0),
-        }
+        };
+        let rejoining = members.iter().copied().filter(|node| self.must_rejoin(*node, &files[node]));
+        world.note_rejoining(&rejoining.collect());
+        world
+    }
+
+    /// Whether a fault has erased or corrupted the node's log, and the node has opened no replica since its start.
+    fn must_rejoin(&self, node: NodeId, files: &[FileInfo]) -> bool {
+        let state = self.hub.state();
+        let is_log = |path: &String| path.starts_with("log/");
+        let is_erased = state.model.replicas.was_wiped_in_part(node) && !files.iter().any(|file| is_log(&file.path));
+        state.model.replicas.is_starting(node) && (is_erased || state.truth().disk(node).corrupted.iter().any(is_log))
     }
 
     /// The newest entry that a replica of each region has applied.
