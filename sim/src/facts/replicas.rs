@@ -26,8 +26,8 @@ pub(crate) struct Replicas {
     wiped: BTreeSet<(NodeId, ReplicaId)>,
     /// The nodes that have lost a log or a replica, and have kept their disk.
     wiped_in_part: BTreeSet<NodeId>,
-    /// The nodes that have neither opened a replica nor rejoined since their last start.
-    starting: BTreeSet<NodeId>,
+    /// See [`Replicas::is_opening`].
+    opening: BTreeSet<NodeId>,
 }
 
 /// The state of one replica, according to its events.
@@ -185,9 +185,9 @@ impl Replicas {
         self.wiped_in_part.contains(&node)
     }
 
-    /// Whether the node has neither opened a replica nor rejoined since its last start.
-    pub fn is_starting(&self, node: NodeId) -> bool {
-        self.starting.contains(&node)
+    /// Whether the node has started or begun to reopen a replica, and has neither opened one nor rejoined since.
+    pub fn is_opening(&self, node: NodeId) -> bool {
+        self.opening.contains(&node)
     }
 
     /// The replicas that the engine has not erased, with their regions.
@@ -225,7 +225,7 @@ impl Replicas {
     /// Follows a replica from its creation to its drop, with its damage.
     fn follow_life(&mut self, node: NodeId, event: &Event) {
         match *event {
-            Event::NodeStarted { .. } => _ = self.starting.insert(node),
+            Event::NodeStarted { .. } => _ = self.opening.insert(node),
             Event::ReplicaCreated { region, replica } => {
                 let state = self.state(replica);
                 state.region.get_or_insert(region);
@@ -233,7 +233,10 @@ impl Replicas {
                 self.wiped.remove(&(node, replica));
             }
             Event::ReplicaOpened { region, replica, flushed, .. } => self.open(node, region, replica, flushed),
-            Event::ReplicaReopening { replica, .. } => self.update(replica, |it| it.is_out_of_reach = true),
+            Event::ReplicaReopening { replica, .. } => {
+                self.opening.insert(node);
+                self.update(replica, |it| it.is_out_of_reach = true);
+            }
             Event::ReplicaClosed { replica, .. } => {
                 self.state(replica).is_closed = true;
                 self.update(replica, |it| it.is_out_of_reach = true);
@@ -245,7 +248,7 @@ impl Replicas {
             }
             Event::ReplicaMended { replica, .. } => self.state(replica).is_broken = false,
             Event::NodeRejoined { .. } => {
-                self.starting.remove(&node);
+                self.opening.remove(&node);
                 let copies = self.states.values_mut().filter_map(|state| state.stored.as_mut());
                 copies.for_each(|copy| copy.is_given_up |= copy.node == node);
             }
@@ -256,7 +259,7 @@ impl Replicas {
     fn open(&mut self, node: NodeId, region: RegionId, replica: ReplicaId, flushed: Option<LogId>) {
         self.opened.entry(region).or_default().insert(replica);
         self.hosts.insert((region.table(), node));
-        self.starting.remove(&node);
+        self.opening.remove(&node);
         // A replica of meta that opens no longer counts as wiped: it can rebuild a lost catalog file from a complete
         // log.
         if region == RegionId::META {

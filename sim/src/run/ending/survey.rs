@@ -36,12 +36,12 @@ impl Finale {
         world
     }
 
-    /// Whether a fault has erased or corrupted the node's log, and the node has opened no replica since its start.
+    /// Whether a fault has erased or corrupted the node's log, and the node has not got past opening it.
     fn must_rejoin(&self, node: NodeId, files: &[FileInfo]) -> bool {
         let state = self.hub.state();
         let is_log = |path: &String| path.starts_with("log/");
         let is_erased = state.model.replicas.was_wiped_in_part(node) && !files.iter().any(|file| is_log(&file.path));
-        state.model.replicas.is_starting(node) && (is_erased || state.truth().disk(node).corrupted.iter().any(is_log))
+        state.model.replicas.is_opening(node) && (is_erased || state.truth().disk(node).corrupted.iter().any(is_log))
     }
 
     /// The newest entry that a replica of each region has applied.
