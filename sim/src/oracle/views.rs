@@ -202,8 +202,9 @@ impl ViewOracle {
     fn excuse_for(&self, model: &Model, event: &Event) -> Option<Skip> {
         let of_region = event.region().and_then(|region| excuse::doomed_view(model, region.table()));
         let Event::LegFailed { view, .. } = event else { return of_region };
-        let mut named = model.tables().filter(|one| one.name == *view);
-        of_region.or_else(|| named.find_map(|one| excuse::doomed_view(model, one.id)))
+        // The event has only the view's name, which a later view may have taken.
+        let named = model.tables().filter(|one| one.name == *view);
+        of_region.or_else(|| named.map(|one| excuse::doomed_view(model, one.id)).reduce(Option::and)?)
     }
 
     /// Meta has lost entries, which may have stopped or replaced any view. `meta` is what is left.

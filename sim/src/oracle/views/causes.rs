@@ -16,6 +16,7 @@ use engine::types::{Alteration, LegId, RegionId, Source, TableId};
 use super::{
     Absorbed, FillOracle, Frontier, Model, NAME, Skip, ViewOracle, Violation, fail, newest, query_of, sources,
 };
+use crate::oracle::excuse;
 
 /// A row takes at most this many times its bytes in the log, when a region retains or sends it.
 const GROWTH: u64 = 64;
@@ -95,7 +96,7 @@ impl ViewOracle {
         });
         for view in model.tables().filter(|view| view.name == name && view.view.is_some()) {
             // Its query may no longer fit the feeder's rows.
-            if self.is_outdated(view.id) {
+            if self.is_outdated(view.id) || excuse::doomed_view(model, view.id).is_some() {
                 continue;
             }
             let lags = |source: &Source| {
