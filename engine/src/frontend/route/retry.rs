@@ -4,7 +4,7 @@
 //!
 //! 1. [`Retry::begin_refresh`]: should meta say where the replicas are now?
 //! 2. [`Retry::plan`]: which node gets the request, for how long, and with which [`Caution`]?
-//! 3. [`Retry::judge`]: which [`Rule`] applies to the error? [`Retry::advance`] then names the next node and the wait.
+//! 3. [`Retry::classify`]: which [`Rule`] applies to the error? [`Retry::advance`] then names the next node and the wait.
 
 #[cfg(test)]
 mod tests;
@@ -48,11 +48,11 @@ pub(super) struct Retry {
     /// The node of the next attempt.
     node: NodeId,
     /// The timeout of the first attempt, and of the next one.
-    patience_min: Duration,
-    patience: Duration,
+    timeout_min: Duration,
+    timeout: Duration,
     /// An election that began with the request is over after this time.
     election: Duration,
-    pauses: Pauses,
+    backoff: Pauses,
     /// An earlier attempt may have been applied.
     is_uncertain: bool,
     /// Failed attempts since the last refresh.
@@ -181,16 +181,16 @@ impl Retry {
 
         // Rows travel to the leader, and from there to its followers.
         let travel = 2 * Options::travel_time(request.added_bytes.unwrap_or(0));
-        let patience = Duration::from_millis(options.rpc_timeout_ms) + travel;
+        let timeout = Duration::from_millis(options.rpc_timeout_ms) + travel;
         Some(Retry {
             is_meta: group == RegionId::META,
             request,
             turns,
             node,
-            patience_min: patience,
-            patience,
+            timeout_min: timeout,
+            timeout,
             election: Duration::from_millis(options.election_max_ms).min(left / 2),
-            pauses: options.pauses(),
+            backoff: options.pauses(),
             is_uncertain: false,
             in_vain: 0,
             hops: 0,
@@ -252,8 +252,8 @@ impl Retry {
     /// The next attempt. `health` is that of its node. The request is `age` old, and has `left` to its deadline.
     pub fn plan(&self, health: Health, age: Duration, left: Duration) -> Attempt {
         // Leave time for another node.
-        let share = (left / 2).max(self.patience_min).min(left);
-        let within = self.patience.min(share).max(Duration::from_millis(1));
+        let share = (left / 2).max(self.timeout_min).min(left);
+        let within = self.timeout.min(share).max(Duration::from_millis(1));
 
         let count = self.turns.nodes.len();
         let has_successor = count > 2;
@@ -271,7 +271,7 @@ impl Retry {
     }
 
     /// The rule for a failure. Unless that is [`Rule::GiveUp`], [`Retry::advance`] follows.
-    pub fn judge(&mut self, failure: &Failure) -> Rule {
+    pub fn classify(&mut self, failure: &Failure) -> Rule {
         let Failure { attempt, error, .. } = *failure;
         if self.request.added_bytes.is_some()
             && let Some(step) = self.disks.record(attempt.node, error, self.turns.nodes.len())
@@ -308,7 +308,7 @@ impl Retry {
                 (Some(leader), self.hops > count)
             }
             Rule::MoreTime => {
-                self.patience = self.patience.saturating_mul(2);
+                self.timeout = self.timeout.saturating_mul(2);
                 (Some(self.node), true)
             }
             Rule::LostAnswer => (None, self.record_lost_answer(failure)),
@@ -325,7 +325,7 @@ impl Retry {
         if *rule != Rule::Missing {
             self.missing = 0;
         }
-        let lease_wait = self.patience_min / 8..self.patience_min;
+        let lease_wait = self.timeout_min / 8..self.timeout_min;
         if matches!(failure.error, Error::Busy { .. }) && failure.took.is_some_and(|took| lease_wait.contains(&took)) {
             self.held_by = Some(self.node);
         }
@@ -335,7 +335,7 @@ impl Retry {
         if must_wait {
             self.hops = 0;
         }
-        Next { node: self.node, wait: must_wait.then(|| self.pauses.next_pause()) }
+        Next { node: self.node, wait: must_wait.then(|| self.backoff.next_pause()) }
     }
 
     /// Returns whether to pause.
@@ -345,7 +345,7 @@ impl Retry {
         // A node that still answers its beats is only slow.
         let is_queued = self.request.is_batch && !failure.is_silent;
         if (self.request.is_large || is_queued) && failure.has_timed_out() {
-            self.patience = self.patience.saturating_mul(2);
+            self.timeout = self.timeout.saturating_mul(2);
         }
 
         // A statement at meta may take longer than one attempt. The node that gave the hint to meta's leader is known

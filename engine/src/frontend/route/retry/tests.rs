@@ -35,7 +35,7 @@ fn fail_on(retry: &mut Retry, health: Health, error: &Error, took_ms: u64) -> (R
     let attempt = plan(retry, health);
     let took = (!attempt.is_skipped()).then_some(Duration::from_millis(took_ms));
     let failure = Failure { attempt, error, took, is_silent: health.is_silent };
-    let rule = retry.judge(&failure);
+    let rule = retry.classify(&failure);
     let next = retry.advance(&rule, &failure);
     (rule, next.node.0, next.wait.unwrap_or_default().as_millis())
 }
@@ -78,7 +78,7 @@ fn a_leader_that_ran_out_of_time_for_a_write_gets_twice_as_much() {
 
 #[test]
 fn an_attempt_leaves_time_for_another_node() {
-    let retry = Retry { patience: MINUTE, ..retry(region(), write()) };
+    let retry = Retry { timeout: MINUTE, ..retry(region(), write()) };
     let within = |left| retry.plan(WELL, Duration::ZERO, Duration::from_secs(left)).within.as_secs();
     assert_eq!([20, 3, 1].map(within), [10, 2, 1]);
 }
@@ -181,5 +181,5 @@ fn any_other_error_is_final() {
     let mut retry = retry(region(), write());
     let error = &Error::SchemaChanged { region: region(), version: 2 };
     let failure = Failure { attempt: plan(&retry, WELL), error, took: Some(Duration::ZERO), is_silent: false };
-    assert_eq!(retry.judge(&failure), Rule::GiveUp);
+    assert_eq!(retry.classify(&failure), Rule::GiveUp);
 }
