@@ -13,6 +13,9 @@ use crate::types::ViewReads;
 
 const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
+/// The default of [`FullOptions::memtable_bulk_rows`].
+pub(crate) const BULK_ROWS: u64 = 1_024;
+
 /// All options of a node. A new option is a field here. In a file, its key stands among those of `base`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -47,6 +50,14 @@ pub struct FullOptions {
     /// Running statements get half of it. 0: the node stops at once.
     #[serde(default = "drain_timeout_ms")]
     pub drain_timeout_ms: u64,
+    /// A write or a fill's batch of at least this many rows stays in columns until its flush, without an index entry for
+    /// each row. That flush writes each part of a view to its own file.
+    #[serde(default = "memtable_bulk_rows")]
+    pub memtable_bulk_rows: u64,
+}
+
+fn memtable_bulk_rows() -> u64 {
+    BULK_ROWS
 }
 
 fn drain_timeout_ms() -> u64 {
@@ -95,6 +106,7 @@ impl From<Options> for FullOptions {
             sink_interval_ms: sink_interval_ms(),
             trash_keep_ms: trash_keep_ms(),
             drain_timeout_ms: drain_timeout_ms(),
+            memtable_bulk_rows: memtable_bulk_rows(),
         }
     }
 }
@@ -116,8 +128,11 @@ impl DerefMut for FullOptions {
 impl FullOptions {
     /// As [`Options::validate`], for all options.
     pub fn validate(&self) -> Result<(), Error> {
-        if self.view_switch_ms == 0 {
-            return Err(Error::invalid(Invalid::Option, "view_switch_ms = 0: must be at least 1"));
+        for (name, value) in [("view_switch_ms", self.view_switch_ms), ("memtable_bulk_rows", self.memtable_bulk_rows)]
+        {
+            if value == 0 {
+                return Err(Error::invalid(Invalid::Option, format!("{name} = 0: must be at least 1")));
+            }
         }
         if !matches!(self.scrub_period_ms, 0 | 100..=YEAR_MS) {
             let message = format!("scrub_period_ms = {}: must be 0, or 100 to {YEAR_MS}", self.scrub_period_ms);

@@ -13,6 +13,7 @@ use crate::error::{Error, Result};
 use crate::event::{Event, Metadata};
 use crate::protocol::region::{ViewChange, WriteAnswer, WriteRequest};
 use crate::raft::{Change, Machine, Membership, Snapshot};
+use crate::storage::memtable::Sequences;
 use crate::types::{Key, LogId, Op, ProcedureId, Sequence, decode_batch, encode_keys};
 
 #[async_trait]
@@ -55,7 +56,7 @@ impl Machine for Region {
 /// The decision on a write.
 pub(super) enum Verdict {
     /// Write these rows and index entries.
-    Write { rows: RecordBatch, keys: Vec<Key>, ops: Vec<Op>, entries: Vec<Entries> },
+    Write { rows: RecordBatch, ops: Vec<Op>, entries: Vec<Entries> },
     /// It writes nothing, and has this outcome.
     Decided(Outcome),
 }
@@ -89,8 +90,8 @@ impl Region {
         let verdict = self.judge(&write).await?;
         Ok(self.finish(id, command, |state| {
             let outcome = match verdict {
-                Verdict::Write { rows, keys, ops, entries } => {
-                    let answer = state.write(rows, keys, &ops, entries);
+                Verdict::Write { rows, ops, entries } => {
+                    let answer = state.write(rows, &ops, entries);
                     if let Some(file) = write.file {
                         state.side.ingested.record(file, answer, files);
                     }
@@ -156,7 +157,8 @@ impl Region {
 
         let rows = decode_batch(&write.rows, &schema.to_arrow())
             .map_err(|err| Error::Damaged { file: "log".into(), message: err.to_string() })?;
-        let keys = encode_keys(&rows, &schema.key());
+        let needs_keys = !write.expected.is_empty() || !schema.indexes().is_empty();
+        let keys = if needs_keys { encode_keys(&rows, &schema.key()) } else { Vec::new() };
         if !write.expected.is_empty() {
             let changed = self.changed(&keys, &write.expected).await?;
             if !changed.is_empty() {
@@ -176,7 +178,7 @@ impl Region {
             Err(err) => return Err(self.until_repaired(err).await),
             Ok(entries) => entries,
         };
-        Ok(Verdict::Write { rows, keys, ops, entries })
+        Ok(Verdict::Write { rows, ops, entries })
     }
 
     /// Positions of the rows whose newest version is not the expected one.
@@ -250,17 +252,11 @@ impl Region {
 }
 
 impl State {
-    pub(super) fn write(
-        &mut self,
-        rows: RecordBatch,
-        keys: Vec<Key>,
-        ops: &[Op],
-        entries: Vec<Entries>,
-    ) -> WriteAnswer {
+    pub(super) fn write(&mut self, rows: RecordBatch, ops: &[Op], entries: Vec<Entries>) -> WriteAnswer {
         let count = rows.num_rows();
         let first = Sequence(self.side.sequence.0 + 1);
         self.index(entries, first);
-        self.version.mutable.write(rows, keys, ops, first);
+        self.version.mutable.insert(rows, ops, Sequences::From(first), self.bulk_rows);
         self.side.sequence = Sequence(self.side.sequence.0 + count as u64);
         WriteAnswer { rows: count as u64, sequence: self.side.sequence }
     }

@@ -107,7 +107,7 @@ impl Region {
         let outcome = self.finish(id, command, |state| {
             let answer = match verdict {
                 Some(Verdict::Decided(outcome)) => return encode_outcome(&outcome),
-                Some(Verdict::Write { rows, keys, ops, entries }) => state.write(rows, keys, &ops, entries),
+                Some(Verdict::Write { rows, ops, entries }) => state.write(rows, &ops, entries),
                 None => state.no_rows(),
             };
             state.with_progress(|progress| progress.advance(&spans, &epochs));

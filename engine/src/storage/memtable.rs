@@ -4,6 +4,7 @@
 //! last, so a read at a fixed sequence is stable. A *frozen* memtable takes no more writes.
 
 mod index;
+mod runs;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,12 +13,14 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use arrow::array::{Array, RecordBatch};
 use arrow::error::ArrowError;
 
-use self::index::{BULK_ROWS, Cursor, ENTRY_BYTES, Index, InternalKey, Slot};
+use self::index::{Cursor, ENTRY_BYTES, Entry, Index, InternalKey, Slot};
+use self::runs::Bulk;
 use super::range::Hidden;
 use super::rows::{Rows, cell_bytes, gather, timestamps};
 use super::scan::Plan;
 use super::shape::Shape;
-use crate::types::{Key, Op, ROW_BYTES, Schema, Sequence, encode_keys};
+use crate::options::BULK_ROWS;
+use crate::types::{FlatKeys, Key, Op, ROW_BYTES, Schema, Sequence, encode_keys};
 
 /// A scan steps over so many unwanted versions in a row, and then seeks.
 const STEPS_MAX: usize = 8;
@@ -25,6 +28,19 @@ const STEPS_MAX: usize = 8;
 /// In a scan that folds a row's versions into one, a batch ends after this many older versions of one row. The merge
 /// may then skip the others.
 const FOLDED_MAX: usize = 256;
+
+/// A lookup of fewer keys expects that many other lookups follow.
+const FEW_KEYS: usize = 1_024;
+
+/// The sequences of a write's rows.
+#[derive(Debug)]
+pub(crate) enum Sequences {
+    /// They count up from this one, which is greater than every sequence in the memtable.
+    From(Sequence),
+    /// One for each row. An index entry has the sequence of its row, which may be old. A key must not get the same
+    /// sequence twice.
+    Each(Vec<Sequence>),
+}
 
 /// Versions of rows in memory.
 #[derive(Debug)]
@@ -63,10 +79,7 @@ impl Memtable {
     /// # Panics
     /// If `batch`, `keys` and `ops` differ in length, or `first` is not greater than every sequence in the memtable.
     pub fn write(&self, batch: RecordBatch, keys: Vec<Key>, ops: &[Op], first: Sequence) {
-        let before = self.sequences();
-        assert!(before.is_none_or(|(_, newest)| newest < first), "{first} is not newer than {before:?}");
-        let sequences: Vec<Sequence> = (0..keys.len() as u64).map(|row| Sequence(first.0 + row)).collect();
-        self.add(batch, keys, ops, &sequences);
+        self.insert_keyed(batch, FlatKeys::copy_of(&keys), ops, Sequences::From(first), BULK_ROWS);
     }
 
     /// Adds versions with explicit sequences. An index entry has the sequence of its row, which may be old. A key must
@@ -75,11 +88,31 @@ impl Memtable {
     /// # Panics
     /// If `batch`, `keys`, `ops` and `sequences` differ in length.
     pub fn add(&self, batch: RecordBatch, keys: Vec<Key>, ops: &[Op], sequences: &[Sequence]) {
-        let rows = (batch.num_rows(), batch.num_rows(), batch.num_rows());
-        assert_eq!(rows, (keys.len(), ops.len(), sequences.len()), "one key, one op and one sequence a row");
-        let (Some(first), Some(last)) = (sequences.iter().min().copied(), sequences.iter().max().copied()) else {
-            return;
+        self.insert_keyed(batch, FlatKeys::copy_of(&keys), ops, Sequences::Each(sequences.to_vec()), BULK_ROWS);
+    }
+
+    /// Adds one version for each row of `batch`. With at least `bulk_rows` rows it is a *bulk write*, which stays in
+    /// columns.
+    pub(crate) fn insert(&self, batch: RecordBatch, ops: &[Op], sequences: Sequences, bulk_rows: u64) {
+        let keys = FlatKeys::of(&batch, &self.schema.key());
+        self.insert_keyed(batch, keys, ops, sequences, bulk_rows);
+    }
+
+    fn insert_keyed(&self, batch: RecordBatch, keys: FlatKeys, ops: &[Op], sequences: Sequences, bulk_rows: u64) {
+        let rows = batch.num_rows();
+        assert_eq!((rows, rows), (keys.len(), ops.len()), "one key and one op a row");
+        let ends = match &sequences {
+            Sequences::From(first) => {
+                let before = self.sequences();
+                assert!(before.is_none_or(|(_, newest)| newest < *first), "{first} is not newer than {before:?}");
+                rows.checked_sub(1).map(|last| (*first, sequences.of(last)))
+            }
+            Sequences::Each(each) => {
+                assert_eq!(rows, each.len(), "one sequence a row");
+                each.iter().copied().min().zip(each.iter().copied().max())
+            }
         };
+        let Some((first, last)) = ends else { return };
 
         let mut content = self.lock();
         content.sequences = Some(match content.sequences {
@@ -92,21 +125,33 @@ impl Memtable {
             let max = times.iter().copied().max().expect("there are rows");
             content.times = Some(content.times.map_or((min, max), |(least, most)| (least.min(min), most.max(max))));
         }
-        content.bytes += batch_bytes(&batch) + keys.iter().map(|key| key.0.len() + ENTRY_BYTES).sum::<usize>();
+        content.bytes += batch_bytes(&batch);
         let number = u32::try_from(content.batches.len()).expect("a memtable is flushed long before 2^32 writes");
         content.batches.push(Arc::new(batch));
         content.firsts.push(first);
 
-        content.index.add(keys.into_iter().enumerate().map(|(row, key)| {
-            (InternalKey::new(key, sequences[row]), Slot { op: ops[row], batch: number, row: row as u32 })
-        }));
+        if rows as u64 >= bulk_rows {
+            let bulk = Bulk { batch: number, keys, ops: ops.to_vec(), sequences };
+            content.bytes += bulk.bytes();
+            return content.index.runs.add(bulk);
+        }
+        for (row, op) in ops.iter().enumerate() {
+            let (key, slot) = (keys.key(row), Slot { op: *op, batch: number, row: row as u32 });
+            content.bytes += key.0.len() + ENTRY_BYTES;
+            content.index.tree.insert(InternalKey::new(key, sequences.of(row)), slot);
+        }
+    }
+
+    /// Whether it has a [bulk write](Memtable::insert).
+    pub(crate) fn has_bulk(&self) -> bool {
+        self.content().index.runs.len() > 0
     }
 
     /// The newest version of `key` that is not newer than `upto`.
     pub fn newest(&self, key: &Key, upto: Sequence) -> Option<(Sequence, Op)> {
         let content = self.for_lookups();
         let mut versions = content.index.read(&InternalKey::new(key.clone(), upto), Some(key));
-        versions.next_if(|found| found.key == *key).map(|(found, slot)| (found.sequence.0, slot.op))
+        versions.next_if(|found| found.key == key.0).map(|found| (found.sequence, found.slot().op))
     }
 
     /// The keys of the versions in `(since, upto]`, in write order. Valid only for rows from [`Memtable::write`].
@@ -147,13 +192,14 @@ impl Memtable {
 
     /// The least and the greatest key in it.
     pub fn keys(&self) -> Option<(Key, Key)> {
-        self.content().index.bounds().map(|(first, last)| (first.clone(), last.clone()))
+        self.content().index.bounds()
     }
 
     /// Whether it has a key from `first` to `last`, both included.
     pub fn has_any(&self, first: &Key, last: &Key) -> bool {
         let content = self.content();
-        content.index.read(&InternalKey::newest(first.clone()), Some(last)).next_if(|next| next.key <= *last).is_some()
+        let mut versions = content.index.read(&InternalKey::newest(first.clone()), Some(last));
+        versions.next_if(|next| next.key <= &last.0[..]).is_some()
     }
 
     /// The earliest and the latest time in it, in the unit of the TIME INDEX; none without rows or TIME INDEX.
@@ -181,11 +227,11 @@ impl Memtable {
     /// The content, ready for a read from `first` to `last`.
     fn for_range(&self, first: &InternalKey, last: Option<&Key>) -> RwLockReadGuard<'_, Content> {
         let content = self.content();
-        if !content.index.is_scattered(first, last) {
+        if !content.index.runs.are_scattered(first.order(), last) {
             return content;
         }
         drop(content);
-        self.lock().index.merge();
+        self.lock().index.runs.merge();
         self.content()
     }
 
@@ -275,7 +321,7 @@ impl MemtableScan {
     /// The versions that are not read yet.
     fn unread<'a>(&self, content: &'a Content) -> Cursor<'a> {
         let mut versions = content.index.read(&self.from, self.plan.range.below.as_ref());
-        versions.next_if(|version| self.is_behind && *version == self.from);
+        versions.next_if(|version| self.is_behind && version.order() == self.from.order());
         versions
     }
 
@@ -288,28 +334,30 @@ impl MemtableScan {
         let mut ranges = self.plan.ranges_from(&self.from.key).unwrap_or_default();
         let mut versions = self.unread(&content);
         let (mut passed, mut folded) = (0, 0);
+        let (wants_newest, folds) = (self.plan.wants_newest(), self.plan.folds());
         while found.keys.len() < batch_rows
             && folded < FOLDED_MAX
-            && let Some((version, slot)) = versions.next_if(|version| !self.is_behind_all(&version.key))
+            && let Some(version) = versions.next_if(|version| !self.is_behind_all(version.key))
         {
-            ranges = &ranges[ranges.iter().take_while(|range| range.end <= version.key).count()..];
-            if let Some(next) = ranges.first().filter(|next| version.key < next.start) {
+            ranges = &ranges[ranges.iter().take_while(|range| &range.end.0[..] <= version.key).count()..];
+            if let Some(next) = ranges.first().filter(|next| version.key < &next.start.0[..]) {
                 versions.seek(&InternalKey::newest(next.start.clone()));
                 continue;
             }
 
-            let is_same_row = found.keys.last().or(before) == Some(&version.key);
-            let is_too_old = (is_same_row && self.plan.wants_newest()) || version.sequence.0 <= self.plan.since;
-            if !is_too_old && version.sequence.0 <= self.upto {
-                found.take(&content, self.upto, version, slot);
-                (passed, folded) = (0, if is_same_row && self.plan.folds() { folded + 1 } else { 0 });
+            let is_same_row =
+                (wants_newest || folds) && found.keys.last().or(before).is_some_and(|last| last.0 == version.key);
+            let is_too_old = (is_same_row && wants_newest) || version.sequence <= self.plan.since;
+            if !is_too_old && version.sequence <= self.upto {
+                found.take(&content, self.upto, &version);
+                (passed, folded) = (0, if is_same_row && folds { folded + 1 } else { 0 });
                 continue;
             }
 
             // A hot row has any number of unwanted versions.
             passed += 1;
             if passed % STEPS_MAX == 0 {
-                versions.seek(&InternalKey::new(version.key.clone(), if is_too_old { Sequence(0) } else { self.upto }));
+                versions.seek(&InternalKey::new(version.owned_key(), if is_too_old { Sequence(0) } else { self.upto }));
             }
         }
         found
@@ -323,7 +371,7 @@ impl MemtableScan {
     /// The next versions of the keys in `only`, with one lookup for each key.
     fn find(&self, only: &[Key]) -> Found {
         let batch_rows = self.batch_rows();
-        let content = match only.len() < BULK_ROWS {
+        let content = match only.len() < FEW_KEYS {
             true => self.memtable.for_lookups(),
             false => self.memtable.for_range(&self.from, self.plan.range.below.as_ref()),
         };
@@ -332,22 +380,22 @@ impl MemtableScan {
         let most = if self.plan.wants_newest() { 1 } else { usize::MAX };
         for key in &only[only.partition_point(|one| *one < self.from.key)..] {
             // A batch ends only between keys.
-            if found.keys.len() >= batch_rows || self.is_behind_all(key) {
+            if found.keys.len() >= batch_rows || self.is_behind_all(&key.0) {
                 break;
             }
             if most == 1 && self.taken() == Some(key) {
                 continue;
             }
             versions.seek(&InternalKey::new(key.clone(), self.upto));
-            let is_wanted = |version: &InternalKey| version.key == *key && version.sequence.0 > self.plan.since;
+            let is_wanted = |version: &Entry| version.key == key.0 && version.sequence > self.plan.since;
             let wanted = std::iter::from_fn(|| versions.next_if(is_wanted));
-            wanted.take(most).for_each(|(version, slot)| found.take(&content, self.upto, version, slot));
+            wanted.take(most).for_each(|version| found.take(&content, self.upto, &version));
         }
         found
     }
 
-    fn is_behind_all(&self, key: &Key) -> bool {
-        self.plan.range.below.as_ref().is_some_and(|below| key >= below)
+    fn is_behind_all(&self, key: &[u8]) -> bool {
+        self.plan.range.below.as_ref().is_some_and(|below| key >= &below.0[..])
     }
 }
 
@@ -361,23 +409,28 @@ struct Found {
     batches: Vec<Arc<RecordBatch>>,
     /// Maps the memtable's batch numbers to positions in `batches`.
     places: BTreeMap<u32, usize>,
+    /// The entry of `places` for the last version.
+    last_place: Option<(u32, usize)>,
 }
 
 impl Found {
     /// Takes a version, unless it is newer than `upto`.
-    fn take(&mut self, content: &Content, upto: Sequence, version: &InternalKey, slot: &Slot) {
-        let (key, Reverse(sequence)) = (&version.key, &version.sequence);
-        if *sequence > upto {
+    fn take(&mut self, content: &Content, upto: Sequence, version: &Entry) {
+        if version.sequence > upto {
             return;
         }
-        let batches = &mut self.batches;
-        let place = *self.places.entry(slot.batch).or_insert_with(|| {
-            batches.push(content.batches[slot.batch as usize].clone());
-            batches.len() - 1
-        });
+        let (slot, batches) = (version.slot(), &mut self.batches);
+        let place = match self.last_place {
+            Some((batch, place)) if batch == slot.batch => place,
+            _ => *self.places.entry(slot.batch).or_insert_with(|| {
+                batches.push(content.batches[slot.batch as usize].clone());
+                batches.len() - 1
+            }),
+        };
+        self.last_place = Some((slot.batch, place));
         self.picked.push((place, slot.row as usize));
-        self.keys.push(key.clone());
-        self.sequences.push(*sequence);
+        self.keys.push(version.owned_key());
+        self.sequences.push(version.sequence);
         self.ops.push(slot.op);
     }
 }

@@ -19,7 +19,7 @@ use super::memtable::{Memtable, MemtableScan};
 use super::range::Hidden;
 use super::rows::{Rows, batch, gather};
 use super::rules::Rules;
-use super::scan::{Plan, Retention, Scan, Versions};
+use super::scan::{KeyRange, Plan, Retention, Scan, Versions};
 use super::sst::{Sst, SstScan};
 use crate::error::{Error, IoKind, Result};
 use crate::types::{Key, Op, Position, Sequence};
@@ -174,6 +174,18 @@ impl Merge {
         batch_rows: usize,
     ) -> Merge {
         Merge::new(Plan::whole_rows(Versions::All, rules, None, batch_rows), memtables, ssts)
+    }
+
+    /// As [`Merge::all_versions`], for the keys in `range`.
+    pub(crate) fn versions_within(
+        rules: &Arc<Rules>,
+        memtables: impl IntoIterator<Item = Arc<Memtable>>,
+        range: KeyRange,
+        batch_rows: usize,
+    ) -> Merge {
+        let mut plan = Plan::whole_rows(Versions::All, rules, None, batch_rows);
+        plan.range = range;
+        Merge::new(plan, memtables, [])
     }
 
     /// The times of all versions of all rows.

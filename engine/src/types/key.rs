@@ -123,6 +123,7 @@ pub fn encode_keys(batch: &RecordBatch, key: &[usize]) -> Vec<Key> {
 }
 
 /// The row keys of a batch in one buffer. Reading one takes no reference count, which a [`Key`] does.
+#[derive(Debug)]
 pub(crate) struct FlatKeys {
     bytes: Bytes,
     /// Where each key starts, and where the last one ends.
@@ -153,6 +154,26 @@ impl FlatKeys {
         // Memtables and the cache do not count spare capacity.
         bytes.shrink_to_fit();
         FlatKeys { bytes: bytes.into(), starts }
+    }
+
+    pub(crate) fn copy_of(keys: &[Key]) -> FlatKeys {
+        let mut bytes = Vec::with_capacity(keys.iter().map(|key| key.0.len()).sum());
+        let mut starts = vec![0];
+        for key in keys {
+            bytes.extend_from_slice(&key.0);
+            starts.push(bytes.len());
+        }
+        FlatKeys { bytes: bytes.into(), starts }
+    }
+
+    /// The number of keys.
+    pub(crate) fn len(&self) -> usize {
+        self.starts.len() - 1
+    }
+
+    /// The memory of all keys.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.len() + size_of_val(self.starts.as_slice())
     }
 
     /// The bytes of a row's key.

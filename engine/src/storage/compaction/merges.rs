@@ -7,6 +7,9 @@
 //! 2. The adjacent small files of a run.
 //! 3. Adjacent small windows, which then share a file.
 //!
+//! A large flush is merged with its neighbours only when very many have piled up. So a fill or a load that writes in
+//! key order is not written again.
+//!
 //! The latest window is *active*, and so is any that is being written. Any other window has a fixed limit of runs.
 
 use std::cmp::Reverse;
@@ -19,6 +22,12 @@ use crate::storage::sst::FileMeta;
 
 /// Windows share a file up to this size. A read of one of them, or its expiry, then costs little more than before.
 const SHARED_BYTES: u64 = 8 << 20;
+
+/// A flush with this many rows is *large*, and so is one of [`COSTLY_BYTES`].
+const LARGE_FLUSH_ROWS: u64 = 65_536;
+
+/// Large flushes are merged when they are this many times as numerous as small files may be.
+const LARGE_FLUSH_FACTOR: usize = 8;
 
 /// Files are *remnants* if their footers make up at least `1 / REMNANT_PART` of their bytes.
 const REMNANT_PART: u64 = 8;
@@ -48,6 +57,7 @@ pub(super) fn pick(files: &[&FileMeta], strategy: &Strategy, leeway: Leeway) -> 
     let (scale, (_, newest)) = (Scale::of(files), sequences(files));
     let of_files = Rule::of_files(strategy.small_files, strategy.max_inputs);
     let of_files = if leeway.is_manual { of_files.of_any_size() } else { of_files };
+    let of_large_flushes = Rule::of_files(strategy.small_files.saturating_mul(LARGE_FLUSH_FACTOR), strategy.max_inputs);
 
     // Merge within a window, the latest first.
     let within = windows.iter().rev().find_map(|(window, files)| {
@@ -58,7 +68,11 @@ pub(super) fn pick(files: &[&FileMeta], strategy: &Strategy, leeway: Leeway) -> 
             true => Rule::of_runs(strategy.active_runs, strategy.max_inputs),
             false => Rule::of_runs(strategy.inactive_runs, strategy.max_inputs).of_any_size(),
         };
-        similar_runs(files, of_runs, scale).or_else(|| small_files(files, of_files, scale, strategy.output_bytes))
+        let adjacent = |rule, may_take| adjacent_files(files, rule, may_take, scale, strategy.output_bytes);
+        let is_small: fn(&FileMeta) -> bool = if leeway.is_manual { |_| true } else { |file| !is_large_flush(file) };
+        similar_runs(files, of_runs, scale)
+            .or_else(|| adjacent(of_files, is_small))
+            .or_else(|| adjacent(of_large_flushes, |_| true))
     });
 
     // Then let the earlier windows share files.
@@ -140,10 +154,24 @@ fn similar_runs<'a>(files: &[&'a FileMeta], rule: Rule, scale: Scale) -> Option<
     })
 }
 
-/// Adjacent files of one run that are due, and fit in one output.
-fn small_files<'a>(files: &[&'a FileMeta], rule: Rule, scale: Scale, output_bytes: u64) -> Option<Vec<&'a FileMeta>> {
+fn is_large_flush(file: &FileMeta) -> bool {
+    file.level == 0 && (file.bytes >= COSTLY_BYTES || file.rows >= LARGE_FLUSH_ROWS)
+}
+
+/// Adjacent files of one run that are due, and fit in one output. A file counts as too large unless it `may_take` it.
+fn adjacent_files<'a>(
+    files: &[&'a FileMeta],
+    rule: Rule,
+    may_take: fn(&FileMeta) -> bool,
+    scale: Scale,
+    output_bytes: u64,
+) -> Option<Vec<&'a FileMeta>> {
+    let part = |file: &[&FileMeta]| match may_take(file[0]) {
+        true => scale.part(file),
+        false => Part { bytes: u64::MAX, ..scale.part(file) },
+    };
     runs(files).into_iter().find_map(|run| {
-        let parts = Vec::from_iter(run.chunks(1).map(|file| scale.part(file)));
+        let parts = Vec::from_iter(run.chunks(1).map(part));
         Some(run[rule.among_adjacent(&parts, output_bytes)?].to_vec())
     })
 }

@@ -1,26 +1,22 @@
-//! The versions of a memtable in key order.
-//!
-//! Small writes go into a B-tree. A bulk write stays a sorted run, and runs are merged only when a read meets too many.
-//! In a load or a fill that read is often the flush, and one merge then replaces a search for each row.
+//! The versions of a memtable in key order. Small writes go into a B-tree, and bulk writes stay in [`Runs`].
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, btree_map};
 use std::iter::Peekable;
 
+use super::runs::{Place, Runs};
 use crate::types::{Key, Op, Sequence};
 
-/// A write of fewer rows is inserted key by key.
-pub(super) const BULK_ROWS: usize = 1_024;
-/// A read meets at most this many runs.
-const RUNS_MAX: usize = 4;
-
-/// Average memory of an entry. B-tree nodes are between half full and full, and a merge of runs needs a buffer.
-pub(super) const ENTRY_BYTES: usize = size_of::<Entry>() * 3 / 2;
+/// Average memory of an entry of the B-tree, whose nodes are between half full and full.
+pub(super) const ENTRY_BYTES: usize = size_of::<(InternalKey, Slot)>() * 3 / 2;
 
 /// Sorts versions by key, then newest first.
+pub(super) type Order<'a> = (&'a [u8], Reverse<Sequence>);
+
+/// An owned [`Order`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct InternalKey {
-    /// The key's first 16 bytes, padded with zeros. Most comparisons end here, without following a pointer.
+    /// See [`start_of`].
     start: [u64; 2],
     pub key: Key,
     pub sequence: Reverse<Sequence>,
@@ -34,90 +30,97 @@ pub(super) struct Slot {
     pub row: u32,
 }
 
-type Entry = (InternalKey, Slot);
-
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    tree: BTreeMap<InternalKey, Slot>,
-    runs: Vec<Vec<Entry>>,
+    pub tree: BTreeMap<InternalKey, Slot>,
+    pub runs: Runs,
 }
 
 /// Reads an index in order.
 pub(super) struct Cursor<'a> {
-    tree: &'a BTreeMap<InternalKey, Slot>,
+    index: &'a Index,
     in_tree: Peekable<btree_map::Range<'a, InternalKey, Slot>>,
     /// The unread part of each run.
-    runs: Vec<&'a [Entry]>,
+    in_runs: Vec<&'a [Place]>,
+}
+
+/// A version that a [`Cursor`] has reached.
+#[derive(Clone, Copy)]
+pub(super) struct Entry<'a> {
+    pub key: &'a [u8],
+    pub sequence: Sequence,
+    home: Home<'a>,
+}
+
+#[derive(Clone, Copy)]
+enum Home<'a> {
+    Tree(&'a Key, &'a Slot),
+    Run(&'a Runs, Place),
+}
+
+/// A key's first 16 bytes, padded with zeros. Most comparisons end there, without following a pointer.
+pub(super) fn start_of(key: &[u8]) -> [u64; 2] {
+    let start = key.first_chunk().copied().unwrap_or_else(|| {
+        let mut padded = [0; 16];
+        padded[..key.len()].copy_from_slice(key);
+        padded
+    });
+    let start = u128::from_be_bytes(start);
+    [(start >> 64) as u64, start as u64]
 }
 
 impl InternalKey {
     pub fn new(key: Key, sequence: Sequence) -> InternalKey {
-        let mut start = [0; 16];
-        let len = key.0.len().min(16);
-        start[..len].copy_from_slice(&key.0[..len]);
-        let (high, low) = start.split_at(8);
-        let word = |bytes: &[u8]| u64::from_be_bytes(bytes.try_into().expect("half of them"));
-        InternalKey { start: [word(high), word(low)], key, sequence: Reverse(sequence) }
+        InternalKey { start: start_of(&key.0), key, sequence: Reverse(sequence) }
     }
 
     /// The place before all versions of a key.
     pub fn newest(key: Key) -> InternalKey {
         InternalKey::new(key, Sequence(u64::MAX))
     }
+
+    pub fn order(&self) -> Order<'_> {
+        (&self.key.0, self.sequence)
+    }
+}
+
+impl Entry<'_> {
+    /// It shares its bytes with the other keys of its write.
+    pub fn owned_key(&self) -> Key {
+        match self.home {
+            Home::Tree(key, _) => key.clone(),
+            Home::Run(runs, place) => runs.key(place),
+        }
+    }
+
+    pub fn slot(&self) -> Slot {
+        match self.home {
+            Home::Tree(_, slot) => *slot,
+            Home::Run(runs, place) => runs.slot(place),
+        }
+    }
+
+    pub fn order(&self) -> Order<'_> {
+        (self.key, Reverse(self.sequence))
+    }
 }
 
 impl Index {
-    pub fn add(&mut self, entries: impl ExactSizeIterator<Item = Entry>) {
-        if entries.len() < BULK_ROWS {
-            return self.tree.extend(entries);
-        }
-        self.add_run(entries.collect());
-    }
-
-    fn add_run(&mut self, mut run: Vec<Entry>) {
-        // The stable sort finds the parts that are in order, and only merges them.
-        run.sort_by(|(a, _), (b, _)| a.cmp(b));
-        self.runs.push(run);
-    }
-
     pub fn len(&self) -> usize {
-        self.tree.len() + self.runs.iter().map(Vec::len).sum::<usize>()
+        self.tree.len() + self.runs.len()
     }
 
     /// The least and the greatest key.
-    pub fn bounds(&self) -> Option<(&Key, &Key)> {
-        let of_runs = self.runs.iter().flat_map(|run| [&run[0].0, &run[run.len() - 1].0]);
-        let ends = of_runs.chain(self.tree.keys().next()).chain(self.tree.keys().next_back());
-        Some((&ends.clone().min()?.key, &ends.max()?.key))
-    }
-
-    /// Whether a read from `first` to `last` should [merge](Index::merge) the runs before.
-    pub fn is_scattered(&self, first: &InternalKey, last: Option<&Key>) -> bool {
-        self.runs.len() > RUNS_MAX && self.runs_within(first, last).count() > RUNS_MAX
-    }
-
-    /// Merges the smallest runs. A larger one joins them unless it outweighs them, so an entry is seldom moved.
-    pub fn merge(&mut self) {
-        self.runs.sort_by_key(|run| Reverse(run.len()));
-        let rows_from = |at: usize| self.runs.iter().skip(at).map(Vec::len).sum::<usize>();
-        let stays = |at: &usize| self.runs.get(*at).is_some_and(|run| run.len() > 2 * rows_from(at + 1));
-        let kept = (0..RUNS_MAX / 2).take_while(stays).count();
-        if kept + 1 < self.runs.len() {
-            let mut merged = Vec::with_capacity(rows_from(kept));
-            self.runs.drain(kept..).for_each(|run| merged.extend(run));
-            self.add_run(merged);
-        }
+    pub fn bounds(&self) -> Option<(Key, Key)> {
+        let of_tree = self.tree.keys().next().into_iter().chain(self.tree.keys().next_back());
+        let ends = || self.runs.ends().chain(of_tree.clone().map(|end| end.key.clone()));
+        ends().min().zip(ends().max())
     }
 
     /// The versions from `first` on. Those after the key `last` are incomplete.
     pub fn read(&self, first: &InternalKey, last: Option<&Key>) -> Cursor<'_> {
-        let runs = self.runs_within(first, last).collect();
-        Cursor { tree: &self.tree, in_tree: self.tree.range(first..).peekable(), runs }
-    }
-
-    fn runs_within<'a>(&'a self, first: &InternalKey, last: Option<&Key>) -> impl Iterator<Item = &'a [Entry]> {
-        let rests = self.runs.iter().map(move |run| &run[run.partition_point(|(version, _)| version < first)..]);
-        rests.filter(move |rest| rest.first().is_some_and(|(next, _)| last.is_none_or(|last| next.key <= *last)))
+        let in_runs = self.runs.within(first.order(), last).collect();
+        Cursor { index: self, in_tree: self.tree.range(first..).peekable(), in_runs }
     }
 }
 
@@ -125,52 +128,82 @@ impl<'a> Cursor<'a> {
     /// Skips the versions before `to`.
     pub fn seek(&mut self, to: &InternalKey) {
         if self.in_tree.peek().is_some_and(|(next, _)| *next < to) {
-            self.in_tree = self.tree.range(to..).peekable();
+            self.in_tree = self.index.tree.range(to..).peekable();
         }
-        for run in &mut self.runs {
-            let is_before = |(version, _): &Entry| version < to;
-            let mut end = 1;
-            while run.get(end - 1).is_some_and(is_before) {
-                end *= 2;
-            }
-            *run = &run[end / 2 + run[end / 2..run.len().min(end - 1)].partition_point(is_before)..];
+        for run in &mut self.in_runs {
+            *run = &run[self.index.runs.count_before(run, to.order())..];
         }
     }
 
     /// Takes the next version, if it `is_wanted`.
-    pub fn next_if(&mut self, is_wanted: impl FnOnce(&InternalKey) -> bool) -> Option<(&'a InternalKey, &'a Slot)> {
-        let run = self.runs.iter_mut().filter(|run| !run.is_empty()).min_by(|a, b| a[0].0.cmp(&b[0].0));
-        match run.filter(|run| self.in_tree.peek().is_none_or(|(next, _)| run[0].0 < **next)) {
-            Some(run) => is_wanted(&run[0].0).then(|| run.split_off_first())?.map(|(version, slot)| (version, slot)),
-            None => self.in_tree.next_if(|(version, _)| is_wanted(version)),
+    pub fn next_if(&mut self, is_wanted: impl FnOnce(&Entry<'a>) -> bool) -> Option<Entry<'a>> {
+        let runs = &self.index.runs;
+        let of_tree = |&(version, slot): &(&'a InternalKey, &'a Slot)| Entry {
+            key: &version.key.0,
+            sequence: version.sequence.0,
+            home: Home::Tree(&version.key, slot),
+        };
+        let (mut least, mut its_run) = (self.in_tree.peek().map(of_tree), None);
+        for run in &mut self.in_runs {
+            let Some(&place) = run.first() else { continue };
+            let order @ (key, Reverse(sequence)) = runs.order(place);
+            if least.as_ref().is_none_or(|least| order < least.order()) {
+                (least, its_run) = (Some(Entry { key, sequence, home: Home::Run(runs, place) }), Some(run));
+            }
         }
+
+        let next = least.filter(is_wanted)?;
+        match its_run {
+            Some(run) => *run = &run[1..],
+            None => _ = self.in_tree.next(),
+        }
+        Some(next)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::Sequences;
+    use super::super::runs::Bulk;
     use super::*;
+    use crate::types::FlatKeys;
 
     #[test]
     fn runs_and_the_tree_read_as_one_sorted_list() {
-        let version = |n: u64| InternalKey::new(Key((n * 7_919 % 9_001).to_be_bytes().to_vec().into()), Sequence(n));
-        let (mut index, mut all) = (Index::default(), Vec::new());
-        for (write, rows) in [40_000, 7, 4_096, 4_500, 90, 4_096, 5_000, 4_096].into_iter().enumerate() {
-            let versions = Vec::from_iter((0..rows).map(|row| version((all.len() + row) as u64)));
-            index.add(versions.iter().map(|one| (one.clone(), Slot { op: Op::Put, batch: 0, row: 0 })));
-            all.extend(versions);
-            all.sort();
-            assert_eq!(index.is_scattered(&all[0], None), write == 6);
-            if write == 6 {
-                index.merge();
-            }
+        // Scattered keys, and two ascending parts. The long ones differ only after their first 16 bytes.
+        let orders: [fn(u64) -> u64; 2] = [|n| n * 7_919 % 9_001, |n| ((n % 2) << 32) + n / 6];
+        for (order, padding) in orders.into_iter().flat_map(|order| [(order, 0), (order, 20)]) {
+            let key = |n: u64| Key([&vec![7; padding][..], &order(n).to_be_bytes()].concat().into());
+            let (mut index, mut all) = (Index::default(), Vec::new());
+            for (batch, rows) in (0..).zip([10_000, 7, 1_024, 1_100, 90, 1_024, 1_200, 1_024]) {
+                let first = all.len() as u64;
+                let keys = Vec::from_iter((first..first + rows).map(key));
+                let versions = keys.iter().zip(first..).map(|(key, n)| InternalKey::new(key.clone(), Sequence(n)));
+                all.extend(versions.clone().zip((0..).map(|row| (batch, row))));
+                all.sort();
+                if rows < 1_024 {
+                    index.tree.extend(versions.zip((0..).map(|row| Slot { op: Op::Put, batch, row })));
+                } else {
+                    let (ops, sequences) = (vec![Op::Put; keys.len()], Sequences::From(Sequence(first)));
+                    index.runs.add(Bulk { batch, keys: FlatKeys::copy_of(&keys), ops, sequences });
+                }
+                assert_eq!(index.runs.are_scattered(all[0].0.order(), None), batch == 6);
+                if batch == 6 {
+                    index.runs.merge();
+                }
 
-            assert_eq!((index.len(), index.bounds()), (all.len(), Some((&all[0].key, &all[all.len() - 1].key))));
-            let mut cursor = index.read(&all[3], None);
-            for some in all[3..].chunks(101) {
-                cursor.seek(&some[0]);
-                assert!(cursor.next_if(|_| false).is_none());
-                some.iter().take(20).for_each(|wanted| assert_eq!(cursor.next_if(|_| true).unwrap().0, wanted));
+                let bounds = (all[0].0.key.clone(), all[all.len() - 1].0.key.clone());
+                assert_eq!((index.len(), index.bounds()), (all.len(), Some(bounds)));
+                let mut cursor = index.read(&all[3].0, None);
+                for some in all[3..].chunks(101) {
+                    cursor.seek(&some[0].0);
+                    assert!(cursor.next_if(|_| false).is_none());
+                    for wanted in some.iter().take(60) {
+                        let found = cursor.next_if(|_| true).unwrap();
+                        let Slot { batch, row, .. } = found.slot();
+                        assert_eq!((InternalKey::new(found.owned_key(), found.sequence), (batch, row)), *wanted);
+                    }
+                }
             }
         }
     }

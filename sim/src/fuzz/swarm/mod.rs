@@ -147,6 +147,9 @@ fn finish(walk: Walk) -> Scenario {
     if dice.percent(30) {
         scenario.cluster.options.trash_keep_ms = dice.pick(&[50, 3_000, 20_000]);
     }
+    if !is_large && !settings.are_server_defaults && dice.percent(50) {
+        scenario.cluster.options.memtable_bulk_rows = dice.pick(&[1, 2, 3, 8]);
+    }
     scenario
 }
 

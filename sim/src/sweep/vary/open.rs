@@ -20,6 +20,7 @@ const BUSY: Options = &[
     ("flush_interval_ms", 40),
     ("raft_keep_entries", 1),
     ("version_keep_ms", 300),
+    ("memtable_bulk_rows", 2),
     ("scan_batch_rows", 8),
     ("sst_row_group_rows", 8),
 ];

@@ -80,12 +80,12 @@ impl Table {
         }));
         let middle = rows[rows.len() / 2];
         self.flushed += count;
-        self.write(rows, u64::MAX);
+        self.write(rows, u64::MAX, 0);
         middle
     }
 
     /// Sorts `rows` into files that end at `limit` bytes.
-    fn write(&mut self, mut rows: Vec<Row>, limit: u64) {
+    fn write(&mut self, mut rows: Vec<Row>, limit: u64, level: u8) {
         rows.sort();
         let mut bytes = 0;
         let is_last = |row: &Row| {
@@ -106,7 +106,7 @@ impl Table {
                 rows: rows.len() as u64,
                 dead: 0,
                 bytes: 1_000 + rows.iter().map(|row| row.bytes).sum::<u64>(),
-                level: 0,
+                level,
                 checksum: 0,
                 schema_version: 1,
                 footer_bytes: 900,
@@ -134,7 +134,7 @@ impl Table {
             budget -= left;
             let rows = Vec::from_iter(pick.inputs.iter().flat_map(|file| self.files.remove(file).unwrap().1));
             self.rewritten += rows.len() as u64;
-            self.write(rows, self.strategy.output_bytes);
+            self.write(rows, self.strategy.output_bytes, 1);
         }
         panic!("the merges do not end");
     }
@@ -191,6 +191,19 @@ fn flushes_of_any_size_are_rewritten_a_few_times() {
         let size = |dice: &mut Dice| (1 << (dice.below(256) | 256).trailing_zeros(), 8 << dice.below(11));
         let ([_, old], files) = grow(keys, SERVER, size);
         assert!(old <= 8.0 && files <= 100, "{keys:?}: {old} rewrites, {files} files");
+    }
+}
+
+#[test]
+fn large_flushes_in_key_order_are_rewritten_at_most_once_and_stay_few() {
+    // A flush has 4 MiB.
+    let (mut table, mut dice) = (Table::new(SERVER), Dice(1));
+    for flush in 1..=FLUSHES {
+        let row = table.flush(flush, Keys::Ascending, (4, 1 << 20), &mut dice);
+        let rewrites = table.rest();
+        assert!(rewrites <= if flush < 64 { 0.0 } else { 1.0 }, "{rewrites} rewrites after flush {flush}");
+        assert_eq!(table.opened_by(&row), 1);
+        assert!(table.files.len() as u64 <= 64 + flush / 16, "{} files after flush {flush}", table.files.len());
     }
 }
 
