@@ -81,6 +81,28 @@ fn a_step_that_an_outage_excuses_is_not_slow() {
 }
 
 #[test]
+fn a_remedy_that_a_lost_majority_blocks_is_not_slow() {
+    let text = r#"# Goal.
+unknown = "retry"
+accept_data_loss = true
+step = [
+    { sql = "CREATE TABLE t (k INT PRIMARY KEY)" },
+    { sql = "INSERT INTO t SELECT value FROM generate_series(1, 40)" },
+    { sql = "CREATE MATERIALIZED VIEW v WITH (fill_rate_limit = 10) AS SELECT count(*) AS n FROM t" },
+    { sql = "PAUSE JOB OF v" },
+    { wipe = "n2" },
+    { wipe = "n3" },
+    { ending = "outlast" },
+]
+expect.may_idle = true
+"#;
+    let project = Project::new();
+    project.write("scenarios/swarm.toml", text);
+    let (runs, summary) = project.json(&format!("{RUN} --allow slow"), 0);
+    assert_eq!((&runs[0]["overruns"], &summary["slow"]), (&Value::Null, &Value::Null));
+}
+
+#[test]
 fn a_bound_that_a_user_wrote_stays() {
     with_fill("x", 8, WAIT, "").sim("run x --seeds 1..1 --allow slow", 11);
 

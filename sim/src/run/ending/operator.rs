@@ -34,6 +34,8 @@ use crate::run::steps::{Failed, failed};
 
 const OPERATOR: &str = "operator";
 
+const RESUMED: &str = "resumed the fills that a statement had paused";
+
 /// A remedy may uncover the need for another one, as when a recovery finds damage.
 const ROUNDS: usize = 5;
 
@@ -60,8 +62,7 @@ impl Finale {
                     self.make_room();
                     self.report_remedy("enlarged the disks, because a crowded disk left no room");
                 }
-                // If a lost majority refuses this, a later round tries again.
-                Remedy::ResumeFills if !tried.contains(&remedy) => _ = self.resume_fills().await,
+                Remedy::ResumeFills if !tried.contains(&remedy) => self.try_to_resume_fills().await,
                 Remedy::ResumeFills => self.resume_fills().await?,
                 Remedy::OpenReplicas => self.open_replicas().await?,
                 Remedy::Recover => {
@@ -252,11 +253,23 @@ impl Finale {
         }
     }
 
+    /// This attempt precedes the remedies for lost majorities and closed replicas. So it is owed no answer, and has no
+    /// bound to miss. A later round demands what is left.
+    async fn try_to_resume_fills(&self) {
+        for job in self.paused_fills() {
+            let sql = format!("RESUME JOB {job}");
+            if self.clients.execute(OPERATOR, &sql, self.timeout()).await.is_err() {
+                return;
+            }
+        }
+        self.report_remedy(RESUMED);
+    }
+
     async fn resume_fills(&self) -> Result<(), Failed> {
         for job in self.paused_fills() {
             self.execute(&format!("RESUME JOB {job}")).await?;
         }
-        self.report_remedy("resumed the fills that a statement had paused");
+        self.report_remedy(RESUMED);
         Ok(())
     }
 
