@@ -174,7 +174,9 @@ impl Injector {
         let election = Duration::from_millis(self.cluster.options().election_min_ms);
         let gap_max =
             if is_quick && self.cluster.real().is_none() { election.max(TRANSFER_TIME) } else { Duration::MAX };
-        led.retain(|region| self.has_heirs(*region, stop.node));
+        // Meta may drop a region's replicas during the stop, which leaves no heir.
+        let standing = self.hub.state().standing();
+        led.retain(|region| standing.contains(region) && self.has_heirs(*region, stop.node));
         for region in led {
             self.hub.check(|state| state.checks.report(STOPS, stop.check_hand_over(&state.model, region, gap_max)));
         }
