@@ -28,6 +28,9 @@ pub(super) fn draw(seed: u64) -> Scenario {
     let nodes = *dice.pick("nodes", &[1, 2, 3, 3, 3, 3, 4, 5]);
     let mut scenario = Scenario { budget: Period::ms(3_600_000), ..Scenario::blank(nodes as u32) };
     scenario.cluster.options = if seed % 4 == 3 { Default::default() } else { options::draw(&dice).into() };
+    if seed % 4 != 3 {
+        scenario.cluster.options.memtable_bulk_rows = dice.spread(format_args!("option/memtable_bulk_rows"), 1, 1_024);
+    }
 
     // A region that loses a node for good needs a majority without it.
     let replicas = (if faults::wiping(&dice, nodes).is_some() { 3 } else { 1 }, nodes);
