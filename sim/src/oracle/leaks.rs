@@ -11,10 +11,12 @@
 //! * The write buffer counts exactly the memtables. Fills and queries have reserved nothing.
 //! * Each place in the engine that spawns tasks has no more of them than the node's replicas need.
 //! * The files of each tree hold little garbage ([`space`]). Runs without an ending check that too.
+//! * Each log shrinks after the writes end ([`log`]). Runs without an ending check that if they have rested.
 //!
 //! Does not check: memory that no budget counts, empty folders, or the tasks of connections. A view that pins old
 //! versions fails earlier, because the cluster does not converge.
 
+pub(crate) mod log;
 pub(crate) mod space;
 
 use std::collections::BTreeMap;
@@ -44,6 +46,8 @@ pub(crate) struct Leaks {
     pub(crate) flushed: BTreeMap<ReplicaId, u64>,
     /// When each replica that has flushed last did so, or was opened.
     pub(crate) flushed_at: BTreeMap<ReplicaId, Duration>,
+    /// When any node last appended an entry.
+    pub(crate) appended_at: Duration,
     /// When each replica was dropped, and when each node last opened its store. Either starts the time in the trash.
     dropped: BTreeMap<ReplicaId, Duration>,
     opened: BTreeMap<NodeId, Duration>,
@@ -72,6 +76,7 @@ impl Oracle for Leaks {
     fn on_event(&mut self, at: Duration, node: NodeId, event: &Event) -> Result<(), Violation> {
         match event {
             Event::ReplicaDropped { replica, .. } => _ = self.dropped.insert(*replica, at),
+            Event::Appended { .. } => self.appended_at = at,
             Event::LogOpened { .. } => _ = self.opened.insert(node, at),
             Event::FlushFinished { replica, upto, .. } => {
                 self.flushed.insert(*replica, upto.index);

@@ -103,6 +103,7 @@ worded! {
         HarshEnvironment = "the environment exceeds the limits of a usable link or disk",
         NoRoom = "the disks have too little room",
         LongKeep = "version_keep_ms is too long to wait for",
+        NoRest = "the cluster had not rested for long enough",
         #[serde(alias = "no_whole_node")]
         NoSpareNode = "the cluster cannot do without a node",
         #[serde(alias = "still_responds")]

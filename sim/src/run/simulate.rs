@@ -428,12 +428,18 @@ impl Run {
         }
 
         // Record the verdict first, so that the ending or the wait for space changes no claim and no snapshot.
-        if has_ending || (is_whole && finale.may_hold_too_much().await) {
+        let awaits_space = !has_ending && is_whole && finale.may_hold_too_much().await;
+        let awaits_logs = has_ending || (is_whole && finale.may_keep_a_long_log());
+        if awaits_space || awaits_logs {
             let verdict = self.report(plan, Ended::Finished { is_whole }).await;
             if matches!(self.verdict.get_or_init(|| verdict).outcome, Outcome::Pass | Outcome::Vacuous) {
-                match has_ending {
-                    true => finale.after_checks(plan).await?,
-                    false => finale.check_space(Bound::AtRest).await?,
+                if has_ending {
+                    finale.after_checks(plan).await?;
+                } else if awaits_space {
+                    finale.check_space(Bound::AtRest).await?;
+                }
+                if awaits_logs {
+                    finale.check_logs().await;
                 }
             }
         } else if outlasts {

@@ -9,6 +9,7 @@ mod holdings;
 mod judge;
 mod lasting;
 mod leftovers;
+mod logs;
 mod majority;
 mod operator;
 mod reuse;
@@ -395,7 +396,7 @@ impl Finale {
     fn make_room(&self) {
         for node in self.nodes() {
             let disk = self.cluster.disk(node);
-            let wanted = COPIES * disk.used() + (16 << 20);
+            let wanted = wanted_room(disk.used());
             if disk.free_bytes() < wanted {
                 disk.crowd(0, wanted);
                 self.hub.note("step", &format!("the disk of {node} is enlarged"));
@@ -426,6 +427,11 @@ impl Finale {
     fn exists(&self, replica: ReplicaId) -> bool {
         self.hub.state().region_of(replica).is_some()
     }
+}
+
+/// The free bytes with which a disk surely takes the copies of its `used` bytes.
+fn wanted_room(used: u64) -> u64 {
+    COPIES * used + (16 << 20)
 }
 
 fn late(what: String) -> Failed {
