@@ -7,6 +7,8 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
+from typing import Any
 
 
 def free_ports(count):
@@ -25,7 +27,7 @@ def free_ports(count):
     return ports
 
 
-def until(what, attempt, errors=()):
+def until(what: str, attempt: Callable[[], Any], errors: Any = ()) -> Any:
     """Returns the first true result of `attempt`. Elections take real time; two minutes are far beyond any of them."""
     deadline, last = time.monotonic() + 120, None
     while time.monotonic() < deadline:
@@ -45,7 +47,7 @@ class Cluster:
     can join.
     """
 
-    def __init__(self, test, program, nodes=1, postgres="", sections="", tls=False, log="warn", founders=None):
+    def __init__(self, test, program, nodes=1, postgres="", sections="", tls=False, log="warn", founders=None) -> None:
         folder = tempfile.TemporaryDirectory()
         test.addCleanup(folder.cleanup)
         test.addCleanup(lambda: self.kill(*self.processes))
@@ -80,17 +82,17 @@ class Cluster:
     def config(self, node):
         return self.folder / f"node{node}.toml"
 
-    def run(self, command, *arguments, node=1):
+    def run(self, command: str, *arguments: object, node: int = 1) -> subprocess.CompletedProcess[str]:
         line = [self.program, command, "--config", self.config(node), *arguments]
         return subprocess.run(line, check=True, capture_output=True, text=True)
 
-    def serve(self, *nodes):
+    def serve(self, *nodes: int) -> None:
         for node in nodes:
             with open(self.folder / f"node{node}.log", "a") as log:
                 line = [self.program, "serve", "--config", self.config(node)]
                 self.processes[node] = subprocess.Popen(line, stdout=log, stderr=log, env={**os.environ, "RUST_LOG": self.log})
 
-    def kill(self, *nodes):
+    def kill(self, *nodes: int) -> None:
         """SIGKILL, to all of them before any has ended."""
         processes = [self.processes.pop(node) for node in nodes]
         for process in processes:
@@ -98,6 +100,6 @@ class Cluster:
         for process in processes:
             process.wait()
 
-    def dsn(self, node=1, **settings):
+    def dsn(self, node: int = 1, **settings: object) -> str:
         usual = {"host": "127.0.0.1", "port": self.ports[node], "user": "seedbed", "dbname": "seedbed", "connect_timeout": 20}
         return " ".join(f"{name}='{value}'" for name, value in {**usual, **settings}.items())

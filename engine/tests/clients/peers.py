@@ -143,7 +143,7 @@ class Postgres(Peer):
     # An immediate shutdown. SIGKILL would leave the backends and the shared memory.
     kill_signal = signal.SIGQUIT
 
-    def prepare(self):
+    def prepare(self) -> list[object]:
         (self.port,) = free_ports(1)
         self.dsn = f"host=127.0.0.1 port={self.port} user=postgres dbname=postgres"
         if self.user:
