@@ -114,7 +114,9 @@ impl ViewChange {
 impl Command {
     /// Encodes the command for the log.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(self).expect("every command has an encoding").into()
+        // A buffer that grows would copy a large batch twice more.
+        let bytes = postcard::experimental::serialized_size(self).expect("every command has an encoding");
+        postcard::to_extend(self, Vec::with_capacity(bytes)).expect("every command has an encoding").into()
     }
 
     /// The command that [`Command::encode`] wrote.

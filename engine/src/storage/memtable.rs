@@ -42,6 +42,15 @@ pub(crate) enum Sequences {
     Each(Vec<Sequence>),
 }
 
+impl Sequences {
+    fn of(&self, row: usize) -> Sequence {
+        match self {
+            Sequences::From(first) => Sequence(first.0 + row as u64),
+            Sequences::Each(each) => each[row],
+        }
+    }
+}
+
 /// Versions of rows in memory.
 #[derive(Debug)]
 pub struct Memtable {
@@ -79,7 +88,7 @@ impl Memtable {
     /// # Panics
     /// If `batch`, `keys` and `ops` differ in length, or `first` is not greater than every sequence in the memtable.
     pub fn write(&self, batch: RecordBatch, keys: Vec<Key>, ops: &[Op], first: Sequence) {
-        self.insert_keyed(batch, FlatKeys::copy_of(&keys), ops, Sequences::From(first), BULK_ROWS);
+        self.insert_keyed(batch, FlatKeys::from(&keys[..]), ops, Sequences::From(first), BULK_ROWS);
     }
 
     /// Adds versions with explicit sequences. An index entry has the sequence of its row, which may be old. A key must
@@ -88,7 +97,7 @@ impl Memtable {
     /// # Panics
     /// If `batch`, `keys`, `ops` and `sequences` differ in length.
     pub fn add(&self, batch: RecordBatch, keys: Vec<Key>, ops: &[Op], sequences: &[Sequence]) {
-        self.insert_keyed(batch, FlatKeys::copy_of(&keys), ops, Sequences::Each(sequences.to_vec()), BULK_ROWS);
+        self.insert_keyed(batch, FlatKeys::from(&keys[..]), ops, Sequences::Each(sequences.to_vec()), BULK_ROWS);
     }
 
     /// Adds one version for each row of `batch`. With at least `bulk_rows` rows it is a *bulk write*, which stays in
@@ -131,9 +140,9 @@ impl Memtable {
         content.firsts.push(first);
 
         if rows as u64 >= bulk_rows {
-            let bulk = Bulk { batch: number, keys, ops: ops.to_vec(), sequences };
-            content.bytes += bulk.bytes();
-            return content.index.runs.add(bulk);
+            let bytes = content.index.runs.add(Bulk::new(number, keys, ops, sequences));
+            content.bytes += bytes;
+            return;
         }
         for (row, op) in ops.iter().enumerate() {
             let (key, slot) = (keys.key(row), Slot { op: *op, batch: number, row: row as u32 });

@@ -7,13 +7,16 @@ use arrow::array::{ArrayRef, AsArray, RecordBatch};
 use arrow::buffer::Buffer;
 use arrow::datatypes::{DataType, Float32Type, Float64Type, SchemaRef};
 use arrow::error::ArrowError;
-use arrow::ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteContext, IpcWriteOptions};
+use arrow::ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteContext, IpcWriteOptions, StreamWriter};
 use arrow::ipc::{MetadataVersion, root_as_message};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// Memory of the cells of one row at most, see [`row_bytes`]. A column of 2,048 of them, which are read together, is just what an
 /// Arrow array can hold.
 pub const ROW_BYTES: usize = 1 << 20;
+
+/// A batch of this size is encoded without copies, at the price of encoding its schema.
+const LARGE_BYTES: usize = 256 << 10;
 
 /// Bytes that are no batch of the expected columns.
 #[derive(Debug, thiserror::Error)]
@@ -86,6 +89,25 @@ pub fn try_encode_batch(batch: &RecordBatch) -> Result<Bytes, ColumnarError> {
     Ok(bytes.freeze())
 }
 
+/// As [`encode_batch`], but a large batch is written straight into one buffer. Its message is then padded, so this
+/// cannot replace that function: store format 1 has checksums of its bytes.
+pub(crate) fn encode_bulk(batch: &RecordBatch) -> Bytes {
+    let cells = batch.columns().iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or_default());
+    let bytes: usize = cells.sum();
+    if bytes < LARGE_BYTES {
+        return encode_batch(batch);
+    }
+
+    // Each column also has a bitmap of its NULLs, its part of the message, and padding.
+    let room = bytes + batch.num_columns() * (batch.num_rows() / 8 + 512);
+    let plain = "plain columns have an IPC form";
+    let mut stream = StreamWriter::try_new(Vec::with_capacity(room), batch.schema_ref()).expect(plain);
+    stream.get_mut().clear();
+    stream.write(batch).expect(plain);
+    // In an IPC stream, a batch is a marker of four bytes and then our form.
+    Bytes::from(std::mem::take(stream.get_mut())).slice(size_of::<u32>()..)
+}
+
 /// The rows that [`encode_batch`] wrote, as a batch of `schema`. The bytes are validated, buffers are shared with them.
 pub fn decode_batch(bytes: &Bytes, schema: &SchemaRef) -> Result<RecordBatch, ColumnarError> {
     let broken = |what: &str| ColumnarError(what.to_string());
@@ -136,6 +158,15 @@ mod tests {
         assert_eq!(decode_batch(&encode_batch(&batch), &batch.schema()).unwrap(), batch);
         let slice = batch.slice(1, 1);
         assert_eq!(decode_batch(&encode_batch(&slice), &batch.schema()).unwrap(), slice);
+    }
+
+    #[test]
+    fn a_large_batch_and_its_slices_come_back_as_they_went() {
+        let small = batch();
+        let large = arrow::compute::concat_batches(&small.schema(), &vec![small.clone(); LARGE_BYTES / 16]).unwrap();
+        for batch in [large.slice(1, 2), large.slice(7, large.num_rows() - 9), large] {
+            assert_eq!(decode_batch(&encode_bulk(&batch), &batch.schema()).unwrap(), batch);
+        }
     }
 
     #[test]

@@ -156,11 +156,13 @@ impl FlatKeys {
         FlatKeys { bytes: bytes.into(), starts }
     }
 
-    pub(crate) fn copy_of(keys: &[Key]) -> FlatKeys {
-        let mut bytes = Vec::with_capacity(keys.iter().map(|key| key.0.len()).sum());
-        let mut starts = vec![0];
+    /// Copies encoded keys.
+    pub(crate) fn copy_of<'a>(keys: impl ExactSizeIterator<Item = &'a [u8]> + Clone) -> FlatKeys {
+        let mut bytes = Vec::with_capacity(keys.clone().map(<[u8]>::len).sum());
+        let mut starts = Vec::with_capacity(keys.len() + 1);
+        starts.push(0);
         for key in keys {
-            bytes.extend_from_slice(&key.0);
+            bytes.extend_from_slice(key);
             starts.push(bytes.len());
         }
         FlatKeys { bytes: bytes.into(), starts }
@@ -184,6 +186,12 @@ impl FlatKeys {
     /// The key of a row. It shares the whole buffer.
     pub(crate) fn key(&self, row: usize) -> Key {
         Key(self.bytes.slice(self.starts[row]..self.starts[row + 1]))
+    }
+}
+
+impl From<&[Key]> for FlatKeys {
+    fn from(keys: &[Key]) -> FlatKeys {
+        FlatKeys::copy_of(keys.iter().map(|key| &key.0[..]))
     }
 }
 

@@ -19,6 +19,7 @@ mod value;
 mod view_reads;
 
 pub use alter::{AlterError, Alteration, Place, widens};
+pub(crate) use batch::encode_bulk;
 pub use batch::{ColumnarError, ROW_BYTES, decode_batch, encode_batch, row_bytes, try_encode_batch, with_one_nan};
 pub use column::{
     Column, ColumnDefault, ColumnId, ColumnType, IndexDef, ROW_ID, ROW_ID_TYPE, Schema, SchemaError, TimeUnit,

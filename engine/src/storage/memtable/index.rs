@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn runs_and_the_tree_read_as_one_sorted_list() {
         // Scattered keys, and two ascending parts. The long ones differ only after their first 16 bytes.
-        let orders: [fn(u64) -> u64; 2] = [|n| n * 7_919 % 9_001, |n| ((n % 2) << 32) + n / 6];
+        let orders: [fn(u64) -> u64; 2] = [|n| n * 7_919 % 9_001, |n| ((n / 300 % 2) << 32) + n];
         for (order, padding) in orders.into_iter().flat_map(|order| [(order, 0), (order, 20)]) {
             let key = |n: u64| Key([&vec![7; padding][..], &order(n).to_be_bytes()].concat().into());
             let (mut index, mut all) = (Index::default(), Vec::new());
@@ -185,7 +185,7 @@ mod tests {
                     index.tree.extend(versions.zip((0..).map(|row| Slot { op: Op::Put, batch, row })));
                 } else {
                     let (ops, sequences) = (vec![Op::Put; keys.len()], Sequences::From(Sequence(first)));
-                    index.runs.add(Bulk { batch, keys: FlatKeys::copy_of(&keys), ops, sequences });
+                    index.runs.add(Bulk::new(batch, FlatKeys::from(&keys[..]), &ops, sequences));
                 }
                 assert_eq!(index.runs.are_scattered(all[0].0.order(), None), batch == 6);
                 if batch == 6 {

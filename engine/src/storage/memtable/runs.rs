@@ -10,10 +10,13 @@ use std::collections::binary_heap::PeekMut;
 
 use super::Sequences;
 use super::index::{Order, Slot, start_of};
-use crate::types::{FlatKeys, Key, Op, Sequence};
+use crate::types::{FlatKeys, Key, Op};
 
 /// A read meets at most this many runs.
 const RUNS_MAX: usize = 4;
+
+/// A write is *scattered* if its rows in key order form stretches of fewer than this many, on average.
+const STRETCH_ROWS: usize = 8;
 
 /// The sorted runs of all bulk writes.
 #[derive(Debug, Default)]
@@ -27,17 +30,19 @@ pub(super) struct Runs {
 #[derive(Debug)]
 pub(super) struct Bulk {
     /// The number of its batch in the memtable.
-    pub batch: u32,
-    pub keys: FlatKeys,
-    pub ops: Vec<Op>,
-    pub sequences: Sequences,
+    batch: u32,
+    keys: FlatKeys,
+    ops: Vec<Op>,
+    sequences: Sequences,
+    /// The row of the batch at each position of these columns. None: they have the batch's order.
+    rows: Option<Vec<u32>>,
 }
 
-/// A row of a bulk write.
+/// A position in the columns of a bulk write.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place {
     write: u32,
-    row: u32,
+    at: u32,
 }
 
 /// The unmerged rest of a run. The least one is at the top of a heap.
@@ -48,30 +53,60 @@ struct Head<'a> {
 }
 
 impl Bulk {
+    pub fn new(batch: u32, keys: FlatKeys, ops: &[Op], sequences: Sequences) -> Bulk {
+        assert!(!ops.is_empty(), "a run is never empty");
+        Bulk { batch, keys, ops: ops.to_vec(), sequences, rows: None }
+    }
+
     /// The memory of the write without its batch. A merge of runs needs each place twice.
-    pub fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         let sequences = match &self.sequences {
             Sequences::From(_) => 0,
             Sequences::Each(each) => size_of_val(each.as_slice()),
         };
-        self.keys.bytes() + sequences + self.ops.len() * (size_of::<Op>() + 2 * size_of::<Place>())
+        let rows = self.rows.as_deref().map_or(0, size_of_val);
+        self.keys.bytes() + sequences + rows + self.ops.len() * (size_of::<Op>() + 2 * size_of::<Place>())
     }
 
-    fn order(&self, row: u32) -> Order<'_> {
-        (self.keys.get(row as usize), Reverse(self.sequences.of(row as usize)))
+    fn order(&self, at: u32) -> Order<'_> {
+        (self.keys.get(at as usize), Reverse(self.sequences.of(at as usize)))
+    }
+
+    /// The positions in key order.
+    fn sorted(&self) -> Vec<u32> {
+        let mut all = Vec::from_iter((0..self.ops.len()).map(|at| (start_of(self.keys.get(at)), at as u32)));
+        // The stable sort finds the parts that are in order, and only merges them.
+        all.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| self.order(a.1).cmp(&self.order(b.1))));
+        all.iter().map(|(_, at)| *at).collect()
+    }
+
+    /// Copies the columns into the order of `rows`.
+    fn reordered(&self, rows: Vec<u32>) -> Bulk {
+        let each = || rows.iter().map(|row| *row as usize);
+        Bulk {
+            batch: self.batch,
+            keys: FlatKeys::copy_of(each().map(|row| self.keys.get(row))),
+            ops: each().map(|row| self.ops[row]).collect(),
+            sequences: Sequences::Each(each().map(|row| self.sequences.of(row)).collect()),
+            rows: Some(rows),
+        }
     }
 }
 
 impl Runs {
-    /// Adds a write, which must have rows.
-    pub fn add(&mut self, bulk: Bulk) {
-        assert!(!bulk.ops.is_empty(), "a run is never empty");
+    /// Adds a write, and returns its memory without its batch.
+    pub fn add(&mut self, mut bulk: Bulk) -> usize {
+        let mut order = bulk.sorted();
+        // A merge of scattered writes would miss the processor's cache at each key.
+        if order.windows(2).filter(|pair| pair[1] != pair[0] + 1).count() * STRETCH_ROWS > order.len() {
+            let positions = (0..order.len() as u32).collect();
+            bulk = bulk.reordered(std::mem::replace(&mut order, positions));
+        }
         let write = u32::try_from(self.writes.len()).expect("a memtable is flushed long before 2^32 writes");
-        let mut rows = Vec::from_iter((0..bulk.ops.len()).map(|row| (start_of(bulk.keys.get(row)), row as u32)));
-        // The stable sort finds the parts that are in order, and only merges them.
-        rows.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| bulk.order(a.1).cmp(&bulk.order(b.1))));
-        self.runs.push(rows.iter().map(|(_, row)| Place { write, row: *row }).collect());
+        self.runs.push(order.into_iter().map(|at| Place { write, at }).collect());
+        let bytes = bulk.bytes();
         self.writes.push(bulk);
+        bytes
     }
 
     pub fn len(&self) -> usize {
@@ -79,16 +114,17 @@ impl Runs {
     }
 
     pub fn order(&self, place: Place) -> Order<'_> {
-        self.writes[place.write as usize].order(place.row)
+        self.writes[place.write as usize].order(place.at)
     }
 
     pub fn key(&self, place: Place) -> Key {
-        self.writes[place.write as usize].keys.key(place.row as usize)
+        self.writes[place.write as usize].keys.key(place.at as usize)
     }
 
     pub fn slot(&self, place: Place) -> Slot {
         let write = &self.writes[place.write as usize];
-        Slot { op: write.ops[place.row as usize], batch: write.batch, row: place.row }
+        let row = write.rows.as_ref().map_or(place.at, |rows| rows[place.at as usize]);
+        Slot { op: write.ops[place.at as usize], batch: write.batch, row }
     }
 
     /// The first and the last key of each run.
@@ -151,15 +187,6 @@ impl Runs {
     fn head<'a>(&'a self, rest: &'a [Place]) -> Option<Head<'a>> {
         let order = self.order(*rest.first()?);
         Some(Head { order: (start_of(order.0), order), rest })
-    }
-}
-
-impl Sequences {
-    pub(super) fn of(&self, row: usize) -> Sequence {
-        match self {
-            Sequences::From(first) => Sequence(first.0 + row as u64),
-            Sequences::Each(each) => each[row],
-        }
     }
 }
 

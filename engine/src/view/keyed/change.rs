@@ -84,7 +84,9 @@ impl Encoder {
         order.sort_by(|a, b| ids[*a].cmp(&ids[*b]).then_with(|| keys.get(*a).cmp(keys.get(*b))));
 
         let mut taken = Vec::with_capacity(order.len());
-        let mut changes = BinaryBuilder::with_capacity(order.len(), 0);
+        // An id has a leg and a sequence besides its key, and a change has up to seven bytes of lengths.
+        let bytes = order.iter().map(|row| ids[*row].0.0.len() + values.get(*row).len() + 16).sum();
+        let mut changes = BinaryBuilder::with_capacity(order.len(), bytes);
         let [mut id, mut change, mut candidate] = [const { Vec::new() }; 3];
         for versions in order.chunk_by(|a, b| ids[*a] == ids[*b] && keys.get(*a) == keys.get(*b)) {
             let first = versions[0];
