@@ -106,6 +106,14 @@ impl Stalls {
         self.health.touch(part, cause, now, now + lasts);
     }
 
+    /// A connection of `link` returns neither answers nor an error from `now` on, for the time `lasts`. The fault ends
+    /// earlier if Raft must have given the connection up by the end of the usual backoff.
+    pub fn silence(&mut self, link: Part, now: Duration, lasts: Duration) {
+        let timers = &self.health.timers;
+        let lasts = lasts.min(timers.silence.saturating_sub(timers.retry));
+        self.touch(link, Cause::Network, now, lasts);
+    }
+
     /// Lets the time since the last sample count for all work that is owed.
     pub fn sample(&mut self, scene: Scene<'_>, survey: Survey) {
         let now = scene.now;

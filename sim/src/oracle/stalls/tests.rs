@@ -100,3 +100,17 @@ fn timeouts_in_a_row_are_one_stall_until_a_statement_succeeds() {
     };
     assert_eq!([fails(&[false, false]), fails(&[true, true, true])], [true, false]);
 }
+
+#[test]
+fn a_silent_connection_excuses_a_wait_until_raft_gives_it_up() {
+    let fails = |election_min_ms, silent, seconds| {
+        let mut bench = Bench::new();
+        let mut options = FullOptions::default();
+        (options.base.election_min_ms, options.base.election_max_ms) = (election_min_ms, 2 * election_min_ms);
+        bench.stalls.allow(&options);
+        bench.stalls.silence(Part::link(CLIENT, NODES[0]), Duration::from_secs(bench.now), silent);
+        !bench.query(true, |bench| bench.wait(seconds, &[])).is_empty()
+    };
+    assert_eq!([fails(20_000, Duration::MAX, 20), fails(20_000, Duration::MAX, 40)], [false, true]);
+    assert_eq!([fails(20_000, Duration::from_secs(1), 20), fails(3_000, Duration::MAX, 20)], [true, true]);
+}

@@ -18,6 +18,8 @@ pub(super) struct Timers {
     /// One request that times out, and the longest backoff after it.
     pub retry: Duration,
     pub election: Duration,
+    /// The time until Raft gives up a silent connection: the next heartbeat, and its timeout `election_min_ms`.
+    pub silence: Duration,
     /// A leader outlasts a shorter loss of its majority.
     pub patience: Option<Duration>,
     pub statement: Duration,
@@ -47,6 +49,7 @@ impl Timers {
         let raise = |timer: &mut Duration, to: Duration| *timer = to.max(*timer);
         raise(&mut self.retry, time(options.rpc_timeout_ms) + time(options.retry_max_ms));
         raise(&mut self.election, time(options.election_max_ms));
+        raise(&mut self.silence, time(options.heartbeat_ms) + time(options.election_min_ms));
         raise(&mut self.statement, time(options.statement_timeout_ms));
         raise(&mut self.advance, time(options.fill_advance_ms));
         raise(&mut self.slowdown, time(options.fill_slow_max_ms));

@@ -29,6 +29,11 @@ impl Hub {
         self.state().checkers.stalls.touch(part, cause, now(), lasts);
     }
 
+    /// See [`Stalls::silence`].
+    pub(in crate::run) fn silence(&self, link: Part, lasts: Duration) {
+        self.state().checkers.stalls.silence(link, now(), lasts);
+    }
+
     /// See [`Stalls::begin_statement`].
     pub(in crate::run) fn await_answer(&self, client: &str, what: Sent, route: (NodeId, Option<NodeId>)) -> Waiting {
         self.state().with_stalls(now(), |stalls, scene| stalls.begin_statement(scene, client, what, route))

@@ -95,9 +95,11 @@ impl Injector {
                 let clog = |from: &[NodeId], to: &[NodeId]| self.cluster.net().clog(from, to);
                 self.worsen(label, &ends, *direction, lasts.map(|lasts| lasts.duration()), clog)
             }
-            Fault::Reset { target, to } => self.break_connections(name, label, (target, to.as_ref()), it, SimNet::cut),
+            Fault::Reset { target, to } => {
+                self.break_connections(name, label, (target, to.as_ref()), it, SimNet::cut, Duration::ZERO)
+            }
             Fault::HalfOpen { target, to } => {
-                self.break_connections(name, label, (target, to.as_ref()), it, SimNet::forget)
+                self.break_connections(name, label, (target, to.as_ref()), it, SimNet::forget, Duration::MAX)
             }
             Fault::Heal => {
                 let placed: Vec<u64> = self.shared().obstacles.keys().copied().collect();

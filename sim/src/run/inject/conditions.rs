@@ -40,12 +40,15 @@ impl Injector {
 
     /// Reports the fate that a fault has given to a frame.
     pub(super) fn report_fate(&self, frame: &Frame, fate: FrameFate) {
+        let link = Part::link(frame.from, frame.to);
         let lasts = match fate {
             FrameFate::Deliver | FrameFate::Tell => return,
+            // Only the end that answers gets an error.
+            FrameFate::Strand(delay) if frame.answer => return self.hub.silence(link, delay),
             FrameFate::Cut | FrameFate::DeliverThenCut | FrameFate::Strand(_) => Duration::ZERO,
             FrameFate::Delay(delay) => delay,
         };
-        self.hub.touch(Part::link(frame.from, frame.to), Cause::Network, lasts);
+        self.hub.touch(link, Cause::Network, lasts);
     }
 
     fn survey(&self) -> Survey {

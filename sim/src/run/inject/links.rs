@@ -8,7 +8,7 @@ use engine::types::NodeId;
 use super::super::hub::It;
 use super::Injector;
 use crate::net::{Frame, FrameFate, Obstacle, SimNet, Slowness};
-use crate::oracle::stalls::{Cause, Part};
+use crate::oracle::stalls::Part;
 use crate::outcome::report::Effect as Did;
 use crate::run::cluster::CLIENTS;
 use crate::run::exposure::Payee;
@@ -86,6 +86,7 @@ impl Injector {
     }
 
     /// Applies `what` to the connections between the nodes. If there are none, it waits for the next ones until calm.
+    /// An end gets no error for the time `silent`.
     pub(super) fn break_connections(
         &self,
         name: &str,
@@ -93,6 +94,7 @@ impl Injector {
         (target, to): (&Target, Option<&Target>),
         it: It,
         what: fn(&SimNet, NodeId, NodeId) -> u64,
+        silent: Duration,
     ) -> bool {
         let ends = self.ends(name, target, to, it);
         let hits = !ends.is_empty();
@@ -104,8 +106,9 @@ impl Injector {
             let links = ends.iter().flat_map(|(node, others)| others.iter().map(move |other| (*node, *other)));
             let mut broken = 0;
             for (node, other) in links {
-                broken += what(injector.cluster.net(), node, other);
-                injector.hub.touch(Part::link(node, other), Cause::Network, Duration::ZERO);
+                let count = what(injector.cluster.net(), node, other);
+                injector.hub.silence(Part::link(node, other), if count > 0 { silent } else { Duration::ZERO });
+                broken += count;
             }
             injector.credit(&label, broken);
             broken > 0
