@@ -66,6 +66,8 @@ struct Shared {
     at_nodes: BTreeMap<(String, NodeId), u64>,
     /// The idle connections of clients to the PostgreSQL ports, each with the number of its statements.
     connections: BTreeMap<(String, NodeId), Vec<(postgres::Connection, u64)>>,
+    /// The other connections that each port may have: those in use, and those that a client has left without an answer.
+    unpooled: BTreeMap<NodeId, usize>,
     asked: u64,
     answered: u64,
     history: BTreeMap<String, Vec<u32>>,
@@ -384,7 +386,16 @@ impl Clients {
         let asked = self.awaited(self.asks(client, sql), Sent::Sql(sql.to_string()), Some(node), None);
         let followed = self.hub.statement(client, Some(node), sql);
         let (net, addr) = self.cluster.postgres_port(beside, node);
-        let (output, connection) = postgres::execute(net.as_ref(), &addr, &settings, idle, sql, within).await;
+        *self.shared().unpooled.entry(node).or_default() += 1;
+        let on_busy = || {
+            if let Some(waiting) = asked.waiting.as_ref().filter(|_| self.is_port_crowded(node)) {
+                self.hub.crowd_out(waiting);
+            }
+        };
+        let (output, connection) = postgres::execute(net.as_ref(), &addr, &settings, idle, sql, within, on_busy).await;
+        if connection.is_some() || !matches!(output, Err(Error::Unknown { .. })) {
+            *self.shared().unpooled.entry(node).or_default() -= 1;
+        }
         let used = used.unwrap_or_default() + 1;
         if let Some(connection) = connection.filter(|_| settings.session_statements.is_none_or(|most| used < most)) {
             self.shared().connections.entry(place).or_default().push((connection, used));
@@ -396,6 +407,15 @@ impl Clients {
         }
         followed.answered(output.as_ref());
         output
+    }
+
+    /// Whether the clients hold or want more connections than the PostgreSQL port of `node` admits.
+    fn is_port_crowded(&self, node: NodeId) -> bool {
+        let most = self.cluster.options_of(node).pg_connections;
+        let shared = self.shared();
+        let pools = shared.connections.iter().filter(|((_, port), _)| *port == node);
+        let pooled: usize = pools.map(|(_, pool)| pool.len()).sum();
+        (pooled + shared.unpooled.get(&node).copied().unwrap_or(0)) as u64 > most
     }
 
     /// Inserts `batch` into `table` without SQL, or ingests it as `file`. Reports the answer to the oracle.

@@ -39,6 +39,7 @@ mod screen;
 mod short;
 mod shrink;
 mod slow;
+mod stalls;
 mod truth;
 mod upgrade;
 mod vary;

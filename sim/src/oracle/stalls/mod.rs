@@ -193,6 +193,11 @@ impl Stalls {
         waiting
     }
 
+    /// A port has refused the client of the statement, and other clients may hold all its connections.
+    pub fn crowd_out(&mut self, waiting: &Waiting, now: Duration) {
+        self.statements.crowd_out(waiting.number(), now);
+    }
+
     pub fn end_statement(&mut self, scene: Scene<'_>, waiting: Waiting, has_succeeded: bool) {
         let work = Work::Statement(waiting.number());
         self.count_step(scene, work);

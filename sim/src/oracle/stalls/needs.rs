@@ -169,6 +169,7 @@ impl Stalls {
     fn add_statement(&self, scene: Scene<'_>, statement: &Statement, needs: &mut Needs) {
         let timers = &self.health.timers;
         needs.senders.extend(statement.gateway.or(Some(statement.host)));
+        needs.wait_if(statement.crowded_out.is_some_and(|at| scene.now < at + timers.retry), Cause::OtherWork);
         if let Some(gateway) = statement.gateway {
             // Nothing sends the statement again if its own connection is dead. A restarted node resets the connection.
             let crash = self.health.of_part(Part::Node(gateway), scene.now);

@@ -32,6 +32,8 @@ pub(super) struct Statement {
     pub gateway: Option<NodeId>,
     /// The procedures that were open when it was sent.
     pub earlier: Vec<ProcedureId>,
+    /// When a port last refused its client because other clients held all connections.
+    pub crowded_out: Option<Duration>,
     /// Most statements end before anything asks for it.
     class: OnceLock<Class>,
     waiting: Weak<u64>,
@@ -72,7 +74,7 @@ impl Waiting {
 impl Statement {
     pub fn new(client: &str, what: Sent, sent: Duration, host: NodeId, gateway: Option<NodeId>) -> Statement {
         let (client, class, waiting) = (client.to_string(), OnceLock::new(), Weak::new());
-        Statement { client, what, sent, host, gateway, earlier: Vec::new(), class, waiting }
+        Statement { client, what, sent, host, gateway, earlier: Vec::new(), crowded_out: None, class, waiting }
     }
 
     /// Whether its success shows that the stall of `failed`, which is of the same class, is over.
@@ -121,6 +123,12 @@ impl Statements {
             self.failed_check = Some(now);
         }
         Some(statement)
+    }
+
+    pub fn crowd_out(&mut self, number: u64, now: Duration) {
+        if let Some(statement) = self.open.get_mut(&number) {
+            statement.crowded_out = Some(now);
+        }
     }
 
     pub fn get(&self, number: u64) -> Option<&Statement> {

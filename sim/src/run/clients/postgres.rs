@@ -36,6 +36,7 @@ pub(super) struct Connection {
 }
 
 /// Runs `sql` at `addr` as `client`, on the connection `idle` if that still works. Also returns the connection, if it is usable.
+/// Calls `on_busy` each time that the port refuses a connection as busy.
 pub(super) async fn execute(
     net: &dyn Net,
     addr: &str,
@@ -43,10 +44,11 @@ pub(super) async fn execute(
     mut idle: Option<Connection>,
     sql: &str,
     within: Duration,
+    on_busy: impl Fn(),
 ) -> (Result<Output>, Option<Connection>) {
     let until = now() + within;
     loop {
-        match attempt(net, addr, client, idle.take(), sql, until).await {
+        match attempt(net, addr, client, idle.take(), sql, until, &on_busy).await {
             (Err(Error::Stopped), None) => {}
             ended => return ended,
         }
@@ -60,6 +62,7 @@ async fn attempt(
     mut idle: Option<Connection>,
     sql: &str,
     until: Duration,
+    on_busy: &impl Fn(),
 ) -> (Result<Output>, Option<Connection>) {
     let left = || until.saturating_sub(now());
     let mut connection = loop {
@@ -78,8 +81,10 @@ async fn attempt(
         match madsim::time::timeout(left().min(CONNECTING), preparing).await {
             Ok(Ok(connection)) => break connection,
             Ok(Err(Broken::Refused(err @ Error::Invalid { .. }))) => return (Err(err), None),
-            _ => madsim::time::sleep(left().min(Duration::from_millis(100))).await,
+            Ok(Err(Broken::Refused(Error::Busy { .. }))) => on_busy(),
+            _ => {}
         }
+        madsim::time::sleep(left().min(Duration::from_millis(100))).await;
     };
     let running = async {
         match client.protocol {

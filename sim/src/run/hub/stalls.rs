@@ -39,6 +39,11 @@ impl Hub {
         self.state().with_stalls(now(), |stalls, scene| stalls.begin_statement(scene, client, what, route))
     }
 
+    /// See [`Stalls::crowd_out`].
+    pub(in crate::run) fn crowd_out(&self, waiting: &Waiting) {
+        self.state().checkers.stalls.crowd_out(waiting, now());
+    }
+
     pub(in crate::run) fn end_wait(&self, waiting: Waiting, has_succeeded: bool) {
         self.state().with_stalls(now(), |stalls, scene| stalls.end_statement(scene, waiting, has_succeeded));
         self.report_stalls();
