@@ -20,3 +20,25 @@ step = [
     project.write("scenarios/x.toml", text);
     project.sim("run x --seeds 1..1", 0);
 }
+
+/// The leader confirms a read with a heartbeat, whose timeout is `election_min_ms`.
+#[test]
+fn a_read_may_wait_until_raft_gives_up_a_silent_connection() {
+    let text = r#"# Goal.
+cluster.options = { election_min_ms = 6000, election_max_ms = 12000, rpc_timeout_ms = 400, retry_max_ms = 100 }
+step = [
+    { sql = "CREATE TABLE t (k INT PRIMARY KEY) WITH (replicas = 2)" },
+    { sql = "INSERT INTO t VALUES (1)" },
+    { sleep = "2s" },
+    { FAULT },
+    { sql = "SELECT k FROM t" },
+]
+"#;
+    let late = r#"cut = { kind = "append", side = "answer", late = "20s" }"#;
+    let half_open = r#"half_open = "follower of t/0", to = "leader of t/0""#;
+    for fault in [late, half_open] {
+        let project = Project::new();
+        project.write("scenarios/x.toml", &text.replace("FAULT", fault));
+        project.sim("run x --seeds 1..1", 0);
+    }
+}

@@ -103,7 +103,7 @@ fn timeouts_in_a_row_are_one_stall_until_a_statement_succeeds() {
 
 #[test]
 fn a_silent_connection_excuses_a_wait_until_raft_gives_it_up() {
-    let fails = |election_min_ms, silent, seconds| {
+    let fails = |election_min_ms: u64, silent: Duration, seconds: u64| {
         let mut bench = Bench::new();
         let mut options = FullOptions::default();
         (options.base.election_min_ms, options.base.election_max_ms) = (election_min_ms, 2 * election_min_ms);
