@@ -29,9 +29,19 @@ impl Hub {
         self.state().checkers.stalls.touch(part, cause, now(), lasts);
     }
 
+    /// See [`Stalls::silence`].
+    pub(in crate::run) fn silence(&self, link: Part, lasts: Duration) {
+        self.state().checkers.stalls.silence(link, now(), lasts);
+    }
+
     /// See [`Stalls::begin_statement`].
     pub(in crate::run) fn await_answer(&self, client: &str, what: Sent, route: (NodeId, Option<NodeId>)) -> Waiting {
         self.state().with_stalls(now(), |stalls, scene| stalls.begin_statement(scene, client, what, route))
+    }
+
+    /// See [`Stalls::crowd_out`].
+    pub(in crate::run) fn crowd_out(&self, waiting: &Waiting) {
+        self.state().checkers.stalls.crowd_out(waiting, now());
     }
 
     pub(in crate::run) fn end_wait(&self, waiting: Waiting, has_succeeded: bool) {
