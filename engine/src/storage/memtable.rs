@@ -37,8 +37,8 @@ const FEW_KEYS: usize = 1_024;
 pub(crate) enum Sequences {
     /// They count up from this one, which is greater than every sequence in the memtable.
     From(Sequence),
-    /// One for each row. An index entry has the sequence of its row, which may be old. A key must not get the same
-    /// sequence twice.
+    /// One for each row. An index entry has the sequence of its row, which may be old. A write and a backfill
+    /// may both add an entry. Reads return one of the copies.
     Each(Vec<Sequence>),
 }
 
@@ -91,8 +91,8 @@ impl Memtable {
         self.insert_keyed(batch, FlatKeys::from(&keys[..]), ops, Sequences::From(first), BULK_ROWS);
     }
 
-    /// Adds versions with explicit sequences. An index entry has the sequence of its row, which may be old. A key must
-    /// not get the same sequence twice.
+    /// Adds versions with explicit sequences. An index entry has the sequence of its row, which may be old. If a key
+    /// gets the same sequence twice, reads return one of the copies.
     ///
     /// # Panics
     /// If `batch`, `keys`, `ops` and `sequences` differ in length.
@@ -330,7 +330,7 @@ impl MemtableScan {
     /// The versions that are not read yet.
     fn unread<'a>(&self, content: &'a Content) -> Cursor<'a> {
         let mut versions = content.index.read(&self.from, self.plan.range.below.as_ref());
-        versions.next_if(|version| self.is_behind && version.order() == self.from.order());
+        while versions.next_if(|version| self.is_behind && version.order() == self.from.order()).is_some() {}
         versions
     }
 
@@ -423,9 +423,11 @@ struct Found {
 }
 
 impl Found {
-    /// Takes a version, unless it is newer than `upto`.
+    /// Takes a version, unless it is newer than `upto` or a [copy](Sequences::Each) of the last one.
     fn take(&mut self, content: &Content, upto: Sequence, version: &Entry) {
-        if version.sequence > upto {
+        let is_copy = self.sequences.last() == Some(&version.sequence)
+            && self.keys.last().is_some_and(|last| last.0 == version.key);
+        if version.sequence > upto || is_copy {
             return;
         }
         let (slot, batches) = (version.slot(), &mut self.batches);

@@ -32,9 +32,8 @@ mod tests {
     /// The options beside it have other defaults, so this fails if a release of mimalloc renumbers them.
     #[test]
     fn the_option_is_the_delay_of_one_second() {
-        let chosen: Option<c_long> = std::env::var("MIMALLOC_PURGE_DELAY").ok().map(|delay| delay.parse().unwrap());
-        assert_eq!(mi_option_get(PURGE_DELAY), chosen.unwrap_or(1_000));
+        assert_eq!(mi_option_get(PURGE_DELAY), 1_000, "unset MIMALLOC_PURGE_DELAY");
         configure();
-        assert_eq!(mi_option_get(PURGE_DELAY), chosen.unwrap_or(PURGE_DELAY_MS));
+        assert_eq!(mi_option_get(PURGE_DELAY), PURGE_DELAY_MS);
     }
 }

@@ -68,11 +68,12 @@ pub(super) fn pick(files: &[&FileMeta], strategy: &Strategy, leeway: Leeway) -> 
             true => Rule::of_runs(strategy.active_runs, strategy.max_inputs),
             false => Rule::of_runs(strategy.inactive_runs, strategy.max_inputs).of_any_size(),
         };
-        let adjacent = |rule, may_take| adjacent_files(files, rule, may_take, scale, strategy.output_bytes);
-        let is_small: fn(&FileMeta) -> bool = if leeway.is_manual { |_| true } else { |file| !is_large_flush(file) };
+        let is_small = |file: &FileMeta| leeway.is_manual || !is_large_flush(file);
+        let is_part_of_output =
+            |file: &FileMeta| file.bytes <= strategy.output_bytes / strategy.small_files.max(2) as u64;
         similar_runs(files, of_runs, scale)
-            .or_else(|| adjacent(of_files, is_small))
-            .or_else(|| adjacent(of_large_flushes, |_| true))
+            .or_else(|| adjacent_files(files, of_files, &is_small, scale, strategy.output_bytes))
+            .or_else(|| adjacent_files(files, of_large_flushes, &is_part_of_output, scale, u64::MAX - 1))
     });
 
     // Then let the earlier windows share files.
@@ -158,13 +159,13 @@ fn is_large_flush(file: &FileMeta) -> bool {
     file.level == 0 && (file.bytes >= COSTLY_BYTES || file.rows >= LARGE_FLUSH_ROWS)
 }
 
-/// Adjacent files of one run that are due, and fit in one output. A file counts as too large unless it `may_take` it.
+/// Adjacent files of one run that are due, and have at most `bytes_max`. A file that `may_take` refuses counts as too large.
 fn adjacent_files<'a>(
     files: &[&'a FileMeta],
     rule: Rule,
-    may_take: fn(&FileMeta) -> bool,
+    may_take: &dyn Fn(&FileMeta) -> bool,
     scale: Scale,
-    output_bytes: u64,
+    bytes_max: u64,
 ) -> Option<Vec<&'a FileMeta>> {
     let part = |file: &[&FileMeta]| match may_take(file[0]) {
         true => scale.part(file),
@@ -172,7 +173,7 @@ fn adjacent_files<'a>(
     };
     runs(files).into_iter().find_map(|run| {
         let parts = Vec::from_iter(run.chunks(1).map(part));
-        Some(run[rule.among_adjacent(&parts, output_bytes)?].to_vec())
+        Some(run[rule.among_adjacent(&parts, bytes_max)?].to_vec())
     })
 }
 

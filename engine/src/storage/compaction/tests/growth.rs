@@ -196,14 +196,15 @@ fn flushes_of_any_size_are_rewritten_a_few_times() {
 
 #[test]
 fn large_flushes_in_key_order_are_rewritten_at_most_once_and_stay_few() {
-    // A flush has 4 MiB.
-    let (mut table, mut dice) = (Table::new(SERVER), Dice(1));
-    for flush in 1..=FLUSHES {
-        let row = table.flush(flush, Keys::Ascending, (4, 1 << 20), &mut dice);
-        let rewrites = table.rest();
-        assert!(rewrites <= if flush < 64 { 0.0 } else { 1.0 }, "{rewrites} rewrites after flush {flush}");
-        assert_eq!(table.opened_by(&row), 1);
-        assert!(table.files.len() as u64 <= 64 + flush / 16, "{} files after flush {flush}", table.files.len());
+    for flush_mib in [4, 12] {
+        let (mut table, mut dice) = (Table::new(SERVER), Dice(1));
+        for flush in 1..=FLUSHES / 2 {
+            let row = table.flush(flush, Keys::Ascending, (flush_mib, 1 << 20), &mut dice);
+            let rewrites = table.rest();
+            assert!(rewrites <= if flush < 64 { 0.0 } else { 1.0 }, "{rewrites} rewrites after flush {flush}");
+            assert_eq!(table.opened_by(&row), 1);
+            assert!(table.files.len() as u64 <= 64 + flush / 16, "{} files after flush {flush}", table.files.len());
+        }
     }
 }
 
