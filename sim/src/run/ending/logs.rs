@@ -109,6 +109,7 @@ impl Finale {
         for (node, segments) in self.logs() {
             let checked: Checked = match log::check(node, &segments, rested) {
                 Ok(()) => HELD,
+                Err(_) if self.replicas_on(node).is_empty() => Ok(Some(Skip::NothingToCheck)),
                 Err(_) if excuse.is_some() => Ok(excuse),
                 Err(leak) => Err(leak),
             };
@@ -116,7 +117,7 @@ impl Finale {
         }
     }
 
-    /// The logs that have had to shrink. A node without replicas writes no batch, and only a batch deletes segments.
+    /// The logs that have had to shrink.
     fn logs(&self) -> Vec<(NodeId, Segments)> {
         let mut logs = Vec::new();
         // The simulated disks of real processes hold only what they started with.
@@ -126,15 +127,18 @@ impl Finale {
         for node in self.nodes() {
             let files = self.cluster.disk(node).files();
             let segments = Segments::among(files.into_iter().map(|file| file.path));
-            if segments.has_had_to_shrink() && !self.replicas_on(node).is_empty() {
+            if segments.has_had_to_shrink() {
                 logs.push((node, segments));
             }
         }
         logs
     }
 
+    /// A node without replicas is left out. It writes no batch, and only a batch deletes segments.
     fn long_logs(&self) -> Vec<NodeId> {
-        self.logs().into_iter().filter(|(_, segments)| segments.are_too_many()).map(|(node, _)| node).collect()
+        let is_long =
+            |(node, segments): &(NodeId, Segments)| segments.are_too_many() && !self.replicas_on(*node).is_empty();
+        self.logs().into_iter().filter(is_long).map(|(node, _)| node).collect()
     }
 
     fn appended_at(&self) -> Duration {
