@@ -1,6 +1,6 @@
 //! Bounds the rows that a scenario's steps write, to foresee what a run costs. Pure, but for the sizes of files.
 //!
-//! It reads only the text, so filters and repeated keys make it too high. The batch size does not depend on it.
+//! It reads only the text, so filters and repeated keys make it too high.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

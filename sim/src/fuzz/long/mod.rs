@@ -28,7 +28,7 @@ pub(super) fn draw(seed: u64) -> Scenario {
     let nodes = *dice.pick("nodes", &[1, 2, 3, 3, 3, 3, 4, 5]);
     let mut scenario = Scenario { budget: Period::ms(3_600_000), ..Scenario::blank(nodes as u32) };
     scenario.cluster.options = if seed % 4 == 3 { Default::default() } else { options::draw(&dice).into() };
-    if seed % 4 != 3 {
+    if seed % 4 != 3 && dice.has("option", "memtable_bulk_rows") {
         scenario.cluster.options.memtable_bulk_rows = dice.spread(format_args!("option/memtable_bulk_rows"), 1, 1_024);
     }
 
