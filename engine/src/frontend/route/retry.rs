@@ -57,6 +57,8 @@ pub(super) struct Retry {
     is_uncertain: bool,
     /// Failed attempts since the last refresh.
     in_vain: usize,
+    /// The nodes at which such an attempt took at least half of the first timeout.
+    slow: BTreeSet<NodeId>,
     /// Hints that were followed since the last pause.
     hops: usize,
     /// Number of consecutive answers that said that the asked node has no replica of the region.
@@ -193,6 +195,7 @@ impl Retry {
             backoff: options.pauses(),
             is_uncertain: false,
             in_vain: 0,
+            slow: BTreeSet::new(),
             hops: 0,
             missing: 0,
             has_failed_early: false,
@@ -212,25 +215,31 @@ impl Retry {
         self.is_uncertain
     }
 
-    /// Whether to ask meta where the replicas are: all nodes were asked in vain for longer than an election takes.
+    /// Whether to ask meta where the replicas are: each node has failed several times, or once after a long wait.
     pub fn begin_refresh(&mut self, unreached: Option<&Unreached>) -> bool {
         let nodes = &self.turns.nodes;
         let is_unreached = unreached
             .is_some_and(|so_far| so_far.attempts > IN_VAIN && nodes.iter().all(|node| so_far.nodes.contains(node)));
-        let is_due = !self.is_meta && (is_unreached || self.in_vain > IN_VAIN * nodes.len());
+        let are_slow = !self.slow.is_empty() && nodes.iter().all(|node| self.slow.contains(node));
+        let is_due = !self.is_meta && (is_unreached || are_slow || self.in_vain > IN_VAIN * nodes.len());
         if is_due {
             self.in_vain = 0;
+            self.slow.clear();
         }
         is_due
     }
 
-    /// Takes meta's answer. A node that has lost its replica is not asked next.
+    /// Takes meta's answer. A node that has lost its replica is not asked next, and a new node is asked before the old ones.
     pub fn reroute(&mut self, places: Vec<NodeId>) {
-        let has_left = self.turns.nodes.contains(&self.node) && !places.contains(&self.node);
-        self.turns.nodes = places;
-        if has_left {
-            self.node = self.turns.next(None).unwrap_or(self.node);
+        let old = std::mem::replace(&mut self.turns.nodes, places);
+        if !old.contains(&self.node) {
+            return;
         }
+        let next = match self.turns.nodes.contains(&self.node) {
+            true => self.turns.nodes.iter().copied().find(|node| !old.contains(node)),
+            false => self.turns.next(None),
+        };
+        self.node = next.unwrap_or(self.node);
     }
 
     /// Updates the nodes from meta's `places` after [`Step::Fail`]. Returns the nodes to continue with, or none if the
@@ -322,6 +331,9 @@ impl Retry {
 
         // Count the failure.
         self.in_vain += 1;
+        if *rule != Rule::MoreTime && failure.took.is_some_and(|took| took >= self.timeout_min / 2) {
+            self.slow.insert(self.node);
+        }
         if *rule != Rule::Missing {
             self.missing = 0;
         }

@@ -131,6 +131,19 @@ fn a_missing_replica_refreshes_the_route_but_meta_is_never_missing() {
 }
 
 #[test]
+fn the_route_is_refreshed_when_each_node_has_timed_out_once() {
+    let mut retry = retry(region(), Traits { is_large: true, ..Traits::default() });
+    let refreshes = [(); 4].map(|()| {
+        fail(&mut retry, &lost(), 60_000);
+        retry.begin_refresh(None)
+    });
+    assert_eq!(refreshes, [false, false, true, false]);
+
+    retry.reroute([1, 2, 3, 4].map(NodeId).to_vec());
+    assert_eq!(retry.node(), NodeId(4));
+}
+
+#[test]
 fn the_route_is_refreshed_when_all_nodes_were_asked_in_vain() {
     let mut retry = retry(region(), write());
     let attempts = (1..).find(|_| {
