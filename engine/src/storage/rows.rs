@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt8Array, UInt64Array};
 use arrow::buffer::BooleanBuffer;
-use arrow::compute::{filter_record_batch, interleave};
+use arrow::compute::{concat, filter_record_batch, interleave};
 use arrow::datatypes::{
     DataType, Field, Schema as ArrowSchema, SchemaRef, TimeUnit, TimestampMicrosecondType, TimestampMillisecondType,
     TimestampNanosecondType, TimestampSecondType,
@@ -18,6 +18,9 @@ use crate::types::{Key, Op, Sequence};
 pub const SEQUENCE_COLUMN: &str = "__sequence";
 /// Name of the column that holds a row's op, in files and in replies.
 pub const OP_COLUMN: &str = "__op";
+
+/// Consecutive rows are copied as a whole if they form stretches of at least this many, on average.
+const STRETCH_ROWS: usize = 64;
 
 /// Rows in the order (key ascending, sequence descending). All parts have the same length.
 #[derive(Clone, Debug)]
@@ -154,15 +157,20 @@ pub(crate) fn gather(
     columns: &[usize],
     schema: &SchemaRef,
 ) -> Result<RecordBatch, ArrowError> {
-    let contiguous = picked.windows(2).all(|pair| pair[1] == (pair[0].0, pair[0].1 + 1));
-    let gathered = columns.iter().map(|at| match picked.first() {
-        // Consecutive rows of one batch need no copy.
-        Some((from, start)) if contiguous => Ok(batches[*from].column(*at).slice(*start, picked.len())),
-        Some(_) => {
-            let arrays: Vec<&dyn Array> = batches.iter().map(|batch| batch.column(*at).as_ref()).collect();
-            interleave(&arrays, picked)
+    let most = picked.len().div_ceil(STRETCH_ROWS);
+    let stretches = Vec::from_iter(picked.chunk_by(|a, b| *b == (a.0, a.1 + 1)).take(most + 1));
+    let gathered = columns.iter().map(|at| {
+        let slice = |stretch: &&[(usize, usize)]| batches[stretch[0].0].column(*at).slice(stretch[0].1, stretch.len());
+        match &stretches[..] {
+            [] => Ok(arrow::array::new_empty_array(batches[0].column(*at).data_type())),
+            // Consecutive rows of one batch need no copy.
+            [only] => Ok(slice(only)),
+            few if few.len() <= most => {
+                let slices: Vec<ArrayRef> = few.iter().map(slice).collect();
+                concat(&Vec::from_iter(slices.iter().map(|slice| slice.as_ref())))
+            }
+            _ => interleave(&Vec::from_iter(batches.iter().map(|batch| batch.column(*at).as_ref())), picked),
         }
-        None => Ok(arrow::array::new_empty_array(batches[0].column(*at).data_type())),
     });
     batch(schema.clone(), gathered.collect::<Result<_, _>>()?, picked.len())
 }
@@ -187,4 +195,26 @@ pub(crate) fn timestamps(column: &ArrayRef) -> &[i64] {
 
 fn kept<T>(all: Vec<T>, mask: &BooleanBuffer) -> Vec<T> {
     all.into_iter().zip(mask.iter()).filter_map(|(one, keep)| keep.then_some(one)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::StringArray;
+
+    use super::*;
+
+    #[test]
+    fn stretches_of_any_length_gather_the_picked_rows() {
+        let cell = |(batch, row): (usize, usize)| (row % 5 != batch).then(|| format!("{batch}/{row}"));
+        let of = |places: &[(usize, usize)]| {
+            let cells: ArrayRef = Arc::new(StringArray::from_iter(places.iter().copied().map(cell)));
+            RecordBatch::try_from_iter_with_nullable([("cell", cells, true)]).unwrap()
+        };
+        let batches = [0, 1].map(|batch| of(&Vec::from_iter((0..600).map(|row| (batch, row)))));
+        for (rows, stretch) in [(0, 1), (500, 1), (500, STRETCH_ROWS - 9), (500, STRETCH_ROWS + 9), (500, 500)] {
+            let picked = Vec::from_iter((0..rows).map(|row| (row / stretch % 2, row + 7)));
+            let gathered = gather(&batches.each_ref(), &picked, &[0], &batches[0].schema()).unwrap();
+            assert_eq!(gathered, of(&picked), "stretches of {stretch}");
+        }
+    }
 }

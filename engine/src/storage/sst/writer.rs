@@ -3,7 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::AsArray;
+use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, RecordBatch};
+use arrow::buffer::Buffer;
 use arrow::datatypes::{Schema as ArrowSchema, SchemaRef};
 use bytes::Bytes;
 use parquet::arrow::ArrowWriter;
@@ -216,7 +217,7 @@ impl Encoder {
                 self.times = Some(self.times.map_or((*time, *time), |(min, max)| (min.min(*time), max.max(*time))));
             }
         }
-        let batch = rows.with_version_columns(true, true);
+        let batch = with_mapped_cells(&rows.with_version_columns(true, true))?;
         let mut from = 0;
         while from < rows.len() {
             let before = self.group.as_ref().map_or(0, |group| group.rows as usize);
@@ -364,6 +365,20 @@ impl Group {
             self.mixed.push(last);
         }
     }
+}
+
+/// Gives a buffer to each BINARY column whose cells are all empty, as they are in the results of an aggregate.
+///
+/// Parquet compares each cell with the least and the greatest one. An empty buffer has an address that is not mapped, and
+/// `memcmp` with AVX-512 takes over 100 ns there, even for no bytes.
+fn with_mapped_cells(batch: &RecordBatch) -> Result<RecordBatch, ParquetError> {
+    let mapped = |column: &ArrayRef| -> ArrayRef {
+        let Some(cells) = column.as_binary_opt::<i32>().filter(|cells| cells.values().is_empty()) else {
+            return column.clone();
+        };
+        Arc::new(BinaryArray::new(cells.offsets().clone(), Buffer::from_vec(vec![0_u8]), cells.nulls().cloned()))
+    };
+    Ok(RecordBatch::try_new(batch.schema(), batch.columns().iter().map(mapped).collect())?)
 }
 
 /// Adds `bytes`, which start at `offset` of the file, to the checksums of its sectors.

@@ -35,7 +35,8 @@ type Size = (Unit, u64, u64, &'static [&'static str]);
 /// The weights fall with the cost. A size also crosses all smaller ones.
 #[rustfmt::skip]
 const SIZES: &[Size] = &[
-    (Unit::Rows, 128, 40, &["view/rank CHUNK_VALUES", "storage/scan FEW", "frontend/scan KEY_VALUES"]),
+    (Unit::Rows, 128, 40, &["view/rank CHUNK_VALUES", "storage/scan FEW", "frontend/scan KEY_VALUES",
+        "storage/rows STRETCH_ROWS"]),
     (Unit::Rows, 2_048, 30, &["storage/sst/writer BLOCK_ROWS", "storage/sst/writer LEAST_COMPRESSED",
         "view/rank PAGE_ROWS", "region/checksum ROWS", "view/keyed/mod PAGE_ROWS"]),
     (Unit::Rows, 4_096, 30, &["storage/memtable FEW_KEYS", "region/fill/stored BULK_KEYS",
