@@ -118,9 +118,16 @@ pub(in crate::meta) fn abandon(
             if let Some(why) = why_no_target(state, health, procedure, of, is_slow) {
                 return Some(Error::invalid(Invalid::Request, format!("node {node}, the target of the move, {why}")));
             }
-            // Only meta's own move has another target to try. Failed installs may also be lost answers.
-            let is_final = |err: &&Error| procedure.request.is_none() || !matches!(err, Error::Damaged { .. });
-            return if is_slow { refusal.filter(is_final).cloned() } else { None };
+            return match refusal.filter(|_| is_slow)? {
+                // Only meta's own move has another target to try. Failed installs may also be lost answers.
+                Error::Damaged { .. } if procedure.request.is_some() => {
+                    lacks_a_replica(state, health, of.region).then(|| {
+                        let why = "cannot install its copy, and the region needs a repair";
+                        Error::invalid(Invalid::Request, format!("node {node}, the target of the move, {why}"))
+                    })
+                }
+                refusal => Some(refusal.clone()),
+            };
         }
         ProcedureState::Unpublished { open, members } => unreachable_view(state, health, procedure, open, members)?,
         creating if creating.is_creating() && is_slow => misplaced_creation(state, health, procedure)?,
@@ -189,6 +196,13 @@ fn unreachable_view(
         alive.iter().filter(|(replica, _)| members.contains(replica)).count() > members.len() / 2
     };
     if members.iter().any(is_led) { None } else { gone.first().map(|(_, node)| **node) }
+}
+
+/// Whether the region has too few replicas, or one that is gone or has failed.
+fn lacks_a_replica(state: &MetaState, health: &ClusterHealth, region: RegionId) -> bool {
+    let is_out = |one: (&ReplicaId, &NodeId)| is_gone(state, health, one) || health.fitness.failed().contains(one.0);
+    let def = state.regions().find(|def| def.id == region);
+    def.is_some_and(|def| def.replicas.len() < state.wanted_replicas(def) || def.replicas.iter().any(is_out))
 }
 
 /// Whether a replica is on a node that is dead, or was on a store that is lost.
