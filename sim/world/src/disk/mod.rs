@@ -116,6 +116,8 @@ struct State<C> {
     stalled_until: Duration,
     /// The number of calls of [`SimDisk::lift`].
     lifts: u64,
+    /// The number of calls of [`SimDisk::mend_sectors`].
+    mends: u64,
     /// The stalled operations.
     waiting: Vec<Waker>,
     /// The factor applied to all delays.
@@ -171,6 +173,7 @@ impl<C: FileClass> SimDisk<C> {
                 stall: None,
                 stalled_until: Duration::ZERO,
                 lifts: 0,
+                mends: 0,
                 waiting: Vec::new(),
                 slow: 1.0,
                 rules: Rules::new(),
@@ -353,9 +356,11 @@ impl<C: FileClass> SimDisk<C> {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// Makes all bad sectors readable again.
+    /// Makes all bad sectors readable again. A read in flight spoils no sector afterwards.
     pub fn mend_sectors(&self) {
-        self.0.state().store.mend_sectors();
+        let mut state = self.0.state();
+        state.store.mend_sectors();
+        state.mends += 1;
     }
 
     /// Multiplies all delays by `factor`, which is clamped to the range from 0.001 to a million.
@@ -419,10 +424,10 @@ impl<C: FileClass> SimDisk<C> {
         {
             let mut state = self.0.state();
             state.rules.disarm_all();
-            state.store.mend_sectors();
             state.hook = None;
             state.slow = 1.0;
         }
+        self.mend_sectors();
         self.lift();
     }
 

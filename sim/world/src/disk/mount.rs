@@ -361,6 +361,7 @@ impl<C: FileClass> Disk for Mounted<C> {
 #[async_trait]
 impl<C: FileClass> File for SimFile<C> {
     async fn read_at(&self, offset: u64, len: usize) -> io::Result<Bytes> {
+        let mends = self.mounted.shared.state().mends;
         let call = self.begin(Op::Read).await;
         self.mounted.pay_for_read(|state| len.min(state.store.len(self.id).saturating_sub(offset) as usize)).await;
         let result = self
@@ -374,7 +375,7 @@ impl<C: FileClass> File for SimFile<C> {
                     if call.met.rot && state.store.decay(self.id, offset, len) {
                         state.effects.rotted += 1;
                     }
-                    if call.met.bad_sector && state.store.spoil_sector(self.id, offset, len) {
+                    if call.met.bad_sector && state.mends == mends && state.store.spoil_sector(self.id, offset, len) {
                         state.effects.bad_sectors += 1;
                     }
                     if !state.store.can_read(self.id, offset, len) {
