@@ -45,7 +45,7 @@ pub(super) fn copy_time(cluster: &Cluster) -> Duration {
 }
 
 /// The backoff that a replica may have reached while its reads failed. It doubles, so it is shorter than the run so far.
-fn repair_backoff(cluster: &Cluster) -> Duration {
+pub(super) fn repair_backoff(cluster: &Cluster) -> Duration {
     let has_failed = cluster.members().into_iter().any(|node| cluster.has_failed_to_read(node));
     if has_failed { now().min(Duration::from_millis(cluster.options().mend_pause_max_ms)) } else { Duration::ZERO }
 }

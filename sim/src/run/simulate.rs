@@ -545,7 +545,14 @@ impl Run {
             Err(failed) if !is_unbounded => Err(failed),
             read => Ok(read),
         };
-        let catalog = unless_unbounded(clients.learn().await.map_err(|err| unread(Part::Catalog, "the catalog", err)))?;
+        let reopened_by = now() + calm::repair_backoff(cluster);
+        let catalog = loop {
+            let is_last = now() >= reopened_by;
+            match clients.learn().await {
+                Err(_) if !is_last => madsim::time::sleep(Duration::from_secs(1)).await,
+                read => break unless_unbounded(read.map_err(|err| unread(Part::Catalog, "the catalog", err)))?,
+            }
+        };
         calm::converge(cluster, &self.hub).await?;
 
         // Only damage excuses a node that stopped, or that gave up its data.
