@@ -198,7 +198,13 @@ pub(crate) fn owed(world: &World) -> Owed {
                 .map(|()| world.rests(group)),
         }
     };
-    let regions = world.regions.iter().map(|(region, group)| (*region, demands(group))).collect();
+    let mut regions = BTreeMap::from_iter(world.regions.iter().map(|(region, group)| (*region, demands(group))));
+
+    // Two replicas of meta need both nodes. So a lone one grows only if it can get to three.
+    let is_lone = world.regions.get(&RegionId::META).is_some_and(|meta| meta.replicas.len() == 1 && meta.wanted > 2);
+    if let Some(meta) = regions.get_mut(&RegionId::META).filter(|_| is_lone) {
+        meta.heals = meta.heals.and_then(|heals| if heals.goal == 2 { Err(Skip::NoFreeNode) } else { Ok(heals) });
+    }
     Owed { bound, core, regions }
 }
 

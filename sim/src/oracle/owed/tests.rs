@@ -63,6 +63,17 @@ impl World {
 }
 
 #[test]
+fn a_lone_replica_of_meta_is_owed_two_more_or_none() {
+    let goal = |third: Health| {
+        let mut world = world(3, &[]);
+        world.regions.get_mut(&RegionId::META).unwrap().replicas.retain(|node, _| *node == NodeId(1));
+        world.node(3).health = third;
+        owed(&world).regions[&RegionId::META].heals.map(|heals| heals.goal)
+    };
+    assert_eq!([Health::Works, Health::Impaired].map(goal), [Ok(3), Err(Skip::NoFreeNode)]);
+}
+
+#[test]
 fn a_node_without_its_log_is_owed_replicas_only_if_it_can_rejoin() {
     let goal = |dead: u64| {
         let mut world = world(5, &[&[1, 2, 3, 4, 5], &[1, 2, 3], &[4]]);
