@@ -431,6 +431,9 @@ impl ViewOracle {
         region: RegionId,
         feeder: Option<RegionId>,
     ) -> Result<(), Violation> {
+        if self.checks.excuses(NAME, has_widened_feeder(model, view).then_some(Skip::Uncomputable)) {
+            return Ok(());
+        }
         let judged = self.regions.entry(region).or_default();
         judged.batches += 1;
         let absorbed = match &mut judged.absorbed {
@@ -554,6 +557,19 @@ fn read(model: &Model, number: u32, leg: &LegDef, frontier: &dyn Fn(Source) -> F
 
 fn sources(model: &Model, view: &TableDef) -> Vec<Source> {
     legs_of(model, view).into_iter().map(|(id, feeder)| Source { leg: id.leg, feeder }).collect()
+}
+
+/// Whether a feeder has changed the type of a column that `view` reads. Only a sink allows that, and is then replaced.
+/// Its batches in flight have the old type, and the model has only the new one.
+fn has_widened_feeder(model: &Model, view: &TableDef) -> bool {
+    sources(model, view).into_iter().any(|source| {
+        let leg = view.view.as_ref().and_then(|def| def.legs.get(source.leg as usize));
+        let Some((leg, newest)) = leg.zip(model.region(source.feeder).and_then(|rows| rows.newest())) else {
+            return false;
+        };
+        let mut used = leg.schema.columns().iter().filter(|column| leg.uses.contains(&column.id));
+        used.any(|was| newest.columns().iter().any(|is| is.id == was.id && is.column_type != was.column_type))
+    })
 }
 
 /// For evidence: how far a region is with the `feeder` of the batch whose rows were compared, or with all its feeders.

@@ -22,7 +22,7 @@ use super::compute::Compute;
 use super::query::{Queries, failed};
 use super::running::Running;
 use super::stage::Stage;
-use super::{Shown, cells_shown, compare, is_shown, query, rows_of};
+use super::{Shown, cells_shown, compare, has_widened_feeder, is_shown, query, rows_of};
 use crate::oracle::model::{Change, Frontier, Model, Row, key_types};
 
 /// Units are computed from scratch if they have at most so many rows, besides twice those of the batch.
@@ -316,7 +316,7 @@ pub(crate) fn rows_routed_to(
     rows: &[(Key, Sequence)],
 ) -> usize {
     let routed = || {
-        let leg = view.view.as_ref()?.legs.get(source.leg as usize)?;
+        let leg = view.view.as_ref()?.legs.get(source.leg as usize).filter(|_| !has_widened_feeder(model, view))?;
         let wanted = std::collections::BTreeSet::from_iter(rows.iter().map(|(key, sequence)| (key, *sequence)));
         let asked =
             model.region(source.feeder)?.visible(upto).filter(|(key, sequence, _)| wanted.contains(&(*key, *sequence)));
