@@ -133,14 +133,25 @@ fn repair_and_fill_the_disks() {
 
     // Another program takes the last byte of every disk.
     assert_eq!(local.stop(), Some(0));
+    fill_the_disks(&local);
+    local.start(&[]);
+    assert_eq!(number(&local, "SELECT count(*) FROM t"), rows + 1);
+
+    // A node that was stopped during a drop or a copy deletes those files after its start, which gives it room again.
+    let refused = until("a write is refused", || {
+        fill_the_disks(&local);
+        Some(local.run(&["sql", "INSERT INTO t VALUES (2, 'a')"])).filter(|ran| ran.code != Some(0))
+    });
+    refused.fails(&["storage_full"]);
+}
+
+fn fill_the_disks(local: &Local) {
     for node in 1..=4 {
-        let mut file = File::create(local.path(format!("seedbed-data/data{node}/filler"))).unwrap();
+        let path = local.path(format!("seedbed-data/data{node}/filler"));
+        let mut file = File::options().create(true).append(true).open(path).unwrap();
         let full = std::iter::repeat_with(|| file.write_all(&[1; 4096])).find_map(Result::err).unwrap();
         assert_eq!(full.kind(), ErrorKind::StorageFull);
     }
-    local.start(&[]);
-    assert_eq!(number(&local, "SELECT count(*) FROM t"), rows + 1);
-    local.run(&["sql", "INSERT INTO t VALUES (2, 'a')"]).fails(&["storage_full"]);
 }
 
 /// Puts the store of a stopped node on a tmpfs, and gives the node options that suit its size.
