@@ -1,5 +1,5 @@
 # The search: fresh seeds every night. A red job is a finding, which may be older than any recent commit. It blocks no merge.
-# Its size is what somebody can read: at 0.2 % of the short seeds, a night has about four findings. sim/docs/ci.md says what to do.
+# Its size is what somebody can read: at 0.3 % of the short seeds, a night has about six findings. sim/docs/ci.md says what to do.
 name: search
 
 on:
