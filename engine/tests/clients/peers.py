@@ -151,6 +151,8 @@ class Postgres(Peer):
         options = ["--username=postgres", "--auth=trust", "--encoding=UTF8", "--no-locale", "--no-sync"]
         run([postgres_program("initdb"), *options, "data"], cwd=self.folder, user=self.user)
         settings = ["--listen_addresses=127.0.0.1", "--unix_socket_directories=", "--wal_level=logical", "--fsync=off", "--timezone=UTC"]
+        # Each test of Debezium leaves its slot behind, and the default allows only ten.
+        settings += ["--max_replication_slots=100"]
         return [postgres_program("postgres"), "-D", "data", f"--port={self.port}", *settings]
 
     def is_ready(self):
