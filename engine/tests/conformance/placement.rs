@@ -1,4 +1,5 @@
 //! The order of placement that the manual promises. Scenarios that name a node rely on it, those of users too.
+//! Stored data relies on it as well, because meta computes each placement again when it replays its log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +7,7 @@ use engine::meta::{Load, emptiest, place};
 use engine::types::{NodeId, ReplicaId, TableId};
 
 const PROMISE: &str =
-    "engine/docs/operations.md promises this order of placement, and scenarios that name a node rely on it";
+    "engine/docs/operations.md promises this order of placement, and both scenarios and stored data rely on it";
 
 fn empty(nodes: u64) -> BTreeMap<NodeId, Load> {
     (1..=nodes).map(|node| (NodeId(node), Load::default())).collect()
