@@ -184,13 +184,15 @@ jobs:
       - run: python3 -m venv target/venv && target/venv/bin/pip install --requirement engine/tests/clients/requirements.txt
       - run: target/venv/bin/python -B engine/tests/clients/kafka.py target/real/release/seedbed --all
 
-  # Known vulnerabilities, licences and sources of all dependencies: .deny.toml.
+  # The bans, licences and sources of all dependencies: .deny.toml.
   dependencies:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v7
       - uses: EmbarkStudios/cargo-deny-action@v2
+        with:
+          command: check bans licenses sources
 
   # Each scenario, cell and pinned seed, and each extreme of --vary on each kind of statement and on each recipe.
   gate:

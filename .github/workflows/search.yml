@@ -123,3 +123,14 @@ jobs:
           build: cargo real --version
       - run: python3 -m venv target/venv && target/venv/bin/pip install --requirement engine/tests/clients/requirements.txt
       - run: target/venv/bin/python -B engine/tests/clients/differential.py target/real/release/seedbed --first $((GITHUB_RUN_NUMBER * 300)) --seeds 300
+
+  # A new advisory or a yanked crate needs no commit of ours, so this check is not in ci.yml.
+  advisories:
+    if: github.event_name != 'pull_request'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v7
+      - uses: EmbarkStudios/cargo-deny-action@v2
+        with:
+          command: check advisories
