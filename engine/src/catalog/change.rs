@@ -80,7 +80,7 @@ pub enum ClusterChange {
         /// What the regions have reported.
         findings: Box<Findings>,
     },
-    /// As `Reconcile`, unless the findings are outdated. Meta's leader checks that, and logs a `Recovery`.
+    /// As `Reconcile`, unless the findings are outdated. Meta's leader checks that, and logs a `FullRecovery`.
     #[non_exhaustive]
     ReconcileIf {
         /// What the regions have reported.
@@ -121,6 +121,15 @@ pub enum ClusterChange {
         name: String,
         /// Its new setting.
         accepts_retention: bool,
+    },
+    /// The successor of `Recovery` and `MetaRecovery`, from format 18 on. It also drops a former member whose move into the
+    /// region has not ended yet.
+    #[non_exhaustive]
+    FullRecovery {
+        /// What the regions have reported.
+        findings: Box<Findings>,
+        /// The version of the newest roster that meta's survivor has seen.
+        seen_roster: u64,
     },
 }
 

@@ -183,7 +183,8 @@ pub(crate) fn recovered_by(change: &ClusterChange) -> Vec<RegionId> {
         ClusterChange::Recovered { region, .. } => vec![*region],
         ClusterChange::Reconcile { findings, .. }
         | ClusterChange::Recovery { findings, .. }
-        | ClusterChange::MetaRecovery { findings, .. } => findings.without_majority().collect(),
+        | ClusterChange::MetaRecovery { findings, .. }
+        | ClusterChange::FullRecovery { findings, .. } => findings.without_majority().collect(),
         _ => Vec::new(),
     }
 }

@@ -23,6 +23,23 @@ const SKIPPED_IDS: u32 = 1_000_000;
 type Members = BTreeMap<ReplicaId, NodeId>;
 
 impl MetaState {
+    /// As [`MetaState::apply_recovery`], which spares the new replica of each move. A move that only waits to drop its old
+    /// replica would never drop the new one, so this does.
+    pub(super) fn apply_full_recovery(&mut self, findings: &Findings, seen_roster: u64) {
+        let members = self.regions().map(|def| &def.replicas);
+        let found = findings.regions.values().map(|found| &found.replicas);
+        let existing = BTreeSet::from_iter(members.chain(found).flat_map(Members::keys).copied());
+        self.apply_recovery(findings, seen_roster);
+
+        let added = self.procedures().filter_map(|one| match &one.state {
+            ProcedureState::Leaving(of) => Some((of.region, of.change.joining()?)),
+            _ => None,
+        });
+        for (region, added) in Vec::from_iter(added.filter(|(_, (replica, _))| existing.contains(replica))) {
+            self.drop_unplaced(region, [added].into());
+        }
+    }
+
     /// Reconciles, and records what the roster needs to fence all that is older.
     pub(super) fn apply_recovery(&mut self, findings: &Findings, seen_roster: u64) {
         let first_lost_procedure = self.next.procedure;
@@ -341,16 +358,24 @@ impl MetaState {
 
     /// Drops those of `replicas` that neither the catalog nor a procedure accounts for.
     fn drop_strays(&mut self, region: RegionId, replicas: &Members) {
+        let mut strays = replicas.clone();
+        for (joining, _) in self.procedures().filter_map(|one| one.state.moves()?.change.joining()) {
+            strays.remove(&joining);
+        }
+        self.drop_unplaced(region, strays);
+    }
+
+    /// Drops those of `replicas` that no definition of the region has, unless a move drops them already.
+    fn drop_unplaced(&mut self, region: RegionId, replicas: Members) {
         let subjects = self.procedures().flat_map(|one| one.subject.regions());
         let defs = self.regions().chain(subjects).filter(|def| def.id == region);
         let mut known: BTreeSet<ReplicaId> = defs.flat_map(|def| def.replicas.keys().copied()).collect();
         known.extend(self.procedures().filter_map(dropped_by_move));
-        known.extend(self.procedures().filter_map(|one| Some(one.state.moves()?.change.joining()?.0)));
 
         let id = region.table();
         let is_known = self.regions().any(|def| def.id == region);
         let name = if is_known { self.whole(id).name } else { id.to_string() };
-        for leaves in replicas.clone().into_iter().filter(|(replica, _)| !known.contains(replica)) {
+        for leaves in replicas.into_iter().filter(|(replica, _)| !known.contains(replica)) {
             let of = Move { region, change: Replacement::new(Some(leaves), None, BTreeSet::new()) };
             self.start(Subject::Named { id, name: name.clone() }, ProcedureState::Leaving(of));
         }
