@@ -355,6 +355,11 @@ fn the_store_and_the_backup_of_553b8ea3_give_their_answers() {
     check_release("store-553b8ea3", 24301, &[("half", 30)]);
 }
 
+#[test]
+fn the_store_and_the_backup_of_8e8143ae_give_their_answers() {
+    check_release("store-8e8143ae", 27641, &[("half", 30)]);
+}
+
 /// `expected-*.txt` is a transcript: each statement follows `> `, and its rows follow it. The logins at its end need psql.
 /// `paused` names the paused fills, and the rows that each has at least.
 fn check_release(name: &str, first_port: u16, paused: &[(&str, u64)]) {

@@ -40,6 +40,7 @@ mod short;
 mod shrink;
 mod slow;
 mod stalls;
+mod stored;
 mod truth;
 mod upgrade;
 mod vary;
