@@ -11,7 +11,6 @@
 //! The repeats show that the files record the product and not the scheduler:
 //! every story and fill again under another schedule, one scenario against its snapshots at 20 seeds, and at 17 with `--vary`,
 //! and one that gives every client the same answers under all drawn options.
-#![allow(clippy::disallowed_types, reason = "these tests use the released API")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

@@ -222,7 +222,6 @@ pub mod frontend;
 pub mod kafka;
 #[cfg_attr(doc, doc(hidden))]
 pub mod log;
-mod log_filter;
 #[cfg_attr(doc, doc(hidden))]
 pub mod meta;
 #[cfg_attr(doc, doc(hidden))]
@@ -256,4 +255,3 @@ pub mod types;
 pub mod view;
 
 pub use error::{Error, Result};
-pub use log_filter::log_filter;

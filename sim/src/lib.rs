@@ -50,7 +50,6 @@ pub mod archive;
 mod bits;
 #[cfg_attr(doc, doc(hidden))]
 pub mod cli;
-mod compat;
 #[cfg_attr(doc, doc(hidden))]
 pub mod disk;
 #[cfg_attr(doc, doc(hidden))]
@@ -86,7 +85,3 @@ pub mod text;
 
 #[doc(hidden)]
 pub use seedbed_world::{clock, determinism, draw, hash, trace};
-
-// Former paths.
-#[doc(hidden)]
-pub use {run::cluster, sweep as runner, sweep::worker};

@@ -6,13 +6,13 @@
 
 mod branch;
 mod demands;
-pub(crate) mod model;
+mod model;
 pub(crate) mod slack;
 mod storm;
 pub mod tolerance;
 mod varied;
 
 pub use self::branch::{At, Mute};
+use self::model::check_share;
 pub(crate) use self::model::exempt_for_lack_of_history;
-#[allow(clippy::disallowed_types, reason = "a released path")]
-pub use crate::compat::plan::{Branch, Plan, PlannedFault, PlannedWorkload, read};
+pub use self::model::{Branch, Plan, PlannedFault, PlannedWorkload};

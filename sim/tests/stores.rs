@@ -2,7 +2,6 @@
 //!
 //! `scenarios/data/store-vN.tar.gz` holds a one-node and a three-node cluster, `queries.sql`, and the answers in `expected.txt`.
 //! Faults during the upgrade are the scenario `stores_of_format_1_upgrade_through_a_power_loss`.
-#![allow(clippy::disallowed_types, reason = "these tests use the released API")]
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -6,11 +6,10 @@ use clap::Args;
 
 use super::{Ended, Failure, project_for, say};
 use crate::outcome::Outcome;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::report::text::counted;
-use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
-use crate::scenario::{PLAN_BYTES_MAX, file, warnings, within_limit};
+use crate::scenario::{PLAN_BYTES_MAX, Scenario, file, warnings, within_limit};
 use crate::sweep::orphans;
 use crate::text::printable_line;
 

@@ -20,19 +20,17 @@ use super::{Ended, Failure, Format, Work, note, project_for, say, scenario_files
 use crate::draw::Draws;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::report::directory::{EVENTS, RunFile};
 use crate::report::progress::Progress;
 use crate::report::summary::{Done, Summary};
+use crate::scenario::Scenario;
 use crate::scenario::file::Cells;
-use crate::scenario::model::Scenario;
 use crate::sweep::batch::{Recording, TRACE, argument, where_they_part};
-use crate::sweep::inputs;
-use crate::sweep::model::Sweep;
-use crate::sweep::pool;
 use crate::sweep::process::aslr_can_be_switched;
 use crate::sweep::project::Project;
 use crate::sweep::seeds::{self, Wanted};
+use crate::sweep::{Sweep, inputs, pool};
 use crate::text::{command, counted};
 
 #[derive(Debug, Args)]

@@ -15,11 +15,11 @@ use crate::explore::trial::{Explorer, Kind, Settings, TrialFault};
 use crate::explore::{Exploration, cost, list_points, tolerance};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
-use crate::scenario::model::Cluster;
+use crate::scenario::Cluster;
 use crate::scenario::period::Period;
+use crate::sweep::Sweep;
 use crate::sweep::batch::Snapshots;
 use crate::sweep::case::Keeper;
-use crate::sweep::model::Sweep;
 use crate::sweep::seeds::{END, Shard};
 use crate::text::counted;
 

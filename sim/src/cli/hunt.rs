@@ -18,14 +18,13 @@ use super::{
 use crate::hunt::corpus::store::Store;
 use crate::hunt::diff::Change;
 use crate::hunt::library::Library;
-use crate::hunt::model::News;
 use crate::hunt::schedule::Source;
-use crate::hunt::{self, Settings, Start};
+use crate::hunt::{self, News, Settings, Start};
 use crate::outcome::Outcome;
 use crate::report::directory::write;
 use crate::report::summary::Summary;
 use crate::scenario::period::Period;
-use crate::sweep::model::Sweep;
+use crate::sweep::Sweep;
 use crate::sweep::project::Project;
 use crate::sweep::seeds::{self, END, Shard};
 use crate::text::counted;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::{Failure, note, stop_on_signals};
-use crate::reduce::model::Kept;
+use crate::reduce::Kept;
 use crate::reduce::trials::Trials;
 use crate::scenario::period::Period;
 use crate::sweep::inputs::{self, Inputs};

@@ -22,7 +22,7 @@ use super::{
 use crate::fuzz;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::plan::tolerance::dropped_checks;
 use crate::report::directory::RunFile;
 use crate::report::full::{FullSummary, Unchecked};
@@ -30,17 +30,16 @@ use crate::report::known;
 use crate::report::progress::Progress;
 use crate::report::summary::Done;
 use crate::report::text::counted;
+use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
-use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
 use crate::sweep::batch::{self, Snapshots};
 use crate::sweep::mode::Mode;
-use crate::sweep::model::Sweep;
 use crate::sweep::process::total_cpu_ms;
 use crate::sweep::project::{Project, absolute};
 use crate::sweep::seeds::{self, Seeds, Shard, Wanted};
 use crate::sweep::update::Destination;
-use crate::sweep::{orphans, vary};
+use crate::sweep::{Sweep, orphans, vary};
 use crate::text::{command, near};
 
 #[derive(Debug, Args)]

@@ -16,9 +16,9 @@ use crate::report::full::FullSummary;
 use crate::report::progress::Progress;
 use crate::report::summary::{Done, Summary};
 use crate::report::text::seconds;
-use crate::scenario::model::Scenario;
+use crate::scenario::Scenario;
+use crate::sweep::Sweep;
 use crate::sweep::batch::argument;
-use crate::sweep::model::Sweep;
 use crate::sweep::seeds::Shard;
 use crate::text::command;
 

@@ -9,15 +9,15 @@ use clap::Args;
 use super::reduce::{Limits, open};
 use super::{Ended, Failure, Format, note, project_for, say};
 use crate::outcome::Outcome;
-use crate::reduce::model::Kept;
+use crate::reduce::Kept;
 use crate::reduce::shrink::{Error, Shrunk, Tally, shrink_kept};
 use crate::reduce::trials::{Halt, Trials};
 use crate::report::summary::Summary;
+use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::file::{Cells, Check};
-use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
-use crate::sweep::model::Sweep;
+use crate::sweep::Sweep;
 use crate::sweep::project::{Project, absolute};
 use crate::text::{command, counted, near};
 

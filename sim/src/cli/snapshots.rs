@@ -8,7 +8,7 @@ use crate::report::full::FullSummary;
 use crate::report::policy::{Policy, unreviewed};
 use crate::report::resumes::Resumes;
 use crate::report::summary::{Done, OfScenario};
-use crate::scenario::model::Scenario;
+use crate::scenario::Scenario;
 use crate::sweep::orphans;
 use crate::sweep::project::Project;
 use crate::sweep::update::{Destination, Produced};

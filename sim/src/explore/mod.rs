@@ -2,7 +2,7 @@
 //!
 //! 1. [`tolerance`] removes the scenario's expectations that another fault may legally break.
 //! 2. A run of that plan lists its points. `points` prunes the equivalent ones.
-//! 3. [`trial`] makes a plan for each point and fault, with a [branch](crate::plan::model::Branch) there.
+//! 3. [`trial`] makes a plan for each point and fault, with a [branch](crate::plan::Branch) there.
 //! 4. [`queue`] orders the trials, so that an exploration that is cut short has tried as many classes of points as it could.
 //! 5. Each trial runs in a fork of the run without a fault, made at its first point. A fresh worker confirms a failure.
 //! 6. At depth 2, the run of each trial lists its points too. Those of its recovery get a second fault.
@@ -18,7 +18,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use self::queue::{Queue, Taken};
 use self::trial::{Explorer, Found, Trial, TrialFault, Verdict};
-pub use crate::compat::explore::run_listing;
 use crate::draw::Draws;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
@@ -31,8 +30,7 @@ use crate::run::fork::Fork;
 use crate::sweep::batch::{KEPT, Recording};
 use crate::sweep::case::Keeper;
 use crate::sweep::forks::{Forks, Lost, confirmed};
-use crate::sweep::model::{Case, Sweep};
-use crate::sweep::pool;
+use crate::sweep::{Case, Sweep, pool};
 
 /// The trials in a batch, for each job. Each batch costs each job one more run up to the last point.
 const BATCH_MIN: usize = 16;
@@ -248,14 +246,14 @@ mod tests {
     use super::points::tests::points;
     use super::trial::Settings;
     use super::*;
-    use crate::plan::model::Plan;
+    use crate::plan::Plan;
     use crate::sweep::batch::Snapshots;
     use crate::sweep::seeds::Shard;
 
     fn explorer(shard: Option<Shard>) -> Explorer<'static> {
         let text = "# Goal.\ntitle = \"x\"\n[expect]\nholds = [\"SELECT 1\"]\n";
-        let scenario = crate::scenario::model::Scenario::parse(text, "x.toml", "x", Path::new("."))
-            .unwrap_or_else(|err| panic!("{err}"));
+        let scenario =
+            crate::scenario::Scenario::parse(text, "x.toml", "x", Path::new(".")).unwrap_or_else(|err| panic!("{err}"));
         let (plan, scenario) = (Plan::resolve(&scenario, 1), Cow::Owned(scenario));
         let case = Case { scenario, generator: None, plan, variant: None, snapshots: Snapshots::Compare };
         Explorer::of(case, Settings { shard, ..Settings::default() })

@@ -11,18 +11,16 @@ use crate::outcome::cause::Cause;
 use crate::outcome::full::FullReport;
 use crate::outcome::injected::{Point, Source};
 use crate::outcome::report::SeedReport;
-use crate::plan::At;
-use crate::plan::model::Branch;
+use crate::plan::{At, Branch};
 use crate::run::fork::Fork;
 use crate::scenario::build;
-use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::storm::{FaultDraw, StormKind};
-use crate::scenario::fault::{Death, Direction, DiskEffect, DiskFault, DiskOp, FileClass, Profile, SlowLink};
+use crate::scenario::fault::{Death, Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, Profile, SlowLink};
 use crate::scenario::period::Period;
 use crate::scenario::target::{Regions, Target};
 use crate::sweep::batch::Snapshots;
-use crate::sweep::model::{Case, Sweep};
 use crate::sweep::seeds::Shard;
+use crate::sweep::{Case, Sweep};
 
 /// A node that is down for this long is back before an election.
 const SHORT_OUTAGE: Period = Period::ms(300);

@@ -8,9 +8,7 @@ pub mod swarm;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-pub use crate::compat::fuzz::{scenario, text};
-use crate::scenario::model::Scenario;
-use crate::scenario::write;
+use crate::scenario::{Scenario, write};
 pub(crate) use swarm::cost::bound_options;
 pub(crate) use swarm::options::extreme_options;
 pub(crate) use swarm::vary;

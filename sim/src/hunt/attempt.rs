@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::Hunt;
 use super::corpus::Entry;
 use super::guide::{How, Lesson, Order};
-use super::model::News;
 use super::recipe::{Recipe, takes_faults};
 use super::schedule::{Source, Ticket};
 use super::supply::{Origin, Run, Task};
 use super::vary::{self, Trail};
+use super::{Hunt, News};
 use crate::bits::Bits;
 use crate::draw::Draws;
 use crate::explore::trial::{self, Explorer, Trial, Verdict};
@@ -24,11 +23,10 @@ use crate::report::summary::Done;
 use crate::run::Requests;
 use crate::scenario::fault::Profile;
 use crate::sweep::batch::{Recording, SelfTests};
-use crate::sweep::model::Case;
 use crate::sweep::process::Keep;
 use crate::sweep::project::absolute;
-use crate::sweep::slow;
 use crate::sweep::worker::WALL_LIMIT;
+use crate::sweep::{Case, slow};
 
 /// A written or long scenario may take this part of the hunt's time,
 const RUN_PART: u32 = 10;

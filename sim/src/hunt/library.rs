@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-use crate::scenario::model::Scenario;
+use crate::scenario::Scenario;
 use crate::sweep::project::Project;
 
 #[derive(Debug, Default)]

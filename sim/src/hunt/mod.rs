@@ -19,7 +19,6 @@ pub(crate) mod corpus;
 pub(crate) mod diff;
 mod guide;
 pub(crate) mod library;
-pub(crate) mod model;
 mod recipe;
 pub mod schedule;
 mod statements;
@@ -41,18 +40,22 @@ use self::guide::Guide;
 use self::library::Library;
 use self::schedule::{Scheduler, Source, Ticket};
 use self::supply::{Supply, Task};
-#[allow(clippy::disallowed_types, reason = "a released path")]
-pub use crate::compat::hunt::News;
 use crate::outcome::full::FullReport;
 use crate::report::known::{self, Entry};
 use crate::report::reach::Reach;
 use crate::report::search::Hunted;
+use crate::report::summary::Done;
 use crate::run::blocks;
 use crate::sweep::case::Keeper;
-use crate::sweep::model::Sweep;
-use crate::sweep::pool;
 use crate::sweep::project::Project;
 use crate::sweep::seeds::Shard;
+use crate::sweep::{Sweep, pool};
+
+/// A run has ended, or has used up its part of the time.
+pub(crate) enum News {
+    Ran { source: schedule::Source, faults: Vec<String>, done: Box<Done<FullReport>> },
+    CutOff { after: Duration, replay: String },
+}
 
 /// A hunt reads the line tables after this time, unless it needs all of its coverage. A shorter one gains too little.
 const MEASURES_AFTER: Duration = Duration::from_secs(15);
@@ -157,7 +160,7 @@ impl<'a> Hunt<'a> {
     }
 
     /// Runs until the time is over, no source has a run left, or `stop` is set. `hear` is called on this thread.
-    pub(crate) fn search(&self, mut hear: impl FnMut(model::News)) -> Result<(), String> {
+    pub(crate) fn search(&self, mut hear: impl FnMut(News)) -> Result<(), String> {
         if self.measures_all {
             self.code();
         }

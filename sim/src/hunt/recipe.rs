@@ -12,15 +12,14 @@ use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
 use crate::outcome::report::SeedReport;
-use crate::plan::model::{Branch, Plan};
+use crate::plan::{Branch, Plan};
+use crate::scenario::Scenario;
 use crate::scenario::ending::{self, Ending};
-use crate::scenario::fault::Profile;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::Scenario;
+use crate::scenario::fault::{Fault, Profile};
 use crate::statement::{Kind, kind};
 use crate::sweep::batch::Snapshots;
-use crate::sweep::model::{Case, Sweep};
 use crate::sweep::vary::Settings;
+use crate::sweep::{Case, Sweep};
 
 /// The `image_percent` of a probed scenario that sets none.
 const IMAGE_PERCENT: u64 = 1;

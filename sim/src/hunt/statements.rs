@@ -6,8 +6,8 @@ use engine::sql::{CreateTable, Statement, quote_name};
 
 use crate::draw::Draws;
 use crate::outcome::injected::Point;
-use crate::scenario::model::{Action, Scenario};
 use crate::scenario::steps::all_steps;
+use crate::scenario::{Action, Scenario};
 use crate::statement::{Kind, kind, parse};
 
 /// What the scenario's steps create.

@@ -10,16 +10,15 @@ use std::fmt;
 use std::time::Duration;
 
 use engine::event::Event;
-use engine::protocol::region::Taken;
-use engine::protocol::region::{Absorb, ViewChange};
+use engine::protocol::region::{Absorb, Taken, ViewChange};
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::region::fill::progress::{Leg, LegStep};
 use engine::region::index::Chunk;
 use engine::types::{FillPosition, IndexId, LegId, ProcedureId, RegionId, Sequence, Source, TableId};
 
 use super::checks::Checks;
-use super::model::Model;
 use super::{Contents, Context, Oracle, Violation, fail};
+use crate::facts::Model;
 use crate::facts::leaders::Election;
 use crate::facts::unrest::Unrest;
 

@@ -16,12 +16,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::TableDef;
-use engine::types::{Key, MergeMode, RegionId, Schema, Sequence, TableId};
+use engine::types::{Key, MergeMode, RegionId, Schema, Sequence};
 
 use super::checks::Checks;
 use super::evidence::{key_text, pairs, row_text, rows_diff, schema_of};
-use super::model::{Model, Row, agree};
 use super::{Notice, Violation, fail};
+use crate::facts::Model;
+use crate::facts::rows::{Row, agree};
 use crate::text::counted;
 
 pub(crate) const NAME: &str = "clients";
@@ -36,10 +37,6 @@ pub struct ClientOracle {
     floors: BTreeMap<(RegionId, Key), Vec<(Duration, Sequence)>>,
     /// The regions that have lost entries.
     rewound: BTreeSet<RegionId>,
-    /// Rows whose write was refused. Only the released methods in `compat` use this field and the next.
-    pub(crate) refused: Vec<(TableId, Key, Row)>,
-    /// How often each row was sent.
-    pub(crate) sent: BTreeMap<(RegionId, Key), Vec<(Row, usize)>>,
     pub(crate) checks: Checks,
     /// A read by key has returned a row.
     pub(crate) has_compared_a_row: bool,

@@ -8,8 +8,9 @@ use std::fmt::Display;
 use arrow::util::display::array_value_to_string;
 use engine::types::{ColumnType, FillPosition, Key, RegionId, Schema, Source, Value, Vote, decode_key};
 
-use super::model::{Model, Row};
+use crate::facts::Model;
 use crate::facts::fills::EPOCH_ATTEMPTS;
+use crate::facts::rows::Row;
 use crate::text::{counted, printable_line};
 
 /// A diff lists this many differing rows and counts the others.
@@ -230,7 +231,7 @@ mod tests {
     use engine::types::{Column, ColumnId, Position, Sequence, TimeUnit, encode_key};
 
     use super::*;
-    use crate::oracle::model::row;
+    use crate::facts::rows::row;
 
     const TIME: ColumnType = ColumnType::Timestamp(TimeUnit::Millisecond);
 

@@ -20,8 +20,9 @@ use engine::types::{
 
 use super::checks::{Checks, HELD};
 use super::evidence::{key_text, list, pairs, rows_diff, schema_of, value_text};
-use super::model::{Model, Row};
 use super::{Job, Notice, Scanned, Violation, excuse, fail};
+use crate::facts::Model;
+use crate::facts::rows::Row;
 use crate::outcome::account::Skip;
 
 pub(super) const NAME: &str = "indexes";

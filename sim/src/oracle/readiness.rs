@@ -21,8 +21,8 @@ use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::availability::NAME;
 use super::checks::{Checked, HELD};
-use super::model::Model;
 use super::{Context, Notice, Oracle, Promise, Violation, fail};
+use crate::facts::Model;
 use crate::outcome::account::Skip;
 
 #[derive(Default)]

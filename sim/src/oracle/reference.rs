@@ -62,9 +62,9 @@ use self::rows::{Expected, Found, Window};
 use self::ties::{Order, key_columns};
 use self::traits::{COALESCING, Traits};
 use super::checks::Checks;
-use super::model::Row;
 use super::views::with_exact_sums;
 use super::{RESULTS, Violation};
+use crate::facts::rows::Row;
 pub(crate) use crate::outcome::account::Skip;
 
 /// The logical rule that DISTINCT needs.

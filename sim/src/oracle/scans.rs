@@ -19,8 +19,9 @@ use engine::types::{Column, ColumnId, Key, MergeMode, NodeId, RegionId, ReplicaI
 
 use super::checks::Checks;
 use super::evidence::{key_text, list, row_text, rows_diff, schema_of, value_text};
-use super::model::{Model, RegionModel, Row};
 use super::{Notice, Violation, fail, indexes, violation};
+use crate::facts::Model;
+use crate::facts::rows::{RegionModel, Row};
 use crate::outcome::account::Skip;
 
 pub(crate) const NAME: &str = "replicas_scan";

@@ -44,9 +44,9 @@ use self::results::{Comparison, Write};
 use super::checks::Checked;
 use super::clients::NAME;
 use super::evidence::{key_text, schema_of};
-use super::model::Model;
 use super::reference::{Reference, Skip, Tally};
 use super::{Context, Notice, Oracle, Rewind, Violation, excuse, fail, violation};
+use crate::facts::Model;
 use crate::statement::{Facts, facts};
 use crate::text::{counted, in_seconds};
 

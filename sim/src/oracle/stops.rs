@@ -12,8 +12,8 @@ use std::time::Duration;
 use engine::types::{NodeId, RegionId};
 
 use super::availability::NAME;
-use super::model::Model;
 use super::{Violation, fail};
+use crate::facts::Model;
 use crate::facts::unrest::Unrest;
 
 /// A statement that has ended with an unknown outcome, although it had time left.

@@ -22,7 +22,7 @@ use engine::region::metadata::stored_checksums;
 use engine::region::side::Side;
 use engine::types::{LogId, RegionId, ReplicaId, Schema, Sequence};
 
-use super::model::Model;
+use crate::facts::Model;
 use crate::facts::log::Entry;
 
 /// What a flush at each entry must store.

@@ -54,10 +54,11 @@ use engine::types::{Column, ColumnType, FillPosition, NodeId, RegionId, Schema, 
 use super::checks::Checks;
 use super::evidence::{Diff, Differing, position_text, schema_of, source_text, value_text};
 use super::fills::{FillOracle, legs_of};
-use super::model::{Frontier, Model, Row};
 use super::reference::rows::{Found, normalized, shown_columns};
 use super::reference::{Reference, Skip, Sums, Tally, Verdict};
 use super::{Context, Notice, Violation, excuse, fail, is_shown, violation};
+use crate::facts::Model;
+use crate::facts::rows::{Frontier, Row};
 use absorbed::Absorbed;
 pub(crate) use absorbed::rows_routed_to;
 pub(crate) use cuts::Cut;

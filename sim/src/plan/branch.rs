@@ -8,9 +8,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::model::{Plan, check_share};
+use super::{Plan, check_share};
 use crate::outcome::injected::{InjectedFault, Source};
-use crate::scenario::model::Action;
+use crate::scenario::Action;
 use crate::scenario::steps::all_steps;
 use crate::text::{as_text, one_of};
 

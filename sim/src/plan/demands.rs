@@ -2,15 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use super::model::Plan;
+use super::Plan;
 use crate::oracle::{NAMES, PARTS, ledger};
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::line::Line;
-use crate::scenario::Held;
 use crate::scenario::answer::Answer;
 use crate::scenario::ending::Ending;
-use crate::scenario::model::{Action, Step};
 use crate::scenario::steps::all_steps;
+use crate::scenario::{Action, Held, Step};
 
 /// The most characters of a statement in the name of a demand.
 const NAME_MAX: usize = 200;

@@ -1,4 +1,4 @@
-//! The working types of a plan: how they are resolved, read and checked.
+//! A plan, and how it is resolved, read and checked.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,22 +12,21 @@ use crate::draw::Draws;
 use crate::oracle::NEED_HISTORY;
 use crate::outcome::account::Demand;
 use crate::outcome::line::Line;
-use crate::scenario::PLAN_BYTES_MAX;
 use crate::scenario::condition::Condition;
-use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::wear::ROOM_BYTES_MAX;
-use crate::scenario::fault::{Profile, check_spare};
-use crate::scenario::model::{Action, Cluster, DrawnRule, Rule, Scenario, Step, WorkloadKind};
+use crate::scenario::fault::{Fault, Profile, check_spare};
 use crate::scenario::period::Period;
 use crate::scenario::position::{Problem, Problems, toml_problems};
 use crate::scenario::steps::{all_steps, fault_of, unlabelled};
 use crate::scenario::target::Target;
-use crate::scenario::{Exempt, Expect, Until, Wait};
+use crate::scenario::{
+    Action, Cluster, DrawnRule, Exempt, Expect, PLAN_BYTES_MAX, Rule, Scenario, Step, Until, Wait, WorkloadKind,
+};
 
 /// What one seed of one scenario does.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Plan {
+pub struct Plan {
     /// Name of the scenario.
     pub scenario: String,
     /// Its title.
@@ -97,14 +96,14 @@ pub(crate) struct Plan {
 /// A workload with the choices that its clients make.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct PlannedWorkload {
+pub struct PlannedWorkload {
     /// For reports and the names of draws.
     pub name: String,
     /// Statements of all clients together.
     pub ops: u64,
-    /// See [`Workload::load_percent`](crate::scenario::model::Workload::load_percent).
+    /// See [`Workload::load_percent`](crate::scenario::Workload::load_percent).
     pub load_percent: Option<u64>,
-    /// See [`Workload::sleep`](crate::scenario::model::Workload::sleep).
+    /// See [`Workload::sleep`](crate::scenario::Workload::sleep).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sleep: Option<Period>,
     /// One a client: what it does is a function of it, so that a client taken out changes no other.
@@ -112,7 +111,7 @@ pub(crate) struct PlannedWorkload {
     /// What they do.
     #[serde(deserialize_with = "WorkloadKind::read")]
     pub kind: WorkloadKind,
-    /// See [`Workload::forbid`](crate::scenario::model::Workload::forbid).
+    /// See [`Workload::forbid`](crate::scenario::Workload::forbid).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forbid: Vec<String>,
 }
@@ -120,7 +119,7 @@ pub(crate) struct PlannedWorkload {
 /// A fault with its moment.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct PlannedFault {
+pub struct PlannedFault {
     /// What reports call it.
     pub name: String,
     /// The rule whose first firing it waits for.
@@ -154,7 +153,7 @@ impl PlannedFault {
 /// A place where the run leaves its usual course.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Branch {
+pub struct Branch {
     /// The place.
     pub at: At,
     /// A salt for all later random choices: delays, torn writes, the order of tasks and election timeouts.

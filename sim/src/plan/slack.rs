@@ -8,17 +8,16 @@ use std::time::Duration;
 use engine::sql;
 use serde::{Deserialize, Serialize};
 
-use super::model::Plan;
+use super::Plan;
 use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
 use crate::outcome::line::Line;
 use crate::outcome::report::SeedReport;
 use crate::scenario::answer::{DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
 use crate::scenario::clients::{Clients, STEPS, settings};
-use crate::scenario::model::{Action, Scenario, Step};
 use crate::scenario::period::Period;
 use crate::scenario::steps::all_steps;
-use crate::scenario::{Statement, Unknown};
+use crate::scenario::{Action, Scenario, Statement, Step, Unknown};
 use crate::statement::{Kind, kind, parse_on_storage};
 
 /// The timeout of a `wait` that sets none.

@@ -1,10 +1,10 @@
 //! The faults of storms, drawn by seed: whom each hits, when, how hard and for how long.
 
-use super::model::PlannedFault;
+use super::PlannedFault;
 use crate::draw::Draws;
+use crate::scenario::Storm;
 use crate::scenario::fault::Profile;
 use crate::scenario::fault::storm::{FaultDraw, StormKind};
-use crate::scenario::model::Storm;
 use crate::scenario::period::Period;
 use crate::scenario::target::{Region, Target};
 

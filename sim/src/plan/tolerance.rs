@@ -8,20 +8,18 @@ use std::collections::BTreeSet;
 
 use engine::sql;
 
-pub use crate::compat::plan::{damages_disks, has_fill, is_inconclusive, relax};
 use crate::outcome::Outcome;
 use crate::outcome::account::Account;
 use crate::outcome::cause::Cause;
 use crate::outcome::report::SeedReport;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::scenario::answer::{DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
 use crate::scenario::clients::{STEPS, of_checks};
 use crate::scenario::fault::properties::{Loss, Role};
 use crate::scenario::happened::Happened;
-use crate::scenario::model::{Action, Scenario, Step};
 use crate::scenario::period::Period;
 use crate::scenario::steps::{all_steps, each_step};
-use crate::scenario::{Statement, Unknown, Until, overlap};
+use crate::scenario::{Action, Scenario, Statement, Step, Unknown, Until, overlap};
 use crate::statement::{Kind, facts, kind, parse_on_storage, without_timeout};
 
 /// The time that a step without `within` has, unless it retries.

@@ -3,14 +3,13 @@
 //! They change how long things take, which events occur, and which regions a fault hits. They do not change the rows
 //! that a statement writes, so more expectations remain than under an [added fault](super::tolerance).
 
-use super::model::Plan;
+use super::Plan;
 use super::tolerance::{depends_on_timing, must_succeed, relax_and_tell, sets_ttl};
 use crate::scenario::answer::{DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
 use crate::scenario::fault::properties::Role;
-use crate::scenario::model::{Action, Rule, Step};
 use crate::scenario::steps::{all_steps, each_step};
 use crate::scenario::trigger::Trigger;
-use crate::scenario::{Unknown, Until};
+use crate::scenario::{Action, Rule, Step, Unknown, Until};
 use crate::statement::{Kind, kind};
 
 /// Drawn options may swap files every few milliseconds. Scans after each swap would take most of the run.

@@ -11,12 +11,11 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
+use crate::run::Setup;
 use crate::run::fork::Fork;
-use crate::run::model::Setup;
 use crate::sweep::forks::Forks;
-use crate::sweep::model::{Job, Work};
-use crate::sweep::pool;
 use crate::sweep::process::{Keep, NO_WORKER, Workers};
+use crate::sweep::{Job, Work, pool};
 use crate::text::counted;
 
 /// The time between two progress lines where the standard error is not a terminal.

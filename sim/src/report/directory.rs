@@ -5,19 +5,17 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::faults;
 use super::full::FullSummary;
 use super::program::{self, Program};
 use super::snapshot::Kind;
 use super::summary::Summary;
 use super::text::{columns, story_text};
-use super::timeline;
-pub use crate::compat::report::write_seed;
+use super::{faults, timeline};
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::outcome::wording::plain;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::text::{candidates, printable_line, seconds};
 
 /// The directory of one run.

@@ -127,8 +127,7 @@ pub(super) mod tests {
 
     #[test]
     fn every_effect_on_a_disk_has_plain_words() {
-        use crate::scenario::fault::DiskEffect;
-        use crate::scenario::fault::model::Fault;
+        use crate::scenario::fault::{DiskEffect, Fault};
 
         for effect in DiskEffect::WORDS {
             let keys = serde_json::json!({ "node": "n2", "files": "any", "op": "any", "nth": 1, "effect": effect });

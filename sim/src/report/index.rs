@@ -12,7 +12,6 @@ use super::faults;
 use super::full::FullSummary;
 use super::summary::Done;
 use super::timeline::{TIMELINE, in_a_page};
-pub use crate::compat::report::write;
 
 /// The page of a run directory.
 pub const INDEX: &str = "index.html";

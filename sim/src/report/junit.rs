@@ -8,7 +8,6 @@ use super::full::FullSummary;
 use super::policy::Finding;
 use super::summary::{Done, OfScenario, Summary};
 use super::text::{counted, outcomes};
-pub use crate::compat::report::report;
 use crate::outcome::Outcome;
 
 /// Failure screens that one scenario shows; of further kinds of failure there is the command.

@@ -5,7 +5,6 @@ use std::fmt::Write;
 
 use super::directory::RunFile;
 use super::full::FullSummary;
-pub use crate::compat::report::page;
 use crate::outcome::Outcome;
 use crate::text::seconds;
 

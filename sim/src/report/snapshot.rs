@@ -12,21 +12,19 @@
 //! The header of a fill or a result names its format. A file without that line is of format 1. A file of an earlier
 //! format passes if it has the text that the run gives in that format.
 
-use std::fmt;
-use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::{fmt, fs};
 
 use super::diff::is_same;
 use super::text::{RESULT_ROWS, result_text, story_text, tables};
-pub use crate::compat::report::{of_run, required};
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::account::{self, Demand};
 use crate::outcome::full::FullReport;
+use crate::scenario::Scenario;
 use crate::scenario::folders::{SCENARIOS, is_flat};
-use crate::scenario::model::Scenario;
 use crate::scenario::trigger::Trigger;
 use crate::text::{near, printable_line, quoted};
 
@@ -398,8 +396,7 @@ pub fn remove(file: &Path) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outcome::report::ResultRows;
-    use crate::outcome::report::SeedReport;
+    use crate::outcome::report::{ResultRows, SeedReport};
 
     fn scenario(rest: &str) -> Scenario {
         let text = format!("# Goal.\ntitle = \"x\"\nseeds = [1]\n{rest}\n[expect]\nresult = [\"SELECT 1\"]\n");

@@ -18,7 +18,7 @@ use crate::outcome::observed::Resumed;
 use crate::outcome::overrun::Overrun;
 use crate::outcome::report::{DRAWN, SeedReport};
 use crate::outcome::{Outcome, help};
-use crate::scenario::model::Scenario;
+use crate::scenario::Scenario;
 
 /// One seed that is over.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! Takes the plan's [branches](crate::plan::model::Branch) during a run, and knows which faults are muted.
+//! Takes the plan's [branches](crate::plan::Branch) during a run, and knows which faults are muted.
 //!
 //! Everything here is synchronous. It spawns no task, sets no timer and draws nothing before a branch is taken, so the run
 //! is the same up to that moment. For the same reason a [fork](super::fork) can add its branches during the run.
@@ -15,9 +15,8 @@ use super::hub::now;
 use crate::draw::Draws;
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::injected::{Point, Scene, Source};
-use crate::plan::model::{Branch, Plan};
-use crate::plan::{At, Mute};
-use crate::scenario::fault::model::Fault;
+use crate::plan::{At, Branch, Mute, Plan};
+use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::End;
 use crate::trace::Trace;
 

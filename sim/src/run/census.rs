@@ -28,13 +28,12 @@ use super::hub::{Hub, now};
 use crate::facts::fills::{FillId, Subject};
 use crate::facts::{Input, Model};
 use crate::oracle::rows_routed_to;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::scenario::batch_size::{SILENT_ROWS_MAX, Source, Watch, rows_before};
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::{self, Action, DrawnRule, Rule, Scenario, Step};
+use crate::scenario::fault::Fault;
 use crate::scenario::steps::{all_steps, retain_steps};
 use crate::scenario::trigger::Trigger;
-use crate::scenario::{Load, Until, data, rule_sql};
+use crate::scenario::{self, Action, DrawnRule, Load, Rule, Scenario, Step, Until, data, rule_sql};
 use crate::statement::{Kind, kind, kind_by_verb, parse_on_storage};
 use crate::trace::Trace;
 
@@ -113,7 +112,7 @@ fn plan_of(cell: &Scenario) -> Plan {
     // Flushes would only cost time.
     options.memtable_rows = Options::default().memtable_rows;
     options.log_segment_bytes = Options::default().log_segment_bytes;
-    let cluster = model::Cluster { options, kafka: cell.cluster.kafka.clone(), ..blank.cluster.clone() };
+    let cluster = scenario::Cluster { options, kafka: cell.cluster.kafka.clone(), ..blank.cluster.clone() };
     Plan::resolve(&Scenario { budget: cell.budget, cluster, steps, rules, ..blank }, 1)
 }
 

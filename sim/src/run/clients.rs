@@ -32,13 +32,13 @@ use super::deadline::Deadline;
 use super::exposure::Spot;
 use super::hub::{Hub, now};
 use super::steps::has_timed_out;
-use crate::oracle::model::{Row, row_at};
+use crate::facts::rows::{Row, row_at};
 use crate::oracle::reference::rows::shown_columns;
 use crate::oracle::stalls::{Sent, Waiting};
 use crate::oracle::stops::Unanswered;
 use crate::oracle::{Job, SILENT, ViewOracle, judge_checksums};
 use crate::outcome::account::Skip;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::run::cluster::{CLIENTS, Cluster};
 use crate::scenario::fault::properties::Meets;
 use crate::scenario::{Load, data};
@@ -665,7 +665,7 @@ pub(super) fn quoted(name: &str) -> String {
 }
 
 /// The region that holds or held `key`. For a key that was never written, any region of the table.
-fn place(model: &crate::oracle::model::Model, table: &TableDef, key: &Key) -> RegionId {
+fn place(model: &crate::facts::Model, table: &TableDef, key: &Key) -> RegionId {
     let has = |region: &&engine::catalog::RegionDef| {
         model.region(region.id).is_some_and(|region| region.history(key).next().is_some())
     };

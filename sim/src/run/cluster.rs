@@ -22,13 +22,12 @@ use engine::frontend::Frontend;
 use engine::kafka::Brokers;
 use engine::net::Net;
 use engine::options::{FullOptions, Options};
-use engine::pg;
 use engine::protocol::{Request, Response};
 use engine::rpc::Peers;
 use engine::rpc::router::Router;
 use engine::server::{Node, NodeConfig, Seams, Stop};
 use engine::types::{NodeId, RegionId};
-use engine::{Error, Result};
+use engine::{Error, Result, pg};
 use madsim::runtime::{Handle, NodeHandle};
 
 use self::drains::Drain;
@@ -48,8 +47,8 @@ use crate::run::hub::{Hub, now};
 use crate::run::kafka::{self, Kafka};
 use crate::run::real::Real;
 use crate::scenario;
+use crate::scenario::FirstLeaders;
 use crate::scenario::environment::Environment;
-use crate::scenario::model::FirstLeaders;
 use crate::trace::Trace;
 
 /// The host that clients live on: no node of the cluster has this number.
@@ -156,12 +155,12 @@ impl Cluster {
         listener: Arc<dyn Listen>,
         real: Option<Arc<Real>>,
         directory: &Path,
-        wanted: &scenario::model::Cluster,
+        wanted: &scenario::Cluster,
         draws: &Draws,
         trace: &Trace,
         hub: &Hub,
     ) -> Result<Cluster> {
-        let scenario::model::Cluster { nodes, options, disks, store, clients: own, kafka, environment, first_leaders } =
+        let scenario::Cluster { nodes, options, disks, store, clients: own, kafka, environment, first_leaders } =
             wanted;
         let sector_bytes = disks.sector_bytes;
         let usual = DiskOptions::default();

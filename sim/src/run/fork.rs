@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::plan::model::{Branch, Plan};
-use crate::plan::{At, Mute};
+use crate::plan::{At, Branch, Mute, Plan};
 
 /// The changes of a fork to the plan of its trunk.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -50,8 +50,6 @@ use self::rules::Rules;
 pub(crate) use self::rules::{Firing, FiringHandler};
 use self::verdict::Verdict;
 use super::invariant::Invariants;
-#[allow(clippy::disallowed_types, reason = "a released path")]
-pub use crate::compat::run::{Executor, Strike};
 use crate::draw::Draws;
 use crate::facts::{Input, Model};
 use crate::net::Frame;
@@ -63,16 +61,16 @@ use crate::oracle::{
 };
 use crate::outcome::account::{Account, Skip};
 use crate::outcome::full::FailedCheck;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::record::failure::Impairments;
 use crate::record::fills::{Journal, Misses};
 use crate::record::logbook::Logbook;
 use crate::record::marks::Marks;
 use crate::record::states::States;
 use crate::record::story::Story;
+use crate::scenario::Step;
 use crate::scenario::durable::Seen;
 use crate::scenario::happened::Tally;
-use crate::scenario::model::Step;
 use crate::scenario::trigger::Trigger;
 use crate::trace::Trace;
 
@@ -392,7 +390,7 @@ mod tests {
 
     fn plan(expect: &str) -> Plan {
         let text = format!("# Goal.\ntitle = \"x\"\n[expect]\nholds = [\"SELECT 1\"]\n{expect}\n");
-        let scenario = crate::scenario::model::Scenario::parse(&text, "x.toml", "x", std::path::Path::new("."))
+        let scenario = crate::scenario::Scenario::parse(&text, "x.toml", "x", std::path::Path::new("."))
             .unwrap_or_else(|err| panic!("{err}"));
         Plan::resolve(&scenario, 1)
     }

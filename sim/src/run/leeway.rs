@@ -9,8 +9,8 @@ use super::hub::Hub;
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Kind, Need, Skip};
 use crate::outcome::cause::{Cause, Failed};
-use crate::plan::model::Plan;
-use crate::scenario::model::Step;
+use crate::plan::Plan;
+use crate::scenario::Step;
 
 /// The demand of a step that expects nothing else.
 const SUCCESS: &str = "success";

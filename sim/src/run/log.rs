@@ -31,9 +31,7 @@ pub fn to_stderr(filter: &str) -> Result<(), String> {
 
 /// Parses a filter. madsim's spans always pass it, because they name the nodes.
 pub fn parse(text: &str) -> Result<EnvFilter, String> {
-    EnvFilter::builder()
-        .parse(format!("madsim=error,{}", engine::log_filter(text)))
-        .map_err(|err| format!("no filter: {text}: {err}"))
+    EnvFilter::builder().parse(format!("madsim=error,{text}")).map_err(|err| format!("no filter: {text}: {err}"))
 }
 
 /// The node that logged `line`. None: it is not a log line.

@@ -39,7 +39,6 @@ pub mod live;
 pub mod log;
 pub mod message;
 mod meter;
-pub(crate) mod model;
 pub mod probes;
 pub(crate) mod real;
 mod refusal;
@@ -52,24 +51,34 @@ mod steps;
 mod work;
 mod workload;
 
-// Former paths.
-#[doc(hidden)]
-pub use {self::probes as watch, crate::outcome, crate::outcome::report};
-
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::bits::Bits;
 use crate::outcome::full::FullReport;
+use crate::plan::Plan;
+use crate::scenario::period::Period;
 use live::Live;
 
-#[allow(clippy::disallowed_types, reason = "a released path")]
-pub use crate::compat::run::{Setup, run_plan, run_self_test};
 pub use crate::record::marks;
 pub(crate) use seedbed_world::sweep::escapes;
 pub use seedbed_world::sweep::escapes::Escape;
 pub use self_test::SelfTest;
+
+/// The inputs of a run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Setup {
+    /// The plan to run.
+    pub plan: Plan,
+    /// The folder of the plan's data files. Its path does not affect the run.
+    pub directory: PathBuf,
+    /// Stops after this millisecond of virtual time. The events are an exact prefix of those of the whole run.
+    pub until: Option<Period>,
+    /// The folder that receives the nodes' files at the end.
+    pub disks: Option<PathBuf>,
+}
 
 /// What a run or a self-test does in addition to its setup.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -89,7 +98,7 @@ pub(crate) struct Requests {
 }
 
 /// Runs `setup` on the caller's thread, which must be fresh.
-pub(crate) fn simulate_plan(setup: model::Setup, requests: Requests, live: &Arc<Live>) -> FullReport {
+pub(crate) fn simulate_plan(setup: Setup, requests: Requests, live: &Arc<Live>) -> FullReport {
     simulate::run(setup, requests, live, None)
 }
 

@@ -19,7 +19,7 @@ use engine::types::{
 
 use super::hub::{Hub, State};
 use crate::disk::{FileInfo, Keep};
-use crate::oracle::model::scanned_rows;
+use crate::facts::rows::scanned_rows;
 use crate::oracle::stalls::Sent;
 use crate::oracle::truth::replica_of;
 use crate::oracle::{

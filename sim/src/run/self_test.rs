@@ -5,19 +5,17 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::Escape;
 use super::hub::Hub;
 use super::leak::{Before, Leak};
-use super::model::Setup;
+use super::{Escape, Setup};
 use crate::oracle::Violation;
 use crate::outcome::Outcome;
 use crate::outcome::report::Effect;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::scenario::fault::Profile;
 use crate::scenario::happened::{Claim, Happened};
-use crate::scenario::model::{Action, Cluster, Step};
 use crate::scenario::period::{Period, as_text};
-use crate::scenario::{Disks, Expect, Statement, default_options};
+use crate::scenario::{Action, Cluster, Disks, Expect, Statement, Step, default_options};
 
 /// What a worker does instead of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

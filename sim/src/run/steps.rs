@@ -29,12 +29,11 @@ use crate::plan::slack::{Slack, timeout_of};
 use crate::run::cluster::Cluster;
 use crate::scenario::answer::{Answer, DEADLINE, UNKNOWN_OUTCOME};
 use crate::scenario::clients::{CHECK, STEPS, of_checks};
-use crate::scenario::model::{Action, Step};
 use crate::scenario::overlap::Operation;
 use crate::scenario::period::Period;
 use crate::scenario::steps::setup_len;
 use crate::scenario::target::Target;
-use crate::scenario::{Load, Statement, Unknown, Until, Wait, data};
+use crate::scenario::{Action, Load, Statement, Step, Unknown, Until, Wait, data};
 use crate::statement::{Kind, kind};
 use crate::text::counted;
 

@@ -13,9 +13,8 @@ use crate::oracle::LIVENESS;
 use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
 use crate::outcome::overrun::Overrun;
-use crate::plan::model::Plan;
-use crate::scenario::Until;
-use crate::scenario::model::{Action, Scenario, Step};
+use crate::plan::Plan;
+use crate::scenario::{Action, Scenario, Step, Until};
 use crate::statement::kind;
 
 /// The limit for a scenario with the default `budget`. It grows with that.

@@ -7,10 +7,9 @@
 use std::fmt;
 use std::ops::Range;
 
-use super::model::{Rule, Scenario};
 use super::progress::{Progress, share_of};
-use super::storage_size;
 use super::trigger::Trigger;
+use super::{Rule, Scenario, storage_size};
 use crate::outcome::Outcome;
 use crate::text::counted;
 

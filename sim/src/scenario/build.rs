@@ -5,19 +5,20 @@ use std::str::FromStr;
 
 use super::clients::Clients;
 use super::durable::{Durable, FileKind, StepKind, When};
-use super::fault::model::Fault;
 use super::fault::network::MessageFault;
 use super::fault::storm::StormKind;
 use super::fault::{
-    Activity, Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, FileClass, Hold, MessageEffect, Side, SlowLink,
-    Stay,
+    Activity, Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, Hold, MessageEffect, Side,
+    SlowLink, Stay,
 };
-use super::model::{Action, Cluster, DrawnRule, Rule, Scenario, Step, Storm, Workload, WorkloadKind};
 use super::period::{Offset, Period};
 use super::progress::FillPlace;
 use super::target::{Region, Regions, Target};
 use super::trigger::{Sending, Trigger};
-use super::{Disks, Each, Expect, Statement, Unknown, default_options};
+use super::{
+    Action, Cluster, Disks, DrawnRule, Each, Expect, Rule, Scenario, Statement, Step, Storm, Unknown, Workload,
+    WorkloadKind, default_options,
+};
 use crate::outcome::Outcome;
 
 impl Scenario {

@@ -5,11 +5,11 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::model::{Action, Step, Workload};
 use super::period::Period;
 use super::position::one_of;
 use super::steps::all_steps;
 use super::target::Target;
+use super::{Action, Step, Workload};
 use crate::statement::{Kind, kind};
 
 /// The client of the steps that name none.
@@ -163,7 +163,7 @@ mod tests {
             ("", "{ messages = { effect = \"lose\", kinds = [] } }", "at least one kind"),
             ("", "{ messages = { effect = \"repeat\", kinds = [\"sql\"], delay = \"1s\" } }", "cannot be repeated"),
         ] {
-            let problems = crate::scenario::model::Scenario::parse(&text(clients, step), "x", "x", Path::new("."))
+            let problems = crate::scenario::Scenario::parse(&text(clients, step), "x", "x", Path::new("."))
                 .unwrap_err()
                 .to_string();
             assert!(problems.contains(hint), "{clients}{step}: {problems}");
@@ -172,13 +172,9 @@ mod tests {
 
     #[test]
     fn a_client_without_statements_is_not_written() {
-        let mut scenario = crate::scenario::model::Scenario::parse(
-            &text("a = {}, w = { beside = \"n2\" }", ""),
-            "x",
-            "x",
-            Path::new("."),
-        )
-        .unwrap();
+        let mut scenario =
+            crate::scenario::Scenario::parse(&text("a = {}, w = { beside = \"n2\" }", ""), "x", "x", Path::new("."))
+                .unwrap();
         scenario.workloads.clear();
         assert!(write::to_toml(&scenario).unwrap().contains("clients = { a = {} }\n"));
     }

@@ -30,11 +30,10 @@ use super::dry_run::{DryRun, Task};
 use super::folders::data_file;
 use super::language::{SCENARIO, SEED_MAX};
 use super::matrix::Cell;
-use super::model::{Cluster, Scenario, Workload};
 use super::position::{Problems, Source, fatal_problem};
 use super::raw::{self, Node, Shape};
 use super::target::{Region, Regions, Target};
-use super::{Store, Unknown, implied};
+use super::{Cluster, Scenario, Store, Unknown, Workload, implied};
 use crate::archive::Archive;
 use crate::outcome::Outcome;
 
@@ -276,7 +275,7 @@ impl Decoder<'_> {
 
     /// The same for `text`, which is one of the statements in `sql`.
     fn parse_part(&mut self, sql: &Node, text: &str, accepted: &[&str]) {
-        let numbered = super::job::with_id(text, |name| {
+        let numbered = crate::statement::job::with_id(text, |name| {
             self.speaks_of_fill(sql.span(), name);
             1
         });

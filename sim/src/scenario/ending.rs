@@ -6,10 +6,10 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::fault::words;
-use super::model::{Action, Step};
 use super::period::as_text;
 use super::position::one_of;
 use super::steps::all_steps;
+use super::{Action, Step};
 use crate::draw::Draws;
 use crate::outcome::line::Line;
 
@@ -141,7 +141,7 @@ mod tests {
         ] {
             let text = format!("# Goal.\ntitle = \"x\"\n[[step]]\n{step}\n[expect]\nholds = [\"SELECT 1\"]\n");
             let message =
-                crate::scenario::model::Scenario::parse(&text, "x.toml", "x", Path::new(".")).unwrap_err().to_string();
+                crate::scenario::Scenario::parse(&text, "x.toml", "x", Path::new(".")).unwrap_err().to_string();
             assert!(message.contains(hint), "{message}");
         }
     }

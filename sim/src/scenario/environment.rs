@@ -6,8 +6,8 @@ use std::time::Duration;
 use engine::types::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::Cluster;
 use super::keys::*;
-use super::model::Cluster;
 use super::period::Period;
 use super::position::Source;
 use super::raw::{Key, Node};

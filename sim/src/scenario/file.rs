@@ -8,9 +8,8 @@ use toml_parser::lexer::TokenKind;
 
 use super::data::encoding;
 use super::dry_run::DryRun;
-use super::model::Scenario;
 use super::position::{Problem, Problems, Source};
-use super::{decode, matrix};
+use super::{Scenario, decode, matrix};
 use crate::outcome::Outcome;
 
 /// The size of a scenario file at most. The TOML parser needs up to a hundred times as much memory.

@@ -5,8 +5,8 @@ use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::model::{Action, Scenario};
 use super::steps::each_step;
+use super::{Action, Scenario};
 
 /// A project's folder of scenarios.
 pub(crate) const SCENARIOS: &str = "scenarios";

@@ -4,12 +4,11 @@ use engine::error::Invalid;
 use engine::sql::{JobVerb, Statement, WaitFor, quote_name};
 
 use super::build::statement;
-use super::fault::model::Fault;
-use super::model::{Action, Rule, Scenario, Step};
+use super::fault::Fault;
 use super::period::Period;
 use super::steps::all_steps;
 use super::trigger::Trigger;
-use super::{Until, Wait, rule_sql};
+use super::{Action, Rule, Scenario, Step, Until, Wait, rule_sql};
 use crate::outcome::line::Line;
 use crate::statement::{Kind, job, kind, parse_on_storage};
 

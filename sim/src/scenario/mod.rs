@@ -20,12 +20,11 @@ pub(crate) mod folders;
 
 pub mod happened;
 pub(crate) mod implied;
-pub mod job;
 pub mod kafka;
 mod keys;
 mod language;
 mod matrix;
-pub(crate) mod model;
+mod model;
 pub(crate) mod order;
 pub(crate) mod overlap;
 pub mod period;
@@ -62,22 +61,11 @@ use progress::FillDetail;
 use sql_type::SqlType;
 use target::{Regions, Target};
 
-#[allow(clippy::disallowed_types, reason = "a released path")]
-pub use crate::compat::message::Trigger;
-#[allow(clippy::disallowed_types, reason = "a released path")]
-pub use crate::compat::scenario::{
-    Action, Cluster, DrawnRule, Rule, Scenario, Step, Storm, Workload, WorkloadKind, dry_run, parse, read, read_quickly,
-};
 pub use file::{PLAN_BYTES_MAX, SCENARIO_BYTES_MAX};
 pub(crate) use file::{read_text, within_limit};
 #[cfg(test)]
 pub(crate) use language::WORKLOADS;
-
-/// The sending of a frame, which a rule can wait for.
-pub mod sending {
-    #[allow(clippy::disallowed_types, reason = "a released path")]
-    pub use crate::compat::message::Sending;
-}
+pub use model::{Action, Cluster, DrawnRule, FirstLeaders, Rule, Scenario, Step, Storm, Workload, WorkloadKind};
 
 /// The stores of a stopped cluster, in an [archive](crate::archive).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! The working types of a scenario. They may grow, unlike their released twins in `compat`.
+//! A decoded scenario: its cluster, steps, rules, storms and workloads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use engine::options::FullOptions;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::fault::model::Fault;
+use super::fault::Fault;
 use super::fault::storm::StormKind;
 use super::period::Period;
 use super::script::Script;
@@ -20,7 +20,7 @@ use crate::outcome::line::Line;
 
 /// One scenario as its file says it.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Scenario {
+pub struct Scenario {
     /// The file's stem.
     pub name: String,
     /// Where the file is: paths of data are relative to it.
@@ -116,7 +116,7 @@ impl Scenario {
 /// The nodes of a scenario.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     /// How many.
     pub nodes: u32,
     /// Their options: the scenario's over the simulation's over the product's.
@@ -142,12 +142,12 @@ pub(crate) struct Cluster {
 }
 
 /// The nodes that win the first elections of regions. More specific entries sort first.
-pub(crate) type FirstLeaders = BTreeMap<Regions, Target>;
+pub type FirstLeaders = BTreeMap<Regions, Target>;
 
 /// One step, with the line of the file that it stands on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Step {
+pub struct Step {
     /// Where it is written.
     #[serde(deserialize_with = "Line::read")]
     pub line: Line,
@@ -171,7 +171,7 @@ impl Step {
 /// What a step does.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Action {
+pub enum Action {
     /// A statement.
     Sql(Statement),
     /// Rows of a file, inserted.
@@ -204,7 +204,7 @@ pub(crate) enum Action {
 
 /// A rule of which the seed draws at which event it strikes.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct DrawnRule {
+pub struct DrawnRule {
     /// The rule; its `nth` is the least.
     pub rule: Rule,
     /// The most.
@@ -214,7 +214,7 @@ pub(crate) struct DrawnRule {
 /// What is done at an event, armed from the start.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Rule {
+pub struct Rule {
     /// For reports and `wait = { fired = ".." }`.
     pub name: String,
     /// Line of the scenario, for reports.
@@ -240,7 +240,7 @@ pub(crate) struct Rule {
 
 /// Random faults, drawn per seed before the run.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Storm {
+pub struct Storm {
     /// For the names of its draws and faults.
     pub name: String,
     /// Which faults.
@@ -260,7 +260,7 @@ pub(crate) struct Storm {
 /// Clients that do something of a kind beside the steps; ends by count, never by time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Workload {
+pub struct Workload {
     /// For reports and the names of its draws.
     pub name: String,
     /// What they do.
@@ -286,7 +286,7 @@ pub(crate) struct Workload {
 /// What the clients of a workload do. Each client owns its keys, so that the end does not depend on the seed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum WorkloadKind {
+pub enum WorkloadKind {
     /// Statements in these proportions on rows of a table.
     Mutate {
         /// The table.

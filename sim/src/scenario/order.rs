@@ -9,13 +9,12 @@ use std::collections::BTreeSet;
 
 use engine::sql::{Statement, WaitFor};
 
-use super::fault::model::Fault;
-use super::model::{Action, Rule, Step};
+use super::fault::Fault;
 use super::progress::{FillPlace, Progress};
 use super::steps::all_steps;
 use super::target::Region;
 use super::trigger::Trigger;
-use super::{Each, Until, rule_sql};
+use super::{Action, Each, Rule, Step, Until, rule_sql};
 use crate::statement::{Facts, Kind, kind, kind_by_verb, parse_on_storage};
 
 #[derive(Default)]
@@ -318,7 +317,7 @@ fn is_before(one: Progress, other: Progress) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::model::Scenario;
+    use crate::scenario::Scenario;
 
     const VIEW: &str = "CREATE MATERIALIZED VIEW v AS SELECT k FROM t";
 

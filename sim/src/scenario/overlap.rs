@@ -14,10 +14,9 @@ use std::sync::LazyLock;
 
 use engine::command_kind::CommandKind;
 
-use super::fault::model::Fault;
+use super::Action;
 use super::fault::storm::StormKind;
-use super::fault::{Activity, words};
-use super::model::Action;
+use super::fault::{Activity, Fault, words};
 use super::period::as_text;
 use super::position::one_of;
 use crate::statement::{Kind, kind};

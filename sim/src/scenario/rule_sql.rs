@@ -3,8 +3,8 @@
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::tokenizer::{Location, Token, Tokenizer};
 
-use super::fault::model::Fault;
-use super::model::Rule;
+use super::Rule;
+use super::fault::Fault;
 
 /// The statements of `sql`, in order. A single or a malformed one is returned as it is.
 pub(crate) fn statements(sql: &str) -> Vec<String> {

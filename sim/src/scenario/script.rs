@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
 
-use super::model::WorkloadKind;
+use super::WorkloadKind;
 use super::sql_text::{self, Mistake};
 use crate::statement::{Kind, facts, kind};
 use crate::text::one_of;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::fault::model::Fault;
-use super::model::{Action, Step};
+use super::fault::Fault;
 use super::period::Period;
+use super::{Action, Step};
 use crate::outcome::line::Line;
 use crate::statement::{Kind, facts, kind};
 

@@ -5,10 +5,10 @@
 
 use super::batch_size::Picked;
 use super::fault::properties::{Meets, Role};
-use super::model::{Action, Scenario};
 use super::steps::all_steps;
 use super::trigger::Trigger;
 use super::volume::table_rows;
+use super::{Action, Scenario};
 use crate::outcome::Outcome;
 
 /// The options that are scaled.

@@ -10,9 +10,8 @@ use datafusion::sql::sqlparser::ast::{
 };
 use engine::sql::{Source, Statement};
 
-use super::data;
-use super::model::{Action, Scenario};
 use super::steps::all_steps;
+use super::{Action, Scenario, data};
 use crate::statement::parse_on_storage;
 
 /// The rows that the steps put into tables. A repeated step counts once, because it usually writes the same keys again.

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::ending::{self, Ending};
-use super::model::{Action, Scenario, Step};
 use super::order::{Conflict, Order};
 use super::period::Period;
 use super::steps::all_steps;
-use super::{batch_size, implied, volume};
+use super::{Action, Scenario, Step, batch_size, implied, volume};
 use crate::oracle::LIVENESS;
 use crate::outcome::Outcome;
 use crate::statement::{Kind, kind};

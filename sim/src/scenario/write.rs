@@ -10,16 +10,14 @@ use serde::Serialize;
 use toml::{Table, Value};
 
 use super::condition::Test;
-use super::fault::model::Fault;
+use super::fault::Fault;
 use super::language::SCENARIO;
 use super::language::step::STEP;
-use super::model::{Action, DrawnRule, Scenario, Storm, Workload};
 use super::raw::Key;
 use super::steps::created;
 use super::target::{Region, Regions};
 use super::trigger::Trigger;
-use super::{Expect, Statement, default_options};
-pub use crate::compat::scenario::text;
+use super::{Action, DrawnRule, Expect, Scenario, Statement, Storm, Workload, default_options};
 
 /// A list that is longer than this has one item a line, unless its items are single words.
 const LIST_WIDTH: usize = 100;
@@ -217,7 +215,7 @@ fn workload(workload: &Workload) -> Result<Entries, String> {
     if let Value::Table(body) = body {
         keys.extend(body);
     }
-    if matches!(workload.kind, super::model::WorkloadKind::Script { .. }) {
+    if matches!(workload.kind, super::WorkloadKind::Script { .. }) {
         keys.remove("kind");
     }
     if let Some(Value::Table(mix)) = keys.get_mut("mix") {

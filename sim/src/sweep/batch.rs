@@ -10,25 +10,19 @@ use std::time::Duration;
 
 use super::case::Keeper;
 use super::mode::Mode;
-use super::model;
-use super::model::{Case, Job, Work};
-use super::pool;
 use super::process::{Keep, Workers};
-use super::{project, slow};
-#[allow(clippy::disallowed_types, reason = "a released path")]
-pub use crate::compat::sweep::Sweep;
+use super::{Case, Job, Sweep, Work, pool, project, slow};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::report::directory::{COMPILER, DISKS, EVENTS, LOG, PLAN, Repro, TARGET, write_seed_files};
 use crate::report::summary::Done;
 use crate::report::text::seconds;
-use crate::run::model::Setup;
-use crate::run::{Requests, SelfTest};
+use crate::run::{Requests, SelfTest, Setup};
+use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
-use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
 use crate::text::{command, quoted};
 
@@ -65,7 +59,7 @@ pub enum Snapshots {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SelfTests(Vec<(SelfTest, Option<u64>)>);
 
-impl model::Sweep<'_> {
+impl Sweep<'_> {
     /// The case of a seed of the sweep's scenario with this index.
     pub(crate) fn case_at(&self, scenario: usize, seed: u64, snapshots: Snapshots) -> Result<Case<'_>, String> {
         let scenario = &self.scenarios[scenario];
@@ -125,8 +119,8 @@ impl model::Sweep<'_> {
     }
 
     /// The same sweep with another limit on the real time of a run.
-    pub fn with_wall(&self, wall: Duration) -> model::Sweep<'_> {
-        model::Sweep {
+    pub fn with_wall(&self, wall: Duration) -> Sweep<'_> {
+        Sweep {
             workers: Workers { wall, ..self.workers.clone() },
             scenarios: Cow::Borrowed(&self.scenarios),
             self_tests: self.self_tests.clone(),
@@ -213,7 +207,7 @@ impl model::Sweep<'_> {
         Job { work, memory_mb: self.memory_mb, wall_ms, record, trace: recording.trace.clone() }
     }
 
-    /// As [`model::Sweep::run_plan`], with the successors of its setup and report.
+    /// As [`Sweep::run_plan`], with the successors of its setup and report.
     pub(crate) fn run_requested(
         &self,
         plan: Plan,

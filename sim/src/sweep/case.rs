@@ -9,24 +9,19 @@ use std::time::SystemTime;
 
 use super::batch::{Recording, Snapshots, TRACE, argument, compared};
 use super::failed::Failed;
-use super::inputs;
 use super::judge::{judge_alone, judge_kinds, judge_plan};
-use super::model;
-use super::model::Sweep;
 use super::process::NO_WORKER;
-use super::{slow, vary};
-#[allow(clippy::disallowed_types, reason = "a released path")]
-pub use crate::compat::sweep::Case;
+use super::{Case, Sweep, inputs, slow, vary};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::report::directory::write;
 use crate::report::summary::{Done, SIGNATURES};
 use crate::run::Requests;
-use crate::scenario::model::Scenario;
+use crate::scenario::Scenario;
 use crate::text::command;
 
 /// The variant of a run that is repeated without `scan_percent`.
@@ -62,40 +57,34 @@ impl Keeper {
 
 impl Sweep<'_> {
     /// The case of a written scenario.
-    pub fn case<'s>(&self, scenario: &'s Scenario, seed: u64, snapshots: Snapshots) -> model::Case<'s> {
+    pub fn case<'s>(&self, scenario: &'s Scenario, seed: u64, snapshots: Snapshots) -> Case<'s> {
         let plan = Plan::resolve_as(scenario, seed, self.profile);
-        model::Case { scenario: Cow::Borrowed(scenario), generator: None, plan, variant: None, snapshots }
+        Case { scenario: Cow::Borrowed(scenario), generator: None, plan, variant: None, snapshots }
     }
 
     /// The case of a written scenario under `--vary`.
-    pub(crate) fn varied_case<'s>(&self, scenario: &'s Scenario, seed: u64) -> model::Case<'s> {
+    pub(crate) fn varied_case<'s>(&self, scenario: &'s Scenario, seed: u64) -> Case<'s> {
         let plan = vary::resolve(scenario, seed, self.profile, true);
-        model::Case {
-            scenario: Cow::Borrowed(scenario),
-            generator: None,
-            plan,
-            variant: None,
-            snapshots: Snapshots::Compare,
-        }
+        Case { scenario: Cow::Borrowed(scenario), generator: None, plan, variant: None, snapshots: Snapshots::Compare }
     }
 
     /// The case that `generator` gives for `seed`.
-    pub fn generate<'s>(&self, generator: Generator, seed: u64) -> Result<model::Case<'s>, String> {
+    pub fn generate<'s>(&self, generator: Generator, seed: u64) -> Result<Case<'s>, String> {
         let scenario = generator.generate(seed, &self.directory.place(generator.name(), seed))?;
         let plan = Plan::resolve_as(&scenario, seed, self.profile);
         let (scenario, generator) = (Cow::Owned(scenario), Some(generator));
-        Ok(model::Case { scenario, generator, plan, variant: None, snapshots: Snapshots::Ignore })
+        Ok(Case { scenario, generator, plan, variant: None, snapshots: Snapshots::Ignore })
     }
 
     /// Runs a case, and checks it against its expected outcome and its snapshots.
-    pub(crate) fn run_case(&self, case: &model::Case<'_>, recording: &Recording<'_>, stop: &AtomicBool) -> FullReport {
+    pub(crate) fn run_case(&self, case: &Case<'_>, recording: &Recording<'_>, stop: &AtomicBool) -> FullReport {
         let report =
             self.run_requested(case.plan.clone(), &case.scenario.directory, recording, &Requests::default(), stop);
         self.checked(case, report)
     }
 
     /// Checks a worker's report of a case against its expected outcome and its snapshots.
-    pub(crate) fn checked(&self, case: &model::Case<'_>, mut report: FullReport) -> FullReport {
+    pub(crate) fn checked(&self, case: &Case<'_>, mut report: FullReport) -> FullReport {
         // A drawn fault may hit nothing, so only the run's own report lists faults.
         let drawn = case.generator.into_iter().flat_map(|generator| generator.features(case.plan.seed));
         report.features.extend(drawn.filter(|feature| !feature.starts_with("fault:")));
@@ -111,12 +100,7 @@ impl Sweep<'_> {
 
     /// Repeats a failure with all scans, if its run had a limit on them. A wrong state may then show before its effects.
     /// If an oracle finds one, that run replaces `case`.
-    pub(crate) fn first_wrong_state(
-        &self,
-        case: &mut model::Case<'_>,
-        report: FullReport,
-        stop: &AtomicBool,
-    ) -> FullReport {
+    pub(crate) fn first_wrong_state(&self, case: &mut Case<'_>, report: FullReport, stop: &AtomicBool) -> FullReport {
         let has_failed = matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Panic);
         if !has_failed || case.plan.expect.scan_percent.is_none() {
             return report;
@@ -147,7 +131,7 @@ impl Sweep<'_> {
     /// Keeps the case if it failed. The error says that its files could not be written.
     pub(crate) fn conclude(
         &self,
-        case: &model::Case<'_>,
+        case: &Case<'_>,
         mut report: FullReport,
         keeper: &Keeper,
         stop: &AtomicBool,
@@ -161,12 +145,7 @@ impl Sweep<'_> {
         (self.done(case, report, directory), kept.and(listed))
     }
 
-    pub(crate) fn done(
-        &self,
-        case: &model::Case<'_>,
-        report: FullReport,
-        directory: Option<&Path>,
-    ) -> Done<FullReport> {
+    pub(crate) fn done(&self, case: &Case<'_>, report: FullReport, directory: Option<&Path>) -> Done<FullReport> {
         Done {
             scenario: case.scenario.name.clone(),
             file: self.file(case, directory),
@@ -179,7 +158,7 @@ impl Sweep<'_> {
     }
 
     /// The command that repeats a case. A variant without a run directory can only be found by exploring again.
-    pub fn command(&self, case: &model::Case<'_>, directory: Option<&Path>) -> String {
+    pub fn command(&self, case: &Case<'_>, directory: Option<&Path>) -> String {
         if let Some(host) = self.host {
             return host.replay(case.plan.seed);
         }
@@ -202,7 +181,7 @@ impl Sweep<'_> {
     /// Writes the run directory of a failure, and returns it. A run that is recorded and then differs is nondeterministic.
     pub(crate) fn keep(
         &self,
-        case: &model::Case<'_>,
+        case: &Case<'_>,
         report: &mut FullReport,
         keeper: &Keeper,
         stop: &AtomicBool,
@@ -223,7 +202,7 @@ impl Sweep<'_> {
     /// Writes the run directory of any run. `number` counts the runs with its signature, from 1.
     pub(crate) fn record(
         &self,
-        case: &model::Case<'_>,
+        case: &Case<'_>,
         report: &mut FullReport,
         keeper: &Keeper,
         number: u64,
@@ -264,7 +243,7 @@ impl Sweep<'_> {
         Ok(directory)
     }
 
-    fn file(&self, case: &model::Case<'_>, directory: Option<&Path>) -> String {
+    fn file(&self, case: &Case<'_>, directory: Option<&Path>) -> String {
         match (case.generator, directory) {
             (Some(generator), Some(directory)) => {
                 self.project.shown(&super::project::absolute(&directory.join(generator.file())))

@@ -8,17 +8,16 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::batch::Snapshots;
-use super::inputs;
-use super::model::{Case, Sweep};
 use super::project::{Project, absolute};
+use super::{Case, Sweep, inputs};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::report::directory::{PLAN, RunFile, read_repro, read_run, read_sum, write};
 use crate::report::policy::Policy;
+use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::folders::SCENARIOS;
-use crate::scenario::model::Scenario;
 use crate::text::near;
 
 /// The list in a sweep's directory, with one [`Failed`] in each line.

@@ -13,16 +13,16 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 
 use super::batch::{SelfTests, compared};
-use super::model::{Case, Job, Sweep, Work};
 use super::process::{GLANCE, Heard, Workers, hear, signal, warn};
 use super::worker::trunk::HEADER;
+use super::{Case, Job, Sweep, Work};
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::plan::At;
+use crate::run::Setup;
 use crate::run::fork::Fork;
 use crate::run::message::FullMessage;
-use crate::run::model::Setup;
 
 /// The time that a trunk has to reap its fork before both are killed.
 const REAPING: Duration = Duration::from_secs(1);

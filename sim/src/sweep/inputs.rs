@@ -14,12 +14,12 @@ use super::project::{Project, absolute};
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::report::directory::{LARGE_INPUTS, PLAN, Repro, RunDirectory};
 use crate::report::snapshot::Kind;
+use crate::scenario::Scenario;
 use crate::scenario::file::{Cells, Check};
 use crate::scenario::folders::{DATA_INDEX, DataIndex, KeptFile, SCENARIOS, data_file};
-use crate::scenario::model::Scenario;
 use crate::text::near;
 
 const INPUTS: &str = "inputs";

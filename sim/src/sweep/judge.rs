@@ -2,18 +2,17 @@
 
 use std::path::Path;
 
-pub use crate::compat::sweep::{judge, judge_own, result_file, story_file};
 use crate::outcome::account::{self, Need, Skip};
 use crate::outcome::full::{FailedCheck, FullReport};
 use crate::outcome::report::SeedReport;
 use crate::outcome::{Outcome, help};
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::record::fills::FAILOVER;
 use crate::report::diff::{bounded, diff, is_same};
 use crate::report::snapshot::{self, Kind, Snapshot, Stored};
 use crate::run::invariant;
+use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
-use crate::scenario::model::Scenario;
 use crate::text::near;
 
 /// The most lines of one snapshot's diff in a report.

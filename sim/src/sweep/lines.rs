@@ -9,7 +9,7 @@ use crate::outcome::full::FullReport;
 use crate::outcome::injected::Source;
 use crate::outcome::observed::Resumed;
 use crate::outcome::wording::{is_numbered, plain};
-use crate::scenario::model::Scenario;
+use crate::scenario::Scenario;
 
 /// A rule or a workload without a name.
 struct Unnamed<'a> {

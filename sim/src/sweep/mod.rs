@@ -21,7 +21,7 @@ pub mod judge;
 mod lines;
 pub mod log;
 pub(crate) mod mode;
-pub(crate) mod model;
+mod model;
 pub(crate) mod orphans;
 pub mod process;
 pub mod project;
@@ -33,9 +33,5 @@ pub(crate) mod upgrade;
 pub(crate) mod vary;
 pub mod worker;
 
-pub use crate::compat::written;
+pub use model::{Case, Job, Sweep, Work};
 pub use seedbed_world::sweep::{pool, seeds};
-
-// Former path.
-#[doc(hidden)]
-pub use batch as sweep;

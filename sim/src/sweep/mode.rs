@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use super::real;
 use super::upgrade::{self, OldSim};
-use crate::plan::model::Plan;
-use crate::scenario::model::Scenario;
+use crate::plan::Plan;
+use crate::scenario::Scenario;
 use crate::text::{command, near};
 
 #[derive(Clone, Debug, Default)]

@@ -1,4 +1,4 @@
-//! The working types of a sweep: its settings, one of its cases, and the job of a worker.
+//! The settings of a sweep, one of its cases, and the job of a worker.
 
 use std::borrow::Cow;
 
@@ -9,16 +9,15 @@ use super::batch::{SelfTests, Snapshots};
 use super::process::Workers;
 use super::project::Project;
 use crate::fuzz::Generator;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::report::directory::RunDirectory;
-use crate::run::SelfTest;
-use crate::run::model::Setup;
+use crate::run::{SelfTest, Setup};
+use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
-use crate::scenario::model::Scenario;
 
 /// The settings that all seeds of a sweep share.
 #[derive(Clone, Debug)]
-pub(crate) struct Sweep<'a> {
+pub struct Sweep<'a> {
     /// The project.
     pub project: &'a Project,
     /// The scenarios.
@@ -49,7 +48,7 @@ pub(crate) struct Sweep<'a> {
 
 /// A plan, and where it came from.
 #[derive(Clone, Debug)]
-pub(crate) struct Case<'a> {
+pub struct Case<'a> {
     /// The scenario.
     pub scenario: Cow<'a, Scenario>,
     /// The generator of the scenario, if it has no file.
@@ -64,7 +63,7 @@ pub(crate) struct Case<'a> {
 
 /// What a worker is asked to do.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Job {
+pub struct Job {
     /// The run.
     pub work: Work,
     /// The limit on the process's address space.
@@ -79,7 +78,7 @@ pub(crate) struct Job {
 
 /// The kind of run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Work {
+pub enum Work {
     /// A scenario.
     Run(Box<Setup>),
     /// A test of the harness.

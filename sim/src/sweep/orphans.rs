@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::project::{Project, absolute, files_below};
 use crate::report::snapshot::{Kind, Stored, cost_file, is_of, is_pending_of};
-use crate::scenario::model::Scenario;
+use crate::scenario::Scenario;
 use crate::text::command;
 
 /// A warning for each TOML file that is no scenario.

@@ -25,7 +25,7 @@ use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::run::Requests;
 use crate::run::message::FullMessage;
-use crate::sweep::model::Job;
+use crate::sweep::Job;
 use crate::sweep::worker::{self, ARGUMENT, GREETING, WALL_LIMIT};
 
 /// The settings of a sweep's workers. Only `doctor` varies them, to check that no run depends on them.

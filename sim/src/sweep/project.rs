@@ -5,13 +5,12 @@ use std::fs;
 use std::path::{self, Component, Path, PathBuf};
 use std::process::Command;
 
-pub use crate::compat::sweep::file_of;
 use crate::report::directory::{REPRO, read_repro, seed_directories};
 use crate::report::program;
+use crate::scenario::Scenario;
 use crate::scenario::file::{Cells, Check, is_other_toml};
 pub use crate::scenario::folders::REGRESSIONS;
 use crate::scenario::folders::{SCENARIOS, is_flat};
-use crate::scenario::model::Scenario;
 use crate::scenario::position::{Problems, beside, one_of};
 use crate::text::near;
 

@@ -8,23 +8,22 @@ use super::batch::Recording;
 use super::failed::Failed;
 use super::judge::judge_only;
 use super::mode::Mode;
-use super::model::{Case, Sweep};
 use super::project::absolute;
+use super::{Case, Sweep};
 use crate::outcome::full::FullReport;
 use crate::outcome::report::Effect;
 use crate::outcome::{Outcome, help};
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::report::snapshot::Kind;
 use crate::report::summary::Done;
 use crate::run::Requests;
 use crate::run::real::Servers;
-use crate::scenario::Disks;
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::Part;
 use crate::scenario::happened::Claim;
-use crate::scenario::model::Action;
 use crate::scenario::steps::retain_steps;
 use crate::scenario::trigger::Trigger;
+use crate::scenario::{Action, Disks};
 
 /// The folder of a run directory with the servers' files.
 pub(crate) const NODES: &str = "nodes";

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use crate::report::snapshot::{Kind, Stored};
 use crate::run::census::Census;
+use crate::scenario::Scenario;
 use crate::scenario::batch_size::Reviewed;
 use crate::scenario::file::{Cells, Check};
-use crate::scenario::model::Scenario;
 use crate::scenario::position::Problems;
 use crate::scenario::volume::table_rows;
 

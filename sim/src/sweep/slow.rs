@@ -1,13 +1,13 @@
 //! Which runs of a sweep may be slow, and which may be cut off at their limit of real time. Pure.
 
-use super::model::{Case, Sweep};
 use super::worker::WALL_LIMIT;
+use super::{Case, Sweep};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::plan::slack::Slack;
-use crate::scenario::model::Scenario;
+use crate::scenario::Scenario;
 
 /// The flag in a command that repeats a run with overtime.
 pub(crate) const ARGUMENT: &str = " --allow slow";

@@ -15,12 +15,11 @@ use crate::report::diff::{bounded, diff, is_same};
 use crate::report::policy::Policy;
 use crate::report::snapshot::{self, Kind, Snapshot, Stored};
 use crate::report::summary::OfScenario;
-use crate::scenario::model::Scenario;
+use crate::scenario::Scenario;
 
 /// The snapshots that the seeds of one scenario produced.
 #[derive(Debug)]
-#[allow(clippy::disallowed_types, reason = "the default is released")]
-pub struct Produced<'a, S = crate::scenario::Scenario> {
+pub struct Produced<'a, S = Scenario> {
     /// The scenario.
     pub scenario: &'a S,
     full: Cow<'a, Scenario>,

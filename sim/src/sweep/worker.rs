@@ -1,6 +1,6 @@
 //! The worker's side: one process, one seed.
 //!
-//! The worker reads a [`model::Job`] from its standard input, and writes only [`Message`]s to its standard output. Prints
+//! The worker reads a [`Job`] from its standard input, and writes only [`Message`]s to its standard output. Prints
 //! are redirected to the standard error. The job is parsed first, and the simulation then runs on a fresh thread.
 //! Any panic fails the run, even a caught one. The runner detects an abort, a stack overflow or a lack of memory.
 
@@ -19,9 +19,7 @@ use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
 use seedbed_world::sweep::process::die_with_parent;
 use serde::Deserialize;
 
-use super::model;
-#[allow(clippy::disallowed_types, reason = "a released path")]
-pub use crate::compat::sweep::{Job, Work};
+use super::{Job, Work};
 use crate::outcome::Outcome;
 use crate::outcome::full::{FullReport, Observed};
 use crate::outcome::overrun::Overrun;
@@ -30,8 +28,7 @@ use crate::run::invariant::{self, Invariants};
 use crate::run::live::Live;
 use crate::run::message::FullMessage;
 pub use crate::run::message::Message;
-use crate::run::{Requests, simulate_plan, simulate_self_test};
-use crate::run::{escapes, log};
+use crate::run::{Requests, escapes, log, simulate_plan, simulate_self_test};
 pub use crate::text::without_numbers;
 
 /// The only argument of a worker.
@@ -140,11 +137,11 @@ fn work(invariants: Option<Invariants>) -> Result<(), String> {
     send_report(report, &heard, &messages)
 }
 
-impl model::Work {
+impl Work {
     fn run(self, requests: Requests, live: &Arc<Live>) -> FullReport {
         match self {
-            model::Work::Run(setup) => simulate_plan(*setup, requests, live),
-            model::Work::SelfTest { test, seed } => simulate_self_test(test, seed, requests, live),
+            Work::Run(setup) => simulate_plan(*setup, requests, live),
+            Work::SelfTest { test, seed } => simulate_self_test(test, seed, requests, live),
         }
     }
 }
@@ -187,16 +184,16 @@ fn send_report(report: Option<FullReport>, heard: &Live, mut messages: &File) ->
 }
 
 /// The standard input of a worker: the job, then its requests.
-pub(crate) fn input(job: &model::Job, requests: &Requests) -> Result<Vec<u8>, String> {
+pub(crate) fn input(job: &Job, requests: &Requests) -> Result<Vec<u8>, String> {
     let failed = |err: serde_json::Error| format!("the job cannot be written: {err}");
     let mut input = serde_json::to_vec(job).map_err(failed)?;
     serde_json::to_writer(&mut input, requests).map_err(failed)?;
     Ok(input)
 }
 
-fn decode(input: &str) -> serde_json::Result<(model::Job, Requests)> {
+fn decode(input: &str) -> serde_json::Result<(Job, Requests)> {
     let mut values = serde_json::Deserializer::from_str(input);
-    let job = model::Job::deserialize(&mut values)?;
+    let job = Job::deserialize(&mut values)?;
     let requests = values.into_iter::<Requests>().next().transpose()?;
     Ok((job, requests.unwrap_or_default()))
 }

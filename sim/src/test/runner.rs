@@ -17,15 +17,14 @@ use crate::report::policy::unreviewed;
 use crate::report::snapshot::required_files;
 use crate::report::summary::{Done, Summary};
 use crate::run::invariant::{WRONG_RESULTS, caught};
+use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
-use crate::scenario::model::Scenario;
 use crate::sweep::batch::{Recording, SelfTests, Snapshots};
 use crate::sweep::case::Keeper;
-use crate::sweep::model::{Case, Sweep};
 use crate::sweep::process::Workers;
 use crate::sweep::project::{Project, absolute};
 use crate::sweep::seeds::{self, Seeds};
-use crate::sweep::{inputs, pool};
+use crate::sweep::{Case, Sweep, inputs, pool};
 use crate::text::{call_program_sim, near, printable};
 
 /// The limit on a worker's address space, as for `sim run`.

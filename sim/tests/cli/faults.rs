@@ -177,28 +177,6 @@ fn every_verb_works_in_a_step_a_rule_and_a_mute_and_is_vacuous_without_work() {
 }
 
 #[test]
-fn the_released_reader_refuses_each_newer_fault() {
-    let newer = ["corrupt", "crowd", "slow_cpu", "producers", "isolate_from_brokers", "stop", "rolling_restart"];
-    for case in CASES.iter().filter(|case| newer.contains(&case.verb().as_str())) {
-        let parse = |text: String| sim::scenario::parse(&text, "x", "x", ".".as_ref());
-        let plan = sim::plan::Plan::resolve(&parse(case.scenario("{ crash = 'n1' }", "")).unwrap(), 1);
-        assert_eq!(plan.sources(), [Source::Step(10)]);
-
-        for text in [
-            case.scenario(&format!("{{ {} }}", case.fault), ""),
-            case.scenario("", &format!("{{ event = 'Applied', do = {{ {} }} }}", case.fault)),
-            format!(
-                "{}\nstorm = [{{ kinds = ['crash', '{}'], from = '1s', until = '2s' }}]",
-                case.scenario("", ""),
-                case.verb()
-            ),
-        ] {
-            assert!(parse(text).unwrap_err().to_string().contains("this function cannot return"));
-        }
-    }
-}
-
-#[test]
 fn a_later_request_is_hit_by_its_own_name_and_its_class_is_spared() {
     let view = "{ sql = 'CREATE MATERIALIZED VIEW v AS SELECT k FROM t; WAIT FOR MATERIALIZED VIEW v' }";
     let read = r#"{ sql = "SET view_reads = 'consistent'; SELECT * FROM v" }"#;
@@ -212,7 +190,6 @@ fn a_later_request_is_hit_by_its_own_name_and_its_class_is_spared() {
             let text = CASES[0].scenario(&format!("{step} {view}, {last}"), rule);
             let run = replay("scenarios/x.toml", &text, "--seed 1");
             assert_eq!(run.code, code, "{}", run.output);
-            assert!(sim::scenario::parse(&text, "x", "x", ".".as_ref()).is_err());
         }
     }
 }

@@ -1,6 +1,5 @@
 //! The harness tried from outside: what it says of wrong scenarios, what becomes of workers that misbehave, what the
 //! command line prints and how it exits.
-#![allow(clippy::disallowed_types, reason = "these tests use the released API")]
 
 mod account;
 mod artifact;

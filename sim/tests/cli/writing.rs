@@ -32,12 +32,6 @@ fn a_step_takes_a_file_and_reports_name_its_lines() {
     let plan: toml::Table = read(&project, "out/x@1/plan.toml").parse().unwrap();
     assert_eq!(plan["steps"][2]["do"]["measure"].as_str(), Some("m"));
     assert_eq!(plan["workloads"][0]["kind"]["script"]["sql"].as_str(), Some("SELECT :op"));
-
-    // The released form of that plan is what earlier programs stored.
-    let released = sim::plan::read(&project.path("out/x@1/plan.toml")).unwrap();
-    assert_eq!(released.steps[3].line, 10_000_002);
-    project.write("plan.toml", &toml::to_string(&released).unwrap());
-    project.sim("replay plan.toml", 0);
 }
 
 #[test]
@@ -54,7 +48,6 @@ fn a_scenario_names_the_newest_option_and_events() {
     let events = read(&project, "out/x@1/events");
     assert!(events.contains(" ViewGated ") && events.contains(" gate call="));
     assert!(read(&project, "out/x@1/timeline.html").contains(" v (2)"), "the successor has its own lane");
-    assert!(sim::scenario::read(&project.path("scenarios/x.toml"), "x").is_err(), "a `Scenario` would lose the option");
 }
 
 #[test]

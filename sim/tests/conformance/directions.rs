@@ -40,8 +40,6 @@ const SIM: Layers = &[
     &["explore", "reduce"],
     &["hunt"],
     &["cli", "test"],
-    // Other modules only re-export its items, at their released paths.
-    &["compat"],
 ];
 
 /// Describes each upward import, and each difference between the table and the modules that exist.
@@ -56,10 +54,6 @@ fn violations(sources: &[Source], layers: Layers, re_exports: &[&str]) -> BTreeS
         };
         for import in uses(&source.text, &source.module).iter().filter(|import| import.is_inner) {
             let used = import.path[0].as_str();
-            let line = source.text.lines().nth(import.line - 1).unwrap_or_default();
-            if line.trim_start().starts_with("pub use crate::compat::") {
-                continue;
-            }
             if used != own && !re_exports.contains(&used) && layer_of(used).is_none_or(|layer| layer >= own_layer) {
                 found.insert(format!(
                     "{}:{}: {used} is not in a layer below {own}",
@@ -97,37 +91,16 @@ fn upward_and_sideways_imports_and_an_outdated_table_are_reported() {
     let source = |name: &str, text: &str| Source { file: name.into(), module: vec![name.into()], text: text.into() };
     let sources = [
         source("low", "use crate::high::A;\nfn f() { super::beside::g() }"),
-        source("beside", "use crate::alias;\npub use crate::compat::A;\nuse crate::compat::B;"),
+        source("beside", "use crate::alias;"),
         source("high", "use crate::{low, high::B, outside};"),
         source("new", ""),
     ];
     let expected = [
         "beside:1: alias is not in a layer below beside",
-        "beside:3: compat is not in a layer below beside",
         "low:1: high is not in a layer below low",
         "low:2: beside is not in a layer below low",
         "the module new is not in the table",
         "the table lists gone, which does not exist",
     ];
     assert_eq!(Vec::from_iter(violations(&sources, &[&["low", "beside"], &["high", "gone"]], &["outside"])), expected);
-}
-
-#[test]
-fn sim_uses_no_former_path() {
-    // These hidden aliases exist only for programs that were written against a release.
-    let former = [
-        ("meta", &["catalog", "request"][..]),
-        ("region", &["absorb", "leg", "request"]),
-        ("server", &["message", "router", "rpc"]),
-        ("run", &["outcome", "report", "watch"]),
-        ("sweep", &["sweep"]),
-    ];
-    for source in sources("sim/src") {
-        // Only the paths that begin at the crate are read to their end.
-        for import in uses(&source.text.replace("engine::", "crate::"), &source.module) {
-            let [module, name, ..] = &import.path[..] else { continue };
-            let is_former = former.iter().any(|(of, names)| of == module && names.contains(&name.as_str()));
-            assert!(!is_former, "{}:{}: {module}::{name} is a former path", source.file.display(), import.line);
-        }
-    }
 }

@@ -1,18 +1,14 @@
 //! Runs the contract tests of `Disk`, `Net` and the RPC layer on the simulated disk and network, and checks import directions.
-#![allow(clippy::disallowed_types, reason = "these tests use the released API")]
 
-mod api;
 #[cfg(target_os = "linux")]
 mod compiler;
 mod directions;
 #[path = "../../../engine/tests/conformance/disk.rs"]
 mod disk;
-mod frozen;
 #[path = "../../../engine/tests/conformance/imports.rs"]
 mod imports;
 #[path = "../../../engine/tests/conformance/net.rs"]
 mod net;
-mod released;
 #[path = "../../../engine/tests/conformance/rpc.rs"]
 mod rpc;
 

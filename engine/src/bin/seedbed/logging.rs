@@ -26,8 +26,7 @@ impl<S: Subscriber> Layer<S> for QuietStop {
 
 pub fn init() {
     // Nearly all of openraft's warnings are about elections and restarts, which are routine. `RUST_LOG` shows them.
-    let filter = std::env::var_os("RUST_LOG")
-        .and_then(|text| EnvFilter::builder().parse(engine::log_filter(text.to_str()?)).ok());
+    let filter = std::env::var_os("RUST_LOG").and_then(|text| EnvFilter::builder().parse(text.to_str()?).ok());
     let filter = filter.unwrap_or_else(|| "warn,openraft=error".into());
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     let log = if std::io::stderr().is_terminal() { log } else { log.with_ansi(false) };

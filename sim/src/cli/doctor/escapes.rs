@@ -4,11 +4,11 @@ use std::sync::atomic::AtomicBool;
 
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::run::Requests;
-use crate::scenario::model::Scenario;
+use crate::scenario::Scenario;
+use crate::sweep::Sweep;
 use crate::sweep::batch::Recording;
-use crate::sweep::model::Sweep;
 
 /// Runs a seed as usual, and returns its calls too.
 pub(super) fn run(sweep: &Sweep<'_>, scenario: &Scenario, seed: u64, stop: &AtomicBool) -> (SeedReport, Vec<String>) {

@@ -7,13 +7,12 @@ use crate::explore::list_points;
 use crate::explore::trial::{Explorer, Settings};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::At;
-use crate::plan::model::Branch;
+use crate::plan::{At, Branch};
 use crate::run::fork::Fork;
-use crate::scenario::model::Scenario;
+use crate::scenario::Scenario;
+use crate::sweep::Sweep;
 use crate::sweep::batch::{Recording, Snapshots};
 use crate::sweep::forks::{Forks, confirmed};
-use crate::sweep::model::Sweep;
 
 /// The result of the check.
 #[derive(Default)]

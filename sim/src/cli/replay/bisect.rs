@@ -13,7 +13,7 @@ use serde::Deserialize;
 use super::super::{Format, note, project, say, say_error};
 use super::Replay;
 use crate::outcome::Outcome;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::report::directory::{PLAN, only_seed, read_repro};
 use crate::sweep::pool;
 use crate::text::{counted, without_numbers, without_program};

@@ -10,8 +10,8 @@ use super::prefix::Runner;
 use crate::cli::Failure;
 use crate::run::Requests;
 use crate::run::breakpoint::Breakpoint;
+use crate::sweep::Job;
 use crate::sweep::batch::Recording;
-use crate::sweep::model::Job;
 use crate::sweep::worker::{self, ARGUMENT};
 use crate::text::quoted;
 

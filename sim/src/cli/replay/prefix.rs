@@ -11,13 +11,13 @@ use crate::cli::{Failure, note};
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::report::directory::{EVENTS, LOG};
 use crate::run::Requests;
 use crate::run::breakpoint::{Answer, Breakpoint};
 use crate::sweep::batch::{Recording, where_they_part};
-use crate::sweep::model::{Job, Sweep};
 use crate::sweep::process::Keep;
+use crate::sweep::{Job, Sweep};
 
 /// The runs of one plan that a replay needs.
 pub(super) struct Runner<'a> {

@@ -6,12 +6,10 @@
 use super::tables::{CLIENTS, Table};
 use super::views::{self, View};
 use super::{Dice, sql};
-use crate::scenario::build;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::{Action, Scenario};
+use crate::scenario::fault::Fault;
 use crate::scenario::period::Period;
 use crate::scenario::target::{Region, Target};
-use crate::scenario::{Until, Wait};
+use crate::scenario::{Action, Scenario, Until, Wait, build};
 
 const NAME: &str = "backdrop";
 

@@ -3,10 +3,9 @@
 use super::tables::{CLIENTS, Merge, Table};
 use super::views::{Index, View};
 use super::{Dice, sleep, sql, sql_to_all};
-use crate::scenario::build;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::Action;
+use crate::scenario::fault::Fault;
 use crate::scenario::target::{Region, Target};
+use crate::scenario::{Action, build};
 
 /// Rows that one statement writes at most.
 const ROWS: u64 = 150;

@@ -2,9 +2,8 @@
 
 use super::tables::{Merge, Table};
 use super::{Dice, sql};
-use crate::scenario::Mix;
-use crate::scenario::model::{Action, Scenario, WorkloadKind};
 use crate::scenario::period::Period;
+use crate::scenario::{Action, Mix, Scenario, WorkloadKind};
 
 const LEDGER: &str = "CREATE TABLE ledger (transfer STRING, account BIGINT, amount BIGINT NOT NULL, \
     PRIMARY KEY (transfer, account)) PARTITION ON COLUMNS (transfer) (transfer < 't02', transfer >= 't02')";

@@ -4,12 +4,11 @@ use super::views::{Index, View};
 use super::{Dice, sleep, sql};
 use crate::scenario::build::{self, named};
 use crate::scenario::durable::{FileKind, StepKind, When};
-use crate::scenario::fault::Side;
-use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::storm::StormKind;
-use crate::scenario::model::{Action, Rule, Scenario};
+use crate::scenario::fault::{Fault, Side};
 use crate::scenario::target::{Region, Target};
 use crate::scenario::trigger::Trigger;
+use crate::scenario::{Action, Rule, Scenario};
 
 /// Storms that a seed has at most.
 const STORMS: u64 = 2;

@@ -18,10 +18,8 @@ use self::backdrop::Backdrop;
 use super::with;
 use crate::draw::Draws;
 use crate::scenario::build::{self, millis};
-use crate::scenario::ending;
-use crate::scenario::model::{Action, Scenario};
 use crate::scenario::period::Period;
-use crate::scenario::{Held, Statement, Unknown};
+use crate::scenario::{Action, Held, Scenario, Statement, Unknown, ending};
 
 pub(super) fn draw(seed: u64) -> Scenario {
     let dice = Dice(Draws::new(seed));
@@ -111,15 +109,14 @@ mod tests {
 
     use super::options;
     use crate::fuzz::text;
-    use crate::plan::model::Plan;
+    use crate::plan::Plan;
     use crate::scenario::default_options;
 
     const SEEDS: u64 = 400;
 
     #[test]
     fn a_generated_scenario_and_every_fault_of_its_storms_is_written_and_read_back() {
-        use crate::scenario::model::Action;
-        use crate::scenario::model::Step;
+        use crate::scenario::{Action, Step};
         for seed in 0..30 {
             let mut scenario = crate::fuzz::Generator::Long.generate(seed, Path::new(".")).unwrap();
             let faults = Plan::resolve(&scenario, seed).faults.into_iter();

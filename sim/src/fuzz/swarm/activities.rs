@@ -6,12 +6,9 @@ use super::overlaps::Intrusion;
 use super::script::RACED;
 use super::topics::{self, Topic};
 use super::walk::Walk;
-use crate::scenario::Statement;
-use crate::scenario::build;
-use crate::scenario::fault::Activity;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::Action;
+use crate::scenario::fault::{Activity, Fault};
 use crate::scenario::target::{Region, Target};
+use crate::scenario::{Action, Statement, build};
 
 /// How runs are made for an activity.
 pub(super) struct Recipe {

@@ -6,7 +6,7 @@ use super::script::{RACED, VIEW_FAILED};
 use super::topics::{self, Topic};
 use super::walk::Walk;
 use crate::scenario::Statement;
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::Fault;
 use crate::scenario::target::Target;
 
 /// The deadline of a statement that needs one particular node.

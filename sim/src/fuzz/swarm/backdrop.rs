@@ -16,10 +16,9 @@ use super::queries::Query;
 use super::sizes::LARGE;
 use super::topics;
 use super::walk::Walk;
+use crate::scenario::Action;
 use crate::scenario::build::{self, named};
-use crate::scenario::fault::Activity;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::Action;
+use crate::scenario::fault::{Activity, Fault};
 use crate::scenario::target::{Region, Regions, Target};
 
 /// The most rows that are written for the backdrop.

@@ -9,9 +9,8 @@ use super::values::Term;
 use super::walk::Walk;
 use crate::scenario::build::millis;
 use crate::scenario::clients::Client;
-use crate::scenario::model::WorkloadKind;
 use crate::scenario::target::Target;
-use crate::scenario::{Mix, Statement};
+use crate::scenario::{Mix, Statement, WorkloadKind};
 
 /// The client whose reads may be stale.
 const STALE: &str = "stale";

@@ -6,8 +6,7 @@ use super::rules::PROGRESS;
 use super::script::VIEW_FAILED;
 use super::topics;
 use super::walk::Walk;
-use crate::scenario::fault::Death;
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::{Death, Fault};
 use crate::scenario::target::{Region, Target};
 use crate::scenario::{Statement, build};
 

@@ -3,13 +3,12 @@
 use super::stage::Cast;
 use super::walk::Walk;
 use crate::draw::Draws;
+use crate::scenario::Action;
 use crate::scenario::build::millis;
-use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::properties::{Loss, Meets, Part};
 use crate::scenario::fault::storm::{FaultDraw, StormKind};
 use crate::scenario::fault::wear::StoredFile;
-use crate::scenario::fault::{DiskEffect, DiskFault, DiskOp, FileClass, MessageEffect, Profile};
-use crate::scenario::model::Action;
+use crate::scenario::fault::{DiskEffect, DiskFault, DiskOp, Fault, FileClass, MessageEffect, Profile};
 use crate::scenario::target::{Region, Target};
 
 /// A run draws a family first, so that one with many kinds does not crowd out the others.

@@ -4,8 +4,8 @@ use toml::{Table, Value};
 
 use super::catalog::{Merge, Relation};
 use super::walk::Walk;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::Action;
+use crate::scenario::Action;
+use crate::scenario::fault::Fault;
 
 /// The percentage of runs that have no bound.
 pub(super) const HEAVY_PERCENT: u64 = 5;

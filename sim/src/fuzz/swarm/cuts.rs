@@ -7,10 +7,9 @@ use super::faults::Place;
 use super::script::{RACED, VIEW_FAILED};
 use super::topics;
 use super::walk::Walk;
-use crate::scenario::Statement;
 use crate::scenario::build::{self, named};
-use crate::scenario::model::Action;
 use crate::scenario::target::{Region, Regions, Target};
+use crate::scenario::{Action, Statement};
 use crate::statement::{Kind, facts};
 
 /// The percentage of the runs with a view that read consistently.

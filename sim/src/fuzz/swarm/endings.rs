@@ -1,8 +1,8 @@
 //! The ending of a short scenario.
 
 use super::walk::Walk;
+use crate::scenario::Action;
 use crate::scenario::ending::{self, Ending};
-use crate::scenario::model::Action;
 
 impl Walk {
     /// Sometimes leaves the fills running, for a majority to finish. Returns whether it did.

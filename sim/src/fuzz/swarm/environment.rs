@@ -7,13 +7,12 @@ use super::outages::OUTAGE;
 use super::script::{FORGOTTEN, VIEW_FAILED};
 use super::sizes::LARGE;
 use super::walk::Walk;
-use crate::scenario::Statement;
 use crate::scenario::environment::Environment;
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::Fault;
 use crate::scenario::fault::wear::SlowCpu;
-use crate::scenario::model::Action;
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
+use crate::scenario::{Action, Statement};
 use crate::statement::{Kind, kind};
 
 pub(super) const DEEP_VIEW: &str = "deep view";

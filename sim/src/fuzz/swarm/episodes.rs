@@ -6,8 +6,7 @@ use super::topics;
 use super::walk::Walk;
 use crate::scenario::Statement;
 use crate::scenario::build::{self, millis};
-use crate::scenario::fault::model::Fault;
-use crate::scenario::fault::{Direction, DiskEffect, DiskFault, DiskOp, FileClass, Side};
+use crate::scenario::fault::{Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, Side};
 use crate::scenario::target::{Region, Target};
 
 impl Walk {

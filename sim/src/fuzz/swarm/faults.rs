@@ -15,15 +15,13 @@ use super::stutter::Stutter;
 use super::topics::{self, Topic};
 use super::walk::Walk;
 use crate::scenario::build::{self, millis, named};
-use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::{
-    Activity, Cutoff, Direction, DiskFault, DiskOp, FileClass, MessageEffect, Side, SlowLink, Stay,
+    Activity, Cutoff, Direction, DiskEffect::*, DiskFault, DiskOp, DiskOp::*, Fault, FileClass, FileClass::*,
+    MessageEffect, Side, SlowLink, Stay,
 };
-use crate::scenario::fault::{DiskEffect::*, DiskOp::*, FileClass::*};
-use crate::scenario::model::Action;
 use crate::scenario::period::Period;
 use crate::scenario::target::{Region, Regions, Target};
-use crate::scenario::{Until, Wait};
+use crate::scenario::{Action, Until, Wait};
 
 /// Enough draws to get the rarest fault of a run.
 const VERB_DRAWS: u64 = 500;

@@ -81,11 +81,10 @@ mod writes;
 
 use std::collections::BTreeSet;
 
-pub use crate::compat::fuzz::swarm::{scenario, text};
 use crate::scenario::build::{self, millis, named};
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::{Action, Scenario};
+use crate::scenario::fault::Fault;
 use crate::scenario::overlap::Row;
+use crate::scenario::{Action, Scenario};
 use walk::Walk;
 
 /// The name of every short scenario, as reports and `sim replay` use it.

@@ -5,10 +5,9 @@ use engine::sql::Statement as Sql;
 use super::catalog::Relation;
 use super::topics;
 use super::walk::Walk;
-use crate::scenario::build;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::Action;
+use crate::scenario::fault::Fault;
 use crate::scenario::target::{Region, Target};
+use crate::scenario::{Action, build};
 use crate::statement::{Facts, Kind, kind, parse};
 
 const USE_PERCENT: u64 = 50;

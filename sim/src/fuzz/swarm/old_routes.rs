@@ -4,8 +4,7 @@
 use super::walk::Walk;
 use crate::scenario::Statement;
 use crate::scenario::clients::Client;
-use crate::scenario::fault::Direction;
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::{Direction, Fault};
 use crate::scenario::target::Target;
 
 /// The name of the action.

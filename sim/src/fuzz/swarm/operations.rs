@@ -4,14 +4,12 @@ use std::collections::BTreeSet;
 
 use super::stage::Cast;
 use super::walk::Walk;
-use crate::scenario::Statement;
-use crate::scenario::build;
-use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::wear::{Corrupt, StoredFile};
-use crate::scenario::fault::{Death, Direction};
+use crate::scenario::fault::{Death, Direction, Fault};
 use crate::scenario::kafka::Kafka;
 use crate::scenario::overlap::Operation;
 use crate::scenario::target::Target;
+use crate::scenario::{Statement, build};
 
 /// The name of the sink and of its topic.
 const SINK: &str = "out";

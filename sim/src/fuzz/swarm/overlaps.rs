@@ -6,11 +6,10 @@ use super::actions::keeps_catalog;
 use super::activities::{Started, recipe};
 use super::catalog::Relation;
 use super::walk::Walk;
-use crate::scenario::build;
 use crate::scenario::fault::Activity;
-use crate::scenario::model::Action;
 use crate::scenario::overlap::Operation;
 use crate::scenario::target::Target;
+use crate::scenario::{Action, build};
 
 /// The name of the action.
 pub(super) const OVERLAP: &str = "overlap";

@@ -10,13 +10,12 @@ use super::stage::Cast;
 use super::walk::Walk;
 use crate::scenario::build::{self, millis, named};
 use crate::scenario::ending::{self, Ending};
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::Fault;
 use crate::scenario::fault::storm::StormKind;
-use crate::scenario::model::Action;
 use crate::scenario::overlap::Operation;
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
-use crate::scenario::{Statement, Unknown};
+use crate::scenario::{Action, Statement, Unknown};
 use crate::statement::{Kind, kind};
 
 /// The name of the action.

@@ -6,12 +6,10 @@
 use super::catalog::Relation;
 use super::script::FORGOTTEN;
 use super::walk::Walk;
-use crate::scenario::Statement;
 use crate::scenario::build::{self, millis, named};
-use crate::scenario::fault::model::Fault;
-use crate::scenario::fault::{Direction, DiskEffect, DiskFault, DiskOp, FileClass};
-use crate::scenario::model::Rule;
+use crate::scenario::fault::{Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass};
 use crate::scenario::target::Target;
+use crate::scenario::{Rule, Statement};
 
 /// The name of the action.
 pub(super) const QUORUMS: &str = "quorums";

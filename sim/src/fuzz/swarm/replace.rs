@@ -5,9 +5,8 @@ use super::script::{JOB_FAILED, VIEW_FAILED};
 use super::topics;
 use super::walk::Walk;
 use crate::scenario::build::named;
-use crate::scenario::model::Action;
 use crate::scenario::period::Period;
-use crate::scenario::{Statement, Until, Wait};
+use crate::scenario::{Action, Statement, Until, Wait};
 
 impl Walk {
     pub(super) fn replace_view(&mut self) -> bool {

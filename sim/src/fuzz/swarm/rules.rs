@@ -11,12 +11,11 @@ use super::walk::Walk;
 use crate::draw::Draws;
 use crate::scenario::build::{self, millis, named};
 use crate::scenario::durable::{FileKind, When};
-use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::storm::{FaultDraw, StormKind};
-use crate::scenario::fault::{MessageEffect, Profile, Side};
-use crate::scenario::model::{Rule, WorkloadKind};
+use crate::scenario::fault::{Fault, MessageEffect, Profile, Side};
 use crate::scenario::target::{Region, Regions, Target};
 use crate::scenario::trigger::Trigger;
+use crate::scenario::{Rule, WorkloadKind};
 
 pub(super) const PROGRESS: &[&str] = &[
     "0%",

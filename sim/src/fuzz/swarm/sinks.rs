@@ -9,14 +9,12 @@ use super::topics;
 use super::values::{Family, Type};
 use super::walk::Walk;
 use crate::fuzz::with;
-use crate::scenario::Statement;
 use crate::scenario::build::{self, millis, named};
-use crate::scenario::fault::MessageEffect;
-use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::producers::{ProducerEffect, ProducerFault};
+use crate::scenario::fault::{Fault, MessageEffect};
 use crate::scenario::kafka::{BrokerEffect, Kafka, Message, Produce};
-use crate::scenario::model::Action;
 use crate::scenario::target::{Region, Regions, Target};
+use crate::scenario::{Action, Statement};
 
 /// The percentage of runs with a sink.
 const PERCENT: u64 = 15;

@@ -7,9 +7,8 @@ use super::catalog::{Column, Relation, Role};
 use super::queries::Query;
 use super::values::Term;
 use super::walk::Walk;
-use crate::scenario::Statement;
-use crate::scenario::build;
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::Fault;
+use crate::scenario::{Statement, build};
 
 /// The name of the drill.
 pub(super) const LARGE: &str = "large";

@@ -10,12 +10,10 @@ use super::topics;
 use super::values::{Term, Type};
 use super::walk::Walk;
 use crate::fuzz::with;
-use crate::scenario::Statement;
 use crate::scenario::build::{self, millis};
-use crate::scenario::fault::Side;
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::{Fault, Side};
 use crate::scenario::kafka::{BrokerEffect, BrokerFault, Kafka, Message, Produce, Transaction};
-use crate::scenario::model::Action;
+use crate::scenario::{Action, Statement};
 
 /// The name of the action, and of the topic.
 pub(super) const SOURCE: &str = "source";

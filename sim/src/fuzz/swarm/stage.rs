@@ -5,7 +5,7 @@
 
 use super::walk::Walk;
 use crate::scenario::Statement;
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::Fault;
 use crate::scenario::fault::storm::StormKind;
 use crate::scenario::overlap::Operation;
 use crate::scenario::target::Target;

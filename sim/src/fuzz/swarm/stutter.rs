@@ -6,11 +6,10 @@
 use super::dice::Dice;
 use super::options::changes;
 use super::walk::Walk;
+use crate::scenario::Rule;
 use crate::scenario::build::{self, millis, named};
 use crate::scenario::durable::When;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::fault::{Death, Side};
-use crate::scenario::model::Rule;
+use crate::scenario::fault::{Death, Fault, Side};
 use crate::scenario::target::{Region, Target};
 
 /// The fault of a run that stutters.

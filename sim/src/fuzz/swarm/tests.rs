@@ -8,15 +8,13 @@ use engine::types::TableOptions;
 use super::walk::Walk;
 use super::*;
 use crate::fuzz::Generator;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::scenario::clients::Protocol;
-use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::storm::StormKind;
-use crate::scenario::fault::{DiskEffect, MessageEffect};
-use crate::scenario::job;
+use crate::scenario::fault::{DiskEffect, Fault, MessageEffect};
 use crate::scenario::kafka::BrokerEffect;
-use crate::scenario::model::Action;
 use crate::scenario::overlap::{self, Operation};
+use crate::scenario::{Action, job};
 
 /// Enough seeds for the rarest feature. They are only generated, not run.
 const MANY: u64 = 6_000;

@@ -8,13 +8,11 @@ use super::activities::recipe;
 use super::admin::{NODE_WITHIN_MS, REPLICA_FAILED};
 use super::dice::Dice;
 use super::script::{RACED, VIEW_FAILED};
-use crate::scenario::fault::Activity;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::{Action, Scenario, Step};
+use crate::scenario::fault::{Activity, Fault};
 use crate::scenario::overlap::intrusion_of;
 use crate::scenario::steps::all_steps;
 use crate::scenario::target::Region;
-use crate::scenario::{Statement, build};
+use crate::scenario::{Action, Scenario, Statement, Step, build};
 
 /// `scenario` with one to three changes, or `None` if none fits. Its steps get their lines when its text is parsed.
 pub(crate) fn varied(scenario: &Scenario, seed: u64) -> Option<Scenario> {

@@ -9,9 +9,8 @@ use super::queries::Query;
 use super::script::FORGOTTEN;
 use super::values::Term;
 use super::walk::Walk;
-use crate::scenario::Statement;
-use crate::scenario::build;
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::Fault;
+use crate::scenario::{Statement, build};
 
 impl Walk {
     /// Once in a run: three views, each on the one before, and the last often on both. Then the first lags or fails, and the last must

@@ -14,7 +14,6 @@ use super::clients::Clients;
 use super::cost::HEAVY_PERCENT;
 use super::dice::Dice;
 use super::drills::{self, Deal};
-use super::environment;
 use super::faults::Faults;
 use super::focus::Focus;
 use super::old_routes::OLD_ROUTES;
@@ -25,12 +24,11 @@ use super::quorums::QUORUMS;
 use super::script::{FORGOTTEN, RACED};
 use super::sizes::LARGE;
 use super::sources::{SOURCE, Source};
-use super::topics;
-use crate::scenario::Statement;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::{Action, Scenario};
+use super::{environment, topics};
+use crate::scenario::fault::Fault;
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
+use crate::scenario::{Action, Scenario, Statement};
 
 /// The walk stops when it has about this many steps.
 const STEPS: (u64, u64) = (10, 40);

@@ -10,8 +10,7 @@ use super::walk::Walk;
 use crate::scenario::build::{self, named};
 use crate::scenario::data::Dialect;
 use crate::scenario::fault::MessageEffect;
-use crate::scenario::model::Action;
-use crate::scenario::{Load, Statement, Unknown};
+use crate::scenario::{Action, Load, Statement, Unknown};
 
 impl Walk {
     fn writable(&self) -> Option<Relation> {

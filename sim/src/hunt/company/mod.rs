@@ -20,15 +20,14 @@ use self::table::{INDEX, Table, VIEW};
 use super::recipe::takes_faults;
 use super::vary::has_ample_sessions;
 use crate::draw::Draws;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::scenario::answer::{Answer, DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
 use crate::scenario::build::{self, millis, named};
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::{Action, Rule, Step};
+use crate::scenario::fault::Fault;
 use crate::scenario::progress::{FillPlace, Progress};
 use crate::scenario::steps::all_steps;
 use crate::scenario::trigger::Trigger;
-use crate::scenario::{Held, Statement, Unknown, rule_sql};
+use crate::scenario::{Action, Held, Rule, Statement, Step, Unknown, rule_sql};
 use crate::statement::{Kind, facts, kind, parse};
 use crate::sweep::vary::with_table_options;
 

@@ -5,7 +5,7 @@ use super::*;
 use crate::hunt::recipe::Recipe;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::scenario::model::Scenario;
+use crate::scenario::Scenario;
 
 const TEXT: &str = r#"# Goal.
 sql = """

@@ -19,9 +19,10 @@ use engine::types::{IndexId, LegId, NodeId, Position, RegionId, Sequence, Source
 
 use super::text::fill_name;
 use super::{FillOracle, NAME};
+use crate::facts::Model;
+use crate::facts::rows::Frontier;
 use crate::oracle::bounds::Bounds;
 use crate::oracle::checks::Checks;
-use crate::oracle::model::{Frontier, Model};
 use crate::oracle::{Oracle, REREADS, Violation, excuse, fail};
 use crate::outcome::account::Skip;
 use crate::outcome::overrun::Overrun;

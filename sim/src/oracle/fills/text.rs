@@ -8,8 +8,8 @@ use engine::region::fill::progress::LegStep;
 use engine::types::{FillPosition, LegId, LogId, RegionId, Sequence, Source};
 
 use super::{Job, Leg};
+use crate::facts::Model;
 use crate::oracle::evidence::{epoch_text, list, position_text, schema_of, source_text};
-use crate::oracle::model::Model;
 use crate::text::counted;
 
 /// The log entry that is being checked.

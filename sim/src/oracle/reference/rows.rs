@@ -8,8 +8,8 @@ use arrow::util::display::{ArrayFormatter, FormatOptions};
 use engine::catalog::columns::is_hidden;
 use engine::types::{Column, ColumnType, Schema, Value};
 
+use crate::facts::rows::Row;
 use crate::oracle::evidence::{Diff, Differing};
-use crate::oracle::model::Row;
 use crate::oracle::views::is_about;
 
 /// A result with more rows is not compared.

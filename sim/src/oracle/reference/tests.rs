@@ -2,7 +2,7 @@ use engine::sql::{Statement, parse};
 use engine::types::{Column, ColumnId, ColumnType, Value};
 
 use super::*;
-use crate::oracle::model::row;
+use crate::facts::rows::row;
 
 /// Compares `found` with `sql` over `t (k, n)`, which holds (1, 10), (2, 20), (3, 20) and (4, NULL).
 fn verdict(sql: &str, found: &[&[i64]]) -> (Result<bool, Skip>, Tally) {

@@ -7,7 +7,7 @@ use engine::types::{MergeMode, RegionId, Sequence, Value};
 
 use super::decode::as_sent;
 use super::sink::{Key, Sink};
-use crate::oracle::model::Model;
+use crate::facts::Model;
 
 /// The feeder's rows at one moment.
 pub(super) struct Expected {

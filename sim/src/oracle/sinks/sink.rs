@@ -11,8 +11,8 @@ use engine::types::{Column, RegionId, Sequence, SinkDef, TableId, Value, decode_
 use super::decode::{as_read, as_sent, cells};
 use super::spread::Spread;
 use super::{Arrival, NAME, Stamp};
+use crate::facts::rows::{RegionModel, key_types};
 use crate::oracle::checks::Checks;
-use crate::oracle::model::{RegionModel, key_types};
 use crate::oracle::{Violation, fail, violation};
 use crate::text::in_seconds;
 

@@ -16,9 +16,9 @@ use engine::types::{
 
 use super::topics::{Partition, Topic, Version};
 use super::{Position, Source, plain, violation};
+use crate::facts::rows::{RegionModel, Row, key_types, row};
 use crate::oracle::Violation;
 use crate::oracle::evidence::{key_text, row_text};
-use crate::oracle::model::{RegionModel, Row, key_types, row};
 use crate::text::counted;
 
 /// An entry that a region has just applied.

@@ -11,8 +11,8 @@ use engine::types::{RegionId, Sequence, ViewReads};
 
 use super::Reader;
 use super::history::History;
+use crate::facts::Model;
 use crate::oracle::Cut;
-use crate::oracle::model::Model;
 
 /// The clients of the harness that read views as they are, whatever the option says. They also read paused views.
 pub(crate) const LATEST_READERS: [&str; 2] = [super::FINAL_READER, "ending"];

@@ -28,9 +28,9 @@ use engine::types::{Column, ColumnDefault, Key, RegionId, Schema, Sequence, Valu
 use super::Scene;
 use super::consistency::Consistency;
 use super::history::{History, have_same_rows};
+use crate::facts::rows::{RegionModel, Row};
 use crate::oracle::evidence::row_text;
 use crate::oracle::is_shown;
-use crate::oracle::model::{RegionModel, Row};
 use crate::oracle::reference::rows::{self, Cells, Expected, Found};
 use crate::oracle::reference::{Difference, Skip, Sums, Tally, Verdict};
 use crate::statement::rows::listed_width;

@@ -23,7 +23,8 @@ use super::query::{Queries, failed};
 use super::running::Running;
 use super::stage::Stage;
 use super::{Shown, cells_shown, compare, has_widened_feeder, is_shown, query, rows_of};
-use crate::oracle::model::{Change, Frontier, Model, Row, key_types};
+use crate::facts::Model;
+use crate::facts::rows::{Change, Frontier, Row, key_types};
 
 /// Units are computed from scratch if they have at most so many rows, besides twice those of the batch.
 const SMALL_ROWS: usize = 512;

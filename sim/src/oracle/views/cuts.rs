@@ -8,7 +8,8 @@ use engine::catalog::TableDef;
 use engine::types::{RegionId, Sequence, Source, TableId};
 
 use super::{NAME, PLAIN_KEYS, ViewOracle, cells_shown, compare, rows_of};
-use crate::oracle::model::{Frontier, Model};
+use crate::facts::Model;
+use crate::facts::rows::Frontier;
 use crate::oracle::{CUTS, Violation, excuse, fail};
 use crate::outcome::account::Skip;
 

@@ -14,8 +14,8 @@ use engine::sql::{Statement, parse};
 use engine::types::{RegionId, Sequence, TableId};
 
 use super::{NAME, Skip, ViewOracle};
+use crate::facts::Model;
 use crate::oracle::fills::FillOracle;
-use crate::oracle::model::Model;
 use crate::oracle::statements::Ticket;
 use crate::oracle::{Violation, fail};
 use crate::statement::{Kind, kind};

@@ -6,9 +6,9 @@ use engine::catalog::{PlanVersion, TableDef};
 use engine::types::{LegId, RegionId, Sequence, Source};
 
 use super::{NAME, ViewOracle, place, query_of, sources};
+use crate::facts::Model;
 use crate::oracle::evidence::source_text;
 use crate::oracle::fills::FillOracle;
-use crate::oracle::model::Model;
 use crate::oracle::{Violation, excuse, fail};
 
 /// A region with more changes of its state may count older sequences as in error.

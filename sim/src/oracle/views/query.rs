@@ -22,7 +22,7 @@ use futures::executor::block_on;
 use super::compute::batch_of;
 use super::float_sum::with_exact_sums;
 use super::nested::with_nested_loops;
-use crate::oracle::model::Row;
+use crate::facts::rows::Row;
 use crate::oracle::reference::{Feed, Reference, rows};
 
 /// The memory that a query may use, in bytes.

@@ -306,8 +306,8 @@ mod tests {
     use super::super::query;
     use super::super::stage::Stage;
     use super::*;
+    use crate::facts::rows::{Row, row};
     use crate::facts::testing::view;
-    use crate::oracle::model::{Row, row};
     use crate::oracle::reference::Reference;
 
     fn add(bag: &mut Bag<Cells>, rows: &RecordBatch, sign: i64) {

@@ -15,7 +15,7 @@ use engine::types::Value;
 
 use super::compute::{Compute, batch_of};
 use super::query::{self, Prepared};
-use crate::oracle::model::Row;
+use crate::facts::rows::Row;
 use crate::oracle::reference::Reference;
 
 pub(super) struct Stage {

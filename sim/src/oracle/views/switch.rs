@@ -14,8 +14,8 @@ use engine::types::{RegionId, TableId};
 
 use super::flush::Flush;
 use super::{NAME, ViewOracle};
+use crate::facts::Model;
 use crate::oracle::fills::FillOracle;
-use crate::oracle::model::Model;
 use crate::oracle::{Context, Violation, excuse, fail};
 
 #[derive(Default)]

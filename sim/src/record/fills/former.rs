@@ -9,9 +9,9 @@ use super::record::{Fired, Record};
 use super::snapshot::rounds;
 use crate::facts::fills::course::Sequel;
 use crate::facts::fills::resumes::Impact;
-use crate::plan::model::Plan;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::WorkloadKind;
+use crate::plan::Plan;
+use crate::scenario::WorkloadKind;
+use crate::scenario::fault::Fault;
 use crate::scenario::progress::{FillDetail, Progress};
 use crate::scenario::steps::{all_steps, fault_of};
 

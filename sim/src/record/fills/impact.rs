@@ -3,7 +3,7 @@
 use engine::options::Options;
 
 use crate::facts::fills::resumes::Impact;
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::{Outage, Properties, Role};
 use crate::scenario::period::Period;
 use crate::scenario::rule_sql::statements;

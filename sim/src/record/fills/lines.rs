@@ -14,8 +14,8 @@ use crate::facts::fills::Subject;
 use crate::facts::fills::course::Sequel;
 use crate::facts::fills::resumes::Impact;
 use crate::outcome::wording::plain;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::Rule;
+use crate::scenario::Rule;
+use crate::scenario::fault::Fault;
 use crate::scenario::progress::{FillDetail, Progress, share_of};
 use crate::text::counted;
 

@@ -27,10 +27,10 @@ pub(crate) use self::snapshot::{Ending, FAILOVER, Snapshot, has_snapshot};
 use crate::facts::Model;
 use crate::facts::fills::resumes::{Cause, Impact};
 use crate::facts::fills::{FillId, Subject};
-use crate::plan::model::Plan;
-use crate::scenario::fault::model::Fault;
+use crate::plan::Plan;
+use crate::scenario::Rule;
+use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::Outage;
-use crate::scenario::model::Rule;
 use crate::scenario::target::Region;
 use crate::statement::{Facts, parse_on_storage};
 

@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use engine::sql::{Statement, WaitFor};
 
-use crate::plan::model::Plan;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::{Action, Rule, Step, WorkloadKind};
+use crate::plan::Plan;
+use crate::scenario::fault::Fault;
 use crate::scenario::rule_sql::statements;
 use crate::scenario::target::{Region, Regions};
 use crate::scenario::trigger::Trigger;
-use crate::scenario::{Unknown, Until};
+use crate::scenario::{Action, Rule, Step, Unknown, Until, WorkloadKind};
 use crate::statement::{Facts, Kind, parse, parse_on_storage};
 
 pub(super) struct Outline<'a> {
@@ -327,7 +326,7 @@ mod tests {
             expect = {{ holds = ["SELECT 1"] }}"#,
             steps.join(", ")
         );
-        let scenario = crate::scenario::model::Scenario::parse(&text, "x.toml", "x", std::path::Path::new("."));
+        let scenario = crate::scenario::Scenario::parse(&text, "x.toml", "x", std::path::Path::new("."));
         let plan = Plan::resolve(&scenario.unwrap_or_else(|err| panic!("{err}")), 1);
         Outline::of(&plan, of_statement).fixed("v", &BTreeSet::from(["t"]), &|_| true).rounds
     }

@@ -18,12 +18,12 @@ use crate::oracle::rows_routed_to;
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::injected::{self, InjectedFault};
 use crate::outcome::observed::Resumed;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::record::marks::Mark;
 use crate::scenario::happened::Tally;
-use crate::scenario::model::{Rule, WorkloadKind};
 use crate::scenario::progress::Progress;
 use crate::scenario::trigger::Trigger;
+use crate::scenario::{Rule, WorkloadKind};
 use crate::text::{counted, printable_line};
 
 /// The name of the demand for a resume that only the current words claim.

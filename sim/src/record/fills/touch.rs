@@ -11,7 +11,7 @@ use super::record::{Fired, Record};
 use crate::facts::Model;
 use crate::facts::fills::{FillId, Subject};
 use crate::outcome::injected::{InjectedFault, Source};
-use crate::scenario::model::Rule;
+use crate::scenario::Rule;
 
 impl Journal {
     /// Removes the rule from the fills that it has not touched. Says why, if there are any.

@@ -9,8 +9,8 @@ use engine::event::{Event, LaterEvent};
 use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 
 use super::{Entry, What, region_of_event, view_of};
+use crate::facts::Model;
 use crate::oracle::evidence::list;
-use crate::oracle::model::Model;
 
 /// A description names this many regions and counts the others.
 const NAMED_REGIONS: usize = 5;

@@ -7,7 +7,7 @@ use engine::event::{Event, LaterEvent};
 use engine::types::{Incarnation, NodeId};
 
 use super::{Entry, Focus, Kind, Logbook, What, wording};
-use crate::oracle::model::Model;
+use crate::facts::Model;
 use crate::outcome::report::StoryLine;
 use crate::text::seconds;
 

@@ -6,8 +6,8 @@ use engine::event::{AnyEvent, Event, Fields, LaterEvent};
 use engine::types::{FillPosition, Key, Position, RegionId, Sequence};
 
 use super::region_of_event;
+use crate::facts::Model;
 use crate::oracle::evidence::{epoch_text, key_text, position_text, schema_of, source_text, vote_text};
-use crate::oracle::model::Model;
 
 /// All fields of an event as `name=value`, for the `events` file.
 pub fn fields(event: &Event, model: &Model) -> String {

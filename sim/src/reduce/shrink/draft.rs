@@ -5,13 +5,12 @@ use super::parts::free_line;
 use super::passes::expand_storms;
 use super::search::Seen;
 use crate::outcome::line::Line;
-use crate::plan::model::Plan;
-use crate::reduce::model::Kept;
+use crate::plan::Plan;
+use crate::reduce::Kept;
 use crate::scenario::answer::{Answer, DEADLINE, UNKNOWN_OUTCOME};
 use crate::scenario::build::statement;
-use crate::scenario::model::{Action, DrawnRule, Scenario, Step, Workload};
 use crate::scenario::steps::{all_steps, each_step};
-use crate::scenario::{Statement, Unknown};
+use crate::scenario::{Action, DrawnRule, Scenario, Statement, Step, Unknown, Workload};
 use crate::sweep::vary::resolve_like;
 
 /// The scenario, and whether it runs exactly as the seed's plan did.

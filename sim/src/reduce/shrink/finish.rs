@@ -12,16 +12,14 @@ use super::search::Found;
 use super::{Error, Lab, safety_oracles};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::reduce::trials::Halt;
-use crate::run::model::Setup;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::fault::{Death, Profile};
+use crate::run::Setup;
+use crate::scenario::fault::{Death, Fault, Profile};
 use crate::scenario::folders::move_to;
-use crate::scenario::model::{Action, Scenario};
 use crate::scenario::steps::{all_steps, fault_of, retain_steps};
 use crate::scenario::target::Target;
-use crate::scenario::{self, Exempt};
+use crate::scenario::{self, Action, Exempt, Scenario};
 use crate::text::printable_line;
 
 /// The result is run with the seeds from 1 to this.

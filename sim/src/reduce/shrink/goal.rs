@@ -10,11 +10,9 @@ use crate::outcome::Outcome;
 use crate::outcome::cause::{BROKEN_CLAIM, CHECK_FAILED, Cause, headline};
 use crate::outcome::report::SeedReport;
 use crate::scenario::build::statement;
-use crate::scenario::fault::Profile;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::{Action, Scenario, Step, WorkloadKind};
+use crate::scenario::fault::{Fault, Profile};
 use crate::scenario::steps::{all_steps, fault_of, retain_steps};
-use crate::scenario::{Statement, Until};
+use crate::scenario::{Action, Scenario, Statement, Step, Until, WorkloadKind};
 use crate::statement::{Kind, facts, kind};
 use crate::text::without_numbers;
 

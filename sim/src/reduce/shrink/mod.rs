@@ -21,22 +21,20 @@ mod tests;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-pub use crate::compat::reduce::shrink;
 pub use finish::{Shrunk, Tally};
 pub use parts::Size;
 
 use self::goal::Goal;
 use self::search::{Attempt, Found, Search, Seen, Test};
-use super::model::Kept;
+use super::Kept;
 use super::trials::{Halt, Trials};
 use crate::oracle::{LIVENESS, NAMES};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::run::script::{self, Script};
-use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
-use crate::scenario::{self, Exempt};
+use crate::scenario::{self, Exempt, Scenario};
 
 /// The schedules under which a plan is tried before it counts as not failing on this build.
 const STIRS: u64 = 4;

@@ -9,14 +9,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::scenario::clients::names as client_names;
-use crate::scenario::fault::Profile;
-use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::properties::{End, Role};
-use crate::scenario::model::{Action, Scenario, Step, Workload, WorkloadKind};
+use crate::scenario::fault::{Fault, Profile};
 use crate::scenario::steps::{all_steps, each_step, fault_of, retain_steps};
-use crate::scenario::{Statement, Until, Wait};
+use crate::scenario::{Action, Scenario, Statement, Step, Until, Wait, Workload, WorkloadKind};
 use crate::statement::{facts, kind};
 use crate::text::counted;
 

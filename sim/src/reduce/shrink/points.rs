@@ -2,11 +2,10 @@
 
 use crate::outcome::injected::{InjectedFault, Point, Source};
 use crate::outcome::report::SeedReport;
-use crate::plan::At;
-use crate::plan::model::Plan;
+use crate::plan::{At, Plan};
 use crate::scenario::condition::Condition;
-use crate::scenario::model::{DrawnRule, Scenario};
 use crate::scenario::trigger::Trigger;
+use crate::scenario::{DrawnRule, Scenario};
 
 /// Moves the timed rules that stand for the branches of `plan` to their points. `report` is of a run that listed its points.
 pub fn tie_to_points(scenario: &mut Scenario, plan: &Plan, report: &SeedReport) {

@@ -11,9 +11,8 @@ use crate::hash::Hash128;
 use crate::outcome::injected::InjectedFault;
 use crate::reduce::trials::Halt;
 use crate::run::script::Script;
-use crate::scenario::model::Scenario;
 use crate::scenario::period::Period;
-use crate::scenario::write;
+use crate::scenario::{Scenario, write};
 
 /// Other schedules that are tried to learn how often the best scenario fails.
 const SAMPLES: usize = 4;

@@ -9,14 +9,13 @@ use super::search::{Attempt, Found, Search, Seen, Test};
 use crate::outcome::Outcome;
 use crate::outcome::injected::{Anchor, InjectedFault, Source};
 use crate::outcome::report::SeedReport;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::reduce::trials::Halt;
 use crate::run::script::Sent;
 use crate::scenario::fault::Profile;
 use crate::scenario::folders::relative;
-use crate::scenario::model::{Action, Scenario};
 use crate::scenario::steps::all_steps;
-use crate::scenario::write;
+use crate::scenario::{Action, Scenario, write};
 
 /// Fails if `fails` says so of the text and the seed. A statement takes 10 ms, and every rule and storm injects.
 struct Fake<F> {

@@ -7,8 +7,7 @@ use super::answer::{Count, Earlier, Need};
 use super::search::Ending;
 use super::{Failed, Halt};
 use crate::outcome::injected::InjectedFault;
-use crate::plan::model::Branch;
-use crate::plan::{At, Mute};
+use crate::plan::{At, Branch, Mute};
 use crate::run::fork::Fork;
 
 impl Earlier {

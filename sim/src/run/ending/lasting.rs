@@ -13,16 +13,14 @@ use crate::outcome::Outcome;
 use crate::outcome::account::Skip;
 use crate::outcome::cause::Cause;
 use crate::outcome::report::SeedReport;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::run::hub::now;
 use crate::run::inject::Outage;
 use crate::run::steps::Failed;
-use crate::scenario::Until;
 use crate::scenario::clients::STEPS;
-use crate::scenario::fault::Death;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::{Action, Step};
+use crate::scenario::fault::{Death, Fault};
 use crate::scenario::target::Target;
+use crate::scenario::{Action, Step, Until};
 use crate::statement::{Kind, facts};
 
 impl Finale {

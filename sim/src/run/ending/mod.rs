@@ -44,9 +44,9 @@ use crate::oracle::{LIVENESS, PROGRESS, excuse};
 use crate::outcome::Outcome;
 use crate::outcome::account::Skip;
 use crate::outcome::cause::Cause;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
+use crate::scenario::Step;
 use crate::scenario::ending::{self, Ending};
-use crate::scenario::model::Step;
 
 /// The timeout of a request that needs no disk.
 const ASK: Duration = Duration::from_secs(5);

@@ -16,7 +16,8 @@ use engine::types::{Column, Sequence, Value};
 
 use super::statements::drop_statement;
 use super::{Finale, Ran};
-use crate::oracle::model::{Model, Row};
+use crate::facts::Model;
+use crate::facts::rows::Row;
 use crate::oracle::{ClientOracle, Violation};
 use crate::outcome::account::Skip;
 use crate::run::clients::quoted;

@@ -11,7 +11,8 @@ use engine::meta::view::ViewState;
 use engine::types::{Column, MergeMode, ProcedureId, Sequence, Value};
 
 use super::Finale;
-use crate::oracle::model::{Model, Row};
+use crate::facts::Model;
+use crate::facts::rows::Row;
 use crate::outcome::account::Skip;
 use crate::run::clients::quoted;
 use crate::run::deadline::Deadline;

@@ -15,7 +15,7 @@ use crate::oracle::stalls;
 use crate::outcome::overrun::Overrun;
 use crate::run::branch::Branches;
 use crate::run::inject::{History, Listener};
-use crate::scenario::model::Scenario;
+use crate::scenario::Scenario;
 use crate::trace::Trace;
 
 const N1: NodeId = NodeId(1);

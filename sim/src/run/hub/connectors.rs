@@ -14,12 +14,12 @@ use engine::types::Sequence;
 
 use super::relations::Relations;
 use super::{Hub, State};
-use crate::oracle::model::RegionModel;
+use crate::facts::rows::RegionModel;
 use crate::oracle::sinks::Sinks;
 use crate::oracle::{SourceOracle, is_shown};
 use crate::outcome::account::{Demand, Kind, Skip};
 use crate::outcome::effect::{Effect, Unit};
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::record::logbook::mentions;
 use crate::scenario::condition::{Condition, Test};
 use crate::scenario::happened::{Claim, Happened};

@@ -14,7 +14,7 @@ use crate::facts::fills::{Object, Subject};
 use crate::oracle::sinks::Sinks;
 use crate::oracle::{FillOracle, IndexOracle, ViewOracle};
 use crate::outcome::injected::InjectedFault;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::record::fills::{Ending, Snapshot, has_snapshot};
 
 impl State {

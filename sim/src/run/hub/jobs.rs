@@ -7,7 +7,7 @@ use engine::meta::ProcedureState;
 
 use super::relations::Relations;
 use super::{Hub, State};
-use crate::scenario::job::with_id;
+use crate::statement::job::with_id;
 
 impl Hub {
     /// As [`State::with_job_id`], but waits up to `timeout` for a job that meta is about to start.

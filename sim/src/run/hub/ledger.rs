@@ -12,7 +12,7 @@ use crate::clock::START_MS;
 use crate::oracle::ledger::{NAME, Pending, Reading, Tick};
 use crate::oracle::{Violation, excuse};
 use crate::outcome::account::{Account, Demand, Kind as Demanded, Need, Skip};
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::statement::rows::Rows;
 use crate::statement::{self, Kind};
 use crate::text::counted;

@@ -11,8 +11,8 @@ use engine::meta::view::ViewState;
 use engine::types::{Key, MergeMode, NodeId, RegionId, ReplicaId, Sequence, Value, decode_key};
 
 use super::State;
+use crate::facts::rows::key_types;
 use crate::facts::{Input, Model};
-use crate::oracle::model::key_types;
 use crate::oracle::reference::rows::normalized;
 use crate::oracle::truth::{LostWrites, Stored};
 use crate::oracle::{FillOracle, LAST_COPY, Loss, Notice, Rewind, excuse, harm};

@@ -11,14 +11,13 @@ use engine::protocol::region::LegStatus;
 use engine::types::{RegionId, Sequence, TableId};
 
 use super::{State, now};
-use crate::facts::Input;
+use crate::facts::{Input, Model};
 use crate::oracle::availability::Availability;
 use crate::oracle::checks::Checks;
 use crate::oracle::damage::Damage;
 use crate::oracle::ids::Ids;
 use crate::oracle::leaks::Leaks;
 use crate::oracle::ledger::Ledger;
-use crate::oracle::model::Model;
 use crate::oracle::order::Order;
 use crate::oracle::placement::Placement;
 use crate::oracle::promises::Promises;
@@ -29,7 +28,7 @@ use crate::oracle::statements::Statements;
 use crate::oracle::{
     Contents, Context, FillOracle, LivenessOracle, Oracle, RaftOracle, ReplicaOracle, Rereads, Violation,
 };
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 
 /// For this long after the faults, a view must reach the newest rows of its feeders. Afterwards it must reach the rows
 /// that were there at the first check.

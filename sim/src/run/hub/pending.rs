@@ -13,7 +13,7 @@ use std::time::Duration;
 use engine::types::{NodeId, RegionId};
 
 use crate::facts::fills::FillId;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 
 /// A rule may take so many election timeouts. That allows for an election with split votes, and a handover after it.
 const ELECTIONS_MAX: u32 = 10;

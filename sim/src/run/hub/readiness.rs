@@ -6,7 +6,7 @@ use super::{Hub, State, now};
 use crate::oracle::checks::Checked;
 use crate::oracle::readiness::{Scene, Wait};
 use crate::oracle::{READINESS, excuse};
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::Meets;
 
 impl Hub {

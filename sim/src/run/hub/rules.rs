@@ -14,14 +14,13 @@ use super::turns::Turns;
 use super::{Hub, State};
 use crate::facts::Model;
 use crate::net::Frame;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::record::fills::extent;
-use crate::scenario::Each;
 use crate::scenario::condition::Condition;
 use crate::scenario::durable::Seen;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::model::Rule;
+use crate::scenario::fault::Fault;
 use crate::scenario::trigger::Trigger;
+use crate::scenario::{Each, Rule};
 use crate::text::counted;
 
 /// A rule that has fired, with the fault to inject.

@@ -15,13 +15,12 @@ use super::{Hub, State};
 use crate::facts::Model;
 use crate::facts::fills::{FillId, Subject};
 use crate::outcome::account::{Demand, Kind};
-use crate::plan::model::Plan;
-use crate::scenario::Each;
+use crate::plan::Plan;
 use crate::scenario::fault::properties::Outage;
-use crate::scenario::model::{Action, Rule};
 use crate::scenario::order::Order;
 use crate::scenario::progress::Progress;
 use crate::scenario::trigger::Trigger;
+use crate::scenario::{Action, Each, Rule};
 
 /// Rules are named by their index in the plan.
 pub(super) struct Turns {

@@ -10,7 +10,7 @@ use crate::oracle::checks::{Checked, Checks};
 use crate::oracle::{LIVENESS, NEED_HISTORY, Violation, excuse, meaning};
 use crate::outcome::account::{Demand, Skip};
 use crate::outcome::report::{Exempted, Failure, Stall};
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::record::failure::Positions;
 use crate::scenario::fault::Profile;
 

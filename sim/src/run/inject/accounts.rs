@@ -8,7 +8,7 @@ use crate::outcome::account::Skip;
 use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::injected::Source;
 use crate::outcome::report::Effect as Did;
-use crate::plan::model::PlannedFault;
+use crate::plan::PlannedFault;
 use crate::run::exposure::{Payee, Spot, Window};
 use crate::run::hub::now;
 use crate::scenario::fault::properties::{Meets, Part};

@@ -17,7 +17,7 @@ use crate::facts::fills::{FillId, Subject};
 use crate::outcome::injected::Source;
 use crate::run::hub::pending::{Awaited, Pending};
 use crate::run::hub::{Firing, State};
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::{Outage, Role};
 use crate::scenario::period::Period;
 use crate::scenario::target::{Region, Target};

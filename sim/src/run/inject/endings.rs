@@ -6,8 +6,7 @@ use super::{Injection, Injector, It, Reach, Source};
 use crate::oracle::excuse;
 use crate::outcome::account::Skip;
 use crate::run::cluster::Still;
-use crate::scenario::fault::Direction;
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::{Direction, Fault};
 
 /// How a node of a minority is broken.
 #[derive(Clone, Copy, Debug)]

@@ -12,7 +12,7 @@ use super::{Injection, Injector};
 use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::injected::Source;
 use crate::run::hub::now;
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::{End, Meets, Role};
 use crate::scenario::kafka::BrokerEffect;
 use crate::scenario::period::Period;

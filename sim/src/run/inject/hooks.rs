@@ -26,9 +26,8 @@ use crate::run::exposure::Spot;
 use crate::run::hub::pending::Awaited;
 use crate::run::hub::{Firing, Hub, It};
 use crate::scenario::durable::Seen;
-use crate::scenario::fault::Death;
-use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::properties::Meets;
+use crate::scenario::fault::{Death, Fault};
 
 /// Receives the engine's events, and passes them to the history, the hub and the branches, in this order.
 pub struct Listener {

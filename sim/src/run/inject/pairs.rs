@@ -9,7 +9,7 @@ use std::time::Duration;
 use engine::event::{Event, LaterEvent};
 
 use crate::facts::Input;
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::{End, Meets, Role};
 use crate::scenario::overlap::{Operation, Row};
 

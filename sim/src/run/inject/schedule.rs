@@ -7,10 +7,10 @@ use engine::types::NodeId;
 use tokio::sync::mpsc;
 
 use super::{Injected, Injection, Injector};
-use crate::plan::model::PlannedFault;
+use crate::plan::PlannedFault;
 use crate::run::hub::pending::Pending;
 use crate::run::hub::{Firing, now};
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::Fault;
 use crate::scenario::target::{Regions, Target};
 
 const TURN_POLL: Duration = Duration::from_millis(2);

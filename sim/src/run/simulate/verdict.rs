@@ -11,7 +11,7 @@ use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::full::{FailedCheck, FullReport};
 use crate::outcome::injected::{InjectedFault, Source};
 use crate::outcome::report::{Effect as Did, Failure};
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::record::fills::AIM_AT_THE_FILL;
 use crate::run::hub::State;
 use crate::run::inject::{WAIT_FOR_IT, rule_label, step_label};

@@ -6,10 +6,10 @@ use super::overtime::Allowed;
 use super::{Client, PATIENCE, check_forbidden, unfit, wrong};
 use crate::outcome::account::{Demand, Kind, Skip};
 use crate::outcome::cause::CHECK_FAILED;
-use crate::plan::model::PlannedWorkload;
+use crate::plan::PlannedWorkload;
 use crate::run::clients::{Clients, as_text};
 use crate::run::steps::Failed;
-use crate::scenario::model::WorkloadKind;
+use crate::scenario::WorkloadKind;
 use crate::scenario::period::Period;
 
 /// Runs the query `ops` times, once its tables and views are ready. It then goes on in the background.

@@ -10,7 +10,7 @@ use engine::{Error, Result};
 
 use super::rows::condition;
 use super::{Client, PATIENCE};
-use crate::oracle::model::key_types;
+use crate::facts::rows::key_types;
 use crate::run::clients::quoted;
 use crate::run::steps::Failed;
 

@@ -36,10 +36,9 @@ use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Kind, Skip};
 use crate::outcome::cause::Cause;
 use crate::outcome::effect::{Effect, Unit};
-use crate::plan::model::PlannedWorkload;
+use crate::plan::PlannedWorkload;
 use crate::run::steps::{Beside, Failed, failed, has_timed_out};
-use crate::scenario::Mix;
-use crate::scenario::model::WorkloadKind;
+use crate::scenario::{Mix, WorkloadKind};
 
 /// A statement that is not answered within this time ends the run.
 const PATIENCE: Duration = Duration::from_secs(600);

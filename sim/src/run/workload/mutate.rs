@@ -9,7 +9,7 @@ use engine::types::{Column, ColumnType, Key};
 
 use super::rows::{Cells, batch_of, condition, field_cell, key_cell, key_of, key_values, literal};
 use super::{Client, Verb, unfit};
-use crate::oracle::model::{Row, row};
+use crate::facts::rows::{Row, row};
 use crate::run::clients::{as_rows, keyed, quoted};
 use crate::run::steps::Failed;
 use crate::scenario::Mix;

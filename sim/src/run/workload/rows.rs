@@ -4,7 +4,7 @@ use arrow::array::RecordBatch;
 use engine::catalog::TableDef;
 use engine::types::{ColumnType, Key, Value, encode_key};
 
-use crate::oracle::model::key_types;
+use crate::facts::rows::key_types;
 use crate::run::clients::quoted;
 
 /// The cells of a row in the order of the table.

@@ -5,7 +5,7 @@ use engine::sql::{Planner, Statement};
 use engine::types::{TableId, Timestamp};
 
 use super::*;
-use crate::scenario::model::Action;
+use crate::scenario::Action;
 
 const ORDERS: &str = "order_id BIGINT PRIMARY KEY, status STRING, amount DECIMAL(10, 2), placed_at TIMESTAMP(3)";
 const CLEAN: &str =
@@ -19,7 +19,7 @@ fn load(columns: &str, file: &str, content: impl AsRef<[u8]>, keys: &str) -> Str
     let text = format!(
         "# .\ntitle = 't'\n[expect]\nholds = ['SELECT 1']\n[[step]]\n[step.load]\ntable = 't'\nfile = '{file}'\n{keys}"
     );
-    let scenario = match crate::scenario::model::Scenario::parse(&text, "s", "s", directory.path()) {
+    let scenario = match crate::scenario::Scenario::parse(&text, "s", "s", directory.path()) {
         Ok(scenario) => scenario,
         Err(problems) => return problems.to_string(),
     };

@@ -3,13 +3,12 @@
 use toml::Table;
 
 use super::{Decoder, Node, with};
-use crate::scenario::Mix;
 use crate::scenario::clients::{loads, names};
 use crate::scenario::dry_run::Task;
 use crate::scenario::language::WORKLOADS;
-use crate::scenario::model::{Step, Workload, WorkloadKind};
 use crate::scenario::position::among;
 use crate::scenario::target::Target;
+use crate::scenario::{Mix, Step, Workload, WorkloadKind};
 
 /// The keys that only some kinds of workload take: the key, whether they need it, and those kinds.
 const OF_KINDS: &[(&str, bool, &[&str])] = &[

@@ -6,9 +6,8 @@ use toml::Value;
 
 use super::{Decoder, Node};
 use crate::outcome::line::Line;
-use crate::scenario::SCENARIO_BYTES_MAX;
-use crate::scenario::model::Step;
 use crate::scenario::steps::all_steps;
+use crate::scenario::{SCENARIO_BYTES_MAX, Step};
 
 /// The most values and tables that the counters of a scenario may write out.
 const VALUES_MAX: usize = 30_000;
@@ -98,7 +97,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::scenario::model::{Action, Scenario};
+    use crate::scenario::{Action, Scenario};
 
     fn decoded(text: &str) -> Result<Vec<String>, String> {
         let scenario = Scenario::parse(&format!("# Goal.\n{text}"), "s.toml", "s", Path::new("."));

@@ -3,11 +3,10 @@
 use toml::{Table, Value};
 
 use super::{Decoder, Node, ONLY_IN_A_RULE, Shape, with};
-use crate::scenario::fault::model::Fault;
+use crate::scenario::Storm;
 use crate::scenario::fault::properties::Part;
 use crate::scenario::fault::storm::StormKind;
-use crate::scenario::fault::{check_ends, check_spare};
-use crate::scenario::model::Storm;
+use crate::scenario::fault::{Fault, check_ends, check_spare};
 use crate::scenario::period::Period;
 use crate::scenario::position::among;
 use crate::scenario::target::{Region, Regions};

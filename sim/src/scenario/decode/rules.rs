@@ -3,15 +3,13 @@
 use toml::Value;
 
 use super::{Decoder, Node};
-use crate::scenario::Each;
 use crate::scenario::condition::Condition;
 use crate::scenario::durable::Durable;
-use crate::scenario::fault::model::Fault;
-use crate::scenario::fault::verb_names;
-use crate::scenario::model::{Action, DrawnRule, Rule};
+use crate::scenario::fault::{Fault, verb_names};
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
 use crate::scenario::trigger::{Sending, Trigger};
+use crate::scenario::{Action, DrawnRule, Each, Rule};
 
 impl Decoder<'_> {
     pub(super) fn rule(&mut self, raw: &Node, number: usize) -> Option<DrawnRule> {

@@ -5,10 +5,9 @@ use std::ops::Range;
 use super::{Decoder, Node, copy, relative};
 use crate::scenario::dry_run::Task;
 use crate::scenario::folders::data_file;
-use crate::scenario::model::{Action, Step};
 use crate::scenario::position::{beside, opening};
 use crate::scenario::script::{Parameter, Script};
-use crate::scenario::{SCENARIO_BYTES_MAX, Statement, data, read_text, sql_text};
+use crate::scenario::{Action, SCENARIO_BYTES_MAX, Statement, Step, data, read_text, sql_text};
 use crate::statement::{Kind, kind, parse};
 use crate::text::near;
 

@@ -4,10 +4,9 @@ use super::{Decoder, Node};
 use crate::scenario::answer::Answer;
 use crate::scenario::dry_run::Task;
 use crate::scenario::language::step::verbs_with;
-use crate::scenario::model::{Action, Step};
 use crate::scenario::position::{among, one_of};
 use crate::scenario::synonyms::meant;
-use crate::scenario::{Statement, Unknown, Until, Wait, rule_sql};
+use crate::scenario::{Action, Statement, Step, Unknown, Until, Wait, rule_sql};
 
 /// Up to so many tasks, a dry run replays the steps of a `repeat` twice. Nested ones would double without end.
 const REPLAYED_TWICE_MAX: usize = 10_000;

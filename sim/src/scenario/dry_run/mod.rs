@@ -15,9 +15,8 @@ use engine::Error;
 use engine::sql::{self, Planner};
 
 use super::answer::{Answer, check_types};
-use super::model::Cluster;
-use super::{Load, Statement, Unknown, data, job};
-use crate::statement::{on_storage, parse_on_storage};
+use super::{Cluster, Load, Statement, Unknown, data};
+use crate::statement::{job, on_storage, parse_on_storage};
 use catalog::{Catalog, Effect, Limits};
 
 /// The planner recurses over a statement, and the engine's limit on its depth assumes this much stack.

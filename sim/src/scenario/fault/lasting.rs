@@ -3,8 +3,7 @@
 use engine::options::Options;
 use engine::types::NodeId;
 
-use super::model::Fault;
-use super::{Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, FileClass, SlowLink, Stay};
+use super::{Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, SlowLink, Stay};
 use crate::scenario::build::{self, millis};
 use crate::scenario::target::Target;
 

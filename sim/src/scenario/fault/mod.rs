@@ -4,7 +4,7 @@ mod disk;
 mod environment;
 mod hold;
 pub(crate) mod lasting;
-pub(crate) mod model;
+mod model;
 pub(crate) mod network;
 mod process;
 pub(crate) mod producers;
@@ -19,12 +19,9 @@ use super::period::as_text;
 use super::position::one_of;
 use super::raw::Key;
 
-#[allow(clippy::disallowed_types, reason = "a released path")]
-pub use crate::compat::fault::{Fault, StormKind};
-#[allow(clippy::disallowed_types, reason = "a released path")]
-pub use crate::compat::message::{FrameKind, MessageFault};
 pub use disk::{DiskEffect, DiskFault, DiskOp, FileClass};
 pub use hold::{Activity, Hold};
+pub use model::Fault;
 pub(super) use network::check_ends;
 pub use network::{Cutoff, Direction, MessageEffect, Side, SlowLink};
 pub(crate) use process::check_spare;

@@ -1,4 +1,4 @@
-//! The working `Fault`, with every verb and its properties and wording.
+//! `Fault`, with every verb and its properties and wording.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +17,7 @@ use crate::scenario::target::{Region, Regions, Target};
 /// One fault, or its end. Its targets are resolved when it is injected.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Fault {
+pub enum Fault {
     /// The machine loses power: what was not synced may be gone, peers hear nothing.
     PowerLoss(Death),
     /// The process dies, the machine stays: the page cache stays, peers see closed connections.

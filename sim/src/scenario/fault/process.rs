@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use crate::scenario::Cluster;
 use crate::scenario::keys::*;
-use crate::scenario::model::Cluster;
 use crate::scenario::period::Period;
 use crate::scenario::raw::{Key, Shape};
 use crate::scenario::target::{Regions, Target};

@@ -5,22 +5,20 @@ use std::str::FromStr;
 
 use engine::protocol::Kind;
 
-use super::model::Fault;
 use super::network::FrameKind;
 use super::producers::{ProducerEffect, ProducerFault};
 use super::properties::Part;
 use super::wear::{Corrupt, Crowd, SlowCpu, StoredFile};
 use super::{
-    Activity, Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, FileClass, Hold, MessageEffect, Profile, Side,
-    SlowLink, Stay, words,
+    Activity, Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, Hold, MessageEffect, Profile,
+    Side, SlowLink, Stay, words,
 };
 use crate::draw::Draws;
-use crate::scenario::build;
 use crate::scenario::kafka::{BrokerEffect, BrokerFault};
-use crate::scenario::model::Cluster;
 use crate::scenario::period::Period;
 use crate::scenario::position::one_of;
 use crate::scenario::target::Target;
+use crate::scenario::{Cluster, build};
 use crate::text::as_text;
 
 words! {

@@ -9,7 +9,6 @@ use std::sync::LazyLock;
 use seedbed_world::image::SECTOR_BYTES_MAX;
 use serde_json::json;
 
-use super::Each;
 use super::clients::Protocol;
 use super::condition::Condition;
 use super::durable::{FileKind, StepKind, When};
@@ -19,11 +18,11 @@ use super::fault::storm::StormKind;
 use super::happened::Happened;
 use super::kafka::{BROKERS_MAX, PARTITIONS_MAX};
 use super::keys::*;
-use super::model::Scenario;
 use super::position::among;
 use super::progress::FillDetail;
 use super::raw::{Key, Shape};
 use super::target::{Target, table_name};
+use super::{Each, Scenario};
 use crate::oracle::NAMES;
 
 /// The largest seed that is exact in JSON and in spreadsheets.

@@ -3,17 +3,15 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::plan::exempt_for_lack_of_history;
-use crate::plan::model::Plan;
+use crate::plan::{Plan, exempt_for_lack_of_history};
 use crate::report::timeline::recorded::Recorded;
-use crate::scenario::fault::model::Fault;
+use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::Role;
-use crate::scenario::model::{Action, Step};
 use crate::scenario::period::Period;
 use crate::scenario::progress::FillDetail;
 use crate::scenario::steps::{all_steps, retain_steps};
 use crate::scenario::trigger::Trigger;
-use crate::scenario::{Store, Until};
+use crate::scenario::{Action, Step, Store, Until};
 use crate::statement::{Kind, kind};
 
 /// Why a run has no cut.

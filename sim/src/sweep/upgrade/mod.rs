@@ -15,13 +15,13 @@ use super::case::Keeper;
 use super::failed::Failed;
 use super::judge::judge_only;
 use super::mode::Mode;
-use super::model::{Case, Sweep};
 use super::project::absolute;
+use super::{Case, Sweep};
 use crate::draw::Draws;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::outcome::{Outcome, help};
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::report::snapshot::Kind;
 use crate::report::summary::Done;
 

@@ -11,11 +11,11 @@ use crate::oracle::NEED_HISTORY;
 use crate::outcome::Outcome;
 use crate::report::directory::{DISKS, EVENTS, only_seed};
 use crate::run::handover::Handover;
-use crate::scenario::model::Scenario;
+use crate::scenario::Scenario;
 use crate::scenario::period::Period;
-use crate::sweep::model::{Case, Sweep};
 use crate::sweep::process::run_until;
 use crate::sweep::project::absolute;
+use crate::sweep::{Case, Sweep};
 use crate::text::near;
 
 #[derive(Clone, Debug)]

@@ -15,11 +15,11 @@ pub(crate) use self::settings::{Settings, with_table_options};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Kind};
 use crate::outcome::full::FullReport;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::plan::tolerance::depends_on_timing;
 use crate::scenario::fault::Profile;
 use crate::scenario::fault::properties::{Loss, Role};
-use crate::scenario::model::{Rule, Scenario};
+use crate::scenario::{Rule, Scenario};
 
 /// The plan of a seed. With `vary`, the seed also draws what the file leaves open, unless there is an [`obstacle`].
 pub(crate) fn resolve(scenario: &Scenario, seed: u64, profile: Profile, vary: bool) -> Plan {

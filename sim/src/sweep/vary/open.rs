@@ -4,11 +4,11 @@ use toml::{Table, Value};
 
 use super::Settings;
 use crate::draw::Draws;
-use crate::plan::model::Plan;
-use crate::scenario::model::{FirstLeaders, Scenario};
+use crate::plan::Plan;
 use crate::scenario::steps::created;
 use crate::scenario::target::{Region, Regions, Target};
 use crate::scenario::volume::table_rows;
+use crate::scenario::{FirstLeaders, Scenario};
 
 type Options = &'static [(&'static str, i64)];
 
@@ -118,8 +118,8 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+    use crate::scenario::Action;
     use crate::scenario::fault::Profile;
-    use crate::scenario::model::Action;
     use crate::scenario::steps::all_steps;
     use crate::statement::{Kind, kind};
 

@@ -7,9 +7,9 @@ use engine::types::MergeMode;
 use serde::{Deserialize, Serialize};
 
 use crate::draw::Draws;
-use crate::plan::model::Plan;
-use crate::scenario::model::{Action, FirstLeaders, WorkloadKind};
+use crate::plan::Plan;
 use crate::scenario::steps::each_step;
+use crate::scenario::{Action, FirstLeaders, WorkloadKind};
 
 /// The values that replace those of the scenario.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn no_option_cuts_a_large_table_into_single_rows() {
-        let plan = Plan::resolve(&crate::scenario::model::Scenario::blank(1), 1);
+        let plan = Plan::resolve(&crate::scenario::Scenario::blank(1), 1);
         let least = |rows| {
             let drawn = (0..400).map(|seed| Settings::draw(&plan, rows, &Draws::new(seed)).options);
             drawn.filter_map(|options| options.get("scan_batch_rows")?.as_integer()).min()
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn a_drawn_node_dead_ms_suits_the_disks() {
-        let mut plan = Plan::resolve(&crate::scenario::model::Scenario::blank(1), 1);
+        let mut plan = Plan::resolve(&crate::scenario::Scenario::blank(1), 1);
         plan.cluster.environment.fsync = Some(crate::scenario::period::Period::ms(300));
         let drawn = (0..400).map(|seed| Settings::draw(&plan, 0, &Draws::new(seed)).options);
         assert_eq!(drawn.filter_map(|options| options.get("node_dead_ms")?.as_integer()).min(), Some(60_000));

@@ -23,7 +23,7 @@ use crate::run::Requests;
 use crate::run::fork::{Fork, Resume, Trunk};
 use crate::run::live::Live;
 use crate::run::message::FullMessage;
-use crate::sweep::model::Work;
+use crate::sweep::Work;
 use crate::sweep::process::{cpu_ms, cpu_ms_of_children};
 
 /// The first line of a trunk's input.

@@ -9,10 +9,9 @@ use crate::reduce::shrink::search::{Found, Seen};
 use crate::reduce::shrink::sql;
 use crate::run::script::{BATCH_ROWS, Sent};
 use crate::scenario::build::statement;
-use crate::scenario::model::{Action, Scenario, Step, Workload, WorkloadKind};
 use crate::scenario::period::Period;
 use crate::scenario::steps::{all_steps, each_step};
-use crate::scenario::{Load, Mix};
+use crate::scenario::{Action, Load, Mix, Scenario, Step, Workload, WorkloadKind};
 
 /// Workloads that sent at most this many statements are written out.
 const SPELLED_OUT: usize = 48;

@@ -8,21 +8,19 @@ use std::collections::BTreeSet;
 use super::steps::{Side, change_step, insert, remove_lines, round_periods};
 use super::{Edit, edit, in_chunks, ladder};
 use crate::outcome::injected::{InjectedFault, Source};
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::reduce::shrink::goal::Goal;
 use crate::reduce::shrink::parts::{ends, free_line};
 use crate::reduce::shrink::search::{Found, Seen};
 use crate::scenario::build::{self, named};
 use crate::scenario::condition::Condition;
-use crate::scenario::fault::model::Fault;
 use crate::scenario::fault::network::{FrameKind, MessageFault};
-use crate::scenario::fault::{Death, MessageEffect};
-use crate::scenario::model::{Action, DrawnRule, Rule, Scenario, Storm};
+use crate::scenario::fault::{Death, Fault, MessageEffect};
 use crate::scenario::period::Period;
 use crate::scenario::steps::{all_steps, each_step, fault_of, retain_steps};
 use crate::scenario::target::Target;
 use crate::scenario::trigger::Trigger;
-use crate::scenario::{Until, Wait};
+use crate::scenario::{Action, DrawnRule, Rule, Scenario, Storm, Until, Wait};
 
 /// Rules act from the first step on, so a rule's `after` counts from there if its event came earlier, as this one does.
 const START: &str = "NodeStarted";

@@ -14,7 +14,7 @@ use seedbed_world::sweep::chunk_sizes;
 
 use super::goal::Goal;
 use super::search::Found;
-use crate::scenario::model::Scenario;
+use crate::scenario::Scenario;
 
 /// Changes a copy of the best scenario. It may look at how that one failed.
 pub type Edit = Box<dyn Fn(&mut Scenario, &Found)>;

@@ -10,10 +10,9 @@ use crate::reduce::shrink::goal::Goal;
 use crate::reduce::shrink::parts::{made_by, rename, words, workload_words};
 use crate::reduce::shrink::search::Found;
 use crate::reduce::shrink::sql::{self, Sql};
-use crate::scenario::model::{Action, Scenario, Step};
 use crate::scenario::steps::{all_steps, each_step};
 use crate::scenario::target::Target;
-use crate::scenario::{Disks, default_options};
+use crate::scenario::{Action, Disks, Scenario, Step, default_options};
 
 /// Options of a table that decide which rows it has.
 const SEMANTIC: &[&str] = &["ttl", "merge_mode", "append_mode"];

@@ -6,10 +6,9 @@ use crate::reduce::shrink::goal::Goal;
 use crate::reduce::shrink::parts::{ends, free_line, made_by};
 use crate::reduce::shrink::search::{Found, Seen};
 use crate::reduce::shrink::sql::Sql;
-use crate::scenario::Unknown;
-use crate::scenario::model::{Action, Scenario, Step};
 use crate::scenario::period::Period;
 use crate::scenario::steps::{all_steps, each_step, retain_steps};
+use crate::scenario::{Action, Scenario, Step, Unknown};
 
 /// A `repeat` of at most this many steps in all is written out.
 const UNROLLED: usize = 24;

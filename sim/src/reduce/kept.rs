@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::model::Plan;
+use crate::plan::Plan;
 use crate::report::directory::{PLAN, Repro, only_seed, read_full_repro};
+use crate::run::Setup;
 use crate::run::invariant;
-use crate::run::model::Setup;
 use crate::scenario::period::Period;
 use crate::sweep::project::Project;
 use crate::sweep::{inputs, slow};
@@ -16,7 +16,7 @@ use crate::text::{near, recalled};
 
 /// A seed that ended as `safety`, `liveness` or `panic`, and what is needed to run it again.
 #[derive(Clone, Debug)]
-pub(crate) struct Kept {
+pub struct Kept {
     /// Its run directory.
     pub directory: PathBuf,
     /// How it ended.
