@@ -9,26 +9,28 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::meta;
 use crate::protocol::region::ViewChange;
-use crate::region::command::{Command, LaterCommand};
+use crate::region::command::{Command, OutputCommand};
 use crate::types::RegionId;
 
 /// The kind of a command in the log of a region or of meta, such as `settle`, `view attach` or `meta create table`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct CommandKind {
-    /// The variant of [`Command`] that holds `variant`, or `Meta`, or nothing.
+    /// The first word of its name: `View`, `Meta` or nothing.
     outer: &'static str,
     variant: &'static str,
 }
 
 const VIEW: &str = "View";
+const OUTPUT: &str = "Output";
 const META: &str = "Meta";
 
 impl CommandKind {
     /// All kinds, those of regions first.
     pub fn all() -> impl Iterator<Item = CommandKind> {
-        let plain = variants::<Command>("").chain(variants::<LaterCommand>("")).filter(|kind| kind.variant != VIEW);
-        plain.chain(variants::<ViewChange>(VIEW)).chain(variants::<meta::Command>(META))
+        let plain = variants::<Command>("").filter(|kind| ![VIEW, OUTPUT].contains(&kind.variant));
+        let nested = variants::<OutputCommand>("").chain(variants::<ViewChange>(VIEW));
+        plain.chain(nested).chain(variants::<meta::Command>(META))
     }
 
     /// The kind of an entry of `region`. None: the entry has no command.
@@ -40,7 +42,7 @@ impl CommandKind {
             return variants::<meta::Command>(META).nth(usize::from(*command.first()?));
         }
         match variants::<Command>("").nth(tag(0)?) {
-            None => variants::<LaterCommand>("").nth(tag(1)?),
+            Some(kind) if kind.variant == OUTPUT => variants::<OutputCommand>("").nth(tag(1)?),
             Some(kind) if kind.variant == VIEW => variants::<ViewChange>(VIEW).nth(tag(1)?),
             kind => kind,
         }
@@ -111,8 +113,9 @@ mod tests {
         let name = |entry: &[u8]| CommandKind::of(RegionId::new(TableId(1), 0), entry).map(CommandKind::name);
         assert_eq!(name(&Command::Settle { limit: 1 }.encode()).unwrap(), "settle");
         assert_eq!(name(&ViewChange::Ready.by(ProcedureId::default()).encode()).unwrap(), "view ready");
-        assert_eq!(name(&LaterCommand::Gate(Default::default()).encode()).unwrap(), "gate");
+        assert_eq!(name(&Command::Output(OutputCommand::Gate(Default::default())).encode()).unwrap(), "gate");
         assert_eq!(name(&[]), None);
         assert!(CommandKind::all().all(|kind| kind.name().parse() == Ok(kind)));
+        assert!("output".parse::<CommandKind>().is_err());
     }
 }

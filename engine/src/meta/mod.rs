@@ -59,10 +59,6 @@ use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::{Request, Response};
 use crate::types::NodeId;
 
-// Former paths.
-#[doc(hidden)]
-pub use crate::{catalog, protocol::meta as request};
-
 /// The raft group that the catalog is kept in, seen from one of its replicas.
 #[async_trait]
 pub trait Group: Send + Sync + 'static {

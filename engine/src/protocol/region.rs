@@ -339,9 +339,6 @@ pub struct SnapshotLease {
     pub files: Vec<(u64, u32)>,
 }
 
-#[doc(hidden)]
-pub use SnapshotLease as Lent;
-
 /// A point in a region's history, at which the checksums of its replicas are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moment {

@@ -101,7 +101,7 @@ pub(crate) enum Ship {
         after: Option<Attempt>,
         attempt: Attempt,
     },
-    /// In logs of format 12: as `Sent`, without news.
+    /// In logs of format 12: as `Sent`, without news. `Command::decode` converts it.
     Clear {
         marks: Vec<Key>,
         read_at: Sequence,
@@ -129,8 +129,7 @@ pub(crate) enum Ship {
     },
     /// Writes these claims, and sets [`Shipping::has_sent`].
     Claim(Vec<Key>),
-    /// Removes the `marks` that were not written again after the sequence `read_at`, and the `released` claims. Adds
-    /// `news` to the ledger. The last page of a pass has `done`.
+    /// In old logs: as `Acknowledged`, without new claims or a time.
     Page {
         marks: Vec<Key>,
         released: Vec<Key>,
@@ -146,7 +145,8 @@ pub(crate) enum Ship {
     },
     /// Adds to [`Custody::swept`].
     Sweep(BTreeMap<u32, Tail>),
-    /// As `Page`. It also writes the claims of the keys that the page has sent first.
+    /// Removes the `marks` that were not written again after the sequence `read_at`, and the `released` claims. Writes
+    /// the claims of the keys that the page has sent first, and adds `news` to the ledger. The last page of a pass has `done`.
     Acknowledged {
         marks: Vec<Key>,
         claimed: Vec<Key>,

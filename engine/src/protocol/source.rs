@@ -19,7 +19,7 @@ pub enum Feed {
         /// The first offset to read in each new partition.
         starts: Vec<u64>,
     },
-    /// In logs of format 3: rows and offsets.
+    /// In logs of format 3: as `Read`, without epochs. `Command::decode` converts it.
     Rows(Delivery),
     /// In region 0: an error has stopped the source.
     Stop(Stopped),

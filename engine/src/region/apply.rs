@@ -4,7 +4,7 @@ use arrow::array::RecordBatch;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use super::command::{Command, LaterCommand, Outcome, encode_outcome};
+use super::command::{Command, Outcome, OutputCommand, encode_outcome};
 use super::index::Entries;
 use super::metadata::checksums;
 use super::sessions::Seen;
@@ -63,11 +63,6 @@ pub(super) enum Verdict {
 
 impl Region {
     async fn apply_command(&self, id: LogId, command: Bytes) -> Result<Bytes> {
-        match LaterCommand::decode(&command)? {
-            Some(LaterCommand::Gate(gate)) => return Ok(self.apply_gate(id, command, gate)),
-            Some(LaterCommand::Ship(ship)) => return self.apply_ship(id, command, ship).await,
-            None => {}
-        }
         let (write, sessions, files) = match Command::decode(&command)? {
             Command::Write { write, sessions, files } => (write, sessions, files),
             Command::Alter { by, schema } => return Ok(self.apply_alter(id, command, by, *schema)),
@@ -85,6 +80,8 @@ impl Region {
             Command::Settle { limit } => return self.apply_settle(id, command, limit).await,
             Command::Feed(feed) => return self.apply_feed(id, command, feed).await,
             Command::Backfill(chunk) => return self.apply_backfill(id, command, chunk).await,
+            Command::Output(OutputCommand::Gate(gate)) => return Ok(self.apply_gate(id, command, gate)),
+            Command::Output(OutputCommand::Ship(ship)) => return self.apply_ship(id, command, ship).await,
         };
 
         let verdict = self.judge(&write).await?;
@@ -213,7 +210,7 @@ impl Region {
                 replica,
                 applied: id,
                 digest: state.side.digest,
-                checksums: &|| checksums(&state.side, &state.sections),
+                checksums: &|| checksums(&state.side),
             });
             let sequence = state.side.sequence;
             state.horizon.note(sequence);

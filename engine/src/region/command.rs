@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::fill::progress::{Leg, LegStep};
 use super::index::Chunk;
+use super::legacy;
 use crate::error::Error;
 use crate::format;
 use crate::protocol::full::Gate;
@@ -102,12 +103,36 @@ pub enum Command {
         /// The most pairs of a join to change, or about how many changes of groups to merge.
         limit: u64,
     },
+    /// In a view's region: changes how its rows reach readers or a topic.
+    Output(OutputCommand),
+}
+
+/// The commands about a region's output. They are a group because their entries start with one shared tag.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(private_interfaces, reason = "only the engine reads the entries of a sink")]
+pub enum OutputCommand {
+    /// Closes or reopens a region of a view.
+    Gate(Gate),
+    /// Changes the state of a sink.
+    Ship(Ship),
 }
 
 impl ViewChange {
     /// The entry for this change.
     pub fn by(self, by: ProcedureId) -> Command {
         Command::View { change: self, by }
+    }
+}
+
+impl From<Gate> for Command {
+    fn from(gate: Gate) -> Command {
+        Command::Output(OutputCommand::Gate(gate))
+    }
+}
+
+impl From<Ship> for Command {
+    fn from(ship: Ship) -> Command {
+        Command::Output(OutputCommand::Ship(ship))
     }
 }
 
@@ -119,32 +144,10 @@ impl Command {
         postcard::to_extend(self, Vec::with_capacity(bytes)).expect("every command has an encoding").into()
     }
 
-    /// The command that [`Command::encode`] wrote.
+    /// The command that [`Command::encode`] wrote. An old one comes back as today's command with the same effect, if
+    /// there is one. So a digest must take `bytes`, and not the result's encoding.
     pub fn decode(bytes: &Bytes) -> Result<Command, Error> {
-        format::decode(bytes, "an entry of a region")
-    }
-}
-
-/// The successor of [`Command`], whose variants are frozen.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum LaterCommand {
-    /// Closes or reopens a region of a view.
-    Gate(Gate),
-    /// Changes the state of a sink.
-    Ship(Ship),
-}
-
-impl LaterCommand {
-    /// The first byte of the entry. It is the number after the last variant of [`Command`].
-    const TAG: u8 = 14;
-
-    pub fn encode(&self) -> Bytes {
-        postcard::to_extend(self, vec![LaterCommand::TAG]).expect("every command has an encoding").into()
-    }
-
-    /// None: the entry is a [`Command`].
-    pub fn decode(bytes: &[u8]) -> Result<Option<LaterCommand>, Error> {
-        bytes.strip_prefix(&[LaterCommand::TAG]).map(|rest| format::decode(rest, "an entry of a region")).transpose()
+        format::decode(bytes, "an entry of a region").map(legacy::upgraded)
     }
 }
 

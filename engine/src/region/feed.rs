@@ -57,7 +57,7 @@ impl Region {
     /// Applies the entry `id`.
     pub(super) async fn apply_feed(&self, id: LogId, command: Bytes, feed: Feed) -> Result<Bytes> {
         Ok(match feed {
-            Feed::Rows(delivery) => return self.apply_delivery(id, command, delivery, BTreeMap::new()).await,
+            Feed::Begin { .. } | Feed::Rows(_) => self.replay_feed(id, command, feed),
             Feed::Read { delivery, epochs } => return self.apply_delivery(id, command, delivery, epochs).await,
             Feed::Topic { id: topic_id, partitions } => self.finish(id, command, |state| {
                 let start = state.table.schema.source().map(|source| source.start).unwrap_or_default();
@@ -70,10 +70,6 @@ impl Region {
                     return encode_outcome(&Err(Error::SchemaChanged { region: self.id, version }));
                 }
                 state.with_progress(|progress| seeks.into_iter().for_each(|seek| progress.seek(seek)));
-                encode_outcome(&Ok(state.no_rows()))
-            }),
-            Feed::Begin { topic_id, first, starts } => self.finish(id, command, |state| {
-                state.side.source.begin(topic_id, first, &starts);
                 encode_outcome(&Ok(state.no_rows()))
             }),
             Feed::Stop(stopped) => self.finish(id, command, |state| {
@@ -125,14 +121,14 @@ impl Region {
 impl State {
     /// Lends the offsets and the tracks, which are stored apart, as one value.
     fn with_progress<T>(&mut self, change: impl FnOnce(&mut Progress) -> T) -> T {
-        let mut progress = Progress { offsets: take(&mut self.side.source), tracks: take(&mut self.sections.tracks) };
+        let mut progress = Progress { offsets: take(&mut self.side.source), tracks: take(&mut self.side.tracks) };
         let result = change(&mut progress);
         self.side.source = progress.offsets;
-        self.sections.tracks = progress.tracks;
+        self.side.tracks = progress.tracks;
         result
     }
 
-    fn no_rows(&self) -> WriteAnswer {
+    pub(super) fn no_rows(&self) -> WriteAnswer {
         WriteAnswer { rows: 0, sequence: self.side.sequence }
     }
 }

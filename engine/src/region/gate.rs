@@ -16,10 +16,10 @@ impl Region {
     /// Applies `gate`, unless the region knows a later step.
     pub(super) fn apply_gate(&self, id: LogId, command: Bytes, mut gate: Gate) -> Bytes {
         let outcome = self.finish(id, command, |state| {
-            if gate.step > state.sections.gate.step {
-                state.sections.gate = gate;
+            if gate.step > state.side.gate.step {
+                state.side.gate = gate;
             }
-            gate = state.sections.gate;
+            gate = state.side.gate;
             encode_outcome(&Ok(WriteAnswer { rows: 0, sequence: state.side.sequence }))
         });
         self.spec.events.emit_later(LaterEvent::ViewGated { region: self.id, log_id: id, is_closed: gate.is_closed });
@@ -30,7 +30,7 @@ impl Region {
     ///
     /// After this error a frontend asks meta. It retries while the view exists, and then looks the name up again.
     pub(crate) fn check_open(&self) -> Result<()> {
-        let is_closed = self.state.lock().expect("no panic holds the lock").sections.gate.is_closed;
+        let is_closed = self.state.lock().expect("no panic holds the lock").side.gate.is_closed;
         if is_closed { Err(Error::RegionNotFound { region: self.id }) } else { Ok(()) }
     }
 }

@@ -18,7 +18,7 @@ impl Region {
             }
         }
         if state.table.schema.sink().is_some() {
-            let shipping = &state.sections.shipping;
+            let shipping = &state.side.shipping;
             gauges.push(("seedbed_sink_unsent_keys", shipping.unsent_keys));
             gauges.push(("seedbed_sink_stopped", shipping.is_stopped.into()));
         }

@@ -2,34 +2,31 @@
 
 use serde::Serialize;
 
-use super::side::{Sections, Side};
+use super::side::Side;
 use crate::error::Result;
 use crate::event::Checksums;
 
 /// A new field does not compile until it is named here.
 macro_rules! fields {
-    (Side { $($old:ident),* $(,)? } Sections { $($new:ident),* $(,)? }) => {
-        pub(super) fn checksums(Side { $($old),* }: &Side, Sections { $($new),* }: &Sections) -> Checksums {
+    ($($field:ident),* $(,)?) => {
+        pub(super) fn checksums(Side { $($field),* }: &Side) -> Checksums {
             let mut buffer = Vec::with_capacity(1_024);
             Checksums {
-                fields: &[$(stringify!($old),)* $(stringify!($new),)*],
-                values: Box::new([$(checksum($old, &mut buffer),)* $(checksum($new, &mut buffer),)*]),
+                fields: &[$(stringify!($field),)*],
+                values: Box::new([$(checksum($field, &mut buffer),)*]),
             }
         }
     };
 }
 
 fields! {
-    Side {
-        applied, membership, sequence, digest, sessions, ingested, procedure, ranges, appends_after, pins, legs, ended,
-        filled, indexes, source,
-    }
-    Sections { tracks, view, gate, unpaired, shipping, ledger, custody, trail }
+    applied, membership, sequence, digest, sessions, ingested, procedure, ranges, appends_after, pins, legs, ended,
+    filled, indexes, source, tracks, view, gate, unpaired, shipping, ledger, custody, trail,
 }
 
 /// The checksums of the metadata that a manifest stores as `bytes`.
 pub fn stored_checksums(bytes: &[u8]) -> Result<Checksums> {
-    Side::decode_with_sections(bytes).map(|(side, sections)| checksums(&side, &sections))
+    Side::decode(bytes).map(|side| checksums(&side))
 }
 
 fn checksum(field: &impl Serialize, buffer: &mut Vec<u8>) -> u32 {
@@ -44,11 +41,11 @@ mod tests {
 
     #[test]
     fn a_section_that_a_manifest_lacks_is_named() {
-        let side = Side { digest: 7, ..Side::default() };
-        let mut sections = Sections::default();
-        sections.view.is_ready_asked = true;
-        let stored = |bytes: &[u8]| stored_checksums(bytes).unwrap().differences(&checksums(&side, &sections));
-        assert!(stored(&side.encode_with(&sections)).is_empty());
-        assert_eq!(stored(&side.encode()), ["view"]);
+        let mut side = Side { digest: 7, ..Side::default() };
+        let without = side.encode();
+        side.view.is_ready_asked = true;
+        let stored = |bytes: &[u8]| stored_checksums(bytes).unwrap().differences(&checksums(&side));
+        assert!(stored(&side.encode()).is_empty());
+        assert_eq!(stored(&without), ["view"]);
     }
 }

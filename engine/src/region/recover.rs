@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::command::{Command, LaterCommand};
+use super::command::{Command, OutputCommand};
 use super::{Region, decode_definition};
 use crate::catalog::{TableDef, Traces};
 use crate::protocol::region::ViewChange;
@@ -30,7 +30,7 @@ impl Region {
         if state.failure().is_some() {
             traces.stopped.insert(self.id.table());
         }
-        if state.sections.gate.is_closed {
+        if state.side.gate.is_closed {
             traces.closed.insert(self.id.table());
         }
     }
@@ -52,13 +52,10 @@ impl Region {
                 ViewChange::Fail { .. } => _ = traces.stopped.insert(self.id.table()),
                 ViewChange::Begin | ViewChange::Ready => {}
             },
-            _ => {
-                if let Ok(Some(LaterCommand::Gate(gate))) = LaterCommand::decode(entry)
-                    && gate.is_closed
-                {
-                    traces.closed.insert(self.id.table());
-                }
+            Ok(Command::Output(OutputCommand::Gate(gate))) if gate.is_closed => {
+                traces.closed.insert(self.id.table());
             }
+            _ => {}
         }
     }
 

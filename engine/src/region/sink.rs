@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::Region;
 use super::command::encode_outcome;
-use super::side::Sections;
+use super::side::Side;
 use crate::catalog::columns;
 use crate::error::{Error, Result};
 use crate::format;
@@ -21,7 +21,7 @@ use crate::storage::merge::Merge;
 use crate::storage::scan::Scan;
 use crate::storage::version::Version;
 use crate::types::{
-    ColumnType, Key, LogId, Op, Position, Schema, Sequence, Value, decode_columns, decode_key, encode_key,
+    Attempt, ColumnType, Key, LogId, Op, Position, Schema, Sequence, Value, decode_columns, decode_key, encode_key,
 };
 use crate::view::Writes;
 
@@ -64,9 +64,17 @@ pub(crate) struct ShownRows {
     rows: Merge,
 }
 
+/// The marks and claims that one entry writes or deletes.
+#[derive(Default)]
+pub(super) struct HiddenWrites {
+    writes: Vec<Writes>,
+    /// The number of marks that it deletes.
+    unmarked: u64,
+}
+
 impl Region {
     pub(crate) fn shipping(&self) -> Shipping {
-        self.state.lock().expect("no panic holds the lock").sections.shipping
+        self.state.lock().expect("no panic holds the lock").side.shipping
     }
 
     pub(crate) fn ledger(&self) -> Ledger {
@@ -76,15 +84,15 @@ impl Region {
     /// Both as of one entry.
     pub(crate) fn shipping_with_ledger(&self) -> (Shipping, Ledger) {
         let state = self.state.lock().expect("no panic holds the lock");
-        (state.sections.shipping, state.sections.ledger.clone())
+        (state.side.shipping, state.side.ledger.clone())
     }
 
     pub(crate) fn custody(&self) -> Custody {
-        self.state.lock().expect("no panic holds the lock").sections.custody.clone()
+        self.state.lock().expect("no panic holds the lock").side.custody.clone()
     }
 
     pub(crate) fn trail(&self) -> Trail {
-        self.state.lock().expect("no panic holds the lock").sections.trail.clone()
+        self.state.lock().expect("no panic holds the lock").side.trail.clone()
     }
 
     /// For each of these keys of the sink: the row key of its claim, and whether the region has that claim now.
@@ -132,58 +140,38 @@ impl Region {
     }
 
     pub(super) async fn apply_ship(&self, id: LogId, command: Bytes, ship: Ship) -> Result<Bytes> {
-        let removal = match &ship {
-            Ship::Clear { marks, read_at, .. }
-            | Ship::Sent { marks, read_at, .. }
-            | Ship::Page { marks, read_at, .. }
-            | Ship::Acknowledged { marks, read_at, .. } => self.removal(marks, *read_at).await?,
-            _ => None,
+        let hidden = match &ship {
+            Ship::Start { .. } | Ship::Clear { .. } | Ship::Sent { .. } | Ship::Page { .. } => {
+                return self.replay_ship(id, command, ship).await;
+            }
+            Ship::Acknowledged { marks, read_at, claimed, released, .. } => {
+                self.hidden_writes(self.removal(marks, *read_at).await?, claimed, released)?
+            }
+            Ship::Claim(claimed) => self.hidden_writes(None, claimed, &[])?,
+            _ => HiddenWrites::default(),
         };
-        let (claimed, released): (&[Key], &[Key]) = match &ship {
-            Ship::Claim(claimed) => (claimed, &[]),
-            Ship::Page { released, .. } => (&[], released),
-            Ship::Acknowledged { claimed, released, .. } => (claimed, released),
-            _ => (&[], &[]),
-        };
-        let claims = hidden_rows(self.version().schema(), claimed, Op::Put)?;
-        let releases = hidden_rows(self.version().schema(), released, Op::Delete)?;
-        let unmarked = removal.as_ref().map_or(0, |removal| removal.ops.len() as u64);
-        let writes = Vec::from_iter(removal.into_iter().chain(claims).chain(releases));
-        let rows = writes.iter().map(|writes| writes.ops.len() as u64).sum();
 
-        let mut written = Vec::new();
-        let outcome = self.finish(id, command, |state| {
-            let Sections { shipping, ledger, custody, trail, .. } = &mut state.sections;
-            shipping.unsent_keys = shipping.unsent_keys.saturating_sub(unmarked);
-            if let Ship::Clear { marks: keys, .. } | Ship::Sent { marks: keys, .. } = &ship {
-                shipping.has_sent |= !keys.is_empty();
-            }
-            if let Ship::Findings { retained, .. } = &ship {
-                custody.retained.extend(retained);
-            }
+        Ok(self.finish_ship(id, command, hidden, |Side { shipping, ledger, custody, trail, .. }| {
             let has_all_claims = match &ship {
                 Ship::Acknowledged { done, .. } => done.is_some(),
                 Ship::Findings { .. } => shipping.unsent_keys == 0 && !trail.settled.is_empty(),
                 Ship::Begin { .. } => !custody.has_claims,
                 _ => false,
             };
+            if let Ship::Findings { retained, .. } = &ship {
+                custody.retained.extend(retained);
+            }
             match ship {
-                Ship::Start { after, .. } | Ship::Begin { after, .. } if after != shipping.attempt => {
-                    return encode_outcome(&Err(Error::Conflict { region: self.id, rows: Vec::new() }));
+                Ship::Begin { after, attempt } => {
+                    self.check_attempt(shipping, after)?;
+                    (shipping.attempt, custody.has_claims) = (Some(attempt), true);
                 }
-                Ship::Start { attempt, .. } => shipping.attempt = Some(attempt),
-                Ship::Begin { attempt, .. } => (shipping.attempt, custody.has_claims) = (Some(attempt), true),
                 Ship::Claim(_) => shipping.has_sent = true,
                 Ship::Missed => trail.may_lack_deletions = true,
                 Ship::Sweep(ends) => custody.swept.extend(ends),
                 Ship::Note { audited, news } | Ship::Findings { audited, news, .. } => {
                     ledger.due.retain(|partition, due| audited.get(partition) != Some(due));
                     ledger.add(news);
-                }
-                Ship::Clear { done, .. } => shipping.done = shipping.done.max(done.unwrap_or_default()),
-                Ship::Sent { done, news, .. } | Ship::Page { done, news, .. } => {
-                    ledger.add(news);
-                    shipping.done = shipping.done.max(done.unwrap_or_default());
                 }
                 Ship::Acknowledged { done, news, sent_ms, .. } => {
                     ledger.add(news);
@@ -196,7 +184,39 @@ impl Region {
                 }
                 Ship::Control(_) => {}
                 Ship::Stop => shipping.is_stopped = true,
+                Ship::Start { .. } | Ship::Clear { .. } | Ship::Sent { .. } | Ship::Page { .. } => {
+                    unreachable!("it was replayed above")
+                }
             }
+            Ok(has_all_claims)
+        }))
+    }
+
+    /// Refuses a new attempt unless the newest one is still `after`.
+    pub(super) fn check_attempt(&self, shipping: &Shipping, after: Option<Attempt>) -> Result<()> {
+        if after == shipping.attempt { Ok(()) } else { Err(Error::Conflict { region: self.id, rows: Vec::new() }) }
+    }
+
+    /// Applies `change` and writes `hidden` in one step. `change` returns whether each sent key now has its claim, or
+    /// refuses the entry.
+    pub(super) fn finish_ship(
+        &self,
+        id: LogId,
+        command: Bytes,
+        hidden: HiddenWrites,
+        change: impl FnOnce(&mut Side) -> Result<bool>,
+    ) -> Bytes {
+        let rows = hidden.writes.iter().map(|writes| writes.ops.len() as u64).sum();
+        let mut written = Vec::new();
+        let outcome = self.finish(id, command, |state| {
+            let shipping = &mut state.side.shipping;
+            shipping.unsent_keys = shipping.unsent_keys.saturating_sub(hidden.unmarked);
+            let has_all_claims = match change(&mut state.side) {
+                Ok(has_all_claims) => has_all_claims,
+                Err(refusal) => return encode_outcome(&Err(refusal)),
+            };
+
+            let Side { ledger, custody, trail, .. } = &mut state.side;
             for (partition, tail) in &ledger.tails {
                 // Retention may have passed the tail, and a loss moves it back.
                 let next = tail.end.max(custody.retained.get(partition).map_or(0, |found| found.oldest));
@@ -204,15 +224,28 @@ impl Region {
                     trail.settled.insert(*partition, next);
                 }
             }
-            written = state.put(writes);
+            written = state.put(hidden.writes);
             encode_outcome(&Ok(WriteAnswer { rows, sequence: state.side.sequence }))
         });
         self.emit_written(id, written);
-        Ok(outcome)
+        outcome
+    }
+
+    /// The `removal` of marks, followed by the new claims and the deletion of the released ones.
+    pub(super) fn hidden_writes(
+        &self,
+        removal: Option<Writes>,
+        claimed: &[Key],
+        released: &[Key],
+    ) -> Result<HiddenWrites> {
+        let claims = hidden_rows(self.version().schema(), claimed, Op::Put)?;
+        let releases = hidden_rows(self.version().schema(), released, Op::Delete)?;
+        let unmarked = removal.as_ref().map_or(0, |removal| removal.ops.len() as u64);
+        Ok(HiddenWrites { writes: removal.into_iter().chain(claims).chain(releases).collect(), unmarked })
     }
 
     /// The deletion of those `marks` that are unchanged since `read_at`. A newer mark stands for a value that was not sent.
-    async fn removal(&self, marks: &[Key], read_at: Sequence) -> Result<Option<Writes>> {
+    pub(super) async fn removal(&self, marks: &[Key], read_at: Sequence) -> Result<Option<Writes>> {
         let version = self.version();
         let newest = match version.newest(marks, Sequence(u64::MAX)).await {
             Err(err) => return Err(self.until_repaired(err).await),

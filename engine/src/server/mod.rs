@@ -43,7 +43,3 @@ pub use identity::stored_cluster;
 pub use inspect::Inspector;
 pub use meta_replica::{flushed_catalog, stored_catalog};
 pub use node::{Node, NodeConfig, Seams, Stop, print_rows};
-
-// Former paths.
-#[doc(hidden)]
-pub use crate::{protocol as message, rpc, rpc::router};

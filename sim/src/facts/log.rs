@@ -45,7 +45,7 @@ pub(crate) enum Content {
     Blank,
     Region(Box<Command>),
     Meta(Box<meta::Entry>),
-    /// A command whose type the engine does not export, such as a sink's.
+    /// Bytes that are no command. No node applies such an entry.
     Opaque(Bytes),
 }
 

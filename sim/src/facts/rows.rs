@@ -557,6 +557,7 @@ impl RegionModel {
                 self.pins.retain(|pinned, _| !matches!(pinned, Pinned::Leg(leg) if leg.view == *view));
             }
             Command::View { .. } | Command::Greet { .. } | Command::Absorb(_) | Command::Settle { .. } => {}
+            Command::Output(_) => {}
 
             // A refused command changes nothing.
             _ if decode_outcome(outcome).is_err() => {}

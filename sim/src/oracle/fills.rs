@@ -487,13 +487,14 @@ impl FillOracle {
             return Ok(());
         }
 
-        let Some(command) = entry.command() else {
+        let Some(command) = entry.command() else { return Ok(()) };
+        if let Command::Output(_) = command {
             // A sink's own entries delete marks. The oracle `sinks` checks those.
             if model.table(id.table()).is_some_and(|table| table.schema.sink().is_some()) {
                 region.filled.get_or_insert_default().writes = Some(log_id.index);
             }
             return Ok(());
-        };
+        }
         let at = At { model, region: id, log_id };
         match *command {
             Command::View { change: ViewChange::Attach { ref legs, ref view }, .. }

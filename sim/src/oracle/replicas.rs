@@ -202,8 +202,8 @@ fn follows(
         }
         // These take one sequence, after the rows that they remove.
         (Ok(Command::Truncate { .. } | Command::Expire { .. }), Ok(_)) => 1,
-        // A sink's entry is no `Command`. Its rows delete marks.
-        (Ok(Command::Write { .. } | Command::Feed(_)) | Err(_), Ok(answer)) => answer.rows,
+        // The rows of a sink's entry are its marks and claims.
+        (Ok(Command::Write { .. } | Command::Feed(_) | Command::Output(_)) | Err(_), Ok(answer)) => answer.rows,
         _ => 0,
     };
     if sequence == before || sequence.0 == before.0 + rows {

@@ -218,7 +218,7 @@ impl Oracle for SourceOracle {
                 (*first..).zip(starts).try_for_each(|(partition, start)| entry.begin(partition, Position::at(*start)))
             }
             Feed::Seek { seeks, .. } => seeks.iter().try_for_each(|seek| entry.seek(seek)),
-            Feed::Rows(delivery) => entry.deliver(&delivery.spans, &BTreeMap::new()),
+            Feed::Rows(_) => unreachable!("it decodes as `Read`"),
             Feed::Read { delivery, epochs } => entry.deliver(&delivery.spans, epochs),
             Feed::Stop(stopped) => entry.stop(stopped),
         };

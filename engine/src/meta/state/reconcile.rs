@@ -23,13 +23,13 @@ const SKIPPED_IDS: u32 = 1_000_000;
 type Members = BTreeMap<ReplicaId, NodeId>;
 
 impl MetaState {
-    /// As [`MetaState::apply_recovery`], which spares the new replica of each move. A move that only waits to drop its old
+    /// Applies the findings. Reconciling spares the new replica of each move. A move that only waits to drop its old
     /// replica would never drop the new one, so this does.
-    pub(super) fn apply_full_recovery(&mut self, findings: &Findings, seen_roster: u64) {
+    pub(super) fn apply_recovery(&mut self, findings: &Findings, seen_roster: u64) {
         let members = self.regions().map(|def| &def.replicas);
         let found = findings.regions.values().map(|found| &found.replicas);
         let existing = BTreeSet::from_iter(members.chain(found).flat_map(Members::keys).copied());
-        self.apply_recovery(findings, seen_roster);
+        self.reconcile_and_fence(findings, seen_roster);
 
         let added = self.procedures().filter_map(|one| match &one.state {
             ProcedureState::Leaving(of) => Some((of.region, of.change.joining()?)),
@@ -41,7 +41,7 @@ impl MetaState {
     }
 
     /// Reconciles, and records what the roster needs to fence all that is older.
-    pub(super) fn apply_recovery(&mut self, findings: &Findings, seen_roster: u64) {
+    pub(super) fn reconcile_and_fence(&mut self, findings: &Findings, seen_roster: u64) {
         let first_lost_procedure = self.next.procedure;
         self.next.procedure.0 = self.next.procedure.0.max(seen_roster) + 1;
         let first_lost = self.next.table;

@@ -16,14 +16,14 @@ impl Region {
     /// and join rows that are not paired yet, wait until meta asks the view to become ready.
     pub(crate) fn must_settle(&self) -> bool {
         let state = self.state.lock().expect("no panic holds the lock");
-        let view = &state.sections.view;
+        let view = &state.side.view;
         state.has_backlog() && (self.is_join() && view.backlog.chunks() > 0 || view.is_ready_asked)
     }
 
     /// Whether the region has acknowledged changes that its rows do not show yet.
     pub(super) fn is_merging(&self) -> bool {
         let state = self.state.lock().expect("no panic holds the lock");
-        state.has_backlog() && (!self.is_join() || state.sections.unpaired.is_open(&state.sections.view.backlog))
+        state.has_backlog() && (!self.is_join() || state.side.unpaired.is_open(&state.side.view.backlog))
     }
 
     pub(in crate::region) fn has_backlog(&self) -> bool {
@@ -37,10 +37,10 @@ impl Region {
     /// Waits until the current backlog is done, or the view has failed.
     pub(crate) async fn until_settled(&self) {
         let mut changes = self.watch_legs();
-        let stored = self.state.lock().expect("no panic holds the lock").sections.view.backlog.stored;
+        let stored = self.state.lock().expect("no panic holds the lock").side.view.backlog.stored;
         let is_open = || {
             let state = self.state.lock().expect("no panic holds the lock");
-            state.has_backlog() && state.sections.view.backlog.settled < stored
+            state.has_backlog() && state.side.view.backlog.settled < stored
         };
         while is_open() && changes.changed().await.is_ok() {}
     }
@@ -86,6 +86,6 @@ impl State {
     }
 
     fn has_backlog(&self) -> bool {
-        self.sections.chunks() > 0 && self.failure().is_none()
+        self.side.chunks() > 0 && self.failure().is_none()
     }
 }

@@ -16,7 +16,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::protocol::Replacement;
 use crate::protocol::full::{FullRequest, Gate};
 use crate::raft::{Group, answer_beat};
-use crate::region::command::{LaterCommand, decode_outcome};
+use crate::region::command::{Command, decode_outcome};
 use crate::server::trash::bytes_in;
 use crate::types::{LogId, ProcedureId, RegionId, ReplicaId};
 
@@ -68,7 +68,7 @@ impl Store {
 
     pub(in crate::server) async fn gate(&self, region: RegionId, gate: Gate) -> Result<()> {
         let (group, _) = self.region(region)?;
-        decode_outcome(&group.propose(LaterCommand::Gate(gate).encode()).await?).map(drop)
+        decode_outcome(&group.propose(Command::from(gate).encode()).await?).map(drop)
     }
 
     /// Removes a voter from a region that is led here. `Mismatch` makes meta plan again.

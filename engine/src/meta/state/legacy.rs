@@ -1,14 +1,43 @@
-//! Replays the entries with which formats 7 to 9 gave a region to one surviving replica. Later entries use `reconcile`.
+//! Replays the entries that earlier releases wrote for `ADMIN RECOVER`. Each keeps its effect and its error text.
+//!
+//! Not here: today's entry, `ClusterChange::FullRecovery`, and the steps that the old ones share with it (`reconcile`).
 
 use super::{Lock, MetaState, Started};
+use crate::catalog::ClusterChange;
 use crate::error::{Error, Invalid, Result};
 use crate::meta::{Move, Procedure, ProcedureState, Subject};
 use crate::protocol::Replacement;
 use crate::types::{RegionId, ReplicaId};
 
+/// Whether `change` is an old entry that recovers meta itself.
+pub(super) fn recovers_meta(change: &ClusterChange) -> bool {
+    match change {
+        ClusterChange::Reconcile { findings } | ClusterChange::Recovery { findings, .. } => findings.is_of_meta(),
+        ClusterChange::MetaRecovery { .. } => true,
+        _ => false,
+    }
+}
+
 impl MetaState {
+    /// Applies an old entry of `ADMIN RECOVER`.
+    pub(super) fn replay_recovery(&mut self, change: ClusterChange) -> Result<()> {
+        match change {
+            ClusterChange::Recovered { region, survivor, schema_version } => {
+                self.keep_survivor(region, survivor, schema_version)?;
+            }
+            ClusterChange::Reconcile { findings } => self.reconcile(&findings, self.next.procedure),
+            ClusterChange::Recovery { findings, seen_roster } => self.reconcile_and_fence(&findings, seen_roster),
+            ClusterChange::MetaRecovery { findings, seen_roster } => {
+                self.end_doubtful_truncates(&findings);
+                self.reconcile_and_fence(&findings, seen_roster);
+            }
+            other => unreachable!("{other:?} is no old recovery"),
+        }
+        Ok(())
+    }
+
     /// Drops the region's other replicas, lets it grow back, and fails the views that may have its lost rows.
-    pub(super) fn recover(&mut self, region: RegionId, survivor: ReplicaId, schema_version: u64) -> Result<()> {
+    fn keep_survivor(&mut self, region: RegionId, survivor: ReplicaId, schema_version: u64) -> Result<()> {
         let def = self.regions().find(|def| def.id == region && def.replicas.contains_key(&survivor)).cloned();
         let unknown =
             || Error::invalid(Invalid::OutOfRange, format!("the catalog has no replica {survivor} of region {region}"));
