@@ -4,10 +4,11 @@
 
 mod change;
 mod findings;
+mod plan_version;
 mod stack;
+mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +16,10 @@ pub(crate) use self::change::SinkStep;
 pub use self::change::{ClusterChange, SinkChange, WrittenView};
 pub use self::findings::Findings;
 pub(crate) use self::findings::{Fate, FoundRegion, Traces};
-pub use self::stack::successors;
+pub use self::plan_version::PlanVersion;
 pub(crate) use self::stack::{Stack, Stage, stage_name};
+pub use self::stack::{StackPlace, successors};
+pub use self::view::ViewDef;
 use crate::error::{Error, Invalid, Result};
 use crate::types::{
     Column, ColumnId, ColumnType, IndexId, NodeId, ProcedureId, RegionId, ReplicaId, Schema, TableId, Timestamp, Value,
@@ -135,143 +138,6 @@ pub struct IndexState {
     pub is_ready: bool,
     /// When the index was recorded, by the clock of meta's leader at that time.
     pub started_at: Timestamp,
-}
-
-/// The query of a materialized view and the settings of its fill.
-///
-/// The query is always planned from this definition, so later changes to the feeders do not change its meaning.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ViewDef {
-    /// The query, after a comment that names its [`PlanVersion`]; see [`ViewDef::sql`].
-    pub query: String,
-    /// The scans of the query, in the order in which they occur in it.
-    pub legs: Vec<LegDef>,
-    /// Maximum number of rows in a batch. None: the node's option applies.
-    pub chunk_rows: Option<u64>,
-    /// Maximum rows per second that are read from each feeder region until the view is ready. None: no limit.
-    pub rate_limit: Option<u64>,
-}
-
-impl ViewDef {
-    /// The version of the planner that the view was created with.
-    pub fn plan_version(&self) -> PlanVersion {
-        self.parts().0
-    }
-
-    /// The query without the comment.
-    pub fn sql(&self) -> &str {
-        self.parts().2
-    }
-
-    /// Whether the view outlives an error of any duration: `on_error = 'heal'`.
-    pub fn heals(&self) -> bool {
-        self.words().any(|word| word == HEAL)
-    }
-
-    /// The same definition with another text of its query.
-    pub fn with_sql(&self, sql: &str) -> ViewDef {
-        let comment = &self.query[..self.query.len() - self.sql().len()];
-        ViewDef { query: format!("{comment}{sql}"), ..self.clone() }
-    }
-
-    /// The [`ViewDef::query`] of a view. A view of several stages has its stack, and its place in that.
-    pub(crate) fn marked(sql: &str, version: PlanVersion, heals: bool, stage: Option<(&Stack, usize)>) -> String {
-        let mut words = vec![version.to_string()];
-        words.extend(heals.then(|| HEAL.to_string()));
-        words.extend(stage.map(|(stack, number)| stack.words(number)));
-        format!("/* plan {} */ {sql}", words.join(" "))
-    }
-
-    /// The words of the comment after the version.
-    fn words(&self) -> impl Iterator<Item = &str> {
-        self.parts().1.split(' ')
-    }
-
-    fn parts(&self) -> (PlanVersion, &str, &str) {
-        let marked = || {
-            let (comment, sql) = self.query.strip_prefix("/* plan ")?.split_once(" */ ")?;
-            let (number, words) = comment.split_once(' ').unwrap_or((comment, ""));
-            Some((PlanVersion(number.parse().ok()?), words, sql))
-        };
-        marked().unwrap_or((PlanVersion::FIRST, "", &self.query))
-    }
-}
-
-const HEAL: &str = "heal";
-
-/// Numbers the meaning of a view's query. It goes up when a fix changes the rows that a stored view computes, or their layout.
-///
-/// It is stored as a comment before the query, `/* plan 2 */ SELECT ..`, because a [`ViewDef`] of version 1 has no field for it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct PlanVersion(pub u32);
-
-impl PlanVersion {
-    /// A query without the comment.
-    pub const FIRST: PlanVersion = PlanVersion(1);
-    /// Version 2 differs from version 1 in three things:
-    ///
-    /// - A key that GROUP BY names twice counts once.
-    /// - `round` of a DECIMAL has the same type wherever it occurs.
-    /// - `date_trunc` and `date_bin` have a bucket for every time; that of a DATE is a TIMESTAMP(6).
-    pub const SECOND: PlanVersion = PlanVersion(2);
-    /// Version 3 computes the same as version 2, and has another [layout](columns) of groups.
-    pub const THIRD: PlanVersion = PlanVersion(3);
-    /// Version 4 differs from version 3 in three things:
-    ///
-    /// - A cast of text, or of a float to a DECIMAL, converts as an INSERT does.
-    /// - A number keeps all its digits where it is compared with a DECIMAL or cast to one. FLOAT(53) is a DOUBLE.
-    /// - Arithmetic on the constant columns of a subquery does not wrap around.
-    pub const FOURTH: PlanVersion = PlanVersion(4);
-    /// Version 5 computes the same as version 4. Its regions count errors, and can defer work.
-    pub(crate) const FIFTH: PlanVersion = PlanVersion(5);
-    /// Version 6 differs from version 5 in four things:
-    ///
-    /// - All readers of one top-N get the same winners.
-    /// - -0.0 and 0.0 tie in an order.
-    /// - USING compares a DATE with a TIMESTAMP as ON does.
-    /// - A LEFT JOIN whose padded rows all fail WHERE is an inner join.
-    pub(crate) const SIXTH: PlanVersion = PlanVersion(6);
-    /// Version 7 has subqueries, and its joins take keys and filters out of an OR.
-    pub(crate) const SEVENTH: PlanVersion = PlanVersion(7);
-    /// Version 8 differs from version 7 in three things:
-    ///
-    /// - A column of a UNION or CASE has the common type of its branches everywhere, also inside a subquery.
-    /// - A scalar subquery without a row is NULL, also below a UNION.
-    /// - A quotient of DECIMALs fails only if the result does not fit.
-    pub(crate) const EIGHTH: PlanVersion = PlanVersion(8);
-    /// Version 9 computes the same as version 8, and its stages store fewer rows:
-    ///
-    /// - Joins are ordered so that filters and subqueries apply early.
-    /// - A filter on a join key applies to both sides.
-    pub(crate) const NINTH: PlanVersion = PlanVersion(9);
-    /// Version 10 is version 11 with its joins in the written order.
-    pub(crate) const TENTH: PlanVersion = PlanVersion(10);
-    /// Version 11 differs from version 9 in one thing: a condition with two IN lists on one column stays unknown if the
-    /// column is NULL. That also holds if the lists reach the column through different columns of a subquery.
-    pub(crate) const ELEVENTH: PlanVersion = PlanVersion(11);
-    /// Version 12 is version 13 with its joins in the written order. A new view gets it if it is valid only in that order.
-    pub(crate) const TWELFTH: PlanVersion = PlanVersion(12);
-    /// New views get this one. It differs from version 11 in two things:
-    ///
-    /// - AT TIME ZONE converts as in PostgreSQL, and all casts of a time with a zone use the same local time.
-    /// - A function reads a constant that is cast to a string as it reads the bare constant.
-    pub const CURRENT: PlanVersion = PlanVersion(13);
-
-    /// Whether a view of this version may change the order of its joins.
-    pub(crate) fn reorders_joins(self) -> bool {
-        self > PlanVersion::EIGHTH && self != PlanVersion::TENTH && self != PlanVersion::TWELFTH
-    }
-
-    /// The [`ViewDef::query`] of a view of `sql` that has this version.
-    pub fn mark(self, sql: &str) -> String {
-        if self == PlanVersion::FIRST { sql.to_string() } else { format!("/* plan {self} */ {sql}") }
-    }
-}
-
-impl fmt::Display for PlanVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
 }
 
 /// The hidden columns of a view, and the layout of its rows.

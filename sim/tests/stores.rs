@@ -9,11 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::catalog::{PlanVersion, TableDef};
 use engine::disk::{read_whole, write_atomically};
 use engine::event::Events;
 use engine::format::STORE_FORMAT;
+use engine::options::Options;
 use engine::protocol::{Request, Response};
 use engine::server::{Node, NodeConfig, Seams, print_rows};
+use engine::storage::manifest::Manifest;
 use engine::types::NodeId;
 use madsim::time::sleep;
 use sim::archive::Archive;
@@ -116,6 +119,35 @@ fn the_golden_store_of_each_format_opens_resumes_and_takes_writes() {
             madsim::runtime::Runtime::new().block_on(gives_its_answers(format, nodes));
         }
     }
+}
+
+/// A view's version and stages are fields in memory, and a comment before its query on disk.
+#[test]
+fn each_view_of_the_golden_stores_encodes_to_its_old_bytes() {
+    let views = (1..=STORE_FORMAT).flat_map(|format| madsim::runtime::Runtime::new().block_on(stored_views(format)));
+    let mut found = Vec::new();
+    for (table, bytes) in views {
+        assert!(postcard::to_allocvec(&table).unwrap() == bytes, "view {} has other bytes", table.name);
+        found.extend(table.view);
+    }
+    assert!(found.iter().any(|view| view.version == PlanVersion::FIRST));
+    assert!(found.iter().any(|view| view.heals && view.stage.is_some()));
+}
+
+/// The definitions of views in the manifests of a golden store, each with its bytes.
+async fn stored_views(format: u32) -> Vec<(TableDef, Bytes)> {
+    let (cluster, _hub) = start(format, 1).await;
+    let (files, disk) = (cluster.disk(N1).files(), cluster.disk(N1).copy().mount());
+    let mut views = Vec::new();
+    for folder in files.iter().filter_map(|file| file.path.strip_suffix("/manifest/CURRENT")) {
+        let manifest = Manifest::open(disk.clone(), folder, &Options::default(), Events::of(N1)).await.unwrap();
+        let bytes = manifest.expect("it has the file CURRENT").state().past.definition.clone();
+        let table: TableDef = postcard::from_bytes(&bytes).unwrap();
+        if table.view.is_some() {
+            views.push((table, bytes));
+        }
+    }
+    views
 }
 
 async fn files(disk: &SimDisk) -> BTreeMap<String, Bytes> {

@@ -1,12 +1,12 @@
 //! A view whose query has several joins, aggregates or top-Ns is a *stack* of views, one *stage* for each.
 //!
 //! The last stage is the user's view. The others are hidden views, and each is read by one leg of a later stage. Every
-//! stage stores the whole query and the whole stack in its plan comment. So any stage can be planned alone, and meta can
+//! stage stores the whole query and the whole stack. So any stage can be planned alone, and meta can
 //! create each stage from the one before it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use serde::{Deserialize, Serialize};
 
 use super::{CreateTable, LegDef, PartitionRule, TableDef, ViewDef, columns};
@@ -14,11 +14,19 @@ use crate::error::{Error, Invalid, Result};
 use crate::types::{Schema, TableId};
 
 /// The stages of a view, each after those that it reads.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Stack(pub Vec<Stage>);
 
+/// Which stage of which stack a view is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StackPlace {
+    pub(super) stack: Arc<Stack>,
+    /// Counts from 0.
+    pub(super) number: usize,
+}
+
 /// What differs between the stages of a view.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Stage {
     pub name: String,
     pub schema: Schema,
@@ -55,16 +63,20 @@ pub fn successors<'a>(catalog: impl IntoIterator<Item = &'a TableDef>) -> BTreeS
 }
 
 impl Stack {
-    pub(super) fn words(&self, number: usize) -> String {
-        let bytes = postcard::to_allocvec(self).expect("a stack has an encoding");
-        format!("stage={number} stack={}", BASE64.encode(bytes))
+    /// The stage that is the user's view, with its place. A query of one stage has none.
+    pub fn into_last(mut self) -> (Stage, Option<StackPlace>) {
+        let number = self.0.len() - 1;
+        if number == 0 {
+            return (self.0.remove(0), None);
+        }
+        (self.0[number].clone(), Some(StackPlace { stack: Arc::new(self), number }))
     }
 }
 
 impl ViewDef {
-    /// The view's place in its stack, from 0. None: its query needs only one stage.
-    pub fn stage(&self) -> Option<usize> {
-        self.words().find_map(|word| word.strip_prefix("stage=")?.parse().ok())
+    /// The number of the view's stage, from 0. None: its query needs only one.
+    pub fn stage_number(&self) -> Option<usize> {
+        self.stage.as_ref().map(|place| place.number)
     }
 
     /// The scans of all stages, from left to right. They differ from the legs only in a stack.
@@ -81,9 +93,8 @@ impl ViewDef {
         self.stack()?.0.iter().filter_map(hashed).max()
     }
 
-    fn stack(&self) -> Option<Stack> {
-        let text = self.words().find_map(|word| word.strip_prefix("stack="))?;
-        postcard::from_bytes(&BASE64.decode(text).ok()?).ok()
+    fn stack(&self) -> Option<&Stack> {
+        self.stage.as_ref().map(|place| place.stack.as_ref())
     }
 }
 
@@ -138,12 +149,12 @@ impl CreateTable {
         };
         let resized = resize(&mut self.partition);
         if let Some(view) = &mut self.view
-            && let Some(mut stack) = view.stack()
+            && let Some(place) = &mut view.stage
         {
             // A stage with one group keeps its one region.
+            let stack = Arc::make_mut(&mut place.stack);
             stack.0.iter_mut().for_each(|stage| _ = resize(&mut stage.partition));
-            view.query =
-                ViewDef::marked(view.sql(), view.plan_version(), view.heals(), Some((&stack, stack.0.len() - 1)));
+            place.number = stack.0.len() - 1;
         }
 
         let has_spread = matches!(self.partition, PartitionRule::Hash { .. })
@@ -160,10 +171,9 @@ impl CreateTable {
     /// The request for another stage of the same stack, if there is such a stage.
     pub(crate) fn stage(&self, number: usize) -> Option<CreateTable> {
         let view = self.view.as_deref()?;
-        let stack = view.stack()?;
+        let stack = view.stage.as_ref()?.stack.clone();
         let Stage { name, schema, partition, legs } = stack.0.get(number)?.clone();
-        let query = ViewDef::marked(view.sql(), view.plan_version(), view.heals(), Some((&stack, number)));
-        let view = Some(Box::new(ViewDef { query, legs, ..view.clone() }));
+        let view = Some(Box::new(ViewDef { stage: Some(StackPlace { stack, number }), legs, ..view.clone() }));
         Some(CreateTable { name, schema, partition, view, replicas: self.replicas, if_not_exists: false })
     }
 }

@@ -422,7 +422,7 @@ impl RegionScan {
 
         // Most errors of a view that heals pass with the next batch. After the grace, the statement starts again at a cut.
         let options = frontend.options();
-        let heals = table.view.as_ref().is_some_and(|view| view.heals());
+        let heals = table.view.as_ref().is_some_and(|view| view.heals);
         let grace =
             if snapshot.can_restart() { Duration::from_millis(options.heartbeat_ms) } else { options.error_grace() };
         let grace = Deadline::after(grace.min(deadline.renewed().left() / 2));

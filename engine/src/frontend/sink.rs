@@ -137,7 +137,8 @@ impl Frontend {
 
         // The change may have come through another view, or at the same time as the sink's first message.
         let mut is_unsent = sink.is_unsent(status.as_ref(), &lineage);
-        let former_key_types = match sink.check_spelling(&new.schema, feeder.view.as_ref().map(|def| def.sql())) {
+        let former_key_types = match sink.check_spelling(&new.schema, feeder.view.as_ref().map(|def| def.sql.as_str()))
+        {
             _ if is_unsent => Vec::new(),
             Ok(former) => former,
             Err(refusal) => {

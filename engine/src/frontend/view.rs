@@ -34,8 +34,7 @@ impl Session {
 
     pub(super) async fn refill_view(&self, name: &str, deadline: Deadline) -> Result<Output> {
         let views = self.frontend().routes().serving_views(deadline).await?;
-        let is_older =
-            |table: &TableDef| table.view.as_ref().is_some_and(|view| view.plan_version() < PlanVersion::CURRENT);
+        let is_older = |table: &TableDef| table.view.as_ref().is_some_and(|view| view.version < PlanVersion::CURRENT);
         let needs_plan = |view: &&TableDef| view.name == name && (is_older(view) || lacks_feeder(view, &views));
         // Meta cannot plan: all its replicas must decide alike, also when a later release replays the log.
         let redefined = match views.iter().map(|status| &status.view).find(needs_plan) {
@@ -241,7 +240,7 @@ impl Frontend {
 
     /// Fails if a view that heals lacks rows. Only such a view has errors for long.
     async fn check_health(&self, view: &TableDef, deadline: Deadline) -> Result<()> {
-        match view.view.as_ref().is_some_and(|view| view.heals()) {
+        match view.view.as_ref().is_some_and(|view| view.heals) {
             true => Box::pin(self.require_rows(view, deadline)).await,
             false => Ok(()),
         }
@@ -354,7 +353,7 @@ impl Frontend {
             let legs = status.view.view.iter().flat_map(|view| view.scans());
             legs.map(|leg| leg.name).collect::<Vec<_>>().join(", ")
         };
-        let query = |status: &ViewStatus| status.view.view.as_ref().map(|view| view.sql().to_string());
+        let query = |status: &ViewStatus| status.view.view.as_ref().map(|view| view.sql.clone());
         batch(vec![
             ("view_id", false, Arc::new(UInt32Array::from_iter_values(views.iter().map(|status| status.view.id.0)))),
             ("view_name", false, texts(views.iter().map(|status| Some(status.view.name.clone())))),

@@ -134,7 +134,7 @@ impl CatalogQuery {
                 let shown =
                     with_oid("pg_get_viewdef (")?.map(|relation| crate::sql::restated(relation.table, catalog.tables));
                 let views = shown.collect::<Result<Vec<_>, _>>()?.into_iter().filter_map(|table| table.view);
-                views.map(|view| vec![("pg_get_viewdef (", format!(" {};", view.sql()))]).collect()
+                views.map(|view| vec![("pg_get_viewdef (", format!(" {};", view.sql))]).collect()
             }
             ("pg_roles", "r.rolname") if has("r.rolcanlogin") => self.roles(catalog.users)?,
             ("pg_database", "d.datname") if name == "Name" => {

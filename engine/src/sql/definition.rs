@@ -63,7 +63,7 @@ pub fn create_statement_with_replicas(table: &TableDef, replicas: Option<usize>)
         Some(view) => {
             options.extend(view.chunk_rows.map(|rows| format!("fill_chunk_rows = {rows}")));
             options.extend(view.rate_limit.map(|rows| format!("fill_rate_limit = {rows}")));
-            options.extend(view.heals().then(|| "on_error = 'heal'".to_string()));
+            options.extend(view.heals.then(|| "on_error = 'heal'".to_string()));
         }
         None => options.extend(schema.options().shown().iter().map(|(name, value)| format!("{name} = '{value}'"))),
     }
@@ -71,7 +71,7 @@ pub fn create_statement_with_replicas(table: &TableDef, replicas: Option<usize>)
         clauses += &format!(" WITH ({})", options.join(", "));
     }
     if let Some(view) = &table.view {
-        return format!("CREATE MATERIALIZED VIEW {name}{clauses} AS {}", view.sql());
+        return format!("CREATE MATERIALIZED VIEW {name}{clauses} AS {}", view.sql);
     }
     let mut lines: Vec<String> =
         shown_columns(schema).map(|column| column_definition(column, schema.source())).collect();

@@ -70,9 +70,8 @@ pub use setting::Setting;
 pub use sink::{CreateSink, SinkStatement, SinkVerb};
 pub use values::{Values, for_column, is_default};
 pub use view::{
-    AggregatePlan, Call, CreateView, Function, KeyedPlan, LegPlan, Operator, StagePlan, StoredPlan, ViewPlan,
-    break_ties, explain as explain_view, plan as view_plan, redefine as redefine_view, restated, stage_plan,
-    stored_plan as stored_view_plan,
+    AggregatePlan, Call, CreateView, Function, KeyedPlan, LegPlan, Operator, StagePlan, ViewPlan, break_ties,
+    explain as explain_view, redefine as redefine_view, restated, stage_plan,
 };
 pub(crate) use view::{as_staged, in_query_order, row_key};
 

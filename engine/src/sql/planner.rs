@@ -188,7 +188,7 @@ impl Planner {
         let planned = |query: &ast::Query| {
             let query = respelled(query.clone(), self.version)?;
             let query = || with_all_digits(query.clone(), self.version);
-            if self.version > PlanVersion::SEVENTH { told_apart(&query, &plan_with) } else { plan_with(query(), None) }
+            if self.version.tells_namesakes_apart() { told_apart(&query, &plan_with) } else { plan_with(query(), None) }
         };
         let plan = match planned(query) {
             Err(err @ Error::Invalid { code: Invalid::UnknownColumn, .. }) => {
@@ -281,7 +281,7 @@ fn shared_session(version: PlanVersion, is_metered: bool) -> Arc<SessionState> {
 /// The functions and rules of `version`. If it `is_metered`, its costly functions ask the query's [`Meter`].
 fn session(version: PlanVersion, is_metered: bool) -> SessionState {
     let mut functions = SessionStateDefaults::default_scalar_functions();
-    if version > PlanVersion::FIRST {
+    if version.buckets_all_times() {
         functions = functions.into_iter().map(widened).collect();
     }
     functions.extend([time_bucket(), timezone()]);

@@ -29,14 +29,13 @@ use datafusion::logical_expr::Expr;
 use crate::types::ColumnType;
 
 pub use explain::explain;
-pub use plan::plan;
 pub(crate) use plan::{as_staged, in_query_order};
 pub use resolve::{CreateView, redefine};
 pub use restate::restated;
 pub(crate) use rewrite::row_key;
 pub(super) use rewrite::with_joins;
 pub use top::break_ties;
-pub use version::{StoredPlan, stage_plan, stored_plan};
+pub use version::stage_plan;
 
 /// All that one stage of a view does.
 #[derive(Clone, Debug)]
@@ -46,7 +45,7 @@ pub struct StagePlan {
     pub plan: ViewPlan,
     /// Its join or top-N, if it has one.
     pub keyed: Option<KeyedPlan>,
-    /// See [`StoredPlan::outdated`].
+    /// Why the view must be refilled. None: it goes on.
     pub(crate) outdated: Option<String>,
 }
 

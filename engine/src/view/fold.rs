@@ -164,7 +164,7 @@ impl Fold {
         let outputs = aggregate.outputs.iter().map(|output| Expression::new(output, &aggregate.input));
         let mut having = having.transpose()?;
         let mut outputs = outputs.collect::<Result<Vec<_>>>()?;
-        if table.view.as_ref().is_some_and(|view| view.heals()) {
+        if table.view.as_ref().is_some_and(|view| view.heals) {
             let planned = aggregate.having.iter().chain(&aggregate.outputs);
             for (expression, planned) in having.iter_mut().chain(&mut outputs).zip(planned) {
                 expression.rename(aggregate.written(planned, plan)?);

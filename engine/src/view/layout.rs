@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::entry::Item;
 use super::{Failure, mismatch};
-use crate::catalog::{PlanVersion, TableDef, columns};
+use crate::catalog::{TableDef, columns};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::show_value;
 use crate::types::{ColumnType, FlatKeys, Key, Value, decode_columns, decode_key, encode_key};
@@ -41,7 +41,7 @@ impl Layout {
         if columns.len() != groups || key.len() != groups + 2 {
             return Err(mismatch(table, format!("its row key is ({})", names.join(", "))));
         }
-        let has_chunks = table.view.as_ref().is_some_and(|view| view.plan_version() > PlanVersion::SECOND);
+        let has_chunks = table.view.as_ref().is_some_and(|view| view.version.packs_values());
         let types = columns.iter().map(|at| schema.columns()[*at].column_type).collect();
         Ok(Layout { view: table.name.clone(), columns: columns.to_vec(), types, is_part_first, has_chunks })
     }

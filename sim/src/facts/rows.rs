@@ -208,7 +208,7 @@ impl Rows {
     }
 
     pub fn stages<'a>(&'a self, stage: &'a TableDef) -> Vec<&'a TableDef> {
-        let number = |table: &TableDef| table.view.as_ref().and_then(|view| view.stage());
+        let number = |table: &TableDef| table.view.as_ref().and_then(|view| view.stage_number());
         let earlier = |wanted: usize| {
             let mut older = self.tables.range(..stage.id.0).map(|(_, table)| table);
             older.rfind(|table| table.public_name() == stage.public_name() && number(table) == Some(wanted))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use engine::catalog::{LegDef, PartitionRule, RegionDef, TableDef, ViewDef};
+use engine::catalog::{LegDef, PartitionRule, PlanVersion, RegionDef, TableDef, ViewDef};
 use engine::event::Event;
 use engine::protocol::region::{Absorb, WriteAnswer};
 use engine::region::command::{Command, encode_outcome};
@@ -51,7 +51,7 @@ pub fn view() -> TableDef {
         name: "v".into(),
         schema: Schema::of_view(columns(), &["k".into()]),
         regions: vec![RegionDef { id: PLACE, replicas: BTreeMap::new() }],
-        view: Some(Box::new(ViewDef { query, legs: vec![leg], chunk_rows: None, rate_limit: None })),
+        view: Some(Box::new(ViewDef::new(query, PlanVersion::FIRST, vec![leg]))),
         ..table()
     }
 }

@@ -102,7 +102,10 @@ impl History {
         let Some(expected) = self.regions.get(&region).and_then(|all| all.get(&flushed.index)) else { return Ok(()) };
         let table: TableDef = postcard::from_bytes(definition).map_err(|err| format!("the definition: {err}"))?;
         if let Some(Definition { schema, view }) = expected.definition.as_deref() {
-            let query = |view: &Option<Box<ViewDef>>| view.as_ref().map(|view| view.query.clone());
+            let query = |view: &Option<Box<ViewDef>>| {
+                let view = view.as_deref()?.clone();
+                Some(ViewDef { legs: Vec::new(), chunk_rows: None, rate_limit: None, ..view })
+            };
             same("the schema's version", &schema.version, &table.schema.version)?;
             same("the schema", schema, &table.schema)?;
             same("the view's query", &query(view), &query(&table.view))?;

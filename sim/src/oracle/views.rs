@@ -255,7 +255,7 @@ impl ViewOracle {
             }
             Event::ViewFailed { region, reason, .. } => {
                 let heals =
-                    model.table(region.table()).and_then(|table| table.view.as_ref()).is_some_and(|def| def.heals());
+                    model.table(region.table()).and_then(|table| table.view.as_ref()).is_some_and(|def| def.heals);
                 let is_own_error = !reason.starts_with("it reads ") && reason.contains(" cannot be computed for ");
                 let may_fail =
                     self.may_fail_for(reason) && !(heals && is_own_error) || self.is_outdated(region.table());
@@ -396,7 +396,7 @@ impl ViewOracle {
             return Err(Skip::TooLarge);
         }
 
-        let Ok(Statement::Query(query)) = parse(def.sql()) else { return Err(Skip::Uncomputable) };
+        let Ok(Statement::Query(query)) = parse(&def.sql) else { return Err(Skip::Uncomputable) };
         let schemas: BTreeMap<_, _> = scans.iter().map(|leg| (leg.name.clone(), &leg.schema)).collect();
         let prepared = self.reference().prepare(&query, &schemas, Sums::Exact, tally)?;
         let leg_of = |name: &String| scans.iter().find(|leg| leg.name == *name).ok_or(Skip::Uncomputable);
@@ -479,7 +479,7 @@ impl ViewOracle {
         view: &TableDef,
         region: RegionId,
     ) -> Result<(), Violation> {
-        let is_stage = view.view.as_ref().is_some_and(|def| def.stage().is_some());
+        let is_stage = view.view.as_ref().is_some_and(|def| def.stage.is_some());
         // With a hidden partition column, the result does not show which rows belong to this region.
         let is_split_unseen =
             view.regions.len() > 1 && view.partition.columns().iter().any(|column| columns::is_hidden(column));
@@ -668,7 +668,7 @@ fn key_columns(view: &TableDef, columns: &[String]) -> Vec<usize> {
 }
 
 fn query_of(view: &TableDef) -> String {
-    view.view.as_ref().map(|def| def.sql().to_string()).unwrap_or_default()
+    view.view.as_ref().map(|def| def.sql.clone()).unwrap_or_default()
 }
 
 pub(super) fn is_about(a: &Value, b: &Value) -> bool {

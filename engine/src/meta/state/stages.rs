@@ -27,7 +27,7 @@ impl MetaState {
     /// Called when `procedure` is decided. Returns whether its statement goes on with another stage.
     pub(super) fn continue_with_next_stage(&mut self, procedure: &Procedure, request: StatementId) -> bool {
         let Some(table) = procedure.subject.table() else { return false };
-        let Some(stage) = table.view.as_ref().and_then(|view| view.stage()) else { return false };
+        let Some(stage) = table.view.as_ref().and_then(|view| view.stage_number()) else { return false };
         match procedure.state {
             ProcedureState::Undoing { .. } => {
                 self.drop_stages(table.public_name());

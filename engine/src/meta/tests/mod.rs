@@ -7,7 +7,7 @@ mod reshape;
 mod script;
 
 use super::{Command, Limits};
-use crate::catalog::{CreateTable, LegDef, PartitionRule, TableDef, ViewDef};
+use crate::catalog::{CreateTable, LegDef, PartitionRule, PlanVersion, TableDef, ViewDef};
 use crate::types::{Alteration, Column, ColumnId, ColumnType, NodeId, Place, ReplicaId, Schema, SessionId, Value};
 
 /// Nodes 1 to `nodes`; up to three of them have a replica of the meta group, with the node's number.
@@ -52,7 +52,7 @@ pub(crate) fn view(name: &str, regions: u32, feeders: &[&TableDef]) -> CreateTab
     };
     let query = "SELECT id FROM ..".to_string();
     let legs = feeders.iter().map(leg).collect();
-    let view = ViewDef { query, legs, chunk_rows: None, rate_limit: None };
+    let view = ViewDef::new(query, PlanVersion::FIRST, legs);
     CreateTable { view: Some(Box::new(view)), ..table(name, regions) }
 }
 

@@ -25,7 +25,7 @@ use arrow::array::{Int8Array, RecordBatch};
 use goldenscript::{ArgumentConsumer, Command as Line, Context, Runner};
 
 use super::*;
-use crate::catalog::{LegDef, ViewDef, columns};
+use crate::catalog::{LegDef, PlanVersion, ViewDef, columns};
 use crate::protocol::region::{Absorb, ScanRequest, Taken, ViewChange};
 use crate::region::command::{LegAnswer, decode_answer};
 use crate::region::fill::progress::{Leg, LegStep};
@@ -60,7 +60,7 @@ async fn levels() {
 #[tokio::test]
 async fn a_view_that_cannot_be_run_leaves_nothing_behind() {
     let mut table = v();
-    table.view.as_mut().unwrap().query = "SELECT nothing FROM t".into();
+    table.view.as_mut().unwrap().sql = "SELECT nothing FROM t".into();
     let (disk, region) = (MemoryDisk::default(), RegionId::new(table.id, 0));
     let spec = super::super::testing::spec(&disk, 1, Options::default());
     disk.create_dir(&spec.folder).await.unwrap();
@@ -154,7 +154,7 @@ fn v() -> TableDef {
     let uses = BTreeSet::from([ColumnId(2), ColumnId(3)]);
     let leg = LegDef { feeder: TableId(1), name: "t".into(), schema: t().schema, uses };
     let query = "SELECT g, 100 / SUM(i) AS r FROM t GROUP BY g".to_string();
-    let view = ViewDef { query, legs: vec![leg], chunk_rows: None, rate_limit: Some(50) };
+    let view = ViewDef { rate_limit: Some(50), ..ViewDef::new(query, PlanVersion::FIRST, vec![leg]) };
     let partition = PartitionRule::Hash { columns: vec!["g".into()], regions: 1 };
     TableDef {
         id: TableId(2),

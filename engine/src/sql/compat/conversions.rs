@@ -30,11 +30,11 @@ const CASTABLE: &str = "castable";
 /// The rules that give a plan of `version` its types.
 pub(in crate::sql) fn analyzer_rules(version: PlanVersion) -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {
     let mut rules = Analyzer::new().rules;
-    if version > PlanVersion::THIRD {
+    if version.casts_like_insert() {
         let is_wanted = |part: &Expr| matches!(part, Expr::Cast(_) | Expr::TryCast(_));
         rules.push(Arc::new(AfterCoercion { name: "convert_text", is_wanted, rewrite: coerced }));
     }
-    if version > PlanVersion::SEVENTH {
+    if version.widens_quotients() {
         rules.push(Arc::new(AfterCoercion { name: "widen_quotients", is_wanted: is_division, rewrite: widened }));
     }
     rules

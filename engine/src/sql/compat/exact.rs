@@ -66,7 +66,7 @@ pub(in crate::sql) fn exact(
     let mut is_other = false;
     let mut rewrite = |mut plan: LogicalPlan| {
         budget.check_time()?;
-        if version > PlanVersion::SEVENTH {
+        if version.has_nullable_subqueries() {
             let nullable = with_nullable_subqueries(plan)?;
             is_other |= nullable.transformed;
             plan = nullable.data;
@@ -94,7 +94,7 @@ pub(in crate::sql) fn exact(
         let names = NamePreserver::new(&plan);
         let written = |expr: Expr| {
             let name = names.save(&expr);
-            let listed = if version > PlanVersion::NINTH { Vec::new() } else { listed_again(&expr)? };
+            let listed = if version.keeps_lists() { Vec::new() } else { listed_again(&expr)? };
             let of = Sides { schema: &schema, simplifier: &simplifier, listed, version };
             let written = expr.transform_up(|expr| budget.check_time().and_then(|()| of.written(expr)))?;
             Ok(written.update_data(|expr| name.restore(expr)))
@@ -106,13 +106,13 @@ pub(in crate::sql) fn exact(
             expr if is_filter => with_unknown_in(expr, &schema)?.transform_data(written),
             expr => written(expr),
         })?;
-        if version > PlanVersion::FIFTH {
+        if version.has_exact_keys() {
             written = written.transform_data(|node| keys::with_exact_keys(node, &schema))?;
         }
-        is_other |= written.transformed && version > PlanVersion::SEVENTH;
+        is_other |= written.transformed && version.unifies_branches();
         if written.transformed { written.map_data(LogicalPlan::recompute_schema) } else { Ok(written) }
     };
-    if version > PlanVersion::SEVENTH {
+    if version.unifies_branches() {
         scopes::transform_in_scope(plan, &mut Vec::new(), &mut rewrite).data()
     } else {
         plan.rewrite_nodes_up(rewrite).data()
@@ -304,8 +304,8 @@ impl Sides<'_> {
             Expr::ScalarFunction(call) => self.function(call),
             Expr::AggregateFunction(call) => self.aggregate(call),
             // Protect every cast, because a comparison may reach it through a column alias.
-            Expr::Cast(_) | Expr::TryCast(_) if self.version > PlanVersion::THIRD => {
-                let cast = if self.version > PlanVersion::ELEVENTH {
+            Expr::Cast(_) | Expr::TryCast(_) if self.version.casts_like_insert() => {
+                let cast = if self.version.converts_time_zones() {
                     localized(expr, self.schema)
                 } else {
                     Transformed::no(expr)
@@ -581,7 +581,7 @@ impl Sides<'_> {
         let values = when_then_expr.iter_mut().map(|(_, then)| then.as_mut()).chain(else_expr.as_deref_mut());
         let mut values: Vec<&mut Expr> = values.collect();
         let mut is_other = self.make_alike(values.iter_mut().map(|value| &mut **value).collect())?;
-        if self.version > PlanVersion::SEVENTH {
+        if self.version.unifies_branches() {
             is_other |= self.coerce_branches(values, has_else)?;
         }
         let is_compared = |of: &Expr| {
@@ -648,7 +648,7 @@ impl Sides<'_> {
             Expr::Literal(ScalarValue::Float64(Some(value)), _) => Number::parse(&value.to_string()),
             Expr::Literal(ScalarValue::Utf8(Some(text)), _) => Number::parse(text),
             // A literal with more digits than a DOUBLE, see `literals`.
-            Expr::Cast(cast) if *cast.field.data_type() == DataType::Float64 && self.version > PlanVersion::THIRD => {
+            Expr::Cast(cast) if *cast.field.data_type() == DataType::Float64 && self.version.keeps_all_digits() => {
                 Number::parse(cast.expr.as_literal()?.try_as_str()??)
             }
             _ => None,

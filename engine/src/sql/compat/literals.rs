@@ -21,7 +21,7 @@ use crate::types::ColumnType;
 
 /// Rewrites the numbers and casts in a query or an expression.
 pub(in crate::sql) fn with_all_digits<T: VisitMut>(mut written: T, version: PlanVersion) -> T {
-    if version > PlanVersion::THIRD {
+    if version.keeps_all_digits() {
         let _ = visit_expressions_mut(&mut written, |expr| {
             rewrite(expr);
             ControlFlow::<()>::Continue(())

@@ -31,7 +31,7 @@ use crate::sql::visit::{folded_name, visit_mut};
 /// Rewrites a query or an expression.
 pub(in crate::sql) fn respelled<T: VisitMut>(mut written: T, version: PlanVersion) -> Result<T> {
     let mut speller = Speller { refusal: None };
-    if version > PlanVersion::ELEVENTH {
+    if version.reads_postgres_spellings() {
         visit_mut(&mut written, &mut speller);
     }
     speller.refusal.map_or(Ok(written), Err)

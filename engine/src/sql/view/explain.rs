@@ -71,7 +71,7 @@ impl Text {
             self.depth = depth;
             self.select(leg, names);
             self.changes(leg, number, &def.name);
-            let mut earlier = (0..view.stage().unwrap_or(0)).filter_map(|number| table.stage(number));
+            let mut earlier = (0..view.stage_number().unwrap_or(0)).filter_map(|number| table.stage(number));
             if let Some(stage) = earlier.find(|stage| stage.name == def.name) {
                 self.stage(&stage)?;
             }

@@ -13,7 +13,6 @@ use super::plan::{Walk, column, unqualified};
 use super::refuse::unsupported;
 use super::stages::{Leg, Relation, Select, Stage, Work, key_types, shown_keys, types_of};
 use super::{KeyedPlan, Operator};
-use crate::catalog::PlanVersion;
 use crate::error::Result;
 use crate::sql::tree::Tree;
 
@@ -92,7 +91,7 @@ impl Walk<'_> {
         let (left, right) = select.input.fields().split_at(left_columns);
         let sides = [unqualified(left.into())?, unqualified(right.into())?];
 
-        let splits_or = self.version > PlanVersion::SIXTH;
+        let splits_or = self.version.splits_or();
         let mut conditions = Conditions::default();
         for (all, is_on) in [(on, true), (take(&mut select.filters), false)] {
             for condition in all.into_iter().flat_map(split_conjunction_owned) {
@@ -164,7 +163,7 @@ impl Walk<'_> {
 
     /// Whether `filter` cannot hold if all columns of `right` are NULL.
     fn rejects_padding(&self, filter: &Expr, pair: &Arc<DFSchema>, right: &DFSchema) -> bool {
-        if self.version <= PlanVersion::FIFTH {
+        if !self.version.drops_rejected_padding() {
             return false;
         }
         let padded = filter.clone().transform_up(|part| match &part {

@@ -26,8 +26,7 @@ use super::refuse::{allowed, named_twice, refuse_by_name, refused, refused_aggre
 use super::rewrite::{Keys, analyzed, rewritten, without_idle_sorts};
 use super::stages::{Feeder, Leg, Relation, Select, Stage, Stages, Work};
 use super::top::{break_ties, shared_ties, tops, with_order};
-use super::version::stored_plan;
-use super::{Call, Function, LegPlan, StagePlan, ViewPlan};
+use super::{Call, Function, LegPlan, StagePlan};
 use crate::catalog::{PlanVersion, ViewDef, columns};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::compat::optimizer::{keeping_case, keeping_lists};
@@ -46,16 +45,9 @@ const NODES: usize = 200_000;
 /// How deep an expression may be, written out. What evaluates it recurses.
 const DEPTH: usize = 600;
 
-/// What a view is filled by. Made of the definition only: it is the same each time and everywhere.
-///
-/// The columns are called as DataFusion calls them, without the table: `a` of `t.a`, and `avg(t.a)` of `AVG(a)`. AS is wise.
-pub fn plan(view: &ViewDef) -> Result<ViewPlan> {
-    stored_plan(view).map(|stored| stored.plan)
-}
-
 /// The plan that `version` makes of `view`.
 pub(super) fn plan_as(view: &ViewDef, version: PlanVersion) -> Result<StagePlan> {
-    let stage = stages_as(view, version)?.planned.into_iter().nth(view.stage().unwrap_or(0));
+    let stage = stages_as(view, version)?.planned.into_iter().nth(view.stage_number().unwrap_or(0));
     let stage = stage.filter(|(_, feeders)| feeders.len() == view.legs.len());
     Ok(stage.ok_or_else(|| Error::invalid(Invalid::Mismatch, "the view's query has no such stage"))?.0)
 }
@@ -64,12 +56,12 @@ pub(super) fn plan_as(view: &ViewDef, version: PlanVersion) -> Result<StagePlan>
 pub(super) fn stages_as(view: &ViewDef, version: PlanVersion) -> Result<Stages> {
     let scans = view.scans();
     let schemas = scans.iter().map(|leg| (leg.name.as_str(), &leg.schema)).collect();
-    let query = read(view.sql())?;
+    let query = read(&view.sql)?;
     let stages = take_apart(&query, &schemas, version, &Budget::default())?;
 
     // Another version may order the joins differently.
     let staged = stages.scan_order.iter().map(|scan| &stages.scans[*scan]);
-    if version == view.plan_version() && !staged.eq(scans.iter().map(|leg| &leg.name)) {
+    if version == view.version && !staged.eq(scans.iter().map(|leg| &leg.name)) {
         let names = stages.scans.join(", ");
         let message = format!("the view's query reads other tables than those that it was created over: {names}");
         return Err(Error::invalid(Invalid::Mismatch, message));
@@ -126,7 +118,7 @@ pub(super) fn take_apart(
     let mut stages = walk(Vec::new())?;
     let staged = tops(&plan);
     let shared = shared_ties(&staged, &staged, &stages.ties);
-    if version > PlanVersion::FIFTH && shared != stages.ties {
+    if version.shares_winners() && shared != stages.ties {
         stages = walk(shared)?;
     }
 
@@ -140,22 +132,22 @@ pub(super) fn take_apart(
 /// `plan` is the view's query, and is not analyzed yet.
 pub(crate) fn as_staged(view: &ViewDef, plan: LogicalPlan, state: &SessionState) -> Result<LogicalPlan> {
     let plan = break_ties(view, plan)?;
-    if view.plan_version() <= PlanVersion::SIXTH {
+    if !view.version.has_subqueries() {
         return Ok(plan);
     }
     let scans = view.scans();
     let keys = Keys::of(&scans.iter().map(|leg| (leg.name.as_str(), &leg.schema)).collect());
     let analyzed = analyzed(plan.clone(), state).map_err(invalid)?;
-    let staged = rewritten(analyzed.clone(), state, &keys, view.plan_version()).map_err(invalid)?;
+    let staged = rewritten(analyzed.clone(), state, &keys, view.version).map_err(invalid)?;
     Ok(if staged == analyzed { plan } else { staged })
 }
 
 /// Sorts `legs`, one for each of [`ViewDef::scans`], into the order that the scans have before the joins are reordered.
 pub(crate) fn in_query_order<T: Clone>(view: &ViewDef, legs: &[T]) -> Result<Vec<T>> {
-    if !view.plan_version().reorders_joins() || view.stage().is_none() {
+    if !view.version.reorders_joins() || view.stage.is_none() {
         return Ok(legs.to_vec());
     }
-    let order = stages_as(view, view.plan_version())?.scan_order;
+    let order = stages_as(view, view.version)?.scan_order;
     Ok(BTreeMap::from_iter(order.into_iter().zip(legs)).into_values().cloned().collect())
 }
 
@@ -239,10 +231,11 @@ impl Walk<'_> {
 
     fn aggregate(&mut self, aggregate: &Aggregate) -> Result<Relation> {
         aggregate.group_expr.iter().try_for_each(allowed)?;
-        let groups = match self.version {
-            PlanVersion::FIRST => aggregate.group_expr.clone(),
-            // The schema of the aggregate has one column for a key that is named twice.
-            _ => grouping_set_to_exprlist(&aggregate.group_expr).map_err(invalid)?.into_iter().cloned().collect(),
+        // The schema of the aggregate has one column for a key that is named twice.
+        let groups = if self.version.merges_group_keys() {
+            grouping_set_to_exprlist(&aggregate.group_expr).map_err(invalid)?.into_iter().cloned().collect()
+        } else {
+            aggregate.group_expr.clone()
         };
         self.fold(&aggregate.input, &groups, &aggregate.aggr_expr, &aggregate.schema)
     }
@@ -354,12 +347,12 @@ impl Walk<'_> {
         let context =
             SimplifyContext::builder().with_schema(schema.clone()).with_config_options(self.config.clone()).build();
         self.budget.check_expression(&expr).map_err(invalid)?;
-        let expr = match self.version > PlanVersion::THIRD {
+        let expr = match self.version.checks_constants() {
             true => expr.transform_up(seal_constant).data().map_err(invalid)?,
             false => expr,
         };
         let simplify = |expr| ExprSimplifier::new(context).simplify(expr);
-        let keeps_lists = self.version > PlanVersion::NINTH;
+        let keeps_lists = self.version.keeps_lists();
         keeping_case(expr, schema, |expr| if keeps_lists { keeping_lists(expr, simplify) } else { simplify(expr) })
             .map_err(invalid)
     }

@@ -147,14 +147,14 @@ impl CreateView {
         };
         let feeder = |name: &str| (feeders[name].id, &feeders[name].schema);
         let stack = stacked(view, &stages, &feeder, regions.or(ranges).unwrap_or(1), &partition)?;
-        let (query, Stage { name, schema, partition, legs }) = last_stage(stack, &text, version, heals);
-        let view = Some(Box::new(ViewDef { query, legs, chunk_rows, rate_limit }));
+        let (Stage { name, schema, partition, legs }, stage) = stack.into_last();
+        let view = Some(Box::new(ViewDef { sql: text, version, heals, stage, legs, chunk_rows, rate_limit }));
         Ok(catalog::CreateTable { name, schema, partition, replicas, if_not_exists: self.if_not_exists, view })
     }
 
     /// Whether the view heals. `given` is its option `on_error`.
     fn heals(&self, given: Option<bool>, feeders: &[&TableDef]) -> Result<bool> {
-        let healing = feeders.iter().find(|feeder| feeder.view.as_ref().is_some_and(|view| view.heals()));
+        let healing = feeders.iter().find(|feeder| feeder.view.as_ref().is_some_and(|view| view.heals));
         let reason = match healing {
             Some(feeder) => format!("it reads {}, which heals", feeder.name),
             None if refuse_by_name(&self.query)? => "a join can pair rows that never existed together".to_string(),
@@ -249,7 +249,7 @@ impl CreateView {
 /// Defines a view with its joins reordered, or else as they are written. PARTITION ON COLUMNS may name the key of the
 /// last written join, and reordered expressions may exceed a limit.
 fn in_valid_order(define: impl Fn(PlanVersion) -> Result<catalog::CreateTable>) -> Result<catalog::CreateTable> {
-    define(PlanVersion::CURRENT).or_else(|_| define(PlanVersion::TWELFTH))
+    define(PlanVersion::CURRENT).or_else(|_| define(PlanVersion::CURRENT.in_written_order()))
 }
 
 /// Whether the stage has a join key, GROUP BY or PARTITION BY.
@@ -289,13 +289,6 @@ fn stacked<'a>(
     Ok(stack)
 }
 
-/// The stage that is the user's view, after its [`ViewDef::query`].
-fn last_stage(mut stack: Stack, sql: &str, version: PlanVersion, heals: bool) -> (String, Stage) {
-    let last = stack.0.len() - 1;
-    let query = ViewDef::marked(sql, version, heals, (last > 0).then_some((&stack, last)));
-    (query, stack.0.remove(last))
-}
-
 /// What REFILL creates in the place of the view `table`: the same query and options, with the current plan version. The types of
 /// its columns and the layout of its rows may differ.
 pub fn redefine(table: &TableDef) -> Result<catalog::CreateTable> {
@@ -303,7 +296,7 @@ pub fn redefine(table: &TableDef) -> Result<catalog::CreateTable> {
         return Err(Error::invalid(Invalid::UnknownTable, format!("there is no materialized view {:?}", table.name)));
     };
     table.check_not_sink()?;
-    if view.plan_version() == PlanVersion::CURRENT {
+    if view.version == PlanVersion::CURRENT {
         return Ok(catalog::CreateTable::again(table.clone()));
     }
     in_valid_order(|version| redefine_as(version, table, view))
@@ -331,8 +324,8 @@ fn redefine_as(version: PlanVersion, table: &TableDef, view: &ViewDef) -> Result
     let stages = stages_as(view, version)?;
     let regions = view.stage_regions().unwrap_or(1).max(table.regions.len() as u32);
     let stack = stacked(&table.name, &stages, &|name| feeders[name], regions, &partition)?;
-    let (query, Stage { schema, partition, legs, .. }) = last_stage(stack, view.sql(), version, view.heals());
-    let view = ViewDef { query, legs, ..view.clone() };
+    let (Stage { schema, partition, legs, .. }, stage) = stack.into_last();
+    let view = ViewDef { version, stage, legs, ..view.clone() };
     Ok(catalog::CreateTable {
         schema,
         partition,

@@ -11,7 +11,7 @@ use datafusion::sql::sqlparser::ast::{Ident, Query, TableAlias, TableFactor, Vis
 
 use super::plan::{read, take_apart};
 use super::version::meaning_of_stage;
-use crate::catalog::{LegDef, PlanVersion, TableDef, ViewDef};
+use crate::catalog::{LegDef, TableDef, ViewDef};
 use crate::error::Result;
 use crate::sql::parser::text_of_query;
 use crate::sql::visit::{WithScopes, folded_name, visit_mut};
@@ -24,7 +24,7 @@ pub fn restated(table: &TableDef, catalog: &[TableDef]) -> Result<TableDef> {
     if let Some(view) = &mut table.view
         && let Some(sql) = other_text(view, catalog)?
     {
-        **view = view.with_sql(&sql);
+        view.sql = sql;
     }
     Ok(table)
 }
@@ -47,9 +47,9 @@ fn other_text(view: &ViewDef, catalog: &[TableDef]) -> Result<Option<String>> {
         return Ok(None);
     }
 
-    let mut query = read(view.sql())?;
+    let mut query = read(&view.sql)?;
     // The order of the joins does not change the meaning, and every view can be planned in the written one.
-    let version = if view.plan_version() > PlanVersion::ELEVENTH { PlanVersion::TWELFTH } else { PlanVersion::TENTH };
+    let version = view.version.in_written_order();
     let meaning = |schemas| {
         let stages = take_apart(&query, schemas, version, &Budget::default()).ok()?;
         Some(Vec::from_iter(stages.planned.iter().map(|(stage, _)| meaning_of_stage(stage))))

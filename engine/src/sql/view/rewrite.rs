@@ -41,10 +41,10 @@ pub(super) fn rewritten(
     keys: &Keys,
     version: PlanVersion,
 ) -> Result<LogicalPlan> {
-    if version <= PlanVersion::SIXTH {
+    if !version.has_subqueries() {
         return Ok(plan);
     }
-    let is_single = |plan: &LogicalPlan| version > PlanVersion::SEVENTH && keys.is_single(plan);
+    let is_single = |plan: &LogicalPlan| version.joins_single_rows() && keys.is_single(plan);
     let joined = subquery::as_joins(plan, Rewrite { state, keys, is_view: true })?.data;
     joined.transform_down(|node| order::joinable(node, &is_single)).data()
 }

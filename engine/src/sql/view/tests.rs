@@ -76,7 +76,7 @@ impl Script {
                 let feeders = feeders.map(|(name, feeder)| (name.clone(), feeder.clone())).collect();
                 let created = view.resolve(&feeders, &evaluator)?;
                 let definition = created.view.as_deref().expect("a view");
-                let (once, again) = (plan(definition)?, plan(definition)?);
+                let (once, again) = (stage_plan(definition)?.plan, stage_plan(definition)?.plan);
                 assert_eq!(format!("{once:?}"), format!("{again:?}"));
                 let shown = show_created(&created);
                 self.add(created);
@@ -84,7 +84,7 @@ impl Script {
             }
             Statement::Query(query) => {
                 let definition = self.definition(&query)?;
-                let (once, again) = (plan(&definition)?, plan(&definition)?);
+                let (once, again) = (stage_plan(&definition)?.plan, stage_plan(&definition)?.plan);
                 assert_eq!(format!("{once:?}"), format!("{again:?}"));
                 Ok(show_plan(&once, &definition.legs))
             }
@@ -101,7 +101,7 @@ impl Script {
             LegDef { feeder: *id, name: name.clone(), schema: schema.clone(), uses: BTreeSet::new() }
         };
         let legs = scans.iter().map(leg).collect();
-        Ok(ViewDef { query: PlanVersion::CURRENT.mark(&query.to_string()), legs, chunk_rows: None, rate_limit: None })
+        Ok(ViewDef::new(query.to_string(), PlanVersion::CURRENT, legs))
     }
 
     fn add(&mut self, created: catalog::CreateTable) {
@@ -165,7 +165,7 @@ fn show_plan(plan: &ViewPlan, legs: &[LegDef]) -> String {
 fn show_created(created: &catalog::CreateTable) -> String {
     let catalog::CreateTable { name, schema, partition, replicas, if_not_exists, view } = created;
     let view = view.as_deref().expect("a view");
-    let (query, ViewDef { legs, chunk_rows, rate_limit, .. }) = (view.sql(), view);
+    let ViewDef { sql: query, legs, chunk_rows, rate_limit, .. } = view;
     let key = schema.key();
     let columns = schema.columns().iter().enumerate().map(|(at, column)| {
         assert!(column.nullable && column.id.0 == at as u32 + 1);

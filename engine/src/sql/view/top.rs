@@ -174,7 +174,7 @@ pub fn break_ties(view: &ViewDef, plan: LogicalPlan) -> Result<LogicalPlan> {
     if tops(&plan).is_empty() {
         return Ok(plan);
     }
-    with_order(plan, stages_as(view, view.plan_version())?.written_ties)
+    with_order(plan, stages_as(view, view.version)?.written_ties)
 }
 
 /// For each of `wanted`: the columns that any copy of it among `tops` has in `ties`. A WITH query is copied for each reader.

@@ -23,37 +23,24 @@ use crate::catalog::{PlanVersion, ViewDef};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::tree::Tree;
 
-/// How a stored view runs.
-#[derive(Clone, Debug)]
-pub struct StoredPlan {
-    /// The plan that fits the stored rows.
-    pub plan: ViewPlan,
-    /// Why the view must be refilled; none: it goes on.
-    pub outdated: Option<String>,
-}
-
-/// Plans the stored `view`, and finds out whether it is outdated.
-pub fn stored_plan(view: &ViewDef) -> Result<StoredPlan> {
-    stage_plan(view).map(|StagePlan { plan, outdated, .. }| StoredPlan { plan, outdated })
-}
-
-/// As [`stored_plan`], with the view's join or top-N.
+/// Plans the stored `view`, and finds out whether it is outdated. The plan depends only on the definition.
+///
+/// The columns have DataFusion's names, without the table: `a` for `t.a`, and `avg(t.a)` for `AVG(a)`.
 pub fn stage_plan(view: &ViewDef) -> Result<StagePlan> {
-    let (version, current) = (view.plan_version(), PlanVersion::CURRENT);
+    let (version, current) = (view.version, PlanVersion::CURRENT);
     if version > current {
         let message = format!("the view has plan version {version}, this release knows {current}; run a newer release");
         return Err(Error::invalid(Invalid::Mismatch, message));
     }
     let stored = plan_as(view, version)?;
-    let second = PlanVersion::SECOND;
-    if version >= second {
+    if version.keeps_its_plan() {
         return Ok(stored);
     }
-    Ok(match plan_as(view, PlanVersion::THIRD) {
+    Ok(match plan_as(view, PlanVersion::FIRST_REPLANNED) {
         Ok(now) if meaning(&now.plan) == meaning(&stored.plan) && !had_null_bins(&now.plan) => now,
         _ => {
             let outdated = format!(
-                "it was filled with plan version {version}, and version {second} computes its query differently, so it \
+                "it was filled with plan version {version}, and version 2 computes its query differently, so it \
                  needs a REFILL"
             );
             StagePlan { outdated: Some(outdated), ..stored }

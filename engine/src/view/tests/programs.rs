@@ -42,8 +42,7 @@ impl View {
         let part = key.remove(key.len() - 2);
         key.insert(0, part);
         let schema = Schema::of_view(self.schema.columns().to_vec(), &key);
-        let query = PlanVersion::CURRENT.mark(self.query);
-        let view = ViewDef { query, legs: Vec::new(), chunk_rows: None, rate_limit: None };
+        let view = ViewDef::new(self.query.to_string(), PlanVersion::CURRENT, Vec::new());
         let program = Program::new(&table(&schema, Some(Box::new(view))), &self.plan).unwrap();
         View { program, schema, ..self }
     }

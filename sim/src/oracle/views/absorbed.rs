@@ -93,7 +93,7 @@ impl Absorbed {
         let def = view.view.as_ref().expect("it is a view");
         let stage = stage_plan(def).map_err(failed)?;
         let plan = &stage.plan;
-        let needs_stage = stage.keyed.is_some() || def.stage().is_some();
+        let needs_stage = stage.keyed.is_some() || def.stage.is_some();
         let is_global = plan.aggregate.as_ref().is_some_and(|aggregate| aggregate.groups == 0);
         let only =
             || encode_key(&[Value::UInt(0), Value::Binary(Vec::new())], &[ColumnType::UInt8, ColumnType::Binary]);

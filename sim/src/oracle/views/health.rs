@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use engine::catalog::{PlanVersion, TableDef};
+use engine::catalog::TableDef;
 use engine::types::{LegId, RegionId, Sequence, Source};
 
 use super::{NAME, ViewOracle, place, query_of, sources};
@@ -79,7 +79,7 @@ impl ViewOracle {
         region: RegionId,
         errors: u64,
     ) -> Result<(), Violation> {
-        if view.view.as_ref().is_some_and(|def| def.plan_version() <= PlanVersion::FOURTH) {
+        if view.view.as_ref().is_some_and(|def| !def.version.has_notes()) {
             return Ok(());
         }
         let (mut least, mut most) = (0, 0);

@@ -58,7 +58,7 @@ impl Queries {
                 let def = view.view.as_deref().expect("it is a view");
                 let legs = with_shared_columns(def.scans());
                 let scans: Vec<_> = legs.iter().map(|leg| (leg.name.clone(), rows::shown(&leg.schema))).collect();
-                vacant.insert((Prepared::new(&self.reference, def.sql(), &scans, Some(def))?, legs))
+                vacant.insert((Prepared::new(&self.reference, &def.sql, &scans, Some(def))?, legs))
             }
         };
         let inputs = legs.iter().zip(contents).map(|(leg, rows)| batch(leg, rows)).collect();

@@ -335,8 +335,7 @@ mod tests {
             (2, "SELECT a.n, b.k FROM t a LEFT JOIN t b ON a.n = b.n"),
         ] {
             let def = *view().view.unwrap();
-            let query = format!("/* plan {} */ {sql}", PlanVersion::CURRENT.0);
-            let def = ViewDef { query, legs: vec![def.legs[0].clone(); legs], ..def };
+            let def = ViewDef::new(sql.to_string(), PlanVersion::CURRENT, vec![def.legs[0].clone(); legs]);
             let plan = engine::sql::stage_plan(&def).unwrap();
             let computes = Vec::from_iter(plan.plan.legs.iter().map(|leg| Compute::new(leg).unwrap()));
             let stage = Stage::new(&plan, &reference).unwrap();

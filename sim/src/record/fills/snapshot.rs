@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use engine::catalog::TableDef;
-use engine::sql::{Function, view_plan};
+use engine::sql::{Function, stage_plan};
 use engine::types::{RegionId, Source};
 
 use super::lines::{Words, Writer};
@@ -336,7 +336,7 @@ pub(super) fn has_earlier_rows(model: &Model, id: FillId, batch: &Batch, sample:
 /// Whether a page of `rows` rows can have `entries` groups and values, so that the fill of `view` may add further pages to it.
 fn may_combine(view: &TableDef, rows: u64, entries: u64) -> bool {
     let def = view.view.as_ref().filter(|def| def.chunk_rows.is_none());
-    let Some(aggregate) = def.and_then(|def| view_plan(def).ok()?.aggregate) else { return false };
+    let Some(aggregate) = def.and_then(|def| stage_plan(def).ok()?.plan.aggregate) else { return false };
     let keeps_values = |of: Function| of.is_distinct() || matches!(of, Function::Min | Function::Max);
     let lists = aggregate.calls.iter().filter(|call| keeps_values(call.function)).count() as u64;
     rows.saturating_mul(1 + lists) >= entries

@@ -263,7 +263,7 @@ impl State {
             let lag = self.fills.lag(&self.model, &table, needed).filter(|_| self.knows_history());
             // A paused feeder may hold the correction back.
             let must_fail =
-                !has_pause && self.views.is_in_error(&table) && table.view.as_ref().is_some_and(|def| !def.heals());
+                !has_pause && self.views.is_in_error(&table) && table.view.as_ref().is_some_and(|def| !def.heals);
             let why = match view.state {
                 ViewState::Ready if must_fail => lag.or(Some("it has an error, and has not failed".to_string())),
                 ViewState::Ready => lag,

@@ -62,7 +62,7 @@ impl<'a> Relations<'a> {
 
     /// Whether the view may refuse reads because of an error. A run from stores does not know those of a view that heals.
     pub(in crate::run) fn may_have_error(self, view: &TableDef) -> bool {
-        self.views.is_in_error(view) || self.model.lacks_history && view.view.as_ref().is_some_and(|def| def.heals())
+        self.views.is_in_error(view) || self.model.lacks_history && view.view.as_ref().is_some_and(|def| def.heals)
     }
 
     /// See [`State::unready`].

@@ -10,7 +10,6 @@ use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, lit};
 use datafusion::scalar::ScalarValue;
 
 use super::{Sides, are_apart, as_double, parsed, unseen, unsupported};
-use crate::catalog::PlanVersion;
 use crate::sql::postgres::functions::for_to_char;
 use crate::sql::postgres::zone::UTC;
 
@@ -68,8 +67,8 @@ impl Sides<'_> {
                 Ok(Transformed::yes(unseen(part, of, true)))
             }
             ("date_part", _, Some(DataType::Duration(unit))) => span_part(call, unit),
-            ("round", _, Some(digits)) if digits.is_integer() && self.version > PlanVersion::FIRST => self.round(call),
-            ("date_trunc" | "date_bin", ..) if self.version > PlanVersion::FIRST => {
+            ("round", _, Some(digits)) if digits.is_integer() && self.version.rounds_to_one_type() => self.round(call),
+            ("date_trunc" | "date_bin", ..) if self.version.buckets_all_times() => {
                 let mut is_other = false;
                 for argument in &mut call.args {
                     if let Some(time) = distant_time(argument) {
@@ -99,7 +98,7 @@ impl Sides<'_> {
             }
             // Each row would fail.
             (name @ ("to_date" | "to_timestamp"), ..)
-                if self.version > PlanVersion::ELEVENTH
+                if self.version.refuses_postgres_patterns()
                     && matches!(&call.args[..], [_, pattern] if text(pattern).is_some_and(|text| !text.contains('%'))) =>
             {
                 let pattern = text(&call.args[1]).unwrap_or_default();
