@@ -26,11 +26,10 @@ mod sasl;
 mod shape;
 
 pub use config::{Broker, BrokerConfig, Brokers, Credentials, Mechanism};
-pub use connection::Connection;
+pub(crate) use connection::Connection;
 pub(crate) use producer::{Batch, Outgoing, Producer, Verdict};
 pub use records::{Message, Messages};
-pub(crate) use requests::{Bound, EpochEnd, Led, Metadata};
-pub use requests::{Edge, Fetched, Topic};
+pub(crate) use requests::{Bound, EpochEnd, Fetched, Led, Metadata};
 
 use crate::error::{Error, IoKind};
 

@@ -27,27 +27,9 @@ const READ_COMMITTED: i8 = 1;
 /// The replica id of a client.
 const CONSUMER: BrokerId = BrokerId(-1);
 
-/// A topic as a broker describes it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Topic {
-    /// Changes when the topic is deleted and created again. 0: the broker reports none.
-    pub id: u128,
-    /// The address of each partition's leader. None: it has no leader at present.
-    pub leaders: Vec<Option<String>>,
-}
-
-/// An end of a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Edge {
-    /// The oldest offset that the broker has.
-    Start,
-    /// The offset after the last message that can be read.
-    End,
-}
-
 /// What a fetch returned for one partition.
 #[derive(Debug)]
-pub enum Fetched {
+pub(crate) enum Fetched {
     /// Record batches, perhaps none.
     Messages(Messages),
     /// The broker does not have the offset.
@@ -59,7 +41,7 @@ pub enum Fetched {
 /// A topic with its leader epochs.
 #[derive(Clone, Debug)]
 pub(crate) struct Metadata {
-    /// See [`Topic::id`].
+    /// Changes when the topic is deleted and created again. 0: the broker reports none.
     pub id: u128,
     /// The id of the Kafka cluster. None: the broker reports none.
     pub cluster: Option<String>,
@@ -120,22 +102,12 @@ impl Metadata {
 }
 
 impl Led {
-    fn unfenced(partition: u32) -> Led {
-        Led { partition, epoch: None }
-    }
-
     fn wire_epoch(self) -> i32 {
         self.epoch.map_or(-1, |epoch| epoch as i32)
     }
 }
 
 impl Connection {
-    /// Describes a topic. It never creates one.
-    pub async fn topic(&mut self, topic: &str) -> Result<Topic> {
-        let Metadata { id, leaders, .. } = self.metadata(topic).await?;
-        Ok(Topic { id, leaders: leaders.into_iter().map(|leader| leader.address).collect() })
-    }
-
     pub(crate) fn has_topic_ids(&self) -> bool {
         self.supports::<MetadataRequest>(&shape::METADATA_WITH_IDS)
     }
@@ -158,7 +130,7 @@ impl Connection {
         Ok((connection, metadata))
     }
 
-    /// As [`Connection::topic`], with the leader epochs.
+    /// Describes a topic. It never creates one.
     pub(crate) async fn metadata(&mut self, topic: &str) -> Result<Metadata> {
         let request = MetadataRequest::default()
             .with_topics(Some(vec![MetadataRequestTopic::default().with_name(Some(name(topic)))]))
@@ -188,13 +160,6 @@ impl Connection {
         brokers.sort();
         let cluster = answer.cluster_id.as_ref().map(|id| id.to_string());
         Ok(Metadata { id: found.topic_id.as_u128(), cluster, leaders, brokers })
-    }
-
-    /// One end of each of `partitions`, which this broker leads.
-    pub async fn offsets(&mut self, topic: &str, partitions: &[u32], edge: Edge) -> Result<Vec<u64>> {
-        let led: Vec<Led> = partitions.iter().copied().map(Led::unfenced).collect();
-        let found = self.bounds(topic, &led, if edge == Edge::Start { Bound::Start } else { Bound::Stable }).await?;
-        Ok(partitions.iter().map(|partition| found[partition]).collect())
     }
 
     /// An offset of each of `partitions`. The broker does not check their epochs.
@@ -249,22 +214,12 @@ impl Connection {
 
     /// Fetches from an offset of each partition, and returns one result for each. It waits for `source_poll_ms` if there is no
     /// message. The partitions that come first get the room in the answer.
-    pub async fn fetch(&mut self, topic: &str, from: &[(u32, u64)], options: &Options) -> Result<Vec<Fetched>> {
-        let from: Vec<_> = from.iter().map(|(partition, offset)| (Led::unfenced(*partition), *offset)).collect();
-        self.fetch_led(topic, &from, options).await
-    }
-
-    /// As [`Connection::fetch`]. A partition fails if its leader epoch is not the broker's.
-    pub(crate) async fn fetch_led(
-        &mut self,
-        topic: &str,
-        from: &[(Led, u64)],
-        options: &Options,
-    ) -> Result<Vec<Fetched>> {
+    /// A partition fails if its leader epoch is not the broker's.
+    pub(crate) async fn fetch(&mut self, topic: &str, from: &[(Led, u64)], options: &Options) -> Result<Vec<Fetched>> {
         self.fetch_isolated(topic, from, READ_COMMITTED, options).await
     }
 
-    /// As [`Connection::fetch_led`], up to the high watermark. It includes open and aborted transactions.
+    /// As [`Connection::fetch`], up to the high watermark. It includes open and aborted transactions.
     pub(crate) async fn fetch_written(
         &mut self,
         topic: &str,

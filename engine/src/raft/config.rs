@@ -9,27 +9,14 @@ use crate::types::RegionId;
 /// How many committed batches may queue while the state machine cannot apply them.
 const WAITING_BATCHES: u64 = 1 << 20;
 
-/// What times a group's heartbeats and elections.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Timers {
-    /// openraft does.
-    Own,
-    /// The node's `beats` do.
-    Beats,
-}
-
-pub fn config(region: RegionId, options: &Options, timers: Timers) -> Result<Config> {
+pub fn config(region: RegionId, options: &Options) -> Result<Config> {
     // openraft refuses candidates for its longest timeout after each append. That lease must end before an election is due.
     let lease = options.election_min_ms.max(options.heartbeat_ms + 2);
-    let (election_timeout_min, election_timeout_max) = match timers {
-        Timers::Own => (options.election_min_ms, options.election_max_ms),
-        Timers::Beats => (lease - 1, lease),
-    };
     let config = Config {
         cluster_name: region.to_string(),
         heartbeat_interval: options.heartbeat_ms,
-        election_timeout_min,
-        election_timeout_max,
+        election_timeout_min: lease - 1,
+        election_timeout_max: lease,
         max_payload_entries: options.raft_batch_entries,
         // A flush is the snapshot, so the region decides when to take one.
         snapshot_policy: SnapshotPolicy::Never,
@@ -37,8 +24,9 @@ pub fn config(region: RegionId, options: &Options, timers: Timers) -> Result<Con
         max_in_snapshot_log_to_keep: u64::MAX,
         purge_batch_size: 1,
         replication_lag_threshold: options.raft_keep_entries.max(options.raft_batch_entries),
-        enable_heartbeat: timers == Timers::Own,
-        enable_elect: timers == Timers::Own,
+        // The node's `beats` time heartbeats and elections.
+        enable_heartbeat: false,
+        enable_elect: false,
         enable_pre_vote: Some(true),
         // A restarted leader would stand at once: without a pre-vote, and before it is known to be fit.
         enable_leader_restore: Some(false),

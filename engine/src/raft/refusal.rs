@@ -1,6 +1,6 @@
 //! Carries "another version wrote this entry" past openraft, which turns every storage error into text.
 //!
-//! Opening the replica again cannot help with such an entry, and it is not damage. [`Group::open`](super::Group::open)
+//! Opening the replica again cannot help with such an entry, and it is not damage. `Group::start`
 //! returns the original error, and the node stops.
 
 use std::io;

@@ -41,5 +41,5 @@ mod trash;
 
 pub use identity::stored_cluster;
 pub use inspect::Inspector;
-pub use meta_replica::{flushed_catalog, stored_catalog};
+pub use meta_replica::stored_catalog;
 pub use node::{Node, NodeConfig, Seams, Stop, print_rows};

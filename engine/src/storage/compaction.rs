@@ -23,7 +23,7 @@ pub(crate) use self::survey::Survey;
 pub(crate) use self::widths::Widths;
 use super::FileId;
 use super::sst::FileMeta;
-use crate::types::{Sequence, TimeUnit};
+use crate::types::TimeUnit;
 
 /// The thresholds of compaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,23 +67,6 @@ pub(crate) const COSTLY_BYTES: u64 = 1 << 20;
 /// The [level](FileMeta::level) of the files that a strict compaction writes. A window with such a file is never merged
 /// with other small windows.
 pub(crate) const STRICT_LEVEL: u8 = 2;
-
-/// The next compaction that the files' metadata alone justify. Reads at `oldest` and later must remain possible.
-///
-/// A replica also surveys its files. Without a survey, dead versions are known only in a file that overlaps no other.
-pub fn pick<'a>(files: impl IntoIterator<Item = &'a FileMeta>, strategy: &Strategy, oldest: Sequence) -> Option<Pick> {
-    let files = Vec::from_iter(files);
-    let is_dead = |file: &FileMeta| {
-        let dead = size::Size::part_of(file, file.dead);
-        file.last_sequence <= oldest && dead.reaches(strategy.dead_percent, size::Size::of(file))
-    };
-    merges::pick(&files, strategy, merges::Leeway::default()).or_else(|| {
-        let mut files = files.iter().zip(overlap::neighbours(&files));
-        let (file, _) = files.find(|(file, neighbours)| neighbours.is_empty() && is_dead(file))?;
-        let window = strategy.window_of(file).saturating_mul(strategy.window);
-        Some(Pick { window, inputs: vec![file.id], is_split: false })
-    })
-}
 
 impl Strategy {
     /// The number of the window that `file` belongs to: that of its latest time.

@@ -166,8 +166,9 @@ impl Merge {
         self.plan.returned_schema()
     }
 
-    /// Every version with all columns, for a flush.
-    pub fn all_versions(
+    /// Every version with all columns, so that a test can see what is stored.
+    #[cfg(test)]
+    pub(super) fn all_versions(
         rules: &Arc<Rules>,
         memtables: impl IntoIterator<Item = Arc<Memtable>>,
         ssts: impl IntoIterator<Item = Arc<Sst>>,
@@ -176,7 +177,7 @@ impl Merge {
         Merge::new(Plan::whole_rows(Versions::All, rules, None, batch_rows), memtables, ssts)
     }
 
-    /// As [`Merge::all_versions`], for the keys in `range`.
+    /// Every version of the keys in `range`, with all columns, for a flush.
     pub(crate) fn versions_within(
         rules: &Arc<Rules>,
         memtables: impl IntoIterator<Item = Arc<Memtable>>,

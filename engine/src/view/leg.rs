@@ -125,21 +125,11 @@ impl Leg {
     /// key and sequence, which may be left out if they are not [needed](Leg::needs_keys). They are in the order of the keys, and of
     /// one key what was stands before what is. `appends` says that the feeder tells rows of one key apart by their sequence.
     ///
+    /// With `errors`, a row that cannot be computed is left out and counted there.
+    ///
     /// # Panics
     /// If these are not of one length, or a sign is neither.
-    pub fn run(
-        &self,
-        rows: &RecordBatch,
-        signs: &Int8Array,
-        keys: &[Key],
-        sequences: &[Sequence],
-        appends: bool,
-    ) -> Result<Delta, Failure> {
-        self.run_counting(rows, signs, keys, sequences, appends, None)
-    }
-
-    /// As [`Leg::run`]. With `errors`, a row that cannot be computed is left out and counted there.
-    pub(crate) fn run_counting(
+    pub(crate) fn run(
         &self,
         rows: &RecordBatch,
         signs: &Int8Array,
@@ -149,7 +139,7 @@ impl Leg {
         errors: Option<&mut Errors>,
     ) -> Result<Delta, Failure> {
         if let Some(mut combiner) = self.combiner() {
-            combiner.add_counting(rows, signs, errors)?;
+            combiner.add(rows, signs, errors)?;
             return Ok(combiner.finish());
         }
 
@@ -227,11 +217,7 @@ impl Leg {
 
 impl Combiner<'_> {
     /// Adds a page of changes. The arguments are those of [`Leg::run`].
-    pub fn add(&mut self, rows: &RecordBatch, signs: &Int8Array) -> Result<(), Failure> {
-        self.add_counting(rows, signs, None)
-    }
-
-    pub(crate) fn add_counting(
+    pub(crate) fn add(
         &mut self,
         rows: &RecordBatch,
         signs: &Int8Array,

@@ -112,7 +112,7 @@ impl View {
         let signs: Int8Array = changes.iter().map(|(_, change)| Some(change.sign)).collect();
         let sequences: Vec<Sequence> = changes.iter().map(|(_, change)| change.sequence).collect();
         let keys: Vec<Key> = changes.iter().map(|(key, _)| key.clone()).collect();
-        leg.run(&rows, &signs, &keys, &sequences, self.appends)
+        leg.run(&rows, &signs, &keys, &sequences, self.appends, None)
     }
 
     fn put(&self, store: &mut Store, folded: &Folded) {
@@ -486,7 +486,7 @@ fn a_plan_of_another_view_is_refused() {
     let views = ["filter", "project", "group", "global", "decimals"].map(view);
     for (at, of) in views.iter().enumerate() {
         for (other, plan) in views.iter().enumerate() {
-            let made = Program::new(&table(of), &plan.plan);
+            let made = Program::new(&table(of), &plan.plan, None);
             assert_eq!(made.is_ok(), at == other, "{} by {}", of.query, plan.query);
         }
     }

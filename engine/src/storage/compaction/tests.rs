@@ -1,8 +1,8 @@
 //! Golden scripts: `testscripts/compaction/*`. Files are defined and the choice is printed.
 //!
-//! - `unit UNIT`, `strategy [window=N] [active=N] [inactive=N] [small=N] [inputs=N] [output=BYTES] [strict=0|1] [dead=PERCENT]
-//!   [oldest=SEQUENCE]`: what is not named stays
-//! - `file ID keys=FIRST..LAST times=FIRST..LAST bytes=N [level=N] [rows=N] [dead=N] [sequence=N]`: times in units of the TIME INDEX; none: no TIME INDEX.
+//! - `unit UNIT`, `strategy [window=N] [active=N] [inactive=N] [small=N] [inputs=N] [output=BYTES] [strict=0|1]`: what is
+//!   not named stays
+//! - `file ID keys=FIRST..LAST times=FIRST..LAST bytes=N [level=N] [rows=N] [sequence=N]`: times in units of the TIME INDEX; none: no TIME INDEX.
 //!   By default a row has one byte
 //! - `drop ID ..`
 //! - `runs`: how all files are cut into runs
@@ -15,11 +15,14 @@ mod growth;
 
 use std::collections::BTreeMap;
 use std::error::Error as StdError;
+use std::sync::Arc;
 
 use goldenscript::{ArgumentConsumer, Context};
 
 use super::*;
-use crate::types::{Key, Sequence};
+use crate::storage::rules::Rules;
+use crate::storage::tests::column;
+use crate::types::{ColumnType, Key, Schema, Sequence};
 
 #[test]
 fn scripts() {
@@ -32,7 +35,6 @@ struct Script {
     /// None: inferred at each pick.
     window: Option<i64>,
     strategy: Strategy,
-    oldest: Sequence,
 }
 
 impl Default for Script {
@@ -47,7 +49,7 @@ impl Default for Script {
             output_bytes: 1_000,
             dead_percent: 50,
         };
-        Script { files: BTreeMap::new(), unit: TimeUnit::Second, window: None, strategy, oldest: Sequence(0) }
+        Script { files: BTreeMap::new(), unit: TimeUnit::Second, window: None, strategy }
     }
 }
 
@@ -74,8 +76,6 @@ impl goldenscript::Runner for Script {
                 strategy.small_files = number(&mut args, "small")?.unwrap_or(strategy.small_files);
                 strategy.max_inputs = number(&mut args, "inputs")?.unwrap_or(strategy.max_inputs);
                 strategy.output_bytes = number(&mut args, "output")?.unwrap_or(strategy.output_bytes);
-                strategy.dead_percent = number(&mut args, "dead")?.unwrap_or(strategy.dead_percent);
-                self.oldest = number(&mut args, "oldest")?.map_or(self.oldest, Sequence);
                 strategy.is_strict = number(&mut args, "strict")?.map_or(strategy.is_strict, |strict: u8| strict == 1);
                 String::new()
             }
@@ -115,9 +115,27 @@ impl goldenscript::Runner for Script {
 }
 
 impl Script {
+    /// The next merge of a tree whose versions are all still read. `aging` tests the tasks that free garbage.
     fn pick(&self) -> Option<Pick> {
         let window = self.window.unwrap_or_else(|| inferred_window(self.files.values(), self.unit));
-        pick(self.files.values(), &Strategy { window, ..self.strategy.clone() }, self.oldest)
+        let schema = Schema::new(1, vec![column(1, "host", ColumnType::String)], &["host".to_string()], None).unwrap();
+        let tree = Tree {
+            files: self.files.values().collect(),
+            damaged: Vec::new(),
+            widths: &BTreeMap::new(),
+            dropped: BTreeMap::new(),
+            rules: &Rules::of(Arc::new(schema)),
+            oldest: Sequence(0),
+            survey: &Survey::default(),
+            room: u64::MAX,
+            asked_at: None,
+            shares_windows: false,
+            may_weigh: false,
+        };
+        match tree.next(&Strategy { window, ..self.strategy.clone() })? {
+            Task::Merge(pick) => Some(pick),
+            other => panic!("{other:?} frees garbage, and there is none"),
+        }
     }
 
     /// The keys at the ends of the inputs are dealt out to the outputs in order.
@@ -139,7 +157,7 @@ impl Script {
                 first_time: inputs.iter().map(|file| file.first_time).min().unwrap(),
                 last_time: inputs.iter().map(|file| file.last_time).max().unwrap(),
                 bytes: bytes / outputs,
-                rows: inputs.iter().map(|file| file.rows - file.dead).sum::<u64>().div_ceil(outputs),
+                rows: inputs.iter().map(|file| file.rows).sum::<u64>().div_ceil(outputs),
                 dead: 0,
                 level: 1,
                 ..inputs[0].clone()
@@ -175,7 +193,7 @@ fn file(args: &mut ArgumentConsumer<'_>) -> Result<FileMeta, Box<dyn StdError>> 
         first_sequence: sequence,
         last_sequence: sequence,
         rows: number(args, "rows")?.unwrap_or(bytes),
-        dead: number(args, "dead")?.unwrap_or(0),
+        dead: 0,
         bytes,
         level: number(args, "level")?.unwrap_or(0),
         checksum: 0,

@@ -68,7 +68,7 @@ fn combined_pages_give_the_delta_of_one_page() {
         for page in changes.chunks(13) {
             let rows: Vec<&[Value]> = page.iter().map(|change| &change.row[..]).collect();
             let signs: Int8Array = page.iter().map(|change| Some(change.sign)).collect();
-            combiner.add(&batch(&rows, view.program.leg(0).columns()), &signs).unwrap();
+            combiner.add(&batch(&rows, view.program.leg(0).columns()), &signs, None).unwrap();
         }
         assert_eq!(combiner.finish().rows, view.delta(0, &changes).unwrap().rows, "{name}");
     }

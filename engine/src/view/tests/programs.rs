@@ -43,7 +43,7 @@ impl View {
         key.insert(0, part);
         let schema = Schema::of_view(self.schema.columns().to_vec(), &key);
         let view = ViewDef::new(self.query.to_string(), PlanVersion::CURRENT, Vec::new());
-        let program = Program::new(&table(&schema, Some(Box::new(view))), &self.plan).unwrap();
+        let program = Program::new(&table(&schema, Some(Box::new(view))), &self.plan, None).unwrap();
         View { program, schema, ..self }
     }
 }
@@ -285,7 +285,7 @@ fn made(
     let columns = (1..).zip(shown.iter().chain(hidden)).map(column).collect();
     let key: Vec<String> = key.iter().map(ToString::to_string).collect();
     let schema = Schema::of_view(columns, &key);
-    let program = Program::new(&table(&schema, None), &plan).unwrap();
+    let program = Program::new(&table(&schema, None), &plan, None).unwrap();
     View { program, plan, schema, shown: (0..shown.len()).collect(), appends: false, query }
 }
 
