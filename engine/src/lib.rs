@@ -65,8 +65,8 @@
 //!
 //! `INSERT INTO flights VALUES (..)`, from the client to the files.
 //!
-//! 1. [`Session::execute`](frontend::Session::execute) parses the text with `sql::parse_full` and sets the deadline.
-//!    `Session::run_full` dispatches the `sql::FullStatement`, most kinds through `Session::run`. If a cached table definition
+//! 1. [`Session::execute`](frontend::Session::execute) parses the text with `sql::parse` and sets the deadline.
+//!    `Session::run` dispatches the `sql::Statement`. If a cached table definition
 //!    turns out to be stale, `Session::again_if_changed` restarts the statement, provided that it has written nothing.
 //! 2. `Session::insert_statement` looks up the table with `Routes::table`. On a cache miss it asks the leader of meta, which
 //!    answers in `meta::Service::handle` after a ReadIndex.

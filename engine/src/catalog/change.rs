@@ -26,7 +26,7 @@ pub enum ClusterChange {
     KeepNode(NodeId),
     /// `ADMIN REBALANCE`
     Rebalance,
-    /// `ADMIN RECOVER WITHOUT NODES n, .. [ACCEPT DATA LOSS]`. The frontend carries it out, and meta refuses it.
+    /// Retired. Meta refuses it.
     #[non_exhaustive]
     Recover {
         /// The nodes whose replicas are lost.
@@ -44,7 +44,7 @@ pub enum ClusterChange {
         /// The schema that it has applied.
         schema_version: u64,
     },
-    /// `REFILL MATERIALIZED VIEW CONCURRENTLY name [WITH (regions = n)]`. The frontend turns it into `AddSuccessor`.
+    /// Retired. Meta refuses it.
     #[non_exhaustive]
     RefillConcurrently {
         /// The view.
@@ -52,7 +52,7 @@ pub enum ClusterChange {
         /// Its new number of regions, if any.
         regions: Option<u32>,
     },
-    /// `CREATE OR REPLACE MATERIALIZED VIEW ..`. The frontend turns it into `AddSuccessor`.
+    /// Retired. Meta refuses it.
     #[non_exhaustive]
     ReplaceView {
         /// The new definition.
@@ -66,7 +66,7 @@ pub enum ClusterChange {
         /// The new view.
         table: Box<CreateTable>,
     },
-    /// As `Recover`, with the clause `WITH EMPTY REGIONS`.
+    /// Retired. Meta refuses it.
     #[non_exhaustive]
     RecoverWithEmptyRegions {
         /// The nodes whose replicas are lost.
@@ -164,7 +164,7 @@ impl ClusterChange {
     }
 }
 
-/// The clauses of a view's statement. Its query and expressions are SQL text, as everywhere in the catalog.
+/// The clauses of a view's statement as SQL text, in the retired [`ClusterChange::ReplaceView`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct WrittenView {

@@ -349,8 +349,7 @@ mod tests {
             .execute("CREATE TABLE t (k INT PRIMARY KEY, s STRING, d DECIMAL(9, 2), ts TIMESTAMP(6))")
             .await
             .unwrap();
-        let prepared =
-            |sql: &str| crate::sql::parse_prepared(crate::sql::tokenize(sql).unwrap()).unwrap().into_base().unwrap();
+        let prepared = |sql: &str| crate::sql::parse_prepared(crate::sql::tokenize(sql).unwrap()).unwrap();
         let query = |sql: &str| match prepared(sql) {
             Statement::Query(query) => query,
             other => panic!("{other:?}"),

@@ -27,22 +27,16 @@ use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::meta::MetaAnswer;
 use crate::protocol::region::{ReplicaStatus, ViewChange};
 use crate::protocol::{ProcedureRef, Request, Response};
+use crate::sql::Recovery;
 use crate::task::join_all;
 use crate::types::{NodeId, ProcedureId, RegionId};
 
 /// The longest wait for a replica that is being opened. It is also at most a quarter of the statement's timeout.
 const OPENING_MAX: Duration = Duration::from_secs(30);
 
-/// The clauses of the statement.
-pub(super) struct Recovery<'a> {
-    pub without: &'a BTreeSet<NodeId>,
-    pub accepts_loss: bool,
-    pub starts_empty: bool,
-}
-
 impl Session {
-    pub(super) async fn recover(&self, recovery: Recovery<'_>, deadline: Deadline) -> Result<Output> {
-        let Recovery { without, accepts_loss, starts_empty } = recovery;
+    pub(super) async fn recover(&self, recovery: &Recovery, deadline: Deadline) -> Result<Output> {
+        let &Recovery { ref without, starts_empty, accepts_loss } = recovery;
         let routes = self.frontend().routes();
         let nodes = living_nodes(routes, without, deadline).await?;
         let soon = || Instant::now() + (deadline.left() / 4).min(OPENING_MAX);

@@ -8,17 +8,17 @@ use futures::future::BoxFuture;
 use super::deadline::Deadline;
 use super::route::mismatch;
 use super::{Frontend, Output, Session};
-use crate::catalog::{ClusterChange, CreateTable, TableDef, WrittenView};
+use crate::catalog::{ClusterChange, CreateTable, TableDef};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::full::FullRequest;
 use crate::protocol::meta::{MetaAnswer, MetaRequest, ViewStatus};
-use crate::sql::{self, Statement, create_statement, redefine_view, restated};
+use crate::sql::{self, CreateView, Statement, create_statement, redefine_view, restated};
 use crate::task::try_join_all;
 use crate::types::{RegionId, TableId};
 
 impl Session {
-    pub(super) async fn replace_view(&self, view: &WrittenView, deadline: Deadline) -> Result<Output> {
-        let table = self.frontend().resolve_view(&view.parse()?, deadline).await?;
+    pub(super) async fn replace_view(&self, view: &CreateView, deadline: Deadline) -> Result<Output> {
+        let table = self.frontend().resolve_view(view, deadline).await?;
         let replacement = Box::pin(self.check_replacement_for_sinks(view, &table.schema, deadline)).await?;
         let table = CreateTable { schema: table.schema.with_replacement(replacement), ..table };
         self.start_successor(None, table, deadline).await

@@ -50,8 +50,6 @@ enum Occasion {
 
 impl Session {
     pub(super) async fn run_sink(&self, statement: &SinkStatement, deadline: Deadline) -> Result<Output> {
-        let class = statement.class();
-        self.require(class.role, class.name, deadline).await?;
         let (frontend, name) = (self.frontend(), &statement.name);
         match statement.verb {
             SinkVerb::Create(ref sink) => {

@@ -9,14 +9,14 @@ use super::psql::CatalogQuery;
 use super::settings;
 use super::words::{Words, is_space};
 use crate::error::Invalid;
-use crate::sql::{self, FullStatement, Setting, Statement};
+use crate::sql::{self, Setting, Statement};
 
 /// One statement of a client.
 #[derive(Debug)]
 pub(super) enum Command {
     /// The text has no statement.
     Empty,
-    Engine(FullStatement),
+    Engine(Statement),
     Transaction(Control),
     /// SET or RESET of a setting of the port. `value` is none for its default.
     Set {
@@ -101,7 +101,7 @@ fn own(words: &mut Words) -> Outcome<Option<Command>> {
     } else if words.take("RESET ALL") {
         Command::ResetAll
     } else if words.take("RESET read_staleness") {
-        Command::Engine(FullStatement::Base(Statement::Set(Setting::ReadStaleness(Default::default()))))
+        Command::Engine(Statement::Set(Setting::ReadStaleness(Default::default())))
     } else if words.take("RESET") {
         Command::Set { name: setting_name(words)?, value: None }
     } else if words.take_any(&["DEALLOCATE PREPARE", "DEALLOCATE"]) {

@@ -19,7 +19,7 @@ use super::failure::{Failure, OUTCOME_UNKNOWN, Outcome};
 use super::wire::Incoming;
 use crate::access::Role;
 use crate::error::{Error, Invalid};
-use crate::sql::{FullStatement, Statement};
+use crate::sql::Statement;
 
 /// A message is parsed in pieces of this size, so that a large one does not become rows all at once.
 const PIECE_BYTES: usize = 64 << 10;
@@ -34,7 +34,7 @@ impl Connection<'_> {
     }
 
     async fn copy_to(&mut self, query: Statement, format: &Format) -> Outcome<u64> {
-        let mut cursor = self.statement(FullStatement::Base(query)).await?.expect("a query has rows");
+        let mut cursor = self.statement(query).await?.expect("a query has rows");
         let names: Vec<String> = cursor.columns.iter().map(|column| column.name.clone()).collect();
         let are_quoted = format.force_quote.among(&names)?;
         self.wire.send(&CopyOutResponse::new(0, names.len() as i16, vec![0; names.len()]))?;

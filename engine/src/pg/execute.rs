@@ -18,7 +18,7 @@ use super::failure::{Failure, OUTCOME_UNKNOWN, Outcome, notice};
 use super::psql::Catalog;
 use crate::error::{Error, Invalid};
 use crate::frontend::{RowStream, Streamed};
-use crate::sql::{Effect, FullStatement, Setting, Statement};
+use crate::sql::{Effect, Setting, Statement};
 
 impl Connection<'_> {
     /// Starts `command`. One with rows returns its cursor. Any other runs to its end, and its completion is sent.
@@ -92,7 +92,7 @@ impl Connection<'_> {
     }
 
     /// Runs a statement of the engine. One without rows gets its completion.
-    pub async fn statement(&mut self, mut statement: FullStatement) -> Outcome<Option<Cursor>> {
+    pub async fn statement(&mut self, mut statement: Statement) -> Outcome<Option<Cursor>> {
         let names = self.adapt(&mut statement);
         let class = statement.class();
         if class.changes_data() {
@@ -117,17 +117,17 @@ impl Connection<'_> {
     }
 
     /// Prepares a query for the engine, and returns the names of its columns.
-    pub fn adapt(&self, statement: &mut FullStatement) -> Names {
+    pub fn adapt(&self, statement: &mut Statement) -> Names {
         match statement {
-            FullStatement::Base(Statement::Query(query)) => adapt(query, &self.settings, self.cancel.key.0),
+            Statement::Query(query) => adapt(query, &self.settings, self.cancel.key.0),
             _ => Names::default(),
         }
     }
 
-    async fn run_statement(&mut self, statement: &FullStatement) -> Outcome<Streamed> {
+    async fn run_statement(&mut self, statement: &Statement) -> Outcome<Streamed> {
         self.session.set_view_reads(Some(self.settings.view_reads()));
         let before = self.session.last_statement();
-        let running = self.session.stream_full(statement, statement.patience(self.settings.timeout()));
+        let running = self.session.stream(statement, statement.patience(self.settings.timeout()));
         // Meta would go on with the procedure, and a check must resume the view that it has paused.
         if matches!(statement.class().effect, Effect::Defines | Effect::Checks) {
             return Ok(running.await?);
@@ -162,7 +162,7 @@ impl Connection<'_> {
     async fn reset_settings(&mut self) -> Outcome<()> {
         self.settings.reset();
         let fresh_reads = Statement::Set(Setting::ReadStaleness(Duration::ZERO));
-        self.run_statement(&FullStatement::Base(fresh_reads)).await.map(drop)
+        self.run_statement(&fresh_reads).await.map(drop)
     }
 }
 

@@ -25,7 +25,6 @@ use super::failure::{Failure, Outcome};
 use super::parameter::{Constant, Parameter, bind, number_of};
 use super::template::Templates;
 use crate::error::Invalid;
-use crate::sql::FullStatement::Base;
 use crate::sql::{self, ParameterTypes};
 
 /// Maximum number of prepared statements of a connection. Their texts may have `pg_message_bytes` together.
@@ -146,7 +145,7 @@ impl Connection<'_> {
         let has_rows = command.has_rows();
 
         let inferred = match command {
-            Command::Engine(Base(statement)) if (0..count).any(|at| declared(at).is_none()) => {
+            Command::Engine(statement) if (0..count).any(|at| declared(at).is_none()) => {
                 self.session.parameter_types(&statement, self.settings.timeout()).await?
             }
             _ => ParameterTypes::default(),
@@ -221,11 +220,11 @@ impl Connection<'_> {
     fn command(&mut self, statement: &Statement, constants: &[Constant]) -> Outcome<Command> {
         let most_bytes = self.message_bytes.saturating_mul(4);
         if let Some(bound) = self.prepared.templates.bind(&statement.text, constants, most_bytes) {
-            return Ok(Command::Engine(Base(bound)));
+            return Ok(Command::Engine(bound));
         }
         let tokens = single(&statement.text)?;
         let command = Command::parse(bind(&tokens, constants, most_bytes)?, Parameters::Bound)?;
-        if let Command::Engine(Base(parsed)) = &command {
+        if let Command::Engine(parsed) = &command {
             self.prepared.templates.add(&statement.text, &tokens, constants, parsed);
         }
         Ok(command)
@@ -250,9 +249,9 @@ impl Connection<'_> {
         self.block.check()?;
         let samples: Vec<Constant> = statement.parameters.iter().map(|parameter| parameter.sample()).collect();
         Ok(match self.command(statement, &samples)? {
-            Command::Engine(mut statement @ Base(sql::Statement::Query(_))) => {
+            Command::Engine(mut statement @ sql::Statement::Query(_)) => {
                 let names = self.adapt(&mut statement);
-                let Base(sql::Statement::Query(query)) = statement else { unreachable!("it stays a query") };
+                let sql::Statement::Query(query) = statement else { unreachable!("it stays a query") };
                 let schema = self.session.columns(&query, self.settings.timeout()).await?;
                 Some(Column::all(&schema, &names)?)
             }

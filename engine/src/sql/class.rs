@@ -1,6 +1,6 @@
 //! What a port must know about a statement before it runs it.
 
-use super::{FullStatement, JobVerb, SinkStatement, SinkVerb, Statement};
+use super::{JobVerb, Recovery, SinkStatement, SinkVerb, Statement};
 use crate::access::{Role, UserChange};
 use crate::catalog::ClusterChange;
 
@@ -42,19 +42,8 @@ impl Class {
     }
 }
 
-impl FullStatement {
-    /// The statement's class.
-    pub fn class(&self) -> Class {
-        match self {
-            FullStatement::Base(statement) => statement.class(),
-            FullStatement::SetViewReads { .. } => Class { name: "SET", role: Role::ReadOnly, effect: Effect::Waits },
-            FullStatement::Sink(statement) => statement.class(),
-        }
-    }
-}
-
 impl SinkStatement {
-    pub(crate) fn class(&self) -> Class {
+    fn class(&self) -> Class {
         let name = match self.verb {
             SinkVerb::Wait { .. } => return Class { name: "WAIT", role: Role::ReadOnly, effect: Effect::Waits },
             SinkVerb::Create(_) => "CREATE SINK",
@@ -74,6 +63,7 @@ impl Statement {
     pub fn class(&self) -> Class {
         use {Effect::*, Role::*};
         let (name, role, effect) = match self {
+            Statement::Sink(statement) => return statement.class(),
             Statement::Query(_) => ("SELECT", ReadOnly, Reads),
             Statement::Explain(_) => ("EXPLAIN", ReadOnly, Reads),
             Statement::Describe { .. } => ("DESCRIBE", ReadOnly, Reads),
@@ -94,12 +84,8 @@ impl Statement {
             Statement::AlterTable(_) => ("ALTER TABLE", ReadWrite, Defines),
             Statement::TruncateTable { .. } => ("TRUNCATE TABLE", ReadWrite, Defines),
             Statement::DropTable { .. } => ("DROP TABLE", ReadWrite, Defines),
-            Statement::CreateView(_) | Statement::ChangeCluster(ClusterChange::ReplaceView { .. }) => {
-                ("CREATE MATERIALIZED VIEW", ReadWrite, Defines)
-            }
-            Statement::RefillView { .. }
-            | Statement::RepartitionView { .. }
-            | Statement::ChangeCluster(ClusterChange::RefillConcurrently { .. }) => {
+            Statement::CreateView(_) | Statement::ReplaceView(_) => ("CREATE MATERIALIZED VIEW", ReadWrite, Defines),
+            Statement::RefillView { .. } | Statement::RepartitionView { .. } | Statement::RefillConcurrently { .. } => {
                 ("REFILL MATERIALIZED VIEW", ReadWrite, Defines)
             }
             Statement::DropView { .. } => ("DROP MATERIALIZED VIEW", ReadWrite, Defines),
@@ -112,16 +98,14 @@ impl Statement {
             Statement::CheckView { .. }
             | Statement::CheckIndex { .. }
             | Statement::Checksum { .. }
-            | Statement::ChangeCluster(
-                ClusterChange::Recover { accepts_loss: false, .. }
-                | ClusterChange::RecoverWithEmptyRegions { accepts_loss: false, .. },
-            ) => ("ADMIN", Admin, Checks),
+            | Statement::Recover(Recovery { accepts_loss: false, .. }) => ("ADMIN", Admin, Checks),
             Statement::ChangeCluster(ClusterChange::SetReplicas { is_view, .. }) => {
                 (if *is_view { "ALTER MATERIALIZED VIEW" } else { "ALTER TABLE" }, ReadWrite, Defines)
             }
-            Statement::Admin { .. } | Statement::ChangeCluster(_) | Statement::MoveReplica { .. } => {
-                ("ADMIN", Admin, Defines)
-            }
+            Statement::Admin { .. }
+            | Statement::ChangeCluster(_)
+            | Statement::Recover(_)
+            | Statement::MoveReplica { .. } => ("ADMIN", Admin, Defines),
             Statement::User { change: UserChange::Create { .. }, .. } => ("CREATE USER", Admin, Defines),
             Statement::User { change: UserChange::Alter { .. }, .. } => ("ALTER USER", Admin, Defines),
             Statement::User { change: UserChange::Drop { .. }, .. } => ("DROP USER", Admin, Defines),

@@ -19,7 +19,6 @@ mod compat;
 mod create;
 mod definition;
 mod error;
-mod full;
 mod label;
 pub(crate) mod lookup;
 mod meter;
@@ -39,6 +38,7 @@ mod values;
 mod view;
 pub(crate) mod visit;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use datafusion::sql::sqlparser::ast;
@@ -57,12 +57,11 @@ pub use create::{ColumnDef, CreateTable, Partition};
 pub use definition::{create_index_statements, create_statement, create_statement_with_replicas, quote_name};
 pub(crate) use definition::{default_text, indexed_columns, shown_columns};
 pub use error::invalid;
-pub use full::FullStatement;
 pub(crate) use label::is_labelled;
 pub(crate) use meter::{Meter, array_bytes};
 pub use names::{nearest, suggest};
 pub use parameters::ParameterTypes;
-pub use parser::{parse, parse_full, redact};
+pub use parser::{parse, redact};
 pub(crate) use parser::{parse_prepared, parse_tokens, tokenize};
 pub use planner::{Evaluator, Planner, TARGET, Tables};
 pub use postgres::groups::with_determined_groups;
@@ -107,6 +106,8 @@ pub enum Statement {
     },
     /// `CREATE MATERIALIZED VIEW ..`
     CreateView(Box<CreateView>),
+    /// `CREATE OR REPLACE MATERIALIZED VIEW ..`
+    ReplaceView(Box<CreateView>),
     /// `DROP MATERIALIZED VIEW [IF EXISTS] name [CASCADE]`
     DropView {
         /// The view.
@@ -121,6 +122,15 @@ pub enum Statement {
         /// The view.
         name: String,
     },
+    /// `REFILL MATERIALIZED VIEW CONCURRENTLY name [WITH (regions = n)]`
+    RefillConcurrently {
+        /// The view.
+        name: String,
+        /// Its new number of regions, if any.
+        regions: Option<u32>,
+    },
+    /// CREATE, ALTER, DROP, PAUSE, RESUME, REFILL or WAIT FOR of a sink.
+    Sink(SinkStatement),
     /// `CREATE INDEX [IF NOT EXISTS] name ON table (columns)`
     CreateIndex {
         /// Its name.
@@ -239,8 +249,10 @@ pub enum Statement {
     },
     /// `SHOW USERS`
     ShowUsers,
-    /// `ALTER .. SET (replicas = n)`, `ADMIN REMOVE NODE n`, `CREATE OR REPLACE MATERIALIZED VIEW ..` and the like
+    /// `ALTER .. SET (replicas = n)`, `ADMIN REMOVE NODE n`, `ADMIN KEEP NODE n` or `ADMIN REBALANCE`
     ChangeCluster(ClusterChange),
+    /// `ADMIN RECOVER ..`
+    Recover(Recovery),
     /// `REFILL MATERIALIZED VIEW name WITH (regions = n)`
     RepartitionView {
         /// The view.
@@ -254,12 +266,39 @@ impl Statement {
     /// The time that it may take where others have `usual`: one that waits says for how long. (A second more, for its answer.)
     pub fn patience(&self, usual: Duration) -> Duration {
         match self {
-            Statement::WaitFor { timeout: Some(timeout), .. } | Statement::Flush { timeout: Some(timeout), .. } => {
-                usual.max(*timeout + Duration::from_secs(1))
+            Statement::WaitFor { timeout: Some(timeout), .. }
+            | Statement::Flush { timeout: Some(timeout), .. }
+            | Statement::Sink(SinkStatement { verb: SinkVerb::Wait { timeout: Some(timeout) }, .. }) => {
+                usual.max(timeout.saturating_add(Duration::from_secs(1)))
             }
             _ => usual,
         }
     }
+
+    /// Whether it changes a setting of its session.
+    pub fn is_setting(&self) -> bool {
+        matches!(self, Statement::Set(_))
+    }
+
+    /// The view that it gives a successor.
+    pub fn replaced_view(&self) -> Option<&String> {
+        match self {
+            Statement::ReplaceView(view) => Some(&view.name),
+            Statement::RefillConcurrently { name, .. } => Some(name),
+            _ => None,
+        }
+    }
+}
+
+/// `ADMIN RECOVER WITHOUT NODES n, .. [WITH EMPTY REGIONS] [ACCEPT DATA LOSS]`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recovery {
+    /// The nodes whose replicas are lost.
+    pub without: BTreeSet<NodeId>,
+    /// Whether a region without a surviving replica starts empty.
+    pub starts_empty: bool,
+    /// False: the statement only reports.
+    pub accepts_loss: bool,
 }
 
 /// What an administrator may ask for that happens by itself sooner or later.

@@ -32,8 +32,7 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
 use super::compat::refused::{self, refuse};
 use super::names::{nearest, suggest};
-use super::{Change, FullStatement, Insert, JobVerb, Source, Statement, Values, setting};
-use crate::catalog::ClusterChange;
+use super::{Change, Insert, JobVerb, Source, Statement, Values, setting};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::visit::visit;
 use crate::types::SourceControl;
@@ -46,13 +45,8 @@ pub use user::redact;
 /// How long a statement may be. What it is parsed to takes a hundred times the memory.
 const TEXT_BYTES: usize = 4 << 20;
 
-/// The one statement in `sql`, which must be one of the released kinds.
-pub fn parse(sql: &str) -> Result<Statement> {
-    parse_full(sql)?.into_base()
-}
-
 /// The one statement in `sql`.
-pub fn parse_full(sql: &str) -> Result<FullStatement> {
+pub fn parse(sql: &str) -> Result<Statement> {
     parse_tokens(tokenize(sql)?)
 }
 
@@ -71,7 +65,7 @@ pub(crate) fn tokenize(sql: &str) -> Result<Vec<TokenWithSpan>> {
 }
 
 /// The one statement in `tokens`.
-pub(crate) fn parse_tokens(tokens: Vec<TokenWithSpan>) -> Result<FullStatement> {
+pub(crate) fn parse_tokens(tokens: Vec<TokenWithSpan>) -> Result<Statement> {
     let parameter = tokens.iter().find(|token| matches!(token.token, Token::Placeholder(_))).map(ToString::to_string);
     match parameter {
         Some(name) if user::statement(&tokens).is_none() => {
@@ -87,10 +81,10 @@ pub(crate) fn parse_tokens(tokens: Vec<TokenWithSpan>) -> Result<FullStatement> 
 }
 
 /// As [`parse_tokens`], for a statement that may have parameters. Such a statement can be described, but not run.
-pub(crate) fn parse_prepared(mut tokens: Vec<TokenWithSpan>) -> Result<FullStatement> {
+pub(crate) fn parse_prepared(mut tokens: Vec<TokenWithSpan>) -> Result<Statement> {
     // First, because the other checks quote the tokens that they refuse.
     if let Some(statement) = user::statement(&tokens) {
-        return statement.map(FullStatement::Base);
+        return statement;
     }
     tokens::respell(&mut tokens);
     let checked = refuse_torn(&tokens).and_then(|()| depth::limit(&tokens));
@@ -100,11 +94,10 @@ pub(crate) fn parse_prepared(mut tokens: Vec<TokenWithSpan>) -> Result<FullState
         .map_err(|err| foreign::edit(&parser.into_tokens()).unwrap_or(err))
 }
 
-fn whole_statement(parser: &mut Parser) -> Result<FullStatement> {
+fn whole_statement(parser: &mut Parser) -> Result<Statement> {
     let statement = match sink::statement(parser)? {
-        Some(statement) => FullStatement::Sink(statement),
-        None if parser.parse_keyword(Keyword::SET) => set(parser)?,
-        None => FullStatement::Base(statement(parser)?),
+        Some(statement) => Statement::Sink(statement),
+        None => statement(parser)?,
     };
     let _ = parser.consume_token(&Token::SemiColon);
     match parser.peek_token() {
@@ -216,9 +209,7 @@ fn statement(parser: &mut Parser) -> Result<Statement> {
                 return Err(unsupported(format!("EXPLAIN {option}"), "write EXPLAIN and the statement"));
             }
             match statement(parser)? {
-                Statement::ChangeCluster(ClusterChange::ReplaceView { view }) => {
-                    Ok(Statement::Explain(Box::new(Statement::CreateView(Box::new(view.parse()?)))))
-                }
+                Statement::ReplaceView(view) => Ok(Statement::Explain(Box::new(Statement::CreateView(view)))),
                 Statement::Insert(Insert { source: Source::Values(_), .. }) => {
                     Err(unsupported("EXPLAIN of INSERT .. VALUES", "it reads nothing"))
                 }
@@ -264,7 +255,7 @@ fn statement(parser: &mut Parser) -> Result<Statement> {
         }
         Keyword::SET => {
             parser.next_token();
-            set(parser)?.into_base()
+            set(parser)
         }
         Keyword::SELECT | Keyword::WITH | Keyword::VALUES | Keyword::FROM => query(parser),
         Keyword::INSERT => match parser.parse_statement().map_err(syntax)? {
@@ -645,7 +636,7 @@ fn has_window(expr: &ast::Expr) -> bool {
 }
 
 /// `SET name {= | TO} {'text' | number | DEFAULT}`
-fn set(parser: &mut Parser) -> Result<FullStatement> {
+fn set(parser: &mut Parser) -> Result<Statement> {
     let name = fold(&parser.parse_identifier().map_err(syntax)?);
     if !parser.consume_token(&Token::Eq) && !parser.parse_keyword(Keyword::TO) {
         return Err(expected("= and a value", &parser.peek_token()));

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::Statement;
 use super::names::suggest_option;
-use super::{FullStatement, Statement};
 use crate::error::{Error, Invalid, Result};
 use crate::types::{ViewReads, parse_duration_ms};
 
@@ -13,6 +13,8 @@ pub enum Setting {
     /// `read_staleness = '500ms'`: the rows of queries may be those of so long ago, and come from any replica. `'0'` and
     /// DEFAULT: those of now, from the leader. What UPDATE, DELETE and INSERT read is always that.
     ReadStaleness(Duration),
+    /// `view_reads = ..`. None stands for DEFAULT: the node's option applies.
+    ViewReads(Option<ViewReads>),
 }
 
 pub(super) const READ_STALENESS: &str = "read_staleness";
@@ -21,13 +23,13 @@ const VIEW_READS: &str = "view_reads";
 const NAMES: [&str; 2] = [READ_STALENESS, VIEW_READS];
 
 /// The statement that sets `name` to `value`. None stands for DEFAULT.
-pub(super) fn statement(name: &str, value: Option<&str>) -> Result<FullStatement> {
+pub(super) fn statement(name: &str, value: Option<&str>) -> Result<Statement> {
     match name {
         READ_STALENESS => {
             let staleness = value.map_or(Ok(Duration::ZERO), duration)?;
-            Ok(FullStatement::Base(Statement::Set(Setting::ReadStaleness(staleness))))
+            Ok(Statement::Set(Setting::ReadStaleness(staleness)))
         }
-        VIEW_READS => Ok(FullStatement::SetViewReads { mode: value.map(view_reads).transpose()? }),
+        VIEW_READS => Ok(Statement::Set(Setting::ViewReads(value.map(view_reads).transpose()?))),
         other => {
             let known = suggest_option(other, NAMES);
             Err(Error::invalid(Invalid::UnknownOption, format!("a session has no setting {other:?}{known}")))

@@ -19,7 +19,6 @@ const VIEW_OPTIONS: [&str; 3] = ["replicas", "fill_chunk_rows", "fill_rate_limit
 
 /// A statement about one sink.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct SinkStatement {
     /// The sink.
     pub name: String,
@@ -29,32 +28,26 @@ pub struct SinkStatement {
 
 /// What a [`SinkStatement`] does.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the fields are the clauses of their names")]
 pub enum SinkVerb {
     /// `CREATE SINK`
     Create(CreateSink),
     /// `DROP SINK [IF EXISTS]`
-    #[non_exhaustive]
     Drop { if_exists: bool },
     /// `PAUSE SINK`
     Pause,
     /// `RESUME SINK`
     Resume,
     /// `REFILL SINK .. [WITH (reuse_topic = ..)]`
-    #[non_exhaustive]
     Refill { reuse_topic: Option<bool> },
     /// `WAIT FOR SINK .. [TIMEOUT ..]`
-    #[non_exhaustive]
     Wait { timeout: Option<Duration> },
     /// `ALTER SINK .. SET (accept_retention = ..)`
-    #[non_exhaustive]
     Alter { accept_retention: bool },
 }
 
 /// A `CREATE SINK` as written. It displays as SQL.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct CreateSink {
     /// The sink.
     pub name: String,

@@ -79,10 +79,7 @@ impl super::Statement {
         let visitor = &mut Erased(visitor);
         match self {
             Self::Query(query) | Self::Insert(Insert { source: Source::Query(query), .. }) => query.visit(visitor),
-            Self::CreateView(view) => view.query.visit(visitor),
-            Self::ChangeCluster(crate::catalog::ClusterChange::ReplaceView { view }) => {
-                view.parse().map_or(ControlFlow::Continue(()), |view| view.query.visit(visitor))
-            }
+            Self::CreateView(view) | Self::ReplaceView(view) => view.query.visit(visitor),
             Self::Explain(statement) => statement.visit(visitor),
             Self::Insert(Insert { source: Source::Values(values), .. }) => {
                 values.cells().flatten().try_for_each(|cell| cell.visit(visitor))

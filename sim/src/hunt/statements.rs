@@ -89,8 +89,8 @@ impl Objects {
                     objects.views.push((view.name.clone(), view.feeders().unwrap_or_default()));
                 }
                 Some(Statement::CreateIndex { name, .. }) => objects.indexes.push(name),
-                Some(Statement::ChangeCluster(change)) => objects.replaced.extend(change.replaced_view().cloned()),
-                _ => {}
+                Some(other) => objects.replaced.extend(other.replaced_view().cloned()),
+                None => {}
             }
         }
         objects

@@ -33,7 +33,7 @@ use engine::meta::{self, Answer, MetaState, Outcome, StatementId};
 use engine::protocol::cluster::ClusterChange;
 use engine::protocol::region::WriteAnswer;
 use engine::region::command::Command;
-use engine::sql::{FullStatement, Setting, Statement, parse, parse_full};
+use engine::sql::{Setting, Statement, parse};
 use engine::types::{Key, NodeId, ProcedureId, RegionId, Sequence, ViewReads};
 
 use self::consistency::Consistency;
@@ -282,10 +282,10 @@ impl Statements {
         let ticket = Ticket(self.begun);
         let reader = node.map_or_else(|| Reader::Client(client.to_string()), Reader::Node);
         if node.is_some() {
-            match parse_full(sql) {
+            match parse(sql) {
                 // A SET may take effect without an answer.
-                Ok(FullStatement::SetViewReads { mode, .. }) => self.consistency.record_set(&reader, mode),
-                Ok(FullStatement::Base(Statement::Set(Setting::ReadStaleness(staleness)))) => {
+                Ok(Statement::Set(Setting::ViewReads(mode))) => self.consistency.record_set(&reader, mode),
+                Ok(Statement::Set(Setting::ReadStaleness(staleness))) => {
                     let longest = self.staleness.entry(reader.clone()).or_default();
                     *longest = staleness.max(*longest);
                 }
@@ -348,9 +348,9 @@ impl Statements {
             Err(err) => Told::NotApplied(err.to_string()),
         };
         if let (Told::Done, false, Reader::Client(_)) = (&record.told, record.is_named, &record.reader) {
-            match parse_full(&record.text) {
-                Ok(FullStatement::SetViewReads { mode, .. }) => self.consistency.record_set(&record.reader, mode),
-                Ok(FullStatement::Base(Statement::Set(Setting::ReadStaleness(staleness)))) => {
+            match parse(&record.text) {
+                Ok(Statement::Set(Setting::ViewReads(mode))) => self.consistency.record_set(&record.reader, mode),
+                Ok(Statement::Set(Setting::ReadStaleness(staleness))) => {
                     self.staleness.insert(record.reader.clone(), staleness);
                 }
                 _ => {}
@@ -619,20 +619,20 @@ fn subject(statement: Statement) -> Option<Subject> {
         Statement::Insert(insert) => Subject::Rows(insert.table),
         Statement::Change(change) => Subject::Rows(change.table),
         Statement::CreateTable(table) => Subject::Definition(table.name),
-        Statement::CreateView(view) => Subject::Definition(view.name),
+        Statement::CreateView(view) | Statement::ReplaceView(view) => Subject::Definition(view.name),
         Statement::AlterTable(alter) => Subject::Definition(alter.name),
         Statement::DropTable { name, .. }
         | Statement::DropSource { name, .. }
         | Statement::ControlSource { name, .. }
         | Statement::DropView { name, .. }
         | Statement::RefillView { name }
+        | Statement::RefillConcurrently { name, .. }
         | Statement::RepartitionView { name, .. }
         | Statement::ChangeCluster(ClusterChange::SetReplicas { name, .. })
         | Statement::TruncateTable { name }
         | Statement::CreateIndex { table: name, .. }
         | Statement::DropIndex { table: name, .. }
         | Statement::MoveReplica { table: name, .. } => Subject::Definition(name),
-        Statement::ChangeCluster(change) => Subject::Definition(change.replaced_view()?.clone()),
         _ => return None,
     })
 }

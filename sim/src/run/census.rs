@@ -130,10 +130,7 @@ fn replicas_of(step: &Step) -> Option<u32> {
     let Action::Sql(statement) = &step.action else { return None };
     let options = match parse_on_storage(Some(&statement.sql).filter(|sql| kind_by_verb(sql).is_none())?)? {
         Statement::CreateTable(table) => table.options,
-        Statement::CreateView(view) => view.options,
-        Statement::ChangeCluster(engine::catalog::ClusterChange::ReplaceView { view, .. }) => {
-            view.parse().ok()?.options
-        }
+        Statement::CreateView(view) | Statement::ReplaceView(view) => view.options,
         _ => return None,
     };
     options.iter().find(|(name, _)| name == "replicas")?.1.parse().ok()

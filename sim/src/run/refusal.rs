@@ -44,7 +44,7 @@ impl Before {
     }
 
     fn is_right(&self, clients: &Clients, sql: &str, code: Invalid) -> bool {
-        let Some(statement) = engine::sql::parse_full(sql).ok().and_then(on_storage) else { return true };
+        let Some(statement) = engine::sql::parse(sql).ok().and_then(on_storage) else { return true };
         let state = clients.hub().state();
         let is_missing = |name: &String| !self.tables.contains(name) || !state.is_published(name);
         let views: Vec<String> = state.views().into_iter().map(|(view, _)| view.name).collect();

@@ -279,7 +279,7 @@ impl Decoder<'_> {
             self.speaks_of_fill(sql.span(), name);
             1
         });
-        let err = match engine::sql::parse_full(&numbered) {
+        let err = match engine::sql::parse(&numbered) {
             Ok(statement) => {
                 if accepted.is_empty() {
                     self.check_topic_options(sql.span(), &statement);

@@ -98,7 +98,7 @@ fn follow(scenario: &Scenario, name: &str, line: u32) -> Option<Fill> {
             {
                 (exists, is_awaited) = (true, false);
             }
-            Some(Statement::ChangeCluster(change)) if change.replaced_view().is_some_and(|view| view == name) => {
+            Some(statement) if statement.replaced_view().is_some_and(|view| view == name) => {
                 (exists, table, is_awaited) = (true, None, false);
             }
             Some(statement) if awaits(&statement, name) => is_awaited = true,

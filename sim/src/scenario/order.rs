@@ -139,10 +139,8 @@ impl<'a> Script<'a> {
                 (name, true, false)
             }
             Statement::RefillView { name } | Statement::RepartitionView { name, .. } => (name, false, false),
-            Statement::ChangeCluster(change) => match change.replaced_view() {
-                Some(name) => (name.clone(), false, true),
-                None => return,
-            },
+            Statement::ReplaceView(view) => (view.name, false, true),
+            Statement::RefillConcurrently { name, .. } => (name, false, true),
             _ => return,
         };
 
@@ -273,8 +271,7 @@ impl<'a> Script<'a> {
     fn is_refill_of(&self, statement: &Statement, fill: &str) -> bool {
         match statement {
             Statement::RefillView { name } | Statement::RepartitionView { name, .. } => self.depends_on(fill, name),
-            Statement::ChangeCluster(change) => change.replaced_view().is_some_and(|name| self.depends_on(fill, name)),
-            _ => false,
+            other => other.replaced_view().is_some_and(|name| self.depends_on(fill, name)),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The kinds of statements. A new statement of the engine does not compile until it has one.
 
 use engine::catalog::ClusterChange;
-use engine::sql::{AdminVerb, JobVerb, Statement, WaitFor};
+use engine::sql::{AdminVerb, JobVerb, Recovery, SinkVerb, Statement, WaitFor};
 use engine::types::SourceControl;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub(crate) enum Kind {
     AdminClose,
     AdminMove,
     AdminRecover,
-    /// REMOVE NODE, KEEP NODE or REBALANCE.
+    /// REMOVE NODE, KEEP NODE, REBALANCE, or RECOVER .. WITH EMPTY REGIONS.
     AdminReshape,
 }
 
@@ -80,7 +80,17 @@ impl Kind {
             Statement::DropIndex { .. } => DropIndex,
             Statement::AlterTable(_) => AlterTable,
             Statement::User { .. } => User,
-            Statement::RefillView { .. } | Statement::RepartitionView { .. } => Refill,
+            Statement::RefillView { .. }
+            | Statement::RepartitionView { .. }
+            | Statement::RefillConcurrently { .. }
+            | Statement::ReplaceView(_) => Refill,
+            Statement::Sink(statement) => match statement.verb {
+                SinkVerb::Create(_) => CreateSink,
+                SinkVerb::Drop { .. } => DropSink,
+                SinkVerb::Refill { .. } => Refill,
+                SinkVerb::Wait { .. } => WaitForSink,
+                SinkVerb::Alter { .. } | SinkVerb::Pause | SinkVerb::Resume => ControlSink,
+            },
             Statement::Job { verb: JobVerb::RateLimit(_), .. } => SetRateLimit,
             Statement::Job { .. } => ControlJob,
             Statement::ControlSource { control: SourceControl::Pause | SourceControl::Resume, .. } => ControlSource,
@@ -100,9 +110,8 @@ impl Kind {
             },
             Statement::MoveReplica { .. } => AdminMove,
             Statement::ChangeCluster(ClusterChange::SetReplicas { .. }) => SetReplicas,
-            Statement::ChangeCluster(ClusterChange::Recover { .. }) => AdminRecover,
-            Statement::ChangeCluster(change) if change.replaced_view().is_some() => Refill,
-            Statement::ChangeCluster(_) => AdminReshape,
+            Statement::Recover(Recovery { starts_empty: false, .. }) => AdminRecover,
+            Statement::ChangeCluster(_) | Statement::Recover(_) => AdminReshape,
         }
     }
 

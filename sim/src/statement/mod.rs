@@ -20,7 +20,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
-use engine::sql::{AdminVerb, FullStatement, Statement, Written};
+use engine::sql::{AdminVerb, SinkStatement, SinkVerb, Statement, Written};
 
 pub(crate) use self::kind::Kind;
 pub(crate) use self::sink::{on_storage, parse_on_storage, parse_sink};
@@ -63,18 +63,14 @@ pub(crate) struct Clauses {
     relates_rows: bool,
 }
 
-/// None: the engine refuses the text, or only a [`FullStatement`] can hold it.
+/// None: the engine refuses the text.
 pub(crate) fn parse(sql: &str) -> Option<Statement> {
     engine::sql::parse(&job::with_id(sql, |_| 1)).ok()
 }
 
 /// None: the engine refuses the text.
 pub(crate) fn facts(sql: &str) -> Option<Facts> {
-    match engine::sql::parse_full(&job::with_id(sql, |_| 1)).ok()? {
-        FullStatement::Base(statement) => Some(Facts::of(&statement)),
-        FullStatement::Sink(statement) => Some(Facts::of_sink(statement)),
-        other => other.is_setting().then(|| Facts::of_kind(Kind::Setting)),
-    }
+    parse(sql).map(|statement| Facts::of(&statement))
 }
 
 /// The kind alone.
@@ -118,7 +114,14 @@ fn offsets(sql: &str, is_wanted: fn(&Token) -> bool) -> impl Iterator<Item = usi
 
 impl Facts {
     pub fn of(statement: &Statement) -> Facts {
-        let mut facts = Facts { reads: statement.relations(), ..Facts::of_kind(Kind::of(statement)) };
+        let mut facts = Facts {
+            kind: Kind::of(statement),
+            reads: statement.relations(),
+            writes: None,
+            creates: None,
+            sets_ttl: false,
+            clauses: Clauses::default(),
+        };
         let _ = statement.visit(&mut facts.clauses);
 
         match statement {
@@ -126,6 +129,10 @@ impl Facts {
             Statement::Change(change) => facts.writes = Some(change.table.clone()),
             Statement::TruncateTable { name } => facts.writes = Some(name.clone()),
             Statement::CreateView(view) => facts.creates = Some(view.name.clone()),
+            Statement::Sink(SinkStatement { verb: SinkVerb::Create(sink), .. }) => {
+                facts.reads = vec![sink.feeder.clone()];
+                facts.creates = Some(sink.name.clone());
+            }
             Statement::CreateIndex { name, .. } | Statement::Admin { verb: AdminVerb::Pin { name }, .. } => {
                 facts.creates = Some(name.clone())
             }
@@ -146,10 +153,6 @@ impl Facts {
             _ => {}
         }
         facts
-    }
-
-    fn of_kind(kind: Kind) -> Facts {
-        Facts { kind, reads: Vec::new(), writes: None, creates: None, sets_ttl: false, clauses: Clauses::default() }
     }
 
     /// Whether it calls a function of time or chance.

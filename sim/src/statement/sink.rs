@@ -1,26 +1,26 @@
 //! The statements of sinks. A view stores a sink's rows, so the analyses of fills follow that view.
 
-use engine::sql::{FullStatement, SinkStatement, SinkVerb, Statement, WaitFor, quote_name};
+use engine::sql::{Setting, SinkStatement, SinkVerb, Statement, WaitFor, quote_name};
 
-use super::{Facts, Kind, job, kind};
+use super::{Kind, kind};
 
 /// None: the text is no statement about a sink.
 pub(crate) fn parse_sink(sql: &str) -> Option<SinkStatement> {
     kind(sql).filter(|kind| !kind.is_write() && *kind != Kind::Query)?;
-    if let FullStatement::Sink(statement) = engine::sql::parse_full(sql).ok()? { Some(statement) } else { None }
+    if let Statement::Sink(statement) = engine::sql::parse(sql).ok()? { Some(statement) } else { None }
 }
 
 /// Parses the text, and applies [`on_storage`].
 pub(crate) fn parse_on_storage(sql: &str) -> Option<Statement> {
-    on_storage(engine::sql::parse_full(&job::with_id(sql, |_| 1)).ok()?)
+    on_storage(super::parse(sql)?)
 }
 
 /// What the statement does to tables, views and indexes. None: nothing.
-pub(crate) fn on_storage(statement: FullStatement) -> Option<Statement> {
+pub(crate) fn on_storage(statement: Statement) -> Option<Statement> {
     let SinkStatement { name, verb, .. } = match statement {
-        FullStatement::Base(statement) => return Some(statement),
-        FullStatement::Sink(statement) => statement,
-        _ => return None,
+        Statement::Sink(statement) => statement,
+        Statement::Set(Setting::ViewReads(_)) => return None,
+        other => return Some(other),
     };
     match verb {
         SinkVerb::Create(sink) => {
@@ -35,19 +35,5 @@ pub(crate) fn on_storage(statement: FullStatement) -> Option<Statement> {
         SinkVerb::Refill { .. } => Some(Statement::RefillView { name }),
         SinkVerb::Wait { timeout, .. } => Some(Statement::WaitFor { what: WaitFor::View(name), timeout }),
         _ => None,
-    }
-}
-
-impl Facts {
-    pub(super) fn of_sink(statement: SinkStatement) -> Facts {
-        match statement.verb {
-            SinkVerb::Create(sink) => {
-                Facts { reads: vec![sink.feeder], creates: Some(sink.name), ..Facts::of_kind(Kind::CreateSink) }
-            }
-            SinkVerb::Drop { .. } => Facts::of_kind(Kind::DropSink),
-            SinkVerb::Refill { .. } => Facts::of_kind(Kind::Refill),
-            SinkVerb::Wait { .. } => Facts::of_kind(Kind::WaitForSink),
-            _ => Facts::of_kind(Kind::ControlSink),
-        }
     }
 }

@@ -11,20 +11,20 @@ use std::collections::BTreeMap;
 use futures::FutureExt as _;
 
 use super::Sink;
-use crate::catalog::{LegDef, TableDef, WrittenView};
+use crate::catalog::{LegDef, TableDef};
 use crate::error::{Error, Invalid, Result};
 use crate::frontend::deadline::Deadline;
 use crate::frontend::{Frontend, Output, Session};
 use crate::protocol::full::FullRequest;
 use crate::protocol::sink::SinkStatus;
-use crate::sql::{is_labelled, quote_name, row_key};
+use crate::sql::{CreateView, is_labelled, quote_name, row_key};
 use crate::types::{Alteration, ColumnType, FormerKeyTypes, Lineage, Replacement, Schema, Value};
 
 impl Session {
     /// Before `view` replaces the view of its name. `schema` has its columns, and must store the result.
     pub(in crate::frontend) async fn check_replacement_for_sinks(
         &self,
-        view: &WrittenView,
+        view: &CreateView,
         schema: &Schema,
         deadline: Deadline,
     ) -> Result<Option<Replacement>> {
@@ -43,15 +43,15 @@ impl Session {
         }
         // This comes last, because a sink may send its first message during those queries.
         for sink in &sinks {
-            frontend.check_spelling(sink, schema, Some(&view.query), deadline).await?;
+            frontend.check_spelling(sink, schema, Some(&view.query_text()?), deadline).await?;
         }
         Ok(replacement)
     }
 
     /// Refuses the first duplicates of a sink. Returns whether the sink must report those that `view` gives it.
-    async fn check_duplicates(&self, sink: &Sink, view: &WrittenView, deadline: Deadline) -> Result<bool> {
+    async fn check_duplicates(&self, sink: &Sink, view: &CreateView, deadline: Deadline) -> Result<bool> {
         let key = &sink.def.key;
-        let new = format!("({})", view.query);
+        let new = format!("({})", view.query_text()?);
         if self.accepts_duplicates(sink, &view.name, deadline).await {
             // Does a key that has one row get several?
             let [old, new] = [(quote_name(&view.name), 0), (new, 1)].map(|(rows, is_new)| {
@@ -185,8 +185,7 @@ impl Frontend {
         }
     }
 
-    async fn splits(&self, view: &WrittenView, key: &[String], deadline: Deadline) -> Result<bool> {
-        let view = view.parse()?;
+    async fn splits(&self, view: &CreateView, key: &[String], deadline: Deadline) -> Result<bool> {
         let mut feeders = BTreeMap::new();
         for name in view.feeders()? {
             let table = self.routes().table(&name, deadline).await?;

@@ -2,7 +2,7 @@
 
 use super::Sink;
 use crate::access::Role;
-use crate::catalog::{ClusterChange, successors};
+use crate::catalog::successors;
 use crate::error::{Error, Invalid, Result};
 use crate::frontend::Session;
 use crate::frontend::deadline::Deadline;
@@ -31,7 +31,7 @@ impl Session {
                 Some(name)
             }
             // The new query may fail, or read a paused view.
-            Statement::ChangeCluster(ClusterChange::ReplaceView { view }) => Some(&view.name),
+            Statement::ReplaceView(view) => Some(&view.name),
             Statement::Job { .. } => None,
             _ => return Ok(()),
         };

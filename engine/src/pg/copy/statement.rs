@@ -28,7 +28,7 @@ pub(in crate::pg) enum Copy {
 /// Parses what follows the word COPY.
 pub(in crate::pg) fn parse(words: &mut Words) -> Outcome<Copy> {
     if words.take_token(&Token::LParen) {
-        let query = sql::parse_tokens(enclosed(words)?)?.into_base()?;
+        let query = sql::parse_tokens(enclosed(words)?)?;
         return match words.take("TO") && matches!(query, Statement::Query(_)) {
             true => Ok(Copy::To { query, format: destination(words)? }),
             false => Err(Failure::invalid(Invalid::Syntax, "expected COPY (SELECT ..) TO STDOUT")),

@@ -108,7 +108,7 @@ proptest! {
         if let Ok(constant) = parameter.constant(1, &bytes, is_binary) {
             let tokens = bind(&split("INSERT INTO t VALUES ($1)").unwrap()[0], &[constant], 1 << 16).unwrap();
             match Command::parse(tokens, Parameters::Bound) {
-                Ok(Command::Engine(crate::sql::FullStatement::Base(crate::sql::Statement::Insert(insert)))) => {
+                Ok(Command::Engine(crate::sql::Statement::Insert(insert))) => {
                     prop_assert!(matches!(insert.source, crate::sql::Source::Values(values) if (values.rows(), values.width()) == (1, 1)));
                 }
                 other => prop_assert!(matches!(&other, Err(failure) if failure.state == "22003"), "{other:?}"),

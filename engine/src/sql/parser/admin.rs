@@ -6,7 +6,7 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use super::{expected, fold, is_word, syntax, unsupported, view, word, words, written_table};
 use crate::catalog::ClusterChange;
 use crate::error::Result;
-use crate::sql::{AdminVerb, Statement};
+use crate::sql::{AdminVerb, Recovery, Statement};
 use crate::types::NodeId;
 
 /// Behind ADMIN: `FLUSH TABLE name`, `COMPACT TABLE name [STRICT WINDOW]`, `PIN TABLE name AS name`, `UNPIN TABLE name AS name`,
@@ -117,8 +117,5 @@ fn recover(parser: &mut Parser) -> Result<Statement> {
         words(parser, &["ACCEPT", "DATA", "LOSS"])?;
     }
     let without = nodes.into_iter().map(NodeId).collect();
-    Ok(Statement::ChangeCluster(match starts_empty {
-        true => ClusterChange::RecoverWithEmptyRegions { without, accepts_loss },
-        false => ClusterChange::Recover { without, accepts_loss },
-    }))
+    Ok(Statement::Recover(Recovery { without, starts_empty, accepts_loss }))
 }

@@ -54,7 +54,7 @@ pub(super) fn refill(parser: &mut Parser) -> Result<Statement> {
         }
     };
     Ok(match regions {
-        _ if is_concurrent => Statement::ChangeCluster(ClusterChange::RefillConcurrently { name, regions }),
+        _ if is_concurrent => Statement::RefillConcurrently { name, regions },
         Some(regions) => Statement::RepartitionView { name, regions },
         None => Statement::RefillView { name },
     })

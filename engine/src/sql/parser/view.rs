@@ -10,13 +10,12 @@ use super::{
     checked_query, expected, fold, is_word, kept, name_repeated, source, syntax, unsupported, word, words,
     written_table,
 };
-use crate::catalog::{ClusterChange, WrittenView};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::names::suggest;
 use crate::sql::postgres::spelling::output_name;
 use crate::sql::setting::duration;
 use crate::sql::view::CreateView;
-use crate::sql::{JobVerb, Partition, Statement, WaitFor, quote_name};
+use crate::sql::{JobVerb, Statement, WaitFor, quote_name};
 
 /// Behind CREATE MATERIALIZED VIEW: `[IF NOT EXISTS] name [(column, ..)] [PARTITION ON COLUMNS ..] [WITH (..)] AS query`.
 pub(super) fn create_view(parser: &mut Parser) -> Result<CreateView> {
@@ -63,27 +62,17 @@ fn with_columns(mut query: Box<Query>, view: &str, mut columns: Vec<String>) -> 
 
 /// After CREATE OR REPLACE MATERIALIZED VIEW.
 pub(super) fn replace_view(parser: &mut Parser) -> Result<Statement> {
-    let CreateView { name, if_not_exists, partition, options, query } = create_view(parser)?;
-    if if_not_exists {
+    let view = create_view(parser)?;
+    if view.if_not_exists {
         return Err(unsupported("OR REPLACE together with IF NOT EXISTS", "write one of them"));
     }
-    let mut view = WrittenView { name, partition: None, options, query: kept::text_of_query(&query)? };
-    if let Some(Partition { columns, expressions }) = partition {
-        view.partition = Some((columns, expressions.iter().map(kept::text_of_expression).collect::<Result<_>>()?));
-    }
-    Ok(Statement::ChangeCluster(ClusterChange::ReplaceView { view: Box::new(view) }))
+    Ok(Statement::ReplaceView(Box::new(view)))
 }
 
-impl WrittenView {
-    /// The statement without OR REPLACE.
-    pub fn parse(&self) -> Result<CreateView> {
-        let WrittenView { name, partition, options, query } = self.clone();
-        let mut view = CreateView { name, if_not_exists: false, partition: None, options, query: kept::query(&query)? };
-        if let Some((columns, texts)) = partition {
-            let expressions = texts.iter().map(|text| kept::expression(text)).collect::<Result<_>>()?;
-            view.partition = Some(Partition { columns, expressions });
-        }
-        Ok(view)
+impl CreateView {
+    /// The query as SQL text that parses to the same query.
+    pub(crate) fn query_text(&self) -> Result<String> {
+        kept::text_of_query(&self.query)
     }
 }
 

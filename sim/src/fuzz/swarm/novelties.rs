@@ -96,8 +96,10 @@ fn novelty_of(step: &Action) -> Option<Novelty> {
         Action::Sql(step) if !matches!(kind(&step.sql)?, Kind::Insert | Kind::Query) => parse(&step.sql)?,
         _ => return None,
     };
-    if let Sql::MoveReplica { to, .. } = statement {
-        return Some(Novelty::Replica(Some(Target::Node(to.0 as u32))));
+    match statement {
+        Sql::MoveReplica { to, .. } => return Some(Novelty::Replica(Some(Target::Node(to.0 as u32)))),
+        Sql::Sink(_) => return None,
+        _ => {}
     }
     match Facts::of(&statement) {
         Facts { kind: Kind::SetReplicas | Kind::AdminReshape, .. } => Some(Novelty::Replica(None)),

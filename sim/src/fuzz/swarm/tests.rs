@@ -241,7 +241,11 @@ kinds! {
     Statement::DropView { .. },
     Statement::RefillView { .. },
     Statement::RepartitionView { .. },
+    Statement::RefillConcurrently { .. },
+    Statement::ReplaceView(_),
+    Statement::Sink(_),
     Statement::ChangeCluster(_),
+    Statement::Recover(_),
     Statement::CreateIndex { .. },
     Statement::DropIndex { .. },
     Statement::AlterTable(_),
@@ -250,7 +254,8 @@ kinds! {
     Statement::Change(_),
     Statement::Query(_),
     Statement::Explain(_),
-    Statement::Set(_),
+    Statement::Set(engine::sql::Setting::ReadStaleness(_)),
+    Statement::Set(engine::sql::Setting::ViewReads(_)),
     Statement::ShowTables,
     Statement::ShowJobs,
     Statement::Job { verb: JobVerb::Pause, .. },
@@ -285,10 +290,8 @@ fn every_kind_of_statement_is_generated() {
     let mut steps = (0..MANY).flat_map(|seed| Walk::of(seed).steps);
     while let Some(step) = steps.next().filter(|_| !missing.is_empty()) {
         if let Action::Sql(step) = step {
-            let parsed = engine::sql::parse_full(&job::with_id(&step.sql, |_| 1));
-            if let Some(statement) = parsed.unwrap_or_else(|err| panic!("{}: {err}", step.sql)).base() {
-                missing.remove(kind_of(statement));
-            }
+            let parsed = engine::sql::parse(&job::with_id(&step.sql, |_| 1));
+            missing.remove(kind_of(&parsed.unwrap_or_else(|err| panic!("{}: {err}", step.sql))));
         }
     }
     assert!(missing.is_empty(), "never generated: {missing:?}");

@@ -268,10 +268,7 @@ pub(crate) fn replaced_views(plan: &Plan) -> BTreeSet<String> {
         let steps = Outline::of(plan, read).steps.into_iter();
         Vec::from_iter(steps.filter_map(|item| if let Item::Fill(name) = item { Some(name) } else { None }))
     };
-    let replacing = fills(|sql, _, _| match parse(sql)? {
-        Statement::ChangeCluster(change) => change.replaced_view().cloned().map(Item::Fill),
-        _ => None,
-    });
+    let replacing = fills(|sql, _, _| parse(sql)?.replaced_view().cloned().map(Item::Fill));
     // CREATE OR REPLACE may also create the only view of its name.
     let is_second = |name: &String| fills(of_statement).iter().filter(|other| *other == name).count() > 1;
     replacing.into_iter().filter(is_second).collect()
@@ -284,9 +281,9 @@ pub(super) fn of_statement(sql: &str, start: Option<String>, may_fail: bool) -> 
         Statement::Flush { .. } => (start.is_none() && !may_fail).then_some(Item::Flush),
         Statement::Job { .. } => (facts.kind == Kind::SetRateLimit).then_some(Item::Throttle),
         Statement::AlterTable(alter) => facts.sets_ttl.then_some(Item::Expire(alter.name)),
-        Statement::CreateView(view) => Some(Item::Fill(view.name)),
-        Statement::ChangeCluster(change) => change.replaced_view().cloned().map(Item::Fill),
-        Statement::RefillView { name }
+        Statement::CreateView(view) | Statement::ReplaceView(view) => Some(Item::Fill(view.name)),
+        Statement::RefillConcurrently { name, .. }
+        | Statement::RefillView { name }
         | Statement::RepartitionView { name, .. }
         | Statement::CreateIndex { name, .. } => Some(Item::Fill(name)),
         Statement::WaitFor { what: WaitFor::View(name) | WaitFor::Index { name, .. }, .. } => {

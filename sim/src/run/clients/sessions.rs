@@ -57,7 +57,7 @@ impl Sessions {
     /// Notes a statement of `client` that succeeded without rows.
     pub(super) fn done(&mut self, client: &str, sql: &str) {
         if let Some(open) = self.open.get_mut(client).filter(|open| open.left.is_some())
-            && engine::sql::parse_full(sql).is_ok_and(|statement| statement.is_setting())
+            && engine::sql::parse(sql).is_ok_and(|statement| statement.is_setting())
         {
             open.set.push(sql.to_string());
         }

@@ -3,10 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::catalog::ClusterChange::{Recover, RecoverWithEmptyRegions};
 use engine::event::{Event, LaterEvent};
 use engine::meta::{Command, Outcome, ProcedureState};
-use engine::sql::Statement;
+use engine::sql::{Recovery, Statement};
 use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 
 use super::relations::Relations;
@@ -53,10 +52,7 @@ impl Record {
 
     /// A statement gives up the replicas that its nodes have now. A preview gives up none.
     pub(super) fn note_statement(&mut self, model: &Model, statement: &Statement) {
-        if let Statement::ChangeCluster(
-            Recover { without, accepts_loss: true, .. } | RecoverWithEmptyRegions { without, accepts_loss: true, .. },
-        ) = statement
-        {
+        if let Statement::Recover(Recovery { without, accepts_loss: true, .. }) = statement {
             let named = model.replicas.copies().filter(|(_, told)| without.contains(&told.node));
             self.named = named.map(|(_, told)| told.replica).collect();
             self.failed_calls = self.disks.iter().map(|(node, disk)| (*node, failed_calls(disk))).collect();

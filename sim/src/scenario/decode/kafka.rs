@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use engine::sql::{FullStatement, SinkStatement, SinkVerb, Statement};
+use engine::sql::{SinkStatement, SinkVerb, Statement};
 
 use super::{Decoder, Node};
 use crate::scenario::kafka::{BROKER, Kafka, Produce};
@@ -40,10 +40,10 @@ impl Decoder<'_> {
     }
 
     /// Checks that a new source or sink names the scenario's broker and one of its topics.
-    pub(super) fn check_topic_options(&mut self, span: Range<usize>, statement: &FullStatement) {
+    pub(super) fn check_topic_options(&mut self, span: Range<usize>, statement: &Statement) {
         let options = match statement {
-            FullStatement::Base(Statement::CreateTable(table)) if table.source.is_some() => &table.options,
-            FullStatement::Sink(SinkStatement { verb: SinkVerb::Create(sink), .. }) => &sink.options,
+            Statement::CreateTable(table) if table.source.is_some() => &table.options,
+            Statement::Sink(SinkStatement { verb: SinkVerb::Create(sink), .. }) => &sink.options,
             _ => return,
         };
         for (option, value) in options {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use engine::sql::{FullStatement, Partition, Statement};
+use engine::sql::{Partition, Statement};
 
 use super::super::condition::domain::TableRole;
 use super::super::condition::{Condition, Test};
@@ -44,8 +44,8 @@ impl Names {
 
 impl Decoder<'_> {
     /// Notes what a statement makes.
-    pub(super) fn makes(&mut self, statement: FullStatement) {
-        if let FullStatement::Sink(sink) = &statement {
+    pub(super) fn makes(&mut self, statement: Statement) {
+        if let Statement::Sink(sink) = &statement {
             self.names.add_role(TableRole::Sink, &sink.name);
         }
         if let Some(statement) = crate::statement::on_storage(statement) {
@@ -55,13 +55,10 @@ impl Decoder<'_> {
 
     fn stores(&mut self, statement: &Statement) {
         match statement {
-            Statement::CreateView(view) => {
+            Statement::CreateView(view) | Statement::ReplaceView(view) => {
                 self.names.filled.push(view.name.clone());
                 self.names.add_role(TableRole::View, &view.name);
                 view.feeders().iter().flatten().for_each(|feeder| self.names.add_role(TableRole::Feeder, feeder));
-            }
-            Statement::ChangeCluster(engine::catalog::ClusterChange::ReplaceView { view, .. }) => {
-                view.parse().into_iter().for_each(|view| self.stores(&Statement::CreateView(Box::new(view))))
             }
             Statement::CreateIndex { name, table, .. } => {
                 self.names.filled.push(name.clone());
@@ -75,7 +72,9 @@ impl Decoder<'_> {
         }
         let (name, regions) = match statement {
             Statement::CreateTable(table) => (&table.name, regions(&table.partition, &table.options)),
-            Statement::CreateView(view) => (&view.name, regions(&view.partition, &view.options)),
+            Statement::CreateView(view) | Statement::ReplaceView(view) => {
+                (&view.name, regions(&view.partition, &view.options))
+            }
             _ => return,
         };
         let most = self.names.made.entry(name.clone()).or_default();

@@ -10,7 +10,7 @@ use engine::catalog::{CreateTable, TableDef, columns};
 use engine::error::Invalid;
 use engine::protocol::cluster::ClusterChange;
 use engine::sql::{
-    self, Budget, Change, Evaluator, FullStatement, Insert, JobVerb, Planner, SinkVerb, Source, Statement, Tables,
+    self, Budget, Change, Evaluator, Insert, JobVerb, Planner, SinkStatement, SinkVerb, Source, Statement, Tables,
     WaitFor, suggest,
 };
 use engine::types::{Alteration, Column, MergeMode, Schema, TableId, Timestamp};
@@ -94,8 +94,7 @@ impl<'a> Catalog<'a> {
         let name = match statement {
             Statement::RefillView { name } => Some(name),
             Statement::AlterTable(alter) => Some(&alter.name),
-            Statement::ChangeCluster(change) => change.replaced_view(),
-            _ => None,
+            other => other.replaced_view(),
         };
         let Some(changed) = name.and_then(|name| self.tables.get(name)).map(|table| table.id) else { return };
         let follows =
@@ -140,12 +139,8 @@ impl<'a> Catalog<'a> {
         }
     }
 
-    /// What the statement would do now, or why the engine would refuse it.
-    pub(super) fn plan_full(&self, statement: &FullStatement) -> Result<Effect> {
-        let FullStatement::Sink(about) = statement else {
-            return statement.base().map_or(Ok(Effect::Unknown), |statement| self.plan(statement));
-        };
-        let planned = match &about.verb {
+    fn plan_sink(&self, about: &SinkStatement) -> Result<Option<Effect>> {
+        Ok(match &about.verb {
             SinkVerb::Create(sink) => match self.table(&sink.feeder)? {
                 Some(feeder) => self.create(sink.resolve(feeder, &self.evaluator())?)?,
                 None => None,
@@ -156,10 +151,10 @@ impl<'a> Catalog<'a> {
             }
             SinkVerb::Drop { .. } => self.drop_table(&about.name, false, false)?,
             _ => None,
-        };
-        Ok(planned.unwrap_or(Effect::Unknown))
+        })
     }
 
+    /// What the statement would do now, or why the engine would refuse it.
     pub(super) fn plan(&self, statement: &Statement) -> Result<Effect> {
         let planned =
             match statement {
@@ -173,8 +168,8 @@ impl<'a> Catalog<'a> {
                     self.create(view.resolve(&feeders, &self.evaluator())?)?
                 }
                 // The name gets the new columns at an unknown time, or never.
-                Statement::ChangeCluster(ClusterChange::ReplaceView { view, .. }) => {
-                    let view = sql::CreateView { if_not_exists: true, ..view.parse()? };
+                Statement::ReplaceView(view) => {
+                    let view = sql::CreateView { if_not_exists: true, ..sql::CreateView::clone(view) };
                     self.plan(&Statement::CreateView(Box::new(view))).map(|_| None)?
                 }
                 Statement::DropTable { name, if_exists, cascade }
@@ -203,13 +198,14 @@ impl<'a> Catalog<'a> {
                         |schema: &Schema| (*if_exists || self.indexes_are_unknown) && schema.index(name).is_none();
                     self.alter(table, |schema| Ok(if is_done(schema) { Vec::new() } else { vec![remove] }))?
                 }
+                Statement::Sink(about) => self.plan_sink(about)?,
                 Statement::Insert(insert) => self.insert(insert)?,
                 Statement::Change(change) => self.change(change)?,
                 Statement::Query(query) => self.query(query)?.map(Effect::Rows),
                 Statement::WaitFor { what: WaitFor::View(name), .. }
                 | Statement::Flush { view: Some(name), .. }
                 | Statement::RefillView { name }
-                | Statement::ChangeCluster(ClusterChange::RefillConcurrently { name, .. })
+                | Statement::RefillConcurrently { name, .. }
                 | Statement::RepartitionView { name, .. }
                 | Statement::CheckView { name } => match self.table(name)? {
                     Some(table) if table.view.is_none() => {
@@ -434,14 +430,11 @@ impl Limits {
 fn defined_by(statement: &Statement) -> Option<&str> {
     match statement {
         Statement::CreateTable(table) => Some(&table.name),
-        Statement::CreateView(view) => Some(&view.name),
+        Statement::CreateView(view) | Statement::ReplaceView(view) => Some(&view.name),
         Statement::DropTable { name, .. } | Statement::DropSource { name, .. } | Statement::DropView { name, .. } => {
             Some(name)
         }
         Statement::AlterTable(alter) => Some(&alter.name),
-        Statement::ChangeCluster(change @ ClusterChange::ReplaceView { .. }) => {
-            change.replaced_view().map(String::as_str)
-        }
         _ => None,
     }
 }

@@ -105,7 +105,7 @@ fn replay(tasks: &[Task], limits: Limits, directory: &Path) -> Findings {
     for (at, task) in tasks.iter().enumerate().filter(|_| replay.catalog.has_only_grown()) {
         if let Task::Anytime(text) | Task::WithNulls(text) = task
             && let Err(err) =
-                sql::parse_full(&job::with_id(text, |_| 1)).and_then(|statement| replay.catalog.plan_full(&statement))
+                sql::parse(&job::with_id(text, |_| 1)).and_then(|statement| replay.catalog.plan(&statement))
             && !(matches!(task, Task::WithNulls(_)) && err.code() == engine::error::Invalid::NotNull.code())
         {
             replay.findings.insert(at, refused(&err));
@@ -125,7 +125,7 @@ struct Replay<'a> {
 
 impl Replay<'_> {
     fn statement(&mut self, step: &Statement) -> Result<(), String> {
-        let Ok(full) = sql::parse_full(&job::with_id(&step.sql, |_| 1)) else { return Ok(()) };
+        let Ok(parsed) = sql::parse(&job::with_id(&step.sql, |_| 1)) else { return Ok(()) };
         let answers = step.answers();
         // A statement that is refused as invalid has no effect.
         let invalid_codes = Error::CODES.iter().take_while(|code| **code != "not_leader");
@@ -134,8 +134,8 @@ impl Replay<'_> {
             return Ok(());
         }
         let may_fail = answers.iter().any(|answer| answer.error.is_some());
-        let planned = if may_fail { Ok(Effect::Unknown) } else { self.catalog.plan_full(&full) };
-        let Some(statement) = on_storage(full) else { return planned.map(drop).map_err(|err| refused(&err)) };
+        let planned = if may_fail { Ok(Effect::Unknown) } else { self.catalog.plan(&parsed) };
+        let Some(statement) = on_storage(parsed) else { return planned.map(drop).map_err(|err| refused(&err)) };
         let is_certain = !may_fail && step.start.is_none() && step.unknown != Unknown::Ignore;
         self.catalog.forget_following_sinks(&statement);
         if Catalog::is_changed_by(&statement) {

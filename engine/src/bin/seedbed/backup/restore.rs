@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use engine::error::{Error, Invalid, Result};
 use engine::frontend::Frontend;
-use engine::sql::{self, FullStatement, Planner, SinkStatement, SinkVerb, Statement, quote_name};
+use engine::sql::{self, Planner, SinkStatement, SinkVerb, Statement, quote_name};
 
 use super::manifest::{Definition, Manifest, Table};
 use super::{catalog, rows};
@@ -59,7 +59,7 @@ impl Restore {
 /// A manifest is text that users may edit. Each of its statements must be of the kind that its place says.
 fn check_statements(manifest: &Manifest) -> Result<()> {
     let check = |kind: &str, name: &str, statement: &str| {
-        let why = match sql::parse_full(statement) {
+        let why = match sql::parse(statement) {
             Ok(parsed) if parsed.class().name.replace("SOURCE", "TABLE") == kind => return Ok(()),
             Ok(parsed) => format!("it is {}", parsed.class().name),
             Err(err) => err.to_string(),
@@ -92,8 +92,8 @@ fn leave_out_sources(manifest: &mut Manifest) {
         left_out.extend(is_fed.then(|| view.name.clone()));
         !is_fed
     });
-    let is_fed = |sink: &mut Definition| match sql::parse_full(&sink.statement) {
-        Ok(FullStatement::Sink(SinkStatement { verb: SinkVerb::Create(sink), .. })) => left_out.contains(&sink.feeder),
+    let is_fed = |sink: &mut Definition| match sql::parse(&sink.statement) {
+        Ok(Statement::Sink(SinkStatement { verb: SinkVerb::Create(sink), .. })) => left_out.contains(&sink.feeder),
         _ => false,
     };
     let sinks: Vec<Definition> = manifest.sinks.extract_if(.., is_fed).collect();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use engine::error::Result;
 use engine::protocol::{Request, Response, SqlAnswer};
-use engine::sql::{FullStatement, Statement};
+use engine::sql::Statement;
 use engine::types::NodeId;
 
 use super::progress;
@@ -28,15 +28,14 @@ impl<'a> Session<'a> {
     /// Runs one statement. If its node dies before it answers, only a statement that changes nothing is sent again.
     pub async fn execute(&mut self, sql: &str) -> Result<SqlAnswer> {
         // The node reports a statement that does not parse.
-        let parsed = engine::sql::parse_full(sql).ok();
-        let statement = parsed.as_ref().and_then(FullStatement::base);
+        let parsed = engine::sql::parse(sql).ok();
         let within = parsed.as_ref().map_or(self.timeout, |statement| statement.patience(self.timeout));
         let is_repeatable = parsed.as_ref().is_none_or(|statement| !statement.class().changes_data());
         let client = self.client;
         let mut failover = client.failover(is_repeatable);
         let answer = loop {
             let node = failover.node().await?;
-            let attempt = match statement {
+            let attempt = match &parsed {
                 Some(Statement::WaitFor { what, .. }) if std::io::stderr().is_terminal() => tokio::select! {
                     biased;
                     answer = self.execute_on(node, sql, within) => answer,
