@@ -1,11 +1,14 @@
 //! The one error of the engine. Its variants say what the caller does next, its code is stable, its message has the
 //! names and numbers that a person needs.
 
+mod detail;
+
 use std::fmt;
 use std::io;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::detail::{Detail, Reason};
 use crate::types::{AlterError, NodeId, OptionError, RegionId, ReplicaId, SchemaError, Sequence, SessionId};
 
 /// `Result` with the engine's [`Error`].
@@ -20,6 +23,9 @@ pub enum Error {
         code: Invalid,
         /// What exactly, by name, and what would be right.
         message: String,
+        /// See [`Error::reason`].
+        #[serde(skip)]
+        detail: Detail,
     },
     /// Go to the leader (`hint` where known) and try again. Nothing was written.
     NotLeader {
@@ -292,7 +298,7 @@ impl Error {
 
     /// A statement that breaks the rule `code`.
     pub fn invalid(code: Invalid, message: impl Into<String>) -> Error {
-        Error::Invalid { code, message: message.into() }
+        Error::Invalid { code, message: message.into(), detail: Detail::default() }
     }
 
     /// A failed operation of the disk or network; `what` says on which file or peer.

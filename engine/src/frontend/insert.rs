@@ -307,9 +307,8 @@ pub(super) fn check_nulls(table: &TableDef, columns: &[ArrayRef]) -> Result<()> 
             continue;
         }
         let row = (0..cells.len()).find(|row| cells.is_null(*row)).unwrap_or(0);
-        let at = if cells.len() > 1 { format!("row {}: ", row + 1) } else { String::new() };
-        let message = format!("{at}NULL in column {:?} of table {}, which is NOT NULL", column.name, table.name);
-        return Err(Error::invalid(Invalid::NotNull, message));
+        let message = format!("NULL in column {:?} of table {}, which is NOT NULL", column.name, table.name);
+        return Err(Error::invalid(Invalid::NotNull, message).in_row(row, cells.len()));
     }
     Ok(())
 }

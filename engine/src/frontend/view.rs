@@ -231,7 +231,7 @@ impl Frontend {
             return Ok(());
         }
         match self.check_health(&successor.view, deadline).await {
-            Err(Error::Invalid { code: code @ Invalid::ViewFailed, message }) => {
+            Err(Error::Invalid { code: code @ Invalid::ViewFailed, message, .. }) => {
                 Err(Error::invalid(code, format!("the successor of {message}")))
             }
             _ => Ok(()),

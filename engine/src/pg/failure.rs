@@ -2,7 +2,7 @@
 
 use pgwire::messages::response::{ErrorResponse, NoticeResponse};
 
-use crate::error::{Error, Invalid, IoKind};
+use crate::error::{Error, Invalid, IoKind, Reason};
 
 /// `statement_completion_unknown`
 pub(super) const OUTCOME_UNKNOWN: &str = "40003";
@@ -84,7 +84,7 @@ fn fields(severity: &str, state: &str, message: &str) -> Vec<(u8, String)> {
 
 fn state(err: &Error) -> &'static str {
     match err {
-        Error::Invalid { code, message } => invalid_state(*code, message),
+        Error::Invalid { code, .. } => invalid_state(*code, err.reason()),
         Error::Io { kind: IoKind::StorageFull, .. } => "53100",
         Error::Unknown { .. } | Error::Partial { .. } | Error::SessionExpired { .. } | Error::Io { .. } => {
             OUTCOME_UNKNOWN
@@ -101,7 +101,7 @@ fn state(err: &Error) -> &'static str {
     }
 }
 
-fn invalid_state(code: Invalid, message: &str) -> &'static str {
+fn invalid_state(code: Invalid, reason: Option<&Reason>) -> &'static str {
     match code {
         Invalid::Syntax => "42601",
         Invalid::Unsupported | Invalid::KeyChange => "0A000",
@@ -114,7 +114,7 @@ fn invalid_state(code: Invalid, message: &str) -> &'static str {
         Invalid::DuplicateFile | Invalid::DuplicateUser => "42710",
         Invalid::HasDependants => "2BP01",
         Invalid::ViewNotReady | Invalid::ViewFailed | Invalid::SourceStopped => "55000",
-        Invalid::WrongType if message.contains(" is not a valid ") => "22P02",
+        Invalid::WrongType if reason == Some(&Reason::InvalidValue) => "22P02",
         Invalid::WrongType => "42804",
         Invalid::OutOfRange => "22003",
         Invalid::NotNull | Invalid::MissingKey => "23502",
@@ -122,7 +122,7 @@ fn invalid_state(code: Invalid, message: &str) -> &'static str {
         Invalid::Option => "22023",
         Invalid::Schema => "42P16",
         Invalid::Plan | Invalid::Request => "42000",
-        Invalid::Evaluation if message.contains("Divide by zero") => "22012",
+        Invalid::Evaluation if reason == Some(&Reason::DivisionByZero) => "22012",
         Invalid::Evaluation => "22000",
         Invalid::QueryTooLarge => "53200",
         Invalid::Mismatch => "XX000",

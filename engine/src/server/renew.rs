@@ -43,7 +43,9 @@ async fn drive(id: TableId, frontend: &Frontend, machine: &Machine, service: &Se
     while let Some(Renewal { view, newest_feeder }) = machine.read(|state| state.renewal(id)) {
         let logged = match frontend.plan_renewal(&view).await {
             Ok(table) => service.change_sinks(SinkStep::Renew { of: id, table: Box::new(table) }).await,
-            Err(Error::Invalid { code, message }) if !matches!(code, Invalid::UnknownTable | Invalid::ViewNotReady) => {
+            Err(Error::Invalid { code, message, .. })
+                if !matches!(code, Invalid::UnknownTable | Invalid::ViewNotReady) =>
+            {
                 let reason = format!("it cannot follow the change of its feeder: {message}");
                 service.change_sinks(SinkStep::Abandon { view: id, newest_feeder, reason }).await
             }

@@ -13,7 +13,7 @@ use arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::scalar::ScalarValue;
 
 use super::text::castable;
-use crate::error::{Error, Invalid, Result};
+use crate::error::{Error, Invalid, Reason, Result};
 use crate::types::{Column, ColumnType, Value};
 
 /// The cells of `array` as `column` of `table` stores them. NULLs stay NULL, whether the column allows them or not.
@@ -149,13 +149,14 @@ fn refusal(array: &ArrayRef, column: &Column, table: &str) -> Error {
         }
         source => (numeric(source) || source.is_temporal()) && (numeric(&target) || target.is_temporal()),
     };
-    let at = if array.len() > 1 { format!("row {}: ", row + 1) } else { String::new() };
     let of = format!("column {:?} of table {table}", column.name);
     if fits_kind {
         let range = range(column.column_type);
-        return Error::invalid(Invalid::OutOfRange, format!("{at}{cell} is out of the range of {of}, {range}"));
+        let message = format!("{cell} is out of the range of {of}, {range}");
+        return Error::invalid(Invalid::OutOfRange, message).in_row(row, array.len());
     }
-    Error::invalid(Invalid::WrongType, format!("{at}{cell} is not a valid {}, the type of {of}", column.column_type))
+    let message = format!("{cell} is not a valid {}, the type of {of}", column.column_type);
+    Error::invalid(Invalid::WrongType, message).with_reason(Reason::InvalidValue).in_row(row, array.len())
 }
 
 fn range(column_type: ColumnType) -> String {

@@ -201,7 +201,7 @@ pub(super) fn set_option(
     known: impl IntoIterator<Item = &'static str> + Clone,
 ) -> Result<()> {
     options.set(name, value).map_err(|err| match Error::from(err) {
-        Error::Invalid { code: Invalid::UnknownOption, message } => {
+        Error::Invalid { code: Invalid::UnknownOption, message, .. } => {
             Error::invalid(Invalid::UnknownOption, format!("{message}{}", suggest_option(name, known)))
         }
         other => other,

@@ -6,7 +6,7 @@ use datafusion::error::DataFusionError;
 
 use super::names::nearest;
 use super::postgres::functions::unknown;
-use crate::error::{Error, Invalid};
+use crate::error::{Error, Invalid, Reason};
 
 /// What DataFusion refused, with the code of the rule that the statement breaks. An error of the engine that only passed
 /// through DataFusion (a scan's) comes out as it was.
@@ -19,7 +19,7 @@ pub fn invalid(err: DataFusionError) -> Error {
         },
         DataFusionError::External(err) => match err.downcast::<Error>() {
             Ok(err) => *err,
-            Err(err) => Error::invalid(Invalid::Evaluation, err.to_string()),
+            Err(err) => evaluation(err.as_ref(), err.to_string()),
         },
         DataFusionError::Shared(err) => match find(&err) {
             Some(err) => err,
@@ -71,6 +71,11 @@ fn classify(err: &DataFusionError) -> Error {
                 code,
                 "the list of names and its query have different numbers of columns; name each column",
             ),
+            code if message.contains("unique expression names") => {
+                let line = first_line(message);
+                let expression = line.split('"').nth(1).unwrap_or_default().to_string();
+                Error::invalid(code, line).with_reason(Reason::RepeatedName(expression))
+            }
             code => Error::invalid(code, first_line(message)),
         },
         // The pool is the query's own: that it is used up is no matter of when it runs.
@@ -80,11 +85,21 @@ fn classify(err: &DataFusionError) -> Error {
         }
         DataFusionError::ArrowError(err, _) => match err.as_ref() {
             ArrowError::ArithmeticOverflow(message) => Error::invalid(Invalid::OutOfRange, message.clone()),
-            err => Error::invalid(Invalid::Evaluation, err.to_string()),
+            err => evaluation(err, err.to_string()),
         },
         DataFusionError::Execution(message) => Error::invalid(Invalid::Evaluation, message.clone()),
-        err => Error::invalid(Invalid::Evaluation, err.strip_backtrace()),
+        err => evaluation(err, err.strip_backtrace()),
     }
+}
+
+/// The error of an expression that has failed with `err`.
+fn evaluation(err: &(dyn std::error::Error + 'static), message: String) -> Error {
+    let failed = Error::invalid(Invalid::Evaluation, message);
+    let mut causes = std::iter::successors(Some(err), |err| (*err).source());
+    if causes.any(|cause| matches!(cause.downcast_ref(), Some(ArrowError::DivideByZero))) {
+        return failed.with_reason(Reason::DivisionByZero);
+    }
+    failed
 }
 
 fn schema(err: &SchemaError) -> Error {
@@ -112,7 +127,7 @@ fn schema(err: &SchemaError) -> Error {
         }
         SchemaError::AmbiguousReference { field } => {
             let message = format!("column {:?} is in several tables; write table.{0}", field.name);
-            Error::invalid(Invalid::UnknownColumn, message)
+            Error::invalid(Invalid::UnknownColumn, message).with_reason(Reason::AmbiguousColumn(field.name.clone()))
         }
         SchemaError::DuplicateQualifiedField { name, .. } | SchemaError::DuplicateUnqualifiedField { name } => {
             Error::invalid(Invalid::DuplicateColumn, format!("column {name:?} occurs twice; give one an alias"))

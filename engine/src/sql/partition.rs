@@ -17,7 +17,7 @@ use super::planner::Evaluator;
 use super::text::Number;
 use super::values::for_column;
 use crate::catalog::{CompareOp, PartitionExpr, PartitionRule};
-use crate::error::{Error, Invalid, Result};
+use crate::error::{Error, Invalid, Reason, Result};
 use crate::types::{Column, ColumnType, Schema, Value};
 
 /// Comparisons that are made at most to find gaps and overlaps: about a second of work.
@@ -237,7 +237,7 @@ impl Resolver<'_> {
         if !exact {
             let message =
                 format!("{expr} is not a valid {}, the type of partition column {:?}", column.column_type, column.name);
-            return Err(Error::invalid(Invalid::WrongType, message));
+            return Err(Error::invalid(Invalid::WrongType, message).with_reason(Reason::InvalidValue));
         }
         Ok(Value::of_cell(&cell, 0))
     }

@@ -83,7 +83,7 @@ impl Values {
                 }
                 literal => literals(std::slice::from_ref(literal)).expect("one literal is of one kind"),
             };
-            let array = to_column(&array, column, table).map_err(|err| in_row(err, row, cells.len()))?;
+            let array = to_column(&array, column, table).map_err(|err| err.in_row(row, cells.len()))?;
             let scalar = ScalarValue::try_from_array(&array, 0).map_err(super::invalid)?;
             scalars.push(scalar);
         }
@@ -135,13 +135,6 @@ fn by_digits(expr: Expr) -> Expr {
 /// Whether `expr` is the word DEFAULT, which the parser takes for a name.
 pub fn is_default(expr: &Expr) -> bool {
     matches!(expr, Expr::Identifier(ident) if ident.quote_style.is_none() && ident.value.eq_ignore_ascii_case("default"))
-}
-
-fn in_row(err: Error, row: usize, rows: usize) -> Error {
-    match err {
-        Error::Invalid { code, message } if rows > 1 => Error::invalid(code, format!("row {}: {message}", row + 1)),
-        err => err,
-    }
 }
 
 /// A cell as the text gives it.

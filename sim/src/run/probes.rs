@@ -425,7 +425,7 @@ async fn compare_at(
             return false;
         }
         // The oracle `views` checks the rows of a view that is filling or has failed.
-        Err(Error::Invalid { code: code @ (Invalid::ViewNotReady | Invalid::ViewFailed), message }) => {
+        Err(Error::Invalid { code: code @ (Invalid::ViewNotReady | Invalid::ViewFailed), message, .. }) => {
             if !hub.excuses(SCANS, |state| excuse::refusal(code, was_filled && state.is_filled(status))) {
                 hub.check(|state| Err(state.scans.unreadable(region, node, &message)));
             }

@@ -29,7 +29,7 @@ impl Folder {
         let is_null = self.value == NULL_FOLDER || (!is_text && ["", "NULL"].contains(&self.value.as_str()));
         let text: ArrayRef = Arc::new(StringArray::from(vec![(!is_null).then_some(self.value.as_str())]));
         to_column(&text, column, table).map_err(|err| match err {
-            Error::Invalid { code, message } => {
+            Error::Invalid { code, message, .. } => {
                 Error::invalid(code, format!("folder {}={}: {message}", self.column, self.value))
             }
             err => err,

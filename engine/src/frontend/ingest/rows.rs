@@ -65,7 +65,7 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
         let names: Vec<&str> = footer.schema().fields().iter().map(|field| field.name().as_str()).collect();
         let range = RangeIndex::of(footer.metadata().file_metadata());
         let mapping = Mapping::new(&names, &file.folders, range, table, skips_unknown).map_err(|err| match err {
-            Error::Invalid { code, message } => Error::invalid(code, format!("file {:?}: {message}", file.name)),
+            Error::Invalid { code, message, .. } => Error::invalid(code, format!("file {:?}: {message}", file.name)),
             err => err,
         })?;
         let source = Source { file, table: &table.name, footer, mapping };
@@ -160,7 +160,7 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
     /// The error for the first of `cells` that `column` cannot hold.
     fn first_refusal(&self, cells: &ArrayRef, column: &Column, first: u64) -> Option<Error> {
         (0..cells.len()).find_map(|row| match to_column(&cells.slice(row, 1), column, self.table) {
-            Err(Error::Invalid { code, message }) => Some(self.in_row(first + row as u64, code, &message)),
+            Err(Error::Invalid { code, message, .. }) => Some(self.in_row(first + row as u64, code, &message)),
             _ => None,
         })
     }

@@ -7,7 +7,7 @@ use arrow::array::{ArrayRef, BinaryArray, RecordBatch, StringArray};
 use super::format::{Format, Header};
 use super::reader::{Field, Record, malformed};
 use crate::catalog::TableDef;
-use crate::error::{Error, Invalid};
+use crate::error::{Error, Invalid, Reason};
 use crate::pg::failure::{Failure, Outcome};
 use crate::sql::text::parse_bytea;
 use crate::sql::{shown_columns, suggest};
@@ -151,7 +151,7 @@ impl Batch {
         let invalid = |hint: &str| {
             let column = format!("column {:?} of table {}", self.names[at], self.table);
             let message = format!("line {line}: '{text:.60}' is not a valid {of}, the type of {column}; {hint}");
-            Failure::invalid(Invalid::WrongType, message)
+            Failure::from(Error::invalid(Invalid::WrongType, message).with_reason(Reason::InvalidValue))
         };
         if text.is_empty() {
             return Err(invalid("to read it as NULL, use the option FORCE_NULL or NULL"));
@@ -170,16 +170,14 @@ impl Batch {
 
 /// An error of the engine about a row of a batch, with the row's line in place of its position.
 pub(super) fn with_line(err: Error, lines: &[u64]) -> Error {
-    let Error::Invalid { code: code @ (Invalid::WrongType | Invalid::OutOfRange | Invalid::NotNull), message } = &err
-    else {
+    let Error::Invalid { code: Invalid::WrongType | Invalid::OutOfRange | Invalid::NotNull, message, .. } = &err else {
         return err;
     };
-    let placed = || match lines {
-        [line] => Some((*line, message.as_str())),
-        _ => {
-            let (row, rest) = message.strip_prefix("row ")?.split_once(": ")?;
-            Some((*lines.get(row.parse::<usize>().ok()?.checked_sub(1)?)?, rest))
-        }
+    let (line, problem) = match (lines, err.bad_row()) {
+        ([line], _) => (*line, message),
+        (_, Some(row)) if row.index < lines.len() => (lines[row.index], &row.problem),
+        _ => return err,
     };
-    placed().map_or(err.clone(), |(line, rest)| Error::invalid(*code, format!("line {line}: {rest}")))
+    let message = format!("line {line}: {problem}");
+    err.with_message(message)
 }

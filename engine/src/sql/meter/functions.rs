@@ -1,11 +1,13 @@
 //! Scalar functions that ask the meter before they run.
 
+use std::cell::Cell;
+use std::str::Chars;
 use std::sync::Arc;
 
 use arrow::array::{AsArray, Int64Array};
 use arrow::compute::{cast, concat};
 use arrow::datatypes::{DataType, FieldRef};
-use datafusion::error::Result;
+use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::sort_properties::{ExprProperties, SortProperties};
 use datafusion::logical_expr::{
@@ -150,16 +152,37 @@ fn edit_distance(left: &str, right: &str, meter: &Meter) -> Result<i64> {
     let width = right.chars().count();
     let _reserved = meter.reserve(width * size_of::<i64>())?;
 
-    // The distances from the characters of `left` so far to each prefix of `right`.
-    let mut distances: Vec<i64> = (0..=width as i64).collect();
-    for a in left.chars() {
-        meter.check()?;
-        let mut diagonal = distances[0];
-        distances[0] += 1;
-        for (at, b) in right.chars().enumerate() {
-            let best = (diagonal + i64::from(a != b)).min(distances[at].min(distances[at + 1]) + 1);
-            diagonal = std::mem::replace(&mut distances[at + 1], best);
-        }
+    let left = MeteredText { text: left, meter, stopped: Cell::new(None) };
+    let distance = strsim::generic_levenshtein(&left, &Text(right));
+    left.stopped.take().map_or(Ok(distance as i64), Err)
+}
+
+/// Characters that can be iterated repeatedly.
+struct Text<'a>(&'a str);
+
+impl<'a> IntoIterator for &Text<'a> {
+    type Item = char;
+    type IntoIter = Chars<'a>;
+
+    fn into_iter(self) -> Chars<'a> {
+        self.0.chars()
     }
-    Ok(distances[width])
+}
+
+/// Characters that end early when the meter stops the query.
+struct MeteredText<'a> {
+    text: &'a str,
+    meter: &'a Meter,
+    stopped: Cell<Option<DataFusionError>>,
+}
+
+impl<'a> IntoIterator for &'a MeteredText<'_> {
+    type Item = char;
+    type IntoIter = Box<dyn Iterator<Item = char> + 'a>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        Box::new(
+            self.text.chars().take_while(|_| self.meter.check().map_err(|err| self.stopped.set(Some(err))).is_ok()),
+        )
+    }
 }

@@ -7,7 +7,7 @@ use datafusion::error::DataFusionError;
 use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, Volatility};
 use datafusion::sql::sqlparser::ast::{self, LimitClause, SetExpr, SetOperator, TableFactor, Visitor};
 
-use crate::error::{Error, Invalid, Result};
+use crate::error::{Error, Invalid, Reason, Result};
 use crate::sql::error::invalid;
 use crate::sql::postgres::functions::BY_RANK;
 use crate::sql::tree::Tree;
@@ -29,16 +29,12 @@ pub(super) fn unsupported(construct: impl std::fmt::Display, instead: &str) -> E
 
 /// A view's columns need distinct names. Without a join, an ambiguous name has the same cause.
 pub(super) fn named_twice(err: Error, has_join: bool) -> Error {
-    match err {
-        Error::Invalid { code: Invalid::Plan | Invalid::UnknownColumn, message }
-            if message.contains("unique expression names") || !has_join && message.contains("is in several tables") =>
-        {
-            let name = message.split('"').nth(1).unwrap_or_default();
-            let message = format!("column {name:?} occurs twice; rename one with AS");
-            Error::invalid(Invalid::DuplicateColumn, message)
-        }
-        err => err,
-    }
+    let name = match err.reason() {
+        Some(Reason::RepeatedName(name)) => name,
+        Some(Reason::AmbiguousColumn(name)) if !has_join => name,
+        _ => return err,
+    };
+    Error::invalid(Invalid::DuplicateColumn, format!("column {name:?} occurs twice; rename one with AS"))
 }
 
 /// Refuses what DataFusion would leave out of the plan, or turn into something that is called differently.
