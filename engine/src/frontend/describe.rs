@@ -54,7 +54,7 @@ impl Frontend {
             return Err(Error::invalid(Invalid::UnknownTable, message));
         }
         let indexes = table.schema.indexes().iter().map(|index| index.name.clone());
-        let statements = [create_statement(&table)].into_iter().chain(create_index_statements(&table));
+        let statements = [create_statement(&table, None)].into_iter().chain(create_index_statements(&table));
         let (schema, rows) = batch(vec![
             ("name", false, texts([table.name.clone()].into_iter().chain(indexes).map(Some))),
             ("statement", false, texts(statements.map(Some))),
@@ -204,7 +204,7 @@ mod tests {
         let (first, second, within) = (Cluster::new().session(), Cluster::new().session(), Duration::from_secs(1));
         first.execute(sql).await.unwrap_or_else(|err| panic!("{sql}: {err}"));
         let created = first.definition("t", within).await.unwrap();
-        let shown = create_statement(&created);
+        let shown = create_statement(&created, None);
         second.execute(&shown).await.unwrap_or_else(|err| panic!("{shown}: {err}"));
         assert_eq!(second.definition("t", within).await.unwrap(), created, "{shown}");
     }
@@ -239,7 +239,7 @@ mod tests {
         let crate::catalog::CreateTable { name, schema, partition, .. } = resolve(sql);
         let (id, regions, indexes) = (crate::types::TableId(1), Vec::new(), Default::default());
         let table = TableDef { id, name, schema, partition, regions, view: None, indexes };
-        assert_eq!(resolve(&create_statement(&table)), resolve(sql));
+        assert_eq!(resolve(&create_statement(&table, None)), resolve(sql));
     }
 
     #[test]

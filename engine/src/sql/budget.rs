@@ -254,8 +254,8 @@ mod tests {
             let counted = checks.clone();
             let budget = Budget::until(move || counted.fetch_add(1, Ordering::Relaxed) >= allowed);
             let planned = planner
-                .plan_within(&state, &query, &Tables::new(), &budget)
-                .and_then(|plan| futures::executor::block_on(planner.optimized_within(&state, &plan, &budget)));
+                .plan(&state, &query, &Tables::new(), &budget)
+                .and_then(|plan| futures::executor::block_on(planner.optimized(&state, &plan, &budget)));
             (planned.map(drop), checks.load(Ordering::Relaxed))
         };
         let (planned, all) = plan(u64::MAX);

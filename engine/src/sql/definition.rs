@@ -26,13 +26,9 @@ pub fn quote_name(name: &str) -> String {
     if is_plain && !is_reserved { name.to_string() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
 }
 
-/// The statement that creates a table, a source, a view or a sink. It omits `replicas`, which depends on the cluster.
-pub fn create_statement(table: &TableDef) -> String {
-    create_statement_with_replicas(table, None)
-}
-
-/// As [`create_statement`], with the option `replicas` if it is given.
-pub fn create_statement_with_replicas(table: &TableDef, replicas: Option<usize>) -> String {
+/// The statement that creates a table, a source, a view or a sink. It has the option `replicas` only if that is given,
+/// because it depends on the cluster.
+pub fn create_statement(table: &TableDef, replicas: Option<usize>) -> String {
     if let Some(sink) = CreateSink::of(table) {
         return replicas.into_iter().fold(sink, |sink, replicas| sink.with("replicas", replicas)).to_string();
     }

@@ -54,7 +54,7 @@ pub use cast::{to_column, to_scalar, to_value};
 pub use class::{Class, Effect};
 pub use compat::checked::{checked, checked_condition};
 pub use create::{ColumnDef, CreateTable, Partition};
-pub use definition::{create_index_statements, create_statement, create_statement_with_replicas, quote_name};
+pub use definition::{create_index_statements, create_statement, quote_name};
 pub(crate) use definition::{default_text, indexed_columns, shown_columns};
 pub use error::invalid;
 pub(crate) use label::is_labelled;

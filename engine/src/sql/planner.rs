@@ -150,13 +150,8 @@ impl Planner {
         names.chain(self.base.window_functions().keys()).map(String::as_str)
     }
 
-    /// The meaning of `query` over `tables`.
-    pub fn plan(&self, state: &SessionState, query: &ast::Query, tables: &Tables) -> Result<LogicalPlan> {
-        self.plan_within(state, query, tables, &Budget::default())
-    }
-
-    /// As [`Planner::plan`], within `budget`.
-    pub fn plan_within(
+    /// The meaning of `query` over `tables`, planned within `budget`.
+    pub fn plan(
         &self,
         state: &SessionState,
         query: &ast::Query,
@@ -214,7 +209,7 @@ impl Planner {
     }
 
     /// `plan` optimised, and how that is run; within `budget`.
-    pub async fn optimized_within(
+    pub async fn optimized(
         &self,
         state: &SessionState,
         plan: &LogicalPlan,
@@ -226,8 +221,8 @@ impl Planner {
         Ok((optimized, physical))
     }
 
-    /// The physical plan of [`Planner::optimized_within`], with expressions that ask the query's [`Meter`].
-    pub(crate) async fn metered_within(
+    /// The physical plan of [`Planner::optimized`], with expressions that ask the query's [`Meter`].
+    pub(crate) async fn metered(
         &self,
         state: &SessionState,
         plan: &LogicalPlan,

@@ -54,7 +54,7 @@ use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::planner::{ParserOptions, SqlToRel};
 use datafusion::sql::sqlparser::ast;
-use engine::sql::{Evaluator, Planner, Tables};
+use engine::sql::{Budget, Evaluator, Planner, Tables};
 use engine::types::{Column, Schema, Timestamp};
 use futures::executor::{block_on, block_on_stream};
 
@@ -254,7 +254,7 @@ impl Reference {
 
     /// The number of columns that `query` gives.
     pub(crate) fn width(&self, query: &ast::Query, schemas: &BTreeMap<String, &Schema>) -> Result<usize, Skip> {
-        let plan = self.planner.plan(&self.planner.at(Timestamp(0)), query, &empty_tables(schemas));
+        let plan = self.planner.plan(&self.planner.at(Timestamp(0)), query, &empty_tables(schemas), &Budget::default());
         plan.map(|plan| plan.schema().fields().len()).map_err(|_| Skip::Uncomputable)
     }
 
@@ -454,7 +454,9 @@ impl Prepared<'_> {
     fn of_engine(&self) -> Result<&Planned, Skip> {
         let planner = &self.reference.planner;
         let planned = self.of_engine.get_or_init(|| {
-            let plan = planner.plan(&planner.at(Timestamp(0)), self.query, &empty_tables(self.schemas)).ok()?;
+            let plan = planner
+                .plan(&planner.at(Timestamp(0)), self.query, &empty_tables(self.schemas), &Budget::default())
+                .ok()?;
             let planned = Planned::new(self.sums.apply(plan).ok()?, self.query, self.schemas).ok()?;
             (planned.scans == self.written.scans).then_some(planned)
         });

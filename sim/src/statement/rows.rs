@@ -7,7 +7,7 @@ use arrow::compute::concat_batches;
 use datafusion::execution::memory_pool::UnboundedMemoryPool;
 use datafusion::physical_plan::collect;
 use datafusion::sql::sqlparser::ast::{self, BinaryOperator, Expr, SelectItem, SetExpr, UnaryOperator, Visit};
-use engine::sql::{Insert, Planner, Source, Statement, Tables, to_column};
+use engine::sql::{Budget, Insert, Planner, Source, Statement, Tables, to_column};
 use engine::types::{Column, ColumnDefault, ColumnId, Schema, Timestamp, Value};
 use futures::executor::block_on;
 
@@ -105,7 +105,7 @@ fn blank_volatile_columns(source: &mut Source, width: usize) -> Vec<usize> {
 /// None: the query fails, for example because it reads a table.
 fn run(query: &ast::Query, planner: &Planner) -> Option<RecordBatch> {
     let state = planner.at(Timestamp(0));
-    let plan = planner.plan(&state, query, &Tables::new()).ok()?;
+    let plan = planner.plan(&state, query, &Tables::new(), &Budget::default()).ok()?;
     let physical = block_on(planner.physical(&state, &plan)).ok()?;
     let schema = physical.schema();
     let batches = block_on(collect(physical, planner.task(Arc::new(UnboundedMemoryPool::default())))).ok()?;

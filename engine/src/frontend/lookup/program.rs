@@ -127,8 +127,8 @@ impl Frontend {
             let planner = frontend.planner();
             let state = planner.timeless();
             let budget = running.budget(deadline);
-            let plan = planner.plan_within(&state, &query, &tables, &budget)?;
-            let plan = planner.metered_within(&state, &plan, &budget).boxed().await?;
+            let plan = planner.plan(&state, &query, &tables, &budget)?;
+            let plan = planner.metered(&state, &plan, &budget).boxed().await?;
             Ok(Program::of(&plan, input).map(Arc::new))
         };
         let program = match self.on_thread(deadline, compiling.boxed()).await {

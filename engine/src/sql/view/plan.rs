@@ -91,7 +91,7 @@ pub(super) fn as_written(
         .collect();
     let planner = Planner::of_version(version);
     let state = planner.timeless();
-    let plan = planner.plan_within(&state, query, &tables, budget).map_err(|err| named_twice(err, has_join))?;
+    let plan = planner.plan(&state, query, &tables, budget).map_err(|err| named_twice(err, has_join))?;
     let written =
         analyzed(with_order(without_idle_sorts(plan).map_err(invalid)?, Vec::new())?, &state).map_err(invalid)?;
     Ok((written, state))

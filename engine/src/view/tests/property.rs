@@ -104,7 +104,7 @@ fn query(query: &str, rows: &[&[Value]]) -> Vec<Vec<Value>> {
     let batch = batch(rows, &FEEDER.map(|(name, _)| name.to_string()));
     let table = MemTable::try_new(batch.schema(), vec![vec![batch]]).unwrap();
     let tables: Tables = [("t".to_string(), Arc::new(table) as _)].into();
-    let plan = planner.plan(&state, &query, &tables).unwrap();
+    let plan = planner.plan(&state, &query, &tables, &crate::sql::Budget::default()).unwrap();
     let batches: Vec<RecordBatch> = block_on(async {
         let physical = planner.physical(&state, &plan).await.unwrap();
         collect(physical, planner.task(Arc::new(GreedyMemoryPool::new(1 << 30)))).await.unwrap()

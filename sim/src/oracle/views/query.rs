@@ -15,7 +15,7 @@ use datafusion::logical_expr::{Join, JoinType, LogicalPlan};
 use datafusion::physical_plan::execution_plan::reset_plan_states;
 use datafusion::physical_plan::{ExecutionPlan, collect};
 use engine::catalog::{LegDef, TableDef, ViewDef};
-use engine::sql::{Statement, Tables, break_ties, parse};
+use engine::sql::{Budget, Statement, Tables, break_ties, parse};
 use engine::types::{TableId, Timestamp};
 use futures::executor::block_on;
 
@@ -85,7 +85,7 @@ impl Prepared {
             scans.iter().map(|(name, schema)| (name.clone(), Arc::new(EmptyTable::new(schema.clone())) as _)).collect();
         let planner = reference.planner();
         let state = planner.at(Timestamp(0));
-        let mut plan = planner.plan(&state, &query, &tables).map_err(failed)?;
+        let mut plan = planner.plan(&state, &query, &tables, &Budget::default()).map_err(failed)?;
         if let Some(view) = view {
             plan = break_ties(view, plan).map_err(failed)?;
         }

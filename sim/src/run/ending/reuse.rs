@@ -11,7 +11,7 @@ use engine::Error;
 use engine::catalog::TableDef;
 use engine::error::Invalid;
 use engine::frontend::Output;
-use engine::sql::{CreateSink, create_index_statements, create_statement_with_replicas};
+use engine::sql::{CreateSink, create_index_statements, create_statement};
 use engine::types::{Column, Sequence, Value};
 
 use super::statements::drop_statement;
@@ -178,7 +178,7 @@ impl Finale {
                 (readers.iter().rev().map(drop_statement).collect(), self.definitions(&readers).await?)
             }
             Removal::Table => {
-                let mut restorations = vec![create_statement_with_replicas(table, Some(self.replicas_of(table)))];
+                let mut restorations = vec![create_statement(table, Some(self.replicas_of(table)))];
                 restorations.extend(create_index_statements(table));
                 restorations.extend(self.definitions(&self.readers(table)).await?);
                 (vec![drop_statement(table)], restorations)

@@ -332,9 +332,9 @@ impl<'a> Catalog<'a> {
         }
         let (state, budget) = (self.planner.at(NOW), Budget::until(|| false));
         let grouped = sql::with_determined_groups(query, &schemas, self.planner);
-        let plan = self.planner.plan_within(&state, grouped.as_ref().unwrap_or(query), &tables, &budget)?;
+        let plan = self.planner.plan(&state, grouped.as_ref().unwrap_or(query), &tables, &budget)?;
         // Planning over empty tables waits for nothing.
-        let planned = self.planner.optimized_within(&state, &plan, &budget).now_or_never().transpose()?;
+        let planned = self.planner.optimized(&state, &plan, &budget).now_or_never().transpose()?;
         Ok(planned.map(|(_, physical)| physical.schema()))
     }
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use engine::access::{User, Users};
 use engine::catalog::{TableDef, columns};
-use engine::sql::{self, CreateSink, create_index_statements, create_statement_with_replicas, quote_name};
+use engine::sql::{self, CreateSink, create_index_statements, create_statement, quote_name};
 use engine::types::Schema;
 
 use super::manifest::{Definition, Index, Placed};
@@ -12,10 +12,10 @@ use super::manifest::{Definition, Index, Placed};
 /// A table or view of a cluster of `nodes` nodes.
 pub fn relation(table: &TableDef, nodes: usize) -> Definition {
     let replicas = table.regions.first().map(|region| region.replicas.len());
-    let placed = |replicas| Placed { replicas, statement: create_statement_with_replicas(table, Some(replicas)) };
+    let placed = |replicas| Placed { replicas, statement: create_statement(table, Some(replicas)) };
     Definition {
         name: table.name.clone(),
-        statement: sql::create_statement(table),
+        statement: create_statement(table, None),
         placed: replicas.filter(|replicas| *replicas != nodes.min(3)).map(placed),
     }
 }
