@@ -70,11 +70,14 @@ fn a_sql_file_from_windows_gives_the_same_scenario() {
     let plain = scenario(&project);
     let text = format!("\u{feff}{}", SCHEMA.replace('\n', "\r\n"));
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let western: Vec<u8> = text.chars().skip(1).map(|c| c as u8).collect();
-    for bytes in [text.into_bytes(), utf16, western] {
+    for bytes in [text.into_bytes(), utf16] {
         fs::write(project.path("scenarios/schema.sql"), bytes).unwrap();
         assert_eq!(scenario(&project), plain);
     }
+
+    fs::write(project.path("scenarios/schema.sql"), b"SELECT 1;\n-- caf\xe9\n").unwrap();
+    let refusal = project.refusal("check x");
+    assert!(refusal.contains("schema.sql:2:") && refusal.contains("0xe9"), "{refusal}");
 }
 
 #[test]

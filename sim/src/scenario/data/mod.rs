@@ -199,7 +199,10 @@ fn open(directory: &Path, file: &str, format: Option<Format>) -> Result<(Format,
 
 fn read_text(format: Format, content: &[u8], load: &Load, table: &TableDef) -> Result<Loaded, Mistake> {
     let text = encoding::decode(content, load.dialect.encoding).map_err(|wrong| {
-        let message = format!("{}; save the file as UTF-8, or set `encoding`, like \"shift_jis\"", wrong.cause);
+        let message = format!(
+            "{}; save the file as UTF-8, or set `encoding`, like \"windows-1252\" or \"utf-16le\"",
+            wrong.cause
+        );
         Mistake::at(wrong.line(), message)
     })?;
     let sheet = match format {

@@ -88,16 +88,27 @@ fn a_csv_file_gives_the_same_rows_however_it_was_saved() {
 }
 
 #[test]
-fn encodings_are_detected_or_named() {
+fn a_byte_order_mark_or_the_key_gives_the_encoding() {
     let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
     let marked = format!("\u{feff}{CLEAN}");
-    let western = encoding_rs::WINDOWS_1252.encode(CLEAN).0.into_owned();
-    for bytes in
-        [utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes), utf16(CLEAN, u16::to_le_bytes), western]
-    {
-        assert_eq!(load(ORDERS, "d.csv", bytes, ""), ROWS);
+    for bytes in [utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes), marked.clone().into_bytes()] {
+        assert_eq!(load(ORDERS, "d.csv", &bytes, ""), ROWS);
+        assert_eq!(load(ORDERS, "d.csv", &bytes, "encoding = 'latin1'"), ROWS);
+    }
+
+    let unmarked = utf16(CLEAN, u16::to_le_bytes);
+    assert_eq!(load(ORDERS, "d.csv", &unmarked, "encoding = 'utf-16le'"), ROWS);
+    let utf32 = Vec::from_iter(marked.chars().flat_map(|c| u32::from(c).to_le_bytes()));
+    for bytes in [unmarked, utf32] {
+        assert_has(&load(ORDERS, "d.csv", bytes, ""), &["d.csv:1: ", "0x00", "`encoding`"]);
+    }
+
+    for end in ["\r", "\r\n"] {
+        let western = encoding_rs::WINDOWS_1252.encode(&CLEAN.replace('\n', end)).0.into_owned();
+        assert_has(&load(ORDERS, "d.csv", western, ""), &["d.csv:2: expected text in UTF-8, found the byte 0xe9"]);
     }
     for (encoding, word) in [
+        (encoding_rs::WINDOWS_1252, "payé"),
         (encoding_rs::WINDOWS_1251, "оплачен"),
         (encoding_rs::SHIFT_JIS, "支払い済み"),
         (encoding_rs::WINDOWS_1250, "opłacone"),

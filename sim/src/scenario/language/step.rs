@@ -109,8 +109,8 @@ fn load() -> Key {
         text("content", "The text of the file, written into the scenario. `file` then only names it."),
         word("format", is::<Format>, Format::WORDS, "The format of the file. Default: by its first bytes and its \
             extension."),
-        parsed("encoding", is::<Charset>, "The encoding of a text file, like \"shift_jis\". Default: UTF-8, UTF-16 or \
-            Windows-1252, as detected."),
+        parsed("encoding", is::<Charset>, "The encoding of a text file, like \"shift_jis\". A byte order mark overrides \
+            it. Default: UTF-8."),
         parsed("delimiter", is::<Delimiter>, "The character between the fields of a CSV file. Default: a comma, \
             semicolon, tab or bar, as the header shows."),
         flag("header", "False says that a CSV file has no header, and has the table's columns in order. Default: \
