@@ -106,7 +106,7 @@ async fn gives_its_answers(format: u32, nodes: u32) {
     }
     assert_eq!(found.len(), expected.len());
     assert_eq!(hub.state().failure(), None);
-    assert_eq!(hub.state().images.judge_given_up(|_| false), Ok(()));
+    assert_eq!(hub.state().oracles.images.judge_given_up(|_| false), Ok(()));
     for node in cluster.ids() {
         assert_eq!(files(cluster.disk(node)).await["format"], format!("{STORE_FORMAT}\n"));
     }
@@ -210,7 +210,7 @@ fn a_file_of_a_later_version_stops_the_node_and_costs_no_replica() {
             let (cluster, hub, before) = start_changed(path, change).await;
             let [(N1, stop)] = &cluster.stopped()[..] else { panic!("n1 runs with another version of {path}") };
             assert!(stop.0.code() == "mismatch" && stop.0.to_string().contains("is of another format"), "{stop}");
-            assert_eq!(hub.state().images.judge_given_up(|_| false), Ok(()));
+            assert_eq!(hub.state().oracles.images.judge_given_up(|_| false), Ok(()));
             assert_eq!(files(cluster.disk(N1)).await[path], before[path]);
         });
     }

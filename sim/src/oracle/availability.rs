@@ -10,6 +10,7 @@ use std::fmt;
 use std::time::Duration;
 
 use engine::event::Event;
+use engine::meta::MetaState;
 use engine::protocol::region::{Absorb, Taken, ViewChange};
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::region::fill::progress::{Leg, LegStep};
@@ -216,7 +217,7 @@ impl Oracle for Availability {
         false
     }
 
-    fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
         match *event {
             // A leader that restarts may go on in its term.
             Event::ReplicaOpened { .. } => self.chunk_rows.clear(),
@@ -227,6 +228,10 @@ impl Oracle for Availability {
         }
         let Some(entry) = context.model.log.new_entry(event) else { return Ok(()) };
         entry.command().map_or(Ok(()), |command| self.check_command(context, entry.region, command, &entry.outcome))
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }
 

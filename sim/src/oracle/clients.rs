@@ -16,11 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::TableDef;
+use engine::meta::MetaState;
 use engine::types::{Key, MergeMode, RegionId, Schema, Sequence};
 
 use super::checks::Checks;
 use super::evidence::{key_text, pairs, row_text, rows_diff, schema_of};
-use super::{Notice, Violation, fail};
+use super::{Context, Notice, Oracle, Violation, fail};
 use crate::facts::Model;
 use crate::facts::rows::{Row, agree};
 use crate::text::counted;
@@ -42,12 +43,12 @@ pub struct ClientOracle {
     pub(crate) has_compared_a_row: bool,
 }
 
-impl super::Oracle for ClientOracle {
+impl Oracle for ClientOracle {
     fn name(&self) -> &'static str {
         NAME
     }
 
-    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         if let Notice::EntriesLost(rewind) = notice {
             self.rewound.insert(rewind.region);
             for (_, floors) in self.floors.iter_mut().filter(|((region, _), _)| *region == rewind.region) {
@@ -59,6 +60,10 @@ impl super::Oracle for ClientOracle {
 
     fn evaluations(&self) -> u64 {
         self.checks.ran(NAME)
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }
 
@@ -132,13 +137,13 @@ impl ClientOracle {
         self.checks.report(NAME, Ok(()))
     }
 
-    /// At the end: `rows` were read from a whole table of this merge mode, which must hold `expected`.
-    pub fn end(&mut self, mode: MergeMode, expected: &[(Key, Row)], rows: &[(Key, Row)]) -> Result<(), Violation> {
-        self.checks.report(NAME, ClientOracle::compare(None, mode, expected, rows))
-    }
-
-    /// As [`ClientOracle::end`], with the table's name and values in the evidence.
-    pub fn end_of(&mut self, table: &TableDef, expected: &[(Key, Row)], rows: &[(Key, Row)]) -> Result<(), Violation> {
+    /// At the end: `rows` were read from the whole `table`, which must hold `expected`.
+    pub fn check_table(
+        &mut self,
+        table: &TableDef,
+        expected: &[(Key, Row)],
+        rows: &[(Key, Row)],
+    ) -> Result<(), Violation> {
         let mut compared =
             ClientOracle::compare(Some(&table.schema), table.schema.options().merge_mode, expected, rows);
         if let Err(violation) = &mut compared {
@@ -147,9 +152,14 @@ impl ClientOracle {
         self.checks.report(NAME, compared)
     }
 
-    /// As [`ClientOracle::end_of`], for a table without a key. A query does not show the row ids, so the other cells
+    /// As [`ClientOracle::check_table`], for a table without a key. A query does not show the row ids, so the other cells
     /// are compared.
-    pub fn end_of_keyless(&mut self, table: &TableDef, expected: &[(Key, Row)], rows: &[Row]) -> Result<(), Violation> {
+    pub fn check_keyless_table(
+        &mut self,
+        table: &TableDef,
+        expected: &[(Key, Row)],
+        rows: &[Row],
+    ) -> Result<(), Violation> {
         let shown = |row: &Row| {
             let cells =
                 table.schema.visible_columns().filter_map(|column| Some((column.id, row.get(&column.id)?.clone())));
@@ -161,7 +171,7 @@ impl ClientOracle {
         let mut keyed = |row: &Row| unmatched.get_mut(row).and_then(Vec::pop).cloned();
         let found: Vec<(Key, Row)> =
             rows.iter().map(|row| keyed(row).unwrap_or_else(|| (Key::default(), row.clone()))).collect();
-        self.end_of(table, expected, &found)
+        self.check_table(table, expected, &found)
     }
 
     fn compare(
@@ -197,11 +207,6 @@ impl ClientOracle {
             return fail(NAME, "the table holds what nobody wrote", diff());
         }
         Ok(())
-    }
-
-    /// The number of checks that it made.
-    pub fn evaluations(&self) -> u64 {
-        self.checks.ran(NAME)
     }
 
     fn raise(&mut self, now: Duration, region: RegionId, key: &Key, sequence: Sequence) {
@@ -265,7 +270,7 @@ mod tests {
     fn a_missing_row_and_a_strange_one_are_seen() {
         let rows = [1, 2].map(|key: u8| (Key(vec![key].into()), Row::default()));
         let end =
-            |expected, found| ClientOracle::default().end(MergeMode::LastRow, expected, found).unwrap_err().signature;
+            |expected, found| ClientOracle::compare(None, MergeMode::LastRow, expected, found).unwrap_err().signature;
         assert_eq!(end(&rows[..], &rows[1..]), "the table does not hold what was written");
         assert_eq!(end(&rows[1..], &rows[..]), "the table holds what nobody wrote");
     }
@@ -275,15 +280,15 @@ mod tests {
         let row = |key: u8| (Key(vec![key].into()), Row::default());
         let rows = [row(1), row(2), row(1)];
         let mut oracle = ClientOracle::default();
-        let violation = oracle.end(MergeMode::LastRow, &rows[..2], &rows).unwrap_err();
+        let violation = ClientOracle::compare(None, MergeMode::LastRow, &rows[..2], &rows).unwrap_err();
         assert_eq!(violation.signature, "the table returns a row twice");
-        oracle.end(MergeMode::LastRow, &rows[..2], &rows[..2]).unwrap();
+        ClientOracle::compare(None, MergeMode::LastRow, &rows[..2], &rows[..2]).unwrap();
         // Though two regions were sent the same row.
-        let violation = oracle.end(MergeMode::LastRow, &rows, &rows).unwrap_err();
+        let violation = ClientOracle::compare(None, MergeMode::LastRow, &rows, &rows).unwrap_err();
         assert_eq!(violation.signature, "the table returns a row twice");
-        oracle.end(MergeMode::Append, &rows, &rows).unwrap();
+        ClientOracle::compare(None, MergeMode::Append, &rows, &rows).unwrap();
         let read = oracle.read(&Model::default(), Duration::ZERO, RegionId::META, &rows[0].0, Sequence(0), &rows[..2]);
         assert_eq!(read.unwrap_err().signature, "a read by key returns several rows");
-        assert_eq!(oracle.evaluations(), 5);
+        assert_eq!(oracle.checks.ran(NAME), 1);
     }
 }

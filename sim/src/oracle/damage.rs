@@ -26,8 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::event::{Event, LaterEvent};
-use engine::meta::Command;
-use engine::meta::MetaState;
+use engine::meta::{Command, MetaState};
 use engine::types::{NodeId, ReplicaId};
 
 use super::checks::Checks;
@@ -36,6 +35,7 @@ use super::placement::Placement;
 use super::truth::{Disk, replica_of};
 use super::{Context, Notice, Oracle, Violation, excuse, fail, violation};
 use crate::disk::{Class, Harm, SimDisk};
+use crate::facts::Model;
 
 /// Evidence lists this many of the files that faults have hit.
 const LISTED: usize = 5;
@@ -96,7 +96,7 @@ impl Oracle for Damage {
         true
     }
 
-    fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
         let node = context.node;
         if matches!(event, Event::NodeStarted { .. } | Event::LogOpened { .. }) {
             self.log_tried_since.insert(node, context.at);
@@ -147,7 +147,7 @@ impl Oracle for Damage {
         self.check_rewritten(context.node, file)
     }
 
-    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         let is_unharmed = || !self.has_faults && self.disks.values().all(|disk| disk.harms().is_empty());
         match notice {
             Notice::MetaApplied(Command::StartRepair { from, .. }, ..) if is_unharmed() => {
@@ -162,6 +162,10 @@ impl Oracle for Damage {
             _ => {}
         }
         Ok(())
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }
 

@@ -21,22 +21,22 @@ mod tests;
 mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use bytes::Bytes;
 use engine::catalog::TableDef;
 use engine::event::Event;
+use engine::meta::MetaState;
 use engine::meta::view::View;
 use engine::protocol::region::{Absorb, LegStatus, Taken, ViewChange};
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::region::fill::progress::LegStep;
-use engine::types::{FillPosition, LegId, LogId, NodeId, RegionId, ReplicaId, Sequence, Source, TableId};
+use engine::types::{FillPosition, LegId, LogId, RegionId, ReplicaId, Sequence, Source, TableId};
 
 use self::text::{At, fill_name, leg_answer};
 use super::bounds::Bounds;
 use super::checks::{Checked, Checks, HELD};
 use super::evidence::{epoch_text, list, source_text};
-use super::{Context, Notice, Violation, excuse, fail, violation};
+use super::{Context, Notice, Oracle, Violation, excuse, fail, violation};
 use crate::facts::Model;
 use crate::facts::fills::EPOCH_ATTEMPTS;
 use crate::facts::log::{Content, Entry};
@@ -148,19 +148,19 @@ pub struct Job {
     pub rows: u64,
 }
 
-impl super::Oracle for FillOracle {
+impl Oracle for FillOracle {
     fn name(&self) -> &'static str {
         NAME
     }
 
-    fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
         match context.model.log.new_entry(event) {
             Some(entry) => self.applied(context.model, entry),
             None => self.follow(event),
         }
     }
 
-    fn observe_notice(&mut self, context: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, context: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         if let Notice::EntriesLost(rewind) = notice {
             self.rewind(context.model, rewind.region);
         }
@@ -173,6 +173,10 @@ impl super::Oracle for FillOracle {
 
     fn is_required(&self, contents: super::Contents) -> bool {
         contents.views
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }
 
@@ -195,17 +199,6 @@ impl FillOracle {
         self.regions.values_mut().flat_map(|region| region.leaders.values_mut()).for_each(|leader| *leader = None);
     }
 
-    /// Checks an event that `model` has already received.
-    pub fn on_event(&mut self, model: &Model, event: &Event) -> Result<(), Violation> {
-        // The caller may have given the model later events too, so its log cannot say whether this one is new.
-        let is_new =
-            |entry: &Entry| self.regions.get(&entry.region).and_then(|known| known.last) < Some(entry.id.index);
-        match Entry::of(Duration::ZERO, NodeId::default(), event, Sequence(0)).filter(is_new) {
-            Some(entry) => self.applied(model, &entry),
-            None => self.follow(event),
-        }
-    }
-
     /// Checks an event that applies no new entry.
     fn follow(&mut self, event: &Event) -> Result<(), Violation> {
         match event {
@@ -226,11 +219,6 @@ impl FillOracle {
             }
             _ => Ok(()),
         }
-    }
-
-    /// The number of checks that it made.
-    pub fn evaluations(&self) -> u64 {
-        self.checks.ran(NAME)
     }
 
     /// Returns `region` to the state after the entries that the model has kept. They were checked when they were new.

@@ -4,14 +4,14 @@
 //! Regions remember sessions. They would take a write of the new session for a retry of the old one.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use engine::meta::{Command, Outcome};
+use engine::meta::{Command, MetaState, Outcome};
 use engine::types::SessionId;
 
 use super::checks::Checks;
 use super::clients::NAME;
-use super::{Notice, Oracle, Violation, violation};
+use super::{Context, Notice, Oracle, Violation, violation};
+use crate::facts::Model;
 
 #[derive(Default)]
 pub(crate) struct Ids {
@@ -24,7 +24,7 @@ impl Oracle for Ids {
         NAME
     }
 
-    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         let Notice::MetaApplied(Command::OpenSession, Outcome::Session(id), _) = notice else { return Ok(()) };
         if !self.sessions.insert(*id) {
             let again = format!("meta gives out session {id} again");
@@ -32,5 +32,9 @@ impl Oracle for Ids {
         }
         self.checks.held(NAME);
         Ok(())
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }

@@ -16,13 +16,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use bytes::Bytes;
 use engine::Error;
 use engine::disk::{Disk, Open};
 use engine::event::{Event, Events, Listen, Metadata};
 use engine::log::Log;
+use engine::meta::MetaState;
 use engine::options::Options;
 use engine::server::stored_catalog;
 use engine::storage::manifest::{Manifest, Past};
@@ -32,8 +32,9 @@ use engine::types::{LogId, NodeId, RegionId, ReplicaId, Vote};
 use super::checks::{Checked, Checks, HELD};
 use super::evidence::{list, vote_text};
 use super::stored::History;
-use super::{Notice, Violation, excuse, or_nothing};
+use super::{Context, Notice, Oracle, Violation, excuse, or_nothing};
 use crate::disk::SimDisk;
+use crate::facts::Model;
 
 pub(crate) const NAME: &str = "disk_images";
 
@@ -78,20 +79,20 @@ impl Promise {
     }
 }
 
-impl super::Oracle for DiskImageOracle {
+impl Oracle for DiskImageOracle {
     fn name(&self) -> &'static str {
         NAME
     }
 
-    fn observe(&mut self, context: &super::Context<'_>, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
         if let Some(entry) = context.model.log.new_entry(event).filter(|_| !context.model.lacks_history) {
             lock(&self.history).record(context.model, entry);
         }
-        self.on_event(context.node, event);
+        self.note_promises(context.node, event);
         Ok(())
     }
 
-    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         match notice {
             Notice::DiskWiped(node) => self.on_wipe(node),
             Notice::EntriesLost(rewind) => {
@@ -102,7 +103,7 @@ impl super::Oracle for DiskImageOracle {
             }
             Notice::ReplicaWiped(node, replica) => self.release(node, replica),
             Notice::LogEndLost(node, replica, last) => {
-                self.on_event(node, &Event::Truncated { replica, last: Some(last) })
+                self.note_promises(node, &Event::Truncated { replica, last: Some(last) })
             }
             _ => {}
         }
@@ -112,14 +113,17 @@ impl super::Oracle for DiskImageOracle {
     fn evaluations(&self) -> u64 {
         self.evaluations
     }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
+    }
 }
 
 impl DiskImageOracle {
     /// How reports name it.
     pub const NAME: &str = NAME;
 
-    /// Notes promises.
-    pub fn on_event(&mut self, node: NodeId, event: &Event) {
+    fn note_promises(&mut self, node: NodeId, event: &Event) {
         let replicas = self.promises.entry(node).or_default();
         match event {
             Event::VoteSaved { replica, vote } => replicas.entry(*replica).or_default().vote = Some(*vote),
@@ -175,9 +179,6 @@ impl DiskImageOracle {
         })
     }
 
-    /// Promises outlive the process.
-    pub fn on_crash(&mut self, _node: NodeId, _power: bool) {}
-
     /// A new disk is not bound by the promises of the old one.
     pub fn on_wipe(&mut self, node: NodeId) {
         self.promises.remove(&node);
@@ -201,21 +202,10 @@ impl DiskImageOracle {
         promises
     }
 
-    /// Counts a checked disk.
-    pub fn evaluated(&mut self) {
-        self.evaluations += 1;
-        self.checks.held(NAME);
-    }
-
     /// Counts a disk as its check has ended.
     pub(crate) fn conclude(&mut self, checked: Checked) -> Result<(), Violation> {
         self.evaluations += 1;
         self.checks.conclude(NAME, checked)
-    }
-
-    /// The number of checked disks.
-    pub fn evaluations(&self) -> u64 {
-        self.evaluations
     }
 }
 

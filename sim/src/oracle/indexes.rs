@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::event::Event;
+use engine::meta::MetaState;
 use engine::protocol::region::IndexCheck;
 use engine::types::{
     ColumnId, IndexDef, Key, NodeId, RegionId, ReplicaId, Schema, Sequence, TableId, Value, decode_key,
@@ -20,7 +21,7 @@ use engine::types::{
 
 use super::checks::{Checks, HELD};
 use super::evidence::{key_text, list, pairs, rows_diff, schema_of, value_text};
-use super::{Job, Notice, Scanned, Violation, excuse, fail};
+use super::{Context, Job, Notice, Oracle, Scanned, Violation, excuse, fail};
 use crate::facts::Model;
 use crate::facts::rows::Row;
 use crate::outcome::account::Skip;
@@ -40,12 +41,12 @@ pub struct IndexOracle {
     rewound: BTreeSet<TableId>,
 }
 
-impl super::Oracle for IndexOracle {
+impl Oracle for IndexOracle {
     fn name(&self) -> &'static str {
         NAME
     }
 
-    fn observe(&mut self, context: &super::Context<'_>, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
         if let Event::IndexComplete { .. } = event {
             self.note_complete();
         }
@@ -60,7 +61,7 @@ impl super::Oracle for IndexOracle {
         Ok(())
     }
 
-    fn on_notice(&mut self, _: std::time::Duration, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         if let Notice::EntriesLost(rewind) = notice {
             self.rewound.insert(rewind.region.table());
         }
@@ -73,6 +74,10 @@ impl super::Oracle for IndexOracle {
 
     fn is_required(&self, contents: super::Contents) -> bool {
         contents.indexes
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }
 
@@ -88,11 +93,6 @@ impl IndexOracle {
     /// Whether any index was completed.
     pub fn is_due(&self) -> bool {
         self.is_due
-    }
-
-    /// The number of checks that it made.
-    pub fn evaluations(&self) -> u64 {
-        self.checks.ran(NAME)
     }
 
     /// Whether the index had exactly the entries of its rows each time; none if it was never compared.

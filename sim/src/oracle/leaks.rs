@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::event::Event;
+use engine::meta::MetaState;
 use engine::metrics::Sample;
 use engine::protocol::region::ReplicaStatus;
 use engine::types::{NodeId, RegionId, ReplicaId};
@@ -30,7 +31,8 @@ use engine::types::{NodeId, RegionId, ReplicaId};
 use super::checks::{Checked, Checks};
 use super::evidence::list;
 use super::truth::Disk;
-use super::{Contents, Oracle, Violation, excuse, fail};
+use super::{Contents, Context, Oracle, Violation, excuse, fail};
+use crate::facts::Model;
 
 pub(crate) const NAME: &str = "leaks";
 
@@ -73,7 +75,7 @@ impl Oracle for Leaks {
         NAME
     }
 
-    fn on_event(&mut self, at: Duration, node: NodeId, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, &Context { at, node, .. }: &Context<'_>, event: &Event) -> Result<(), Violation> {
         match event {
             Event::ReplicaDropped { replica, .. } => _ = self.dropped.insert(*replica, at),
             Event::Appended { .. } => self.appended_at = at,
@@ -97,6 +99,10 @@ impl Oracle for Leaks {
 
     fn is_required(&self, _: Contents) -> bool {
         false
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }
 
@@ -182,7 +188,7 @@ mod tests {
     fn the_trash_keeps_no_expired_or_unlabelled_file() {
         let (mut leaks, node, secs) = (Leaks::default(), NodeId(1), Duration::from_secs);
         let dropped = Event::ReplicaDropped { region: engine::types::RegionId::META, replica: ReplicaId(4) };
-        assert!(leaks.on_event(secs(10), node, &dropped).is_ok());
+        assert!(leaks.on_event(&Context::alone(secs(10), node, &Model::default()), &dropped).is_ok());
         let paths = ["trash/5/entries-0", "trash/4/label", "trash/4/entries-0", "replicas/6/CURRENT"].map(String::from);
         assert_eq!(leaks.stale_trash(node, &paths, secs(30), secs(40)), paths[..1]);
         assert_eq!(leaks.stale_trash(node, &paths, secs(30), secs(41)), paths[..3]);

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use arrow::array::RecordBatch;
 use engine::Error;
 use engine::frontend::Output;
+use engine::meta::MetaState;
 use engine::sql::{Change, Insert, Planner, Source, Statement};
 use engine::types::{ColumnId, MergeMode, Schema, Value};
 
@@ -26,6 +27,7 @@ pub(crate) use self::audit::Reading;
 use super::checks::Checks;
 use super::statements::UNCERTAIN;
 use super::{Contents, Oracle, READS, Violation, fail};
+use crate::facts::Model;
 use crate::outcome::account::Skip;
 use crate::statement::Kind;
 use crate::statement::rows::{Rows, Term};
@@ -104,6 +106,13 @@ impl Oracle for Ledger {
     fn is_required(&self, _: Contents) -> bool {
         false
     }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        let mut checks = self.checks.clone();
+        let ops = self.books.values().flat_map(|book| book.ops.values());
+        checks.count(NAME, Err(Skip::NotReached), ops.map(|op| op.uncounted).sum());
+        checks
+    }
 }
 
 impl Ledger {
@@ -115,14 +124,6 @@ impl Ledger {
     pub fn names(&self) -> Vec<String> {
         let has_rows = |book: &Book| book.ops.values().any(|op| matches!(op.effect, Effect::Put { .. }));
         self.books.iter().filter(|(_, book)| has_rows(book)).map(|(name, _)| name.clone()).collect()
-    }
-
-    /// Its checks, if the run ends now.
-    pub fn final_checks(&self) -> Checks {
-        let mut checks = self.checks.clone();
-        let ops = self.books.values().flat_map(|book| book.ops.values());
-        checks.count(NAME, Err(Skip::NotReached), ops.map(|op| op.uncounted).sum());
-        checks
     }
 
     /// None: the statement decides no row.

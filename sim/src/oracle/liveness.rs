@@ -4,8 +4,11 @@
 //!
 //! Not here: the [`stalls`](super::stalls) within those deadlines.
 
+use engine::meta::MetaState;
+
 use super::checks::Checks;
 use super::{LIVENESS, Oracle};
+use crate::facts::Model;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -27,5 +30,9 @@ impl Oracle for LivenessOracle {
 
     fn evaluations(&self) -> u64 {
         self.checks.ran(LIVENESS)
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }

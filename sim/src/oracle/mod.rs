@@ -61,6 +61,7 @@ use engine::types::{NodeId, RegionId};
 use crate::facts::Model;
 pub use crate::facts::input::{Notice, Promise, Rewind};
 pub(crate) use crate::facts::rows::is_shown;
+use checks::Checks;
 pub use clients::ClientOracle;
 pub(crate) use fills::rereads::Rereads;
 pub use fills::{FillOracle, Job};
@@ -194,7 +195,7 @@ pub fn or_nothing(what: Option<impl Display>) -> String {
 }
 
 /// What an oracle may read when it receives an event.
-pub struct Context<'a> {
+pub(crate) struct Context<'a> {
     /// Virtual time of the event.
     pub at: Duration,
     /// The node that emitted it.
@@ -205,7 +206,12 @@ pub struct Context<'a> {
     pub earlier: &'a [&'a dyn Oracle],
 }
 
-impl Context<'_> {
+impl<'a> Context<'a> {
+    /// For an oracle that receives an input without the others.
+    pub fn alone(at: Duration, node: NodeId, model: &'a Model) -> Context<'a> {
+        Context { at, node, model, earlier: &[] }
+    }
+
     /// The oracle of type `T`, if it is registered before this one.
     pub fn earlier<T: Oracle>(&self) -> Option<&T> {
         self.earlier.iter().find_map(|oracle| (*oracle as &dyn Any).downcast_ref())
@@ -214,7 +220,7 @@ impl Context<'_> {
 
 /// What a run contained. It decides which oracles must have checked something.
 #[derive(Clone, Copy, Debug)]
-pub struct Contents {
+pub(crate) struct Contents {
     /// A row was committed.
     pub rows: bool,
     /// A view was created.
@@ -224,22 +230,16 @@ pub struct Contents {
 }
 
 /// Checks one promise.
-pub trait Oracle: Any + Send {
-    /// Its name in reports, exemptions and planted bugs: one of [`NAMES`]. Several checkers may share a name.
+pub(crate) trait Oracle: Any + Send {
+    /// Its name in reports, exemptions and planted bugs: one of [`NAMES`]. Several oracles may share a name.
     fn name(&self) -> &'static str;
 
-    /// Checks an event of `node` at virtual time `at`. For an oracle that needs nothing but the events.
-    fn on_event(&mut self, _at: Duration, _node: NodeId, _event: &Event) -> Result<(), Violation> {
+    /// Checks an event.
+    fn on_event(&mut self, _context: &Context<'_>, _event: &Event) -> Result<(), Violation> {
         Ok(())
     }
 
-    /// Checks an event against the model or another oracle. The run calls this; by default it calls
-    /// [`Oracle::on_event`].
-    fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
-        self.on_event(context.at, context.node, event)
-    }
-
-    /// As [`Oracle::observe`], for a [`LaterEvent`]. `meta` is the current catalog.
+    /// As [`Oracle::on_event`], for a [`LaterEvent`]. `meta` is the current catalog.
     fn observe_later(
         &mut self,
         _context: &Context<'_>,
@@ -252,22 +252,20 @@ pub trait Oracle: Any + Send {
     /// The node lost its process, and with `power` also what its disk had not synced.
     fn on_crash(&mut self, _node: NodeId, _power: bool) {}
 
-    /// Checks or notes a fact from the harness, at virtual time `at`.
-    fn on_notice(&mut self, _at: Duration, _notice: Notice<'_>) -> Result<(), Violation> {
+    /// Checks or notes a fact from the harness.
+    fn on_notice(&mut self, _context: &Context<'_>, _notice: Notice<'_>) -> Result<(), Violation> {
         Ok(())
     }
 
-    /// As [`Oracle::observe`], for a [`Notice`]. The run calls this; by default it calls [`Oracle::on_notice`].
-    fn observe_notice(&mut self, context: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
-        self.on_notice(context.at, notice)
-    }
+    /// Its part of the account of checks, if the run ends now.
+    fn checks(&self, meta: &MetaState, model: &Model) -> Checks;
 
     /// Whether it needs every entry since the cluster was created. If so, a run from stored data leaves it out.
     fn needs_history(&self) -> bool {
         NEED_HISTORY.contains(&self.name())
     }
 
-    /// The number of checks that it made. Only the first checker of a name counts, so that the others cannot hide that
+    /// The number of checks that it made. Only the first oracle of a name counts, so that the others cannot hide that
     /// it was idle.
     fn evaluations(&self) -> u64 {
         0

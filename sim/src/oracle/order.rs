@@ -7,9 +7,9 @@
 //! are then lost, and those behind them are refused.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use engine::event::Event;
+use engine::meta::MetaState;
 use engine::protocol::region::Taken;
 use engine::types::RegionId;
 
@@ -17,6 +17,7 @@ use super::bounds::Bounds;
 use super::checks::Checks;
 use super::fills::NAME;
 use super::{Context, Notice, ORDER, Oracle, Violation, fail};
+use crate::facts::Model;
 use crate::outcome::account::Skip;
 use crate::outcome::overrun::Overrun;
 
@@ -42,12 +43,12 @@ impl Oracle for Order {
         NAME
     }
 
-    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         self.is_disturbed |= matches!(notice, Notice::Fault);
         Ok(())
     }
 
-    fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
         self.is_disturbed |= matches!(event, Event::WriteRejected { .. } | Event::WriteStalled { .. });
         let Some(entry) = context.model.log.new_entry(event) else { return Ok(()) };
         let Some((batch, answer)) = entry.batch() else { return Ok(()) };
@@ -71,5 +72,9 @@ impl Oracle for Order {
         }
         let evidence = format!("region {region} has logged {} batches before their predecessors", logged.overtaking);
         self.checks.report(ORDER, fail(NAME, "batches are logged out of order without a fault", [evidence]))
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }

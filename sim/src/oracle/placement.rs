@@ -9,7 +9,6 @@
 //! Does not check: how even a rebalancing leaves the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use engine::meta::{Command, MetaState, Outcome, StatementId};
 use engine::protocol::cluster::ClusterChange;
@@ -18,7 +17,8 @@ use engine::types::{NodeId, TableId};
 use super::checks::Checks;
 use super::evidence::list;
 use super::replicas::NAME;
-use super::{Notice, Oracle, Violation, fail};
+use super::{Context, Notice, Oracle, Violation, fail};
+use crate::facts::Model;
 
 #[derive(Default)]
 pub(crate) struct Placement {
@@ -84,7 +84,7 @@ impl Oracle for Placement {
         true
     }
 
-    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         let Notice::MetaApplied(command, outcome, meta) = notice else { return Ok(()) };
         if let (Command::ChangeCluster { change, request }, Outcome::Decided(Ok(_))) = (command, outcome)
             && self.applied.insert(*request)
@@ -93,5 +93,9 @@ impl Oracle for Placement {
         }
         let checked = self.check(meta);
         self.checks.report(NAME, checked)
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }

@@ -11,16 +11,17 @@
 //! corrupted.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use engine::event::Event;
+use engine::meta::MetaState;
 use engine::types::{LogId, NodeId, ReplicaId};
 
 use super::checks::Checks;
 use super::images::NAME;
 use super::truth::Disk;
-use super::{Notice, Oracle, Promise, Violation, excuse, fail};
+use super::{Context, Notice, Oracle, Promise, Violation, excuse, fail};
 use crate::disk::SimDisk;
+use crate::facts::Model;
 
 /// The length of a record without its payload. `engine/src/log/record.rs` has the layout.
 const HEADER: usize = 48;
@@ -68,7 +69,7 @@ impl Oracle for Promises {
         NAME
     }
 
-    fn on_event(&mut self, _: Duration, node: NodeId, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, &Context { node, .. }: &Context<'_>, event: &Event) -> Result<(), Violation> {
         let (replica, promise) = match event {
             Event::VoteSaved { replica, vote } => {
                 (*replica, Promise::Vote { term: vote.term, candidate: vote.voted_for })
@@ -90,7 +91,7 @@ impl Oracle for Promises {
         self.check(node, replica, promise, "reported as durable")
     }
 
-    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         match notice {
             // The log may have lost records, so it is read again.
             Notice::Started(node, disk) => drop(self.logs.insert(node, (disk.clone(), DurableLog::default()))),
@@ -98,6 +99,10 @@ impl Oracle for Promises {
             _ => {}
         }
         Ok(())
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }
 
@@ -211,6 +216,8 @@ impl DurableLog {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use bytes::Bytes;
     use engine::event::Events;
     use engine::log::{Entry, Log};
@@ -226,10 +233,10 @@ mod tests {
         let (node, replica, disk) =
             (NodeId(1), ReplicaId(4), SimDisk::new(1, Draws::new(1), None, DiskOptions::default()));
         let log = Log::open(disk.mount(), "log", &Options::default(), Events::of(node)).await.unwrap();
-        let mut promises = Promises::default();
-        promises.on_notice(Duration::ZERO, Notice::Started(node, &disk)).unwrap();
-        let mut is_kept =
-            |promise| promises.on_notice(Duration::ZERO, Notice::Promised(node, replica, promise)).is_ok();
+        let (mut promises, model) = (Promises::default(), Model::default());
+        let context = Context::alone(Duration::ZERO, node, &model);
+        promises.on_notice(&context, Notice::Started(node, &disk)).unwrap();
+        let mut is_kept = |promise| promises.on_notice(&context, Notice::Promised(node, replica, promise)).is_ok();
         let vote = |candidate| Promise::Vote { term: 2, candidate: ReplicaId(candidate) };
         let id = LogId { term: 2, index: 0 };
         let entry = Promise::Entry { entry: id, to_term: Some(2) };

@@ -21,16 +21,16 @@ mod losses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
-use std::time::Duration;
 
 use engine::event::Event;
-use engine::meta::Command;
+use engine::meta::{Command, MetaState};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId, Vote};
 
 pub(crate) use self::losses::Loss;
 use super::checks::{Checked, Checks, HELD};
 use super::evidence::{list, vote_text};
-use super::{Notice, Oracle, Violation, excuse, fail, or_nothing, recovered_by};
+use super::{Context, Notice, Oracle, Violation, excuse, fail, or_nothing, recovered_by};
+use crate::facts::Model;
 
 pub(super) const NAME: &str = "raft";
 
@@ -101,7 +101,7 @@ impl Oracle for RaftOracle {
         NAME
     }
 
-    fn on_event(&mut self, _at: Duration, node: NodeId, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, &Context { node, .. }: &Context<'_>, event: &Event) -> Result<(), Violation> {
         let checked = match event {
             Event::VoteSaved { replica, vote } => self.voted(node, *replica, *vote),
             Event::Truncated { replica, last } => self.truncated(node, *replica, *last).and(HELD),
@@ -144,7 +144,7 @@ impl Oracle for RaftOracle {
         }
     }
 
-    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         match notice {
             Notice::ReplicaWiped(node, replica) => self.release(node, replica),
             Notice::LogEndLost(node, replica, last) => self.log_end_lost(node, replica, last),
@@ -167,6 +167,10 @@ impl Oracle for RaftOracle {
 
     fn evaluations(&self) -> u64 {
         self.checks.ran(NAME)
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }
 
@@ -557,6 +561,8 @@ impl RaftOracle {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use engine::types::Sequence;
 
     use super::*;
@@ -595,7 +601,9 @@ mod tests {
                 Event::VoteSaved { replica, .. } | Event::Appended { replica, .. } => NodeId(replica.0),
                 _ => NodeId(1),
             };
-            self.0.on_event(Duration::ZERO, node, &event).map_err(|violation| violation.signature)
+            self.0
+                .on_event(&Context::alone(Duration::ZERO, node, &Model::default()), &event)
+                .map_err(|violation| violation.signature)
         }
 
         fn fine(&mut self, event: Event) {

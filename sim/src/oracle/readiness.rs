@@ -20,7 +20,7 @@ use engine::options::Options;
 use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::availability::NAME;
-use super::checks::{Checked, HELD};
+use super::checks::{Checked, Checks, HELD};
 use super::{Context, Notice, Oracle, Promise, Violation, fail};
 use crate::facts::Model;
 use crate::outcome::account::Skip;
@@ -252,7 +252,7 @@ impl Oracle for Readiness {
         NAME
     }
 
-    fn on_event(&mut self, at: Duration, node: NodeId, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, &Context { at, node, .. }: &Context<'_>, event: &Event) -> Result<(), Violation> {
         let process = self.nodes.entry(node).or_default();
         match *event {
             Event::NodeStarted { .. } => (process.is_up, process.setback) = (true, at),
@@ -297,7 +297,7 @@ impl Oracle for Readiness {
         self.nodes.entry(node).or_default().stop();
     }
 
-    fn on_notice(&mut self, at: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, &Context { at, .. }: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         match notice {
             Notice::Started(node, _) => {
                 let has_restarted = self.nodes.contains_key(&node);
@@ -307,5 +307,10 @@ impl Oracle for Readiness {
             _ => {}
         }
         Ok(())
+    }
+
+    /// The hub counts the checks that [`Readiness::check`] returns.
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        Checks::default()
     }
 }

@@ -9,17 +9,18 @@
 //! Does not check: that the digest covers the rows (`replicas_scan`), or that an outcome is right (`clients`).
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
 use engine::event::Event;
+use engine::meta::MetaState;
 use engine::protocol::region::{ReplicaStatus, ViewChange};
 use engine::region::command::{Command, decode_outcome};
-use engine::types::{LogId, NodeId, RegionId, ReplicaId, RequestId, Sequence};
+use engine::types::{LogId, RegionId, ReplicaId, RequestId, Sequence};
 
 use super::checks::Checks;
 use super::evidence::list;
-use super::{Notice, Oracle, Violation, fail};
+use super::{Context, Notice, Oracle, Violation, fail};
+use crate::facts::Model;
 use crate::text::counted;
 
 pub(super) const NAME: &str = "replicas";
@@ -108,7 +109,7 @@ impl Oracle for ReplicaOracle {
         NAME
     }
 
-    fn on_event(&mut self, _at: Duration, _node: NodeId, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, _: &Context<'_>, event: &Event) -> Result<(), Violation> {
         if let Event::ReplicaOpened { region, flushed: Some(flushed), flushed_sequence, .. } = event {
             self.regions.entry(*region).or_default().opened.insert(flushed.index, *flushed_sequence);
         }
@@ -144,7 +145,7 @@ impl Oracle for ReplicaOracle {
         self.checks.report(NAME, checked)
     }
 
-    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         if let Notice::EntriesLost(rewind) = notice
             && let Some(region) = self.regions.get_mut(&rewind.region)
         {
@@ -157,6 +158,10 @@ impl Oracle for ReplicaOracle {
 
     fn evaluations(&self) -> u64 {
         self.checks.ran(NAME)
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }
 
@@ -233,9 +238,11 @@ fn once(
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use engine::protocol::region::{WriteAnswer, WriteRequest};
     use engine::region::command::encode_outcome;
-    use engine::types::{Incarnation, SessionId, TableId};
+    use engine::types::{Incarnation, NodeId, SessionId, TableId};
 
     use super::*;
 
@@ -264,7 +271,9 @@ mod tests {
     }
 
     fn hear(oracle: &mut ReplicaOracle, event: &Event) -> Result<(), String> {
-        oracle.on_event(Duration::ZERO, NodeId(1), event).map_err(|violation| violation.signature)
+        oracle
+            .on_event(&Context::alone(Duration::ZERO, NodeId(1), &Model::default()), event)
+            .map_err(|violation| violation.signature)
     }
 
     #[test]

@@ -12,14 +12,14 @@
 //! An empty scan of an empty region does not count as a check.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
+use engine::meta::MetaState;
 use engine::protocol::region::{ReplicaStatus, SstStatus};
 use engine::types::{Column, ColumnId, Key, MergeMode, NodeId, RegionId, ReplicaId, Sequence, Value};
 
 use super::checks::Checks;
 use super::evidence::{key_text, list, row_text, rows_diff, schema_of, value_text};
-use super::{Notice, Violation, fail, indexes, violation};
+use super::{Context, Notice, Oracle, Violation, fail, indexes, violation};
 use crate::facts::Model;
 use crate::facts::rows::{RegionModel, Row};
 use crate::outcome::account::Skip;
@@ -53,12 +53,12 @@ pub struct Scanned {
     pub rows: Vec<(Key, Row)>,
 }
 
-impl super::Oracle for ScanOracle {
+impl Oracle for ScanOracle {
     fn name(&self) -> &'static str {
         NAME
     }
 
-    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         if let Notice::EntriesLost(rewind) = notice {
             self.rewound.insert(rewind.region);
         }
@@ -72,6 +72,10 @@ impl super::Oracle for ScanOracle {
     fn is_required(&self, contents: super::Contents) -> bool {
         // A run without rows still shows something if it has a view: that the view can be created and read.
         contents.rows || !contents.views
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }
 
@@ -291,11 +295,6 @@ impl ScanOracle {
     pub fn unreadable(&mut self, region: RegionId, node: NodeId, why: &str) -> Violation {
         let found = violation(NAME, "a replica cannot be read", [format!("{region} on {node}: {why}")]);
         self.checks.broken(NAME, found).expect_err("a broken check returns its violation")
-    }
-
-    /// The number of checks that it made.
-    pub fn evaluations(&self) -> u64 {
-        self.checks.ran(NAME)
     }
 }
 

@@ -268,19 +268,6 @@ impl Sinks {
         self.sinks.values().map(|sink| sink.repeated).sum()
     }
 
-    /// Its checks if the run ends now, with the keys that the final comparison lets off.
-    pub fn final_checks(&self, meta: &MetaState, model: &Model) -> Checks {
-        let mut checks = Checks::default();
-        for sink in self.sinks.values() {
-            checks.add(&sink.checks);
-            if meta.table_by_id(sink.table.id).is_some() {
-                let excused = self.compare_now(sink, model, Excuses::Lasting).unwrap_or(1);
-                checks.count(NAME, Err(Skip::LostByBroker), excused);
-            }
-        }
-        checks
-    }
-
     fn compare_now(&self, sink: &Sink, model: &Model, excuses: Excuses) -> Result<u64, String> {
         self.compare(sink, sink.expected(model, sink.sequence(), &BTreeMap::new()).as_ref(), excuses)
     }
@@ -421,7 +408,7 @@ impl Oracle for Sinks {
         NAME
     }
 
-    fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
         let Event::ViewWritten { region, sequence, .. } = event else { return Ok(()) };
         let found = self.sinks.get_mut(&region.table()).zip(context.model.region(*region));
         found.map_or(Ok(()), |(sink, rows)| sink.check_entry(rows, *sequence))
@@ -487,7 +474,7 @@ impl Oracle for Sinks {
         Ok(())
     }
 
-    fn on_notice(&mut self, at: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, &Context { at, .. }: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         match notice {
             Notice::MetaApplied(command, outcome, meta) => {
                 if let Outcome::Started { procedure, .. } = outcome
@@ -518,6 +505,19 @@ impl Oracle for Sinks {
 
     fn is_required(&self, _: Contents) -> bool {
         false
+    }
+
+    /// Its checks if the run ends now, with the keys that the final comparison lets off.
+    fn checks(&self, meta: &MetaState, model: &Model) -> Checks {
+        let mut checks = Checks::default();
+        for sink in self.sinks.values() {
+            checks.add(&sink.checks);
+            if meta.table_by_id(sink.table.id).is_some() {
+                let excused = self.compare_now(sink, model, Excuses::Lasting).unwrap_or(1);
+                checks.count(NAME, Err(Skip::LostByBroker), excused);
+            }
+        }
+        checks
     }
 }
 

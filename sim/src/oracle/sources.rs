@@ -27,10 +27,10 @@ mod plain;
 mod topics;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use engine::catalog::TableDef;
 use engine::event::Event;
+use engine::meta::MetaState;
 use engine::options::Options;
 use engine::protocol::source::{Feed, Offsets};
 use engine::region::command::{Command, decode_outcome};
@@ -40,7 +40,7 @@ use self::entry::Entry;
 use self::topics::Topic;
 use super::checks::Checks;
 use super::{Contents, Context, Notice, Oracle, Rewind, Violation};
-use crate::facts::log;
+use crate::facts::{Model, log};
 
 pub(crate) const NAME: &str = "sources";
 
@@ -185,7 +185,7 @@ impl Oracle for SourceOracle {
         NAME
     }
 
-    fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
         let Some(committed) = context.model.log.new_entry(event) else { return Ok(()) };
         let &log::Entry { region: ref id, id: log_id, ref outcome, before, ref sequence, .. } = &**committed;
         let Some(table) = context.model.table(id.table()) else { return Ok(()) };
@@ -231,7 +231,7 @@ impl Oracle for SourceOracle {
         })
     }
 
-    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         let Notice::EntriesLost(&Rewind { region, first, .. }) = notice else { return Ok(()) };
         let Some(source) = self.sources.get_mut(&region.table()) else { return Ok(()) };
         let earlier = self.earlier.entry(region).or_default();
@@ -248,6 +248,10 @@ impl Oracle for SourceOracle {
 
     fn is_required(&self, _: Contents) -> bool {
         self.topics.values().flat_map(|topic| &topic.now.partitions).any(|partition| partition.end > 0)
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }
 

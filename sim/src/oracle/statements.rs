@@ -47,6 +47,7 @@ use super::evidence::{key_text, schema_of};
 use super::reference::{Reference, Skip, Tally};
 use super::{Context, Notice, Oracle, Rewind, Violation, excuse, fail, violation};
 use crate::facts::Model;
+use crate::oracle::checks::Checks;
 use crate::statement::{Facts, facts};
 use crate::text::{counted, in_seconds};
 
@@ -201,7 +202,7 @@ impl Oracle for Statements {
         NAME
     }
 
-    fn observe(&mut self, &Context { at, model, .. }: &Context<'_>, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, &Context { at, model, .. }: &Context<'_>, event: &Event) -> Result<(), Violation> {
         let Some(entry) = model.log.new_entry(event) else { return Ok(()) };
         let (region, sequence) = (&entry.region, &entry.sequence);
         let Some(before) = self.history.advance(at, *region, *sequence) else { return Ok(()) };
@@ -247,7 +248,7 @@ impl Oracle for Statements {
         Ok(())
     }
 
-    fn on_notice(&mut self, at: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, &Context { at, .. }: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         match notice {
             Notice::EntriesLost(rewind) => {
                 self.rewind(at, rewind);
@@ -257,6 +258,10 @@ impl Oracle for Statements {
             Notice::MetaApplied(command, outcome, meta) => self.on_meta(at, meta, Ddl::of(command), outcome),
             _ => Ok(()),
         }
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.tally.checks.clone()
     }
 }
 

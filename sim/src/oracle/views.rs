@@ -38,7 +38,6 @@ mod tests;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::cast;
@@ -49,14 +48,14 @@ use engine::meta::MetaState;
 use engine::protocol::region::ViewChange;
 use engine::region::command::Command;
 use engine::sql::{Planner, Statement, parse};
-use engine::types::{Column, ColumnType, FillPosition, NodeId, RegionId, Schema, Sequence, Source, Value};
+use engine::types::{Column, ColumnType, FillPosition, RegionId, Schema, Sequence, Source, Value};
 
 use super::checks::Checks;
 use super::evidence::{Diff, Differing, position_text, schema_of, source_text, value_text};
 use super::fills::{FillOracle, legs_of};
 use super::reference::rows::{Found, normalized, shown_columns};
 use super::reference::{Reference, Skip, Sums, Tally, Verdict};
-use super::{Context, Notice, Violation, excuse, fail, is_shown, violation};
+use super::{Context, Notice, Oracle, Violation, excuse, fail, is_shown, violation};
 use crate::facts::Model;
 use crate::facts::rows::{Frontier, Row};
 use absorbed::Absorbed;
@@ -112,12 +111,12 @@ struct Judged {
     has_failed: bool,
 }
 
-impl super::Oracle for ViewOracle {
+impl Oracle for ViewOracle {
     fn name(&self) -> &'static str {
         NAME
     }
 
-    fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
         let fills = context.earlier().expect("the oracle of fills is registered before that of views");
         self.flushes.values_mut().for_each(|flush| flush.follow(context.model, fills));
         self.switches.follow(context.model, fills);
@@ -145,7 +144,7 @@ impl super::Oracle for ViewOracle {
             }
             _ => {}
         }
-        self.on_event(context.model, fills, event)
+        self.check_event(context.model, fills, event)
     }
 
     fn observe_later(&mut self, context: &Context<'_>, meta: &MetaState, event: &LaterEvent) -> Result<(), Violation> {
@@ -160,11 +159,7 @@ impl super::Oracle for ViewOracle {
         }
     }
 
-    fn on_notice(&mut self, at: Duration, notice: Notice<'_>) -> Result<(), Violation> {
-        self.observe_notice(&Context { at, node: NodeId::default(), model: &Model::default(), earlier: &[] }, notice)
-    }
-
-    fn observe_notice(&mut self, &Context { model, .. }: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, &Context { model, .. }: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         match notice {
             Notice::MetaApplied(command, _, meta) => {
                 self.causes.note_outdated(command, meta);
@@ -182,6 +177,10 @@ impl super::Oracle for ViewOracle {
 
     fn is_required(&self, contents: super::Contents) -> bool {
         contents.views
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }
 
@@ -224,13 +223,8 @@ impl ViewOracle {
         self.is_due
     }
 
-    /// The number of checks that it made.
-    pub fn evaluations(&self) -> u64 {
-        self.checks.ran(NAME)
-    }
-
     /// Checks an event that `model` and `fills` have already received.
-    pub fn on_event(&mut self, model: &Model, fills: &FillOracle, event: &Event) -> Result<(), Violation> {
+    fn check_event(&mut self, model: &Model, fills: &FillOracle, event: &Event) -> Result<(), Violation> {
         match event {
             Event::Applied { region, .. } if *region != RegionId::META => {
                 if let Some(entry) = model.log.new_entry(event) {

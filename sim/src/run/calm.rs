@@ -68,7 +68,7 @@ impl Retention {
         let mut goes_on = false;
         for procedure in state.meta.procedures() {
             let is_drop = matches!(procedure.state, ProcedureState::Dropping { .. });
-            if is_drop && state.views.was_replaced(procedure.subject.id()) {
+            if is_drop && state.oracles.views.was_replaced(procedure.subject.id()) {
                 let since = *self.0.entry(procedure.id).or_insert_with(now);
                 goes_on |= now() - since < keep;
             }
@@ -148,7 +148,7 @@ pub(super) async fn check_replicas(cluster: &Cluster, hub: &Hub, versions: Versi
         probes::look_at_disk(cluster, hub, node).await;
     }
 
-    let suspects = hub.state().checkers.damage.take_suspects();
+    let suspects = hub.state().oracles.damage.take_suspects();
     let options = cluster.options().clone();
     for suspect in suspects {
         let checked = images::check_suspect(suspect, &options).await;

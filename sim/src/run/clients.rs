@@ -274,8 +274,8 @@ impl Clients {
     fn told_of_jobs(&self, batches: &[RecordBatch]) {
         self.hub.check(|state| {
             let jobs: Vec<Job> = batches.iter().flat_map(jobs).collect();
-            let judged = state.fills.judge_jobs(&state.model, &jobs);
-            judged.and_then(|()| jobs.iter().try_for_each(|job| state.indexes.judge_job(&state.model, job)))
+            let judged = state.oracles.fills.judge_jobs(&state.model, &jobs);
+            judged.and_then(|()| jobs.iter().try_for_each(|job| state.oracles.indexes.judge_job(&state.model, job)))
         });
     }
 
@@ -285,7 +285,7 @@ impl Clients {
         if rows <= 1 && facts(sql).is_some_and(|facts| facts.clauses.has_condition) {
             return;
         }
-        self.hub.check(|state| state.views.judge_select(&state.model, sql));
+        self.hub.check(|state| state.oracles.views.judge_select(&state.model, sql));
     }
 
     /// Tells the hub which tables there are now.
@@ -473,21 +473,25 @@ impl Clients {
     pub fn told(&self, table: &TableDef, key: &Key, row: Option<&Row>, answer: &Result<()>) {
         self.hub.check(|state| {
             let region = place(&state.model, table, key);
-            if answer.is_ok() { state.clients.acknowledged(&state.model, now(), region, key, row) } else { Ok(()) }
+            if answer.is_ok() {
+                state.oracles.clients.acknowledged(&state.model, now(), region, key, row)
+            } else {
+                Ok(())
+            }
         });
     }
 
     /// The oldest sequence that a read of `key` may see, if it begins now with this `staleness`.
     pub fn floor(&self, table: &TableDef, key: &Key, staleness: Duration) -> Sequence {
         let state = self.hub.state();
-        state.clients.floor(place(&state.model, table, key), key, now().saturating_sub(staleness))
+        state.oracles.clients.floor(place(&state.model, table, key), key, now().saturating_sub(staleness))
     }
 
     /// A read of `key` found `found`.
     pub fn saw(&self, table: &TableDef, key: &Key, floor: Sequence, found: &[(Key, Row)]) {
         self.hub.check(|state| {
             let region = place(&state.model, table, key);
-            state.clients.read(&state.model, now(), region, key, floor, found)
+            state.oracles.clients.read(&state.model, now(), region, key, floor, found)
         });
     }
 
@@ -510,7 +514,7 @@ impl Clients {
     }
 
     async fn compare_table(&self, table: &TableDef) -> Result<()> {
-        let began = self.hub.state().checkers.ledger.now();
+        let began = self.hub.state().oracles.ledger.now();
         let output = match self.read_at_rest(table, table.schema.visible_columns().collect()).await {
             Err(err) if self.was_dropped(&table.name, &err) => None,
             read => Some(read?),
@@ -529,14 +533,14 @@ impl Clients {
         }
         self.hub.check(|state| {
             let expected = state.model.rows(table);
-            state.clients.end_of(table, &expected, &found)
+            state.oracles.clients.check_table(table, &expected, &found)
         });
         Ok(())
     }
 
     /// Checks that `sys.sinks` reports the rows that a sink may hide.
     async fn compare_sinks(&self) -> Result<()> {
-        if self.hub.state().checkers.sinks.may_hide_rows() {
+        if self.hub.state().oracles.sinks.may_hide_rows() {
             let sql = "SELECT * FROM sys.sinks";
             let followed = self.hub.statement("oracle", None, sql);
             followed.answered(Ok(&self.look(sql).await?));
@@ -562,9 +566,9 @@ impl Clients {
 
     /// Reads the tables that are owed rows, for the ledger alone.
     pub(super) async fn audit(&self) -> Result<()> {
-        let names = self.hub.state().checkers.ledger.names();
+        let names = self.hub.state().oracles.ledger.names();
         for name in names {
-            let began = self.hub.state().checkers.ledger.now();
+            let began = self.hub.state().oracles.ledger.now();
             let batches = match self.look(&format!("SELECT * FROM {}", quoted(&name))).await {
                 Err(err) if self.was_dropped(&name, &err) => Vec::new(),
                 read => batches_of(read?)?,
@@ -582,7 +586,7 @@ impl Clients {
         };
         let found: Vec<Row> =
             batches.iter().flat_map(|batch| (0..batch.num_rows()).map(move |at| row(batch, at))).collect();
-        self.hub.check(|state| state.clients.end_of_keyless(table, &state.model.rows(table), &found));
+        self.hub.check(|state| state.oracles.clients.check_keyless_table(table, &state.model.rows(table), &found));
     }
 
     /// Compares the checksums of the replicas of each table and view.
@@ -627,12 +631,12 @@ impl Clients {
         let mut views = self.hub.state().views();
         views.retain(|(view, _)| !self.hub.state().meta.is_successor(view.id));
         let mut compared = Ok(());
-        if !views.is_empty() || self.hub.state().indexes.is_due() {
+        if !views.is_empty() || self.hub.state().oracles.indexes.is_due() {
             compared = self.look("SHOW JOBS").await.map(drop);
         }
         for (table, _) in views.into_iter().filter(|(_, view)| view.state == ViewState::Ready) {
             match self.read_at_rest(&table, shown_columns(&table.schema).collect()).await {
-                Ok(found) => _ = self.hub.check(|state| state.views.judge_read(&state.model, &table, &found)),
+                Ok(found) => _ = self.hub.check(|state| state.oracles.views.judge_read(&state.model, &table, &found)),
                 Err(err) if err.code() == "view_failed" && self.hub.state().relations().may_have_error(&table) => {
                     self.hub.state().checks.excused(ViewOracle::NAME, Skip::InError);
                 }

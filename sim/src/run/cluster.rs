@@ -409,8 +409,8 @@ impl Cluster {
         let options = self.full_options();
         self.0.hub.state().allow_fill_options(&config.options);
         self.0.hub.state().record.allow_trash_time(options.trash_keep_ms);
-        self.0.hub.state().views.allow_options(&options);
-        self.0.hub.state().checkers.stalls.allow(&options);
+        self.0.hub.state().oracles.views.allow_options(&options);
+        self.0.hub.state().oracles.stalls.allow(&options);
         let mut state = machine.state();
         if state.up || state.store == Store::Spare {
             return false;

@@ -117,7 +117,7 @@ pub(super) async fn check_fills(cluster: &Cluster, clients: &Clients) -> Result<
             let answer = cluster.ask(node, request, Duration::from_secs(60)).await;
             let answer = answer.map_err(|err| failed(&err, format!("index {} on {node}: {err}", index.name)))?;
             let Response::IndexChecked(found) = answer else { unreachable!("{answer:?} answers a check of an index") };
-            let checked = hub.state().indexes.judge_entries(&index.name, node, replica, &found);
+            let checked = hub.state().oracles.indexes.judge_entries(&index.name, node, replica, &found);
             checked.map_err(|wrong| Failed::new(Outcome::Safety, wrong.evidence.join("\n")))?;
         }
     }

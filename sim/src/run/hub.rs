@@ -39,12 +39,12 @@ use std::time::Duration;
 
 use engine::meta::MetaState;
 use engine::protocol::full::LaterKind;
-use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId};
+use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence, TableId};
 use tokio::sync::{mpsc, watch};
 
 use self::history::History;
 use self::losses::Losses;
-use self::oracles::Checkers;
+use self::oracles::Oracles;
 pub use self::rules::It;
 use self::rules::Rules;
 pub(crate) use self::rules::{Firing, FiringHandler};
@@ -56,9 +56,7 @@ use crate::net::Frame;
 use crate::oracle::bounds::Bounds;
 use crate::oracle::checks::Checks;
 use crate::oracle::owed::{World, owed};
-use crate::oracle::{
-    ClientOracle, DiskImageOracle, FillOracle, IndexOracle, Notice, ScanOracle, SourceOracle, ViewOracle, Violation,
-};
+use crate::oracle::{Notice, Violation};
 use crate::outcome::account::{Account, Skip};
 use crate::outcome::full::FailedCheck;
 use crate::plan::Plan;
@@ -96,20 +94,8 @@ struct Shared {
 pub struct State {
     /// What has happened, and what every region must hold.
     pub model: Model,
-    /// Checks what clients were told.
-    pub clients: ClientOracle,
-    /// Checks what disks hold.
-    pub images: DiskImageOracle,
-    /// Checks what replicas return.
-    pub scans: ScanOracle,
-    /// Checks how views are filled.
-    pub fills: FillOracle,
-    /// Compares indexes with their rows.
-    pub indexes: IndexOracle,
-    /// Compares views with their queries.
-    pub views: ViewOracle,
-    /// Compares sources with their topics.
-    pub sources: SourceOracle,
+    /// What checks the run against the model.
+    pub oracles: Oracles,
     /// The counts for the scenario's claims.
     pub tally: Tally,
     /// The milestones for the story snapshot.
@@ -129,7 +115,7 @@ pub struct State {
     pub(super) account: Account,
     /// The checks of the probes, the endings and the hub itself.
     pub(super) checks: Checks,
-    /// The bounds that the run itself has missed. The checkers of fills keep their own.
+    /// The bounds that the run itself has missed. The oracles of fills keep their own.
     pub(super) bounds: Bounds,
     /// The failed checks of the scenario's own statements, in order.
     pub(super) failed_checks: Vec<FailedCheck>,
@@ -150,7 +136,6 @@ pub struct State {
     pub(super) record: truth::Record,
     /// A node's wall clock has differed from virtual time.
     pub(super) has_wrong_clock: bool,
-    pub(super) checkers: Checkers,
     pub(super) rules: Rules,
     verdict: Verdict,
     pub(super) progress: Progress,
@@ -161,6 +146,10 @@ pub struct State {
 pub(super) struct Progress {
     /// When the last complete pass of each node's scrub began.
     pub scrubs: BTreeMap<NodeId, Duration>,
+    /// What the ending did and skipped.
+    pub ending_features: BTreeSet<String>,
+    /// The time of the first check that views are up to date, and the sequences that their feeders had then.
+    due: Option<(Duration, BTreeMap<RegionId, Sequence>)>,
     marks: Marks,
     states: States,
 }
@@ -173,30 +162,15 @@ impl Hub {
     ) -> (Hub, mpsc::UnboundedReceiver<Firing>, mpsc::UnboundedReceiver<(NodeId, RegionId)>) {
         let (queue, fired) = mpsc::unbounded_channel();
         // The run may be over already.
-        let (hub, swapped) = Hub::with_queue(plan, trace, Arc::new(move |firing| _ = queue.send(firing)));
-        (hub, fired, swapped)
-    }
-
-    pub(crate) fn with_queue(
-        plan: &Plan,
-        trace: Trace,
-        queue: FiringHandler,
-    ) -> (Hub, mpsc::UnboundedReceiver<(NodeId, RegionId)>) {
+        let queue: FiringHandler = Arc::new(move |firing| _ = queue.send(firing));
         let (swaps, swapped) = mpsc::unbounded_channel();
-        let may_fail = plan.expect.happened.iter().any(|claim| claim.is_about(&["ViewFailed", "LegFailed"]));
         let spares = plan.spares();
         let founders = (1..=u64::from(plan.cluster.nodes)).map(NodeId).filter(|node| !spares.contains(node));
         let mut model = Model::new(&plan.cluster.options.base, founders);
         model.lacks_history = plan.cluster.store.is_some();
         let mut state = State {
             model,
-            clients: ClientOracle::default(),
-            images: DiskImageOracle::default(),
-            scans: ScanOracle::default(),
-            fills: FillOracle::new(plan.cluster.options.fill_window),
-            indexes: IndexOracle::default(),
-            views: ViewOracle::new(may_fail),
-            sources: SourceOracle::new(plan.cluster.options.base.clone()),
+            oracles: Oracles::new(plan),
             tally: Tally::new(&plan.expect.happened),
             story: Story::default(),
             journal: Journal::new(plan),
@@ -218,7 +192,6 @@ impl Hub {
             losses: Losses::default(),
             record: truth::Record::default(),
             has_wrong_clock: false,
-            checkers: Checkers::new(plan),
             rules: Rules::new(plan),
             verdict: Verdict::new(plan),
             progress: Progress::default(),
@@ -238,7 +211,7 @@ impl Hub {
             work: Default::default(),
             pulse,
         };
-        (Hub(Arc::new(shared)), swapped)
+        (Hub(Arc::new(shared)), fired, swapped)
     }
 
     /// Locks the hub's state.
@@ -361,7 +334,7 @@ impl Hub {
 impl State {
     /// Situations that were reached.
     pub fn marks(&self) -> BTreeMap<String, u64> {
-        self.progress.marks.counts().into_iter().chain(self.checkers.statements.counts()).collect()
+        self.progress.marks.counts().into_iter().chain(self.oracles.statements.counts()).collect()
     }
 
     /// Whether the run began with empty disks, so that the model has every row.
@@ -386,7 +359,7 @@ mod tests {
 
     use super::*;
     use crate::facts::testing::{BY, PLACE, applied, done};
-    use crate::oracle::{LIVENESS, NAMES};
+    use crate::oracle::{FillOracle, IndexOracle, LIVENESS, NAMES, ViewOracle};
 
     fn plan(expect: &str) -> Plan {
         let text = format!("# Goal.\ntitle = \"x\"\n[expect]\nholds = [\"SELECT 1\"]\n{expect}\n");
@@ -424,7 +397,7 @@ mod tests {
         // A view and an index.
         let begin = engine::protocol::region::ViewChange::Begin.by(BY);
         one.on_event(NodeId(1), &applied(PLACE, LogId { term: 1, index: 1 }, &begin, done(), 0));
-        one.state().indexes.note_complete();
+        one.state().oracles.indexes.note_complete();
         assert!(where_there_is_one.iter().all(|oracle| idle().contains(&oracle.to_string())), "{:?}", idle());
         // The index is gone: no table has one.
         assert!(!one.state().idle_oracles(true).contains(&IndexOracle::NAME.to_string()));

@@ -23,7 +23,7 @@ use crate::facts::rows::scanned_rows;
 use crate::oracle::stalls::Sent;
 use crate::oracle::truth::replica_of;
 use crate::oracle::{
-    FillOracle, IndexOracle, LIVENESS, ReplicaOracle, SCANS, SOURCES, Scanned, excuse, images, or_nothing,
+    FillOracle, IndexOracle, LIVENESS, Oracle, ReplicaOracle, SCANS, SOURCES, Scanned, excuse, images, or_nothing,
 };
 use crate::outcome::account::Skip;
 use crate::run::cluster::Cluster;
@@ -52,16 +52,16 @@ pub async fn look_at_disk(cluster: &Cluster, hub: &Hub, node: NodeId) {
     let disk = cluster.disk(node);
     let image = disk.power_failure_image();
     let drawn = (disk.unsynced() != (0, 0)).then(|| disk.copy());
-    let promises = hub.state().images.promises(node);
+    let promises = hub.state().oracles.images.promises(node);
     let options = cluster.options().clone();
     let mut checked = images::inspect(node, image.mount(), &image.rotten(), &options, &promises).await;
     if let (Some(drawn), Ok(excused)) = (drawn, checked.clone()) {
-        drawn.power_loss_named(Keep::Drawn, &format!("image/{}", hub.state().images.evaluations()));
+        drawn.power_loss_named(Keep::Drawn, &format!("image/{}", hub.state().oracles.images.evaluations()));
         checked = images::inspect(node, drawn.mount(), &drawn.rotten(), &options, &promises).await;
         checked = checked.map(|of_drawn| excused.or(of_drawn));
     }
     // A disk without promises shows nothing, unless it breaks a check.
-    hub.check(|state| if promises.is_empty() { checked.map(drop) } else { state.images.conclude(checked) });
+    hub.check(|state| if promises.is_empty() { checked.map(drop) } else { state.oracles.images.conclude(checked) });
 }
 
 /// The status of the replica of `region` on `node`. None: it cannot answer now.
@@ -136,9 +136,9 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
         return skip_scan(hub, Skip::NoHistory);
     }
     let is_consistent = hub.check(|state| {
-        state.scans.judge_columns(&state.model, &status)?;
-        state.scans.judge_files(&state.model, &status, &files)?;
-        state.scans.judge_pins(&state.model, &status)
+        state.oracles.scans.judge_columns(&state.model, &status)?;
+        state.oracles.scans.judge_files(&state.model, &status, &files)?;
+        state.oracles.scans.judge_pins(&state.model, &status)
     });
     if !is_consistent {
         return;
@@ -194,7 +194,7 @@ pub(super) async fn compare_latest(
     let batches = page.batches.iter().map(|batch| decode_batch(batch, &arrow).expect("a scan returns its columns"));
     let rows = batches.flat_map(|batch| scanned_rows(None, &schema, &batch)).collect();
     let scanned = Scanned { region, replica, node, sequence: page.sequence, version: schema.version, rows };
-    hub.check(|state| state.scans.check_latest(&state.model, due, &scanned, page.next.is_none()));
+    hub.check(|state| state.oracles.scans.check_latest(&state.model, due, &scanned, page.next.is_none()));
     Ok(())
 }
 
@@ -216,7 +216,7 @@ pub(super) async fn compare_new_index(cluster: &Cluster, hub: &Hub, node: NodeId
 
 /// A kept survivor may have applied an entry that a recovery has given up. The model lacks its rows.
 fn has_lost_entry(hub: &Hub, status: &ReplicaStatus) -> bool {
-    status.applied.is_some_and(|entry| hub.state().checkers.raft.is_lost_entry(status.replica, entry))
+    status.applied.is_some_and(|entry| hub.state().oracles.raft.is_lost_entry(status.replica, entry))
 }
 
 pub(super) fn skip_scan(hub: &Hub, skip: Skip) {
@@ -271,7 +271,7 @@ async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Re
         let request = Request::CheckIndex { region, index: index.id, here: true };
         // Its entries cannot be checked while it is being filled. A read that asks for it must be right all the same.
         if let Some(Response::IndexChecked(found)) = ask(cluster, hub, IndexOracle::NAME, node, request).await
-            && !hub.check(|state| state.indexes.judge_entries(&index.name, node, replica, &found))
+            && !hub.check(|state| state.oracles.indexes.judge_entries(&index.name, node, replica, &found))
         {
             return;
         }
@@ -284,7 +284,9 @@ async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Re
                 Ok(scanned) => scanned,
                 Err(err) => return hub.state().checks.excused(IndexOracle::NAME, reason_of(&err)),
             };
-            if !hub.check(|state| state.indexes.judge_read(&state.model, &index.name, (column.id, &value), &scanned)) {
+            if !hub.check(|state| {
+                state.oracles.indexes.judge_read(&state.model, &index.name, (column.id, &value), &scanned)
+            }) {
                 return;
             }
         }
@@ -305,7 +307,7 @@ async fn compare_some(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Repli
         Ok(scanned) => scanned,
         Err(err) => return skip_scan(hub, reason_of(&err)),
     };
-    hub.check(|state| state.scans.judge_some(&state.model, (&field.name, field.id, &value), &scanned));
+    hub.check(|state| state.oracles.scans.judge_some(&state.model, (&field.name, field.id, &value), &scanned));
 }
 
 /// Compares a read of one column with the model. It reads in slices of time, as an unordered query does. The column
@@ -323,7 +325,7 @@ async fn compare_column(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Rep
         Err(err) => return skip_scan(hub, reason_of(&err)),
     };
     let cells = batches.iter().flat_map(|batch| (0..batch.num_rows()).map(|row| Value::of_cell(batch.column(0), row)));
-    hub.check(|state| state.scans.check_column(&state.model, node, status, column, cells.collect()));
+    hub.check(|state| state.oracles.scans.check_column(&state.model, node, status, column, cells.collect()));
 }
 
 /// The rows that the replica finds with `value` in `column`, by an index or without.
@@ -420,14 +422,14 @@ async fn compare_at(
                 excuse::scan(&state.truth().disk(node), &file, status.members.len() > 1, awaits_repair)
             };
             if !hub.excuses(SCANS, excuse) && !hub.excuses_damage(SCANS, node) {
-                hub.check(|state| Err(state.scans.unreadable(region, node, &format!("{file}: {message}"))));
+                hub.check(|state| Err(state.oracles.scans.unreadable(region, node, &format!("{file}: {message}"))));
             }
             return false;
         }
         // The oracle `views` checks the rows of a view that is filling or has failed.
         Err(Error::Invalid { code: code @ (Invalid::ViewNotReady | Invalid::ViewFailed), message, .. }) => {
             if !hub.excuses(SCANS, |state| excuse::refusal(code, was_filled && state.is_filled(status))) {
-                hub.check(|state| Err(state.scans.unreadable(region, node, &message)));
+                hub.check(|state| Err(state.oracles.scans.unreadable(region, node, &message)));
             }
             return false;
         }
@@ -441,10 +443,10 @@ async fn compare_at(
     let signs = Vec::from_iter(signs.flat_map(|column| column.as_primitive::<Int8Type>().values()).copied());
     let rows = batches.iter().flat_map(|batch| scanned_rows(hub.state().model.region(region), &table, batch)).collect();
     let scanned = Scanned { region, replica: status.replica, node, sequence, version, rows };
-    hub.check(|state| state.views.check_readable(&state.model, region, sequence));
+    hub.check(|state| state.oracles.views.check_readable(&state.model, region, sequence));
     hub.check(|state| match since {
-        None => state.scans.judge(&state.model, &scanned),
-        Some(since) => state.scans.judge_changes(&state.model, since, &scanned, &signs),
+        None => state.oracles.scans.judge(&state.model, &scanned),
+        Some(since) => state.oracles.scans.judge_changes(&state.model, since, &scanned, &signs),
     });
     true
 }
@@ -454,7 +456,7 @@ pub async fn look_at_views(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) {
     if !hub.check(State::judge_whole_views) {
         return;
     }
-    if !hub.state().views.is_due() {
+    if !hub.state().oracles.views.is_due() {
         return;
     }
     for region in regions.iter().filter(|region| **region != RegionId::META) {
@@ -477,7 +479,7 @@ pub async fn look_at_sources(cluster: &Cluster, hub: &Hub) {
         let Some(leader) = leader_for(hub, SOURCES, region) else { continue };
         let request = Request::Offsets { region, with_ends: false };
         let Some(Response::Offsets(status)) = ask(cluster, hub, SOURCES, leader, request).await else { continue };
-        if !hub.check(|state| state.sources.check_offsets(region, &status.offsets)) {
+        if !hub.check(|state| state.oracles.sources.check_offsets(region, &status.offsets)) {
             return;
         }
     }
@@ -498,7 +500,9 @@ pub async fn look_at_pins(cluster: &Cluster, hub: &Hub, region: RegionId) {
     if newest() != before {
         return skip_scan(hub, Skip::Overtaken);
     }
-    hub.check(|state| state.scans.judge_kept(&state.model, region, pins.iter().map(|pin| pin.sequence).collect()));
+    hub.check(|state| {
+        state.oracles.scans.judge_kept(&state.model, region, pins.iter().map(|pin| pin.sequence).collect())
+    });
 }
 
 /// Describes a leftover: a replica that has left its region but was not dropped, the files of a dropped one, or a node

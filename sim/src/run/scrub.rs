@@ -61,7 +61,7 @@ pub(super) async fn check(cluster: &Cluster, hub: &Hub) {
         let mut deadline = Deadline::new(hub, "the time of a repair after the scrub", recovery_time(cluster));
         loop {
             let image = disk.power_failure_image();
-            let promises = hub.state().images.promises(node);
+            let promises = hub.state().oracles.images.promises(node);
             let excused = without_a_copy(hub, node);
             match images::check(node, image.mount(), &excused, &options, &promises).await {
                 Ok(()) => break hub.state().checks.held(SCRUB),

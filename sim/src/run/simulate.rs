@@ -453,7 +453,7 @@ impl Run {
         let listener = Arc::new(Listener::new(hub.clone(), self.records.history.clone()));
         let real = self.real.clone();
         hub.state().has_wrong_clock = real.is_some();
-        hub.state().checkers.stalls.disabled = real.is_some().then_some(Skip::OtherMode);
+        hub.state().oracles.stalls.disabled = real.is_some().then_some(Skip::OtherMode);
         let cluster =
             Cluster::start_heard_by(listener.clone(), real, directory, &plan.cluster, hub.draws(), hub.trace(), hub);
         let cluster = cluster.await.map_err(broken)?;
@@ -557,7 +557,7 @@ impl Run {
         if let Some((node, stop)) = cluster.stopped().iter().find(|(node, stop)| !may_stop(*node, stop)) {
             return Err(Failed::new(Outcome::Safety, format!("{node} stopped by itself: {stop}")));
         }
-        self.hub.check(|state| state.images.judge_given_up(|node| state.truth().disk(node).was_damaged));
+        self.hub.check(|state| state.oracles.images.judge_given_up(|node| state.truth().disk(node).was_damaged));
 
         super::scrub::check(cluster, &self.hub).await;
 
@@ -766,7 +766,7 @@ fn summary(records: &Records, mut report: SeedReport) -> SeedReport {
     report.faults = history.faults();
     report.features = history.features();
     report.features.extend(hub.state_features());
-    report.features.extend(hub.state().checkers.ending_features.iter().cloned());
+    report.features.extend(hub.state().progress.ending_features.iter().cloned());
     report.first_step_us = first_step.get().map_or(0, |at| at.as_micros() as u64);
     report.points = branches.points();
     let trace = hub.trace();

@@ -9,16 +9,16 @@
 //! Does not check: the reads of a deposed leader, or how many unstored pages a combined batch has.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use engine::catalog::TableDef;
 use engine::event::{Event, FillPage, PageReader};
+use engine::meta::MetaState;
 use engine::options::Options;
 use engine::sql::stage_plan;
 use engine::types::{IndexId, LegId, NodeId, Position, RegionId, Sequence, Source};
 
 use super::text::fill_name;
-use super::{FillOracle, NAME};
+use super::{Context, FillOracle, NAME};
 use crate::facts::Model;
 use crate::facts::rows::Frontier;
 use crate::oracle::bounds::Bounds;
@@ -67,11 +67,15 @@ impl Oracle for Rereads {
         NAME
     }
 
-    fn on_event(&mut self, _: Duration, node: NodeId, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, &Context { node, .. }: &Context<'_>, event: &Event) -> Result<(), Violation> {
         if let Event::Applied { region, log_id, .. } = event {
             self.applied.insert((*region, node), (log_id.term, log_id.index));
         }
         Ok(())
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        self.checks.clone()
     }
 }
 

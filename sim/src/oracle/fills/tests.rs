@@ -1,9 +1,23 @@
+use std::time::Duration;
+
 use engine::region::command::encode_answer;
 use engine::region::fill::progress::Leg as Answered;
-use engine::types::{Key, Position, ReplicaId, Timestamp};
+use engine::types::{Key, NodeId, Position, ReplicaId, Timestamp};
 
 use super::*;
 use crate::facts::testing::{self, BY, FEEDER, PLACE, absorb, applied, done, source, table, view};
+
+impl FillOracle {
+    /// Checks an event that need not be in the log of `model`.
+    pub(in crate::oracle) fn check_unlogged(&mut self, model: &Model, event: &Event) -> Result<(), Violation> {
+        let is_new =
+            |entry: &Entry| self.regions.get(&entry.region).and_then(|known| known.last) < Some(entry.id.index);
+        match Entry::of(Duration::ZERO, NodeId::default(), event, Sequence(0)).filter(is_new) {
+            Some(entry) => self.applied(model, &entry),
+            None => self.follow(event),
+        }
+    }
+}
 
 /// Entries of a region of a view, each as its only replica applies it.
 #[derive(Default)]
@@ -21,7 +35,7 @@ impl Log {
     fn apply(&mut self, region: RegionId, command: &Command, outcome: Bytes) -> Result<(), String> {
         self.index += 1;
         let event = applied(region, LogId { term: self.term, index: self.index }, command, outcome, self.index);
-        self.oracle.on_event(&self.model, &event).map_err(|violation| violation.signature)
+        self.oracle.check_unlogged(&self.model, &event).map_err(|violation| violation.signature)
     }
 
     fn begun(epoch: u64) -> Log {
@@ -145,7 +159,7 @@ fn rows_of_a_batch_that_is_not_taken_are_seen() {
         let log_id = LogId { term: 1, index: log.index };
         let (rows, ops, sequence) = (Bytes::new(), Bytes::from_static(&[1]), Sequence(9));
         let event = Event::ViewWritten { region: PLACE, replica: ReplicaId(1), log_id, rows, ops, sequence };
-        log.oracle.on_event(&log.model, &event).map_err(|violation| violation.signature)
+        log.oracle.check_unlogged(&log.model, &event).map_err(|violation| violation.signature)
     };
     log.batch(1, at(0), at(3), taken(at(3))).unwrap();
     written(&mut log).unwrap();

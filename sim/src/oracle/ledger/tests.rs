@@ -73,7 +73,10 @@ fn a_row_stays_with_its_last_cells() {
     );
     let reads = ["(1, 2), (2, 3)", "(1, 2)", "(1, 1), (2, 3)", "(1, 2), (2, 1)"];
     assert_eq!(reads.map(|rows| t.read(rows)), [Ok(()), MISSING, STALE, STALE]);
-    assert_eq!(t.ledger.final_checks().entry(NAME), Entry { checked: 3, ..Entry::default() });
+    assert_eq!(
+        t.ledger.checks(&MetaState::new(), &Model::default()).entry(NAME),
+        Entry { checked: 3, ..Entry::default() }
+    );
 }
 
 #[test]
@@ -98,7 +101,10 @@ fn an_unknown_outcome_leaves_a_row_undecided_and_a_refusal_does_not() {
     let unknown = t.begin("TRUNCATE TABLE t");
     t.end(unknown, Err(Error::Unknown { message: String::new() })).unwrap();
     t.run("INSERT INTO t VALUES (2, 1)", 1).unwrap();
-    assert_eq!((t.read(""), t.ledger.final_checks().entry(NAME).skipped), (Ok(()), [(Skip::NoAnswer, 1)].into()));
+    assert_eq!(
+        (t.read(""), t.ledger.checks(&MetaState::new(), &Model::default()).entry(NAME).skipped),
+        (Ok(()), [(Skip::NoAnswer, 1)].into())
+    );
 }
 
 #[test]

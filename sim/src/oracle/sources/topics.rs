@@ -74,12 +74,6 @@ impl SourceOracle {
         self.partition(topic, partition).start = start;
     }
 
-    /// The topic has another id.
-    pub fn id_changed(&mut self, topic: &str) {
-        let id = self.topics.get(topic).map_or(0, |topic| topic.now.id);
-        self.created(topic, id + (1 << 64));
-    }
-
     /// The topic has this id from now on.
     pub(crate) fn created(&mut self, topic: &str, id: u128) {
         self.keep_version(topic);

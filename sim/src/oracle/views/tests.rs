@@ -59,8 +59,8 @@ impl Logs {
 
     fn hear(&mut self, event: &Event) -> Result<(), String> {
         self.model.on_event(event);
-        self.fills.on_event(&self.model, event).map_err(|violation| violation.signature)?;
-        self.views.on_event(&self.model, &self.fills, event).map_err(|violation| violation.signature)
+        self.fills.check_unlogged(&self.model, event).map_err(|violation| violation.signature)?;
+        self.views.check_event(&self.model, &self.fills, event).map_err(|violation| violation.signature)
     }
 
     fn apply(&mut self, region: RegionId, command: Command, outcome: Bytes) -> Result<(), String> {
@@ -291,7 +291,9 @@ fn a_view_is_not_read_before_it_is_ready() {
     assert_eq!(early.signature, "a view was read before it was READY");
     logs.views.judge_select(&logs.model, "SELECT count(*) FROM t").unwrap();
     logs.batch(at(4), &[(1, Some(9)), (3, Some(7)), (4, Some(6))]).unwrap();
-    logs.views.on_event(&logs.model, &logs.fills, &Event::ViewReady { region: PLACE, replica: ReplicaId(1) }).unwrap();
+    logs.views
+        .check_event(&logs.model, &logs.fills, &Event::ViewReady { region: PLACE, replica: ReplicaId(1) })
+        .unwrap();
     logs.views.judge_select(&logs.model, "SELECT count(*) FROM t, v").unwrap();
 }
 

@@ -81,7 +81,7 @@ impl Finale {
     /// Whether a copy of the disk has the replica's log and files, with no file excused.
     async fn has_sound_image(&self, node: NodeId, replica: ReplicaId) -> bool {
         let image = self.cluster.disk(node).power_failure_image();
-        let mut promises = self.hub.state().images.promises(node);
+        let mut promises = self.hub.state().oracles.images.promises(node);
         promises.retain(|id, _| *id == replica);
         let options = self.cluster.options().clone();
         images::check(node, image.mount(), &BTreeSet::new(), &options, &promises).await.is_ok()

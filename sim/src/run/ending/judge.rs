@@ -139,11 +139,7 @@ impl Finale {
     fn report(&self, part: &'static str, verdicts: &Verdicts) {
         let mut state = self.hub.state();
         verdicts.values().for_each(|verdict| state.checks.count(part, *verdict, 1));
-        state.checkers.availability.checks.count(
-            availability::NAME,
-            Ok(()),
-            verdicts.values().flatten().count() as u64,
-        );
+        state.oracles.availability.checks.count(availability::NAME, Ok(()), verdicts.values().flatten().count() as u64);
     }
 
     /// A region counts once in a run.

@@ -176,7 +176,7 @@ impl Finale {
     /// breakpoint holds a fill.
     fn position(&self) -> (Option<u32>, u64) {
         let step = self.hub.state().step.as_ref().map(Step::id);
-        let advances: u64 = self.hub.state().checkers.availability.advances.values().sum();
+        let advances: u64 = self.hub.state().oracles.availability.advances.values().sum();
         let advances = advances + self.hub.held_time().as_millis() as u64;
         (step, advances + if step.is_none() { self.hub.answers() } else { 0 })
     }

@@ -45,7 +45,7 @@ impl Finale {
             if let Err(leak) = &mut checked {
                 leak.evidence.push("the cluster has been idle for longer than any lease or timeout".to_string());
             }
-            if !self.hub.check(|state| state.checkers.leaks.checks.conclude(leaks::NAME, checked)) {
+            if !self.hub.check(|state| state.oracles.leaks.checks.conclude(leaks::NAME, checked)) {
                 return;
             }
         }
@@ -60,11 +60,11 @@ impl Finale {
         let Ok(Response::Files(files)) = ask(Request::Files).await else { return silent() };
         let copy = self.cluster.disk(node).copy();
         let disk = self.hub.state().truth().disk(node);
-        let flushed = self.hub.state().checkers.leaks.flushed.clone();
+        let flushed = self.hub.state().oracles.leaks.flushed.clone();
 
         let paths = Vec::from_iter(copy.files().into_iter().map(|file| file.path));
         let keep = Duration::from_millis(options.trash_keep_ms);
-        let stale = self.hub.state().checkers.leaks.stale_trash(node, &paths, keep, now());
+        let stale = self.hub.state().oracles.leaks.stale_trash(node, &paths, keep, now());
         let of_trash = leaks::check_files(node, &disk, stale)?;
         leaks::check_memory(node, &samples)?;
         leaks::check_tasks(

@@ -113,7 +113,7 @@ impl Finale {
                 Err(_) if excuse.is_some() => Ok(excuse),
                 Err(leak) => Err(leak),
             };
-            self.hub.check(|state| state.checkers.leaks.checks.conclude(leaks::NAME, checked));
+            self.hub.check(|state| state.oracles.leaks.checks.conclude(leaks::NAME, checked));
         }
     }
 
@@ -142,6 +142,6 @@ impl Finale {
     }
 
     fn appended_at(&self) -> Duration {
-        self.hub.state().checkers.leaks.appended_at
+        self.hub.state().oracles.leaks.appended_at
     }
 }

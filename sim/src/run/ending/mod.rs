@@ -285,7 +285,7 @@ impl Finale {
         for node in self.nodes() {
             try_join_all(self.replicas_on(node).into_iter().map(|replica| self.elect(replica))).await?;
             self.write().await?;
-            self.hub.state().checkers.forget_goals();
+            self.hub.state().forget_goals();
             self.until(&|| self.hub.state().behind()).await?;
         }
         Ok(())
@@ -314,7 +314,7 @@ impl Finale {
     }
 
     async fn converge(&self) -> Result<(), Failed> {
-        self.hub.state().checkers.forget_goals();
+        self.hub.state().forget_goals();
         calm::converge(&self.cluster, &self.hub).await
     }
 
@@ -347,7 +347,7 @@ impl Finale {
                 | Ending::Reuse
                 | Ending::Retract
         ) {
-            self.hub.state().views.allow_failures();
+            self.hub.state().oracles.views.allow_failures();
         }
     }
 
@@ -377,7 +377,7 @@ impl Finale {
 
     fn note(&self, feature: &str) {
         self.hub.note("step", &format!("ending: {feature}"));
-        self.hub.state().checkers.ending_features.insert(format!("ending:{feature}"));
+        self.hub.state().progress.ending_features.insert(format!("ending:{feature}"));
     }
 
     /// A number below `count`, or 0.

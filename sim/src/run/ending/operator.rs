@@ -172,7 +172,7 @@ impl Finale {
             }
             madsim::time::sleep(ASK).await;
         }
-        self.hub.state().checkers.forget_goals();
+        self.hub.state().forget_goals();
         false
     }
 
@@ -292,7 +292,7 @@ impl Finale {
         let remark = format!("at the calm, the simulator {what}");
         self.hub.note("step", &remark);
         let mut state = self.hub.state();
-        state.checkers.ending_features.insert("ending:remedy".to_string());
+        state.progress.ending_features.insert("ending:remedy".to_string());
         state.account.entry(&Demand::oracle(LIVENESS)).remark = Some(remark);
     }
 }

@@ -34,7 +34,7 @@ impl Finale {
         else {
             return false;
         };
-        let mut flushed_at = self.hub.state().checkers.leaks.flushed_at.clone();
+        let mut flushed_at = self.hub.state().oracles.leaks.flushed_at.clone();
         flushed_at.retain(|_, at| *at < since);
         if self.why_nothing_is_owed().is_some() {
             return false;
@@ -80,7 +80,7 @@ impl Finale {
 
     fn conclude_space(&self, findings: impl Iterator<Item = Checked>) {
         for checked in findings {
-            self.hub.check(|state| state.checkers.leaks.checks.conclude(leaks::NAME, checked));
+            self.hub.check(|state| state.oracles.leaks.checks.conclude(leaks::NAME, checked));
         }
     }
 

@@ -59,7 +59,7 @@ impl Finale {
         self.excused.replace(excused.clone());
         let bounds = self.hub.state().bounds.clone();
         let Err(failed) = done.await else {
-            self.hub.state().checkers.availability.checks.held(availability::NAME);
+            self.hub.state().oracles.availability.checks.held(availability::NAME);
             self.account(Ok(()));
             return Ok(());
         };
@@ -155,18 +155,18 @@ impl Finale {
     }
 
     async fn finish_fills(&self) -> Result<(), Failed> {
-        self.hub.state().checkers.forget_goals();
+        self.hub.state().forget_goals();
         // Only the position of the fill that is behind renews its timeout.
         let progress = || {
             let tables = self.open_fill().map(|(tables, _)| tables).unwrap_or_default();
             Vec::from_iter(
                 tables
                     .into_iter()
-                    .map(|table| (table, self.hub.state().checkers.availability.advances.get(&table).copied())),
+                    .map(|table| (table, self.hub.state().oracles.availability.advances.get(&table).copied())),
             )
         };
         self.while_advancing(&|| Some(self.open_fill()?.1), &progress).await?;
-        self.hub.state().checkers.forget_goals();
+        self.hub.state().forget_goals();
         Ok(())
     }
 

@@ -36,7 +36,7 @@ impl State {
     pub(in crate::run) fn full_account(&self, idle: &[String]) -> Account {
         let checks = self.all_checks();
         let mut account = self.account.clone();
-        account.entry(&Demand::oracle(RESULTS)).remark = self.checkers.statements.remark();
+        account.entry(&Demand::oracle(RESULTS)).remark = self.oracles.statements.remark();
 
         for part in NAMES.iter().chain(PARTS) {
             let demand = Demand::oracle(part);

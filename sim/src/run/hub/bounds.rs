@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use super::oracles::Oracles;
 use super::{Hub, State};
 use crate::oracle::bounds::Bounds;
 use crate::oracle::{FillOracle, LIVENESS};
@@ -20,15 +21,15 @@ impl State {
     pub(super) fn allow_slow(&mut self, is_allowed: bool) {
         self.bounds = Bounds::new(is_allowed);
         let of_fills = Bounds::new(is_allowed && !self.is_exempt(FillOracle::NAME));
-        self.fills.bounds = of_fills.clone();
-        self.checkers.rereads.bounds = of_fills.clone();
-        self.checkers.order.bounds = of_fills;
+        self.oracles.fills.bounds = of_fills.clone();
+        self.oracles.rereads.bounds = of_fills.clone();
+        self.oracles.order.bounds = of_fills;
     }
 
     /// The bounds that were missed so far, the worst first.
     pub(in crate::run) fn overruns(&self) -> Vec<Overrun> {
-        let checkers = &self.checkers;
-        let all = [&self.bounds, &self.fills.bounds, &checkers.rereads.bounds, &checkers.order.bounds];
+        let Oracles { fills, rereads, order, .. } = &self.oracles;
+        let all = [&self.bounds, &fills.bounds, &rereads.bounds, &order.bounds];
         let mut overruns = Vec::from_iter(all.into_iter().flat_map(Bounds::missed).cloned());
         overruns.sort_by_key(|overrun| Reverse(overrun.severity()));
         overruns

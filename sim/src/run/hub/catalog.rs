@@ -5,12 +5,12 @@ use std::time::Duration;
 use engine::catalog::{RegionDef, TableDef};
 use engine::event::Event;
 use engine::meta::{Command, MetaState, Outcome, Step};
-use engine::types::{LogId, RegionId};
+use engine::types::{LogId, NodeId, RegionId};
 
 use super::{Hub, State};
 use crate::facts::{Input, Model};
 use crate::oracle::placement::Placement;
-use crate::oracle::{Notice, Oracle, excuse, recovered_by};
+use crate::oracle::{Context, Notice, Oracle, excuse, recovered_by};
 use crate::run::handover::Heard;
 
 impl Hub {
@@ -67,14 +67,15 @@ impl State {
     /// Meta has lost entries. Builds the catalog again from those that are left, and returns the former one.
     pub(super) fn rewind_catalog(&mut self, at: Duration) -> MetaState {
         let (mut meta, mut placement) = (MetaState::new(), Placement::default());
+        let context = Context::alone(at, NodeId::default(), &self.model);
         for entry in self.model.log.entries(RegionId::META).filter_map(|entry| entry.of_meta()) {
             let outcome = meta.apply_entry(entry.clone());
             // Each of these entries was checked when it was new.
-            let _ = placement.on_notice(at, Notice::MetaApplied(&entry.command, &outcome, &meta));
+            let _ = placement.on_notice(&context, Notice::MetaApplied(&entry.command, &outcome, &meta));
         }
-        self.views.rewind_catalog(&self.model, &meta);
-        placement.checks = std::mem::take(&mut self.checkers.placement.checks);
-        self.checkers.placement = placement;
+        self.oracles.views.rewind_catalog(&self.model, &meta);
+        placement.checks = std::mem::take(&mut self.oracles.placement.checks);
+        self.oracles.placement = placement;
 
         let former = std::mem::replace(&mut self.meta, meta);
         place_replicas(&mut self.model, &self.meta);
@@ -90,14 +91,14 @@ impl State {
         let replaced =
             Vec::from_iter(meta.regions().filter(|def| !recovered.is_empty() && is_new(def)).map(|def| def.id));
 
-        recovered.iter().chain(&replaced).for_each(|region| self.views.forget_gate(*region));
+        recovered.iter().chain(&replaced).for_each(|region| self.oracles.views.forget_gate(*region));
         let mut violations = self.check(at, Input::Notice(Notice::MetaApplied(command, outcome, &meta)));
-        recovered.iter().chain(&replaced).for_each(|region| self.views.note_recovery(region.table()));
+        recovered.iter().chain(&replaced).for_each(|region| self.oracles.views.note_recovery(region.table()));
         if recovered.contains(&RegionId::META) {
             self.losses.is_reconciling = false;
         }
         if self.knows_history() {
-            violations.extend(self.views.check_causes(&meta).err());
+            violations.extend(self.oracles.views.check_causes(&meta).err());
         }
         self.meta = meta;
         self.record_catalog(command, outcome);

@@ -45,7 +45,7 @@ impl Hub {
     pub(in crate::run) fn note_expected(&self, sql: &str, answer: Result<&Output, &Error>) {
         let mut state = self.state();
         let shown = Vec::from_iter(state.relations().connectors().filter_map(|(kind, table)| {
-            let trouble = state.relations().trouble(&state.sources, &state.checkers.sinks, kind, table)?;
+            let trouble = state.relations().trouble(&state.oracles.sources, &state.oracles.sinks, kind, table)?;
             trouble.is_shown_by(kind, sql, answer).then_some((table.id, trouble.skip))
         }));
         state.shown_troubles.extend(shown);
@@ -57,7 +57,7 @@ impl State {
     pub(in crate::run) fn settle_connectors(&mut self, plan: &Plan) {
         let verdicts = Vec::from_iter(self.relations().connectors().map(|(kind, table)| {
             let unexpected =
-                self.relations().trouble(&self.sources, &self.checkers.sinks, kind, table).filter(|trouble| {
+                self.relations().trouble(&self.oracles.sources, &self.oracles.sinks, kind, table).filter(|trouble| {
                     !self.shown_troubles.contains(&(table.id, trouble.skip)) && !trouble.is_named_in(plan)
                 });
             let regions = table.regions.iter().filter_map(|region| self.model.region(region.id));
@@ -65,7 +65,7 @@ impl State {
             let unexpected = unexpected.map(|trouble| (trouble.skip, trouble.text(kind)));
             let is_unready = match self.meta.table_by_id(table.id) {
                 Some(_) => self.unready(&table.name).is_some(),
-                None => self.views.is_in_error(table),
+                None => self.oracles.views.is_in_error(table),
             };
             (Demand::new(kind, &table.name), unexpected, keys as u64, is_unready)
         }));

@@ -9,6 +9,7 @@ use engine::meta::view::ViewState;
 use engine::types::{IndexId, TableId};
 
 use super::State;
+use super::oracles::Oracles;
 use crate::facts::Model;
 use crate::facts::fills::{Object, Subject};
 use crate::oracle::sinks::Sinks;
@@ -22,8 +23,8 @@ impl State {
     pub(in crate::run) fn close_fills(&mut self, plan: &Plan, faults: &[InjectedFault], is_whole: bool) -> Snapshot {
         let mut snapshot = Snapshot::default();
         if is_whole && has_snapshot(plan) {
-            let State { model, meta, fills, views, indexes, checkers, .. } = self;
-            let endings = Endings { model, meta, fills, views, indexes, sinks: &checkers.sinks }.all();
+            let State { model, meta, oracles: Oracles { fills, views, indexes, sinks, .. }, .. } = self;
+            let endings = Endings { model, meta, fills, views, indexes, sinks }.all();
             snapshot.find_late_rules(&mut self.model, &mut self.journal, plan, faults);
             snapshot.write(&mut self.model, &self.journal, plan, &endings, &mut self.account);
         }

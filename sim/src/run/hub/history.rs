@@ -41,7 +41,7 @@ impl Hub {
                 // The other release has injected the faults of these rules.
                 Heard::Event { node, event } => {
                     self.absorb(Input::Event(node, &event));
-                    self.state().fills.forget_leaders();
+                    self.state().oracles.fills.forget_leaders();
                 }
                 Heard::LaterEvent { node, event } => _ = self.absorb(Input::Later(node, &event)),
                 Heard::Killed { node, power } => self.lost(node, power),

@@ -111,7 +111,7 @@ impl State {
     fn receive(&mut self, at: Duration, input: Input<'_>) -> Caused {
         self.history.record(|| Heard::of(input));
         if let Input::Event(node, event) = input
-            && self.checkers.raft.consume_replay(node, event)
+            && self.oracles.raft.consume_replay(node, event)
         {
             self.logbook.receive(at, input, &self.model);
             return Caused::default();
@@ -148,8 +148,8 @@ impl State {
                 let scene = Scene {
                     unanswered: region.is_some_and(|region| self.model.unanswered(region) > 0),
                     procedure: self.meta.procedures().next().is_some(),
-                    is_read: region.is_some_and(|region| self.fills.is_read(region)),
-                    is_filled: region.is_some_and(|region| self.fills.is_filled(region)),
+                    is_read: region.is_some_and(|region| self.oracles.fills.is_read(region)),
+                    is_filled: region.is_some_and(|region| self.oracles.fills.is_filled(region)),
                 };
                 self.progress.marks.hear(node, event, scene);
             }
@@ -169,7 +169,7 @@ impl State {
             Input::Event(node, event) => {
                 match *event {
                     Event::ReplicaDropping { replica, .. } if self.is_lost(node, replica) => {
-                        self.checkers.raft.release(node, replica)
+                        self.oracles.raft.release(node, replica)
                     }
                     Event::Applied { region: RegionId::META, .. } => self.follow_meta(at, event),
                     _ => {}
@@ -178,7 +178,7 @@ impl State {
                 self.story.hear(node, event, &|table| self.model.name(table));
             }
             Input::Later(node, event) => match *event {
-                LaterEvent::EntriesDoubted { replica, first, .. } => self.checkers.raft.doubt(node, replica, first),
+                LaterEvent::EntriesDoubted { replica, first, .. } => self.oracles.raft.doubt(node, replica, first),
                 LaterEvent::RegionRecovered { region, replica, .. } => self.accept_loss(at, node, region, replica),
                 LaterEvent::ScrubFinished { took_ms, .. } => {
                     self.progress.scrubs.insert(node, at.saturating_sub(Duration::from_millis(took_ms)));

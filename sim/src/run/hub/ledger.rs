@@ -24,11 +24,11 @@ impl State {
         }
         let statement = statement::parse(sql)?;
         self.record.note_statement(&self.model, &statement);
-        self.checkers.ledger.begin(sql, statement, &|name| describe(&self.meta, name))
+        self.oracles.ledger.begin(sql, statement, &|name| describe(&self.meta, name))
     }
 
     pub(in crate::run) fn begin_load(&mut self, table: &str, rows: &[RecordBatch], file: Option<&str>) -> Pending {
-        self.checkers.ledger.begin_load(table, rows, file, &|name| describe(&self.meta, name))
+        self.oracles.ledger.begin_load(table, rows, file, &|name| describe(&self.meta, name))
     }
 
     pub(in crate::run) fn end_in_ledger(
@@ -36,8 +36,8 @@ impl State {
         pending: Pending,
         answer: Result<&Output, &Error>,
     ) -> Result<(), Violation> {
-        let planner = self.views.reference().planner();
-        self.checkers.ledger.answer(pending, answer, &|name| describe(&self.meta, name), planner)
+        let planner = self.oracles.views.reference().planner();
+        self.oracles.ledger.answer(pending, answer, &|name| describe(&self.meta, name), planner)
     }
 
     /// A read of the whole table has returned `batches`.
@@ -49,7 +49,7 @@ impl State {
         let reading = Reading { table, began, schema: schema.as_ref(), rows, clock_ms };
         let (mut losses, disks) = (self.losses.writes.clone(), self.truth().disks());
         let table = (table, self.meta.table(table).map(|table| table.id));
-        self.checkers.ledger.audit(&reading, |key, at| excuse::missing_row(&mut losses, &disks, table, key, at))
+        self.oracles.ledger.audit(&reading, |key, at| excuse::missing_row(&mut losses, &disks, table, key, at))
     }
 }
 

@@ -79,7 +79,7 @@ impl State {
         let is_given_up = has_survivor || self.losses.is_remedy || self.record.trashed.contains(&region);
         self.losses.writes.push(LostWrites {
             table: Some(table.name.clone()),
-            at: self.checkers.ledger.now(),
+            at: self.oracles.ledger.now(),
             keyed: table.schema.row_id().is_none().then_some(table.id),
             writes: count(model.written(kept, model.sequence()).collect()),
             rows: count(model.changes(kept, model.sequence()).iter().map(|(key, ..)| key).collect()).values().sum(),
@@ -92,24 +92,24 @@ impl State {
     pub(super) fn accept_loss(&mut self, at: Duration, node: NodeId, region: RegionId, survivor: ReplicaId) {
         self.record.note_recovery(&mut self.model, &[region]);
         // The model can return to an earlier entry, but not to a branch that it has left.
-        if self.knows_history() && region != RegionId::META && self.checkers.raft.has_lost_entries(survivor) {
+        if self.knows_history() && region != RegionId::META && self.oracles.raft.has_lost_entries(survivor) {
             let remark =
                 "a recovery has brought back entries that an earlier one lost, so only the ledger checks later rows";
             self.account.entry(&Demand::oracle(LAST_COPY)).remark = Some(remark.to_string());
             self.verdict.checks_with_history = self.all_checks();
             self.model.lacks_history = true;
-            self.checkers.replicas.forget(region);
+            self.oracles.replicas.forget(region);
         }
         if !self.knows_history() {
             self.model.log.expect_rewind(region);
             let table = if region == RegionId::META { None } else { self.table_name(region.table().0) };
-            let at = self.checkers.ledger.now();
+            let at = self.oracles.ledger.now();
             let writes = [(Vec::new(), u64::MAX)].into();
             let unproven = Some(Skip::NoHistory);
             return self.losses.writes.push(LostWrites { table, at, writes, unproven, ..LostWrites::default() });
         }
-        self.views.note_recovery(region.table());
-        let Some(loss) = self.checkers.raft.accept_loss(node, region, survivor) else { return };
+        self.oracles.views.note_recovery(region.table());
+        let Some(loss) = self.oracles.raft.accept_loss(node, region, survivor) else { return };
         let first = loss.first.index;
         self.logbook.note(at, node.0, "fault", &format!("region {region} loses its entries from {} on", loss.first));
         let copies = self.truth().stored_of(region);
@@ -122,7 +122,7 @@ impl State {
         if region != RegionId::META {
             let has_survived = |copy: &Stored| copy.has_lost_entries && excuse::erasure(copy).is_none();
             self.record_lost_writes(region, sequence, copies.iter().any(has_survived));
-            doom_views(&mut self.model, &self.meta, &self.fills, region);
+            doom_views(&mut self.model, &self.meta, &self.oracles.fills, region);
         }
 
         let lost = self.model.rewind(at, region, first);
@@ -137,7 +137,7 @@ impl State {
         let rewind = Rewind { region, first, sequence, lost: &lost };
         let violations = self.check(at, Input::Notice(Notice::EntriesLost(&rewind)));
         violations.into_iter().for_each(|violation| self.fail(at, violation));
-        self.checkers.forget_goals();
+        self.forget_goals();
     }
 }
 

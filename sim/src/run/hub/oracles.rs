@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::TableDef;
-use engine::meta::MetaState;
 use engine::meta::view::{View, ViewState};
 use engine::options::Options;
 use engine::protocol::region::LegStatus;
-use engine::types::{RegionId, Sequence, TableId};
+use engine::types::{RegionId, TableId};
 
 use super::{State, now};
-use crate::facts::{Input, Model};
+use crate::facts::Input;
 use crate::oracle::availability::Availability;
 use crate::oracle::checks::Checks;
 use crate::oracle::damage::Damage;
@@ -26,7 +25,8 @@ use crate::oracle::sinks::Sinks;
 use crate::oracle::stalls::Stalls;
 use crate::oracle::statements::Statements;
 use crate::oracle::{
-    Contents, Context, FillOracle, LivenessOracle, Oracle, RaftOracle, ReplicaOracle, Rereads, Violation,
+    ClientOracle, Contents, Context, DiskImageOracle, FillOracle, IndexOracle, LivenessOracle, Oracle, RaftOracle,
+    ReplicaOracle, Rereads, ScanOracle, SourceOracle, ViewOracle, Violation,
 };
 use crate::plan::Plan;
 
@@ -34,77 +34,105 @@ use crate::plan::Plan;
 /// that were there at the first check.
 const UP_TO_DATE: Duration = Duration::from_secs(5);
 
-/// The oracles that are no public fields of [`State`].
-#[derive(Default)]
-pub(in crate::run) struct Checkers {
-    pub raft: RaftOracle,
-    pub(super) statements: Statements,
+/// All oracles of a run.
+pub struct Oracles {
+    /// Checks what disks hold.
+    pub images: DiskImageOracle,
+    pub(in crate::run) raft: RaftOracle,
     pub(super) replicas: ReplicaOracle,
-    pub(super) placement: Placement,
-    pub damage: Damage,
-    pub(super) promises: Promises,
+    pub(in crate::run) sources: SourceOracle,
+    pub(in crate::run) indexes: IndexOracle,
+    pub(in crate::run) fills: FillOracle,
+    pub(in crate::run) views: ViewOracle,
+    pub(in crate::run) clients: ClientOracle,
+    pub(in crate::run) scans: ScanOracle,
     liveness: LivenessOracle,
-    pub leaks: Leaks,
+    pub(super) placement: Placement,
+    pub(in crate::run) damage: Damage,
+    promises: Promises,
+    pub(super) statements: Statements,
+    pub(in crate::run) leaks: Leaks,
+    pub(in crate::run) availability: Availability,
     pub(super) order: Order,
-    pub availability: Availability,
-    pub(super) readiness: Readiness,
+    pub(in crate::run) ledger: Ledger,
+    pub(in crate::run) sinks: Sinks,
     ids: Ids,
     pub(super) rereads: Rereads,
-    pub stalls: Stalls,
-    pub ledger: Ledger,
-    pub sinks: Sinks,
+    pub(super) readiness: Readiness,
     #[cfg(test)]
     pub(super) witness: super::inputs::tests::Witness,
-    /// What the ending did and skipped.
-    pub ending_features: BTreeSet<String>,
-    /// The time of the first check that views are up to date, and the sequences that their feeders had then.
-    due: Option<(Duration, BTreeMap<RegionId, Sequence>)>,
-}
-
-impl Checkers {
-    pub(super) fn new(plan: &Plan) -> Checkers {
-        // A built-in workload checks its own results. The reference checks those of a script.
-        let built_in = plan.workloads.iter().filter(|workload| workload.kind.script().is_none());
-        let workloads = built_in.map(|workload| workload.name.clone()).collect();
-        let statements = Statements::new(workloads, plan.cluster.options.view_reads);
-        let sinks = Sinks::new(Duration::from_millis(plan.cluster.options.sink_interval_ms));
-        let mut readiness = Readiness::default();
-        let (environment, disks) = (plan.cluster.environment, &plan.cluster.disks);
-        readiness.may_hide_nodes =
-            !environment.is_usual() || disks.bytes_per_second.is_some() || disks.read_page.is_some();
-        Checkers { statements, sinks, readiness, ..Checkers::default() }
-    }
-
-    /// Makes [`State::behind`] wait for the rows that were written since its last call.
-    pub(in crate::run) fn forget_goals(&mut self) {
-        self.due = None;
-    }
+    /// It reads the other oracles after they have received an input, so it is not registered with them.
+    pub(in crate::run) stalls: Stalls,
 }
 
 macro_rules! register {
-    ($($(#[$only:meta])? $($field:ident).+),*) => {
-        impl State {
-            /// The first checker of each name.
-            fn oracles(&self) -> impl Iterator<Item = &dyn Oracle> {
-                let mut names = BTreeSet::new();
-                [$($(#[$only])? (&self.$($field).+ as &dyn Oracle)),*].into_iter().filter(move |oracle| names.insert(oracle.name()))
+    ($($(#[$only:meta])? $field:ident),*) => {
+        impl Oracles {
+            fn iter(&self) -> impl Iterator<Item = &dyn Oracle> {
+                [$($(#[$only])? (&self.$field as &dyn Oracle)),*].into_iter()
             }
 
-            /// All checkers that apply to this run.
-            fn oracles_mut(&mut self) -> (&Model, &MetaState, impl Iterator<Item = &mut dyn Oracle>) {
-                let all = [$($(#[$only])? (&mut self.$($field).+ as &mut dyn Oracle)),*].into_iter();
-                (&self.model, &self.meta, all.filter(|oracle| !self.model.lacks_history || !oracle.needs_history()))
+            fn iter_mut(&mut self) -> impl Iterator<Item = &mut dyn Oracle> {
+                [$($(#[$only])? (&mut self.$field as &mut dyn Oracle)),*].into_iter()
             }
         }
     };
 }
 
-// Fields of `State`, in the order in which they receive an event. An oracle may read those before it.
+// The order in which they receive an input. An oracle may read those before it.
 register! {
-    images, checkers.raft, checkers.replicas, sources, indexes, fills, views, clients, scans, checkers.liveness,
-    checkers.placement, checkers.damage, checkers.promises, checkers.statements, checkers.leaks, checkers.availability,
-    checkers.order, checkers.ledger, checkers.sinks, checkers.ids, checkers.rereads, checkers.readiness,
-    #[cfg(test)] checkers.witness
+    images, raft, replicas, sources, indexes, fills, views, clients, scans, liveness, placement, damage, promises,
+    statements, leaks, availability, order, ledger, sinks, ids, rereads, readiness, #[cfg(test)] witness
+}
+
+impl Oracles {
+    pub(super) fn new(plan: &Plan) -> Oracles {
+        let options = &plan.cluster.options;
+        let may_fail = plan.expect.happened.iter().any(|claim| claim.is_about(&["ViewFailed", "LegFailed"]));
+
+        // A built-in workload checks its own results. The reference checks those of a script.
+        let built_in = plan.workloads.iter().filter(|workload| workload.kind.script().is_none());
+        let workloads = built_in.map(|workload| workload.name.clone()).collect();
+
+        let mut readiness = Readiness::default();
+        let (environment, disks) = (plan.cluster.environment, &plan.cluster.disks);
+        readiness.may_hide_nodes =
+            !environment.is_usual() || disks.bytes_per_second.is_some() || disks.read_page.is_some();
+
+        Oracles {
+            images: DiskImageOracle::default(),
+            raft: RaftOracle::default(),
+            replicas: ReplicaOracle::default(),
+            sources: SourceOracle::new(options.base.clone()),
+            indexes: IndexOracle::default(),
+            fills: FillOracle::new(options.fill_window),
+            views: ViewOracle::new(may_fail),
+            clients: ClientOracle::default(),
+            scans: ScanOracle::default(),
+            liveness: LivenessOracle::default(),
+            placement: Placement::default(),
+            damage: Damage::default(),
+            promises: Promises::default(),
+            statements: Statements::new(workloads, options.view_reads),
+            leaks: Leaks::default(),
+            availability: Availability::default(),
+            order: Order::default(),
+            ledger: Ledger::default(),
+            sinks: Sinks::new(Duration::from_millis(options.sink_interval_ms)),
+            ids: Ids::default(),
+            rereads: Rereads::default(),
+            readiness,
+            #[cfg(test)]
+            witness: Default::default(),
+            stalls: Stalls::default(),
+        }
+    }
+
+    /// The first oracle of each name.
+    fn named(&self) -> impl Iterator<Item = &dyn Oracle> {
+        let mut names = BTreeSet::new();
+        self.iter().filter(move |oracle| names.insert(oracle.name()))
+    }
 }
 
 impl State {
@@ -113,8 +141,8 @@ impl State {
         let checked = match input {
             Input::Halt(_) => Ok(()),
             Input::FillPage(..) | Input::Metadata(..) if !self.knows_history() => Ok(()),
-            Input::FillPage(node, page) => self.checkers.rereads.check(&self.model, &self.fills, node, page),
-            Input::Metadata(node, metadata) => self.images.check_metadata(node, metadata),
+            Input::FillPage(node, page) => self.oracles.rereads.check(&self.model, &self.oracles.fills, node, page),
+            Input::Metadata(node, metadata) => self.oracles.images.check_metadata(node, metadata),
             _ => return self.ask_oracles(at, input),
         };
         Vec::from_iter(checked.err())
@@ -122,28 +150,29 @@ impl State {
 
     /// A node starts with these options. They give the bounds of its fills.
     pub(in crate::run) fn allow_fill_options(&mut self, options: &Options) {
-        self.fills.allow_window(options.fill_window);
-        self.checkers.readiness.allow(options);
-        self.checkers.rereads.allow(options);
+        self.oracles.fills.allow_window(options.fill_window);
+        self.oracles.readiness.allow(options);
+        self.oracles.rereads.allow(options);
     }
 
     fn ask_oracles(&mut self, at: Duration, input: Input<'_>) -> Vec<Violation> {
-        let (model, meta, oracles) = self.oracles_mut();
+        let (model, meta) = (&self.model, &self.meta);
+        let oracles = self.oracles.iter_mut().filter(|oracle| !model.lacks_history || !oracle.needs_history());
         let mut earlier: Vec<&dyn Oracle> = Vec::with_capacity(oracles.size_hint().1.unwrap_or_default());
         let mut violations = Vec::new();
         for oracle in oracles {
             let context = Context { at, node: input.node(), model, earlier: &earlier };
             match input {
-                Input::Event(_, event) => violations.extend(oracle.observe(&context, event).err()),
+                Input::Event(_, event) => violations.extend(oracle.on_event(&context, event).err()),
                 Input::Later(_, event) => violations.extend(oracle.observe_later(&context, meta, event).err()),
-                Input::Notice(notice) => violations.extend(oracle.observe_notice(&context, notice).err()),
+                Input::Notice(notice) => violations.extend(oracle.on_notice(&context, notice).err()),
                 Input::Crash { node, power } => oracle.on_crash(node, power),
                 Input::FillPage(..) | Input::Metadata(..) | Input::Halt(_) => {}
             }
             earlier.push(oracle);
         }
 
-        for (region, at_position) in self.fills.take_resumed() {
+        for (region, at_position) in self.oracles.fills.take_resumed() {
             self.story.resumed(region, at_position);
         }
         violations
@@ -151,40 +180,17 @@ impl State {
 
     /// The sum of the hub's own checks and those of the oracles.
     pub(super) fn all_checks(&self) -> Checks {
-        let checkers = &self.checkers;
         let mut all = self.checks.clone();
-        for checks in [
-            &self.images.checks,
-            &self.sources.checks,
-            &self.indexes.checks,
-            &self.fills.checks,
-            &self.views.checks,
-            &self.clients.checks,
-            &self.scans.checks,
-            &checkers.raft.checks,
-            &checkers.statements.tally.checks,
-            &checkers.replicas.checks,
-            &checkers.placement.checks,
-            &checkers.ids.checks,
-            &checkers.damage.checks,
-            &checkers.promises.checks,
-            &checkers.liveness.checks,
-            &checkers.leaks.checks,
-            &checkers.availability.checks,
-            &checkers.rereads.checks,
-            &checkers.stalls.checks,
-            &checkers.order.checks,
-            &checkers.ledger.final_checks(),
-            &checkers.sinks.final_checks(&self.meta, &self.model),
-        ] {
-            all.add(checks);
+        all.add(&self.oracles.stalls.checks);
+        for oracle in self.oracles.iter() {
+            all.add(&oracle.checks(&self.meta, &self.model));
         }
         all
     }
 
     /// The number of checks that each oracle made.
     pub fn evaluations(&self) -> BTreeMap<String, u64> {
-        self.oracles().map(|oracle| (oracle.name().to_string(), oracle.evaluations())).collect()
+        self.oracles.named().map(|oracle| (oracle.name().to_string(), oracle.evaluations())).collect()
     }
 
     /// Oracles that had something to check in this run, checked nothing, and are not exempt.
@@ -193,37 +199,44 @@ impl State {
     /// Neither do rows that were deleted.
     pub fn idle_oracles(&self, lasting: bool) -> Vec<String> {
         let has_index = self.meta.tables().any(|table| !table.schema.indexes().is_empty());
-        let indexes = has_index || (self.indexes.is_due() && !lasting);
-        let views = self.views.is_due() && (!lasting || self.meta.views().next().is_some());
+        let indexes = has_index || (self.oracles.indexes.is_due() && !lasting);
+        let views = self.oracles.views.is_due() && (!lasting || self.meta.views().next().is_some());
         let contents = Contents { rows: self.rows() > 0, views, indexes };
-        let idle = self.oracles().filter(|oracle| oracle.evaluations() == 0 && oracle.is_required(contents));
+        let idle = self.oracles.named().filter(|oracle| oracle.evaluations() == 0 && oracle.is_required(contents));
         let mut idle: Vec<String> = idle.map(|oracle| oracle.name().to_string()).collect();
         let are_rows_gone =
             lasting && contents.rows && self.meta.tables().all(|table| self.model.rows(table).is_empty());
         // A source that rightly stores no row still shows something.
         let needs_no_scan = are_rows_gone || !contents.rows && !self.source_regions().is_empty();
-        idle.retain(|oracle| !(self.is_exempt(oracle) || needs_no_scan && oracle == self.scans.name()));
+        idle.retain(|oracle| !(self.is_exempt(oracle) || needs_no_scan && oracle == self.oracles.scans.name()));
         // A sink's topic needs no source, so the oracle of sources may be idle.
         // With `lasting`, a failed view may have prevented the sink's creation.
         let may_have_sink = lasting || self.model.tables().any(|table| table.schema.sink().is_some());
-        idle.retain(|oracle| !(may_have_sink && self.source_regions().is_empty() && oracle == self.sources.name()));
+        idle.retain(|oracle| {
+            !(may_have_sink && self.source_regions().is_empty() && oracle == self.oracles.sources.name())
+        });
         idle.sort_unstable();
         idle
     }
 
     /// The run checks whether the replicas have converged.
     pub fn asks_for_convergence(&mut self) {
-        self.checkers.liveness.convergence_checked();
+        self.oracles.liveness.convergence_checked();
     }
 
     /// Whether all faults are over.
     pub fn is_calm(&self) -> bool {
-        self.checkers.liveness.evaluations() > 0
+        self.oracles.liveness.evaluations() > 0
     }
 
     /// Why a running view is behind its feeders, if one is. Rows may keep expiring, so the goal is fixed after a while.
     pub fn behind(&mut self) -> Option<String> {
         self.laggard(&BTreeSet::new()).map(|(_, why)| why)
+    }
+
+    /// Makes [`State::behind`] wait for the rows that were written since its last call.
+    pub(in crate::run) fn forget_goals(&mut self) {
+        self.progress.due = None;
     }
 
     /// As [`State::behind`], without the `excused` tables. Also returns the tables whose progress the wait needs.
@@ -236,7 +249,7 @@ impl State {
         {
             return Some((sources, lag));
         }
-        let (since, mut due) = self.checkers.due.take().unwrap_or_else(|| (now(), BTreeMap::new()));
+        let (since, mut due) = self.progress.due.take().unwrap_or_else(|| (now(), BTreeMap::new()));
         let is_patient = now() < since + UP_TO_DATE;
         let mut views = self.views();
         if let Some(frozen) = reads_a_failed_view(&views) {
@@ -256,14 +269,15 @@ impl State {
         views.retain(|(table, _)| !excused.contains(&table.id) && !held.contains(&table.id));
         let mut behind = None;
         for (table, view) in views {
-            for feeder in self.fills.feeders(&self.model, &table) {
-                due.entry(feeder).or_insert_with(|| self.fills.sequence(feeder));
+            for feeder in self.oracles.fills.feeders(&self.model, &table) {
+                due.entry(feeder).or_insert_with(|| self.oracles.fills.sequence(feeder));
             }
             let needed = if is_patient { &BTreeMap::new() } else { &due };
-            let lag = self.fills.lag(&self.model, &table, needed).filter(|_| self.knows_history());
+            let lag = self.oracles.fills.lag(&self.model, &table, needed).filter(|_| self.knows_history());
             // A paused feeder may hold the correction back.
-            let must_fail =
-                !has_pause && self.views.is_in_error(&table) && table.view.as_ref().is_some_and(|def| !def.heals);
+            let must_fail = !has_pause
+                && self.oracles.views.is_in_error(&table)
+                && table.view.as_ref().is_some_and(|def| !def.heals);
             let why = match view.state {
                 ViewState::Ready if must_fail => lag.or(Some("it has an error, and has not failed".to_string())),
                 ViewState::Ready => lag,
@@ -277,8 +291,8 @@ impl State {
                 break;
             }
         }
-        self.checkers.due = Some((since, due));
-        let behind = behind.or_else(|| self.relations().sink_lag(&self.checkers.sinks, excused));
+        self.progress.due = Some((since, due));
+        let behind = behind.or_else(|| self.relations().sink_lag(&self.oracles.sinks, excused));
         if behind.is_some() || !excused.is_empty() {
             return behind;
         }
@@ -288,10 +302,10 @@ impl State {
     /// At calm: compares each ready view that has caught up with its query.
     pub fn judge_whole_views(&mut self) -> Result<(), Violation> {
         for (table, view) in self.views() {
-            if view.state == ViewState::Ready && self.fills.has_caught_up(&self.model, &table) {
-                self.views.judge_whole(&self.model, &table)?;
+            if view.state == ViewState::Ready && self.oracles.fills.has_caught_up(&self.model, &table) {
+                self.oracles.views.judge_whole(&self.model, &table)?;
                 if self.knows_history() {
-                    self.views.check_plainly(&self.model, &table, &mut self.checkers.statements.tally)?;
+                    self.oracles.views.check_plainly(&self.model, &table, &mut self.oracles.statements.tally)?;
                 }
             }
         }
@@ -301,7 +315,7 @@ impl State {
     /// At calm: `region` has the legs that the catalog says, as its log and its leader know them.
     pub fn judge_residue(&mut self, region: RegionId, leader: &[LegStatus]) -> Result<(), Violation> {
         let views = self.meta.views().filter(|(_, view)| !matches!(view.state, ViewState::Failed(_)));
-        self.fills.judge_residue(&self.model, views.map(|(table, _)| table), region, leader)?;
+        self.oracles.fills.judge_residue(&self.model, views.map(|(table, _)| table), region, leader)?;
         // A procedure that waits for a lost node may not have reached the region.
         if self.meta.procedures().next().is_some() {
             return Ok(());

@@ -43,7 +43,7 @@ impl State {
         let here = self.model.replicas.places().iter().filter(|(_, (_, place))| *place == node);
         let leader = |region: &RegionId| self.model.leaders.of(*region).map(|leader| leader.election.replica);
         here.filter_map(|(replica, (region, _))| Some((*replica, leader(region)?)))
-            .any(|(replica, leader)| replica != leader && self.checkers.raft.is_left_behind(replica, leader))
+            .any(|(replica, leader)| replica != leader && self.oracles.raft.is_left_behind(replica, leader))
     }
 
     /// A procedure of meta that has not ended, and where it is. One that only waits for replicas to be made or dropped
@@ -123,7 +123,7 @@ impl State {
     pub(in crate::run) fn is_filled(&self, &ReplicaStatus { region, replica, node, .. }: &ReplicaStatus) -> bool {
         let applied = self.model.replicas.get(replica).applied;
         let view = self.meta.views().find(|(table, _)| table.id == region.table());
-        view.is_some_and(|(table, view)| view.state == ViewState::Ready && self.views.was_ready(table))
+        view.is_some_and(|(table, view)| view.state == ViewState::Ready && self.oracles.views.was_ready(table))
             && applied.is_some_and(|entry| entry.index == self.model.last_applied(region))
             && !self.model.is_doomed(region.table())
             && !self.truth().disk(node).was_damaged
@@ -135,7 +135,7 @@ impl State {
             .meta
             .views()
             .filter(|(table, view)| view.state == ViewState::Ready && !self.meta.is_successor(table.id));
-        let ready = ready.filter(|(table, _)| !table.is_hidden() && !self.views.is_in_error(table));
+        let ready = ready.filter(|(table, _)| !table.is_hidden() && !self.oracles.views.is_in_error(table));
         ready.map(|(table, _)| table.name.clone()).collect()
     }
 

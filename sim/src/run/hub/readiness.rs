@@ -28,7 +28,7 @@ impl Hub {
     pub(in crate::run) fn expect_fault(&self, fault: &Fault) {
         use Meets::{Activity, Connection, DiskCall, DiskWrite, Message, Row, Task, Traffic};
         let meets = fault.properties().meets;
-        self.state().checkers.readiness.may_hide_nodes |=
+        self.state().oracles.readiness.may_hide_nodes |=
             matches!(meets, Task | Traffic | Connection | Message | Activity | DiskCall | DiskWrite | Row);
     }
 }
@@ -40,6 +40,6 @@ impl State {
         }
         let nodes = self.meta.nodes().into_iter().flatten().copied();
         let crowded = nodes.filter(|node| self.truth().is_crowded(*node)).collect();
-        self.checkers.readiness.check(wait, &Scene { model: &self.model, meta: &self.meta, crowded })
+        self.oracles.readiness.check(wait, &Scene { model: &self.model, meta: &self.meta, crowded })
     }
 }

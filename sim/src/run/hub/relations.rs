@@ -25,7 +25,7 @@ pub(in crate::run) struct Relations<'a> {
 
 impl State {
     pub(in crate::run) fn relations(&self) -> Relations<'_> {
-        Relations { meta: &self.meta, model: &self.model, views: &self.views }
+        Relations { meta: &self.meta, model: &self.model, views: &self.oracles.views }
     }
 }
 

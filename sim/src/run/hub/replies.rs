@@ -3,11 +3,10 @@
 //! All bytes pass unchanged and at once, so the run is the same without it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::{fmt, io};
 
 use engine::net::{Listener, Net, Stream};
 use engine::protocol::{Kind, RaftVerb, Response};
@@ -19,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{Hub, now};
 use crate::disk::SimDisk;
-use crate::oracle::{Notice, Oracle, Promise};
+use crate::oracle::{self, Notice, Oracle, Promise};
 
 impl Hub {
     /// A process starts on `node` with `disk`. It must use the returned network in place of `net`.
@@ -30,7 +29,12 @@ impl Hub {
 
     /// As [`Hub::watch`], for a real process. `disk` does not have its files, so its promises cannot be checked.
     pub(in crate::run) fn watch_process(&self, node: NodeId, disk: &SimDisk, net: Arc<dyn Net>) -> Arc<dyn Net> {
-        self.check(|state| state.checkers.damage.on_notice(now(), Notice::Started(node, disk)));
+        self.check(|state| {
+            state
+                .oracles
+                .damage
+                .on_notice(&oracle::Context::alone(now(), node, &state.model), Notice::Started(node, disk))
+        });
         Arc::new(Watched { inner: net, node, hub: self.clone() })
     }
 }
@@ -111,7 +115,7 @@ impl AsyncRead for Watched<Connection> {
         ready!(Pin::new(stream).poll_read(cx, buf))?;
         requests.feed(&buf.filled()[before..], |header, body| {
             if header.kind == Some(Kind::Append) {
-                hub.state().checkers.readiness.record_call(now(), *node, addressee(body));
+                hub.state().oracles.readiness.record_call(now(), *node, addressee(body));
             }
             open.extend(header.kind.and_then(|kind| Asked::of(kind, body)).map(|asked| (header.id, asked)));
         });

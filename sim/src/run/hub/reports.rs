@@ -36,14 +36,14 @@ impl State {
     /// Adds the events and the stall to the report's failure, and names its regions by their tables.
     pub fn explain(&self, report: &mut SeedReport) {
         if let Some(failure) = report.failure.as_mut().filter(|failure| failure.oracle != IndexOracle::NAME) {
-            failure.evidence.extend(self.indexes.wrong_entries());
+            failure.evidence.extend(self.oracles.indexes.wrong_entries());
         }
         self.explainer().explain(report, self.verdict.positions.clone());
     }
 
     pub(super) fn explainer(&self) -> Explainer<'_> {
         let procedure = self.unfinished(&BTreeSet::new());
-        let State { model, meta, logbook, fills, impairments, .. } = self;
-        Explainer { model, meta, logbook, fills, impairments, procedure }
+        let State { model, meta, logbook, oracles, impairments, .. } = self;
+        Explainer { model, meta, logbook, fills: &oracles.fills, impairments, procedure }
     }
 }

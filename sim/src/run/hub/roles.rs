@@ -24,8 +24,11 @@ impl State {
             (VictimState::Leader, led.iter().any(|region| *region != RegionId::META)),
             (VictimState::MetaLeader, leads_meta),
             (VictimState::InProcedure, leads_meta && self.meta.procedures().next().is_some()),
-            (VictimState::SourceLeader, led.iter().any(|region| self.relations().is_source(&self.fills, *region))),
-            (VictimState::ViewLeader, led.iter().any(|region| self.fills.is_filled(*region))),
+            (
+                VictimState::SourceLeader,
+                led.iter().any(|region| self.relations().is_source(&self.oracles.fills, *region)),
+            ),
+            (VictimState::ViewLeader, led.iter().any(|region| self.oracles.fills.is_filled(*region))),
             (VictimState::OpenWrites, self.has_writes_pending(node)),
         ];
         roles.into_iter().filter(|(_, holds)| *holds).map(|(role, _)| role).collect()
@@ -52,8 +55,8 @@ impl State {
             None => {
                 !is_filling
                     || region == RegionId::META
-                    || self.relations().is_source(&self.fills, region)
-                    || self.fills.is_filled(region)
+                    || self.relations().is_source(&self.oracles.fills, region)
+                    || self.oracles.fills.is_filled(region)
             }
         };
         let name = |region| self.model.region_name(region);

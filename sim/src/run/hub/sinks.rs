@@ -14,10 +14,10 @@ use crate::oracle::sinks::{Arrival, Sinks};
 impl Hub {
     /// The batch has left its sink no earlier than `sent_after`.
     pub(in crate::run) fn check_batch(&self, arrival: &Arrival, sent_after: Duration) {
-        let repeated = || self.state().checkers.sinks.repeated();
+        let repeated = || self.state().oracles.sinks.repeated();
         let before = repeated();
         self.check(|state| {
-            if state.knows_history() { state.checkers.sinks.check_batch([sent_after, now()], arrival) } else { Ok(()) }
+            if state.knows_history() { state.oracles.sinks.check_batch([sent_after, now()], arrival) } else { Ok(()) }
         });
         if let Some(meter) = self.meter().filter(|_| arrival.is_stored) {
             meter.on_messages(arrival.messages.len() as u64, repeated() - before);
@@ -28,11 +28,11 @@ impl Hub {
 impl State {
     /// Checks that the sinks keep sending while statements run.
     pub(super) fn check_sinks_advance(&mut self) -> Result<(), Violation> {
-        if self.checkers.sinks.is_empty() {
+        if self.oracles.sinks.is_empty() {
             return Ok(());
         }
         let serving = Vec::from_iter(self.relations().serving_views(&BTreeSet::new()).iter().map(|table| table.id));
-        self.checkers.sinks.check_advance(now(), &serving)
+        self.oracles.sinks.check_advance(now(), &serving)
     }
 }
 

@@ -10,7 +10,7 @@ use crate::oracle::SourceOracle;
 impl State {
     /// Why a running source is behind its topic. None: none is.
     pub fn source_lag(&self) -> Option<String> {
-        self.relations().source_tables().find_map(|table| self.sources.lag(table))
+        self.relations().source_tables().find_map(|table| self.oracles.sources.lag(table))
     }
 
     /// The regions of all sources whose history is known.

@@ -6,6 +6,7 @@ use engine::Result;
 use engine::meta::view::ViewState;
 use engine::types::NodeId;
 
+use super::oracles::Oracles;
 use super::{Hub, State, now};
 use crate::facts::Input;
 use crate::oracle::stalls::{Cause, Finding, Part, Scene, Sent, Stalls, Survey, Waiting};
@@ -26,12 +27,12 @@ impl Hub {
 
     /// A fault affects `part` from now on, for the time `lasts`. A survey would miss it.
     pub(in crate::run) fn touch(&self, part: Part, cause: Cause, lasts: Duration) {
-        self.state().checkers.stalls.touch(part, cause, now(), lasts);
+        self.state().oracles.stalls.touch(part, cause, now(), lasts);
     }
 
     /// See [`Stalls::silence`].
     pub(in crate::run) fn silence(&self, link: Part, lasts: Duration) {
-        self.state().checkers.stalls.silence(link, now(), lasts);
+        self.state().oracles.stalls.silence(link, now(), lasts);
     }
 
     /// See [`Stalls::begin_statement`].
@@ -41,7 +42,7 @@ impl Hub {
 
     /// See [`Stalls::crowd_out`].
     pub(in crate::run) fn crowd_out(&self, waiting: &Waiting) {
-        self.state().checkers.stalls.crowd_out(waiting, now());
+        self.state().oracles.stalls.crowd_out(waiting, now());
     }
 
     pub(in crate::run) fn end_wait(&self, waiting: Waiting, has_succeeded: bool) {
@@ -68,7 +69,7 @@ impl Hub {
         if !has_failed {
             self.report_stalls();
         }
-        let first = self.state().checkers.stalls.take_findings().into_iter().min_by_key(|finding| finding.since);
+        let first = self.state().oracles.stalls.take_findings().into_iter().min_by_key(|finding| finding.since);
         let Some(first) = first else { return Vec::new() };
         self.mark_stall(&first);
         first.violation().evidence.into_iter().take(3).collect()
@@ -76,7 +77,7 @@ impl Hub {
 
     /// Judges the stalls that have ended.
     pub(in crate::run) fn report_stalls(&self) {
-        let findings = self.state().checkers.stalls.take_findings();
+        let findings = self.state().oracles.stalls.take_findings();
         for finding in findings {
             self.mark_stall(&finding);
             if self.state().judge_stall(&finding) {
@@ -129,7 +130,7 @@ impl State {
     }
 
     fn with_stalls<T>(&mut self, now: Duration, call: impl FnOnce(&mut Stalls, Scene<'_>) -> T) -> T {
-        let State { model, meta, fills, views, sources, checkers, .. } = self;
-        call(&mut checkers.stalls, Scene { now, model, meta, fills, views, sources, sinks: &checkers.sinks })
+        let State { model, meta, oracles: Oracles { stalls, fills, views, sources, sinks, .. }, .. } = self;
+        call(stalls, Scene { now, model, meta, fills, views, sources, sinks })
     }
 }

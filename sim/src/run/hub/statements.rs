@@ -30,10 +30,10 @@ impl Hub {
         let cluster_wait = (kind(sql) == Some(Kind::WaitForCluster)).then(|| self.begin_cluster_wait(node));
         let state = &mut *self.state();
         let pending = state.begin_in_ledger(sql);
-        let ticket = state.knows_history().then(|| state.checkers.statements.begin(now(), client, node, sql));
+        let ticket = state.knows_history().then(|| state.oracles.statements.begin(now(), client, node, sql));
         if let Some(ticket) = ticket {
-            state.views.begin_statement(ticket, sql, &state.meta, &state.model, &state.fills);
-            state.checkers.sinks.begin_statement(ticket, now(), sql);
+            state.oracles.views.begin_statement(ticket, sql, &state.meta, &state.model, &state.oracles.fills);
+            state.oracles.sinks.begin_statement(ticket, now(), sql);
         }
         Followed { hub: self.clone(), ticket, pending, cluster_wait }
     }
@@ -42,13 +42,13 @@ impl Hub {
     pub fn load(&self, client: &str, table: &str, rows: u64, is_file: bool) -> Followed {
         let mut state = self.state();
         let ticket =
-            state.knows_history().then(|| state.checkers.statements.begin_load(now(), client, table, rows, is_file));
+            state.knows_history().then(|| state.oracles.statements.begin_load(now(), client, table, rows, is_file));
         Followed { hub: self.clone(), ticket, pending: None, cluster_wait: None }
     }
 
     /// The nodes get this `view_reads` at their next start.
     pub(in crate::run) fn note_view_reads(&self, mode: ViewReads) {
-        self.state().checkers.statements.consistency.record_option(mode);
+        self.state().oracles.statements.consistency.record_option(mode);
     }
 
     /// A client was told that `table` has all `rows` rows of the file `name`.
@@ -66,8 +66,8 @@ impl Hub {
             let named = state.model.table(table).map(|known| &known.name);
             let tables = state.model.tables().filter(|one| one.id >= table && Some(&one.name) == named);
             let tables = Vec::from_iter(tables.map(|one| one.id));
-            let excused = state.checkers.statements.files.check_complete(&tables, name, rows, since)?;
-            state.clients.checks.excuses(NAME, excused);
+            let excused = state.oracles.statements.files.check_complete(&tables, name, rows, since)?;
+            state.oracles.clients.checks.excuses(NAME, excused);
             Ok(())
         });
     }
@@ -85,7 +85,7 @@ impl Followed {
             let polled = work.as_mut().poll(cx);
             if let (Some(ticket), Some((id, last))) = (self.ticket, session.last_statement()) {
                 for number in before + 1..=last {
-                    self.hub.check(|state| state.checkers.statements.add_name(ticket, (id, number)));
+                    self.hub.check(|state| state.oracles.statements.add_name(ticket, (id, number)));
                 }
             }
             polled
@@ -103,16 +103,26 @@ impl Followed {
         }
         let Some(ticket) = self.ticket else { return };
         self.hub.check(|state| {
-            let scene =
-                Scene { now: now(), model: &state.model, meta: &state.meta, reference: state.views.reference() };
-            let answered = match state.checkers.statements.answer(ticket, answer, &scene) {
+            let scene = Scene {
+                now: now(),
+                model: &state.model,
+                meta: &state.meta,
+                reference: state.oracles.views.reference(),
+            };
+            let answered = match state.oracles.statements.answer(ticket, answer, &scene) {
                 // Only a count of rows is compared with the log in each case.
                 Ok(None) if !matches!(answer, Ok(Output::Affected(_))) => Ok(()),
-                checked => state.clients.checks.conclude(NAME, checked),
+                checked => state.oracles.clients.checks.conclude(NAME, checked),
             };
-            let answered = answered.and(state.checkers.sinks.end_statement(ticket, now(), answer.ok(), &state.model));
+            let answered = answered.and(state.oracles.sinks.end_statement(ticket, now(), answer.ok(), &state.model));
             let answered = answered.and(state.check_sinks_advance());
-            answered.and(state.views.end_statement(ticket, answer.is_ok(), &state.meta, &state.model, &state.fills))
+            answered.and(state.oracles.views.end_statement(
+                ticket,
+                answer.is_ok(),
+                &state.meta,
+                &state.model,
+                &state.oracles.fills,
+            ))
         });
     }
 }

@@ -143,8 +143,8 @@ impl Truth<'_> {
 
 impl State {
     pub(in crate::run) fn truth(&self) -> Truth<'_> {
-        let State { record, model, checkers, has_wrong_clock, .. } = self;
-        Truth { record, model, relations: self.relations(), raft: &checkers.raft, has_wrong_clock: *has_wrong_clock }
+        let State { record, model, oracles, has_wrong_clock, .. } = self;
+        Truth { record, model, relations: self.relations(), raft: &oracles.raft, has_wrong_clock: *has_wrong_clock }
     }
 
     /// Follows the disks, and checks each replica that the engine gives up.

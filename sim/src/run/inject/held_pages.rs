@@ -111,7 +111,7 @@ impl Injector {
             state.rules.pending.delayed.add(since..now());
         }
         let filled = if let Subject::View(leg) = page.id.subject { leg.view } else { page.id.source.table() };
-        state.checkers.stalls.touch(Part::Reader(filled, page.id.source), Cause::Hold, now(), POLL);
+        state.oracles.stalls.touch(Part::Reader(filled, page.id.source), Cause::Hold, now(), POLL);
 
         // One task backfills all indexes of a region, so they wait together.
         let is_index = |id: FillId| matches!(id.subject, Subject::Index(_));

@@ -143,7 +143,7 @@ impl Injector {
         match activity {
             _ if region == Some(RegionId::META) => false,
             Activity::Read => led.is_some(),
-            Activity::ViewPage => led.is_some_and(|region| state.fills.is_read(region)),
+            Activity::ViewPage => led.is_some_and(|region| state.oracles.fills.is_read(region)),
             Activity::IndexChunk => led.is_some_and(|region| state.relations().gets_an_index(region)),
             _ => self.history.activity(|work| work.includes(activity, node, replica)),
         }

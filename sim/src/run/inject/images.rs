@@ -86,7 +86,7 @@ impl Injector {
     /// Copies the node's disk if this operation is drawn.
     pub(super) fn sample_disk(&self, node: NodeId, site: &Site<'_>) {
         let Some(moment) = self.shared().sampler.as_mut().and_then(|sampler| sampler.draw(node, site)) else { return };
-        let (disk, promises) = (self.cluster.disk(node).copy(), self.hub.state().images.promises(node));
+        let (disk, promises) = (self.cluster.disk(node).copy(), self.hub.state().oracles.images.promises(node));
         // The run may be over already.
         let _ = self.deferred.send(Deferred::Check(Box::new(DiskCopy { node, disk, promises, moment })));
     }
@@ -101,7 +101,7 @@ impl Injector {
                 continue;
             }
             let checked = images::inspect(node, image.mount(), &image.rotten(), &options, &promises).await;
-            if !self.hub.check(|state| state.images.conclude(checked)) {
+            if !self.hub.check(|state| state.oracles.images.conclude(checked)) {
                 return;
             }
         }

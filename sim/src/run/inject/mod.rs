@@ -251,7 +251,7 @@ impl Injector {
         let missed = if hit { "" } else { ": no target" };
         self.hub.note("fault", &format!("fault {name}: {fault}{missed}"));
         if fault.properties().meets.is_only_delayed() {
-            self.hub.state().checkers.sinks.discount_fault();
+            self.hub.state().oracles.sinks.discount_fault();
         }
         let (events, is_needless) = (self.hub.trace().events(), self.is_needless());
         self.record(|record| {

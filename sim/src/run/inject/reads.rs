@@ -112,9 +112,9 @@ impl Injector {
     }
 
     async fn probe_read_index(&self, region: RegionId, node: NodeId) {
-        let committed = self.hub.state().checkers.raft.last_committed(region);
+        let committed = self.hub.state().oracles.raft.last_committed(region);
         if let Ok(Response::ReadIndex(found)) = self.cluster.ask(node, Request::ReadIndex { region }, PATIENCE).await {
-            self.hub.check(|state| state.checkers.raft.check_read_index(region, node, committed, found));
+            self.hub.check(|state| state.oracles.raft.check_read_index(region, node, committed, found));
         }
     }
 }

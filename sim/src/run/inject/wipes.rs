@@ -97,7 +97,7 @@ impl Injector {
     }
 
     fn log_of(&self, node: NodeId, reach: Reach) -> Option<Victim> {
-        let mut replicas: Vec<ReplicaId> = self.hub.state().images.promises(node).into_keys().collect();
+        let mut replicas: Vec<ReplicaId> = self.hub.state().oracles.images.promises(node).into_keys().collect();
         // A new replica has promised nothing yet, but its node gives it up with the others.
         replicas.extend(self.cluster.disk(node).files().iter().filter_map(|file| super::replica_of(&file.path)));
         replicas.sort();
@@ -109,7 +109,7 @@ impl Injector {
     fn replica_of(&self, node: NodeId, reach: Reach, name: &str, regions: &Regions, it: It) -> Option<Victim> {
         let mut here: Vec<(RegionId, ReplicaId)> = {
             let state = self.hub.state();
-            let (named, promises) = (state.regions_in_rule(regions, it), state.images.promises(node));
+            let (named, promises) = (state.regions_in_rule(regions, it), state.oracles.images.promises(node));
             let voters = promises.into_iter().filter(|(_, promise)| promise.has_voted());
             let placed = voters.filter_map(|(replica, _)| Some((state.region_of(replica)?, replica)));
             placed.filter(|(region, _)| named.contains(region)).collect()

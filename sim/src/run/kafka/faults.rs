@@ -135,7 +135,7 @@ impl Kafka {
             {
                 for _ in 0..2 {
                     log.elect(0);
-                    self.0.hub.state().sources.elected(name, number, log.end(), log.stable());
+                    self.0.hub.state().oracles.sources.elected(name, number, log.end(), log.stable());
                 }
             }
         }
@@ -148,7 +148,7 @@ impl Kafka {
             return false;
         }
         stale.insert(broker, topics.clone());
-        let oracle = &mut self.0.hub.state().sources;
+        let oracle = &mut self.0.hub.state().oracles.sources;
         for (name, topic) in topics {
             oracle.copied(name);
             for (number, partition) in (0..).zip(&mut topic.partitions).filter(|(_, one)| one.leader == broker) {
@@ -178,10 +178,10 @@ impl Kafka {
             // A deletion waits for all replicas.
             stale.clear();
             topic.id += 1 << 64;
-            hub.sources.created(name, topic.id);
-            hub.checkers.sinks.record_topic(name);
+            hub.oracles.sources.created(name, topic.id);
+            hub.oracles.sinks.record_topic(name);
         } else if matches!(effect, BrokerEffect::UncleanElection | BrokerEffect::Compact) {
-            hub.sources.keep_version(name);
+            hub.oracles.sources.keep_version(name);
         }
 
         let mut has_changed = false;
@@ -191,38 +191,38 @@ impl Kafka {
             has_changed |= match effect {
                 BrokerEffect::MoveLeaders | BrokerEffect::UncleanElection => {
                     let lost = if effect == BrokerEffect::MoveLeaders { 0 } else { fault.times.unwrap_or(1) };
-                    self.elect(&mut hub.sources, name, number, partition, lost);
+                    self.elect(&mut hub.oracles.sources, name, number, partition, lost);
                     partition.elected_at = now() + fault.lasts.map(|lasts| lasts.duration()).unwrap_or_default();
                     true
                 }
                 BrokerEffect::Recreate => {
                     *log = Log::new();
-                    hub.sources.emptied(name, number);
+                    hub.oracles.sources.emptied(name, number);
                     true
                 }
                 BrokerEffect::Compact => {
                     let removed = log.compact();
-                    hub.sources.compacted(name, number, &removed);
+                    hub.oracles.sources.compacted(name, number, &removed);
                     !removed.is_empty()
                 }
                 BrokerEffect::CommitOpen | BrokerEffect::AbortOpen => {
                     let was_open = log.stable() < log.end();
                     let end = if effect == BrokerEffect::CommitOpen { Transaction::Commit } else { Transaction::Abort };
-                    hub.sources.produced(name, number, log.close_all(end), log.stable());
+                    hub.oracles.sources.produced(name, number, log.close_all(end), log.stable());
                     was_open
                 }
                 BrokerEffect::Expire | BrokerEffect::ExpireAll => {
                     let unread = hub
                         .relations()
-                        .first_unread(&hub.sources, name, number)
+                        .first_unread(&hub.oracles.sources, name, number)
                         .filter(|_| effect == BrokerEffect::Expire);
                     let start = unread.unwrap_or(u64::MAX).min(log.stable()).max(log.start);
-                    hub.sources.expired(name, number, start);
+                    hub.oracles.sources.expired(name, number, start);
                     start > std::mem::replace(&mut log.start, start)
                 }
                 _ => effect == BrokerEffect::ChangeId,
             };
-            hub.checkers.sinks.record_bounds(
+            hub.oracles.sinks.record_bounds(
                 now(),
                 name,
                 number,

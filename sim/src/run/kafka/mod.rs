@@ -115,8 +115,8 @@ impl Kafka {
         for (id, (name, partitions)) in (1..).zip(&wanted.topics) {
             let topic = Topic { id, keyed_partitions: *partitions, partitions: Vec::new() };
             kafka.state().topics.insert(name.clone(), topic);
-            kafka.0.hub.state().sources.created(name, id);
-            kafka.0.hub.state().checkers.sinks.record_topic(name);
+            kafka.0.hub.state().oracles.sources.created(name, id);
+            kafka.0.hub.state().oracles.sinks.record_topic(name);
             (0..*partitions).for_each(|_| kafka.add_partition(name));
         }
         (1..=wanted.brokers).for_each(|broker| kafka.boot(broker));
@@ -163,8 +163,8 @@ impl Kafka {
                     self.0.draws.range(format_args!("kafka/{name}/{number}/{at}/producer"), 0..open)
                 });
             }
-            self.0.hub.state().sources.produced(name, number, appended, log.stable());
-            self.0.hub.state().checkers.sinks.record_write(now(), name, number, log.messages_from(first), is_hidden);
+            self.0.hub.state().oracles.sources.produced(name, number, appended, log.stable());
+            self.0.hub.state().oracles.sinks.record_write(now(), name, number, log.messages_from(first), is_hidden);
         }
         self.0.changed.send_replace(());
         Ok(())
@@ -191,7 +191,7 @@ impl Kafka {
         let partitions = &mut state.topics.get_mut(name).expect("the caller has the name from the state").partitions;
         let leader = partitions.len() as u32 % self.0.brokers + 1;
         partitions.push(Partition { log: Log::new(), leader, elected_at: Duration::ZERO });
-        self.0.hub.state().sources.partition_added(name);
+        self.0.hub.state().oracles.sources.partition_added(name);
     }
 
     /// Starts a broker, unless it runs.

@@ -42,7 +42,7 @@ impl Kafka {
                 state.size_limit = Some(SizeLimit { bytes, until: end_of(fault), credit });
             }
             ProducerEffect::Forget => {
-                self.0.hub.state().checkers.sinks.record_forgetting(now());
+                self.0.hub.state().oracles.sinks.record_forgetting(now());
                 for (name, topic) in &mut state.topics {
                     if topic.partitions.iter_mut().fold(false, |knew_one, one| one.log.producers.truncate(0) | knew_one)
                     {
@@ -79,7 +79,12 @@ impl Kafka {
             self.0.hub.check_batch(&arrival, sent_after);
             if arrival.is_stored {
                 let stable = state.topics[&arrival.topic].partitions[arrival.partition as usize].log.stable();
-                self.0.hub.state().sources.produced(&arrival.topic, arrival.partition, arrival.messages, stable);
+                self.0.hub.state().oracles.sources.produced(
+                    &arrival.topic,
+                    arrival.partition,
+                    arrival.messages,
+                    stable,
+                );
             }
         }
         self.0.changed.send_replace(());

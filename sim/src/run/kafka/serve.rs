@@ -118,7 +118,7 @@ impl Kafka {
             let has_news = answer.responses.iter().flat_map(|topic| &topic.partitions).any(is_news);
             if now() >= deadline || has_news || is_past_stable(request, &answer) {
                 for topic in request.topics.iter().filter(|_| !has_topic_ids(broker)) {
-                    self.0.hub.state().sources.served_without_id(topic.topic.as_str());
+                    self.0.hub.state().oracles.sources.served_without_id(topic.topic.as_str());
                 }
                 let delay = self.state().fetch_delay.clone();
                 if let Some(delay) = delay.filter(|_| has_news).and_then(|delay| delay()) {

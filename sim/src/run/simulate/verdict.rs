@@ -92,7 +92,10 @@ impl Run {
                 }
             }
             // The oracles do not know the rows of a stored cluster.
-            if plan.cluster.store.is_none() && !state.scans.has_compared_a_row && !state.clients.has_compared_a_row {
+            if plan.cluster.store.is_none()
+                && !state.oracles.scans.has_compared_a_row
+                && !state.oracles.clients.has_compared_a_row
+            {
                 let reads = account.entry(&Demand::oracle(READS));
                 if reads.is_zero() {
                     reads.need = Need::EachRun;

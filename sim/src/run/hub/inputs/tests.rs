@@ -3,6 +3,7 @@ use engine::meta::MetaState;
 use serde::de::DeserializeOwned;
 
 use super::*;
+use crate::oracle::checks::Checks;
 use crate::oracle::{Context, LIVENESS, Oracle, Violation};
 use crate::run::hub::tests::hub;
 
@@ -15,7 +16,7 @@ impl Oracle for Witness {
         LIVENESS
     }
 
-    fn observe(&mut self, _: &Context<'_>, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, _: &Context<'_>, event: &Event) -> Result<(), Violation> {
         self.0.push(event.name());
         Ok(())
     }
@@ -23,6 +24,10 @@ impl Oracle for Witness {
     fn observe_later(&mut self, _: &Context<'_>, _: &MetaState, event: &LaterEvent) -> Result<(), Violation> {
         self.0.push(event.name());
         Ok(())
+    }
+
+    fn checks(&self, _: &MetaState, _: &Model) -> Checks {
+        Checks::default()
     }
 }
 
@@ -50,6 +55,6 @@ fn every_event_reaches_the_oracles_the_logbook_and_the_history() {
         let state = hub.state();
         let entries = state.logbook.entries().iter().chain(state.logbook.log_events());
         assert_eq!(Vec::from_iter(entries.filter_map(|entry| Some(entry.what.event()?.name()))), [*name]);
-        assert_eq!(state.checkers.witness.0, [*name]);
+        assert_eq!(state.oracles.witness.0, [*name]);
     }
 }
