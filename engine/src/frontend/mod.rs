@@ -95,7 +95,7 @@ use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::protocol::{Request, Response};
 use crate::rpc::router::Router;
 use crate::sql::Planner;
-use crate::types::{NodeId, ViewReads};
+use crate::types::NodeId;
 
 /// The result of a statement.
 #[derive(Clone, Debug, PartialEq)]
@@ -133,8 +133,6 @@ struct Shared {
     threads: Threads,
     /// The tasks that queries have given to `threads`.
     query_tasks: AtomicU64,
-    /// How a session reads views until it sets `view_reads`.
-    view_reads: ViewReads,
     /// Limits the requests that wait for a cut. Each occupies a slot of its connection, which writes need too.
     cut_slots: Semaphore,
     admission: Admission,
@@ -156,7 +154,6 @@ impl Frontend {
         let planner = Planner::with_memory(usize::try_from(options.query_memory_bytes).unwrap_or(usize::MAX));
         let threads = running::threads();
         let cut_slots = Semaphore::new((options.rpc_window / 4).clamp(1, u16::MAX.into()) as usize);
-        let view_reads = ViewReads::default();
         let shared = Shared {
             routes,
             planner,
@@ -168,20 +165,10 @@ impl Frontend {
             users,
             threads,
             query_tasks: AtomicU64::new(0),
-            view_reads,
             cut_slots,
             admission: Admission::default(),
         };
         Frontend { shared: Arc::new(shared) }
-    }
-
-    /// Sets how sessions read views until they set `view_reads`.
-    ///
-    /// # Panics
-    /// If the frontend has a clone or a session.
-    pub fn with_view_reads(mut self, view_reads: ViewReads) -> Frontend {
-        Arc::get_mut(&mut self.shared).expect("the frontend is new").view_reads = view_reads;
-        self
     }
 
     /// The bytes that running queries have reserved.

@@ -138,7 +138,7 @@ fn replicas_of(step: &Step) -> Option<u32> {
 
 async fn count(plan: Plan, directory: &Path) -> Option<Vec<Source>> {
     let founders = (1..=u64::from(plan.cluster.nodes)).map(NodeId);
-    let known = Mutex::new((Model::new(&plan.cluster.options.base, founders), MetaState::new()));
+    let known = Mutex::new((Model::new(&plan.cluster.options, founders), MetaState::new()));
     let counter = Arc::new(Counter { known, aim: Aim::new(&plan), plan, directory: directory.to_path_buf() });
 
     // The machines need a hub. It hears no event, and its verdict is not read.

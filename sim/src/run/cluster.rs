@@ -21,7 +21,7 @@ use engine::event::{Events, Listen};
 use engine::frontend::Frontend;
 use engine::kafka::Brokers;
 use engine::net::Net;
-use engine::options::{FullOptions, Options};
+use engine::options::Options;
 use engine::protocol::{Request, Response};
 use engine::rpc::Peers;
 use engine::rpc::router::Router;
@@ -88,8 +88,6 @@ struct Shared {
     hub: Hub,
     listener: Arc<dyn Listen>,
     options: Mutex<Options>,
-    /// The options that `Options` lacks. Its `base` is not used.
-    later_options: Mutex<FullOptions>,
     addresses: BTreeMap<NodeId, String>,
     nodes: BTreeMap<NodeId, Machine>,
     clients: Frontend,
@@ -104,7 +102,7 @@ struct Shared {
     exposure: Exposure,
     /// The network of each host of clients, without the tap.
     client_nets: BTreeMap<NodeId, Arc<dyn Net>>,
-    client_options: FullOptions,
+    client_options: Options,
     /// Some client uses the PostgreSQL protocol, so the nodes open that port.
     has_postgres: bool,
     /// The processes of a run on real servers, and direct connections to them.
@@ -139,7 +137,7 @@ struct State {
     start: u64,
     node: Option<Node>,
     /// The options of its last start.
-    options: Option<FullOptions>,
+    options: Option<Options>,
     /// The number of starts with changed options.
     reconfigured: u64,
     /// The process ended by itself.
@@ -201,7 +199,7 @@ impl Cluster {
         let client_nets: BTreeMap<NodeId, Arc<dyn Net>> = hosts.map(|host| (host, net.boot(host))).collect();
         let tap = Tap::default();
         let client_net = tap.on(client_nets[&CLIENTS].clone());
-        let shared_options = Arc::new(options.base.clone());
+        let shared_options = Arc::new(options.clone());
         let events = Events::heard_by(CLIENTS, listener.clone());
         let (client_options, client_addresses) = (options.clone(), addresses.clone());
         let client_name = name.clone();
@@ -222,8 +220,7 @@ impl Cluster {
             net,
             hub: hub.clone(),
             listener,
-            options: Mutex::new(options.base.clone()),
-            later_options: Mutex::new(options.clone()),
+            options: Mutex::new(options.clone()),
             addresses,
             nodes: machines,
             clients,
@@ -406,7 +403,7 @@ impl Cluster {
     pub fn boot(&self, node: NodeId) -> bool {
         let machine = self.machine(node);
         let config = self.config(node);
-        let options = self.full_options();
+        let options = self.options().clone();
         self.0.hub.state().allow_fill_options(&config.options);
         self.0.hub.state().record.allow_trash_time(options.trash_keep_ms);
         self.0.hub.state().oracles.views.allow_options(&options);
@@ -445,8 +442,8 @@ impl Cluster {
         host.spawn(async move {
             cluster.join(node, &config, &seams, start).await;
             let ended = match cluster.real() {
-                Some(real) => real.run(config, options, seams, cluster.disk(node)).await,
-                None => cluster.run_node(config, options, seams, brokers, start).await,
+                Some(real) => real.run(config, seams, cluster.disk(node)).await,
+                None => cluster.run_node(config, seams, brokers, start).await,
             };
             let mut state = cluster.machine(node).state();
             if state.start == start && state.drain == Drain::Running && ended.is_ok() {
@@ -463,19 +460,12 @@ impl Cluster {
     }
 
     /// Runs the node and its PostgreSQL port.
-    async fn run_node(
-        &self,
-        config: NodeConfig,
-        options: FullOptions,
-        seams: Seams,
-        brokers: Brokers,
-        start: u64,
-    ) -> Result<(), Stop> {
+    async fn run_node(&self, config: NodeConfig, seams: Seams, brokers: Brokers, start: u64) -> Result<(), Stop> {
         let node = config.node;
         let (started, net) = (self.clone(), seams.net.clone());
         let (frontend, running) = tokio::sync::oneshot::channel();
         let has_postgres = self.0.has_postgres;
-        let ended = Node::run_full(config, options, seams, brokers, move |handle| {
+        let ended = Node::run_with_brokers(config, seams, brokers, move |handle| {
             if has_postgres {
                 let _ = frontend.send(handle.frontend());
             }
@@ -594,22 +584,14 @@ impl Cluster {
         self.0.options.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// All options that nodes get at their next start.
-    pub(crate) fn full_options(&self) -> FullOptions {
-        let mut options = self.0.later_options.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        options.base = self.options().clone();
-        options
-    }
-
-    pub(crate) fn set_options(&self, options: FullOptions) {
+    pub(crate) fn set_options(&self, options: Options) {
         self.0.hub.note_view_reads(options.view_reads);
-        *self.options() = options.base.clone();
-        *self.0.later_options.lock().unwrap_or_else(PoisonError::into_inner) = options;
+        *self.options() = options;
     }
 
     /// The options of the node's last start.
-    pub(crate) fn options_of(&self, node: NodeId) -> FullOptions {
-        self.machine(node).state().options.clone().unwrap_or_else(|| self.full_options())
+    pub(crate) fn options_of(&self, node: NodeId) -> Options {
+        self.machine(node).state().options.clone().unwrap_or_else(|| self.options().clone())
     }
 
     /// Records an event of a machine in the [trace](crate::trace).
@@ -643,14 +625,14 @@ fn connect(
     cluster: &str,
     net: Arc<dyn Net>,
     nodes: &BTreeMap<NodeId, String>,
-    options: &FullOptions,
+    options: &Options,
     events: Events,
 ) -> (Arc<Peers>, Frontend) {
-    let (view_reads, options) = (options.view_reads, Arc::new(options.base.clone()));
+    let options = Arc::new(options.clone());
     let peers = Peers::new(cluster, CLIENTS, net, nodes.clone(), options.clone(), events.clone());
     let router = Arc::new(Router::of_client(peers.clone()));
     let clock: Arc<dyn Clock> = Arc::new(SimClock::new());
-    (peers, Frontend::new(router, nodes.keys().copied().collect(), clock, options, events).with_view_reads(view_reads))
+    (peers, Frontend::new(router, nodes.keys().copied().collect(), clock, options, events))
 }
 
 /// Serves the PostgreSQL port of `node`, once the node is `running`.

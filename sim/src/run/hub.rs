@@ -166,7 +166,7 @@ impl Hub {
         let (swaps, swapped) = mpsc::unbounded_channel();
         let spares = plan.spares();
         let founders = (1..=u64::from(plan.cluster.nodes)).map(NodeId).filter(|node| !spares.contains(node));
-        let mut model = Model::new(&plan.cluster.options.base, founders);
+        let mut model = Model::new(&plan.cluster.options, founders);
         model.lacks_history = plan.cluster.store.is_some();
         let mut state = State {
             model,

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use engine::options::FullOptions;
+use engine::options::Options;
 use engine::types::NodeId;
 
 use super::calm::recovery_time;
@@ -28,7 +28,7 @@ const PERIOD_MAX: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(500);
 
 pub(super) async fn check(cluster: &Cluster, hub: &Hub) {
-    let options = cluster.full_options();
+    let options = cluster.options().clone();
     let period = Duration::from_millis(options.scrub_period_ms);
     let mut nodes = cluster.members();
     nodes.retain(|node| cluster.is_up(*node) && !hub.state().truth().disk(*node).corrupted.is_empty());
@@ -76,8 +76,8 @@ pub(super) async fn check(cluster: &Cluster, hub: &Hub) {
 
 /// The calm waits for no pass. A scenario that sets the period gets a remark, unless a pass has ended and left no damage.
 fn report_skip(cluster: &Cluster, hub: &Hub, has_damage: bool) {
-    let period_ms = cluster.full_options().scrub_period_ms;
-    let is_written = period_ms != 0 && period_ms != FullOptions::default().scrub_period_ms;
+    let period_ms = cluster.options().scrub_period_ms;
+    let is_written = period_ms != 0 && period_ms != Options::default().scrub_period_ms;
     let has_run = cluster.ids().into_iter().any(|node| hub.state().progress.scrubs.contains_key(&node));
 
     let mut state = hub.state();

@@ -176,7 +176,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         accept_data_loss: false,
         cluster: Cluster {
             nodes: 1,
-            options: default_options().into(),
+            options: default_options(),
             disks: Disks::default(),
             store: None,
             clients: Default::default(),

@@ -24,7 +24,7 @@ use crate::outcome::Outcome;
 impl Scenario {
     /// A cluster without steps and claims. Its faults need not have an effect.
     pub(crate) fn blank(nodes: u32) -> Scenario {
-        let options = default_options().into();
+        let options = default_options();
         Scenario {
             name: String::new(),
             directory: PathBuf::new(),

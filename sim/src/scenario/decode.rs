@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
-use engine::options::FullOptions;
+use engine::options::Options;
 use seedbed_world::image::check_sector_bytes;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -198,7 +198,7 @@ impl Decoder<'_> {
     fn cluster(&mut self, raw: &Node) {
         self.cluster.nodes = raw.get("nodes").unwrap_or(self.cluster.nodes);
         if raw.get("server_defaults") == Some(true) {
-            self.cluster.options = FullOptions::default();
+            self.cluster.options = Options::default();
         }
         self.options(raw.items("options")).into_iter().for_each(|options| self.cluster.options = options);
         self.cluster.kafka = raw.child("kafka").and_then(|kafka| self.kafka(kafka));
@@ -238,7 +238,7 @@ impl Decoder<'_> {
     }
 
     /// The cluster's options with these changes.
-    fn options(&mut self, raw: &[Node]) -> Option<FullOptions> {
+    fn options(&mut self, raw: &[Node]) -> Option<Options> {
         let before = Table::try_from(&self.cluster.options);
         let mut table = self.source.take(0..0, before.map_err(|err| err.to_string()))?;
         let names: Vec<String> = table.keys().cloned().collect();
@@ -252,12 +252,12 @@ impl Decoder<'_> {
                 continue;
             }
             let before = table.insert(name.get_ref().clone(), value.value()?);
-            if let Err(err) = FullOptions::deserialize(Table::from_iter([(name.get_ref().clone(), value.value()?)])) {
+            if let Err(err) = Options::deserialize(Table::from_iter([(name.get_ref().clone(), value.value()?)])) {
                 self.source.wrong(value.span(), format!("{}: {}", name.get_ref(), err.message()));
                 table.extend(before.map(|before| (name.get_ref().clone(), before)));
             }
         }
-        let options: FullOptions = self.source.take(last.clone(), table.try_into().map_err(|err| err.to_string()))?;
+        let options: Options = self.source.take(last.clone(), table.try_into().map_err(|err| err.to_string()))?;
         let valid = options.validate().map_err(|err| err.to_string());
         self.source.take(last, valid).map(|()| options)
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use engine::options::FullOptions;
+use engine::options::Options;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::fault::Fault;
@@ -120,8 +120,7 @@ pub struct Cluster {
     /// How many.
     pub nodes: u32,
     /// Their options: the scenario's over the simulation's over the product's.
-    #[serde(deserialize_with = "FullOptions::read")]
-    pub options: FullOptions,
+    pub options: Options,
     /// How good their disks are.
     #[serde(default, skip_serializing_if = "Disks::are_usual")]
     pub disks: Disks,

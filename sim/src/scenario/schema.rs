@@ -24,9 +24,7 @@ pub fn schema() -> Value {
 
     // The engine declares its options and the fields of its events.
     let options = &mut schema["properties"]["cluster"]["properties"]["options"]["properties"];
-    for (name, default) in
-        json!(engine::options::FullOptions::from(super::default_options())).as_object().into_iter().flatten()
-    {
+    for (name, default) in json!(super::default_options()).as_object().into_iter().flatten() {
         options[name] = json!({ "type": "integer", "minimum": 0, "default": default });
     }
     options["view_reads"] = json!({ "enum": ["latest", "consistent"], "default": "latest" });

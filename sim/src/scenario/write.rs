@@ -91,7 +91,7 @@ fn cluster(scenario: &Scenario) -> Result<Entries, String> {
         Regions::OfTable(name) | Regions::One(Region::Of(name, _)) => created(&scenario.steps).contains(name),
         _ => true,
     });
-    let (mut keys, usual) = (table(&cluster)?, table(&engine::options::FullOptions::from(default_options()))?);
+    let (mut keys, usual) = (table(&cluster)?, table(&default_options())?);
     if let Some(Value::Table(options)) = keys.get_mut("options") {
         // The new file must state even the default batch size, or another one would be picked for it.
         let is_kept = |name: &str| name == "fill_chunk_rows" && scenario.depends_on_batches();

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::error::Error;
-use engine::options::{FullOptions, Options};
+use engine::options::Options;
 
 use crate::page::{Page, cell, files, read, table};
 
@@ -49,12 +49,10 @@ fn with_unit(name: &str, value: &serde_json::Value) -> String {
 #[test]
 fn the_options_page_is_current() {
     let values = |options: Options| -> BTreeMap<String, serde_json::Value> {
-        serde_json::from_value(serde_json::to_value(FullOptions::from(options)).unwrap()).unwrap()
+        serde_json::from_value(serde_json::to_value(options).unwrap()).unwrap()
     };
     let (server, simulator) = (values(Options::default()), values(sim::scenario::default_options()));
-    let mut options = documented_items(&read("engine/src/options.rs"), "pub struct Options {");
-    let later = documented_items(&read("engine/src/options/full.rs"), "pub struct FullOptions {");
-    options.extend(later.into_iter().filter(|(name, _)| name != "base"));
+    let options = documented_items(&read("engine/src/options.rs"), "pub struct Options {");
     assert_eq!(BTreeSet::from_iter(options.iter().map(|(name, _)| name)), server.keys().collect());
     let rows = options.into_iter().map(|(name, meaning)| {
         let (default, simulated) = (&server[&name], &simulator[&name]);

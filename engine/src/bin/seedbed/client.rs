@@ -33,7 +33,7 @@ pub struct Client {
 
 impl Client {
     pub fn new(config: &Config) -> Result<Client> {
-        let options = Arc::new(config.options.base.clone());
+        let options = Arc::new(config.options.clone());
         let (addrs, events) = (config.nodes.clone(), Events::of(CLIENT));
         let peers = Peers::new(&config.cluster, CLIENT, config.net()?, addrs, options.clone(), events);
         let mut nodes: Vec<NodeId> = config.nodes.keys().copied().collect();

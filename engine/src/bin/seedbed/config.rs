@@ -8,7 +8,7 @@ use std::sync::Arc;
 use engine::error::{Error, Invalid, Result};
 use engine::kafka::{BrokerConfig, Brokers};
 use engine::net::{Net, OsNet};
-use engine::options::FullOptions;
+use engine::options::Options;
 use engine::server::NodeConfig;
 use engine::tls::{ClusterNet, Identity, Roots};
 use engine::types::NodeId;
@@ -31,8 +31,8 @@ struct File {
     /// `host:port` of every node, by number.
     nodes: BTreeMap<String, String>,
     /// Tunables that differ from the defaults.
-    #[serde(default, deserialize_with = "FullOptions::read")]
-    options: FullOptions,
+    #[serde(default)]
+    options: Options,
     tls: Option<TlsFiles>,
     postgres: Option<postgres::Section>,
     http: Option<http::Section>,
@@ -66,7 +66,7 @@ pub struct Config {
     /// The node that the file describes, if it is not a client's file.
     pub node: Option<NodeId>,
     pub nodes: BTreeMap<NodeId, String>,
-    pub options: FullOptions,
+    pub options: Options,
     pub tls: Option<TlsFiles>,
     /// Its paths are relative to the file.
     pub postgres: Option<postgres::Section>,
@@ -129,7 +129,7 @@ impl Config {
         let node = self.node.ok_or_else(|| missing("node"))?;
         let data = self.data.clone().ok_or_else(|| missing("data"))?;
         let listen = self.listen.clone().unwrap_or_else(|| self.nodes[&node].clone());
-        let (cluster, nodes, options) = (self.cluster.clone(), self.nodes.clone(), self.options.base.clone());
+        let (cluster, nodes, options) = (self.cluster.clone(), self.nodes.clone(), self.options.clone());
         Ok((NodeConfig { cluster, node, listen, nodes, options }, data))
     }
 

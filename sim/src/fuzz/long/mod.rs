@@ -25,7 +25,7 @@ pub(super) fn draw(seed: u64) -> Scenario {
     let dice = Dice(Draws::new(seed));
     let nodes = *dice.pick("nodes", &[1, 2, 3, 3, 3, 3, 4, 5]);
     let mut scenario = Scenario { budget: Period::ms(3_600_000), ..Scenario::blank(nodes as u32) };
-    scenario.cluster.options = if seed % 4 == 3 { Default::default() } else { options::draw(&dice).into() };
+    scenario.cluster.options = if seed % 4 == 3 { Default::default() } else { options::draw(&dice) };
     if seed % 4 != 3 && dice.has("option", "memtable_bulk_rows") {
         scenario.cluster.options.memtable_bulk_rows = dice.spread(format_args!("option/memtable_bulk_rows"), 1, 1_024);
     }
@@ -163,7 +163,8 @@ mod tests {
         let of_nodes = |text: &&String, name: &str| {
             text.lines().any(|line| line.starts_with("options = ") && line.contains(&format!(" {name} = ")))
         };
-        for name in options.keys().filter(|name| !options::FIXED.contains(&name.as_str())) {
+        let undrawn = [options::FIXED, crate::fuzz::swarm::options::OF_FEATURES].concat();
+        for name in options.keys().filter(|name| !undrawn.contains(&name.as_str())) {
             let count = texts.iter().filter(|text| of_nodes(text, name)).count();
             assert!(count > 0 && count < texts.len(), "option {name} is in {count} of {} scenarios", texts.len());
         }

@@ -150,6 +150,7 @@ mod tests {
     #[test]
     fn each_option_of_a_node_is_drawn_or_said_to_be_fixed() {
         let mut known: Vec<&str> = RANGES.iter().map(|(name, ..)| *name).chain(FIXED.iter().copied()).collect();
+        known.extend(crate::fuzz::swarm::options::OF_FEATURES);
         known.sort_unstable();
         let table = toml::Table::try_from(default_options()).unwrap();
         let mut all: Vec<&str> = table.keys().map(String::as_str).collect();

@@ -115,7 +115,7 @@ fn finish(walk: Walk) -> Scenario {
     let Walk { mut scenario, steps, dice, focus, settings, features, .. } = walk;
     let has_latent_damage = steps.iter().any(|step| matches!(step, Action::Fault(Fault::Corrupt(_))));
     scenario.steps = build::steps(steps);
-    scenario.cluster.options.base = settings.first.clone().try_into().expect("each range fits the type of its option");
+    scenario.cluster.options = options::with_settings(&scenario.cluster.options, &settings.first);
 
     scenario.budget.ms *= environment::slowdown(scenario.cluster.environment);
 

@@ -121,6 +121,19 @@ const RANGES: &[(&str, Group, u64, u64, u64)] = &[
     ("fill_stale_ms", Group::Staleness, 500, 5_000, 600_000),
 ];
 
+/// Each of these is drawn by the feature that needs it, such as a sink or a drain.
+pub(in crate::fuzz) const OF_FEATURES: &[&str] = &[
+    "drain_timeout_ms",
+    "memtable_bulk_rows",
+    "scrub_bytes_per_s",
+    "scrub_period_ms",
+    "sink_batch_bytes",
+    "sink_interval_ms",
+    "trash_keep_ms",
+    "view_reads",
+    "view_switch_ms",
+];
+
 /// Options that put work off. Their usual values leave more to a recovery than small ones do, so more runs keep them.
 const DEFERRALS: &[&str] = &["fill_advance_ms", "fill_silent_pages"];
 
@@ -278,6 +291,13 @@ impl Settings {
     }
 }
 
+/// `options` with the values of `settings`.
+pub(super) fn with_settings(options: &Options, settings: &Table) -> Options {
+    let mut table = Table::try_from(options).expect("options are a table");
+    table.extend(settings.clone());
+    table.try_into().expect("each range fits the type of its option")
+}
+
 /// The options of a simulated node where a scenario sets none.
 pub(super) fn usual() -> Table {
     as_table(default_options())
@@ -330,8 +350,11 @@ fn drawn(dice: &Dice, base: &Table, certain: &[Group], can_change: impl Fn(&str,
     options
 }
 
+/// The options that the settings draw.
 fn as_table(options: Options) -> Table {
-    Table::try_from(options).expect("options are a table of integers")
+    let mut table = Table::try_from(options).expect("options are a table");
+    table.retain(|name, _| !OF_FEATURES.contains(&name));
+    table
 }
 
 fn number(options: &Table, name: &str) -> u64 {

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::event::{Event, LaterEvent};
-use engine::options::FullOptions;
+use engine::options::Options;
 use engine::types::{NodeId, RegionId, TableId};
 
 use self::clock::Clock;
@@ -97,7 +97,7 @@ impl Watch {
 
 impl Stalls {
     /// A node starts with these options.
-    pub fn allow(&mut self, options: &FullOptions) {
+    pub fn allow(&mut self, options: &Options) {
         self.health.timers.allow(options);
     }
 

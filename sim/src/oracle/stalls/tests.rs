@@ -23,7 +23,7 @@ impl Bench {
     fn new() -> Bench {
         let model = Model::new(&Default::default(), NODES.into_iter());
         let mut bench = Bench { model, stalls: Stalls::default(), now: 0 };
-        bench.stalls.allow(&FullOptions::default());
+        bench.stalls.allow(&Options::default());
         for node in NODES {
             let (region, replica, flushed) = (RegionId::META, ReplicaId(node.0), Some(LogId::default()));
             bench.hear(node, Event::ReplicaOpened { region, replica, flushed, flushed_sequence: Sequence(0) });
@@ -105,8 +105,8 @@ fn timeouts_in_a_row_are_one_stall_until_a_statement_succeeds() {
 fn a_silent_connection_excuses_a_wait_until_raft_gives_it_up() {
     let fails = |election_min_ms: u64, silent: Duration, seconds: u64| {
         let mut bench = Bench::new();
-        let mut options = FullOptions::default();
-        (options.base.election_min_ms, options.base.election_max_ms) = (election_min_ms, 2 * election_min_ms);
+        let mut options = Options::default();
+        (options.election_min_ms, options.election_max_ms) = (election_min_ms, 2 * election_min_ms);
         bench.stalls.allow(&options);
         bench.stalls.silence(Part::link(CLIENT, NODES[0]), Duration::from_secs(bench.now), silent);
         !bench.query(true, |bench| bench.wait(seconds, &[])).is_empty()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine::options::FullOptions;
+use engine::options::Options;
 
 /// With less memory, a batch or a write may have to wait for any other.
 const AMPLE_BYTES: u64 = 16 << 20;
@@ -42,7 +42,7 @@ pub(super) struct Timers {
 
 impl Timers {
     /// A node starts with these options.
-    pub fn allow(&mut self, options: &FullOptions) {
+    pub fn allow(&mut self, options: &Options) {
         /// Longer than any run. Sums of such times do not overflow.
         const YEAR_MS: u64 = 365 * 86_400_000;
         let time = |ms: u64| Duration::from_millis(ms.min(YEAR_MS));

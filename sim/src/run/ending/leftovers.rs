@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use engine::event::Events;
 use engine::log::Log;
-use engine::options::{FullOptions, Options};
+use engine::options::Options;
 use engine::protocol::region::{ReplicaStatus, SstStatus};
 use engine::protocol::{Request, Response};
 use engine::storage::manifest::{self, Manifest};
@@ -51,7 +51,7 @@ impl Finale {
         }
     }
 
-    async fn check_node(&self, node: NodeId, options: &FullOptions) -> Checked {
+    async fn check_node(&self, node: NodeId, options: &Options) -> Checked {
         // A node that does not answer is a matter of convergence.
         let silent = || Ok(Some(Skip::NoAnswer));
         let ask = |request| self.cluster.ask(node, request, ASK);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::RegionDef;
-use engine::options::FullOptions;
+use engine::options::Options;
 use engine::protocol::cluster::NodeState;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 
@@ -160,9 +160,9 @@ impl Finale {
 
     fn timers(&self, members: &[NodeId]) -> Timers {
         let mut all = Vec::from_iter(members.iter().map(|node| self.cluster.options_of(*node)));
-        all.push(self.cluster.full_options());
-        let least = |of: fn(&FullOptions) -> u64| all.iter().map(of).min().unwrap_or(0);
-        let most = |of: fn(&FullOptions) -> u64| Duration::from_millis(all.iter().map(of).max().unwrap_or(0));
+        all.push(self.cluster.options().clone());
+        let least = |of: fn(&Options) -> u64| all.iter().map(of).min().unwrap_or(0);
+        let most = |of: fn(&Options) -> u64| Duration::from_millis(all.iter().map(of).max().unwrap_or(0));
         Timers {
             heartbeat: most(|it| it.heartbeat_ms),
             election_min: Duration::from_millis(least(|it| it.election_min_ms)),

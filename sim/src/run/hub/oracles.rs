@@ -103,7 +103,7 @@ impl Oracles {
             images: DiskImageOracle::default(),
             raft: RaftOracle::default(),
             replicas: ReplicaOracle::default(),
-            sources: SourceOracle::new(options.base.clone()),
+            sources: SourceOracle::new(options.clone()),
             indexes: IndexOracle::default(),
             fills: FillOracle::new(options.fill_window),
             views: ViewOracle::new(may_fail),

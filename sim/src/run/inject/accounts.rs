@@ -200,7 +200,7 @@ impl Injector {
         let mut timer = None;
         if meets == Meets::Task && until > now() {
             until = until.saturating_add(CATCH_UP);
-            timer = Some(now() + Duration::from_millis(self.cluster.full_options().heartbeat_ms));
+            timer = Some(now() + Duration::from_millis(self.cluster.options().heartbeat_ms));
         }
         let payee = self.payee(&injection.label);
         self.cluster.exposure().open(Window { payee, meets, spot, until: Some(until), timer });

@@ -350,11 +350,11 @@ impl Injector {
     }
 
     fn set_options(&self, changes: &BTreeMap<String, toml::Value>) -> bool {
-        let Ok(toml::Value::Table(mut table)) = toml::Value::try_from(self.cluster.full_options()) else {
+        let Ok(toml::Value::Table(mut table)) = toml::Value::try_from(self.cluster.options().clone()) else {
             return false;
         };
         table.extend(changes.iter().map(|(name, value)| (name.clone(), value.clone())));
-        match engine::options::FullOptions::read(table) {
+        match table.try_into::<engine::options::Options>() {
             Ok(changed) if changed.validate().is_ok() => {
                 self.cluster.set_options(changed);
                 true

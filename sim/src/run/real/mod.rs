@@ -20,7 +20,6 @@ use async_trait::async_trait;
 use engine::Error;
 use engine::event::Events;
 use engine::net::{Listener, Net, Stream};
-use engine::options::FullOptions;
 use engine::server::{NodeConfig, Seams, Stop};
 use engine::types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -70,15 +69,9 @@ impl Real {
     }
 
     /// Stands in for `Node::run`. A node that has no folder yet gets the files of `disk`.
-    pub(super) async fn run(
-        &self,
-        config: NodeConfig,
-        options: FullOptions,
-        seams: Seams,
-        disk: &SimDisk,
-    ) -> Result<(), Stop> {
+    pub(super) async fn run(&self, config: NodeConfig, seams: Seams, disk: &SimDisk) -> Result<(), Stop> {
         let node = config.node;
-        if let Err(err) = self.follow(config, options, seams, disk).await {
+        if let Err(err) = self.follow(config, seams, disk).await {
             self.trouble.send_replace(Some(format!("{} cannot run {node}: {err}", self.servers.program.display())));
             return std::future::pending().await;
         }
@@ -90,13 +83,7 @@ impl Real {
     }
 
     /// Starts the process, and passes on its events until it ends.
-    async fn follow(
-        &self,
-        mut config: NodeConfig,
-        options: FullOptions,
-        seams: Seams,
-        disk: &SimDisk,
-    ) -> io::Result<()> {
+    async fn follow(&self, mut config: NodeConfig, seams: Seams, disk: &SimDisk) -> io::Result<()> {
         let (node, data) = (config.node, self.folder(config.node));
         if !data.join("identity").exists() {
             disk.dump(&data)?;
@@ -104,7 +91,7 @@ impl Real {
         for peer in config.nodes.values_mut() {
             *peer = relay::outbound(seams.net.clone(), peer.clone())?.to_string();
         }
-        let (process, mut link) = Process::start(&self.servers.program, &config, &options, &data, seams.clock.clone())?;
+        let (process, mut link) = Process::start(&self.servers.program, &config, &data, seams.clock.clone())?;
         self.running().insert(node, (process, None));
         let port = match link.greet().await {
             // A fault has killed it meanwhile.

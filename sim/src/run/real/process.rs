@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use engine::clock::Clock;
 use engine::event::{Event, Events};
-use engine::options::FullOptions;
 use engine::server::NodeConfig;
 use engine::types::NodeId;
 use nix::sys::signal::{Signal, kill};
@@ -38,7 +37,6 @@ impl Process {
     pub(super) fn start(
         program: &Path,
         config: &NodeConfig,
-        options: &FullOptions,
         data: &Path,
         clock: Arc<dyn Clock>,
     ) -> io::Result<(Process, Link)> {
@@ -46,7 +44,7 @@ impl Process {
         let NodeConfig { cluster, node, nodes, .. } = config;
         let content = json!({
             "cluster": cluster, "node": node, "data": node.to_string(),
-            "listen": "127.0.0.1:0", "nodes": nodes, "options": options
+            "listen": "127.0.0.1:0", "nodes": nodes, "options": config.options
         });
         fs::write(&file, toml::to_string(&content).map_err(io::Error::other)?)?;
 

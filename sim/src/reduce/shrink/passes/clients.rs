@@ -92,7 +92,7 @@ fn divide_amounts(scenario: &mut Scenario, by: u64) {
 }
 
 fn divide_thresholds(scenario: &mut Scenario, by: u64) {
-    let options = &mut scenario.cluster.options.base;
+    let options = &mut scenario.cluster.options;
     for rows in [&mut options.memtable_rows, &mut options.fill_chunk_rows, &mut options.fill_live_rows] {
         *rows = rows.div_ceil(by);
     }

@@ -1,6 +1,6 @@
 //! Passes over the cluster and the definitions: nodes, regions, options, columns and the rows of an INSERT.
 
-use engine::options::FullOptions;
+use engine::options::Options;
 use toml::Table;
 
 use super::steps::{change_step, is_table};
@@ -54,7 +54,7 @@ fn with_nodes(scenario: &mut Scenario, nodes: u32) {
 
 /// Sets options back to their defaults.
 pub(super) fn remove_options(best: &Found, goal: &Goal, round: usize) -> Vec<Edit> {
-    let (own, usual) = (table(&best.scenario.cluster.options), table(&default_options().into()));
+    let (own, usual) = (table(&best.scenario.cluster.options), table(&default_options()));
     let changed = own.iter().filter(|(name, value)| usual.get(*name) != Some(*value));
     let mut settings: Vec<Setting> = changed.map(|(name, _)| (None, name.clone())).collect();
     for (step, sql) in statements(&best.scenario) {
@@ -80,7 +80,7 @@ pub(super) fn remove_options(best: &Found, goal: &Goal, round: usize) -> Vec<Edi
         edits.push(edit(|scenario, _| scenario.cluster.environment.cpu_per_row = None));
     }
     edits.extend(in_chunks(&settings, round, |scenario, gone| {
-        let (mut own, usual) = (table(&scenario.cluster.options), table(&default_options().into()));
+        let (mut own, usual) = (table(&scenario.cluster.options), table(&default_options()));
         for (line, name) in gone {
             match line {
                 Some(line) => edit_sql(scenario, *line, |sql| sql.remove_options(std::slice::from_ref(name))),
@@ -140,7 +140,7 @@ fn drop_columns(scenario: &mut Scenario, line: u32, mut gone: Vec<String>) {
     }
 }
 
-fn table(options: &FullOptions) -> Table {
+fn table(options: &Options) -> Table {
     Table::try_from(options).unwrap_or_default()
 }
 
