@@ -370,7 +370,8 @@ fn batch(args: &mut ArgumentConsumer<'_>, leg: u32) -> Result<Absorb, Failure> {
     let signs: Int8Array = rows.iter().map(|(sign, ..)| Some(*sign)).collect();
     let keys: Vec<Key> = (0..rows.len() as i64).map(|k| encode_key(&[Value::Int(k)], &[ColumnType::Int64])).collect();
     let sequences = vec![Sequence(1); rows.len()];
-    let delta = program.leg(0).run(&changes, &signs, &keys, &sequences, false).map_err(|failure| failure.message)?;
+    let delta =
+        program.leg(0).run(&changes, &signs, &keys, &sequences, false, None).map_err(|failure| failure.message)?;
     let ops: Vec<u8> = delta.ops.iter().map(|op: &Op| *op as u8).collect();
     Ok(Absorb {
         source: Source { leg, feeder: FEEDER },
