@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use sim::outcome::Outcome;
-use sim::outcome::report::SeedReport;
+use sim::outcome::report::Report;
 use sim::report::directory::read_repro;
 use sim::report::snapshot::{self, Kind, Snapshot};
 use sim::scenario::Scenario;
@@ -347,7 +347,7 @@ fn test(project: &Project, file: &Path, seed: u64) -> Result<(), Failed> {
 /// One at a time: two seeds of a scenario have one result, and would both write the file of a new one.
 static WRITING: Mutex<()> = Mutex::new(());
 
-fn assert_snapshot(snapshot: &Snapshot, report: &SeedReport) -> Result<(), Failed> {
+fn assert_snapshot(snapshot: &Snapshot, report: &Report) -> Result<(), Failed> {
     let name = snapshot.file.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default().to_string();
     let found = &snapshot.text;
     let mut settings = insta::Settings::new();

@@ -35,7 +35,7 @@
 //! 4. `sweep::worker::main` calls `run::simulate_plan` on a fresh thread. The run starts a `run::cluster` of unchanged
 //!    nodes on a simulated `disk`, `net` and `clock`, with clients and faults. Its `facts` say what
 //!    happened, its `oracle`s check that, and its `record`s keep what the report needs.
-//! 5. The worker returns a `FullReport` (`outcome/full.rs`). `sweep::judge` compares it with the reviewed snapshots.
+//! 5. The worker returns a `Report` (`outcome/report.rs`). `sweep::judge` compares it with the reviewed snapshots.
 //! 6. A failing seed runs again with all events recorded, and is kept in a run directory (`report::directory`).
 //! 7. `report` writes the failure screen, the timeline, JSON, JUnit and GitHub's annotations.
 #![warn(missing_docs)]

@@ -14,5 +14,4 @@ mod varied;
 
 pub use self::branch::{At, Mute};
 use self::model::check_share;
-pub(crate) use self::model::exempt_for_lack_of_history;
 pub use self::model::{Branch, Plan, PlannedFault, PlannedWorkload};

@@ -1,7 +1,6 @@
 //! `sim diff`: exit code 0 if two runs are the same, 1 if they differ.
 
 mod course;
-mod former;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -11,9 +10,8 @@ use clap::Args;
 
 use self::course::Course;
 use super::{Failure, here, project, say, show};
-use crate::outcome::full::FullReport;
 use crate::report::diff::{bounded, diff};
-use crate::report::directory::{EVENTS, Repro, only_seed, read_full_repro};
+use crate::report::directory::{EVENTS, Repro, only_seed, read_repro};
 use crate::report::program;
 use crate::report::snapshot::Kind;
 use crate::report::timeline::recorded;
@@ -42,27 +40,26 @@ impl Diff {
             path.map_err(Failure::usage)
         };
         let (a, b) = (seed(&self.a)?, seed(&self.b)?);
-        let full = [read_full_repro(&a).map_err(Failure::usage)?, read_full_repro(&b).map_err(Failure::usage)?];
-        let [was, is]: [Repro; 2] = full.clone().map(Repro::convert);
+        let runs = [read_repro(&a).map_err(Failure::usage)?, read_repro(&b).map_err(Failure::usage)?];
+        let [was, is] = &runs;
         let is_same_run = was.report.fingerprint == is.report.fingerprint;
         let is_same_seed = (&was.scenario, was.seed) == (&is.scenario, is.seed);
         let differ = match program::is_same(&was.build, &is.build) {
-            true if is_same_run || is_same_seed || self.events => same_build(&a, &b, &was, &is)?,
+            true if is_same_run || is_same_seed || self.events => same_build(&a, &b, was, is)?,
             true => true,
-            false => two_builds(&was, &is),
+            false => two_builds(was, is),
         };
         if !is_same_run {
-            compare_courses(&full, [&a, &b]).map_err(Failure::harness)?;
+            compare_courses(&runs, [&a, &b]).map_err(Failure::harness)?;
         }
         Ok(u8::from(differ))
     }
 }
 
 /// Compares the faults, leaders and fills.
-fn compare_courses(runs: &[Repro<FullReport>; 2], directories: [&Path; 2]) -> Result<(), String> {
+fn compare_courses(runs: &[Repro; 2], directories: [&Path; 2]) -> Result<(), String> {
     let files = directories.map(events);
-    let mut are_recorded = runs.iter().zip(&files);
-    let are_recorded = are_recorded.all(|(run, file)| run.report.observed.chronicle.is_some() || file.is_some());
+    let are_recorded = runs.iter().all(|run| run.report.chronicle.is_some());
 
     let mut courses = Vec::new();
     for ((sign, Repro { scenario, seed, report, .. }), file) in ['-', '+'].into_iter().zip(runs).zip(&files) {
@@ -70,13 +67,11 @@ fn compare_courses(runs: &[Repro<FullReport>; 2], directories: [&Path; 2]) -> Re
         let outcome = if report.stopped { "stopped".to_string() } else { report.outcome.to_string() };
         say(format!("{sign} {scenario} with seed {seed}: {outcome} at {}{signature}", seconds(report.virtual_ms)));
 
-        let mut chronicle = report.observed.chronicle.clone();
         let mut event_times = Vec::new();
         if let Some(file) = file {
             recorded::each(file, |event| event_times.push(event.at))?;
-            chronicle = Some(chronicle.map_or_else(|| former::chronicle(file), Ok)?);
         }
-        courses.push(Course::of(report, chronicle.as_ref().filter(|_| are_recorded), &event_times));
+        courses.push(Course::of(report, report.chronicle.as_ref().filter(|_| are_recorded), &event_times));
     }
 
     say("");
@@ -112,15 +107,16 @@ fn same_build(a: &Path, b: &Path, was: &Repro, is: &Repro) -> Result<bool, Failu
 fn two_builds(was: &Repro, is: &Repro) -> bool {
     say(format!("two builds ({} and {}): outcomes and snapshots are compared, not events", was.build, is.build));
     let decisions = |repro: &Repro| {
-        let report = FullReport::from(repro.report.clone());
-        report.decisions.iter().map(|one| format!("{} = {}\n", one.name, one.value)).collect::<String>()
+        repro.report.decisions.iter().map(|one| format!("{} = {}\n", one.name, one.value)).collect::<String>()
     };
     let has_fill = !was.report.fills.is_empty() || !is.report.fills.is_empty();
     let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Fill || has_fill);
     let mut pairs = vec![("outcome".to_string(), was.report.outcome.to_string(), is.report.outcome.to_string())];
-    pairs.extend(kinds.map(|kind| {
-        (kind.to_string(), kind.text_of(&was.report.clone().into()), kind.text_of(&is.report.clone().into()))
-    }));
+    pairs.extend(
+        kinds.map(|kind| {
+            (kind.to_string(), kind.text(&was.report.clone().into()), kind.text(&is.report.clone().into()))
+        }),
+    );
     pairs.push(("decisions".to_string(), decisions(was), decisions(is)));
     let mut differ = false;
     for (what, was, is) in pairs {

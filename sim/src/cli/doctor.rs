@@ -19,11 +19,11 @@ use super::diff::first_event;
 use super::{Ended, Failure, Format, Work, note, project_for, say, scenario_files, stop_on_signals};
 use crate::draw::Draws;
 use crate::outcome::Outcome;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::report::directory::{EVENTS, RunFile};
 use crate::report::progress::Progress;
-use crate::report::summary::{Done, Summary};
+use crate::report::totals::{Done, Totals};
 use crate::scenario::Scenario;
 use crate::scenario::file::Cells;
 use crate::sweep::batch::{Recording, TRACE, argument, where_they_part};
@@ -82,6 +82,9 @@ impl Doctor {
         let range = match &self.seeds {
             Wanted::Fresh(count) => seeds::fresh(*count),
             Wanted::Range(from, to) => *from..=*to,
+            Wanted::List(_) => {
+                return Err(Failure::usage("--seeds: `doctor` takes a number, a range or `git`, and no list"));
+            }
             Wanted::Git => {
                 let seed = project.commit().and_then(|commit| seeds::of_commit(&commit)).map_err(Failure::usage)?;
                 seed..=(seed + 9).min(seeds::END - 1)
@@ -122,7 +125,7 @@ impl Doctor {
         let mut equal_forks = 0;
         let mut progress = Progress::new(Some(2 * cases.len() as u64), format.is_quiet());
         let elsewhere = tempfile::tempdir().map_err(Failure::harness)?;
-        let mut summary = Summary::default();
+        let mut summary = Totals::default();
         for (part, cases) in cases.chunks(AT_A_TIME).enumerate() {
             let mut run = |condition, before: usize| {
                 let tick = |done: usize| progress.tick((2 * part * AT_A_TIME + before + done) as u64, summary.failed());
@@ -140,7 +143,7 @@ impl Doctor {
                     let checked = forks::check(&sweep, scenario, *seed, &stop);
                     equal_forks += checked.equal;
                     let cpu_ms = report.cpu_ms + checked.cpu_ms;
-                    report = SeedReport { cpu_ms, ..checked.failure.unwrap_or(report) };
+                    report = Report { cpu_ms, ..checked.failure.unwrap_or(report) };
                 }
                 let plan = Plan::resolve_as(scenario, *seed, sweep.profile);
                 let report = inputs::unless_data_changed(report, &plan, &scenario.directory, started_at);
@@ -153,7 +156,7 @@ impl Doctor {
                     directory: None,
                     replay: again(&[project.selector(scenario)], *seed, *seed),
                 };
-                format.seed(&done.clone().convert())?;
+                format.seed(&done)?;
                 summary.add(done);
             }
         }
@@ -205,10 +208,10 @@ fn diagnose(
     sweep: &Sweep<'_>,
     scenario: &Scenario,
     seed: u64,
-    (usual, at_once): (SeedReport, SeedReport),
+    (usual, at_once): (Report, Report),
     elsewhere: &Path,
     stop: &AtomicBool,
-) -> Result<SeedReport, Failure> {
+) -> Result<Report, Failure> {
     // A worker that was killed has no fingerprint; an empty one equal to another empty one shows nothing.
     if usual.fingerprint.is_empty() {
         return Ok(match usual.outcome {
@@ -223,7 +226,7 @@ fn diagnose(
         // What the scenario's end is worth is `run`'s matter; here only a lost worker is.
         return Ok(match usual.outcome {
             Outcome::Harness => usual,
-            _ => SeedReport { outcome: Outcome::Pass, signature: String::new(), ..usual },
+            _ => Report { outcome: Outcome::Pass, signature: String::new(), ..usual },
         });
     }
     let by_itself = |(condition, name): &(Condition, &'static str)| {
@@ -248,7 +251,7 @@ fn diagnose(
         let varied = varied(sweep, condition, elsewhere);
         let report = varied.report(scenario, seed, &recording, stop);
         let (source, command) = (sweep.source(scenario), sweep.replay(scenario, seed));
-        varied.write(&kept, &source, &command, &plan, &report.clone().into()).map_err(Failure::harness)?;
+        varied.write(&kept, &source, &command, &plan, &report).map_err(Failure::harness)?;
         evidence.push(format!("{part:<10} {}", sweep.project.shown(&kept)));
         recordings.push(kept.join(EVENTS));
     }
@@ -266,7 +269,7 @@ fn diagnose(
     Ok(report)
 }
 
-fn is_the_same(one: &SeedReport, other: &SeedReport) -> bool {
+fn is_the_same(one: &Report, other: &Report) -> bool {
     other.fingerprint == one.fingerprint
         && other.signature == one.signature
         && other.events == one.events
@@ -283,7 +286,7 @@ fn run_all(
     condition: Condition,
     stop: &AtomicBool,
     mut tick: impl FnMut(usize),
-) -> Vec<(SeedReport, Vec<String>)> {
+) -> Vec<(Report, Vec<String>)> {
     let mut order: Vec<usize> = (0..cases.len()).collect();
     if condition == Condition::AtOnce {
         order.reverse();
@@ -306,7 +309,7 @@ fn run_all(
     reports.into_iter().map(|(_, report)| report).collect()
 }
 
-fn report(sweep: &Sweep<'_>, scenario: &Scenario, seed: u64, condition: Condition, stop: &AtomicBool) -> SeedReport {
+fn report(sweep: &Sweep<'_>, scenario: &Scenario, seed: u64, condition: Condition, stop: &AtomicBool) -> Report {
     let trace = trace(condition, seed);
     if trace.is_none() {
         return sweep.report(scenario, seed, &Recording::default(), stop);
@@ -320,7 +323,7 @@ fn report(sweep: &Sweep<'_>, scenario: &Scenario, seed: u64, condition: Conditio
             let _ = std::fs::remove_dir_all(&path);
             report
         }
-        Err(message) => SeedReport::failed(Outcome::Harness, "harness: no directory", message),
+        Err(message) => Report::failed(Outcome::Harness, "harness: no directory", message),
     }
 }
 

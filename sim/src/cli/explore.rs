@@ -11,7 +11,7 @@ use serde_json::json;
 use super::search::{Deny, Reporter, outcome};
 use super::shrink::AfterSweep;
 use super::{AllowSlow, Ended, Failure, Work, here, note, project_for, report_file, stop_on_signals};
-use crate::explore::trial::{Explorer, Kind, Settings, TrialFault};
+use crate::explore::trial::{Explorer, Settings, TrialFault};
 use crate::explore::{Exploration, cost, list_points, tolerance};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
@@ -74,21 +74,6 @@ enum Named {
     One(TrialFault),
 }
 
-impl ValueEnum for Kind {
-    fn value_variants<'a>() -> &'a [Kind] {
-        &Kind::ALL
-    }
-
-    fn to_possible_value(&self) -> Option<PossibleValue> {
-        let aliases: &[&str] = match self {
-            Kind::PowerLoss => &["power-loss"],
-            Kind::Crash => &[],
-            Kind::TransferLeader => &["transfer-leader", "transfer"],
-        };
-        Some(PossibleValue::new(self.verb()).aliases(aliases.iter().copied()))
-    }
-}
-
 impl ValueEnum for Named {
     fn value_variants<'a>() -> &'a [Named] {
         static ALL: LazyLock<Vec<Named>> =
@@ -97,15 +82,7 @@ impl ValueEnum for Named {
     }
 
     fn to_possible_value(&self) -> Option<PossibleValue> {
-        let Named::One(fault) = self else { return Some(PossibleValue::new(self.word())) };
-        match fault {
-            TrialFault::Base(kind) => kind.to_possible_value(),
-            // A verb with several kinds means the first.
-            TrialFault::Drawn(kind) if TrialFault::all().iter().all(|it| it.verb() != kind.sample().verb()) => {
-                Some(PossibleValue::new(fault.verb()).alias(kind.sample().verb()))
-            }
-            _ => Some(PossibleValue::new(fault.verb())),
-        }
+        Some(PossibleValue::new(self.word()))
     }
 }
 
@@ -149,7 +126,7 @@ impl Explore {
         let mut reporter = Reporter::open(&self.work, &sweep, self.words(seed), self.shard, junit, &self.deny)?;
 
         let started = Instant::now();
-        let explorer = Explorer::of(base, self.settings()).with_kinds(&faults).with_slack_of(&sweep);
+        let explorer = Explorer::of(base, self.settings(faults)).with_slack_of(&sweep);
         let base = explorer.case_of(None);
         let (report, points) = list_points(&sweep, &base, &stop);
         let ran = match report.outcome {
@@ -168,10 +145,10 @@ impl Explore {
                 reporter.begin(&what, (self.depth == 1).then_some(first.runs_planned));
                 reporter.note(&self.estimate(exploration.estimate_ms(&sweep, &report, &points)));
                 let may_start = || self.time.is_none_or(|time| started.elapsed() < time.duration());
-                let ran = exploration.run_trials(&sweep, &stop, may_start, |trial, done| {
+                let ran = exploration.run(&sweep, &stop, may_start, |trial, done| {
                     reporter.add(done, json!({ "faults": trial.lines() }))
                 });
-                reporter.summary.base.explored = exploration.totals();
+                reporter.summary.totals.explored = exploration.totals();
                 ran
             }
             _ => {
@@ -188,6 +165,9 @@ impl Explore {
 
     /// A fault that does not fit the cluster is refused if it is named, and `all` leaves it out with a note.
     fn faults_for(&self, cluster: &Cluster) -> Result<Vec<TrialFault>, Failure> {
+        if self.faults.is_empty() {
+            return Ok(TrialFault::DEFAULT.to_vec());
+        }
         let has_all = self.faults.contains(&Named::All);
         let mut faults = Vec::new();
         for fault in TrialFault::all().iter().copied() {
@@ -214,8 +194,7 @@ impl Explore {
         format!("estimated cost: {}{deeper}; {limit}", cost::in_words(cpu_ms))
     }
 
-    fn settings(&self) -> Settings {
-        let kinds = Kind::ALL.to_vec();
+    fn settings(&self, kinds: Vec<TrialFault>) -> Settings {
         Settings { kinds, restart_after: self.restart_after, whole_run: self.whole_run, shard: self.shard }
     }
 

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::run::{Asked, Run};
+use super::run::Run;
 use super::{Ended, Failure, say};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
@@ -49,7 +49,7 @@ impl Fuzz {
             return Ok(Outcome::Pass);
         }
         if run.seeds.is_none() && run.seed.is_empty() && run.time.is_none() {
-            run.seeds = Some(Asked::Base(Wanted::Fresh(SOME)));
+            run.seeds = Some(Wanted::Fresh(SOME));
         }
         run.generator = Some(generator);
         run.run()

@@ -22,7 +22,7 @@ use crate::hunt::schedule::Source;
 use crate::hunt::{self, News, Settings, Start};
 use crate::outcome::Outcome;
 use crate::report::directory::write;
-use crate::report::summary::Summary;
+use crate::report::totals::Totals;
 use crate::scenario::period::Period;
 use crate::sweep::Sweep;
 use crate::sweep::project::Project;
@@ -162,7 +162,7 @@ impl Hunt {
         let mut reporter = Reporter::open(&self.work, &sweep, self.words(seed), self.shard, junit, &self.deny)?;
         reporter
             .summary
-            .base
+            .totals
             .scenarios
             .extend(start.library.names().into_iter().map(|name| (name, Default::default())));
         let names: Vec<String> = (sources.iter())
@@ -179,11 +179,11 @@ impl Hunt {
         let settings =
             Settings { time: self.time.duration(), seed, shard: self.shard, sources, fail_fast: self.fail_fast };
         let start = Start { excused: reporter.summary.excused(), ..start };
-        let hunt = hunt::Hunt::starting_from(start, sweep.clone(), settings, &stop);
+        let hunt = hunt::Hunt::new(start, sweep.clone(), settings, &stop);
         let ran = hunt.search(|news| report(news, &hunt, &mut reporter));
         let named = self.list_dropped_checks(&hunt, &sweep, &reporter);
         let saved = self.conclude(&hunt, &store, &reporter).and(named);
-        reporter.summary.base.hunted = hunt.totals();
+        reporter.summary.totals.hunted = hunt.totals();
         if !stop.load(Ordering::Relaxed) {
             self.check_effort(&mut reporter);
         }
@@ -194,7 +194,7 @@ impl Hunt {
         let checked = check(&hunt.library);
         reporter
             .summary
-            .base
+            .totals
             .gaps
             .extend(checked.is_err().then(|| "the rest of the hunt: a scenario is invalid".to_string()));
         let (summary, _verdict) = reporter.close(ran, &stop)?;
@@ -210,7 +210,7 @@ impl Hunt {
     fn check_effort(&self, reporter: &mut Reporter<'_>) {
         let runs = reporter.summary.seeds();
         if runs == 0 {
-            reporter.summary.base.gaps.push(format!("any result: no run ended within {}. Raise --for", self.time));
+            reporter.summary.totals.gaps.push(format!("any result: no run ended within {}. Raise --for", self.time));
         } else if runs < FEW_RUNS && reporter.summary.worst() == Outcome::Pass {
             let runs = counted(runs, "run");
             reporter.note(&format!("warning: only {runs} ended within {}; raise --for or --jobs", self.time));
@@ -312,7 +312,7 @@ impl Hunt {
     }
 
     /// Shrinks the first failure of each signature, the worst first, until the time for that is over.
-    fn shrink(&self, sweep: &Sweep<'_>, summary: &Summary, stop: &Arc<AtomicBool>) {
+    fn shrink(&self, sweep: &Sweep<'_>, summary: &Totals, stop: &Arc<AtomicBool>) {
         let time = self.shrink_for.map_or((self.time.duration() / 2).max(SHRINK_MIN), Period::duration);
         let of = |outcome: Outcome| summary.failures.iter().filter(move |((own, _), _)| *own == outcome);
         let failures: Vec<_> = [Outcome::Safety, Outcome::Panic, Outcome::Liveness].into_iter().flat_map(of).collect();
@@ -324,7 +324,7 @@ impl Hunt {
                 return note(format!("note: no time was left to shrink {rest}; raise --shrink-for, or use `shrink`"));
             }
             let own = (left / open as u32).max(SHRINK_MIN).min(left);
-            let one = Summary { failures: [(key.clone(), failure.clone())].into(), ..Summary::default() };
+            let one = Totals { failures: [(key.clone(), failure.clone())].into(), ..Totals::default() };
             AfterSweep::each_for(Period::ms(own.as_millis() as u64)).run(sweep, &one, self.work.format, stop);
         }
     }

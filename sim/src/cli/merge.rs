@@ -12,11 +12,11 @@ use super::{
 };
 use crate::outcome::Outcome;
 use crate::report::directory::{RUN, RunFile, read_run, read_summary};
-use crate::report::full::FullSummary;
 use crate::report::index;
 use crate::report::policy::Policy;
 use crate::report::program::Program;
 use crate::report::summary::Summary;
+use crate::report::totals::Totals;
 use crate::sweep::seeds::Shard;
 use crate::text::{quoted, recalled};
 
@@ -65,8 +65,8 @@ impl Merge {
         if !self.any_build {
             same_code(&parts).map_err(Failure::usage)?;
         }
-        let mut summary = FullSummary::default();
-        summary.base.gaps = gaps(&parts).map_err(Failure::usage)?;
+        let mut summary = Summary::default();
+        summary.totals.gaps = gaps(&parts).map_err(Failure::usage)?;
         summary.denies_known = self.strictness.denies_known();
         summary.denies_unused = self.strictness.denies_unused();
         summary.denies_slow = !self.strictness.allows_slow();
@@ -88,7 +88,7 @@ impl Merge {
             }
             summary.merge(sum);
         }
-        summary.base.apply(self.strictness.policy());
+        summary.totals.apply(self.strictness.policy());
         let of = |what: fn(&Part) -> &str| {
             let all: BTreeSet<&str> = parts.iter().map(what).collect();
             all.into_iter().collect::<Vec<_>>()
@@ -103,19 +103,19 @@ impl Merge {
         };
         let written = write_junit(junit, &mut summary, &run);
         if self.format == Format::Json {
-            for (done, _) in summary.base.failures.values().chain(summary.met().map(|(_, failure)| failure)) {
-                self.format.seed(&done.clone().convert())?;
+            for (done, _) in summary.totals.failures.values().chain(summary.met().map(|(_, failure)| failure)) {
+                self.format.seed(done)?;
             }
-            summary.base.gaps.iter().for_each(|gap| note(format!("missing: {gap}")));
+            summary.totals.gaps.iter().for_each(|gap| note(format!("missing: {gap}")));
         }
         let json = summary.json(&run.build, &run.command).map_err(Failure::harness)?;
         let detail = Detail { is_verbose: self.verbose, page: self.html.as_deref() };
         self.format.tell(&summary, &run, &json, Some(wall_ms), detail);
-        how_to_accept(&summary.base).iter().for_each(note);
+        how_to_accept(&summary.totals).iter().for_each(note);
         written?;
         if let Some(page) = &self.html {
             let parts: Vec<&Path> = parts.iter().map(|part| part.path.as_path()).collect();
-            index::write_index(page, &parts, &run, &summary, wall_ms).map_err(Failure::harness)?;
+            index::write_page(page, &parts, &run, &summary, wall_ms).map_err(Failure::harness)?;
         }
         Ok(if run.interrupted { Outcome::Interrupted } else { summary.worst() })
     }
@@ -155,7 +155,7 @@ impl Part {
 }
 
 /// The pending snapshots are on the machines of the shards, so a review needs a local run first.
-fn how_to_accept(summary: &Summary) -> Option<String> {
+fn how_to_accept(summary: &Totals) -> Option<String> {
     let changed = summary.failures.values().filter(|(done, _)| done.report.outcome == Outcome::Snapshot);
     let scenarios: BTreeSet<&str> = changed.map(|(done, _)| done.scenario.as_str()).collect();
     let run = crate::text::command(&Vec::from_iter(["run"].into_iter().chain(scenarios.iter().copied())));
@@ -241,7 +241,7 @@ fn gaps(parts: &[Part]) -> Result<Vec<String>, String> {
 }
 
 /// The summary with the present place of the run directory, and the present name of the program.
-fn found_again(mut summary: Summary, run: &Path) -> Summary {
+fn found_again(mut summary: Totals, run: &Path) -> Totals {
     for (done, _) in summary.failures.values_mut().chain(summary.allowed.values_mut()) {
         relocate(&done.scenario, &mut done.directory, &mut done.replay, run);
     }

@@ -39,10 +39,10 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use self::summary::{Detail, Verdict};
 use crate::outcome::Outcome;
 use crate::report::directory::{RunDirectory, RunFile};
-use crate::report::full::{FullSummary, Unchecked};
 use crate::report::index::{self, INDEX};
 use crate::report::policy::Policy;
-use crate::report::summary::Summary;
+use crate::report::summary::{Summary, Unchecked};
+use crate::report::totals::Totals;
 use crate::report::{junit, known};
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
@@ -239,9 +239,9 @@ const DENY_UNUSED: [&str; 2] = ["--deny", "unused"];
 const ALLOW_SLOW: [&str; 2] = ["--allow", "slow"];
 
 /// The summary of a sweep that has not begun, with the project's list of known failures.
-fn empty_summary(project: &Project, scenarios: &[Scenario], denies_known: bool) -> Result<FullSummary, Failure> {
+fn empty_summary(project: &Project, scenarios: &[Scenario], denies_known: bool) -> Result<Summary, Failure> {
     let entries = known::read(&project.root).map_err(Failure::usage)?;
-    Ok(FullSummary::new(Summary::of_scenarios(scenarios), entries, &known::today(), denies_known))
+    Ok(Summary::new(Totals::of(scenarios), entries, &known::today(), denies_known))
 }
 
 /// How a command ends when it does not end well.
@@ -362,10 +362,10 @@ fn report_file(option: &str, path: Option<&Path>) -> Result<Option<File>, Failur
 }
 
 /// A failure also becomes a gap, so that the verdict is no pass.
-fn write_junit(file: Option<File>, summary: &mut FullSummary, run: &RunFile) -> Result<(), Failure> {
-    let written = file.map_or(Ok(()), |mut file| file.write_all(junit::junit_xml(summary, run).as_bytes()));
+fn write_junit(file: Option<File>, summary: &mut Summary, run: &RunFile) -> Result<(), Failure> {
+    let written = file.map_or(Ok(()), |mut file| file.write_all(junit::xml(summary, run).as_bytes()));
     if written.is_err() {
-        summary.base.gaps.push("the JUnit report".to_string());
+        summary.totals.gaps.push("the JUnit report".to_string());
     }
     written.map_err(|err| Failure::harness(format!("--junit: the report cannot be written: {err}")))
 }
@@ -484,7 +484,7 @@ impl Work {
     /// All seeds are over: the sum, then the failures, the one that names the exit code last.
     fn end(
         &self,
-        summary: &FullSummary,
+        summary: &Summary,
         run: &RunFile,
         directory: &RunDirectory,
         wall: Duration,
@@ -495,7 +495,7 @@ impl Work {
     /// As [`Work::end`]; without a time there was one seed, of which nothing is summed up.
     fn close(
         &self,
-        summary: &FullSummary,
+        summary: &Summary,
         run: &RunFile,
         directory: &RunDirectory,
         wall: Option<Duration>,
@@ -507,7 +507,7 @@ impl Work {
         let mut written = directory.write_run(&RunFile { summary: Some(value), ..run.clone() });
         if let Some(wall_ms) = wall_ms {
             written = written.and_then(|()| directory.write_summary(summary, wall_ms));
-            written = written.and_then(|()| index::write_index(&page, &[&directory.path], run, summary, wall_ms));
+            written = written.and_then(|()| index::write_page(&page, &[&directory.path], run, summary, wall_ms));
         }
         let detail = Detail { is_verbose: self.verbose, page: written.is_ok().then_some(page.as_path()) };
         let verdict = self.format.tell(summary, run, &json, wall_ms, detail);

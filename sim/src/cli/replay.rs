@@ -16,13 +16,12 @@ use self::until::{Found, Until};
 use super::{AllowSlow, Ended, Failure, Format, Work, here, note, project_for, say, show, stop_on_signals};
 use crate::fuzz;
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::report::directory::{LOG, PLAN, Repro, RunFile, only_seed, read_repro, write};
-use crate::report::full::{FullSummary, Unchecked};
-use crate::report::summary::{Done, Summary};
+use crate::report::summary::{Summary, Unchecked};
 use crate::report::text::{counted, seconds};
+use crate::report::totals::{Done, Totals};
 use crate::run::breakpoint::Breakpoint;
 use crate::run::{Requests, invariant, log};
 use crate::scenario::Scenario;
@@ -185,7 +184,7 @@ impl Replay {
         // Check it, and keep it.
         let mut report = subject.check(report, is_same_build);
         if let Some(reference) = &reference {
-            report.base = reference.check(&kept, report.base)?;
+            report = reference.check(&kept, report)?;
         }
         sweep.write(&kept, &subject.source, &subject.command, &subject.plan, &report).map_err(Failure::harness)?;
         if self.trace.is_some() && self.work.format != Format::Json {
@@ -217,7 +216,7 @@ impl Replay {
             summary: None,
         };
         // A replay is no sweep, so it ends as its seed does.
-        let mut summary = FullSummary::from(Summary::default());
+        let mut summary = Summary::from(Totals::default());
         summary.unchecked = Unchecked::Allow;
         summary.add(done);
         self.work.close(&summary, &run, &directory, None)?;
@@ -276,7 +275,7 @@ impl Replay {
     }
 
     /// Prints how the run ended.
-    fn tell(&self, done: &Done<FullReport>, files: &str, moment: Option<&Found>) -> Result<(), Failure> {
+    fn tell(&self, done: &Done, files: &str, moment: Option<&Found>) -> Result<(), Failure> {
         self.work.format.seed(done)?;
         if self.work.format == Format::Json {
             return Ok(());
@@ -467,12 +466,12 @@ fn interrupted() -> Ended {
 
 impl Subject {
     /// Checks a run against the snapshots, and against the recorded run if this build made it.
-    fn check(&self, report: FullReport, is_same_build: bool) -> FullReport {
+    fn check(&self, report: Report, is_same_build: bool) -> Report {
         let report = match &self.scenario {
             // A run that was cut short has no end to review.
             _ if report.stopped => report,
             Some(scenario) => judge_plan(report, scenario, &self.plan),
-            None => report.map(|report| judge_alone(report, self.plan.expect.outcome)),
+            None => judge_alone(report, self.plan.expect.outcome),
         };
         if let Some(recorded) = &self.failure
             && !report.stopped
@@ -481,10 +480,10 @@ impl Subject {
             let now = if report.signature.is_empty() { "no failure" } else { &report.signature };
             note(format!("warning: the recorded failure did not repeat\n  recorded: {recorded}\n  now: {now}"));
         }
-        report.map(|report| self.compare(report, is_same_build))
+        self.compare(report, is_same_build)
     }
 
-    fn compare(&self, report: SeedReport, is_same_build: bool) -> SeedReport {
+    fn compare(&self, report: Report, is_same_build: bool) -> Report {
         let Some((_, before)) = &self.before else { return report };
         if is_same_build {
             return if report.stopped {

@@ -1,7 +1,6 @@
 //! `sim run`
 
 mod again;
-mod asked;
 mod costs;
 mod demands;
 
@@ -13,7 +12,6 @@ use std::time::{Duration, Instant};
 use clap::Args;
 
 use self::again::Again;
-pub(super) use self::asked::Asked;
 use super::snapshots::Collector;
 use super::{
     ALLOW_SLOW, Allowed, DENY_KNOWN, DENY_UNUSED, Ended, Failure, Format, Strictness, Work, empty_summary, here, note,
@@ -21,15 +19,14 @@ use super::{
 };
 use crate::fuzz;
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
 use crate::plan::Plan;
 use crate::plan::tolerance::dropped_checks;
 use crate::report::directory::RunFile;
-use crate::report::full::{FullSummary, Unchecked};
 use crate::report::known;
 use crate::report::progress::Progress;
-use crate::report::summary::Done;
+use crate::report::summary::{Summary, Unchecked};
 use crate::report::text::counted;
+use crate::report::totals::Done;
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
@@ -52,8 +49,8 @@ pub(super) struct Run {
     pub(super) exclude: Vec<String>,
     /// Seeds of each scenario: N fresh ones, the range a..b (b included), a list like 3,7,10..12, or `git` for one derived
     /// from the commit [default: the pinned seeds and two fresh ones].
-    #[arg(long, value_name = "N | a..b | a,b | git", value_parser = Asked::of_seeds, group = "chosen")]
-    pub(super) seeds: Option<Asked>,
+    #[arg(long, value_name = "N | a..b | a,b | git", group = "chosen")]
+    pub(super) seeds: Option<Wanted>,
     /// Run exactly this seed. Repeat the flag, or give a list, for more.
     #[arg(long, value_name = "S", group = "chosen")]
     pub(super) seed: Vec<String>,
@@ -107,7 +104,7 @@ pub(super) struct Run {
 }
 
 /// Seeds of one scenario that are listed one by one at most.
-const MANY: u64 = 1_000_000;
+const MANY: u64 = seeds::LIST_MAX;
 
 /// What seeds the user gets, and how to say it.
 struct Choice {
@@ -123,7 +120,7 @@ struct Choice {
 impl Run {
     pub(super) fn run(mut self) -> Ended {
         if !self.seed.is_empty() {
-            self.seeds = Some(Asked::of_seed(&self.seed).map_err(|err| Failure::usage(format!("--seed: {err}")))?);
+            self.seeds = Some(Wanted::of_seed(&self.seed).map_err(|err| Failure::usage(format!("--seed: {err}")))?);
         }
         if let Some(server) = &self.real {
             self.mode = Mode::Real(program("--real", server)?);
@@ -281,7 +278,7 @@ impl Run {
             None => sweep.case_at(index, seed, snapshots),
         };
         let has_run: Vec<AtomicBool> = choice.seeds.iter().map(|_| AtomicBool::new(false)).collect();
-        let goes_on = |index: usize, done: &Done<FullReport>| {
+        let goes_on = |index: usize, done: &Done| {
             has_run[index].store(done.report.outcome != Outcome::Interrupted, Ordering::Relaxed);
             let is_excused = known::cover(&excused, &done.scenario, &done.report);
             !self.fail_fast || is_excused || !self.fails(done, &scenarios)
@@ -291,7 +288,7 @@ impl Run {
         let cpu_ms_before = total_cpu_ms();
         let mut progress = Progress::new(total, format.is_quiet());
         let mut said = Ok(());
-        let ran = sweep.run_cases(&mut cases, &self.mode, &case, &goes_on, &stop, &mut |done: Done<FullReport>| {
+        let ran = sweep.run_cases(&mut cases, &self.mode, &case, &goes_on, &stop, &mut |done: Done| {
             // An interrupted seed does not count.
             if done.report.outcome == Outcome::Interrupted {
                 return;
@@ -300,7 +297,7 @@ impl Run {
                 collector.add_upgrade(&done);
             }
             // A run that was cut off has no outcome.
-            if done.report.observed.is_cut_off {
+            if done.report.is_cut_off {
                 return summary.add(done);
             }
             let done = collector.add(done);
@@ -308,12 +305,12 @@ impl Run {
                 said = format.seed(&done);
             }
             summary.add(done);
-            progress.tick(summary.seeds(), summary.base.failed());
+            progress.tick(summary.seeds(), summary.totals.failed());
         });
         progress.finish();
         if is_upgrade {
             // A seed reports only the cost of its second half.
-            summary.base.cpu_ms += (total_cpu_ms() - cpu_ms_before).saturating_sub(summary.all().cpu_ms);
+            summary.totals.cpu_ms += (total_cpu_ms() - cpu_ms_before).saturating_sub(summary.all().cpu_ms);
         }
 
         // A failure that did not run again stays on the list.
@@ -322,9 +319,9 @@ impl Run {
         let ran = ran.and(unrun.try_for_each(|((failed, _), _)| sweep.list(failed)));
         if let Err(err) = &ran {
             // The reports and a later merge must show the error too.
-            summary.base.gaps.push(err.clone());
+            summary.totals.gaps.push(err.clone());
         }
-        summary.base.unrun = total.map_or(0, |total| total.saturating_sub(summary.seeds() + summary.cut_off.runs));
+        summary.totals.unrun = total.map_or(0, |total| total.saturating_sub(summary.seeds() + summary.cut_off.runs));
         said?;
         let run = RunFile { interrupted: stop.load(Ordering::Relaxed), ..run };
         let policy = self.strictness.policy();
@@ -342,7 +339,7 @@ impl Run {
             }
         }
         let run = RunFile { interrupted: stop.load(Ordering::Relaxed), ..run };
-        summary.base.apply(policy);
+        summary.totals.apply(policy);
         if format == Format::Json {
             files.lines.iter().for_each(note);
         } else {
@@ -351,9 +348,9 @@ impl Run {
             listed.iter().chain(&files.lines).for_each(say);
         }
         if run.interrupted {
-            summary.base.gaps.push(format!("the rest of {}: it was interrupted", run.command));
+            summary.totals.gaps.push(format!("the rest of {}: it was interrupted", run.command));
         }
-        summary.base.gaps.extend(files.errors.iter().cloned());
+        summary.totals.gaps.extend(files.errors.iter().cloned());
         let written = write_junit(junit, &mut summary, &run);
         let _verdict = self.work.end(&summary, &run, &directory, started.elapsed())?;
         written?;
@@ -371,7 +368,7 @@ impl Run {
     }
 
     /// Whether this seed alone fails the sweep.
-    fn fails(&self, done: &Done<FullReport>, scenarios: &[Scenario]) -> bool {
+    fn fails(&self, done: &Done, scenarios: &[Scenario]) -> bool {
         let pins = |scenario: &Scenario| scenario.name == done.scenario && scenario.seeds.contains(&done.seed);
         match done.report.outcome {
             Outcome::Pass => false,
@@ -381,7 +378,7 @@ impl Run {
     }
 
     fn choose(&self, project: &Project, scenarios: &[Scenario]) -> Result<Choice, Failure> {
-        if self.shard.is_some() && matches!(self.seeds, None | Some(Asked::Base(Wanted::Fresh(_)))) {
+        if self.shard.is_some() && matches!(self.seeds, None | Some(Wanted::Fresh(_))) {
             return Err(Failure::usage(
                 "--shard goes with --seeds a..b, a list or `git`: each machine would draw other fresh seeds",
             ));
@@ -399,8 +396,8 @@ impl Run {
             scenarios.iter().map(|one| Seeds::List(added(one).union(&others).copied().collect())).collect()
         };
         let many = match &self.seeds {
-            Some(Asked::Base(Wanted::Range(from, to))) => to - from > MANY,
-            Some(Asked::Base(Wanted::Fresh(count))) => *count > MANY,
+            Some(Wanted::Range(from, to)) => to - from > MANY,
+            Some(Wanted::Fresh(count)) => *count > MANY,
             _ => false,
         };
         if (self.pinned || self.cells) && many {
@@ -418,18 +415,18 @@ impl Run {
             endless: false,
         };
         Ok(match &self.seeds {
-            Some(Asked::Base(Wanted::Range(from, to))) => of_range(*from, *to),
-            Some(Asked::Base(Wanted::Fresh(count))) => {
+            Some(Wanted::Range(from, to)) => of_range(*from, *to),
+            Some(Wanted::Fresh(count)) => {
                 let range = seeds::fresh(*count);
                 of_range(*range.start(), *range.end())
             }
-            Some(Asked::List(list)) => Choice {
+            Some(Wanted::List(list)) => Choice {
                 seeds: with_pinned(list.clone()),
-                option: ("--seed", asked::text(list)),
+                option: ("--seed", seeds::list_text(list)),
                 pinned: self.pinned,
                 endless: false,
             },
-            Some(Asked::Base(Wanted::Git)) => {
+            Some(Wanted::Git) => {
                 let commit = project.commit().map_err(|err| Failure::usage(format!("--seeds git: {err}")))?;
                 let seed = seeds::of_commit(&commit).map_err(Failure::usage)?;
                 of_range(seed, seed)

@@ -10,12 +10,11 @@ use serde_json::{Map, Value};
 
 use super::{ALLOW_SLOW, DENY_KNOWN, Failure, Format, Verdict, Work, empty_summary, note, say, write_junit};
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
 use crate::report::directory::RunFile;
-use crate::report::full::FullSummary;
 use crate::report::progress::Progress;
-use crate::report::summary::{Done, Summary};
+use crate::report::summary::Summary;
 use crate::report::text::seconds;
+use crate::report::totals::{Done, Totals};
 use crate::scenario::Scenario;
 use crate::sweep::Sweep;
 use crate::sweep::batch::argument;
@@ -32,7 +31,7 @@ pub(super) struct Deny {
 
 /// The report of a search that is running.
 pub(super) struct Reporter<'a> {
-    pub(super) summary: FullSummary,
+    pub(super) summary: Summary,
     work: &'a Work,
     sweep: &'a Sweep<'a>,
     run: RunFile,
@@ -95,16 +94,16 @@ impl<'a> Reporter<'a> {
 
     /// Adds the cells and pinned seeds of a scenario that was read after the start.
     pub(super) fn introduce(&mut self, scenario: &Scenario) {
-        for (name, cells) in Summary::of_scenarios(std::slice::from_ref(scenario)).cells {
-            self.summary.base.cells.entry(name).or_insert(cells);
+        for (name, cells) in Totals::of(std::slice::from_ref(scenario)).cells {
+            self.summary.totals.cells.entry(name).or_insert(cells);
         }
-        self.summary.base.scenarios.entry(scenario.name.clone()).or_default().pinned.clone_from(&scenario.seeds);
+        self.summary.totals.scenarios.entry(scenario.name.clone()).or_default().pinned.clone_from(&scenario.seeds);
     }
 
     /// Adds a run. Its JSON line also gets the fields of the object `more`.
-    pub(super) fn add(&mut self, done: Done<FullReport>, more: Value) {
+    pub(super) fn add(&mut self, done: Done, more: Value) {
         if self.work.format == Format::Json {
-            let line = done.json_line().and_then(|line| serde_json::from_str::<Map<String, Value>>(&line));
+            let line = done.json().and_then(|line| serde_json::from_str::<Map<String, Value>>(&line));
             let mut line = line.expect("the line of a seed is a JSON object");
             line.extend(more.as_object().cloned().unwrap_or_default());
             say(Value::Object(line));
@@ -115,20 +114,16 @@ impl<'a> Reporter<'a> {
                 .suspend(|| say(format!("{label} after {after}: {}\n      {}", done.report.signature, done.replay)));
         }
         self.summary.add(done);
-        self.progress.tick(self.summary.seeds(), self.summary.base.failed());
+        self.progress.tick(self.summary.seeds(), self.summary.totals.failed());
     }
 
     /// Writes and prints the reports. `ran` says whether the files of all failures could be written.
-    pub(super) fn close(
-        mut self,
-        ran: Result<(), String>,
-        stop: &AtomicBool,
-    ) -> Result<(FullSummary, Verdict), Failure> {
+    pub(super) fn close(mut self, ran: Result<(), String>, stop: &AtomicBool) -> Result<(Summary, Verdict), Failure> {
         self.progress.finish();
         self.run.interrupted = stop.load(Ordering::Relaxed);
-        self.summary.base.gaps.extend(ran.clone().err());
+        self.summary.totals.gaps.extend(ran.clone().err());
         if self.run.interrupted {
-            self.summary.base.gaps.push(format!("the rest of {}: it was interrupted", self.run.command));
+            self.summary.totals.gaps.push(format!("the rest of {}: it was interrupted", self.run.command));
         }
         if self.work.verbose && self.work.format != Format::Json {
             self.summary.all().by_scenario().iter().for_each(say);
@@ -142,7 +137,7 @@ impl<'a> Reporter<'a> {
 }
 
 /// The outcome of a search that has ended.
-pub(super) fn outcome(summary: &FullSummary, stop: &AtomicBool) -> Outcome {
+pub(super) fn outcome(summary: &Summary, stop: &AtomicBool) -> Outcome {
     if stop.load(Ordering::Relaxed) {
         note("interrupted");
         return Outcome::Interrupted;

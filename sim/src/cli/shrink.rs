@@ -12,7 +12,7 @@ use crate::outcome::Outcome;
 use crate::reduce::Kept;
 use crate::reduce::shrink::{Error, Shrunk, Tally, shrink_kept};
 use crate::reduce::trials::{Halt, Trials};
-use crate::report::summary::Summary;
+use crate::report::totals::Totals;
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::file::{Cells, Check};
@@ -76,7 +76,7 @@ impl AfterSweep {
     }
 
     /// Shrinks the failures of `summary`, if that is asked for. One that cannot be shrunk does not change the exit code.
-    pub(super) fn run(&self, sweep: &Sweep<'_>, summary: &Summary, format: Format, stop: &Arc<AtomicBool>) {
+    pub(super) fn run(&self, sweep: &Sweep<'_>, summary: &Totals, format: Format, stop: &Arc<AtomicBool>) {
         let tell = |line: String| if format == Format::Json { note(line) } else { say(line) };
         let failures = summary.failures.values().map(|(done, _)| done).filter(|_| self.shrink);
         let failures =

@@ -1,13 +1,11 @@
 //! What `sim run` does with the snapshots that its seeds produced, and what it prints about them.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::outcome::full::FullReport;
-use crate::report::full::FullSummary;
 use crate::report::policy::{Policy, unreviewed};
 use crate::report::resumes::Resumes;
-use crate::report::summary::{Done, OfScenario};
+use crate::report::summary::Summary;
+use crate::report::totals::{Done, OfScenario};
 use crate::scenario::Scenario;
 use crate::sweep::orphans;
 use crate::sweep::project::Project;
@@ -25,7 +23,7 @@ pub(super) struct Collector<'a> {
     /// The project of the working directory.
     project: &'a Project,
     destination: Destination,
-    scenarios: BTreeMap<&'a str, Produced<'a, Scenario>>,
+    scenarios: BTreeMap<&'a str, Produced<'a>>,
     resumes: Resumes,
 }
 
@@ -42,10 +40,7 @@ pub(super) struct Written {
 
 impl<'a> Collector<'a> {
     pub(super) fn new(project: &'a Project, scenarios: &'a [Scenario], destination: Destination) -> Collector<'a> {
-        let scenarios = scenarios
-            .iter()
-            .map(|one| (one.name.as_str(), Produced::bound_for(one, Cow::Borrowed(one), destination)))
-            .collect();
+        let scenarios = scenarios.iter().map(|one| (one.name.as_str(), Produced::new(one, destination))).collect();
         Collector { project, destination, scenarios, resumes: Resumes::default() }
     }
 
@@ -65,21 +60,21 @@ impl<'a> Collector<'a> {
     }
 
     /// Adds a seed. In an update, a seed fails if it disagrees with an earlier one.
-    pub(super) fn add(&mut self, done: Done<FullReport>) -> Done<FullReport> {
+    pub(super) fn add(&mut self, done: Done) -> Done {
         let produced = self.scenarios.get_mut(done.scenario.as_str());
         if produced.is_some() {
             self.resumes.add(&done, &done.report.cause_of_other_resumes());
         }
-        match produced.and_then(|produced| produced.add_report(done.seed, &done.report)) {
+        match produced.and_then(|produced| produced.add(done.seed, &done.report)) {
             Some(disagreement) if self.destination == Destination::Reviewed => {
-                Done { report: done.report.map(|report| disagreement.fail(&done.scenario, report)), ..done }
+                Done { report: disagreement.fail(&done.scenario, done.report), ..done }
             }
             _ => done,
         }
     }
 
     /// Adds the resumes of a seed of `sim upgrade`. A resume names its cause only if that is a `progress` rule.
-    pub(super) fn add_upgrade(&mut self, done: &Done<FullReport>) {
+    pub(super) fn add_upgrade(&mut self, done: &Done) {
         self.resumes.add(done, "the upgrade or another fault");
     }
 
@@ -98,13 +93,13 @@ impl<'a> Collector<'a> {
     }
 
     /// Writes the new and changed snapshots if `may_write`, and records in `summary` which files are missing.
-    pub(super) fn finish(&self, summary: &mut FullSummary, policy: Policy, may_write: bool) -> Written {
+    pub(super) fn finish(&self, summary: &mut Summary, policy: Policy, may_write: bool) -> Written {
         let mut written = Written::default();
         let (mut pending, mut to_review, mut to_update) = (0, Vec::new(), Vec::new());
         let mut decisive = summary.decisive();
         for (name, produced) in &self.scenarios {
             let ran = decisive.scenarios.remove(*name).unwrap_or_default();
-            let totals = summary.base.scenarios.entry((*name).to_string()).or_default();
+            let totals = summary.totals.scenarios.entry((*name).to_string()).or_default();
             let count = match may_write.then(|| self.write(produced, &ran, policy, &mut written.lines)) {
                 None => 0,
                 Some(Ok(count)) => count,
@@ -152,7 +147,7 @@ impl<'a> Collector<'a> {
     /// Writes the changes of one scenario. Returns how many files it wrote.
     fn write(
         &self,
-        produced: &Produced<'_, Scenario>,
+        produced: &Produced<'_>,
         totals: &OfScenario,
         policy: Policy,
         lines: &mut Vec<String>,
@@ -189,7 +184,7 @@ impl<'a> Collector<'a> {
     }
 }
 
-fn outside(produced: &Produced<'_, Scenario>) -> String {
+fn outside(produced: &Produced<'_>) -> String {
     let file = near(&produced.scenario.file());
     format!("{file} has no snapshots: it must be in a folder `scenarios`, under a name that no other scenario has")
 }

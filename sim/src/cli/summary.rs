@@ -5,10 +5,9 @@ use std::path::Path;
 
 use super::{Failure, Format, add_step_summary, note, say};
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
 use crate::report::directory::RunFile;
-use crate::report::full::FullSummary;
-use crate::report::summary::Done;
+use crate::report::summary::Summary;
+use crate::report::totals::Done;
 use crate::report::{annotations, markdown};
 use crate::text::{near, seconds};
 
@@ -38,9 +37,9 @@ const NOTES_OF_MANY: usize = 3;
 
 impl Format {
     /// A seed is over.
-    pub(super) fn seed(self, done: &Done<FullReport>) -> Result<(), Failure> {
+    pub(super) fn seed(self, done: &Done) -> Result<(), Failure> {
         if self == Format::Json {
-            say(done.json_line().map_err(Failure::harness)?);
+            say(done.json().map_err(Failure::harness)?);
         }
         Ok(())
     }
@@ -48,7 +47,7 @@ impl Format {
     /// Prints the summary. Without a time there was one seed, which has no totals and no verdict.
     pub(super) fn tell(
         self,
-        full: &FullSummary,
+        full: &Summary,
         run: &RunFile,
         json: &str,
         wall_ms: Option<u64>,
@@ -75,15 +74,15 @@ impl Format {
 
         let Some(wall_ms) = wall_ms else { return Verdict::default() };
         if self == Format::Github {
-            add_step_summary(&markdown::summary_page(full, run, wall_ms));
+            add_step_summary(&markdown::page(full, run, wall_ms));
         }
-        let mut lines = Vec::from_iter((!full.base.failures.is_empty()).then(String::new));
+        let mut lines = Vec::from_iter((!full.totals.failures.is_empty()).then(String::new));
         lines.extend(detail.page.map(|page| format!("Details: {}", near(page))));
         lines.push(format!("{} in {}: {}", all.extent(), seconds(wall_ms), full.verdict(run.interrupted)));
         Verdict(lines)
     }
 
-    fn tell_checks(full: &FullSummary, is_verbose: bool) {
+    fn tell_checks(full: &Summary, is_verbose: bool) {
         let mut checks = if is_verbose { full.ledger.lines() } else { full.notes() };
         if checks.len() > LISTED_MAX && !is_verbose {
             let more = checks.split_off(NOTES_OF_MANY).len();
@@ -92,7 +91,7 @@ impl Format {
         checks.iter().for_each(say);
     }
 
-    fn tell_findings(self, full: &FullSummary, is_verbose: bool) {
+    fn tell_findings(self, full: &Summary, is_verbose: bool) {
         for expiry in full.stale_entries() {
             say(if self == Format::Github { annotations::warning(&expiry) } else { format!("warning: {expiry}") });
         }
@@ -109,8 +108,8 @@ impl Format {
     }
 
     /// The failure that gives the exit code is last, and has its whole screen.
-    fn tell_failures(self, full: &FullSummary) {
-        let summary = &full.base;
+    fn tell_failures(self, full: &Summary) {
+        let summary = &full.totals;
         if summary.unlisted > 0 {
             say(format!("{} failures with other signatures are not listed", summary.unlisted));
         }

@@ -8,12 +8,12 @@ use clap::Args;
 use super::reduce::{Limits, open};
 use super::{Ended, Failure, Format, note, project_for, say};
 use crate::outcome::Outcome;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::reduce::Kept;
 use crate::reduce::trials::{Halt, Trials};
 use crate::reduce::why::{self, Effort, SCHEDULES};
-use crate::report::directory::{COMPILER, EVENTS, Repro, RunDirectory, TARGET, write_seed_files};
+use crate::report::directory::{COMPILER, EVENTS, Repro, RunDirectory, TARGET, write_seed};
 use crate::sweep::inputs::seed_directory;
 use crate::sweep::project::Project;
 use crate::text::{command, near};
@@ -86,13 +86,7 @@ impl Why {
 }
 
 /// The kept seed if this build repeats its run exactly. Otherwise a new run directory, because the answer names events by number.
-fn of_this_build(
-    project: &Project,
-    kept: Kept,
-    plan: Plan,
-    report: SeedReport,
-    events: &Path,
-) -> Result<Kept, Failure> {
+fn of_this_build(project: &Project, kept: Kept, plan: Plan, report: Report, events: &Path) -> Result<Kept, Failure> {
     let is_same = plan == kept.plan && report.fingerprint == kept.repro.report.fingerprint;
     let mut kept = Kept { plan, repro: Repro { report, ..kept.repro }, ..kept };
     if is_same && kept.directory.join(EVENTS).is_file() {
@@ -109,7 +103,7 @@ fn of_this_build(
         ..kept.repro
     };
     std::fs::copy(events, kept.directory.join(EVENTS)).map_err(Failure::harness)?;
-    write_seed_files(&kept.directory, &kept.repro.clone().convert(), &kept.plan).map_err(Failure::harness)?;
+    write_seed(&kept.directory, &kept.repro, &kept.plan).map_err(Failure::harness)?;
     note(format!("this build fails in the same way but in another run, which is kept in {}", near(&kept.directory)));
     Ok(kept)
 }

@@ -20,12 +20,11 @@ use self::queue::{Queue, Taken};
 use self::trial::{Explorer, Found, Trial, TrialFault, Verdict};
 use crate::draw::Draws;
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
 use crate::outcome::injected::Point;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 pub use crate::plan::tolerance;
 use crate::report::search::Explored;
-use crate::report::summary::Done;
+use crate::report::totals::Done;
 use crate::run::fork::Fork;
 use crate::sweep::batch::{KEPT, Recording};
 use crate::sweep::case::Keeper;
@@ -37,7 +36,7 @@ const BATCH_MIN: usize = 16;
 const BATCH_MAX: usize = 256;
 
 /// Runs a case and also returns its points. Neither the case nor the report keeps them.
-pub(crate) fn list_points(sweep: &Sweep<'_>, case: &Case<'_>, stop: &AtomicBool) -> (FullReport, Vec<Point>) {
+pub(crate) fn list_points(sweep: &Sweep<'_>, case: &Case<'_>, stop: &AtomicBool) -> (Report, Vec<Point>) {
     let mut listing = case.clone();
     listing.plan.list_points = true;
     let mut report = sweep.run_case(&listing, &Recording::default(), stop);
@@ -97,7 +96,7 @@ impl<'a> Exploration<'a> {
     }
 
     /// The estimated CPU time of the planned trials with one fault. `base` is the run that listed `points`.
-    pub(crate) fn estimate_ms(&self, sweep: &Sweep<'_>, base: &SeedReport, points: &[Point]) -> u64 {
+    pub(crate) fn estimate_ms(&self, sweep: &Sweep<'_>, base: &Report, points: &[Point]) -> u64 {
         let is_forked = self.forks(sweep).is_some();
         let agenda = self.agenda();
         let starts = agenda.levels[0].queue.iter().map(|trial| if is_forked { trial.first_point() } else { 0 });
@@ -110,12 +109,12 @@ impl<'a> Exploration<'a> {
     }
 
     /// Runs trials until none is left, `stop` is set or `may_start` returns false. `hear` gets each on this thread.
-    pub(crate) fn run_trials(
+    pub(crate) fn run(
         &self,
         sweep: &Sweep<'_>,
         stop: &AtomicBool,
         may_start: impl Fn() -> bool + Sync,
-        mut hear: impl FnMut(&Trial, Done<FullReport>),
+        mut hear: impl FnMut(&Trial, Done),
     ) -> Result<(), String> {
         let keeper = Keeper::new(KEPT, u64::MAX);
         let forks = self.forks(sweep);
@@ -138,7 +137,7 @@ impl<'a> Exploration<'a> {
         case: &Case<'_>,
         trial: &Trial,
         stop: &AtomicBool,
-    ) -> FullReport {
+    ) -> Report {
         let list_points = trial.depth() < self.depth;
         let fork = Fork { list_points, ..self.explorer.fork(trial) };
         let forked = forks.map_or(Err(Lost::default()), |forks| forks.run(&fork, stop));
@@ -159,7 +158,7 @@ impl<'a> Exploration<'a> {
         trial: &Trial,
         keeper: &Keeper,
         stop: &AtomicBool,
-    ) -> Option<Done<FullReport>> {
+    ) -> Option<Done> {
         let mut case = self.explorer.case_of(Some(trial));
         let goes_deeper = trial.depth() < self.depth;
         let mut report = self.report(sweep, forks, &case, trial, stop);

@@ -6,11 +6,10 @@ use std::sync::{Arc, LazyLock};
 use super::points;
 use crate::draw::Draws;
 use crate::outcome::Outcome;
-use crate::outcome::account::{self, Demand};
+use crate::outcome::account::{Demand, Kind};
 use crate::outcome::cause::Cause;
-use crate::outcome::full::FullReport;
 use crate::outcome::injected::{Point, Source};
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::{At, Branch};
 use crate::run::fork::Fork;
 use crate::scenario::build;
@@ -27,19 +26,13 @@ const SHORT_OUTAGE: Period = Period::ms(300);
 
 /// A fault that an exploration injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum TrialFault {
     /// The node of the point loses power.
     PowerLoss,
     /// The process of that node dies.
     Crash,
     /// A leader hands its region over.
     TransferLeader,
-}
-
-/// The successor of [`Kind`], whose variants are frozen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum TrialFault {
-    Base(Kind),
     /// Every call to the node's disk hangs.
     HungDisk,
     /// The node's round trips take most of an election timeout.
@@ -54,7 +47,7 @@ pub(crate) enum TrialFault {
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The faults that each point gets.
-    pub kinds: Vec<Kind>,
+    pub kinds: Vec<TrialFault>,
     /// How long a node stays down. None: either shorter or longer than an election, drawn for each trial.
     pub restart_after: Option<Period>,
     /// Whether points outside of fills count too. They always do in a run without a fill.
@@ -113,38 +106,29 @@ pub enum Verdict {
 pub struct Explorer<'a> {
     base: Case<'a>,
     settings: Settings,
-    kinds: Vec<TrialFault>,
-}
-
-impl Kind {
-    /// All kinds.
-    pub const ALL: [Kind; 3] = [Kind::PowerLoss, Kind::Crash, Kind::TransferLeader];
-
-    /// The scenario's word for the fault.
-    pub fn verb(self) -> &'static str {
-        match self {
-            Kind::PowerLoss => "power_loss",
-            Kind::Crash => "crash",
-            Kind::TransferLeader => "transfer_leader",
-        }
-    }
 }
 
 impl TrialFault {
+    /// The faults that each point gets unless others are named.
+    pub const DEFAULT: [TrialFault; 3] = [TrialFault::PowerLoss, TrialFault::Crash, TrialFault::TransferLeader];
+
     /// The faults with a draw of their own, and then every other kind of storm. A disk that lies may lose any row.
     pub fn all() -> &'static [TrialFault] {
         static ALL: LazyLock<Vec<TrialFault>> = LazyLock::new(|| {
             use TrialFault::*;
-            let own = [Kind::ALL.map(Base), [HungDisk, SlowLink, CutLink]].concat();
+            let own = [TrialFault::DEFAULT, [HungDisk, SlowLink, CutLink]].concat();
             let drawn = StormKind::ALL.iter().copied().filter(|kind| *kind != StormKind::LyingDisk).map(Drawn);
             own.iter().copied().chain(drawn.filter(|kind| own.iter().all(|it| it.verb() != kind.verb()))).collect()
         });
         &ALL
     }
 
+    /// Its name in `--faults`.
     pub fn verb(self) -> &'static str {
         match self {
-            TrialFault::Base(kind) => kind.verb(),
+            TrialFault::PowerLoss => "power_loss",
+            TrialFault::Crash => "crash",
+            TrialFault::TransferLeader => "transfer_leader",
             TrialFault::HungDisk => "hung_disk",
             TrialFault::SlowLink => "slow_link",
             TrialFault::CutLink => "cut_link",
@@ -156,15 +140,11 @@ impl TrialFault {
     fn stays(self) -> bool {
         matches!(self, TrialFault::HungDisk | TrialFault::SlowLink | TrialFault::CutLink)
     }
-
-    fn base(self) -> Option<Kind> {
-        if let TrialFault::Base(kind) = self { Some(kind) } else { None }
-    }
 }
 
 impl Default for Settings {
     fn default() -> Settings {
-        Settings { kinds: Kind::ALL.to_vec(), restart_after: None, whole_run: false, shard: None }
+        Settings { kinds: TrialFault::DEFAULT.to_vec(), restart_after: None, whole_run: false, shard: None }
     }
 }
 
@@ -175,11 +155,6 @@ impl Trial {
     }
 
     /// Identifies the point of its last fault. The numbers of points are those of the run with the first fault.
-    pub fn point(&self) -> (Option<(u64, Kind)>, u64) {
-        let (first, last) = self.last_point();
-        (first.and_then(|(number, kind)| Some((number, kind.base()?))), last)
-    }
-
     pub(crate) fn last_point(&self) -> (Option<(u64, TrialFault)>, u64) {
         (self.first.as_ref().map(|first| (first.place.number, first.kind)), self.last.place.number)
     }
@@ -210,20 +185,12 @@ impl<'a> Explorer<'a> {
             base.variant = Some("base".to_string());
         }
         base.snapshots = Snapshots::Ignore;
-        Explorer { base, kinds: settings.kinds.iter().copied().map(TrialFault::Base).collect(), settings }
+        Explorer { base, settings }
     }
 
     /// Applies the sweep's `--allow slow`. Only the relaxed plan shows which steps must end.
     pub(crate) fn with_slack_of(mut self, sweep: &Sweep<'_>) -> Explorer<'a> {
         sweep.allow_slow(&mut self.base);
-        self
-    }
-
-    /// Replaces the kinds of its settings, unless `kinds` is empty.
-    pub(crate) fn with_kinds(mut self, kinds: &[TrialFault]) -> Explorer<'a> {
-        if !kinds.is_empty() {
-            self.kinds = TrialFault::all().iter().copied().filter(|kind| kinds.contains(kind)).collect();
-        }
         self
     }
 
@@ -245,7 +212,7 @@ impl<'a> Explorer<'a> {
     }
 
     /// Whether the run counts as failed.
-    pub(crate) fn has_failed(&self, report: &SeedReport) -> bool {
+    pub(crate) fn has_failed(&self, report: &Report) -> bool {
         !matches!(report.outcome, Outcome::Pass | Outcome::Vacuous) && !self.is_inconclusive(report)
     }
 
@@ -259,13 +226,13 @@ impl<'a> Explorer<'a> {
     /// The trials with a second fault, from the points of the run of `trial`.
     pub fn second_trials(&self, trial: &Trial, points: &[Point]) -> Found {
         let Injection { kind, place } = &trial.last;
-        let victim = (kind.base() != Some(Kind::TransferLeader)).then_some(place.node);
+        let victim = (*kind != TrialFault::TransferLeader).then_some(place.node);
         let points: Vec<&Point> = points::recovery(points, place.number, victim).iter().collect();
         self.trials(&points, Some(&trial.last), None)
     }
 
     /// Makes the report of a run that is vacuous or inconclusive a pass, and names the points in that of a failure.
-    pub fn assess(&self, trial: Option<&Trial>, report: &mut SeedReport) -> Verdict {
+    pub fn assess(&self, trial: Option<&Trial>, report: &mut Report) -> Verdict {
         // A step may need the sick node. The oracle `availability` has checked the step, and the work that does not.
         let is_sick = trial.is_some_and(|trial| trial.injections().any(|one| one.kind.stays()));
         let is_late = report.outcome == Outcome::Liveness
@@ -292,12 +259,12 @@ impl<'a> Explorer<'a> {
     }
 
     /// Whether the last fault of a passed trial met no work. The account lists a branch's fault only then.
-    pub(super) fn was_idle(&self, trial: &Trial, report: &FullReport) -> bool {
+    pub(super) fn was_idle(&self, trial: &Trial, report: &Report) -> bool {
         let source = Source::Branch(self.base.plan.branches.len() + trial.depth());
-        report.outcome == Outcome::Pass && report.observed.checks.has(&Demand::new(account::Kind::Fault, source))
+        report.outcome == Outcome::Pass && report.checks.has(&Demand::new(Kind::Fault, source))
     }
 
-    fn is_inconclusive(&self, report: &SeedReport) -> bool {
+    fn is_inconclusive(&self, report: &Report) -> bool {
         self.base.generator.is_none() && self.base.plan.is_inconclusive(report)
     }
 
@@ -315,11 +282,9 @@ impl<'a> Explorer<'a> {
             // Two faults that stay could take the majority.
             let is_sick = first.is_some_and(|first| first.kind.stays());
             let applies = |kind: &TrialFault| {
-                is_distinct
-                    && (!kind.stays() || !is_sick)
-                    && (kind.base() != Some(Kind::TransferLeader) || region.is_some())
+                is_distinct && (!kind.stays() || !is_sick) && (*kind != TrialFault::TransferLeader || region.is_some())
             };
-            let kinds: Vec<TrialFault> = self.kinds.iter().copied().filter(applies).collect();
+            let kinds: Vec<TrialFault> = self.settings.kinds.iter().copied().filter(applies).collect();
             // Pruned points are dealt out to the shards too, so that their counts add up.
             let turn = &mut turns[usize::from(kinds.is_empty())];
             *turn += 1;
@@ -371,9 +336,9 @@ impl<'a> Explorer<'a> {
                 FaultDraw { name, target: death.target, nodes: plan.cluster.nodes, profile: Profile::Default, draws }
                     .fault(*kind)
             }
-            TrialFault::Base(Kind::PowerLoss) => Some(Fault::PowerLoss(death)),
-            TrialFault::Base(Kind::Crash) => Some(Fault::Crash(death)),
-            TrialFault::Base(Kind::TransferLeader) => {
+            TrialFault::PowerLoss => Some(Fault::PowerLoss(death)),
+            TrialFault::Crash => Some(Fault::Crash(death)),
+            TrialFault::TransferLeader => {
                 place.region.clone().map(|region| Fault::TransferLeader { region, to: None, back_after: None })
             }
         };

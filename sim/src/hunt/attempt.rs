@@ -15,11 +15,10 @@ use crate::draw::Draws;
 use crate::explore::trial::{self, Explorer, Trial, Verdict};
 use crate::fuzz::{Generator, swarm};
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::report::directory::write;
 use crate::report::search::Hunted;
-use crate::report::summary::Done;
+use crate::report::totals::Done;
 use crate::run::Requests;
 use crate::scenario::fault::Profile;
 use crate::sweep::batch::{Recording, SelfTests};
@@ -53,7 +52,7 @@ enum Unprepared {
     /// A variation is invalid, or an entry is outdated.
     Skipped,
     /// A generator has failed.
-    Invalid(Box<Done<FullReport>>),
+    Invalid(Box<Done>),
 }
 
 impl Attempt {
@@ -62,7 +61,7 @@ impl Attempt {
     }
 
     /// Makes the report of a vacuous or inconclusive run a pass.
-    fn assess(&self, report: &mut SeedReport) -> Verdict {
+    fn assess(&self, report: &mut Report) -> Verdict {
         let verdict = match &self.explorer {
             Some(explorer) => return explorer.assess(self.trial.as_ref(), report),
             None if report.outcome == Outcome::Vacuous => Verdict::WithoutEffect,
@@ -104,7 +103,7 @@ impl Hunt<'_> {
         let began = Instant::now();
         let (mut report, mut blocks) = self.execute(&attempt, limit);
         // A run in overtime may be stuck, so it gets all the time that a run can have.
-        if report.signature == WALL_LIMIT && limit < wall && !report.observed.overruns.is_empty() {
+        if report.signature == WALL_LIMIT && limit < wall && !report.overruns.is_empty() {
             limit = wall;
             (report, blocks) = self.execute(&attempt, limit);
         }
@@ -115,7 +114,7 @@ impl Hunt<'_> {
         // A worker that died has not reported its CPU time.
         let mut cpu_ms = if report.cpu_ms > 0 { report.cpu_ms } else { began.elapsed().as_millis() as u64 };
         // A worker that had to be killed has not reported its progress.
-        let hangs = limit >= RUN_MIN && report.observed.stood_still != Some(false);
+        let hangs = limit >= RUN_MIN && report.stood_still != Some(false);
         if report.signature == WALL_LIMIT && limit < wall && !hangs || slow::is_cut_off(&attempt.case.plan, &report) {
             count(Hunted { cpu_ms, cut_off: 1, ..Hunted::default() });
             return (limit >= own_time.min(wall))
@@ -149,7 +148,7 @@ impl Hunt<'_> {
     }
 
     /// A step may fail under other settings because of them, or because of a bug. The scenario as written decides.
-    fn as_written(&self, recipe: &Recipe, limit: Duration) -> Option<(Attempt, FullReport)> {
+    fn as_written(&self, recipe: &Recipe, limit: Duration) -> Option<(Attempt, Report)> {
         if recipe.settings.is_empty() {
             return None;
         }
@@ -232,7 +231,7 @@ impl Hunt<'_> {
     }
 
     /// Returns the report, and the blocks that the run reached.
-    fn execute(&self, attempt: &Attempt, limit: Duration) -> (FullReport, Option<Bits>) {
+    fn execute(&self, attempt: &Attempt, limit: Duration) -> (Report, Option<Bits>) {
         let mut names = attempt.order.iter().flat_map(|order| &order.watch);
         let watched = names.find_map(|name| self.code()?.blocks(name)).unwrap_or_default();
         let requests = Requests { blocks: Some(watched), ..Requests::default() };
@@ -242,8 +241,8 @@ impl Hunt<'_> {
         let sweep = self.sweep.with_wall(limit);
         let recording = Recording::default();
         let job = sweep.job(sweep.work_of(plan, &attempt.case.scenario.directory, &recording), &recording);
-        let mut report = sweep.workers.run_job(&job, &requests, &Keep::default(), self.stop);
-        let blocks = report.observed.blocks.take();
+        let mut report = sweep.workers.run(&job, &requests, &Keep::default(), self.stop);
+        let blocks = report.blocks.take();
         (sweep.checked(&attempt.case, report), blocks)
     }
 
@@ -251,14 +250,14 @@ impl Hunt<'_> {
     fn learn(
         &self,
         attempt: &Attempt,
-        report: &mut FullReport,
+        report: &mut Report,
         blocks: Option<Bits>,
         verdict: Verdict,
         scenario: Option<usize>,
     ) -> u64 {
         let Attempt { case, recipe, order, explorer, trial, lists_points } = attempt;
         let points = std::mem::take(&mut report.points);
-        let proposals = std::mem::take(&mut report.observed.proposals);
+        let proposals = std::mem::take(&mut report.proposals);
         let code = self.code().zip(blocks.as_ref());
         let mut state = self.state();
         let reached = state.guide.observe(report, code);
@@ -286,7 +285,7 @@ impl Hunt<'_> {
         state.guide.learn(order.as_ref(), Lesson { run, is_measured: code.is_some(), trail })
     }
 
-    fn conclude(&self, mut attempt: Attempt, report: FullReport) -> Done<FullReport> {
+    fn conclude(&self, mut attempt: Attempt, report: Report) -> Done {
         let placed =
             if report.outcome == Outcome::Pass && !report.is_slow() { Ok(()) } else { self.place(&mut attempt) };
         let keeper = if attempt.case.variant.is_some() { &self.keeper_of_variants } else { &self.keeper };
@@ -306,7 +305,7 @@ impl Hunt<'_> {
     }
 
     /// The command that repeats a run that was cut off. A variant needs a run directory for that.
-    fn replay_of_cut(&self, mut attempt: Attempt, mut report: FullReport) -> String {
+    fn replay_of_cut(&self, mut attempt: Attempt, mut report: Report) -> String {
         if attempt.case.variant.is_none() {
             return self.sweep.command(&attempt.case, None);
         }
@@ -334,7 +333,7 @@ fn invalid(generator: Generator, seed: u64, what: String) -> Unprepared {
         file: generator.file().to_string(),
         seed,
         cell: None,
-        report: SeedReport::failed(Outcome::Harness, "harness: invalid generated scenario", what).into(),
+        report: Report::failed(Outcome::Harness, "harness: invalid generated scenario", what),
         directory: None,
         replay: crate::text::command(&["replay", generator.name(), "--seed", &seed.to_string()]),
     }))

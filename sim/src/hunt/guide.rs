@@ -12,7 +12,7 @@ use super::recipe::Recipe;
 use super::vary::Trail;
 use crate::bits::Bits;
 use crate::draw::Draws;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::record::marks::Mark;
 use crate::scenario::overlap;
 use crate::sweep::seeds::Shard;
@@ -171,7 +171,7 @@ impl Guide {
     }
 
     /// The features of a run. They count as reached, whatever its outcome.
-    pub fn observe(&mut self, report: &SeedReport, code: Option<(&CodeMap, &Bits)>) -> Bits {
+    pub fn observe(&mut self, report: &Report, code: Option<(&CodeMap, &Bits)>) -> Bits {
         let mut reached = self.corpus.features.of_report(report);
         if let Some((map, blocks)) = code {
             blocks.each(|block| {

@@ -40,11 +40,11 @@ use self::guide::Guide;
 use self::library::Library;
 use self::schedule::{Scheduler, Source, Ticket};
 use self::supply::{Supply, Task};
-use crate::outcome::full::FullReport;
+use crate::outcome::report::Report;
 use crate::report::known::{self, Entry};
 use crate::report::reach::Reach;
 use crate::report::search::Hunted;
-use crate::report::summary::Done;
+use crate::report::totals::Done;
 use crate::run::blocks;
 use crate::sweep::case::Keeper;
 use crate::sweep::project::Project;
@@ -53,7 +53,7 @@ use crate::sweep::{Sweep, pool};
 
 /// A run has ended, or has used up its part of the time.
 pub(crate) enum News {
-    Ran { source: schedule::Source, faults: Vec<String>, done: Box<Done<FullReport>> },
+    Ran { source: schedule::Source, faults: Vec<String>, done: Box<Done> },
     CutOff { after: Duration, replay: String },
 }
 
@@ -125,7 +125,7 @@ struct State {
 
 impl<'a> Hunt<'a> {
     /// A hunt whose time starts with its first run.
-    pub(crate) fn starting_from(start: Start, sweep: Sweep<'a>, settings: Settings, stop: &'a AtomicBool) -> Hunt<'a> {
+    pub(crate) fn new(start: Start, sweep: Sweep<'a>, settings: Settings, stop: &'a AtomicBool) -> Hunt<'a> {
         let Start { library, corpus, change, changed, is_saved, is_written_only, excused } = start;
         let measures_all = is_saved || change.touches_engine();
         let shard = settings.shard.unwrap_or(Shard { part: 1, of: 1 });
@@ -249,7 +249,7 @@ impl<'a> Hunt<'a> {
         is_due.then(|| self.code.get_or_init(read))?.as_ref()
     }
 
-    fn note_failure(&self, scenario: &str, report: &FullReport) {
+    fn note_failure(&self, scenario: &str, report: &Report) {
         self.state().has_failed |= !known::cover(&self.excused, scenario, report);
     }
 

@@ -11,7 +11,7 @@ use crate::fuzz::Generator;
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::{Branch, Plan};
 use crate::scenario::Scenario;
 use crate::scenario::ending::{self, Ending};
@@ -144,7 +144,7 @@ impl Recipe {
     }
 
     /// Whether the run ended at something that the recipe's additions may legally break.
-    pub fn is_inconclusive(&self, plan: &Plan, report: &SeedReport) -> bool {
+    pub fn is_inconclusive(&self, plan: &Plan, report: &Report) -> bool {
         // The steps were written for other tables or settings. That explains no hang, no stopped node and no failed ending.
         if (self.company.is_some() || !plan.varied && !self.settings.is_empty())
             && matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Harness)

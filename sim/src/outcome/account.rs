@@ -217,7 +217,7 @@ pub(crate) struct Entry {
 }
 
 /// All demands of one run. In JSON it is a list.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Vec<Listed>", into = "Vec<Listed>")]
 pub(crate) struct Account(BTreeMap<Demand, Entry>);
 

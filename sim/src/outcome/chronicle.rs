@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Chronicle {
     /// By region, and then oldest first.
@@ -16,7 +16,7 @@ pub(crate) struct Chronicle {
 }
 
 /// A page of a fill has waited for a rule.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Held {
     pub node: u64,
     pub from_us: u64,
@@ -26,7 +26,7 @@ pub(crate) struct Held {
 }
 
 /// The time for which one node led a region.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Reign {
     pub region: String,
     pub node: u64,
@@ -37,7 +37,7 @@ pub(crate) struct Reign {
 }
 
 /// What one region of a view has stored of one feeder region.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Positions {
     pub region: String,
     pub feeder: String,

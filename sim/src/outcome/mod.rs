@@ -6,13 +6,12 @@ pub(crate) mod chronicle;
 pub(crate) mod costs;
 pub mod curve;
 pub(crate) mod effect;
-pub(crate) mod full;
 pub(crate) mod help;
 pub mod injected;
 pub(crate) mod line;
-pub(crate) mod observed;
 pub(crate) mod overrun;
 pub mod report;
+pub(crate) mod resumed;
 pub mod victim;
 pub(crate) mod wording;
 
@@ -22,9 +21,10 @@ use std::str::FromStr;
 use crate::text::{as_text, one_of};
 
 /// How one seed ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
     /// All that was to be checked was checked and held.
+    #[default]
     Pass,
     /// An oracle found a wrong state or answer.
     Safety,

@@ -2,19 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine::command_kind::CommandKind;
 use serde::{Deserialize, Serialize};
 
 use super::Outcome;
+use super::account::Account;
+use super::chronicle::Chronicle;
+use super::costs::Phase;
 use super::curve::FillCurve;
 use super::injected::{InjectedFault, Point};
+use super::overrun::Overrun;
+use super::resumed::Resumed;
+use crate::bits::Bits;
 use crate::draw::Decision;
 
 /// The family of the decisions that are drawn settings, as in `drawn/memtable_rows`.
 pub(crate) const DRAWN: &str = "drawn/";
 
 /// The report of one seed of one scenario.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct SeedReport {
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Report {
     /// How it ended.
     pub outcome: Outcome,
     /// What kind of failure: the same for two seeds that fail in the same way. Empty: it passed.
@@ -79,6 +86,75 @@ pub struct SeedReport {
     pub stopped: bool,
     /// What went wrong.
     pub failure: Option<Failure>,
+    /// What became of each demand.
+    #[serde(default, skip_serializing_if = "Account::is_empty")]
+    pub(crate) checks: Account,
+    /// The statement whose check failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) statement: Option<String>,
+    /// The checks that failed beside the one that the signature names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) further: Vec<FailedCheck>,
+    /// The signature of the same failure under `scan_percent`, where it shows later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) later_signature: Option<String>,
+    /// How each fill went on after each fault.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) resumes: Vec<Resumed>,
+    /// Only a recorded run has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) chronicle: Option<Chronicle>,
+    /// The fill snapshot as the files of format 1 have it, if that differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) former_fills: Option<Vec<String>>,
+    /// The fill snapshot as commit ddec2ae wrote it, if that differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) earlier_fills: Option<Vec<String>>,
+    /// The fill snapshot as commit 7b4d0f3d wrote it, if that differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) previous_fills: Option<Vec<String>>,
+    /// The fill snapshot with bounds instead of exact figures for the batches of hidden stages, if that differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) bounded_fills: Option<Vec<String>>,
+    /// The costs of each phase, on request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) phases: Vec<Phase>,
+    /// The rows that fills skipped or applied twice, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) misapplied_rows: Option<u64>,
+    /// Of a run that met its limit of real time: whether its virtual time stood still.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stood_still: Option<bool>,
+    /// The bounds that the run has missed under `--allow slow`, the worst first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) overruns: Vec<Overrun>,
+    /// The run met its limit of real time, and its sweep counts it as cut off instead of failed.
+    #[serde(skip)]
+    pub(crate) is_cut_off: bool,
+    /// The result in the query's order and with ambiguous cells quoted, if that differs from `result`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) quoted_result: Option<Vec<ResultRows>>,
+    /// The engine's blocks that the run reached, on request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) blocks: Option<Bits>,
+    /// Some points at which each kind of command was proposed. They are listed with the blocks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) proposals: Vec<(CommandKind, Point)>,
+    /// The system calls that left the simulation, on request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) escapes: Vec<String>,
+    /// The most by which a run on real processes fell behind real time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stall_ms: Option<u64>,
+}
+
+/// Identifies one failure of a run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct FailedCheck {
+    /// As [`Report::signature`].
+    pub signature: String,
+    /// The statement or the claim that failed.
+    pub statement: Option<String>,
 }
 
 /// What the exemption of one oracle excused.
@@ -171,47 +247,19 @@ pub struct StoryLine {
     pub weight: u8,
 }
 
-impl SeedReport {
+impl Report {
     /// A report of a run of which nothing is known but its outcome.
-    pub fn new(outcome: Outcome) -> SeedReport {
-        SeedReport {
-            outcome,
-            signature: String::new(),
-            fingerprint: String::new(),
-            checkpoints: Vec::new(),
-            events: 0,
-            virtual_ms: 0,
-            cpu_ms: 0,
-            peak_memory_kb: 0,
-            ops: 0,
-            rows: 0,
-            oracles: BTreeMap::new(),
-            exempted: BTreeMap::new(),
-            effects: BTreeMap::new(),
-            marks: BTreeMap::new(),
-            features: BTreeSet::new(),
-            history: BTreeMap::new(),
-            result: Vec::new(),
-            story: Vec::new(),
-            fills: Vec::new(),
-            curves: Vec::new(),
-            decisions: Vec::new(),
-            tables: BTreeMap::new(),
-            faults: Vec::new(),
-            first_step_us: 0,
-            points: Vec::new(),
-            stopped: false,
-            failure: None,
-        }
+    pub fn new(outcome: Outcome) -> Report {
+        Report { outcome, ..Report::default() }
     }
 
     /// A report of a run that went wrong.
-    pub fn failed(outcome: Outcome, signature: impl Into<String>, what: impl Into<String>) -> SeedReport {
-        SeedReport::new(outcome).turned(outcome, signature, what)
+    pub fn failed(outcome: Outcome, signature: impl Into<String>, what: impl Into<String>) -> Report {
+        Report::new(outcome).turned(outcome, signature, what)
     }
 
     /// The same run, judged anew.
-    pub fn turned(mut self, outcome: Outcome, signature: impl Into<String>, what: impl Into<String>) -> SeedReport {
+    pub fn turned(mut self, outcome: Outcome, signature: impl Into<String>, what: impl Into<String>) -> Report {
         self.outcome = outcome;
         self.signature = signature.into();
         let failure = self.failure.get_or_insert_default();
@@ -222,6 +270,17 @@ impl SeedReport {
     /// Makes the run count as passed.
     pub fn excuse(&mut self) {
         (self.outcome, self.signature, self.failure) = (Outcome::Pass, String::new(), None);
+    }
+
+    /// All failures of the run. The first one has the report's signature.
+    pub(crate) fn failed_checks(&self) -> Vec<FailedCheck> {
+        let first = FailedCheck { signature: self.signature.clone(), statement: self.statement.clone() };
+        [first].into_iter().chain(self.further.clone()).collect()
+    }
+
+    /// Whether the run has missed a bound, and has then ended without a failure.
+    pub(crate) fn is_slow(&self) -> bool {
+        matches!(self.outcome, Outcome::Pass | Outcome::Vacuous) && !self.overruns.is_empty()
     }
 }
 

@@ -403,7 +403,7 @@ impl Plan {
     }
 }
 
-pub(crate) fn exempt_for_lack_of_history(expect: &mut Expect) {
+fn exempt_for_lack_of_history(expect: &mut Expect) {
     for oracle in NEED_HISTORY {
         if expect.exempt.iter().all(|exempt| exempt.oracle != *oracle) {
             let reason = "it has not heard the history of the stores".to_string();

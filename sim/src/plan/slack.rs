@@ -12,7 +12,7 @@ use super::Plan;
 use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
 use crate::outcome::line::Line;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::scenario::answer::{DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
 use crate::scenario::clients::{Clients, STEPS, settings};
 use crate::scenario::period::Period;
@@ -47,7 +47,7 @@ impl Slack {
         }
         let may_never_end = |line: u32| {
             let signature = Cause::Step(line).signature(Outcome::Liveness, &plan.scenario);
-            plan.is_inconclusive(&SeedReport::failed(Outcome::Liveness, signature, ""))
+            plan.is_inconclusive(&Report::failed(Outcome::Liveness, signature, ""))
         };
 
         let budget = written.budget == Scenario::USUAL_BUDGET;

@@ -11,7 +11,7 @@ use engine::sql;
 use crate::outcome::Outcome;
 use crate::outcome::account::Account;
 use crate::outcome::cause::Cause;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::scenario::answer::{DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
 use crate::scenario::clients::{STEPS, of_checks};
@@ -61,7 +61,7 @@ impl Plan {
     }
 
     /// Whether a run of a relaxed plan ended at something that another fault may legally break.
-    pub fn is_inconclusive(&self, report: &SeedReport) -> bool {
+    pub fn is_inconclusive(&self, report: &Report) -> bool {
         if !matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Harness) {
             return false;
         }
@@ -293,8 +293,7 @@ happened = ["a fill was resumed exactly once", "a view failed at most 2 times"]
 
     #[test]
     fn a_stuck_fill_and_an_oracle_count_but_a_step_that_depends_on_timing_does_not() {
-        let is =
-            |plan: &Plan, outcome, signature: &str| plan.is_inconclusive(&SeedReport::failed(outcome, signature, ""));
+        let is = |plan: &Plan, outcome, signature: &str| plan.is_inconclusive(&Report::failed(outcome, signature, ""));
         let plan = relaxed("");
         let at = |step: usize| format!("liveness: line {} of x", plan.steps[step].id());
         assert!(!is(&plan, Outcome::Liveness, &at(1)));

@@ -3,12 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
-use crate::report::directory::{PLAN, Repro, only_seed, read_full_repro};
-use crate::run::Setup;
-use crate::run::invariant;
+use crate::report::directory::{PLAN, Repro, only_seed, read_repro};
+use crate::run::{Setup, invariant};
 use crate::scenario::period::Period;
 use crate::sweep::project::Project;
 use crate::sweep::{inputs, slow};
@@ -39,11 +37,10 @@ impl Kept {
             }
         };
         let directory = only_seed(if folder.as_os_str().is_empty() { Path::new(".") } else { folder })?;
-        let repro = read_full_repro(&directory)?;
+        let repro = read_repro(&directory)?;
         if repro.report.is_slow() {
             return Err(only_slow(&repro, &directory));
         }
-        let repro: Repro = repro.convert();
         if let Some(reason) = unsuitable(repro.report.outcome) {
             return Err(format!("{} with seed {} {reason}", repro.scenario, repro.seed));
         }
@@ -66,7 +63,7 @@ impl Kept {
     }
 
     /// Checks that the plan, run `again` by this build, failed as it did before.
-    pub fn confirm(&self, again: &SeedReport) -> Result<(), String> {
+    pub fn confirm(&self, again: &Report) -> Result<(), String> {
         if again.signature == self.signature() {
             return Ok(());
         }
@@ -81,7 +78,7 @@ impl Kept {
 }
 
 /// Says how to turn a slow run into a failure. Without overtime, it fails at its first missed bound.
-fn only_slow(repro: &Repro<FullReport>, directory: &Path) -> String {
+fn only_slow(repro: &Repro, directory: &Path) -> String {
     let Repro { scenario, seed, command, .. } = repro;
     let replay = recalled(command);
     let how = match replay.rsplit_once(slow::ARGUMENT) {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::outcome::Outcome;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::run::Setup;
 use crate::run::fork::Fork;
 use crate::sweep::forks::Forks;
@@ -76,38 +76,38 @@ impl Trials {
     }
 
     /// Makes one run in a fork. None: the fork has no report, so its plan needs a fresh worker.
-    pub(crate) fn forked(&self, forks: &Forks, fork: &Fork) -> Result<Option<SeedReport>, Halt> {
+    pub(crate) fn forked(&self, forks: &Forks, fork: &Fork) -> Result<Option<Report>, Halt> {
         self.may_start()?;
         let forked = forks.run(fork, &self.stop);
         match &forked {
             Ok(report) => self.count(report),
             Err(lost) => self.state().cpu_ms += lost.cpu_ms,
         }
-        Ok(forked.ok().map(SeedReport::from))
+        Ok(forked.ok())
     }
 
     /// Makes one run.
-    pub(crate) fn run_one(&self, setup: Setup) -> Result<SeedReport, Halt> {
+    pub(crate) fn run_one(&self, setup: Setup) -> Result<Report, Halt> {
         self.run(setup, None, &Keep::default())
     }
 
     /// Makes one run and writes its events to the file `events`.
-    pub(crate) fn run_recorded(&self, setup: Setup, events: &Path) -> Result<SeedReport, Halt> {
+    pub(crate) fn run_recorded(&self, setup: Setup, events: &Path) -> Result<Report, Halt> {
         self.run(setup, None, &Keep { events: Some(events), log: None })
     }
 
     /// Makes one run and writes the log lines that pass `filter` to the file `log`.
-    pub(crate) fn run_logged(&self, setup: Setup, filter: &str, log: &Path) -> Result<SeedReport, Halt> {
+    pub(crate) fn run_logged(&self, setup: Setup, filter: &str, log: &Path) -> Result<Report, Halt> {
         self.run(setup, Some(filter.to_string()), &Keep { events: None, log: Some(log) })
     }
 
     /// Makes all runs. The reports are in the order of `setups`.
-    pub(crate) fn run_all(&self, setups: Vec<Setup>) -> Result<Vec<SeedReport>, Halt> {
+    pub(crate) fn run_all(&self, setups: Vec<Setup>) -> Result<Vec<Report>, Halt> {
         self.run_some(setups).into_iter().collect()
     }
 
     /// As [`Trials::all`], but a halt keeps the reports of the runs that were made.
-    pub(crate) fn run_some(&self, setups: Vec<Setup>) -> Vec<Result<SeedReport, Halt>> {
+    pub(crate) fn run_some(&self, setups: Vec<Setup>) -> Vec<Result<Report, Halt>> {
         let mut reports = BTreeMap::new();
         let work = |(at, setup)| (at, self.run_one(setup));
         pool::each(self.jobs, setups.into_iter().enumerate(), work, |(at, report)| drop(reports.insert(at, report)));
@@ -165,12 +165,12 @@ impl Trials {
         Ok(())
     }
 
-    fn run(&self, setup: Setup, trace: Option<String>, keep: &Keep<'_>) -> Result<SeedReport, Halt> {
+    fn run(&self, setup: Setup, trace: Option<String>, keep: &Keep<'_>) -> Result<Report, Halt> {
         self.may_start()?;
         let wall_ms = u64::try_from(self.workers.wall.as_millis()).unwrap_or(u64::MAX);
         let (work, record) = (Work::Run(Box::new(setup)), keep.events.is_some());
         let job = Job { work, memory_mb: self.memory_mb, wall_ms, record, trace };
-        let report = SeedReport::from(self.workers.run_job(&job, &Default::default(), keep, &self.stop));
+        let report = self.workers.run(&job, &Default::default(), keep, &self.stop);
         if report.outcome == Outcome::Interrupted {
             return Err(Halt::Interrupted);
         }
@@ -181,7 +181,7 @@ impl Trials {
         Ok(report)
     }
 
-    fn count(&self, report: &SeedReport) {
+    fn count(&self, report: &Report) {
         let mut state = self.state();
         state.runs += 1;
         state.cpu_ms += report.cpu_ms;

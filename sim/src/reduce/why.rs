@@ -23,7 +23,7 @@ use super::Kept;
 use super::trials::{Halt, Trials};
 use crate::outcome::Outcome;
 use crate::outcome::injected::{InjectedFault, Source};
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::{At, Branch, Mute, Plan};
 use crate::report::directory::{EVENTS, write};
 use crate::report::timeline;
@@ -59,7 +59,7 @@ pub struct Effort {
 ///
 /// If it does not fail as before, up to [`SCHEDULES`] other schedules are tried. Returns the plan that failed, or else the kept
 /// one, with its report.
-pub(crate) fn run_again(kept: &Kept, trials: &Trials, events: &Path) -> Result<(Plan, SeedReport), Halt> {
+pub(crate) fn run_again(kept: &Kept, trials: &Trials, events: &Path) -> Result<(Plan, Report), Halt> {
     trials.status("repeating the failure");
     let report = record(kept, trials, &kept.plan, events)?;
     if report.signature == kept.signature() {
@@ -77,7 +77,7 @@ pub(crate) fn run_again(kept: &Kept, trials: &Trials, events: &Path) -> Result<(
     }
 }
 
-fn record(kept: &Kept, trials: &Trials, plan: &Plan, events: &Path) -> Result<SeedReport, Halt> {
+fn record(kept: &Kept, trials: &Trials, plan: &Plan, events: &Path) -> Result<Report, Halt> {
     let mut report = trials.run_recorded(kept.setup(plan.clone(), None), events)?;
     // A worker that aborts reports no faults. A run that stops just before its last event does.
     if report.outcome == Outcome::Panic && report.fingerprint.is_empty() {
@@ -195,7 +195,7 @@ impl<'a> Failed<'a> {
         })
     }
 
-    fn fresh(&self, fork: &Fork, is_cut_short: bool) -> Result<SeedReport, Halt> {
+    fn fresh(&self, fork: &Fork, is_cut_short: bool) -> Result<Report, Halt> {
         self.trials.run_one(self.kept.setup(fork.plan(self.plan), self.horizon.filter(|_| is_cut_short)))
     }
 

@@ -4,7 +4,7 @@
 //! is at the top of each.
 
 use super::screen::FailureScreen;
-use super::summary::Summary;
+use super::totals::Totals;
 use crate::outcome::cause::Cause;
 use crate::outcome::line::Line;
 use crate::text::printable;
@@ -19,7 +19,7 @@ pub enum Level {
 }
 
 /// An annotation for each signature: the worst outcome first, and within an outcome the most frequent.
-pub fn of(summary: &Summary) -> Vec<String> {
+pub fn of(summary: &Totals) -> Vec<String> {
     let failures = summary.worst_first();
     failures.iter().map(|(done, count)| annotation(Level::Error, &done.file, &done.screen(*count))).collect()
 }
@@ -67,12 +67,12 @@ fn property(text: &str) -> String {
 mod tests {
     use super::*;
     use crate::outcome::Outcome;
-    use crate::outcome::report::SeedReport;
-    use crate::report::summary::Done;
+    use crate::outcome::report::Report;
+    use crate::report::totals::Done;
 
     #[test]
     fn the_worst_is_first_and_each_is_one_line_with_the_replay_command_on_top() {
-        let mut summary = Summary::default();
+        let mut summary = Totals::default();
         let outcomes =
             [Outcome::Vacuous, Outcome::Liveness, Outcome::Safety, Outcome::Panic, Outcome::Safety, Outcome::Safety];
         for (seed, outcome) in (1..).zip(outcomes) {
@@ -81,7 +81,7 @@ mod tests {
                 file: "a,b/x.toml".into(),
                 seed,
                 cell: None,
-                report: SeedReport::failed(outcome, if seed < 5 { "rare" } else { "usual: 100%" }, "two\nlines"),
+                report: Report::failed(outcome, if seed < 5 { "rare" } else { "usual: 100%" }, "two\nlines"),
                 directory: None,
                 replay: format!("sim replay x --seed {seed}"),
             });

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::outcome::victim::VictimState;
 use crate::scenario::overlap;
 
@@ -51,7 +51,7 @@ pub struct Coverage {
 }
 
 /// The features of a run that are paired, sorted.
-pub fn paired(report: &SeedReport) -> Vec<&str> {
+pub fn paired(report: &Report) -> Vec<&str> {
     let is_paired = |feature: &&str| match feature.split_once(':') {
         Some(("event", name)) => EVENTS.contains(&name),
         Some((family, _)) => FAMILIES.contains(&family),
@@ -61,14 +61,14 @@ pub fn paired(report: &SeedReport) -> Vec<&str> {
 }
 
 /// The kind of each fault that hit a node, with each state of its victims.
-pub fn hits(report: &SeedReport) -> impl Iterator<Item = (&str, &str)> {
+pub fn hits(report: &Report) -> impl Iterator<Item = (&str, &str)> {
     let faults = report.faults.iter().filter(|fault| fault.hit && fault.disrupts);
     faults.flat_map(|fault| fault.victim_states.iter().map(move |state| (fault.verb.as_str(), state.as_str())))
 }
 
 impl Coverage {
     /// Adds a run.
-    pub fn add(&mut self, report: &SeedReport) {
+    pub fn add(&mut self, report: &Report) {
         for (kind, state) in hits(report) {
             *self.faults.entry(kind.to_string()).or_default().entry(state.to_string()).or_default() += 1;
         }
@@ -195,7 +195,7 @@ mod tests {
         let mut coverage = Coverage::default();
         for features in runs {
             let features = features.iter().map(ToString::to_string).collect();
-            coverage.add(&SeedReport { features, ..SeedReport::new(Outcome::Pass) });
+            coverage.add(&Report { features, ..Report::new(Outcome::Pass) });
         }
         coverage
     }
@@ -236,7 +236,7 @@ mod tests {
         };
         let faults = vec![hit("leader", true), hit("leader", true), hit("flushing", false)];
         let mut coverage = Coverage::default();
-        coverage.add(&SeedReport { faults, ..SeedReport::new(Outcome::Pass) });
+        coverage.add(&Report { faults, ..Report::new(Outcome::Pass) });
         let lines = coverage.lines();
         assert_eq!(lines[1], "  crash: leader 2");
         assert!(lines[2].starts_with("    never: follower, meta leader") && lines[2].contains("flushing"), "{lines:?}");

@@ -5,15 +5,13 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::full::FullSummary;
 use super::program::{self, Program};
 use super::snapshot::Kind;
 use super::summary::Summary;
 use super::text::{columns, story_text};
-use super::{faults, timeline};
+use super::{faults, stored, timeline};
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::outcome::wording::plain;
 use crate::plan::Plan;
 use crate::text::{candidates, printable_line, seconds};
@@ -44,31 +42,21 @@ pub struct RunFile {
 }
 
 /// All that a sweep adds up to, for `sim merge`: `summary.json`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct SumFile {
-    /// Version of this form.
-    pub v: u32,
-    /// How long it took.
-    pub wall_ms: u64,
-    /// The sum.
-    pub summary: Summary,
-}
-
-/// The successor of [`SumFile`].
 #[derive(Serialize)]
-struct FullSumFile {
-    #[serde(flatten)]
-    base: SumFile,
-    /// The same runs with the known failures apart, if the project lists any.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    split: Option<FullSummary>,
+struct SumFile<'a> {
+    /// Version of this form.
+    v: u32,
+    /// How long it took.
+    wall_ms: u64,
+    /// The sum, with the known failures apart.
+    split: &'a Summary,
     /// What decided the exit code. It also depends on the sweep's flags.
     outcome: Outcome,
 }
 
 /// What a kept seed was: `repro.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Repro<R = SeedReport> {
+pub struct Repro {
     /// Version of this form.
     pub v: u32,
     /// Name of the scenario.
@@ -98,7 +86,7 @@ pub struct Repro<R = SeedReport> {
     /// Runs it again.
     pub command: String,
     /// What came of it.
-    pub report: R,
+    pub report: Report,
 }
 
 /// A file's fields, and the program that writes it.
@@ -113,16 +101,6 @@ struct Stamped<'a, T> {
 pub const COMPILER: &str = env!("SIM_COMPILER");
 /// The target triple of this program.
 pub const TARGET: &str = env!("SIM_TARGET");
-
-impl<R> Repro<R> {
-    /// Converts between the released report and its successor.
-    pub(crate) fn convert<T: From<R>>(self) -> Repro<T> {
-        let Repro { v, scenario, source, project, plan, seed, cell, build, commit, compiler, target, command, .. } =
-            self;
-        let report = self.report.into();
-        Repro { v, scenario, source, project, plan, seed, cell, build, commit, compiler, target, command, report }
-    }
-}
 
 impl Repro {
     /// How the program that ran the seed differs from this one, whose build is `build`. Empty if they are the same.
@@ -220,13 +198,8 @@ impl RunDirectory {
     }
 
     /// Says what the run adds up to.
-    pub fn write_sum(&self, sum: &SumFile) -> Result<(), String> {
-        write_json(&self.path.join(SUM), sum)
-    }
-
-    pub(crate) fn write_summary(&self, summary: &FullSummary, wall_ms: u64) -> Result<(), String> {
-        let base = SumFile { v: 1, wall_ms, summary: summary.all() };
-        write_json(&self.path.join(SUM), &FullSumFile { base, split: Some(summary.clone()), outcome: summary.worst() })
+    pub(crate) fn write_summary(&self, summary: &Summary, wall_ms: u64) -> Result<(), String> {
+        write_json(&self.path.join(SUM), &SumFile { v: 1, wall_ms, split: summary, outcome: summary.worst() })
     }
 
     /// Where a seed's files go, if any are kept.
@@ -258,22 +231,10 @@ pub fn read_run(directory: &Path) -> Option<RunFile> {
     serde_json::from_str(&fs::read_to_string(directory.join(RUN)).ok()?).ok()
 }
 
-/// What the sweep in `directory` adds up to.
-pub fn read_sum(directory: &Path) -> Result<SumFile, String> {
-    read_sum_as(directory)
-}
-
 /// The summary of the sweep in `directory`, and its real time in milliseconds.
-pub(crate) fn read_summary(directory: &Path) -> Result<(FullSummary, u64), String> {
-    // `flatten` cannot read a map whose keys are numbers.
-    #[derive(Deserialize)]
-    struct Flat {
-        wall_ms: u64,
-        summary: Summary,
-        split: Option<FullSummary>,
-    }
-    let Flat { wall_ms, summary, split } = read_sum_as(directory)?;
-    Ok((split.unwrap_or_else(|| summary.into()), wall_ms))
+pub(crate) fn read_summary(directory: &Path) -> Result<(Summary, u64), String> {
+    let file: stored::Sum = read_json(&directory.join(SUM))?;
+    file.upgraded().ok_or_else(|| format!("{}: missing field `split`", directory.join(SUM).display()))
 }
 
 /// The outcome of the sweep in `directory`. None if the sweep was killed, or if an earlier release ran it.
@@ -282,19 +243,18 @@ pub(crate) fn read_outcome(directory: &Path) -> Option<Outcome> {
     struct Verdict {
         outcome: Outcome,
     }
-    read_sum_as(directory).ok().map(|verdict: Verdict| verdict.outcome)
+    read_json(&directory.join(SUM)).ok().map(|verdict: Verdict| verdict.outcome)
 }
 
-fn read_sum_as<T: serde::de::DeserializeOwned>(directory: &Path) -> Result<T, String> {
-    let path = directory.join(SUM);
-    let text = fs::read_to_string(&path).map_err(|err| format!("{} cannot be read: {err}", path.display()))?;
+fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, String> {
+    let text = fs::read_to_string(path).map_err(|err| format!("{} cannot be read: {err}", path.display()))?;
     serde_json::from_str(&text).map_err(|err| format!("{}: {err}", path.display()))
 }
 
 /// A heading, and a line for each page that has waited for a rule. Empty if none has.
-fn holds(report: &FullReport) -> String {
+fn holds(report: &Report) -> String {
     let mut text = String::new();
-    for held in report.observed.chronicle.iter().flat_map(|chronicle| &chronicle.holds) {
+    for held in report.chronicle.iter().flat_map(|chronicle| &chronicle.holds) {
         let [from, lasted] = [held.from_us, held.until_us.saturating_sub(held.from_us)].map(|us| seconds(us / 1000));
         text += &format!("{from}  n{}: {}, for {lasted}\n", held.node, printable_line(&held.what));
     }
@@ -302,7 +262,7 @@ fn holds(report: &FullReport) -> String {
 }
 
 /// Writes what is known of a seed into its directory, and the pictures; events and log are there already.
-pub(crate) fn write_seed_files(directory: &Path, repro: &Repro<FullReport>, plan: &Plan) -> Result<(), String> {
+pub(crate) fn write_seed(directory: &Path, repro: &Repro, plan: &Plan) -> Result<(), String> {
     let around = repro.report.failure.as_ref().map(|failure| failure.around.as_slice()).unwrap_or_default();
     let faults = faults::lines(&repro.report, usize::MAX).join("\n");
     let events = columns(around, usize::MAX).join("\n");
@@ -311,22 +271,17 @@ pub(crate) fn write_seed_files(directory: &Path, repro: &Repro<FullReport>, plan
     write(&directory.join(PLAN), &plan.to_toml()?)?;
     write(&directory.join(STORY), &story)?;
     for kind in Kind::ALL.into_iter().filter(|kind| *kind != Kind::Fill || !repro.report.fills.is_empty()) {
-        write(&directory.join(kind.kept_as()), &kind.text_of(&repro.report))?;
+        write(&directory.join(kind.kept_as()), &kind.text(&repro.report))?;
     }
-    timeline::draw(directory, &repro.clone().convert())?;
+    timeline::draw(directory, repro)?;
     write_json(&directory.join(REPRO), &Stamped { seedbed: Program::this(), file: repro })
 }
 
 /// Reads what is known of the seed in `directory`.
 pub fn read_repro(directory: &Path) -> Result<Repro, String> {
-    read_full_repro(directory).map(Repro::convert)
-}
-
-/// As [`read_repro`], with the whole report.
-pub(crate) fn read_full_repro(directory: &Path) -> Result<Repro<FullReport>, String> {
-    let path = directory.join(REPRO);
-    let text = fs::read_to_string(&path).map_err(|err| format!("{} cannot be read: {err}", path.display()))?;
-    serde_json::from_str(&text).map_err(|err| format!("{}: {err}", path.display()))
+    let mut repro: Repro = read_json(&directory.join(REPRO))?;
+    stored::upgrade_kept(&mut repro.report, &directory.join(EVENTS));
+    Ok(repro)
 }
 
 /// The directories of kept seeds at `path`: itself, or those in it, sorted.

@@ -7,14 +7,14 @@ use engine::types::NodeId;
 use super::events::clipped;
 use crate::oracle::evidence::list;
 use crate::outcome::injected::InjectedFault;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::text::{seconds, with_region_names};
 
 const WIDTH: usize = 146;
 
 /// A line that counts the injected faults, then a line for each. Where `room` is too short for all, the first line counts each
 /// kind, and the faults just before the failure or the stall are listed.
-pub fn lines(report: &SeedReport, room: usize) -> Vec<String> {
+pub fn lines(report: &Report, room: usize) -> Vec<String> {
     let injected: Vec<&InjectedFault> = report.faults.iter().filter(|fault| fault.hit).collect();
     if injected.is_empty() {
         return vec![without_a_list(report)];
@@ -75,7 +75,7 @@ fn replace_words(text: &str, words: &str, with: &str) -> String {
 }
 
 /// An older program kept only the effects of faults, and a worker that was killed leaves nothing.
-fn without_a_list(report: &SeedReport) -> String {
+fn without_a_list(report: &Report) -> String {
     let effects: Vec<_> = report.effects.iter().filter(|(_, count)| **count > 0).collect();
     match (report.faults.len(), report.events) {
         (0, 0) => "unknown: the run left no report; plan.toml has the planned ones".to_string(),
@@ -139,10 +139,10 @@ pub(super) mod tests {
 
     #[test]
     fn of_many_faults_all_are_counted_and_those_at_the_stall_are_listed() {
-        let mut report = SeedReport::failed(Outcome::Liveness, "", "");
+        let mut report = Report::failed(Outcome::Liveness, "", "");
         report.faults = (0..20).map(|at| fault(at * 1000, ["crash", "power_loss"][at as usize % 2], "x")).collect();
         let times =
-            |report: &SeedReport| lines(report, 3)[1..].iter().map(|line| line[..8].to_string()).collect::<Vec<_>>();
+            |report: &Report| lines(report, 3)[1..].iter().map(|line| line[..8].to_string()).collect::<Vec<_>>();
         assert!(lines(&report, 3)[0].starts_with("20 injected (10 crash, 10 power loss); the last 2 "));
         assert_eq!(times(&report), ["18.000 s", "19.000 s"]);
         report.failure.as_mut().unwrap().stall = Some(Stall { since_ms: 9_500, ..Stall::default() });
@@ -152,7 +152,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_report_without_a_list_does_not_claim_that_nothing_was_injected() {
-        let mut report = SeedReport::new(Outcome::Panic);
+        let mut report = Report::new(Outcome::Panic);
         assert!(lines(&report, 5)[0].starts_with("unknown"));
         report.events = 9;
         assert_eq!(lines(&report, 5), ["none injected"]);

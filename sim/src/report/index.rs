@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::directory::RunFile;
 use super::faults;
-use super::full::FullSummary;
-use super::summary::Done;
+use super::summary::Summary;
 use super::timeline::{TIMELINE, in_a_page};
+use super::totals::Done;
 
 /// The page of a run directory.
 pub const INDEX: &str = "index.html";
@@ -25,11 +25,11 @@ const FAULT_LINES: usize = 8;
 type Timelines = BTreeMap<String, BTreeMap<String, PathBuf>>;
 
 /// Writes the page of a sweep to `page`. Its files are in the run directories `parts`.
-pub(crate) fn write_index(
+pub(crate) fn write_page(
     page: &Path,
     parts: &[&Path],
     run: &RunFile,
-    summary: &FullSummary,
+    summary: &Summary,
     wall_ms: u64,
 ) -> Result<(), String> {
     let data = data(run, summary, wall_ms, &timelines(page, parts));
@@ -54,7 +54,7 @@ fn timelines(page: &Path, parts: &[&Path]) -> Timelines {
     found
 }
 
-fn data(run: &RunFile, full: &FullSummary, wall_ms: u64, timelines: &Timelines) -> Value {
+fn data(run: &RunFile, full: &Summary, wall_ms: u64, timelines: &Timelines) -> Value {
     let summary = full.all();
     let failure = |(done, count): &(Done, u64)| {
         let report = &done.report;
@@ -76,8 +76,8 @@ fn data(run: &RunFile, full: &FullSummary, wall_ms: u64, timelines: &Timelines) 
             "replay": done.replay,
         })
     };
-    let scenario = |(name, of): (&String, &super::summary::OfScenario)| json!({ "name": name, "outcomes": of.outcomes, "cpu_ms": of.cpu_ms });
-    let exemption = |((scenario, oracle), exemption): (&(String, String), &super::summary::Exemption)| {
+    let scenario = |(name, of): (&String, &super::totals::OfScenario)| json!({ "name": name, "outcomes": of.outcomes, "cpu_ms": of.cpu_ms });
+    let exemption = |((scenario, oracle), exemption): (&(String, String), &super::totals::Exemption)| {
         let needed = json!([exemption.needed, exemption.seeds]);
         json!({ "scenario": scenario, "oracle": oracle, "reason": exemption.reason, "needed": needed })
     };
@@ -97,14 +97,14 @@ fn data(run: &RunFile, full: &FullSummary, wall_ms: u64, timelines: &Timelines) 
         "virtual_ms": summary.virtual_ms,
         "rows": summary.rows,
         "peak_memory_kb": summary.peak_memory_kb,
-        "failures": full.base.worst_first().into_iter().map(failure).collect::<Vec<_>>(),
+        "failures": full.totals.worst_first().into_iter().map(failure).collect::<Vec<_>>(),
         "headline": full.headline(),
         "known": full.met().map(|(entry, first)| (entry, failure(first))).collect::<Vec<_>>(),
         "expiries": full.stale_entries(),
         "findings": full.findings(),
         "skips": full.shares(),
         "checks": full.ledger.lines(),
-        "unlisted": full.base.unlisted,
+        "unlisted": full.totals.unlisted,
         "scenarios": summary.scenarios.iter().map(scenario).collect::<Vec<_>>(),
         "exemptions": summary.exemptions.iter().map(exemption).collect::<Vec<_>>(),
         "cells": summary.cells,
@@ -121,8 +121,8 @@ fn data(run: &RunFile, full: &FullSummary, wall_ms: u64, timelines: &Timelines) 
 mod tests {
     use super::*;
     use crate::outcome::Outcome;
-    use crate::outcome::report::SeedReport;
-    use crate::report::summary::Summary;
+    use crate::outcome::report::Report;
+    use crate::report::totals::Totals;
 
     fn run() -> RunFile {
         RunFile {
@@ -141,7 +141,7 @@ mod tests {
             file: "x.toml".into(),
             seed,
             cell: None,
-            report: SeedReport::failed(outcome, signature, format!("{signature}</script>")),
+            report: Report::failed(outcome, signature, format!("{signature}</script>")),
             directory: None,
             replay: format!("cargo sim replay x --seed {seed}"),
         }
@@ -154,7 +154,7 @@ mod tests {
         fs::create_dir(&kept).unwrap();
         fs::write(kept.join(TIMELINE), "").unwrap();
         fs::create_dir(directory.path().join("scenario_3@4")).unwrap();
-        let mut summary = Summary::default();
+        let mut summary = Totals::default();
         summary.add(done(2, Outcome::Pass, ""));
         summary.add(done(3, Outcome::Safety, "clients: lost"));
         let page = directory.path().join(INDEX);
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn the_worst_failure_is_first_however_rare_it_is() {
-        let mut summary = Summary::default();
+        let mut summary = Totals::default();
         for (outcome, signature, seeds) in [
             (Outcome::Vacuous, "a", 9),
             (Outcome::Snapshot, "b", 2),
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn ten_thousand_seeds_make_a_small_page() {
         let directory = tempfile::tempdir().unwrap();
-        let mut summary = Summary::default();
+        let mut summary = Totals::default();
         for seed in 0..10_000 {
             let outcome = if seed % 10 == 0 { Outcome::Panic } else { Outcome::Pass };
             summary.add(done(seed, outcome, &format!("panic {}", seed % 1_000)));

@@ -4,10 +4,10 @@
 use std::fmt::Write;
 
 use super::directory::RunFile;
-use super::full::FullSummary;
 use super::policy::Finding;
-use super::summary::{Done, OfScenario, Summary};
+use super::summary::Summary;
 use super::text::{counted, outcomes};
+use super::totals::{Done, OfScenario, Totals};
 use crate::outcome::Outcome;
 
 /// Failure screens that one scenario shows; of further kinds of failure there is the command.
@@ -28,7 +28,7 @@ enum Said {
 }
 
 /// The report. Its times are those of processors: seeds run side by side.
-pub(crate) fn junit_xml(full: &FullSummary, run: &RunFile) -> String {
+pub(crate) fn xml(full: &Summary, run: &RunFile) -> String {
     let (summary, decisive) = (full.all(), full.decisive());
     let (findings, known) = (full.findings(), full.known_findings());
     let unused = full.denied_files();
@@ -96,7 +96,7 @@ pub(crate) fn junit_xml(full: &FullSummary, run: &RunFile) -> String {
     xml + "  </testsuite>\n</testsuites>\n"
 }
 
-fn said(name: &str, summary: &Summary, findings: &[Finding], known: &[Finding]) -> Said {
+fn said(name: &str, summary: &Totals, findings: &[Finding], known: &[Finding]) -> Said {
     let one: &OfScenario = &summary.scenarios.get(name).cloned().unwrap_or_default();
     let findings: Vec<&Finding> = findings.iter().chain(known).filter(|finding| finding.scenario == name).collect();
     let notes: String = findings.iter().map(|finding| finding.line() + "\n").collect();
@@ -154,11 +154,11 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::summary::tests::done;
+    use crate::report::totals::tests::done;
 
     #[test]
     fn a_scenario_is_a_test_case_and_what_is_in_it_cannot_break_the_report() {
-        let mut summary = Summary::default();
+        let mut summary = Totals::default();
         summary.scenarios.insert("idle".into(), OfScenario::default());
         summary.add(done(2, Outcome::Pass, ""));
         let mut failed = done(3, Outcome::Safety, "raft: a<b && \"c\"\u{1b}");

@@ -10,7 +10,7 @@ use toml::Spanned;
 use toml::value::Datetime;
 
 use crate::outcome::cause::Cause;
-use crate::outcome::full::{FailedCheck, FullReport};
+use crate::outcome::report::{FailedCheck, Report};
 use crate::text::near;
 
 /// The list's file, beside `scenarios/`.
@@ -68,12 +68,12 @@ impl Entry {
 }
 
 /// Each failure of a run, with the index of its entry. An entry covers at most one of them.
-pub(crate) fn assign(entries: &[Entry], scenario: &str, report: &FullReport) -> Vec<(FailedCheck, Option<usize>)> {
+pub(crate) fn assign(entries: &[Entry], scenario: &str, report: &Report) -> Vec<(FailedCheck, Option<usize>)> {
     let mut free = Vec::from_iter(0..entries.len());
     free.sort_by_key(|at| (entries[*at].statement.is_none(), entries[*at].scenario.is_none()));
     let with_entry = |failed: FailedCheck| {
         // An entry may have been written for the failure's later effect.
-        let later = report.observed.later_signature.clone().map(|signature| FailedCheck { signature, statement: None });
+        let later = report.later_signature.clone().map(|signature| FailedCheck { signature, statement: None });
         let found = free
             .iter()
             .position(|at| [&failed].into_iter().chain(&later).any(|one| entries[*at].matches(scenario, one)));
@@ -83,7 +83,7 @@ pub(crate) fn assign(entries: &[Entry], scenario: &str, report: &FullReport) -> 
 }
 
 /// Whether each failure of a run has an entry.
-pub(crate) fn cover(entries: &[Entry], scenario: &str, report: &FullReport) -> bool {
+pub(crate) fn cover(entries: &[Entry], scenario: &str, report: &Report) -> bool {
     assign(entries, scenario, report).iter().all(|(_, entry)| entry.is_some())
 }
 

@@ -25,7 +25,7 @@ const NOTABLE: &[Skip] = &[
 ];
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Ledger(#[serde(with = "super::summary::pairs")] BTreeMap<Key, Totals>);
+pub(crate) struct Ledger(#[serde(with = "super::totals::pairs")] BTreeMap<Key, Sum>);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Key {
@@ -36,7 +36,7 @@ pub(crate) struct Key {
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Totals {
+struct Sum {
     sum: Entry,
     /// The runs that had the demand.
     runs: u64,
@@ -92,7 +92,7 @@ impl Ledger {
             }
             let key = Key { scenario: scenario.map(String::from), cell: scenario.and(cell).map(String::from), demand };
             let runs_skipped = sum.skipped.keys().map(|skip| (*skip, 1)).collect();
-            self.0.entry(key).or_default().merge(Totals { sum, runs: 1, runs_skipped });
+            self.0.entry(key).or_default().merge(Sum { sum, runs: 1, runs_skipped });
         }
     }
 
@@ -103,7 +103,7 @@ impl Ledger {
 
     pub fn zeros(&self) -> Vec<Zero<'_>> {
         let mut zeros: Vec<Zero<'_>> = Vec::new();
-        for (key, Totals { sum, runs, .. }) in &self.0 {
+        for (key, Sum { sum, runs, .. }) in &self.0 {
             let Some(scenario) = &key.scenario else { continue };
             let why = match () {
                 () if sum.need == Need::Optional || !sum.is_zero() => continue,
@@ -202,7 +202,7 @@ impl Ledger {
 
     /// An object for each demand.
     pub fn json(&self) -> Value {
-        let object = |(Key { scenario, cell, demand }, totals): (&Key, &Totals)| {
+        let object = |(Key { scenario, cell, demand }, totals): (&Key, &Sum)| {
             let sum = totals.entry();
             let shortfall = sum.effects.shown().find(|effect| effect.falls_short());
             let remark = sum.remark.clone().or(shortfall.map(Effect::to_string));
@@ -226,8 +226,8 @@ impl Key {
     }
 }
 
-impl Totals {
-    fn merge(&mut self, other: Totals) {
+impl Sum {
+    fn merge(&mut self, other: Sum) {
         add(&mut self.sum, &other.sum);
         self.runs += other.runs;
         other.runs_skipped.into_iter().for_each(|(skip, runs)| *self.runs_skipped.entry(skip).or_default() += runs);
@@ -263,7 +263,7 @@ fn is_notable(kind: Kind, sum: &Entry, is_varied: bool) -> bool {
         || sum.skipped.keys().any(can_be_ended)
 }
 
-fn line((key, totals): (&Key, &Totals)) -> String {
+fn line((key, totals): (&Key, &Sum)) -> String {
     let share = match (key.demand.kind, totals.sum.share()) {
         (Kind::Oracle, Some((percent, _))) => format!(" ({percent} % checked)"),
         _ => String::new(),

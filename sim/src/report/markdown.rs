@@ -4,7 +4,7 @@
 use std::fmt::Write;
 
 use super::directory::RunFile;
-use super::full::FullSummary;
+use super::summary::Summary;
 use crate::outcome::Outcome;
 use crate::text::seconds;
 
@@ -17,8 +17,8 @@ const ROOM: usize = 512 << 10;
 const LIST_LINES: usize = 9;
 
 /// The page of a sweep that took `wall_ms`.
-pub(crate) fn summary_page(full: &FullSummary, run: &RunFile, wall_ms: u64) -> String {
-    let (summary, all) = (&full.base, full.all());
+pub(crate) fn page(full: &Summary, run: &RunFile, wall_ms: u64) -> String {
+    let (summary, all) = (&full.totals, full.all());
     let headline = full.headline().map(|headline| headline + ". ").unwrap_or_default();
     let mut page = format!("### {headline}{}: {}\n\n", all.extent(), full.verdict(run.interrupted));
     let (command, build) = (code(&run.command), code(&run.build));
@@ -57,10 +57,10 @@ pub(crate) fn summary_page(full: &FullSummary, run: &RunFile, wall_ms: u64) -> S
 }
 
 /// The errors come first.
-fn errors_and_warnings(full: &FullSummary) -> Vec<String> {
-    let mut errors = Vec::from_iter(full.base.gaps.iter().map(|gap| format!("missing: {gap}")));
-    if full.base.unlisted > 0 {
-        errors.push(format!("{} failures with other signatures are not listed", full.base.unlisted));
+fn errors_and_warnings(full: &Summary) -> Vec<String> {
+    let mut errors = Vec::from_iter(full.totals.gaps.iter().map(|gap| format!("missing: {gap}")));
+    if full.totals.unlisted > 0 {
+        errors.push(format!("{} failures with other signatures are not listed", full.totals.unlisted));
     }
     let mut warnings = full.stale_entries();
     for finding in [full.findings(), full.known_findings()].concat() {
@@ -113,8 +113,8 @@ fn html(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::summary::Summary;
-    use crate::report::summary::tests::done;
+    use crate::report::totals::Totals;
+    use crate::report::totals::tests::done;
 
     fn run() -> RunFile {
         let (command, build, commit) = ("cargo sim run a_b".to_string(), "b".to_string(), "c".to_string());
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn failures_are_rows_that_nothing_in_them_breaks() {
-        let mut summary = Summary::default();
+        let mut summary = Totals::default();
         summary.add(done(1, Outcome::Pass, ""));
         summary.add(done(2, Outcome::Panic, "panic: a | b\n<c>"));
         summary.add(done(3, Outcome::Safety, "raft: `two`"));
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_page_is_never_longer_than_github_takes() {
-        let mut summary = Summary::default();
+        let mut summary = Totals::default();
         for seed in 0..1000 {
             let mut done = done(seed, Outcome::Safety, &format!("raft: {}", "x".repeat(500 + seed as usize)));
             let failure = done.report.failure.get_or_insert_default();

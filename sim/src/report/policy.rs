@@ -6,9 +6,8 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::summary::OfScenario;
-use crate::outcome::Outcome;
-use crate::outcome::help;
+use super::totals::OfScenario;
+use crate::outcome::{Outcome, help};
 use crate::text::{counted, in_repository};
 
 /// A scenario that is vacuous at every seed fails from this many seeds on.
@@ -133,14 +132,14 @@ impl Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::summary::Summary;
-    use crate::report::summary::tests::done;
+    use crate::report::totals::Totals;
+    use crate::report::totals::tests::done;
 
     const ALLOW: Policy = Policy { allow_vacuous: true, deny_unreviewed: false };
 
     /// A sweep over `seeds`, of which 1 is pinned.
-    fn sweep(seeds: std::ops::RangeInclusive<u64>, vacuous: &[u64]) -> Summary {
-        let mut summary = Summary::default();
+    fn sweep(seeds: std::ops::RangeInclusive<u64>, vacuous: &[u64]) -> Totals {
+        let mut summary = Totals::default();
         summary.scenarios.insert("x".into(), OfScenario { pinned: vec![1], ..OfScenario::default() });
         for seed in seeds {
             summary.add(done(
@@ -169,7 +168,7 @@ mod tests {
 
     #[test]
     fn a_merge_applies_its_own_policy_to_the_totals() {
-        let mut merged = Summary::default();
+        let mut merged = Totals::default();
         for part in [sweep(2..=4, &[2, 3, 4]), sweep(5..=6, &[5, 6])] {
             assert_eq!(part.worst(), Outcome::Pass);
             merged.merge(serde_json::from_str(&serde_json::to_string(&part).unwrap()).unwrap());

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::summary::Done;
-use crate::outcome::full::FullReport;
-use crate::outcome::observed::Resumed;
+use super::totals::Done;
+use crate::outcome::resumed::Resumed;
 use crate::text::{by_numbers, counted, seconds};
 
 /// By fill and fault, by round, and by whether the fill resumed or went on.
@@ -28,10 +27,10 @@ struct Range(Option<(u64, u64)>);
 
 impl Resumes {
     /// Adds a run. `cause` describes the interruptions that no `progress` rule injected.
-    pub(crate) fn add(&mut self, done: &Done<FullReport>, cause: &str) {
+    pub(crate) fn add(&mut self, done: &Done, cause: &str) {
         let cell = done.cell.as_ref().map(|cell| format!(" ({cell})")).unwrap_or_default();
         let mut of_run = BTreeSet::new();
-        for resumed in &done.report.observed.resumes {
+        for resumed in &done.report.resumes {
             let subject = resumed.subject_by_line(cause);
             let key = (format!("{}{cell}: {subject}", done.scenario), resumed.round, resumed.verb());
             let ranges = self.0.entry(key.clone()).or_default();

@@ -4,7 +4,7 @@ use super::events::{columns, shown};
 use super::faults;
 use super::timeline::TIMELINE;
 use crate::outcome::Outcome;
-use crate::outcome::report::{DRAWN, Failure, SeedReport, Stall};
+use crate::outcome::report::{DRAWN, Failure, Report, Stall};
 use crate::run::invariant;
 use crate::text::{command, printable, seconds};
 
@@ -31,7 +31,7 @@ pub struct FailureScreen<'a> {
     /// The cell of the scenario's matrix, if it has one.
     pub cell: Option<&'a str>,
     /// What is known.
-    pub report: &'a SeedReport,
+    pub report: &'a Report,
     /// Where its files are.
     pub directory: Option<&'a str>,
     /// The command that runs it again.
@@ -124,7 +124,7 @@ impl FailureScreen<'_> {
 }
 
 /// The drawn settings, as many in a line as fit.
-fn drawn(report: &SeedReport) -> Vec<String> {
+fn drawn(report: &Report) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for decision in &report.decisions {
         let Some(name) = decision.name.strip_prefix(DRAWN) else { continue };
@@ -199,7 +199,7 @@ mod tests {
     use crate::outcome::report::StoryLine;
     use crate::report::faults::tests::fault;
 
-    fn lines(report: &SeedReport) -> Vec<String> {
+    fn lines(report: &Report) -> Vec<String> {
         let (directory, replay) = (Some("target/my runs/x@5"), "cargo sim replay x --seed 5");
         FailureScreen { scenario: "x", seed: 5, cell: Some("a"), report, directory, replay, alike: 3 }.lines()
     }
@@ -220,7 +220,7 @@ mod tests {
                 since_ms: 12_000,
                 last_progress: "word ".repeat(waits as usize),
             };
-            let mut report = SeedReport::failed(Outcome::Safety, "clients: a row is gone", "");
+            let mut report = Report::failed(Outcome::Safety, "clients: a row is gone", "");
             report.faults = (0..faults).map(|at| fault(at, "crash", &format!("crash number {at}"))).collect();
             let decision = |name| crate::draw::Decision { name, value: "1".into() };
             report.decisions = numbered(DRAWN, what).into_iter().map(decision).collect();
@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     fn control_characters_do_not_reach_the_screen() {
-        let mut report = SeedReport::failed(Outcome::Safety, "a\u{1b}[2J", "b\u{7}");
+        let mut report = Report::failed(Outcome::Safety, "a\u{1b}[2J", "b\u{7}");
         report.failure.as_mut().unwrap().evidence = vec!["c\r\nd".into()];
         assert!(lines(&report).iter().all(|line| !line.contains(char::is_control)), "{:?}", lines(&report));
     }

@@ -8,9 +8,8 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::policy::Finding;
-use super::summary::Done;
+use super::totals::Done;
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
 use crate::outcome::overrun::Overrun;
 use crate::text::counted;
 
@@ -48,12 +47,12 @@ impl Runs {
         self.runs == 0
     }
 
-    pub fn add(&mut self, done: &Done<FullReport>) {
+    pub fn add(&mut self, done: &Done) {
         let listed = Listed {
             scenario: done.scenario.clone(),
             file: done.file.clone(),
             seed: done.seed,
-            overruns: done.report.observed.overruns.clone(),
+            overruns: done.report.overruns.clone(),
             run_dir: done.directory.clone(),
             replay: done.replay.clone(),
         };
@@ -123,14 +122,14 @@ fn slow_runs_max(all: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::summary::tests::done;
+    use crate::report::totals::tests::done;
 
     /// A run for each figure, whose bound is 100.
     fn runs(figures: impl IntoIterator<Item = u64>) -> Runs {
         let mut runs = Runs::default();
         for figure in figures {
-            let mut done: Done<FullReport> = done(figure, Outcome::Pass, "").convert();
-            done.report.observed.overruns.push(Overrun::of_work("the work", figure, 100, 1));
+            let mut done: Done = done(figure, Outcome::Pass, "");
+            done.report.overruns.push(Overrun::of_work("the work", figure, 100, 1));
             runs.add(&done);
         }
         runs

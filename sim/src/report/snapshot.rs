@@ -22,7 +22,7 @@ use super::text::{RESULT_ROWS, result_text, story_text, tables};
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::account::{self, Demand};
-use crate::outcome::full::FullReport;
+use crate::outcome::report::Report;
 use crate::scenario::Scenario;
 use crate::scenario::folders::{SCENARIOS, is_flat};
 use crate::scenario::trigger::Trigger;
@@ -77,10 +77,10 @@ impl Kind {
     pub const ALL: [Kind; 3] = [Kind::Fill, Kind::Result, Kind::Story];
 
     /// A run's text of this kind.
-    pub(crate) fn text_of(self, report: &FullReport) -> String {
+    pub(crate) fn text(self, report: &Report) -> String {
         match self {
             Kind::Fill => story_text(&report.fills),
-            Kind::Result => tables(report.observed.quoted_result.as_ref().unwrap_or(&report.result), RESULT_ROWS),
+            Kind::Result => tables(report.quoted_result.as_ref().unwrap_or(&report.result), RESULT_ROWS),
             Kind::Story => story_text(&report.story),
         }
     }
@@ -95,17 +95,16 @@ impl Kind {
     }
 
     /// The run's text as an earlier release would have written it into the `reviewed` file, if one could have.
-    pub(crate) fn former_text(self, report: &FullReport, reviewed: &Stored) -> Option<String> {
-        let observed = &report.observed;
+    pub(crate) fn former_text(self, report: &Report, reviewed: &Stored) -> Option<String> {
         match self {
             Kind::Fill if reviewed.has_format(FORMAT) => {
-                let texts = [&observed.bounded_fills, &observed.previous_fills, &observed.earlier_fills];
-                let current = [Some(&report.fills), observed.bounded_fills.as_ref()].into_iter().flatten();
+                let texts = [&report.bounded_fills, &report.previous_fills, &report.earlier_fills];
+                let current = [Some(&report.fills), report.bounded_fills.as_ref()].into_iter().flatten();
                 let reworded = current.filter_map(|lines| without_possible_resumes(lines, &reviewed.text));
                 let texts = texts.into_iter().flatten().cloned().chain(reworded);
                 texts.map(|it| story_text(&it)).find(|text| is_same(&reviewed.text, text))
             }
-            Kind::Fill => observed.former_fills.as_deref().map(story_text),
+            Kind::Fill => report.former_fills.as_deref().map(story_text),
             Kind::Result if reviewed.has_format(RESULT_FORMAT) => None,
             Kind::Result => {
                 // A file without a format may have the text of format 1 or 2.
@@ -113,7 +112,7 @@ impl Kind {
                 if !reviewed.has_format(FORMAT) && is_same(&reviewed.text, &unquoted) {
                     return Some(unquoted);
                 }
-                let mut result = observed.quoted_result.as_ref().unwrap_or(&report.result).clone();
+                let mut result = report.quoted_result.as_ref().unwrap_or(&report.result).clone();
                 result.iter_mut().for_each(|one| one.rows.sort());
                 Some(result_text(&result))
             }
@@ -138,7 +137,7 @@ impl Kind {
 
     /// The reviewed file in or below `snapshots`. None if the seed cannot have a snapshot of this kind.
     ///
-    /// Only a run shows whether it has a fill snapshot: see [`of_run`].
+    /// Only a run shows whether it has a fill snapshot: see [`to_compare`].
     pub(crate) fn path(self, snapshots: &Path, scenario: &Scenario, seed: u64) -> Option<PathBuf> {
         let must_pass = scenario.expect.outcome == Outcome::Pass;
         let suffix = match self {
@@ -200,7 +199,7 @@ impl fmt::Display for Kind {
 ///
 /// If a fill snapshot was reviewed and the run has none, it is here with an empty text, so that it differs. A snapshot
 /// that agrees with a file of an earlier release has that file's text.
-pub(crate) fn to_compare(snapshots: &Path, scenario: &Scenario, seed: u64, report: &FullReport) -> Vec<Snapshot> {
+pub(crate) fn to_compare(snapshots: &Path, scenario: &Scenario, seed: u64, report: &Report) -> Vec<Snapshot> {
     let mut all = to_record(snapshots, scenario, seed, report);
     for snapshot in &mut all {
         if let Ok(Some(reviewed)) = Stored::read(&snapshot.file)
@@ -214,7 +213,7 @@ pub(crate) fn to_compare(snapshots: &Path, scenario: &Scenario, seed: u64, repor
 }
 
 /// As [`of_run`], always in the current format.
-pub(crate) fn to_record(snapshots: &Path, scenario: &Scenario, seed: u64, report: &FullReport) -> Vec<Snapshot> {
+pub(crate) fn to_record(snapshots: &Path, scenario: &Scenario, seed: u64, report: &Report) -> Vec<Snapshot> {
     if scenario.expect.outcome != Outcome::Pass {
         return Vec::new();
     }
@@ -226,7 +225,7 @@ pub(crate) fn to_record(snapshots: &Path, scenario: &Scenario, seed: u64, report
             Kind::Fill | Kind::Result => format!("run {name}"),
             Kind::Story => format!("replay {name} --seed {seed}"),
         };
-        Some(Snapshot { kind, file, text: kind.text_of(report), arguments })
+        Some(Snapshot { kind, file, text: kind.text(report), arguments })
     };
     Kind::ALL.into_iter().filter_map(of_kind).collect()
 }
@@ -396,7 +395,7 @@ pub fn remove(file: &Path) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outcome::report::{ResultRows, SeedReport};
+    use crate::outcome::report::{Report, ResultRows};
 
     fn scenario(rest: &str) -> Scenario {
         let text = format!("# Goal.\ntitle = \"x\"\nseeds = [1]\n{rest}\n[expect]\nresult = [\"SELECT 1\"]\n");
@@ -405,7 +404,7 @@ mod tests {
 
     fn files(scenario: &Scenario, seed: u64, fills: &[&str]) -> Vec<String> {
         let fills = fills.iter().map(ToString::to_string).collect();
-        let report = SeedReport { fills, ..SeedReport::new(Outcome::Pass) };
+        let report = Report { fills, ..Report::new(Outcome::Pass) };
         of_run(Path::new(""), &scenario.into(), seed, &report)
             .iter()
             .map(|one| one.file.display().to_string())
@@ -423,10 +422,10 @@ mod tests {
         let report = |count: usize| {
             let rows = vec![vec!["x".to_string()]; count];
             let result = vec![ResultRows { query: "q".into(), columns: vec!["a".into()], rows }];
-            SeedReport { result, ..SeedReport::new(Outcome::Pass) }
+            Report { result, ..Report::new(Outcome::Pass) }
         };
         assert_eq!([2_000, 2_001].map(|count| Kind::Result.text(&report(count)).lines().count()), [2_003, 14]);
-        let former = Kind::Result.former_text(&report(41).into(), &Stored::parse("---\ninfo: format 2\n---"));
+        let former = Kind::Result.former_text(&report(41), &Stored::parse("---\ninfo: format 2\n---"));
         assert!(former.unwrap().contains(".. 41 rows, digest "));
     }
 

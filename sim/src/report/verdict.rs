@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::full::FullSummary;
+use super::summary::Summary;
 use crate::outcome::Outcome;
 use crate::text::counted;
 
@@ -55,7 +55,7 @@ impl fmt::Display for Tally {
     }
 }
 
-impl FullSummary {
+impl Summary {
     /// `1 passed, 4 failed (safety)`. A sweep can also fail as a whole, although its seeds pass.
     pub fn verdict(&self, was_interrupted: bool) -> String {
         let decisive = self.decisive();
@@ -78,8 +78,8 @@ impl FullSummary {
 mod tests {
     use super::*;
     use crate::report::policy::Policy;
-    use crate::report::summary::Summary;
-    use crate::report::summary::tests::done;
+    use crate::report::totals::Totals;
+    use crate::report::totals::tests::done;
 
     #[test]
     fn the_verdict_agrees_with_the_exit_code() {
@@ -91,11 +91,11 @@ mod tests {
             (&[Vacuous; 5], false, "5 failed (vacuous)"),
             (&[Pass], true, "1 passed; the sweep failed (harness)"),
         ] {
-            let mut summary = Summary::default();
+            let mut summary = Totals::default();
             outcomes.iter().for_each(|outcome| summary.add(done(1, *outcome, "x")));
             summary.gaps.extend(has_gap.then(|| "a shard".to_string()));
             summary.apply(Policy { allow_vacuous: true, deny_unreviewed: false });
-            assert_eq!(FullSummary::from(summary).verdict(false), verdict);
+            assert_eq!(Summary::from(summary).verdict(false), verdict);
         }
     }
 }

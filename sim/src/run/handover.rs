@@ -66,10 +66,6 @@ impl Heard {
 }
 
 impl Handover {
-    pub(crate) fn without_history(at: Duration) -> Handover {
-        Handover { v: VERSION, at, history: Vec::new() }
-    }
-
     /// None: the archive has only stores.
     pub(super) fn of(archive: &Archive) -> Result<Option<Handover>, String> {
         #[derive(Deserialize)]

@@ -58,7 +58,7 @@ use crate::oracle::checks::Checks;
 use crate::oracle::owed::{World, owed};
 use crate::oracle::{Notice, Violation};
 use crate::outcome::account::{Account, Skip};
-use crate::outcome::full::FailedCheck;
+use crate::outcome::report::FailedCheck;
 use crate::plan::Plan;
 use crate::record::failure::Impairments;
 use crate::record::fills::{Journal, Misses};

@@ -12,7 +12,7 @@ use engine::types::NodeId;
 
 use crate::facts::Input;
 use crate::oracle::Violation;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 
 /// Stands for the oracle in a failure's report.
 const NAME: &str = "invariant";
@@ -134,7 +134,7 @@ fn call(name: &str, check: &mut Check, moment: Moment<'_>) -> Result<(), Violati
 }
 
 /// Whether an invariant or another assertion has failed the run. Only its test can repeat that failure.
-pub(crate) fn has_failed(report: &SeedReport) -> bool {
+pub(crate) fn has_failed(report: &Report) -> bool {
     report.signature == WRONG_RESULTS || report.failure.as_ref().is_some_and(|failure| failure.oracle == NAME)
 }
 

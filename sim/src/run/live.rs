@@ -8,12 +8,12 @@ use super::fork::Trunk;
 use super::invariant::Invariants;
 use super::message::Message;
 use crate::outcome::overrun::Overrun;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::outcome::wording;
 use crate::trace::Seen;
 
 type Overruns = Box<dyn Fn() -> Vec<Overrun> + Send>;
-type Known = Box<dyn Fn() -> SeedReport + Send>;
+type Known = Box<dyn Fn() -> Report + Send>;
 
 /// The worker's link to a run in progress.
 pub struct Live {
@@ -79,12 +79,12 @@ impl Live {
 
     /// Registers the source of the partial report. Call it once, early. `known` must not wait for a lock that a
     /// simulated task can hold.
-    pub fn on_panic(&self, known: impl Fn() -> SeedReport + Send + 'static) {
+    pub fn on_panic(&self, known: impl Fn() -> Report + Send + 'static) {
         *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(known));
     }
 
     /// The partial report of a run that panicked.
-    pub fn known(&self) -> Option<SeedReport> {
+    pub fn known(&self) -> Option<Report> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|known| known())
     }
 

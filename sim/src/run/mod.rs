@@ -57,7 +57,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::bits::Bits;
-use crate::outcome::full::FullReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::scenario::period::Period;
 use live::Live;
@@ -98,13 +98,13 @@ pub(crate) struct Requests {
 }
 
 /// Runs `setup` on the caller's thread, which must be fresh.
-pub(crate) fn simulate_plan(setup: Setup, requests: Requests, live: &Arc<Live>) -> FullReport {
+pub(crate) fn simulate_plan(setup: Setup, requests: Requests, live: &Arc<Live>) -> Report {
     simulate::run(setup, requests, live, None)
 }
 
-pub(crate) fn simulate_self_test(test: SelfTest, seed: u64, requests: Requests, live: &Arc<Live>) -> FullReport {
+pub(crate) fn simulate_self_test(test: SelfTest, seed: u64, requests: Requests, live: &Arc<Live>) -> Report {
     let mut report = simulate::run(self_test::setup(test, seed), requests, live, Some(self_test::Trial::of(test)));
     // These are not the demands of the scenario that it stands in for.
-    report.observed.checks.waive();
+    report.checks.waive();
     report
 }

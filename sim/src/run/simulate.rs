@@ -41,14 +41,13 @@ use super::steps::{Beside, Failed, Steps, account_for, check, excuse_running_ste
 use super::{Requests, Setup, escapes, handover, meter, probes, scans, work, workload};
 use crate::draw::Draws;
 use crate::oracle::leaks::space::Bound;
-use crate::oracle::{LIVENESS, SCANS, ViewOracle};
+use crate::oracle::{LIVENESS, ViewOracle};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Skip};
 use crate::outcome::cause::{Cause, Part};
-use crate::outcome::full::{FullReport, Observed};
 use crate::outcome::line::Line;
 use crate::outcome::overrun::Overrun;
-use crate::outcome::report::{Checkpoint, DRAWN, Failure, ResultRows, SeedReport};
+use crate::outcome::report::{Checkpoint, DRAWN, Failure, Report, ResultRows};
 use crate::plan::Plan;
 use crate::record::cells::quoted_rows;
 use crate::record::marks::Mark;
@@ -66,7 +65,7 @@ const BUDGET_POLL: Duration = Duration::from_secs(1);
 const DISK_PROBES: u64 = 3;
 
 /// Runs the setup's plan. A `trial` makes the run misbehave on purpose. The caller's thread must be fresh.
-pub fn run(setup: Setup, requests: Requests, live: &Arc<Live>, trial: Option<Trial>) -> FullReport {
+pub fn run(setup: Setup, requests: Requests, live: &Arc<Live>, trial: Option<Trial>) -> Report {
     let plan = &setup.plan;
     let (real, pace) = requests.servers.map(Real::start_pacing).unzip();
     // madsim asks the kernel for zero random bytes here.
@@ -162,16 +161,16 @@ leeway: Leeway::new(plan, &hub),
         };
         let mut report = run.report(plan, ended).await;
         if let Err(err) = dumped {
-            report.base = report.base.turned(Outcome::Harness, "harness: the disks cannot be kept", err.to_string());
+            report = report.turned(Outcome::Harness, "harness: the disks cannot be kept", err.to_string());
         }
         let impairments = run.parts.as_ref().map(|parts| parts.injector.impairments());
         hub.state().impairments = impairments.unwrap_or_default();
-        if let Some(failure) = report.base.failure.as_mut().filter(|failure| failure.stall.is_none()) {
+        if let Some(failure) = report.failure.as_mut().filter(|failure| failure.stall.is_none()) {
             failure.evidence.extend(open_stall);
         }
         hub.state().explain(&mut report);
         hub.state().report_overruns(&mut report);
-        report.observed.stall_ms = real.map(|real| real.stall_ms.load(Ordering::Relaxed));
+        report.stall_ms = real.map(|real| real.stall_ms.load(Ordering::Relaxed));
         report
     })
 }
@@ -212,7 +211,7 @@ fn budget_failure(plan: &Plan, hub: &Hub) -> Failed {
 async fn out_of_budget(
     plan: &Plan,
     hub: &Hub,
-    verdict: &OnceLock<FullReport>,
+    verdict: &OnceLock<Report>,
     (branches, is_judging): (&Branches, &AtomicBool),
     steps: oneshot::Sender<()>,
 ) {
@@ -302,7 +301,7 @@ struct Run {
     is_measured: bool,
     real: Option<Arc<Real>>,
     /// The report as of the start of the ending. Claims and snapshots do not count what an ending does.
-    verdict: Arc<OnceLock<FullReport>>,
+    verdict: Arc<OnceLock<Report>>,
     /// The oracles that had checked nothing by then.
     idle_oracles: OnceLock<Vec<String>>,
     /// An ending keeps faults before the calm, or the calm needs a remedy. Both take time beyond the budget.
@@ -604,8 +603,8 @@ impl Run {
     }
 
     /// The report of the run so far.
-    async fn report(&self, plan: &Plan, ended: Ended) -> FullReport {
-        let mut report = SeedReport::new(Outcome::Pass);
+    async fn report(&self, plan: &Plan, ended: Ended) -> Report {
+        let mut report = Report::new(Outcome::Pass);
         let mut quoted_result: Vec<ResultRows> = Vec::new();
         if let Some(parts) = &self.parts {
             parts.injector.count_pairs();
@@ -618,14 +617,13 @@ impl Run {
 
         // A stopped run is only a prefix, and gets no verdict.
         if let Ended::Stopped(until) = ended {
-            let mut report = SeedReport { stopped: true, virtual_ms: until.ms, ..summary(&self.records, report) };
+            let mut report = Report { stopped: true, virtual_ms: until.ms, ..summary(&self.records, report) };
             report.faults.retain(|fault| fault.at_us / 1_000 <= until.ms);
             let mut checks = self.hub.state().full_account(&[]);
             checks.close(Skip::Stopped);
             let chronicle = self.hub.state().chronicle();
             let resumes = self.hub.state().close_fills(plan, &report.faults, false).resumes;
-            let observed = Observed { checks, chronicle, resumes, ..Observed::default() };
-            return FullReport { base: report, observed };
+            return Report { checks, chronicle, resumes, ..report };
         }
 
         // Record the last findings.
@@ -645,13 +643,26 @@ impl Run {
             *report.marks.entry((*name).to_string()).or_default() +=
                 fills.marks.iter().filter(|one| *one == mark).count() as u64;
         }
-        let skipped_scans = self.hub.state().checks.entry(SCANS).skipped.get(&Skip::TooLarge).copied();
-        let observed = match self.verdict.get() {
-            Some(verdict) => verdict.observed.clone(),
-            None => Observed {
+        report.chronicle = self.hub.state().chronicle();
+        let report = match self.verdict.get().cloned() {
+            // An ending changes nothing that the run had observed before it.
+            Some(verdict) => Report {
+                statement: verdict.statement,
+                further: verdict.further,
+                resumes: verdict.resumes,
+                proposals: verdict.proposals,
+                phases: verdict.phases,
+                earlier_fills: verdict.earlier_fills,
+                previous_fills: verdict.previous_fills,
+                bounded_fills: verdict.bounded_fills,
+                misapplied_rows: verdict.misapplied_rows,
+                former_fills: verdict.former_fills,
+                quoted_result: verdict.quoted_result,
+                ..report
+            },
+            None => Report {
                 resumes: fills.resumes,
                 proposals: self.records.branches.proposals(),
-                skipped_scans,
                 phases: self.hub.meter().map(meter::Meter::phases).unwrap_or_default(),
                 earlier_fills: Some(fills.earlier).filter(|earlier| *earlier != report.fills),
                 previous_fills: Some(fills.previous).filter(|previous| *previous != report.fills),
@@ -659,11 +670,10 @@ impl Run {
                 misapplied_rows: Some(fills.misapplied_rows).filter(|rows| *rows > 0),
                 former_fills: Some(fills.former).filter(|former| *former != report.fills),
                 quoted_result: Some(quoted_result).filter(|quoted| *quoted != report.result),
-                ..Observed::default()
+                ..report
             },
         };
-        let observed = Observed { chronicle: self.hub.state().chronicle(), ..observed };
-        self.decide(plan, FullReport { base: report, observed }, ended, fills.too_late)
+        self.decide(plan, report, ended, fills.too_late)
     }
 }
 
@@ -749,9 +759,9 @@ fn excuse_timeout(hub: &Hub, ended: Result<(), Failed>) -> Result<bool, Failed> 
 }
 
 /// The partial report of a run that panicked. It is built outside the runtime.
-fn report_of_panic(records: &Records) -> SeedReport {
+fn report_of_panic(records: &Records) -> Report {
     let hub = &records.hub;
-    let mut report = summary(records, SeedReport::new(Outcome::Panic));
+    let mut report = summary(records, Report::new(Outcome::Panic));
     // The virtual clock is gone, so use the time of the last event.
     let at_ms = hub.trace().last().as_millis() as u64;
     report.virtual_ms = at_ms;
@@ -761,7 +771,7 @@ fn report_of_panic(records: &Records) -> SeedReport {
 }
 
 /// Adds the fields that every report has, whatever its outcome.
-fn summary(records: &Records, mut report: SeedReport) -> SeedReport {
+fn summary(records: &Records, mut report: Report) -> Report {
     let Records { hub, branches, history, first_step } = records;
     report.faults = history.faults();
     report.features = history.features();

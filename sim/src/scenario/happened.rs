@@ -16,8 +16,8 @@ use super::condition::Condition;
 use super::period::as_text;
 use super::position::one_of;
 use super::target::{Region, Regions, table_name};
-use crate::outcome::observed::Resumed;
 use crate::outcome::report::Effect;
+use crate::outcome::resumed::Resumed;
 
 /// One sentence about what must have happened, with what proves it.
 #[derive(Clone, Debug, PartialEq, Eq)]

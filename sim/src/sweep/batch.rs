@@ -14,12 +14,11 @@ use super::process::{Keep, Workers};
 use super::{Case, Job, Sweep, Work, pool, project, slow};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
-use crate::report::directory::{COMPILER, DISKS, EVENTS, LOG, PLAN, Repro, TARGET, write_seed_files};
-use crate::report::summary::Done;
+use crate::report::directory::{COMPILER, DISKS, EVENTS, LOG, PLAN, Repro, TARGET, write_seed};
 use crate::report::text::seconds;
+use crate::report::totals::Done;
 use crate::run::{Requests, SelfTest, Setup};
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
@@ -76,9 +75,9 @@ impl Sweep<'_> {
         cases: &mut (dyn Iterator<Item = (usize, u64)> + Send),
         mode: &Mode,
         case: &(dyn Fn(usize, u64) -> Result<Case<'c>, String> + Sync),
-        goes_on: &(dyn Fn(usize, &Done<FullReport>) -> bool + Sync),
+        goes_on: &(dyn Fn(usize, &Done) -> bool + Sync),
         stop: &AtomicBool,
-        mut done: &mut dyn FnMut(Done<FullReport>),
+        mut done: &mut dyn FnMut(Done),
     ) -> Result<(), String> {
         let keeper = Keeper::new(KEPT, KEPT);
         let trouble = Mutex::new(None);
@@ -96,7 +95,7 @@ impl Sweep<'_> {
                 Mode::Simulated => {
                     let mut report = self.run_case(&case, &Recording::default(), stop);
                     if slow::is_cut_off(&case.plan, &report) {
-                        report.observed.is_cut_off = true;
+                        report.is_cut_off = true;
                         return Some(self.done(&case, report, None));
                     }
                     let report = self.first_wrong_state(&mut case, report, stop);
@@ -131,13 +130,13 @@ impl Sweep<'_> {
     }
 
     /// Runs one seed. The report is not checked against the expected outcome or the snapshots.
-    pub fn report(&self, scenario: &Scenario, seed: u64, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
+    pub fn report(&self, scenario: &Scenario, seed: u64, recording: &Recording<'_>, stop: &AtomicBool) -> Report {
         let plan = Plan::resolve_as(scenario, seed, self.profile);
         self.run_plan(plan, &scenario.directory, recording, stop)
     }
 
     /// Runs a plan. The report is not checked against the expected outcome or the snapshots.
-    pub fn run_plan(&self, plan: Plan, directory: &Path, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
+    pub fn run_plan(&self, plan: Plan, directory: &Path, recording: &Recording<'_>, stop: &AtomicBool) -> Report {
         self.run_requested(plan, directory, recording, &Requests::default(), stop).into()
     }
 
@@ -155,7 +154,7 @@ impl Sweep<'_> {
         source: &str,
         command: &str,
         plan: &Plan,
-        report: &FullReport,
+        report: &Report,
     ) -> Result<(), String> {
         // Callers give the source as it is shown, which may be relative to the working directory.
         let in_project = self.project.root.join(source);
@@ -179,7 +178,7 @@ impl Sweep<'_> {
             command: command.to_string(),
             report: report.clone(),
         };
-        write_seed_files(directory, &repro, plan)
+        write_seed(directory, &repro, plan)
     }
 
     /// The command that runs a seed again.
@@ -215,7 +214,7 @@ impl Sweep<'_> {
         recording: &Recording<'_>,
         requests: &Requests,
         stop: &AtomicBool,
-    ) -> FullReport {
+    ) -> Report {
         let job = self.job(self.work_of(plan, directory, recording), recording);
         let events = recording.directory.map(|directory| directory.join(EVENTS));
         let log = recording.directory.map(|directory| directory.join(LOG));
@@ -235,7 +234,7 @@ pub fn argument(profile: Profile) -> String {
 }
 
 /// Compares two runs of one seed. Returns the first report, as nondeterminism if they differ.
-pub fn compared(first: SeedReport, second: &SeedReport) -> SeedReport {
+pub fn compared(first: Report, second: &Report) -> Report {
     let is = |outcome: Outcome| [&first, second].iter().any(|report| report.outcome == outcome);
     // A killed run has no fingerprint. A snapshot file may have changed between the runs.
     let is_other = first.signature != second.signature && !is(Outcome::Snapshot);
@@ -258,7 +257,7 @@ pub fn compared(first: SeedReport, second: &SeedReport) -> SeedReport {
 }
 
 /// Names the two checkpoints between which the runs diverge.
-pub fn where_they_part(first: &SeedReport, second: &SeedReport) -> String {
+pub fn where_they_part(first: &Report, second: &Report) -> String {
     let (same, same_ms) = last_in_common(first, second);
     let next = first.checkpoints.iter().find(|point| point.events > same);
     let after = format!("they part after event {same} ({})", seconds(same_ms));
@@ -269,7 +268,7 @@ pub fn where_they_part(first: &SeedReport, second: &SeedReport) -> String {
 }
 
 /// The event count and the virtual time of the last checkpoint that both runs share.
-fn last_in_common(first: &SeedReport, second: &SeedReport) -> (u64, u64) {
+fn last_in_common(first: &Report, second: &Report) -> (u64, u64) {
     let pairs = first.checkpoints.iter().zip(&second.checkpoints);
     pairs.take_while(|(a, b)| a == b).last().map_or((0, 0), |(a, _)| (a.events, a.virtual_ms))
 }
@@ -329,7 +328,7 @@ mod tests {
                 hash: (*hash).to_string(),
             };
             let checkpoints = hashes.iter().enumerate().map(point).collect();
-            SeedReport { checkpoints, fingerprint: hashes.concat(), ..SeedReport::new(Outcome::Pass) }
+            Report { checkpoints, fingerprint: hashes.concat(), ..Report::new(Outcome::Pass) }
         };
         let (a, b) = (run(&["a", "b", "c"]), run(&["a", "b", "d"]));
         let told = "they part after event 2048 (3.000 s) and not after event 3072 (4.500 s)";

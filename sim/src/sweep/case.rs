@@ -15,11 +15,10 @@ use super::{Case, Sweep, inputs, slow, vary};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
-use crate::outcome::full::FullReport;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::report::directory::write;
-use crate::report::summary::{Done, SIGNATURES};
+use crate::report::totals::{Done, SIGNATURES};
 use crate::run::Requests;
 use crate::scenario::Scenario;
 use crate::text::command;
@@ -77,14 +76,14 @@ impl Sweep<'_> {
     }
 
     /// Runs a case, and checks it against its expected outcome and its snapshots.
-    pub(crate) fn run_case(&self, case: &Case<'_>, recording: &Recording<'_>, stop: &AtomicBool) -> FullReport {
+    pub(crate) fn run_case(&self, case: &Case<'_>, recording: &Recording<'_>, stop: &AtomicBool) -> Report {
         let report =
             self.run_requested(case.plan.clone(), &case.scenario.directory, recording, &Requests::default(), stop);
         self.checked(case, report)
     }
 
     /// Checks a worker's report of a case against its expected outcome and its snapshots.
-    pub(crate) fn checked(&self, case: &Case<'_>, mut report: FullReport) -> FullReport {
+    pub(crate) fn checked(&self, case: &Case<'_>, mut report: Report) -> Report {
         // A drawn fault may hit nothing, so only the run's own report lists faults.
         let drawn = case.generator.into_iter().flat_map(|generator| generator.features(case.plan.seed));
         report.features.extend(drawn.filter(|feature| !feature.starts_with("fault:")));
@@ -94,13 +93,13 @@ impl Sweep<'_> {
             Snapshots::Ignore if case.generator.is_none() && case.scenario.file().exists() => {
                 judge_kinds(report, &case.scenario, case.plan.seed, None, &[])
             }
-            Snapshots::Ignore => report.map(|report| judge_alone(report, case.scenario.expect.outcome)),
+            Snapshots::Ignore => judge_alone(report, case.scenario.expect.outcome),
         }
     }
 
     /// Repeats a failure with all scans, if its run had a limit on them. A wrong state may then show before its effects.
     /// If an oracle finds one, that run replaces `case`.
-    pub(crate) fn first_wrong_state(&self, case: &mut Case<'_>, report: FullReport, stop: &AtomicBool) -> FullReport {
+    pub(crate) fn first_wrong_state(&self, case: &mut Case<'_>, report: Report, stop: &AtomicBool) -> Report {
         let has_failed = matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Panic);
         if !has_failed || case.plan.expect.scan_percent.is_none() {
             return report;
@@ -111,7 +110,7 @@ impl Sweep<'_> {
         let mut again = self.run_case(&scanned, &Recording::default(), stop);
 
         // Scans change the schedule, so the times of the two runs decide only between two oracles.
-        let found_at = |report: &SeedReport| {
+        let found_at = |report: &Report| {
             let is_finding =
                 report.outcome == Outcome::Safety && matches!(Cause::of(&report.signature), Cause::Oracle(..));
             report.failure.as_ref().filter(|_| is_finding)?.at_ms
@@ -123,7 +122,7 @@ impl Sweep<'_> {
         let later = format!("found with all scans; with `scan_percent`, the run fails with \"{}\"", report.signature);
         again.failure.get_or_insert_default().evidence.push(later);
         again.cpu_ms += report.cpu_ms;
-        again.observed.later_signature = Some(report.base.signature);
+        again.later_signature = Some(report.signature);
         *case = scanned;
         again
     }
@@ -132,10 +131,10 @@ impl Sweep<'_> {
     pub(crate) fn conclude(
         &self,
         case: &Case<'_>,
-        mut report: FullReport,
+        mut report: Report,
         keeper: &Keeper,
         stop: &AtomicBool,
-    ) -> (Done<FullReport>, Result<(), String>) {
+    ) -> (Done, Result<(), String>) {
         let kept = self.keep(case, &mut report, keeper, stop);
         let directory = kept.as_ref().ok().and_then(Option::as_deref);
         let listed = match report.outcome {
@@ -145,7 +144,7 @@ impl Sweep<'_> {
         (self.done(case, report, directory), kept.and(listed))
     }
 
-    pub(crate) fn done(&self, case: &Case<'_>, report: FullReport, directory: Option<&Path>) -> Done<FullReport> {
+    pub(crate) fn done(&self, case: &Case<'_>, report: Report, directory: Option<&Path>) -> Done {
         Done {
             scenario: case.scenario.name.clone(),
             file: self.file(case, directory),
@@ -182,7 +181,7 @@ impl Sweep<'_> {
     pub(crate) fn keep(
         &self,
         case: &Case<'_>,
-        report: &mut FullReport,
+        report: &mut Report,
         keeper: &Keeper,
         stop: &AtomicBool,
     ) -> Result<Option<PathBuf>, String> {
@@ -203,7 +202,7 @@ impl Sweep<'_> {
     pub(crate) fn record(
         &self,
         case: &Case<'_>,
-        report: &mut FullReport,
+        report: &mut Report,
         keeper: &Keeper,
         number: u64,
         stop: &AtomicBool,
@@ -221,21 +220,17 @@ impl Sweep<'_> {
         if runs_again && report.outcome != Outcome::Harness {
             let recording =
                 Recording { directory: Some(&directory), trace: Some(TRACE.to_string()), ..Recording::default() };
-            let FullReport { base: again, observed } = self.run_case(case, &recording, stop);
+            let again = self.run_case(case, &recording, stop);
             if again.signature == NO_WORKER {
                 let what = again.failure.map(|failure| failure.what).unwrap_or_default();
                 return Err(format!("{}: {what}", directory.display()));
             }
             // A run that was killed this time cannot be compared.
             if !matches!(again.outcome, Outcome::Interrupted | Outcome::Harness) {
-                report.base = inputs::unless_data_changed(
-                    compared(report.base.clone(), &again),
-                    &case.plan,
-                    data,
-                    keeper.started,
-                );
+                *report =
+                    inputs::unless_data_changed(compared(report.clone(), &again), &case.plan, data, keeper.started);
                 // Only a recorded run has these.
-                (report.base.curves, report.observed.chronicle) = (again.curves, observed.chronicle);
+                (report.curves, report.chronicle) = (again.curves, again.chronicle);
             }
         }
         let (source, command) = (self.file(case, Some(&directory)), self.command(case, Some(&directory)));

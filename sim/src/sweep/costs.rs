@@ -14,13 +14,12 @@ use super::project::Project;
 use super::{Sweep, pool};
 use crate::outcome::Outcome;
 use crate::outcome::costs::Phase;
-use crate::outcome::full::FullReport;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::report::costs;
 use crate::report::diff::{diff, is_same};
 use crate::report::snapshot::{Stored, cost_file, new_header};
-use crate::report::summary::Done;
+use crate::report::totals::Done;
 use crate::run::Requests;
 use crate::scenario::{Action, Scenario};
 use crate::text::{near, quoted};
@@ -44,7 +43,7 @@ impl Sweep<'_> {
 
         stir: u64,
         stop: &AtomicBool,
-    ) -> Result<Measured, Box<(u64, FullReport)>> {
+    ) -> Result<Measured, Box<(u64, Report)>> {
         if !scenario.is_measured() {
             return Ok(Measured::new());
         }
@@ -57,15 +56,13 @@ impl Sweep<'_> {
         pool::each(self.jobs, SEEDS, run, |(seed, report)| _ = reports.insert(seed, report));
 
         let phases = scenario.steps.iter().filter(|step| matches!(step.action, Action::Measure(_))).count();
-        let measured = |(seed, report): (u64, FullReport)| match report.outcome {
-            Outcome::Pass if report.observed.phases.len() == phases => Ok((seed, report.observed.phases)),
+        let measured = |(seed, report): (u64, Report)| match report.outcome {
+            Outcome::Pass if report.phases.len() == phases => Ok((seed, report.phases)),
             Outcome::Pass => {
                 let signature = format!("vacuous: {}", scenario.name);
                 Err(Box::new((
                     seed,
-                    report.map(|report| {
-                        report.turned(Outcome::Vacuous, signature, "the run ended before a `measure` step")
-                    }),
+                    report.turned(Outcome::Vacuous, signature, "the run ended before a `measure` step"),
                 )))
             }
             _ => Err(Box::new((seed, report))),
@@ -74,11 +71,7 @@ impl Sweep<'_> {
     }
 
     /// Records a failure of the measurement of the scenario at `index`. Only `sim run` repeats it.
-    pub(crate) fn fail_costs(
-        &self,
-        index: usize,
-        (seed, report): (u64, FullReport),
-    ) -> Result<Done<FullReport>, String> {
+    pub(crate) fn fail_costs(&self, index: usize, (seed, report): (u64, Report)) -> Result<Done, String> {
         let case = self.case_at(index, seed, Snapshots::Compare)?;
         self.list(&Failed::of(self.project, &case, report.outcome, None))?;
         let replay = Mode::Simulated.command(self.project.selector(&case.scenario), seed);
@@ -103,14 +96,14 @@ impl CostSnapshot {
     }
 
     /// The failure, if there is a reviewed file and it differs.
-    pub fn difference(&self, scenario: &Scenario) -> Option<(u64, FullReport)> {
+    pub fn difference(&self, scenario: &Scenario) -> Option<(u64, Report)> {
         let reviewed = self.reviewed.as_ref().filter(|reviewed| !is_same(&reviewed.text, &self.new.text))?;
         let (first, last) = SEEDS.into_inner();
         let what = format!("the mean costs of the seeds {first} to {last} differ from their reviewed snapshot");
-        let mut report = SeedReport::failed(Outcome::Snapshot, format!("snapshot: costs of {}", scenario.name), what);
+        let mut report = Report::failed(Outcome::Snapshot, format!("snapshot: costs of {}", scenario.name), what);
         let evidence = &mut report.failure.get_or_insert_default().evidence;
         evidence.push(format!("{} (- reviewed, + this run)", near(&self.file)));
         evidence.extend(diff(&reviewed.text, &self.new.text, 0));
-        Some((first, report.into()))
+        Some((first, report))
     }
 }

@@ -13,7 +13,7 @@ use super::{Case, Sweep, inputs};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
 use crate::plan::Plan;
-use crate::report::directory::{PLAN, RunFile, read_repro, read_run, read_sum, write};
+use crate::report::directory::{PLAN, RunFile, read_repro, read_run, read_summary, write};
 use crate::report::policy::Policy;
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
@@ -161,7 +161,7 @@ pub(crate) fn read(directory: &Path) -> Result<Vec<Failed>, String> {
 
     let allow_vacuous = read_run(directory).is_some_and(|run| run.command.contains(" --allow vacuous"));
     let policy = Policy { allow_vacuous, ..Policy::default() };
-    let totals = read_sum(directory).map(|sum| sum.summary.scenarios).unwrap_or_default();
+    let totals = read_summary(directory).map(|(summary, _)| summary.all().scenarios).unwrap_or_default();
     let allows = |scenario: &str| totals.get(scenario).map_or(allow_vacuous, |totals| policy.allows_vacuous(totals));
     all.retain(|failed| failed.outcome != Outcome::Vacuous || !allows(&failed.scenario));
     all.sort_by(|a, b| (&a.scenario, a.seed, &a.variant).cmp(&(&b.scenario, b.seed, &b.variant)));

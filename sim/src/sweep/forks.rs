@@ -17,12 +17,11 @@ use super::process::{GLANCE, Heard, Workers, hear, signal, warn};
 use super::worker::trunk::HEADER;
 use super::{Case, Job, Sweep, Work};
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::At;
 use crate::run::Setup;
 use crate::run::fork::Fork;
-use crate::run::message::FullMessage;
+use crate::run::message::Message;
 
 /// The time that a trunk has to reap its fork before both are killed.
 const REAPING: Duration = Duration::from_secs(1);
@@ -69,7 +68,7 @@ impl Forks {
     }
 
     /// Runs a fork to its end, or until `stop` is set. Its CPU time includes the trunk's since the previous fork.
-    pub(crate) fn run(&self, fork: &Fork, stop: &AtomicBool) -> Result<FullReport, Lost> {
+    pub(crate) fn run(&self, fork: &Fork, stop: &AtomicBool) -> Result<Report, Lost> {
         let started = || Process::start(&self.workers, &self.opening, fork.at);
         let mut trunk = self.take_nearest(fork.at).or_else(started).ok_or(Lost::default())?;
         let report = trunk.run(fork, self.workers.wall, stop)?;
@@ -93,15 +92,15 @@ impl Forks {
 }
 
 /// The report of a fresh worker that ran the plan of a fork, or nondeterminism if the two differ. It has the cost of both.
-pub(crate) fn confirmed(forked: Result<FullReport, Lost>, mut fresh: FullReport) -> FullReport {
+pub(crate) fn confirmed(forked: Result<Report, Lost>, mut fresh: Report) -> Report {
     fresh.cpu_ms += forked.as_ref().map_or_else(|lost| lost.cpu_ms, |forked| forked.cpu_ms);
     let Some(forked) = forked.ok().filter(|_| fresh.outcome != Outcome::Interrupted) else { return fresh };
-    let report = fresh.map(|fresh| compared(fresh, &forked));
+    let report = compared(fresh, &forked);
     if report.outcome != Outcome::Nondeterminism {
         return report;
     }
     let what = "the plan ran differently in a fresh process (first) and in a fork (second)";
-    report.map(|report| report.turned(Outcome::Nondeterminism, "nondeterminism: in a fork", what))
+    report.turned(Outcome::Nondeterminism, "nondeterminism: in a fork", what)
 }
 
 impl Process {
@@ -122,21 +121,19 @@ impl Process {
         trunk.send(opening).map(|()| trunk)
     }
 
-    fn run(&mut self, fork: &Fork, wall: Duration, stop: &AtomicBool) -> Result<FullReport, Lost> {
+    fn run(&mut self, fork: &Fork, wall: Duration, stop: &AtomicBool) -> Result<Report, Lost> {
         let started = Instant::now();
         self.at = fork.at;
         serde_json::to_string(fork).ok().and_then(|line| self.send(&(line + "\n"))).ok_or(Lost::default())?;
 
-        let mut report: Option<FullReport> = None;
+        let mut report: Option<Report> = None;
         while !stop.load(Ordering::Relaxed) && started.elapsed() < wall {
             match self.heard.recv_timeout(GLANCE) {
-                Ok(Heard::Message(FullMessage::Report(sent))) => report = Some(*sent),
-                Ok(Heard::Message(FullMessage::Warning(warning))) => warn(warning),
-                Ok(Heard::Message(FullMessage::TotalCpuMs(total_ms))) => {
+                Ok(Heard::Message(Message::Report(sent))) => report = Some(*sent),
+                Ok(Heard::Message(Message::Warning(warning))) => warn(warning),
+                Ok(Heard::Message(Message::TotalCpuMs(total_ms))) => {
                     let cpu_ms = total_ms.saturating_sub(std::mem::replace(&mut self.charged_ms, total_ms));
-                    return report
-                        .map(|report| report.map(|base| SeedReport { cpu_ms, ..base }))
-                        .ok_or(Lost { cpu_ms });
+                    return report.map(|report| Report { cpu_ms, ..report }).ok_or(Lost { cpu_ms });
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Ok(_) | Err(RecvTimeoutError::Disconnected) => break,
@@ -174,16 +171,14 @@ mod tests {
 
     #[test]
     fn a_fork_that_differs_from_the_fresh_run_is_nondeterminism() {
-        let confirmed =
-            |forked: Result<SeedReport, Lost>, fresh: SeedReport| confirmed(forked.map(Into::into), fresh.into()).base;
-        let run = |fingerprint: &str| SeedReport {
+        let run = |fingerprint: &str| Report {
             fingerprint: fingerprint.to_string(),
             cpu_ms: 10,
-            ..SeedReport::failed(Outcome::Safety, "views: wrong", "wrong")
+            ..Report::failed(Outcome::Safety, "views: wrong", "wrong")
         };
-        assert_eq!(confirmed(Ok(run("a")), run("a")), SeedReport { cpu_ms: 20, ..run("a") });
-        assert_eq!(confirmed(Err(Lost { cpu_ms: 3 }), run("a")), SeedReport { cpu_ms: 13, ..run("a") });
+        assert_eq!(confirmed(Ok(run("a")), run("a")), Report { cpu_ms: 20, ..run("a") });
+        assert_eq!(confirmed(Err(Lost { cpu_ms: 3 }), run("a")), Report { cpu_ms: 13, ..run("a") });
         assert_eq!(confirmed(Ok(run("b")), run("a")).signature, "nondeterminism: in a fork");
-        assert_eq!(confirmed(Ok(run("b")), SeedReport::new(Outcome::Interrupted)).outcome, Outcome::Interrupted);
+        assert_eq!(confirmed(Ok(run("b")), Report::new(Outcome::Interrupted)).outcome, Outcome::Interrupted);
     }
 }

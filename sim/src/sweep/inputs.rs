@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use super::project::{Project, absolute};
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::report::directory::{LARGE_INPUTS, PLAN, Repro, RunDirectory};
 use crate::report::snapshot::Kind;
@@ -145,7 +145,7 @@ pub(crate) fn changed_since(plan: &Plan, data: &Path, started: SystemTime) -> Op
 }
 
 /// Replaces a verdict of nondeterminism if the data changed after `started`: the two runs may have read different rows.
-pub(crate) fn unless_data_changed(report: SeedReport, plan: &Plan, data: &Path, started: SystemTime) -> SeedReport {
+pub(crate) fn unless_data_changed(report: Report, plan: &Plan, data: &Path, started: SystemTime) -> Report {
     match changed_since(plan, data, started).filter(|_| report.outcome == Outcome::Nondeterminism) {
         Some(file) => {
             let what = format!("{} changed while the seeds were running; run them again", near(&file));

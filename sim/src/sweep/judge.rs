@@ -3,8 +3,7 @@
 use std::path::Path;
 
 use crate::outcome::account::{self, Need, Skip};
-use crate::outcome::full::{FailedCheck, FullReport};
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::{FailedCheck, Report};
 use crate::outcome::{Outcome, help};
 use crate::plan::Plan;
 use crate::record::fills::FAILOVER;
@@ -19,12 +18,12 @@ use crate::text::near;
 pub const EVIDENCE_LINES: usize = 200;
 
 /// Checks a report against the expected outcome and the snapshots. Under the unbounded profile, a run need not reach its end.
-pub(crate) fn judge_seed(report: FullReport, scenario: &Scenario, seed: u64, profile: Profile) -> FullReport {
+pub(crate) fn judge_seed(report: Report, scenario: &Scenario, seed: u64, profile: Profile) -> Report {
     judge_only(report, scenario, seed, if profile == Profile::Unbounded { &[] } else { &Kind::ALL })
 }
 
 /// [`judge_seed`] for a plan of the scenario, which may be varied.
-pub(crate) fn judge_plan(report: FullReport, scenario: &Scenario, plan: &Plan) -> FullReport {
+pub(crate) fn judge_plan(report: Report, scenario: &Scenario, plan: &Plan) -> Report {
     if !plan.varied || plan.profile == Profile::Unbounded {
         return judge_seed(report, scenario, plan.seed, plan.profile);
     }
@@ -33,23 +32,23 @@ pub(crate) fn judge_plan(report: FullReport, scenario: &Scenario, plan: &Plan) -
 }
 
 /// [`judge`] with some kinds of the snapshots in the scenario's own project.
-pub(super) fn judge_only(report: FullReport, scenario: &Scenario, seed: u64, kinds: &[Kind]) -> FullReport {
+pub(super) fn judge_only(report: Report, scenario: &Scenario, seed: u64, kinds: &[Kind]) -> Report {
     judge_kinds(report, scenario, seed, scenario.project().map(|project| project.snapshots()).as_deref(), kinds)
 }
 
 /// Compares the snapshots of these `kinds` with their files in the folder `snapshots`, and accounts for all of them.
 pub(crate) fn judge_kinds(
-    mut report: FullReport,
+    mut report: Report,
     scenario: &Scenario,
     seed: u64,
     snapshots: Option<&Path>,
     kinds: &[Kind],
-) -> FullReport {
+) -> Report {
     super::lines::locate(&mut report, scenario.of_seed(seed).0);
     let expected = scenario.expect.outcome;
     if expected != Outcome::Pass {
-        report.observed.checks.waive();
-        return report.map(|report| canary(report, expected));
+        report.checks.waive();
+        return canary(report, expected);
     }
 
     let folder = snapshots.unwrap_or(Path::new(""));
@@ -65,10 +64,10 @@ pub(crate) fn judge_kinds(
             _ => Err(Skip::EarlierFailure),
         };
         // The words of an earlier release claim no resume that needs such a failover.
-        if kind == Kind::Fill && reviewed.is_some_and(|one| one.text != kind.text_of(&report)) {
-            report.observed.checks.waive_named(account::Kind::Snapshot, FAILOVER);
+        if kind == Kind::Fill && reviewed.is_some_and(|one| one.text != kind.text(&report)) {
+            report.checks.waive_named(account::Kind::Snapshot, FAILOVER);
         }
-        let entry = report.observed.checks.list(kind.demand(seed), Need::SomeRun);
+        let entry = report.checks.list(kind.demand(seed), Need::SomeRun);
         match compared {
             Ok(None) => entry.checked = 1,
             Ok(Some(evidence)) => {
@@ -86,15 +85,15 @@ pub(crate) fn judge_kinds(
         [others @ .., last] => format!("the {} and the {last} differ from their snapshots", others.join(", the ")),
     };
     let signature = |kind| format!("snapshot: {kind} of {}", scenario.name);
-    report.observed.further =
+    report.further =
         kinds[1..].iter().map(|kind| FailedCheck { signature: signature(kind), statement: None }).collect();
-    let mut report = report.map(|report| report.turned(Outcome::Snapshot, signature(&kinds[0]), what));
+    let mut report = report.turned(Outcome::Snapshot, signature(&kinds[0]), what);
     report.failure.get_or_insert_default().evidence = evidence.concat();
     report
 }
 
 /// How a snapshot differs from its reviewed file. A file that cannot be read differs.
-fn difference(snapshot: &Snapshot, report: &FullReport) -> Option<Vec<String>> {
+fn difference(snapshot: &Snapshot, report: &Report) -> Option<Vec<String>> {
     let reviewed = match Stored::read(&snapshot.file) {
         Ok(reviewed) => reviewed.filter(|reviewed| !is_same(&reviewed.text, &snapshot.text))?,
         Err(err) => return Some(vec![err]),
@@ -109,17 +108,17 @@ fn difference(snapshot: &Snapshot, report: &FullReport) -> Option<Vec<String>> {
 }
 
 /// Checks a report against the expected outcome, and against no snapshot.
-pub fn judge_alone(report: SeedReport, expected: Outcome) -> SeedReport {
+pub fn judge_alone(report: Report, expected: Outcome) -> Report {
     if expected == Outcome::Pass { report } else { canary(report, expected) }
 }
 
-fn canary(report: SeedReport, expected: Outcome) -> SeedReport {
+fn canary(report: Report, expected: Outcome) -> Report {
     // A safety failure counts only if an oracle found it. Any other is a mistake in the scenario.
     let is_found = report.failure.as_ref().is_some_and(|failure| !failure.oracle.is_empty());
     match report.outcome {
         _ if invariant::has_failed(&report) => report,
         outcome if outcome == expected && (is_found || expected != Outcome::Safety) => {
-            SeedReport { outcome: Outcome::Pass, signature: String::new(), ..report }
+            Report { outcome: Outcome::Pass, signature: String::new(), ..report }
         }
         Outcome::Pass => {
             let what = format!("the scenario must fail with {expected}, but it passed: no oracle saw the failure");
@@ -143,21 +142,21 @@ mod tests {
         Scenario::parse(&text, "x.toml", "x", Path::new(".")).unwrap_or_else(|err| panic!("{err}"))
     }
 
-    fn judge(report: SeedReport, scenario: &Scenario, seed: u64, snapshots: &Path) -> SeedReport {
-        judge_kinds(report.into(), scenario, seed, Some(snapshots), &Kind::ALL).into()
+    fn judge(report: Report, scenario: &Scenario, seed: u64, snapshots: &Path) -> Report {
+        judge_kinds(report, scenario, seed, Some(snapshots), &Kind::ALL)
     }
 
-    fn passed() -> SeedReport {
+    fn passed() -> Report {
         let rows = ResultRows { query: "SELECT 1".into(), columns: vec!["1".into()], rows: vec![vec!["1".into()]] };
-        SeedReport { result: vec![rows], story: vec!["a".into()], ..SeedReport::new(Outcome::Pass) }
+        Report { result: vec![rows], story: vec!["a".into()], ..Report::new(Outcome::Pass) }
     }
 
     #[test]
     fn a_canary_passes_when_it_fails_as_declared() {
         let nowhere = Path::new("/nowhere");
-        let judged = |outcome| judge(SeedReport::failed(outcome, "s", "w"), &scenario("safety"), 1, nowhere).outcome;
+        let judged = |outcome| judge(Report::failed(outcome, "s", "w"), &scenario("safety"), 1, nowhere).outcome;
         assert_eq!(judged(Outcome::Safety), Outcome::Safety, "nobody but the scenario itself found it");
-        let mut found = SeedReport::failed(Outcome::Safety, "s", "w");
+        let mut found = Report::failed(Outcome::Safety, "s", "w");
         found.failure.as_mut().unwrap().oracle = "clients".into();
         assert_eq!(judge(found, &scenario("safety"), 1, nowhere).outcome, Outcome::Pass);
         assert_eq!(judged(Outcome::Pass), Outcome::Vacuous);
@@ -186,7 +185,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("x.fill.snap"), "---\nsource: a\n---\nv\n  resumed at row 9\n").unwrap();
         let signature = |fills: &[&str]| {
-            let report = SeedReport { fills: fills.iter().map(ToString::to_string).collect(), ..passed() };
+            let report = Report { fills: fills.iter().map(ToString::to_string).collect(), ..passed() };
             judge(report, &scenario("pass"), 7, directory.path()).signature
         };
         assert_eq!(signature(&["v", "  resumed at row 9"]), "");

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use crate::outcome::account::Kind;
-use crate::outcome::full::FullReport;
 use crate::outcome::injected::Source;
-use crate::outcome::observed::Resumed;
+use crate::outcome::report::Report;
+use crate::outcome::resumed::Resumed;
 use crate::outcome::wording::{is_numbered, plain};
 use crate::scenario::Scenario;
 
@@ -21,14 +21,14 @@ struct Unnamed<'a> {
 }
 
 /// Rewords the failure and the account of a run of `scenario`, which is a single cell.
-pub(super) fn locate(report: &mut FullReport, scenario: &Scenario) {
+pub(super) fn locate(report: &mut Report, scenario: &Scenario) {
     let rules = scenario.rules.iter().map(|drawn| (drawn.rule.name.as_str(), drawn.rule.line));
     let workloads = scenario.workload_lines.iter().map(|(name, line)| (name.as_str(), *line));
     let mut items = unnamed(Kind::Rule, rules.collect());
     items.extend(unnamed(Kind::Workload, workloads.collect()));
     let reword = |text: &str| items.iter().fold(plain(text), |text, item| item.reword(&text));
 
-    let account = &mut report.observed.checks;
+    let account = &mut report.checks;
     items.iter().for_each(|item| account.place(item.kind, item.name, &item.place));
     account.reword(&reword);
     scenario.counted_lines.iter().for_each(|line| account.merge_rounds(&line.to_string()));
@@ -37,12 +37,11 @@ pub(super) fn locate(report: &mut FullReport, scenario: &Scenario) {
         let rule = items.iter().find(|item| item.kind == Kind::Rule && Some(item.name) == resumed.rule.as_deref());
         rule.map(|rule| rule.place.clone())
     };
-    for resumed in &mut report.observed.resumes {
+    for resumed in &mut report.resumes {
         resumed.place = place(resumed);
         resumed.shared.iter_mut().for_each(|shared| shared.place = place(shared));
     }
 
-    let report = &mut report.base;
     let Some(failure) = &mut report.failure else { return };
     if items.iter().any(|item| item.is_in(&failure.what)) {
         failure.what = reword(&failure.what);

@@ -39,9 +39,8 @@ impl Mode {
     /// What a sweep in this mode does not check.
     pub(crate) fn caveat(&self) -> Option<String> {
         match self {
-            Mode::Simulated => None,
+            Mode::Simulated | Mode::Upgrade(_) => None,
             Mode::Real(_) => Some(real::CAVEAT.to_string()),
-            Mode::Upgrade(old) => old.caveat(),
         }
     }
 

@@ -21,10 +21,9 @@ use seedbed_world::sweep::process::{kill, start, tail_of, wait_or_kill};
 
 use super::log::LogFiles;
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::run::Requests;
-use crate::run::message::FullMessage;
+use crate::run::message::Message;
 use crate::sweep::Job;
 use crate::sweep::worker::{self, ARGUMENT, GREETING, WALL_LIMIT};
 
@@ -70,7 +69,7 @@ pub(super) const GLANCE: Duration = Duration::from_millis(50);
 
 /// A line from a worker.
 pub(super) enum Heard {
-    Message(FullMessage),
+    Message(Message),
     /// A line that is not a message.
     Noise(String),
     Closed,
@@ -86,7 +85,7 @@ enum Death {
 struct Attended {
     death: Death,
     status: ExitStatus,
-    report: Option<FullReport>,
+    report: Option<Report>,
     noise: Option<String>,
 }
 
@@ -96,7 +95,7 @@ impl Workers {
         Workers { program, wall, aslr: false, environment: Vec::new(), directory: PathBuf::from("/") }
     }
 
-    pub(crate) fn run_job(&self, job: &Job, requests: &Requests, keep: &Keep<'_>, stop: &AtomicBool) -> FullReport {
+    pub(crate) fn run(&self, job: &Job, requests: &Requests, keep: &Keep<'_>, stop: &AtomicBool) -> Report {
         self.run_hosted(None, job, requests, keep, stop)
     }
 
@@ -108,18 +107,12 @@ impl Workers {
         requests: &Requests,
         keep: &Keep<'_>,
         stop: &AtomicBool,
-    ) -> FullReport {
+    ) -> Report {
         let ran = worker::input(job, requests).and_then(|input| self.try_run(host, input, keep, stop));
-        ran.unwrap_or_else(|message| SeedReport::failed(Outcome::Harness, NO_WORKER, message).into())
+        ran.unwrap_or_else(|message| Report::failed(Outcome::Harness, NO_WORKER, message))
     }
 
-    fn try_run(
-        &self,
-        host: Option<&Host>,
-        job: Vec<u8>,
-        keep: &Keep<'_>,
-        stop: &AtomicBool,
-    ) -> Result<FullReport, String> {
+    fn try_run(&self, host: Option<&Host>, job: Vec<u8>, keep: &Keep<'_>, stop: &AtomicBool) -> Result<Report, String> {
         let mut events = keep.events.map(create).transpose()?;
         let mut log = keep.log.map(LogFiles::create).transpose()?;
         let mut child = self.start(host, Stdio::piped())?;
@@ -164,10 +157,9 @@ impl Workers {
             heard.map(|heard| (heard, tail))
         });
         let (Attended { death, status, report, noise }, tail) = died?;
-        let (report, observed) = report.map(|report| (report.base, report.observed)).unzip();
         let gave_up = report.as_ref().is_some_and(|report| report.signature == WALL_LIMIT);
-        let report = match (death, report) {
-            (Death::Stopped, _) => SeedReport::failed(Outcome::Interrupted, "interrupted", "stopped by the user"),
+        Ok(match (death, report) {
+            (Death::Stopped, _) => Report::failed(Outcome::Interrupted, "interrupted", "stopped by the user"),
             // The worker reported its timeout, so its exit status does not matter.
             (_, Some(report)) if gave_up => report,
             (Death::WallLimit, _) => {
@@ -175,11 +167,10 @@ impl Workers {
                     "the worker sent no report within {} s of real time and was killed",
                     (self.wall + GRACE).as_secs()
                 );
-                SeedReport::failed(Outcome::Harness, WALL_LIMIT, what)
+                Report::failed(Outcome::Harness, WALL_LIMIT, what)
             }
             (Death::ByItself, report) => after_death(status, report, noise, &tail),
-        };
-        Ok(FullReport { base: report, observed: observed.unwrap_or_default() })
+        })
     }
 
     /// Reads a worker's messages until it exits. Kills it at the deadline, or when `stop` is set.
@@ -196,14 +187,14 @@ impl Workers {
         let mut death = Death::ByItself;
         loop {
             match messages.recv_timeout(GLANCE) {
-                Ok(Heard::Message(FullMessage::Event(line))) => {
+                Ok(Heard::Message(Message::Event(line))) => {
                     if let Some(file) = &mut events {
                         writeln!(file, "{line}").map_err(|err| format!("the events cannot be written: {err}"))?;
                     }
                 }
-                Ok(Heard::Message(FullMessage::Report(known))) => report = Some(*known),
-                Ok(Heard::Message(FullMessage::Warning(warning))) => warn(warning),
-                Ok(Heard::Message(FullMessage::TotalCpuMs(_))) => {}
+                Ok(Heard::Message(Message::Report(known))) => report = Some(*known),
+                Ok(Heard::Message(Message::Warning(warning))) => warn(warning),
+                Ok(Heard::Message(Message::TotalCpuMs(_))) => {}
                 Ok(Heard::Noise(line)) => noise = Some(line),
                 Ok(Heard::Closed) | Err(RecvTimeoutError::Disconnected) => break,
                 Err(RecvTimeoutError::Timeout) => {}
@@ -358,10 +349,10 @@ pub(super) fn hear(pipe: impl Read, to: &SyncSender<Heard>) {
 }
 
 /// The report of a worker that the runner did not kill. `tail` is the end of its standard error.
-fn after_death(status: ExitStatus, report: Option<SeedReport>, noise: Option<String>, tail: &str) -> SeedReport {
-    let base = |report: Option<SeedReport>| report.unwrap_or_else(|| SeedReport::new(Outcome::Pass));
+fn after_death(status: ExitStatus, report: Option<Report>, noise: Option<String>, tail: &str) -> Report {
+    let base = |report: Option<Report>| report.unwrap_or_else(|| Report::new(Outcome::Pass));
     let evidence: Vec<String> = tail.lines().rev().take(8).map(str::to_string).collect();
-    let with_tail = |mut report: SeedReport| {
+    let with_tail = |mut report: Report| {
         if let Some(failure) = &mut report.failure
             && failure.evidence.is_empty()
         {

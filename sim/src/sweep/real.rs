@@ -10,12 +10,11 @@ use super::judge::judge_only;
 use super::mode::Mode;
 use super::project::absolute;
 use super::{Case, Sweep};
-use crate::outcome::full::FullReport;
 use crate::outcome::report::Effect;
 use crate::outcome::{Outcome, help};
 use crate::plan::Plan;
 use crate::report::snapshot::Kind;
-use crate::report::summary::Done;
+use crate::report::totals::Done;
 use crate::run::Requests;
 use crate::run::real::Servers;
 use crate::scenario::fault::Fault;
@@ -59,12 +58,7 @@ fn adapt(plan: &mut Plan) {
 
 impl Sweep<'_> {
     /// A run cannot be repeated, so each one is recorded. Only a failure keeps its files.
-    pub(super) fn run_real(
-        &self,
-        mut case: Case<'_>,
-        program: &Path,
-        stop: &AtomicBool,
-    ) -> Result<Done<FullReport>, String> {
+    pub(super) fn run_real(&self, mut case: Case<'_>, program: &Path, stop: &AtomicBool) -> Result<Done, String> {
         adapt(&mut case.plan);
         case.variant = Some("real".to_string());
         let Case { scenario, plan, variant, .. } = &case;
@@ -78,12 +72,12 @@ impl Sweep<'_> {
         let report = self.run_requested(plan.clone(), &scenario.directory, &recording, &requests, stop);
         let is_result_right = judge_only(report.clone(), scenario, plan.seed, &[Kind::Result]).outcome == Outcome::Pass;
         let mut report = judge_only(report, scenario, plan.seed, &[Kind::Fill, Kind::Result]);
-        let stall_ms = report.observed.stall_ms.unwrap_or(0);
+        let stall_ms = report.stall_ms.unwrap_or(0);
         if report.outcome == Outcome::Snapshot && is_result_right && stall_ms >= plan.cluster.options.election_min_ms {
             let what =
                 format!("the fill differs, but the machine stalled for {stall_ms} ms, which can cause an election");
             let what = help::linked(&what, help::OTHER_RUNS);
-            report.base = report.base.turned(Outcome::Vacuous, "vacuous: the machine stalled", what);
+            report = report.turned(Outcome::Vacuous, "vacuous: the machine stalled", what);
         }
 
         let replay = Mode::Real(servers.program).command(self.project.selector(scenario), plan.seed);

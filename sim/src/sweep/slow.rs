@@ -4,7 +4,7 @@ use super::worker::WALL_LIMIT;
 use super::{Case, Sweep};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::plan::slack::Slack;
 use crate::scenario::Scenario;
@@ -47,23 +47,23 @@ pub(crate) fn argument(plan: &Plan) -> &'static str {
 /// Whether the run only lacked real time. Nobody chose the size of a drawn run, so that is no failure.
 ///
 /// A run that has missed a bound may be stuck, and its limit of real time must not hide that.
-pub(crate) fn is_cut_off(plan: &Plan, report: &FullReport) -> bool {
-    let advances = report.signature == WALL_LIMIT && report.observed.stood_still == Some(false);
-    advances && report.observed.overruns.is_empty() && (is_generated(plan) || plan.slack.is_some())
+pub(crate) fn is_cut_off(plan: &Plan, report: &Report) -> bool {
+    let advances = report.signature == WALL_LIMIT && report.stood_still == Some(false);
+    advances && report.overruns.is_empty() && (is_generated(plan) || plan.slack.is_some())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::outcome::overrun::Overrun;
-    use crate::outcome::report::SeedReport;
+    use crate::outcome::report::Report;
 
     #[test]
     fn only_a_drawn_run_that_advances_within_its_bounds_is_cut_off() {
         let is = |name: &str, stood_still, overruns: &[Overrun]| {
             let plan = Plan::resolve(&Scenario { name: name.to_string(), ..Scenario::blank(1) }, 1);
-            let mut report = FullReport::from(SeedReport::failed(Outcome::Harness, WALL_LIMIT, ""));
-            (report.observed.stood_still, report.observed.overruns) = (stood_still, overruns.to_vec());
+            let mut report = Report::failed(Outcome::Harness, WALL_LIMIT, "");
+            (report.stood_still, report.overruns) = (stood_still, overruns.to_vec());
             is_cut_off(&plan, &report)
         };
         assert!(is("fuzz", Some(false), &[]));

@@ -2,27 +2,24 @@
 //!
 //! Nothing is written for a scenario whose seeds disagree with each other, or that has a failing seed.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::judge::EVIDENCE_LINES;
 use super::project::Project;
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::report::diff::{bounded, diff, is_same};
 use crate::report::policy::Policy;
 use crate::report::snapshot::{self, Kind, Snapshot, Stored};
-use crate::report::summary::OfScenario;
+use crate::report::totals::OfScenario;
 use crate::scenario::Scenario;
 
 /// The snapshots that the seeds of one scenario produced.
 #[derive(Debug)]
-pub struct Produced<'a, S = Scenario> {
+pub struct Produced<'a> {
     /// The scenario.
-    pub scenario: &'a S,
-    full: Cow<'a, Scenario>,
+    pub(crate) scenario: &'a Scenario,
     /// Its own project. A scenario outside `scenarios/` has none, and so no snapshot files.
     pub project: Option<Project>,
     /// By reviewed file: the first seed that produced it.
@@ -61,13 +58,12 @@ pub struct Change {
     pub reviewed: Option<Stored>,
 }
 
-impl<'a, S> Produced<'a, S> {
+impl<'a> Produced<'a> {
     /// An empty collection. An update of the reviewed files also brings them to the current format.
-    pub(crate) fn bound_for(scenario: &'a S, full: Cow<'a, Scenario>, destination: Destination) -> Self {
+    pub(crate) fn new(scenario: &'a Scenario, destination: Destination) -> Self {
         Produced {
             scenario,
-            project: full.project(),
-            full,
+            project: scenario.project(),
             first: BTreeMap::new(),
             covered: BTreeSet::new(),
             disagreement: None,
@@ -76,15 +72,15 @@ impl<'a, S> Produced<'a, S> {
     }
 
     /// Adds the snapshots of a seed, if its run passed every other check.
-    pub(crate) fn add_report(&mut self, seed: u64, report: &FullReport) -> Option<Disagreement> {
+    pub(crate) fn add(&mut self, seed: u64, report: &Report) -> Option<Disagreement> {
         if !matches!(report.outcome, Outcome::Pass | Outcome::Snapshot) {
             return None;
         }
         let folder = self.folder();
-        self.covered.extend(Kind::ALL.into_iter().filter_map(|kind| kind.path(&folder, &self.full, seed)));
+        self.covered.extend(Kind::ALL.into_iter().filter_map(|kind| kind.path(&folder, self.scenario, seed)));
         let mut found = None;
         let of_run = if self.upgrades { snapshot::to_record } else { snapshot::to_compare };
-        for new in of_run(&folder, &self.full, seed, report) {
+        for new in of_run(&folder, self.scenario, seed, report) {
             let (other, first) = self.first.entry(new.file.clone()).or_insert_with(|| (seed, new.clone()));
             if found.is_none() && !is_same(&first.text, &new.text) {
                 let what = format!("seeds {other} and {seed} disagree on the {}", new.kind);
@@ -100,8 +96,9 @@ impl<'a, S> Produced<'a, S> {
     /// The snapshot files that the scenario needs and that do not exist.
     pub fn missing(&self) -> BTreeSet<PathBuf> {
         let fills = self.first.iter().filter(|(_, (_, one))| one.kind == Kind::Fill && !one.text.is_empty());
-        let needed =
-            snapshot::required_files(&self.folder(), &self.full).into_iter().chain(fills.map(|(file, _)| file.clone()));
+        let needed = snapshot::required_files(&self.folder(), self.scenario)
+            .into_iter()
+            .chain(fills.map(|(file, _)| file.clone()));
         needed.filter(|file| self.project.is_none() || !file.exists()).collect()
     }
 
@@ -145,7 +142,7 @@ impl<'a, S> Produced<'a, S> {
     pub fn write(&self, change: &Change, destination: Destination) -> Result<(), String> {
         let Some(project) = &self.project else { return Ok(()) };
         let Change { snapshot, reviewed } = change;
-        let stored = snapshot.stored(reviewed.clone(), &project.relative(&self.full.file()));
+        let stored = snapshot.stored(reviewed.clone(), &project.relative(&self.scenario.file()));
         match destination {
             Destination::Reviewed => stored.accept(&snapshot.file),
             Destination::Pending => stored.write(&snapshot::pending(&snapshot.file)),
@@ -159,7 +156,7 @@ impl<'a, S> Produced<'a, S> {
 
 impl Disagreement {
     /// The report of the later seed, as a failure.
-    pub fn fail(self, scenario: &str, report: SeedReport) -> SeedReport {
+    pub fn fail(self, scenario: &str, report: Report) -> Report {
         let signature = format!("snapshot: seeds disagree on the {} of {scenario}", self.kind);
         let what = format!("{}, and its snapshot must hold for every seed", self.what);
         let mut report = report.turned(Outcome::Snapshot, signature, what);

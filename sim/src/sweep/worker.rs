@@ -21,13 +21,11 @@ use serde::Deserialize;
 
 use super::{Job, Work};
 use crate::outcome::Outcome;
-use crate::outcome::full::{FullReport, Observed};
 use crate::outcome::overrun::Overrun;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::run::invariant::{self, Invariants};
 use crate::run::live::Live;
-use crate::run::message::FullMessage;
-pub use crate::run::message::Message;
+use crate::run::message::Message;
 use crate::run::{Requests, escapes, log, simulate_plan, simulate_self_test};
 pub use crate::text::without_numbers;
 
@@ -138,7 +136,7 @@ fn work(invariants: Option<Invariants>) -> Result<(), String> {
 }
 
 impl Work {
-    fn run(self, requests: Requests, live: &Arc<Live>) -> FullReport {
+    fn run(self, requests: Requests, live: &Arc<Live>) -> Report {
         match self {
             Work::Run(setup) => simulate_plan(*setup, requests, live),
             Work::SelfTest { test, seed } => simulate_self_test(test, seed, requests, live),
@@ -165,22 +163,20 @@ fn simulation_thread() -> std::thread::Builder {
 }
 
 /// Adds the first panic and the cost to the report, and sends it.
-fn send_report(report: Option<FullReport>, heard: &Live, mut messages: &File) -> Result<(), String> {
+fn send_report(report: Option<Report>, heard: &Live, mut messages: &File) -> Result<(), String> {
     let panicked = PANIC.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let mut report = report.unwrap_or_else(|| heard.known().unwrap_or_else(|| SeedReport::new(Outcome::Panic)).into());
+    let mut report = report.unwrap_or_else(|| heard.known().unwrap_or_else(|| Report::new(Outcome::Panic)));
     if let Some(panicked) = panicked {
         let what = format!("panic at {}: {}", panicked.place, panicked.message);
-        report.base = report.base.turned(Outcome::Panic, panicked.signature(), what);
+        report = report.turned(Outcome::Panic, panicked.signature(), what);
     }
     let usage = getrusage(UsageWho::RUSAGE_SELF).map_err(|err| format!("the resource usage cannot be read: {err}"))?;
     report.cpu_ms = crate::sweep::process::cpu_ms(&usage);
     report.peak_memory_kb = usage.max_rss().unsigned_abs() / RSS_UNITS_PER_KB;
-    report.observed.blocks = crate::run::blocks::reached();
-    report.observed.escapes = escapes::found();
+    report.blocks = crate::run::blocks::reached();
+    report.escapes = escapes::found();
     heard.hush();
-    FullMessage::Report(Box::new(report))
-        .write(&mut messages)
-        .map_err(|err| format!("the report cannot be sent: {err}"))
+    Message::Report(Box::new(report)).write(&mut messages).map_err(|err| format!("the report cannot be sent: {err}"))
 }
 
 /// The standard input of a worker: the job, then its requests.
@@ -199,11 +195,7 @@ fn decode(input: &str) -> serde_json::Result<(Job, Requests)> {
 }
 
 /// Waits for the simulation to end. If it takes longer than `wall`, returns a report of its progress.
-fn endless(over: &Receiver<()>, live: &Arc<Live>, wall: Duration, is_real: bool) -> Option<FullReport> {
-    let full = |base, stood_still, overruns| FullReport {
-        base,
-        observed: Observed { stood_still: Some(stood_still), overruns, ..Observed::default() },
-    };
+fn endless(over: &Receiver<()>, live: &Arc<Live>, wall: Duration, is_real: bool) -> Option<Report> {
     let half = wall / 2;
     let is_over = || over.recv_timeout(half) != Err(RecvTimeoutError::Timeout);
     if is_over() {
@@ -216,7 +208,7 @@ fn endless(over: &Receiver<()>, live: &Arc<Live>, wall: Duration, is_real: bool)
     let told = format!("the run did not end within {:.1} s of real time", wall.as_secs_f64());
     let Some((report, overruns)) = how_far(live) else {
         let what = format!("{told}, and its progress cannot be read: a task holds a lock that all others need");
-        return Some(full(SeedReport::failed(Outcome::Harness, WALL_LIMIT, what), true, Vec::new()));
+        return Some(Report { stood_still: Some(true), ..Report::failed(Outcome::Harness, WALL_LIMIT, what) });
     };
     let went_by = Duration::from_millis(report.virtual_ms.saturating_sub(before));
     // On real processes, virtual time never runs faster than real time.
@@ -229,23 +221,15 @@ fn endless(over: &Receiver<()>, live: &Arc<Live>, wall: Duration, is_real: bool)
     };
     let what = format!("{told}. In the second half, {:.3} s of virtual time passed: {why}", went_by.as_secs_f64());
     // The progress depends on the machine, so the fingerprint must not be compared.
-    let report = SeedReport { fingerprint: String::new(), checkpoints: Vec::new(), ..report };
+    let report = Report { fingerprint: String::new(), checkpoints: Vec::new(), ..report };
     let mut report = report.turned(Outcome::Harness, WALL_LIMIT, what);
     let missed = overruns.iter().map(|overrun| format!("it may be stuck: {overrun}"));
     report.failure.get_or_insert_default().evidence.extend(missed);
-    Some(full(report, went_by.is_zero(), overruns))
-}
-
-/// Whether a run met its limit of real time while its virtual time stood still. Such a run hangs; any other is only slow.
-///
-/// A released report has only the sentence. The simulator itself reads the report's field `stood_still`.
-pub fn stood_still(report: &SeedReport) -> bool {
-    let what = report.failure.as_ref().map_or("", |failure| failure.what.as_str());
-    report.signature == WALL_LIMIT && (what.contains(" 0.000 s of virtual time") || !what.contains("of virtual time"))
+    Some(Report { stood_still: Some(went_by.is_zero()), overruns, ..report })
 }
 
 /// The report of a running simulation so far, and its missed bounds. None if it holds the report's lock for a second.
-fn how_far(live: &Arc<Live>) -> Option<(SeedReport, Vec<Overrun>)> {
+fn how_far(live: &Arc<Live>) -> Option<(Report, Vec<Overrun>)> {
     let (sender, told) = channel();
     let live = live.clone();
     // Taking the lock may block for ever.

@@ -13,7 +13,7 @@ use std::time::Duration;
 pub use engine::event::{Event, LaterEvent};
 use seedbed_world::Host;
 
-use crate::outcome::full::FullReport;
+use crate::outcome::report::Report;
 use crate::report::snapshot::Kind;
 use crate::run::invariant::Invariants;
 pub use crate::run::invariant::Moment;
@@ -43,7 +43,7 @@ enum Source {
 #[non_exhaustive]
 pub struct Run {
     seed: u64,
-    report: FullReport,
+    report: Report,
 }
 
 impl Simulation {
@@ -118,7 +118,7 @@ impl Run {
     #[track_caller]
     pub fn rows(&self) -> String {
         assert!(!self.report.result.is_empty(), "the run has no result; list its queries in `expect.result`");
-        Kind::Result.text_of(&self.report)
+        Kind::Result.text(&self.report)
     }
 
     /// A line for each interruption of a fill, with the exact row, resends and time. These differ between seeds.
@@ -137,7 +137,7 @@ impl Run {
             !self.report.fills.is_empty(),
             "the run has no fill snapshot; add a `progress` rule, or `expect.fills`"
         );
-        Kind::Fill.text_of(&self.report)
+        Kind::Fill.text(&self.report)
     }
 }
 

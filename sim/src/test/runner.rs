@@ -10,12 +10,12 @@ use seedbed_world::Host;
 
 use super::{Run, SEEDS_MAX, Source};
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
+use crate::outcome::report::Report;
 use crate::report::directory::{RunDirectory, write};
-use crate::report::full::{FullSummary, Unchecked};
 use crate::report::policy::unreviewed;
 use crate::report::snapshot::required_files;
-use crate::report::summary::{Done, Summary};
+use crate::report::summary::{Summary, Unchecked};
+use crate::report::totals::Totals;
 use crate::run::invariant::{WRONG_RESULTS, caught};
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
@@ -110,7 +110,7 @@ impl Runner<'_> {
         };
 
         // A vacuous seed does not stop the sweep, so that it hides no real failure.
-        let mut summary = FullSummary::from(Summary::of_scenarios(&self.sweep.scenarios));
+        let mut summary = Summary::from(Totals::of(&self.sweep.scenarios));
         let mut early = BTreeMap::new();
         let mut to_keep = None;
         pool::each(self.sweep.jobs, seeds, work, |(position, ran)| {
@@ -131,17 +131,17 @@ impl Runner<'_> {
         });
 
         if let Some((case, report)) = to_keep {
-            let alike = summary.base.outcomes[&report.outcome];
+            let alike = summary.totals.outcomes[&report.outcome];
             self.keep(&case, report, alike)?;
         }
         self.check_demands(summary)
     }
 
     /// Records the seed in a run directory. The error is its screen, if it has failed.
-    fn keep(&self, case: &Case<'_>, mut report: FullReport, alike: u64) -> Result<(), String> {
+    fn keep(&self, case: &Case<'_>, mut report: Report, alike: u64) -> Result<(), String> {
         // A full disk must not hide the failure.
         let directory = self.record(case, &mut report).inspect_err(|err| println!("warning: {err}")).ok();
-        let mut done: Done = self.sweep.done(case, report, None).convert();
+        let mut done = self.sweep.done(case, report, None);
         done.directory = directory.map(|directory| near(&directory).into());
         if done.report.outcome != Outcome::Pass {
             let screen = done.screen(alike).lines().join("\n");
@@ -151,7 +151,7 @@ impl Runner<'_> {
         Ok(())
     }
 
-    fn record(&self, case: &Case<'_>, report: &mut FullReport) -> Result<PathBuf, String> {
+    fn record(&self, case: &Case<'_>, report: &mut Report) -> Result<PathBuf, String> {
         RunDirectory::create(&self.sweep.project.root, Some(&self.sweep.directory.path))?;
         let directory = self.sweep.record(case, report, &self.keeper, 1, &AtomicBool::new(false))?;
         if let Source::Text(text) = self.source {
@@ -161,7 +161,7 @@ impl Runner<'_> {
     }
 
     /// As in `sim run`, some seed must have checked each demand of the scenario.
-    fn check_demands(&self, mut summary: FullSummary) -> Result<(), String> {
+    fn check_demands(&self, mut summary: Summary) -> Result<(), String> {
         summary.is_shard = self.host.is_shard();
         if self.host.is_replay() {
             summary.unchecked = Unchecked::Allow;
@@ -192,13 +192,13 @@ fn note_omissions(scenario: &Scenario) {
 }
 
 /// Gives a passing run to the test. A panic there counts as a difference from a snapshot.
-fn inspected(run: Run, inspect: &mut dyn FnMut(&Run)) -> FullReport {
+fn inspected(run: Run, inspect: &mut dyn FnMut(&Run)) -> Report {
     if run.report.outcome != Outcome::Pass {
         return run.report;
     }
     let Err(evidence) = caught(|| inspect(&run)) else { return run.report };
     let what = "the results fail an assertion of the test";
-    let mut report = run.report.map(|report| report.turned(Outcome::Snapshot, WRONG_RESULTS, what));
+    let mut report = run.report.turned(Outcome::Snapshot, WRONG_RESULTS, what);
     report.failure.get_or_insert_default().evidence = evidence;
     report
 }

@@ -1,7 +1,7 @@
 //! Mutes, branches and `--until`: each keeps the run before it exactly as it was.
 
 use sim::outcome::injected::{InjectedFault, Source};
-use sim::outcome::report::SeedReport;
+use sim::outcome::report::Report;
 use sim::report::directory::{only_seed, read_repro};
 
 use super::command::{Project, all};
@@ -41,7 +41,7 @@ result = ["SELECT sum(v) AS v FROM t"]
 
 /// What a replay left.
 struct Replayed {
-    report: SeedReport,
+    report: Report,
     events: Vec<String>,
     plan: String,
 }

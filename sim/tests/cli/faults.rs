@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use sim::explore::trial::TrialFault;
 use sim::outcome::injected::{InjectedFault, Source};
 use sim::report::directory::{only_seed, read_repro};
 
@@ -157,7 +158,10 @@ fn check(case: &Case) {
 
     // An exploration has a fault only if a kind of storm draws it.
     if injected.disrupts && verb != "restart" {
-        sim::cli::grammar().try_get_matches_from(["sim", "explore", "x", "--faults", &verb]).unwrap();
+        let is_drawn = |fault: &TrialFault| matches!(fault, TrialFault::Drawn(kind) if kind.sample().verb() == verb);
+        let fault =
+            TrialFault::all().iter().find(|fault| fault.verb() == verb || is_drawn(fault)).expect("no trial has it");
+        sim::cli::grammar().try_get_matches_from(["sim", "explore", "x", "--faults", fault.verb()]).unwrap();
     }
 
     let idle = match case.idle {

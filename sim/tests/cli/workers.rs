@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use sim::outcome::Outcome;
-use sim::outcome::report::SeedReport;
+use sim::outcome::report::Report;
 use sim::run::SelfTest;
 use sim::sweep::pool;
 use sim::sweep::process::{Keep, Workers};
@@ -19,8 +19,13 @@ fn job(test: SelfTest, seed: u64) -> Job {
     Job { work: Work::SelfTest { test, seed }, memory_mb: 1_536, wall_ms: 60_000, record: false, trace: None }
 }
 
-fn run(test: SelfTest, seed: u64) -> SeedReport {
+fn run(test: SelfTest, seed: u64) -> Report {
     workers().run(&job(test, seed), &Keep::default(), &AtomicBool::new(false))
+}
+
+fn without_costs(mut report: Report) -> Report {
+    (report.cpu_ms, report.peak_memory_kb) = (0, 0);
+    report
 }
 
 #[test]
@@ -29,10 +34,7 @@ fn the_same_seed_has_the_same_fingerprint_and_another_one_has_not() {
     assert_eq!(one.outcome, Outcome::Pass, "{:?}", one.failure);
     // A real run: a node was elected, rows were written and read.
     assert!(one.events > 100 && one.rows == 2, "{} events, {} rows", one.events, one.rows);
-    assert_eq!(
-        SeedReport { cpu_ms: 0, peak_memory_kb: 0, ..one.clone() },
-        SeedReport { cpu_ms: 0, peak_memory_kb: 0, ..again }
-    );
+    assert_eq!(without_costs(one.clone()), without_costs(again));
     assert_eq!(one.fingerprint.len(), 32);
     assert_ne!(one.fingerprint, other.fingerprint);
     assert!(one.peak_memory_kb > 0);

@@ -10,7 +10,7 @@ use similar::TextDiff;
 use crate::outcome::chronicle::{Chronicle, Positions, Reign};
 use crate::outcome::curve::FillCurve;
 use crate::outcome::injected::InjectedFault;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::text::{counted, region_name, seconds};
 
 /// What happened in a run, under headings.
@@ -33,7 +33,7 @@ struct Fact {
 
 /// The report of a run, and its faults that hit, oldest first.
 struct Run<'a> {
-    report: &'a SeedReport,
+    report: &'a Report,
     faults: Vec<&'a InjectedFault>,
     /// The time of each recorded event.
     event_times: &'a [u64],
@@ -41,7 +41,7 @@ struct Run<'a> {
 
 impl Course {
     /// The course of a run. Without its `chronicle`, the leaders and keys are unknown.
-    pub fn of(report: &SeedReport, chronicle: Option<&Chronicle>, event_times: &[u64]) -> Course {
+    pub fn of(report: &Report, chronicle: Option<&Chronicle>, event_times: &[u64]) -> Course {
         let mut faults = Vec::from_iter(report.faults.iter().filter(|fault| fault.hit));
         faults.sort_by_key(|fault| fault.events_before);
         let run = Run { report, faults, event_times };

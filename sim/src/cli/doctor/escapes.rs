@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicBool;
 
 use crate::outcome::Outcome;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::run::Requests;
 use crate::scenario::Scenario;
@@ -11,16 +11,16 @@ use crate::sweep::Sweep;
 use crate::sweep::batch::Recording;
 
 /// Runs a seed as usual, and returns its calls too.
-pub(super) fn run(sweep: &Sweep<'_>, scenario: &Scenario, seed: u64, stop: &AtomicBool) -> (SeedReport, Vec<String>) {
+pub(super) fn run(sweep: &Sweep<'_>, scenario: &Scenario, seed: u64, stop: &AtomicBool) -> (Report, Vec<String>) {
     let plan = Plan::resolve_as(scenario, seed, sweep.profile);
     let requests = Requests { escapes: true, ..Requests::default() };
     let report = sweep.run_requested(plan, &scenario.directory, &Recording::default(), &requests, stop);
-    let calls = report.observed.escapes.clone();
-    (report.into(), calls)
+    let calls = report.escapes.clone();
+    (report, calls)
 }
 
 /// Fails a seed that has `calls`. If it has failed already, they are added to the evidence.
-pub(super) fn check(mut report: SeedReport, calls: &[String], replay: &str) -> SeedReport {
+pub(super) fn check(mut report: Report, calls: &[String], replay: &str) -> Report {
     let Some(first) = calls.first().and_then(|call| call.split_whitespace().next()) else { return report };
     if report.outcome == Outcome::Pass {
         let what = format!("the run leaves the simulation by the system call {first}");

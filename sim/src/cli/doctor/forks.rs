@@ -6,7 +6,7 @@ use crate::draw::Draws;
 use crate::explore::list_points;
 use crate::explore::trial::{Explorer, Settings};
 use crate::outcome::Outcome;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::{At, Branch};
 use crate::run::fork::Fork;
 use crate::scenario::Scenario;
@@ -21,7 +21,7 @@ pub(super) struct Checked {
     pub(super) equal: u64,
     pub(super) cpu_ms: u64,
     /// The report of a fork that does not.
-    pub(super) failure: Option<SeedReport>,
+    pub(super) failure: Option<Report>,
 }
 
 /// Forks the seed at a drawn point, as `sim explore` does, and at a drawn event, as `sim why` does.
@@ -42,7 +42,7 @@ pub(super) fn check(sweep: &Sweep<'_>, scenario: &Scenario, seed: u64, stop: &At
         let forked = forks.run(&fork, stop);
         let is_lost = forked.is_err();
         let fresh = sweep.run_plan(fork.plan(&base.plan), &scenario.directory, &Recording::default(), stop);
-        let mut report = confirmed(forked, fresh.into()).base;
+        let mut report = confirmed(forked, fresh);
         checked.cpu_ms += report.cpu_ms;
         if report.outcome == Outcome::Nondeterminism {
             report.failure.get_or_insert_default().evidence.push(format!("forked at {}", fork.at));
@@ -51,7 +51,7 @@ pub(super) fn check(sweep: &Sweep<'_>, scenario: &Scenario, seed: u64, stop: &At
             // A fresh worker that died cannot be compared.
         } else if is_lost {
             let what = format!("the fork at {} sent no report, but a fresh process with its plan did", fork.at);
-            checked.failure = Some(SeedReport::failed(Outcome::Harness, "harness: no fork", what));
+            checked.failure = Some(Report::failed(Outcome::Harness, "harness: no fork", what));
         } else {
             checked.equal += 1;
         }

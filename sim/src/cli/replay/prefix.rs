@@ -9,8 +9,7 @@ use super::until::{Found, Until};
 use crate::cli::diff::first_event;
 use crate::cli::{Failure, note};
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::report::directory::{EVENTS, LOG};
 use crate::run::Requests;
@@ -37,12 +36,12 @@ pub(super) struct Reference {
 
 impl Reference {
     /// The recording in a run directory, if it has one.
-    pub fn kept(directory: &Path, report: &SeedReport) -> Option<Reference> {
+    pub fn kept(directory: &Path, report: &Report) -> Option<Reference> {
         let reference = Reference::new(tempfile::tempdir().ok()?, report);
         std::fs::copy(directory.join(EVENTS), reference.file()).ok().map(|_| reference)
     }
 
-    fn new(scratch: TempDir, report: &SeedReport) -> Reference {
+    fn new(scratch: TempDir, report: &Report) -> Reference {
         // A worker that aborted has counted nothing.
         Reference { scratch, events: if report.events == 0 { u64::MAX } else { report.events } }
     }
@@ -58,7 +57,7 @@ impl Reference {
     }
 
     /// Turns the report into nondeterminism unless the events in `kept` are a prefix of these.
-    pub fn check(&self, kept: &Path, report: SeedReport) -> Result<SeedReport, Failure> {
+    pub fn check(&self, kept: &Path, report: Report) -> Result<Report, Failure> {
         let difference = first_event(&self.file(), &kept.join(EVENTS)).map_err(Failure::harness)?;
         let compared = report.events.min(self.events);
         // A worker that aborted has no count, so all lines that both runs have are compared.
@@ -98,7 +97,7 @@ impl Runner<'_> {
     }
 
     /// Runs the plan with a breakpoint. There are no answers if the run did not reach it.
-    pub fn run(&self, recording: &Recording<'_>, breakpoint: Breakpoint) -> Result<(FullReport, Vec<Answer>), Failure> {
+    pub fn run(&self, recording: &Recording<'_>, breakpoint: Breakpoint) -> Result<(Report, Vec<Answer>), Failure> {
         let answers = tempfile::NamedTempFile::new().map_err(Failure::harness)?;
         let breakpoint = Breakpoint { answers: answers.path().to_path_buf(), ..breakpoint };
         let job = self.job(recording);
@@ -106,7 +105,7 @@ impl Runner<'_> {
         let log = recording.directory.map(|kept| kept.join(LOG));
         let keep = Keep { events: events.as_deref(), log: log.as_deref() };
         let requests = Requests { breakpoint: Some(breakpoint.clone()), ..Requests::default() };
-        let mut report = self.sweep.workers.run_job(&job, &requests, &keep, self.stop);
+        let mut report = self.sweep.workers.run(&job, &requests, &keep, self.stop);
 
         // The run goes on for a moment after its last event. A failure in that moment is reported, but it is a prefix too.
         if breakpoint.ends_run && report.events == breakpoint.event {
@@ -119,7 +118,7 @@ impl Runner<'_> {
 }
 
 /// Checks a prefix against the checkpoints of the whole run, which every run directory has.
-pub(super) fn check_checkpoints(prefix: SeedReport, whole: &SeedReport) -> SeedReport {
+pub(super) fn check_checkpoints(prefix: Report, whole: &Report) -> Report {
     if prefix.checkpoints.iter().zip(&whole.checkpoints).all(|(a, b)| a == b) {
         return prefix;
     }
@@ -127,7 +126,7 @@ pub(super) fn check_checkpoints(prefix: SeedReport, whole: &SeedReport) -> SeedR
     diverged(prefix, evidence)
 }
 
-fn diverged(report: SeedReport, evidence: Vec<String>) -> SeedReport {
+fn diverged(report: Report, evidence: Vec<String>) -> Report {
     let mut report =
         report.turned(Outcome::Nondeterminism, "nondeterminism", "the replay differs from the recorded run");
     report.failure.get_or_insert_default().evidence = evidence;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::json;
 
-use super::{Done, Failure, Format, FullReport, FullSummary, Outcome, Run, Sweep, say};
+use super::{Failure, Format, Outcome, Run, Summary, Sweep, say};
 use crate::cli::snapshots::Written;
 use crate::outcome::account::{Demand, Entry, Kind, Need, Skip};
 use crate::report::snapshot::{pending, remove};
@@ -24,7 +24,7 @@ impl Run {
         (index, project): (usize, Option<&Project>),
 
         stop: &AtomicBool,
-        summary: &mut FullSummary,
+        summary: &mut Summary,
         files: &mut Written,
     ) -> Result<(), Failure> {
         let mut entry = Entry { need: Need::SomeRun, ..Entry::default() };
@@ -42,19 +42,19 @@ impl Run {
         sweep: &Sweep<'_>,
         (index, project): (usize, Option<&Project>),
         stop: &AtomicBool,
-        summary: &mut FullSummary,
+        summary: &mut Summary,
         files: &mut Written,
         entry: &mut Entry,
     ) -> Result<(), Failure> {
         let scenario = &sweep.scenarios[index];
         let mut failures =
-            summary.base.scenarios.get(&scenario.name).into_iter().flat_map(|totals| totals.examples.keys());
+            summary.totals.scenarios.get(&scenario.name).into_iter().flat_map(|totals| totals.examples.keys());
         if scenario.is_measured() && failures.any(|outcome| !matches!(outcome, Outcome::Snapshot | Outcome::Vacuous)) {
             entry.skip(Skip::EarlierFailure, 1);
             return Ok(());
         }
         let mut fail = |failure| -> Result<(), Failure> {
-            let done: Done<FullReport> = sweep.fail_costs(index, failure).map_err(Failure::harness)?;
+            let done = sweep.fail_costs(index, failure).map_err(Failure::harness)?;
             self.work.format.seed(&done)?;
             summary.add_failure(done);
             Ok(())
@@ -64,7 +64,7 @@ impl Run {
             _ if stop.load(Ordering::Relaxed) => return Ok(()),
             Ok(measured) => measured,
             Err(failure) if failure.1.outcome == Outcome::Vacuous => {
-                let (seed, why) = (failure.0, failure.1.base.failure.unwrap_or_default().what);
+                let (seed, why) = (failure.0, failure.1.failure.unwrap_or_default().what);
                 entry.skip(Skip::Vacuous, 1);
                 entry.detail = Some(format!("it is measured at seed {seed}, which is vacuous: {why}"));
                 return Ok(());
@@ -106,7 +106,7 @@ impl Run {
             (None, None) => {
                 entry.skip(Skip::Unreviewed, 1);
                 files.lines.push(format!("warning: {shown} is not reviewed, so the costs were not compared"));
-                summary.base.scenarios.entry(scenario.name.clone()).or_default().unreviewed.extend([shown]);
+                summary.totals.scenarios.entry(scenario.name.clone()).or_default().unreviewed.extend([shown]);
             }
         }
         // A plain run adds no folder to a project.

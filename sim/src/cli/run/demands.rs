@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::{FullSummary, Mode, Profile, Project, Run, Scenario, Unchecked, costs};
+use super::{Mode, Profile, Project, Run, Scenario, Summary, Unchecked, costs};
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::report::ledger::{Key, Ledger};
 use crate::report::snapshot;
@@ -12,7 +12,7 @@ use crate::sweep::orphans;
 use crate::text::command;
 
 impl Run {
-    pub(super) fn list_demands(&self, scenarios: &[Scenario], summary: &mut FullSummary) {
+    pub(super) fn list_demands(&self, scenarios: &[Scenario], summary: &mut Summary) {
         // The seeds that failed are only a part of their sweep.
         summary.unchecked = if self.failed.is_some() { Unchecked::Allow } else { self.strictness.unchecked() };
         summary.is_shard = self.shard.is_some_and(|shard| shard.of > 1);

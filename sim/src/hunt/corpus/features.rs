@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::bits::Bits;
 use crate::hunt::code::source::OPENRAFT;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::record::marks::Mark;
 use crate::report::coverage;
 
@@ -74,7 +74,7 @@ impl Features {
     }
 
     /// The features that need no instrumentation.
-    pub fn of_report(&mut self, report: &SeedReport) -> Bits {
+    pub fn of_report(&mut self, report: &Report) -> Bits {
         let is_observed = |name: &str| OBSERVED.iter().any(|family| name.starts_with(family));
         let mut names: Vec<String> = report.features.iter().filter(|name| is_observed(name)).cloned().collect();
         names.extend(report.marks.iter().filter(|(_, count)| **count > 0).map(|(mark, _)| format!("mark:{mark}")));

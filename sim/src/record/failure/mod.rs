@@ -14,7 +14,7 @@ use crate::facts::Model;
 use crate::oracle::evidence::{fields_text, key_text, list, position_text, schema_of, source_text};
 use crate::oracle::{ClientOracle, FillOracle, LIVENESS};
 use crate::outcome::Outcome;
-use crate::outcome::report::{Failure, SeedReport, StoryLine};
+use crate::outcome::report::{Failure, Report, StoryLine};
 use crate::record::logbook::{Entry, Focus, Logbook, Selection, What, region_of_event, select};
 use crate::text::with_region_names;
 
@@ -52,7 +52,7 @@ impl Explainer<'_> {
 
     /// Adds the events and the stall to the report's failure, and names its regions by their tables. `positions` are
     /// those at the failure, if the run went on after it.
-    pub fn explain(&self, report: &mut SeedReport, positions: Option<Vec<Positions>>) {
+    pub fn explain(&self, report: &mut Report, positions: Option<Vec<Positions>>) {
         let Some(failure) = &mut report.failure else { return };
         // The failure's time is cut to milliseconds. A missed claim is found at the end of the run.
         let end = Duration::from_millis(failure.at_ms.unwrap_or(report.virtual_ms) + 1);

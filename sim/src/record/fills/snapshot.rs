@@ -17,7 +17,7 @@ use crate::facts::fills::{Fill, FillId, Object, Subject};
 use crate::oracle::rows_routed_to;
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::injected::{self, InjectedFault};
-use crate::outcome::observed::Resumed;
+use crate::outcome::resumed::Resumed;
 use crate::plan::Plan;
 use crate::record::marks::Mark;
 use crate::scenario::happened::Tally;

@@ -11,7 +11,7 @@ use super::passes::without_faults;
 use super::search::Found;
 use super::{Error, Lab, safety_oracles};
 use crate::outcome::Outcome;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::reduce::trials::Halt;
 use crate::run::Setup;
@@ -174,7 +174,7 @@ fn claim_deaths(scenario: &mut Scenario) {
 /// Returns a doubt if that run does not reach its end: then nothing shows that a fixed engine passes.
 fn probe(lab: &Lab<'_>, scenario: &mut Scenario, seed: u64) -> Result<Option<String>, Halt> {
     let oracles = safety_oracles();
-    let has_ended = |report: &SeedReport| matches!(report.outcome, Outcome::Pass | Outcome::Vacuous);
+    let has_ended = |report: &Report| matches!(report.outcome, Outcome::Pass | Outcome::Vacuous);
     let mut probed = scenario.clone();
     probed.expect.holds.clear();
     probed.expect.happened.retain(|claim| Some(claim.text.as_str()) != lab.goal.claim());

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::parts::{ends, faults, made_by, words, workload_words};
 use crate::outcome::Outcome;
 use crate::outcome::cause::{BROKEN_CLAIM, CHECK_FAILED, Cause, headline};
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::scenario::build::statement;
 use crate::scenario::fault::{Fault, Profile};
 use crate::scenario::steps::{all_steps, fault_of, retain_steps};
@@ -46,7 +46,7 @@ pub struct Grounds {
 
 impl Goal {
     /// The failure of `report`.
-    pub fn of(report: &SeedReport, profile: Profile) -> Goal {
+    pub fn of(report: &Report, profile: Profile) -> Goal {
         let what = report.failure.as_ref().map_or("", |failure| failure.what.as_str());
         let line = Cause::of(&report.signature).line();
         let cause = match broken_claim(report) {
@@ -57,7 +57,7 @@ impl Goal {
     }
 
     /// Whether the run failed in this way.
-    pub fn is_met(&self, report: &SeedReport) -> bool {
+    pub fn is_met(&self, report: &Report) -> bool {
         let found = Goal::of(report, self.profile);
         match self.line {
             Some(_) => (found.outcome, found.line, &found.cause) == (self.outcome, self.line, &self.cause),
@@ -249,7 +249,7 @@ fn is_same(one: &Step, other: &Step) -> bool {
 }
 
 /// The first claim that the run has broken. Its message quotes it.
-fn broken_claim(report: &SeedReport) -> Option<&str> {
+fn broken_claim(report: &Report) -> Option<&str> {
     let what = &report.failure.as_ref().filter(|_| report.signature.starts_with(BROKEN_CLAIM))?.what;
     Some(what.strip_prefix('"')?.split_once("\" does not hold")?.0)
 }

@@ -30,7 +30,7 @@ use super::Kept;
 use super::trials::{Halt, Trials};
 use crate::oracle::{LIVENESS, NAMES};
 use crate::outcome::Outcome;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::run::script::{self, Script};
 use crate::scenario::period::Period;
@@ -137,7 +137,7 @@ impl Lab<'_> {
         Plan { slack: self.kept.plan.slack.clone(), ..Plan::resolve_as(scenario, seed, self.goal.profile) }
     }
 
-    fn run(&self, plan: Plan, until: Option<Period>) -> Result<(SeedReport, Seen), Halt> {
+    fn run(&self, plan: Plan, until: Option<Period>) -> Result<(Report, Seen), Halt> {
         let broken = |err: std::io::Error| Halt::Broken(format!("a temporary file cannot be used: {err}"));
         let folder = tempfile::tempdir().map_err(broken)?;
         let log = folder.path().join("script");
@@ -155,7 +155,7 @@ impl Lab<'_> {
     }
 
     /// Runs a scenario to its end: the findings of these oracles do not stop it.
-    fn run_without(&self, oracles: &[&str], scenario: &Scenario, seed: u64) -> Result<SeedReport, Halt> {
+    fn run_without(&self, oracles: &[&str], scenario: &Scenario, seed: u64) -> Result<Report, Halt> {
         let mut plan = self.plan(scenario, seed);
         let exempt = |oracle: &&str| Exempt { oracle: oracle.to_string(), reason: String::new() };
         plan.expect.exempt.extend(oracles.iter().map(exempt));

@@ -1,14 +1,14 @@
 //! Turns the fault of a branch into a rule that fires at the same point. A scenario cannot have branches.
 
 use crate::outcome::injected::{InjectedFault, Point, Source};
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::{At, Plan};
 use crate::scenario::condition::Condition;
 use crate::scenario::trigger::Trigger;
 use crate::scenario::{DrawnRule, Scenario};
 
 /// Moves the timed rules that stand for the branches of `plan` to their points. `report` is of a run that listed its points.
-pub fn tie_to_points(scenario: &mut Scenario, plan: &Plan, report: &SeedReport) {
+pub fn tie_to_points(scenario: &mut Scenario, plan: &Plan, report: &Report) {
     for injected in &report.faults {
         let Source::Branch(number) = injected.source else { continue };
         let Some(At::Point(at)) = plan.branches.get(number - 1).map(|branch| branch.at) else { continue };

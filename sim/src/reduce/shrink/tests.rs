@@ -8,7 +8,7 @@ use super::parts::Size;
 use super::search::{Attempt, Found, Search, Seen, Test};
 use crate::outcome::Outcome;
 use crate::outcome::injected::{Anchor, InjectedFault, Source};
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::reduce::trials::Halt;
 use crate::run::script::Sent;
@@ -74,11 +74,11 @@ fn scenario(body: &str) -> Scenario {
 }
 
 fn finding() -> Goal {
-    Goal::of(&SeedReport::failed(Outcome::Safety, "views: wrong", "wrong"), Profile::Default)
+    Goal::of(&Report::failed(Outcome::Safety, "views: wrong", "wrong"), Profile::Default)
 }
 
-fn failed_at(line: u32, message: &str) -> SeedReport {
-    SeedReport::failed(Outcome::Safety, format!("safety: line {line} of x"), format!("line {line}: {message}"))
+fn failed_at(line: u32, message: &str) -> Report {
+    Report::failed(Outcome::Safety, format!("safety: line {line} of x"), format!("line {line}: {message}"))
 }
 
 fn search(start: &Scenario, goal: &Goal, fake: &Fake<impl Fn(&str, u64) -> bool>) -> (Found, Result<(), Halt>) {

@@ -3,14 +3,14 @@
 use super::names::Names;
 use super::{Bar, Curve, Group, Timeline, Tone, Track, Turn};
 use crate::outcome::curve::{FillCurve, Resume};
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::text::counted;
 
 /// The group of the fills' tracks.
 const FILLS: &str = "views";
 
 /// Adds the curves of `report`. An index gets a track of its own.
-pub(super) fn add(timeline: &mut Timeline, report: &SeedReport) {
+pub(super) fn add(timeline: &mut Timeline, report: &Report) {
     let names = Names::new(&report.tables);
     for fill in &report.curves {
         let curve = curve(timeline, &names, fill);
@@ -90,7 +90,7 @@ fn bars<'a>(timeline: &'a Timeline, group: &'a str, track: &'a str) -> impl Iter
 }
 
 /// Which of the views with its name the fill belongs to. None for the first.
-fn version(report: &SeedReport, fill: &FillCurve) -> Option<usize> {
+fn version(report: &Report, fill: &FillCurve) -> Option<usize> {
     let own: u32 = fill.destinations.first()?.split_once('/')?.0.trim_start_matches('t').parse().ok()?;
     let version = report.tables.range(..=own).filter(|(_, name)| **name == fill.name).count();
     (version > 1).then_some(version)

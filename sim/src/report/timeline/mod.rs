@@ -25,7 +25,7 @@ use std::path::Path;
 use super::directory::{EVENTS, Repro};
 use super::faults::describe;
 use crate::outcome::injected::InjectedFault;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 
 /// The page, beside the recorded events.
 pub const TIMELINE: &str = "timeline.html";
@@ -179,7 +179,7 @@ pub fn draw(directory: &Path, repro: &Repro) -> Result<(), String> {
 }
 
 /// The recorded text of a fault says `leader of it`; the report knows which region and node that was.
-fn name_faults(timeline: &mut Timeline, report: &SeedReport) {
+fn name_faults(timeline: &mut Timeline, report: &Report) {
     let tracks = timeline.groups.iter_mut().filter(|group| group.name == "run").flat_map(|group| &mut group.tracks);
     for track in tracks.filter(|track| track.name == "faults" && !report.faults.is_empty()) {
         let kind = track.marks.first().map_or(0, |mark| mark.kind);

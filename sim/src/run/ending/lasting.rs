@@ -12,7 +12,7 @@ use crate::oracle::owed::Replica;
 use crate::outcome::Outcome;
 use crate::outcome::account::Skip;
 use crate::outcome::cause::Cause;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::run::hub::now;
 use crate::run::inject::Outage;
@@ -200,7 +200,7 @@ impl Finale {
     fn needs_only_majorities(&self, plan: &Plan, step: &Step) -> bool {
         // A written step may rely on the timing that its author planned.
         let signature = Cause::Step(step.id()).signature(Outcome::Liveness, &plan.scenario);
-        let report = SeedReport::failed(Outcome::Liveness, signature, "");
+        let report = Report::failed(Outcome::Liveness, signature, "");
         if self.clients.written_scenario().is_some() && plan.is_inconclusive(&report) {
             return false;
         }

@@ -4,7 +4,7 @@ use super::{Hub, State};
 use crate::oracle::{NAMES, PARTS, RESULTS};
 use crate::outcome::account::{Account, Demand, Need, Skip};
 use crate::outcome::cause::{Cause, Failed};
-use crate::outcome::full::FailedCheck;
+use crate::outcome::report::FailedCheck;
 
 impl Hub {
     /// Reports a check that held, or why it did not run.

@@ -6,8 +6,8 @@ use super::oracles::Oracles;
 use super::{Hub, State};
 use crate::oracle::bounds::Bounds;
 use crate::oracle::{FillOracle, LIVENESS};
-use crate::outcome::full::FullReport;
 use crate::outcome::overrun::Overrun;
+use crate::outcome::report::Report;
 
 impl Hub {
     /// Whether the run goes on after it has missed a bound of its own. Overtime is useless if a timeout fails nothing.
@@ -36,12 +36,12 @@ impl State {
     }
 
     /// A failed run gets them as evidence only. A search may yet excuse its failure, and must not list it as slow.
-    pub(in crate::run) fn report_overruns(&self, report: &mut FullReport) {
-        report.observed.overruns = self.overruns();
+    pub(in crate::run) fn report_overruns(&self, report: &mut Report) {
+        report.overruns = self.overruns();
         if report.is_slow() {
             return;
         }
-        for overrun in std::mem::take(&mut report.observed.overruns) {
+        for overrun in std::mem::take(&mut report.overruns) {
             let label = if overrun.is_stuck() { "stuck" } else { "slow" };
             if let Some(failure) = &mut report.failure {
                 failure.evidence.push(format!("{label}: {overrun}"));

@@ -7,7 +7,7 @@ use super::State;
 use crate::oracle::IndexOracle;
 use crate::outcome::chronicle::Chronicle;
 use crate::outcome::curve::FillCurve;
-use crate::outcome::report::{SeedReport, StoryLine};
+use crate::outcome::report::{Report, StoryLine};
 use crate::record::chronicle::chronicle;
 use crate::record::curves::curves;
 use crate::record::failure::Explainer;
@@ -34,7 +34,7 @@ impl State {
     }
 
     /// Adds the events and the stall to the report's failure, and names its regions by their tables.
-    pub fn explain(&self, report: &mut SeedReport) {
+    pub fn explain(&self, report: &mut Report) {
         if let Some(failure) = report.failure.as_mut().filter(|failure| failure.oracle != IndexOracle::NAME) {
             failure.evidence.extend(self.oracles.indexes.wrong_entries());
         }

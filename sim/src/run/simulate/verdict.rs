@@ -8,9 +8,8 @@ use crate::outcome::Outcome;
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::cause::{BROKEN_CLAIM, Cause};
 use crate::outcome::effect::{Effect, Unit};
-use crate::outcome::full::{FailedCheck, FullReport};
 use crate::outcome::injected::{InjectedFault, Source};
-use crate::outcome::report::{Effect as Did, Failure};
+use crate::outcome::report::{Effect as Did, FailedCheck, Failure, Report};
 use crate::plan::Plan;
 use crate::record::fills::AIM_AT_THE_FILL;
 use crate::run::hub::State;
@@ -27,10 +26,10 @@ impl Run {
     pub(super) fn decide(
         &self,
         plan: &Plan,
-        mut report: FullReport,
+        mut report: Report,
         ended: Ended,
         too_late: Vec<(String, String)>,
-    ) -> FullReport {
+    ) -> Report {
         let state = &mut *self.hub.state();
         take_failure(plan, state, &mut report, ended);
 
@@ -40,7 +39,7 @@ impl Run {
         match (self.verdict.get(), &self.parts) {
             _ if report.outcome != Outcome::Pass => {}
             (Some(verdict), _) => {
-                (report.base.story, report.base.fills) = (verdict.story.clone(), verdict.fills.clone());
+                (report.story, report.fills) = (verdict.story.clone(), verdict.fills.clone());
                 if verdict.outcome == Outcome::Safety {
                     return verdict.clone();
                 }
@@ -51,7 +50,7 @@ impl Run {
                 settle_storms(plan, parts, &report.faults, &mut state.account);
                 settle_environment(plan, state);
                 if !plan.expect.may_idle {
-                    let has_resumed = report.observed.resumes.iter().any(|resumed| !resumed.was_undisturbed);
+                    let has_resumed = report.resumes.iter().any(|resumed| !resumed.was_undisturbed);
                     state.misses.report(has_resumed, &mut state.account);
                     state.remark_on_order();
                 }
@@ -77,10 +76,9 @@ impl Run {
                 entry.failed = entry.failed.max(1);
             }
             account.close(Skip::EarlierFailure);
-            let mut failed =
-                state.failed_checks.iter().skip_while(|one| one.signature != report.base.signature).cloned();
-            report.observed.statement = failed.next().and_then(|first| first.statement);
-            report.observed.further = failed.collect();
+            let mut failed = state.failed_checks.iter().skip_while(|one| one.signature != report.signature).cloned();
+            report.statement = failed.next().and_then(|first| first.statement);
+            report.further = failed.collect();
         } else if state.is_beyond_repair() {
             // Only wrong results fail such a run, so it must have checked a row. The sweep prints each claim that it lets off.
             account.close(excused.unwrap_or(Skip::NotReached));
@@ -113,15 +111,15 @@ impl Run {
         if report.failure.is_none()
             && let Some(why) = account.why_vacuous()
         {
-            report.base = report.base.turned(Outcome::Vacuous, format!("vacuous: {}", plan.scenario), why);
+            report = report.turned(Outcome::Vacuous, format!("vacuous: {}", plan.scenario), why);
         }
-        report.observed.checks = account;
+        report.checks = account;
         report
     }
 }
 
 /// An oracle's finding comes first. Next comes a failed expectation, or a timeout that is not exempt.
-fn take_failure(plan: &Plan, state: &State, report: &mut FullReport, ended: Ended) {
+fn take_failure(plan: &Plan, state: &State, report: &mut Report, ended: Ended) {
     if let Some((failure, signature)) = state.failure() {
         report.outcome = if failure.oracle == LIVENESS { Outcome::Liveness } else { Outcome::Safety };
         report.signature = signature.clone();
@@ -142,7 +140,7 @@ fn take_failure(plan: &Plan, state: &State, report: &mut FullReport, ended: Ende
 }
 
 /// Reports each claim of `happened`. One that is beyond its upper bound fails the run, unless the profile waives it.
-fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: FullReport) -> FullReport {
+fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: Report) -> Report {
     let regions_of = |table: &str| {
         let of_table = state.model.tables().filter(|known| known.name == table).last();
         of_table.map_or(1, |table| table.regions.len() as u32)
@@ -169,7 +167,7 @@ fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: FullRepo
                 state.account.void(&demand, Skip::DidNotHappen, format!("{why}. {edit}"))
             }
             // Other seeds may resume. The sweep says so if none does.
-            None if excess.is_empty() && claim.lacks_a_resume(&report.observed.resumes) => {
+            None if excess.is_empty() && claim.lacks_a_resume(&report.resumes) => {
                 state.account.list(demand, Need::Optional).skip(Skip::NoResume, 1)
             }
             _ => state.account.conclude(&demand, excess.is_empty()),
@@ -179,11 +177,7 @@ fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: FullRepo
         }
         exceeded.extend(excess);
     }
-    if exceeded.is_empty() {
-        report
-    } else {
-        report.map(|it| it.turned(Outcome::Safety, signature, exceeded.join("\n")))
-    }
+    if exceeded.is_empty() { report } else { report.turned(Outcome::Safety, signature, exceeded.join("\n")) }
 }
 
 /// Each rule must have fired in time, and each fault must have had an effect.

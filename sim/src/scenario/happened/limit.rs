@@ -1,6 +1,6 @@
 //! Claims that bound every resume of a fill: its row, the rows resent, or its time.
 
-use crate::outcome::observed::Resumed;
+use crate::outcome::resumed::Resumed;
 use crate::scenario::period::Period;
 
 const START: &str = "fills resumed ";

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::plan::{Plan, exempt_for_lack_of_history};
+use crate::plan::Plan;
 use crate::report::timeline::recorded::Recorded;
 use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::Role;
@@ -62,18 +62,12 @@ pub(super) fn all(plan: &Plan, events: &str) -> Vec<Cut> {
 
 impl Cut {
     /// The plan that finishes the run from the stores in `archive`.
-    pub(super) fn rest(self, whole: &Plan, archive: &Path, has_history: bool) -> Plan {
+    pub(super) fn rest(self, whole: &Plan, archive: &Path) -> Plan {
         let mut plan = whole.clone();
         plan.cluster.store = Some(Store { file: archive.display().to_string(), folder: String::new() });
         plan.expect.fills.get_or_insert(FillDetail::Bounds);
-        if !has_history {
-            exempt_for_lack_of_history(&mut plan.expect);
-        }
-        // Only the history tells how far a rule has counted.
         plan.rules.retain(|rule| {
-            has_history
-                && matches!(rule.on, Trigger::Event(_) | Trigger::Fill(_))
-                && rule.fault.properties().role != Role::Statement
+            matches!(rule.on, Trigger::Event(_) | Trigger::Fill(_)) && rule.fault.properties().role != Role::Statement
         });
 
         let (done, open) = whole.steps.split_at(self.step);
@@ -87,7 +81,6 @@ impl Cut {
             Action::Join(name) => started.contains(&name),
             Action::Wait(wait) => match &wait.until {
                 Until::Fired(name) => plan.rules.iter().any(|rule| rule.name == *name),
-                Until::Event(_) => has_history,
                 _ => true,
             },
             _ => true,

@@ -18,12 +18,11 @@ use super::mode::Mode;
 use super::project::absolute;
 use super::{Case, Sweep};
 use crate::draw::Draws;
-use crate::outcome::full::FullReport;
-use crate::outcome::report::SeedReport;
+use crate::outcome::report::Report;
 use crate::outcome::{Outcome, help};
 use crate::plan::Plan;
 use crate::report::snapshot::Kind;
-use crate::report::summary::Done;
+use crate::report::totals::Done;
 
 /// The parts of a plan that cannot be handed over to another release.
 pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {
@@ -47,14 +46,14 @@ impl Sweep<'_> {
         old: &OldSim,
         keeper: &Keeper,
         stop: &AtomicBool,
-    ) -> (Done<FullReport>, Result<(), String>) {
+    ) -> (Done, Result<(), String>) {
         let replay = Mode::Upgrade(old.clone()).command(self.project.selector(&case.scenario), case.plan.seed);
         let mut case = Case { variant: Some("upgrade".to_string()), snapshots: Snapshots::Ignore, ..case };
         let scratch = tempfile::tempdir_in(absolute(&self.directory.path));
         let begun = scratch.as_ref().map_err(ToString::to_string);
         let report = match begun.and_then(|scratch| self.first_half(&case, old, scratch.path(), stop)) {
             _ if stop.load(Ordering::Relaxed) => {
-                return (self.done(&case, SeedReport::new(Outcome::Interrupted).into(), None), Ok(()));
+                return (self.done(&case, Report::new(Outcome::Interrupted), None), Ok(()));
             }
             Ok(Some(rest)) => {
                 case.plan = rest;
@@ -64,12 +63,12 @@ impl Sweep<'_> {
             }
             Ok(None) => {
                 let what = help::linked(cut::NONE, help::OTHER_RUNS);
-                SeedReport::failed(Outcome::Vacuous, "vacuous: no point for an upgrade", what)
+                Report::failed(Outcome::Vacuous, "vacuous: no point for an upgrade", what)
             }
-            Err(what) => SeedReport::failed(Outcome::Harness, "harness: the old simulator fails", what),
+            Err(what) => Report::failed(Outcome::Harness, "harness: the old simulator fails", what),
         };
         let listed = self.list(&Failed::of(self.project, &case, report.outcome, None));
-        (Done { replay, ..self.done(&case, report.into(), None) }, listed)
+        (Done { replay, ..self.done(&case, report, None) }, listed)
     }
 
     /// Returns the plan of the second half, whose archive is in `scratch`. None: the run has no point for an upgrade.
@@ -86,22 +85,21 @@ impl Sweep<'_> {
         let run = old::Replay { old, sweep: self, case, scenario, scratch, stop };
         let cuts = cut::all(&Plan::resolve(scenario, case.plan.seed), &run.events()?);
         let Some(cut) = Draws::new(case.plan.seed).pick("upgrade", &cuts).copied() else { return Ok(None) };
-        Ok(Some(cut.rest(&case.plan, &run.hand_over(cut.at)?, old.has_history)))
+        Ok(Some(cut.rest(&case.plan, &run.hand_over(cut.at)?)))
     }
 }
 
 /// The upgrade is one more interruption, so only the totals of the fill snapshot apply.
-fn check(case: &Case<'_>, report: FullReport) -> FullReport {
+fn check(case: &Case<'_>, report: Report) -> Report {
     if case.plan.is_inconclusive(&report) && report.outcome != Outcome::Harness {
         let what = report.failure.as_ref().map_or("", |failure| &failure.what);
         let what =
             help::linked(&format!("a step relies on timing that the upgrade has changed: {what}"), help::OTHER_RUNS);
-        return report.map(|report| report.turned(Outcome::Vacuous, format!("vacuous: {}", case.plan.scenario), what));
+        return report.turned(Outcome::Vacuous, format!("vacuous: {}", case.plan.scenario), what);
     }
-    if report.outcome == Outcome::Pass && report.observed.misapplied_rows.is_some() {
+    if report.outcome == Outcome::Pass && report.misapplied_rows.is_some() {
         let what = format!("a fill skipped rows or applied them twice\n{}", report.fills.join("\n"));
-        return report
-            .map(|report| report.turned(Outcome::Snapshot, format!("snapshot: fill of {}", case.plan.scenario), what));
+        return report.turned(Outcome::Snapshot, format!("snapshot: fill of {}", case.plan.scenario), what);
     }
     judge_only(report, &case.scenario, case.plan.seed, &[Kind::Result])
 }

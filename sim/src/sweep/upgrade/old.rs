@@ -7,10 +7,8 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::AtomicBool;
 
 use crate::archive::Archive;
-use crate::oracle::NEED_HISTORY;
 use crate::outcome::Outcome;
 use crate::report::directory::{DISKS, EVENTS, only_seed};
-use crate::run::handover::Handover;
 use crate::scenario::Scenario;
 use crate::scenario::period::Period;
 use crate::sweep::process::run_until;
@@ -21,8 +19,6 @@ use crate::text::near;
 #[derive(Clone, Debug)]
 pub(crate) struct OldSim {
     pub program: PathBuf,
-    /// It has `replay --handover`.
-    pub(super) has_history: bool,
 }
 
 impl OldSim {
@@ -30,26 +26,19 @@ impl OldSim {
         let help = Command::new(&program).args(["replay", "--help"]).output();
         let help = help.map_err(|err| format!("{} cannot be started: {err}", near(&program)))?;
         let help = String::from_utf8_lossy(&help.stdout);
-        if !help.contains("--disks") {
-            return Err(format!("{} is not a `sim` with `replay --disks`", near(&program)));
+        if !help.contains("--handover") {
+            return Err(format!(
+                "{} is not a `sim` with `replay --handover`; to start from its disks, set `cluster.store`",
+                near(&program)
+            ));
         }
-        Ok(OldSim { has_history: help.contains("--handover"), program })
+        Ok(OldSim { program })
     }
 
     /// Whether its `check` finds a mistake in the file, such as a key of a later release.
     pub(super) fn refuses(&self, scenario: &Scenario) -> bool {
         let checked = Command::new(&self.program).arg("check").arg(scenario.file()).output();
         checked.is_ok_and(|checked| !checked.status.success())
-    }
-
-    pub(crate) fn caveat(&self) -> Option<String> {
-        let (program, off) = (near(&self.program), NEED_HISTORY.join(", "));
-        (!self.has_history).then(|| {
-            format!(
-                "{program} cannot hand over its history, so these oracles are off: {off}. Its nodes crash without losing \
-                 unsynced data. The result snapshot and ADMIN CHECK apply."
-            )
-        })
     }
 }
 
@@ -74,16 +63,9 @@ impl Replay<'_> {
     /// Runs until `at`, and returns the archive of the handover.
     pub(super) fn hand_over(&self, at: Period) -> Result<PathBuf, String> {
         let until = format!("{}ms", at.ms);
-        let mut flags = vec!["--until", &until, "--disks"];
-        flags.extend(self.old.has_history.then_some("--handover"));
-        let (disks, archive) = (self.run("half", &flags)?.join(DISKS), self.scratch.join("handover.tar.gz"));
-        let pack = || -> io::Result<()> {
-            if !self.old.has_history {
-                Handover::without_history(at.duration()).write(&disks)?;
-            }
-            Archive::pack(&disks, &archive)
-        };
-        pack().map_err(|err| format!("its disks cannot be packed: {err}"))?;
+        let disks = self.run("half", &["--until", &until, "--disks", "--handover"])?.join(DISKS);
+        let archive = self.scratch.join("handover.tar.gz");
+        Archive::pack(&disks, &archive).map_err(|err| format!("its disks cannot be packed: {err}"))?;
         Ok(archive)
     }
 

@@ -14,7 +14,7 @@ mod settings;
 pub(crate) use self::settings::{Settings, with_table_options};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Kind};
-use crate::outcome::full::FullReport;
+use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::plan::tolerance::depends_on_timing;
 use crate::scenario::fault::Profile;
@@ -54,10 +54,10 @@ pub(crate) fn argument(plan: &Plan) -> &'static str {
 
 /// Whether the result snapshot applies. The fill snapshot never does: the files decide where a page ends, and the
 /// leaders decide which fills a fault touches.
-pub(super) fn has_same_result(plan: &Plan, report: &FullReport) -> bool {
+pub(super) fn has_same_result(plan: &Plan, report: &Report) -> bool {
     let has_fired = |rule: &Rule| {
         let demand = Demand::new(Kind::Rule, &rule.name);
-        report.observed.checks.iter().any(|(known, entry)| *known == demand && !entry.is_zero())
+        report.checks.iter().any(|(known, entry)| *known == demand && !entry.is_zero())
     };
     let only_disrupts = |rule: &Rule| rule.fault.properties().role == Role::Disruption;
     let has_same_rows = !plan.rows_may_differ() && plan.rules.iter().all(|rule| only_disrupts(rule) || has_fired(rule));

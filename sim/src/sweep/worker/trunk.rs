@@ -22,7 +22,7 @@ use crate::plan::At;
 use crate::run::Requests;
 use crate::run::fork::{Fork, Resume, Trunk};
 use crate::run::live::Live;
-use crate::run::message::FullMessage;
+use crate::run::message::Message;
 use crate::sweep::Work;
 use crate::sweep::process::{cpu_ms, cpu_ms_of_children};
 
@@ -109,7 +109,7 @@ impl Server {
     fn send_total(&self) {
         let own_ms = getrusage(UsageWho::RUSAGE_SELF).map_or(0, |usage| cpu_ms(&usage));
         // If the runner is gone, the input has ended too.
-        let _ = FullMessage::TotalCpuMs(own_ms + cpu_ms_of_children()).write(&mut &self.messages);
+        let _ = Message::TotalCpuMs(own_ms + cpu_ms_of_children()).write(&mut &self.messages);
     }
 }
 

@@ -46,6 +46,9 @@ impl Settings {
             None => self.seeds,
             Some(Wanted::Range(from, to)) => Some(from..=to),
             Some(Wanted::Fresh(count)) => Some(seeds::fresh(count)),
+            Some(Wanted::List(_)) => {
+                return Err("SEEDBED_SEEDS: expected a number of seeds, \"a..b\" or \"git\", found a list".to_string());
+            }
             Some(Wanted::Git) => {
                 let seed = seed_of_commit().map_err(|err| format!("SEEDBED_SEEDS=git: {err}"))?;
                 Some(seed..=seed)

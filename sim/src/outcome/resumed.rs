@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::full::FullReport;
 use super::injected::Source;
+use super::report::Report;
 use super::wording::is_unnamed;
 use crate::text::{by_numbers, counted, seconds};
 
@@ -32,14 +32,14 @@ pub(crate) struct Resumed {
     pub shared: Vec<Resumed>,
 }
 
-impl FullReport {
+impl Report {
     /// The cause of the resumes that name no rule. One fault may interrupt a fill twice, or interrupt two fills.
     pub(crate) fn cause_of_other_resumes(&self) -> String {
         self.cause_with(|one| one.place.as_ref())
     }
 
     fn cause_with(&self, place: fn(&Resumed) -> Option<&String>) -> String {
-        let resumes = Vec::from_iter(self.observed.resumes.iter().flat_map(Resumed::by_fault));
+        let resumes = Vec::from_iter(self.resumes.iter().flat_map(Resumed::by_fault));
         let resume_of = |source: &Source| {
             resumes.iter().find(|one| matches!(source, Source::Rule(rule) if one.rule.as_ref() == Some(rule)))
         };
@@ -61,7 +61,7 @@ impl FullReport {
     /// A line for each resume.
     pub(crate) fn resume_lines(&self) -> Vec<String> {
         let cause = self.cause_with(|_| None);
-        self.observed.resumes.iter().map(|resumed| resumed.line(&cause)).collect()
+        self.resumes.iter().map(|resumed| resumed.line(&cause)).collect()
     }
 }
 

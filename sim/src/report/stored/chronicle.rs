@@ -17,7 +17,7 @@ struct Reader {
     is_new: bool,
 }
 
-pub(super) fn chronicle(events: &Path) -> Result<Chronicle, String> {
+pub(super) fn of_events(events: &Path) -> Result<Chronicle, String> {
     let mut reader = Reader::default();
     recorded::each(events, |event| reader.read(event))?;
     Ok(Chronicle {

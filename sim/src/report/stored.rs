@@ -1,0 +1,90 @@
+//! Upgrades the run directory of an earlier release once, on load. All other code sees only today's form.
+
+mod chronicle;
+
+use std::path::Path;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::summary::Summary;
+use super::totals::Totals;
+use crate::outcome::report::Report;
+
+/// Earlier releases kept some observations among the decisions, as JSON. Their names begin with this.
+const OBSERVED: &str = "observed/";
+
+/// The `summary.json` of any release.
+#[derive(Deserialize)]
+pub(super) struct Sum {
+    wall_ms: u64,
+    split: Option<Summary>,
+    /// All runs as one sum. The earliest files have nothing else.
+    summary: Option<Totals>,
+}
+
+impl Sum {
+    /// The summary, and the sweep's real time in milliseconds. None if the file has no summary in either form.
+    pub(super) fn upgraded(self) -> Option<(Summary, u64)> {
+        let mut summary = self.split.or_else(|| self.summary.map(Summary::from))?;
+        for totals in summary.parts_mut() {
+            for (done, _) in totals.failures.values_mut().chain(totals.allowed.values_mut()) {
+                upgrade(&mut done.report);
+            }
+        }
+        Some((summary, self.wall_ms))
+    }
+}
+
+/// Upgrades the report of a kept seed, whose events may be in the file `events`.
+pub(super) fn upgrade_kept(report: &mut Report, events: &Path) {
+    upgrade(report);
+    if report.chronicle.is_none() {
+        report.chronicle = chronicle::of_events(events).ok();
+    }
+}
+
+fn upgrade(report: &mut Report) {
+    if let Some(resumes) = observed(report, "resumes") {
+        report.resumes = resumes;
+    }
+    if let Some(quoted) = observed(report, "quoted result") {
+        report.quoted_result = Some(quoted);
+    }
+    report.decisions.retain(|decision| !decision.name.starts_with(OBSERVED));
+}
+
+fn observed<T: DeserializeOwned>(report: &Report, name: &str) -> Option<T> {
+    let decision = report.decisions.iter().rfind(|decision| decision.name.strip_prefix(OBSERVED) == Some(name))?;
+    serde_json::from_str(&decision.value).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::draw::Decision;
+
+    #[test]
+    fn observations_leave_the_decisions() {
+        let resumes = r#"[{"fill":"v <- t/0","rule":null,"round":1,"row":9,"rows_resent":4,"took_ms":70}]"#;
+        let decisions = [("observed/resumes", resumes), ("drawn/x", "1"), ("observed/earlier fills", "[]")];
+        let decisions = decisions.map(|(name, value)| Decision { name: name.into(), value: value.into() });
+        let mut report = Report { decisions: decisions.to_vec(), ..Report::default() };
+
+        upgrade_kept(&mut report, Path::new("no such file"));
+        assert_eq!(report.resumes[0].row, 9);
+        assert_eq!(report.decisions, decisions[1..2]);
+        assert_eq!(report.chronicle, None);
+    }
+
+    #[test]
+    fn a_sum_without_split_has_its_summary() {
+        let read = |file: serde_json::Value| serde_json::from_value::<Sum>(file).unwrap().upgraded();
+        let seeds = |file| read(file).map(|(summary, wall_ms)| (summary.seeds(), wall_ms));
+        assert_eq!(seeds(json!({ "wall_ms": 5, "summary": { "seeds": 3 } })), Some((3, 5)));
+        assert_eq!(seeds(json!({ "wall_ms": 5, "split": { "base": { "seeds": 2 } } })), Some((2, 5)));
+        assert_eq!(seeds(json!({ "wall_ms": 5 })), None);
+    }
+}
