@@ -158,7 +158,7 @@ mod tests {
         summary.add(done(2, Outcome::Pass, ""));
         summary.add(done(3, Outcome::Safety, "clients: lost"));
         let page = directory.path().join(INDEX);
-        write(&page, &[directory.path()], &run(), &summary, 1_000).unwrap();
+        write_page(&page, &[directory.path()], &run(), &summary.into(), 1_000).unwrap();
         let page = fs::read_to_string(page).unwrap();
         assert!(!page.contains(HERE) && !page.contains("lost</script>"), "{page}");
         let (_, json) = page.split_once("id=\"sweep\">").unwrap();
@@ -192,7 +192,7 @@ mod tests {
             summary.add(done(seed, outcome, &format!("panic {}", seed % 1_000)));
         }
         let page = directory.path().join(INDEX);
-        write(&page, &[directory.path()], &run(), &summary, 1_000).unwrap();
+        write_page(&page, &[directory.path()], &run(), &summary.into(), 1_000).unwrap();
         let bytes = fs::metadata(page).unwrap().len();
         assert!(bytes < 100_000, "{bytes} bytes");
     }

@@ -175,7 +175,7 @@ mod tests {
             interrupted: false,
             summary: None,
         };
-        let xml = report(&summary, &run);
+        let xml = xml(&summary.into(), &run);
         let has = |part: &str| assert!(xml.contains(part), "{part}\n{xml}");
         has("tests=\"5\" failures=\"1\" errors=\"2\" time=\"1.560\" skipped=\"1\"");
         has("<testcase name=\"idle\" classname=\"scenarios\" time=\"0.000\"><skipped>no seed of it ran<");

@@ -127,7 +127,7 @@ mod tests {
         summary.add(done(1, Outcome::Pass, ""));
         summary.add(done(2, Outcome::Panic, "panic: a | b\n<c>"));
         summary.add(done(3, Outcome::Safety, "raft: `two`"));
-        let page = page(&summary, &run(), 1000);
+        let page = page(&summary.into(), &run(), 1000);
         assert!(page.starts_with("### 3 seeds: 1 passed, 2 failed (1 safety, 1 panic)\n"), "{page}");
         let rows: Vec<&str> = page.lines().filter(|line| line.starts_with('|')).collect();
         assert_eq!(rows[2], "| safety | 1 | raft: &#96;two&#96; | <code>cargo sim replay x --seed 3</code> |");
@@ -145,6 +145,6 @@ mod tests {
             failure.evidence = vec!["<".repeat(2_000); 100];
             summary.add(done);
         }
-        assert!(page(&summary, &run(), 1000).len() < 1 << 20);
+        assert!(page(&summary.into(), &run(), 1000).len() < 1 << 20);
     }
 }

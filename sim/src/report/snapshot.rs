@@ -405,10 +405,7 @@ mod tests {
     fn files(scenario: &Scenario, seed: u64, fills: &[&str]) -> Vec<String> {
         let fills = fills.iter().map(ToString::to_string).collect();
         let report = Report { fills, ..Report::new(Outcome::Pass) };
-        of_run(Path::new(""), &scenario.into(), seed, &report)
-            .iter()
-            .map(|one| one.file.display().to_string())
-            .collect()
+        to_compare(Path::new(""), scenario, seed, &report).iter().map(|one| one.file.display().to_string()).collect()
     }
 
     #[test]

@@ -124,7 +124,7 @@ impl StormKind {
     }
 
     /// One of its faults. They all have the same verb.
-    pub(crate) fn sample(self) -> Fault {
+    pub fn sample(self) -> Fault {
         let draw =
             FaultDraw { name: "", target: Target::Node(1), nodes: 3, profile: Profile::Lying, draws: &Draws::new(0) };
         draw.fault(self).expect("this profile has every kind")
