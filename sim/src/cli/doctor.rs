@@ -226,7 +226,7 @@ fn diagnose(
         // What the scenario's end is worth is `run`'s matter; here only a lost worker is.
         return Ok(match usual.outcome {
             Outcome::Harness => usual,
-            _ => Report { outcome: Outcome::Pass, signature: String::new(), ..usual },
+            _ => Report { outcome: Outcome::Pass, signature: String::new(), cause: None, ..usual },
         });
     }
     let by_itself = |(condition, name): &(Condition, &'static str)| {

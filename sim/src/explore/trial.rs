@@ -236,11 +236,11 @@ impl<'a> Explorer<'a> {
         // A step may need the sick node. The oracle `availability` has checked the step, and the work that does not.
         let is_sick = trial.is_some_and(|trial| trial.injections().any(|one| one.kind.stays()));
         let is_late = report.outcome == Outcome::Liveness
-            && !matches!(Cause::of(&report.signature), Cause::Oracle(..) | Cause::Convergence(_));
+            && !matches!(report.cause, Some(Cause::Oracle(..) | Cause::Convergence(_)));
         let refuses = |one: &Injection| matches!(one.kind, TrialFault::Drawn(kind) if kind.refuses_statements());
         let is_refused = trial.is_some_and(|trial| trial.injections().any(refuses))
             && matches!(report.outcome, Outcome::Safety | Outcome::Liveness)
-            && matches!(Cause::of(&report.signature), Cause::Step(_) | Cause::Rule(_) | Cause::Other(_));
+            && matches!(report.cause, Some(Cause::Step(_) | Cause::Rule(_) | Cause::Claim(_) | Cause::Other(_)));
         let is_inconclusive = self.is_inconclusive(report) || is_sick && is_late || is_refused;
         if is_inconclusive || report.outcome == Outcome::Vacuous {
             report.excuse();

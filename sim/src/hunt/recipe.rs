@@ -148,7 +148,10 @@ impl Recipe {
         // The steps were written for other tables or settings. That explains no hang, no stopped node and no failed ending.
         if (self.company.is_some() || !plan.varied && !self.settings.is_empty())
             && matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Harness)
-            && !matches!(Cause::of(&report.signature), Cause::Oracle(..) | Cause::Convergence(_) | Cause::Other(_))
+            && !matches!(
+                report.cause,
+                Some(Cause::Oracle(..) | Cause::Convergence(_) | Cause::Claim(_) | Cause::Other(_))
+            )
         {
             return true;
         }
@@ -157,11 +160,11 @@ impl Recipe {
             return false;
         }
         // An added statement may meet a dropped table, and it may change what a step reads.
-        let is_explained = |branch: &Branch| match (&branch.fault, Cause::of(&report.signature)) {
-            (Some(Fault::Sql(sql)), Cause::Step(_) | Cause::Query { .. } | Cause::Rule(_)) => {
+        let is_explained = |branch: &Branch| match (&branch.fault, &report.cause) {
+            (Some(Fault::Sql(sql)), Some(Cause::Step(_) | Cause::Query { .. } | Cause::Rule(_))) => {
                 report.outcome != Outcome::Liveness || may_block_a_step(sql)
             }
-            (Some(Fault::Sql(_)), Cause::Branch) => true,
+            (Some(Fault::Sql(_)), Some(Cause::Branch)) => true,
             _ => false,
         };
         (self.relaxed && plan.is_inconclusive(report)) || plan.branches.iter().any(is_explained)

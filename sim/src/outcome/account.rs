@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::effect::{Effect, Effects, Unit};
 use super::help;
-use super::wording::{is_numbered, plain};
+use super::wording::{Wording, is_numbered};
 use crate::text::{counted, without_numbers};
 
 /// Declares an enum whose variants have words for people, and their names in JSON.
@@ -249,6 +249,7 @@ impl fmt::Display for Demand {
             (kind, name) if self.place.is_some() && is_numbered(&kind.to_string(), name) => {
                 return write!(f, "the {kind} on {}", self.place.as_deref().unwrap_or_default());
             }
+            (Kind::Rule, name) if is_numbered("rule", name) => write!(f, "{name}")?,
             (Kind::Cell, "") => write!(f, "the whole scenario")?,
             (Kind::Fill, "") => write!(f, "its fills")?,
             (kind, "") => write!(f, "any {kind}")?,
@@ -419,7 +420,7 @@ impl Account {
     }
 
     /// A sentence for each demand that makes the run vacuous, and the links to their edits. None if all are met.
-    pub fn why_vacuous(&self) -> Option<String> {
+    pub fn why_vacuous(&self, wording: &Wording) -> Option<String> {
         let unmet = Vec::from_iter(self.iter().filter(|(_, entry)| entry.need == Need::EachRun && entry.is_zero()));
         if unmet.is_empty() {
             return None;
@@ -430,7 +431,7 @@ impl Account {
         };
         let sentences = Vec::from_iter(unmet.iter().map(sentence));
         let links = BTreeSet::from_iter(unmet.iter().map(|(demand, _)| help::command(demand.kind.help())));
-        Some(format!("{}. See {}", plain(&sentences.join("; ")), Vec::from_iter(links).join(" and ")))
+        Some(format!("{}. See {}", wording.plain(&sentences.join("; ")), Vec::from_iter(links).join(" and ")))
     }
 
     /// Demands a check of some oracle, if nothing has checked anything.

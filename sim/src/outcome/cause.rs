@@ -1,6 +1,8 @@
-//! Why a run failed. Only this module converts between causes and signatures.
+//! Why a run failed. Only this module turns a cause into a signature.
 //!
 //! Run directories store signatures, so the words here must stay. The message of a typed cause may be reworded freely.
+
+use serde::{Deserialize, Serialize};
 
 use super::Outcome;
 use super::line::Line;
@@ -9,12 +11,11 @@ use crate::text::without_numbers;
 /// The finding of a `check` workload whose query returned a row.
 pub(crate) const CHECK_FAILED: &str = "a query returned rows that must return none at any time";
 
-/// How the signature of a failure begins if a claim of `happened` has exceeded its bound. The scenario's name follows.
-pub(crate) const BROKEN_CLAIM: &str = "safety: `happened` of ";
-
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// What a failure is blamed on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Cause {
-    /// An oracle's name and its finding.
+    /// An oracle's name and its finding. A report has a finding of `liveness` as [`Cause::Other`], like any timeout.
     Oracle(String, String),
     /// The step or `holds` query on this line.
     Step(u32),
@@ -28,11 +29,15 @@ pub(crate) enum Cause {
     Budget(String),
     /// This part of the cluster did not recover after the faults.
     Convergence(Part),
-    /// Any other failure, by its [`headline`].
+    /// This claim of `happened` is beyond its bound.
+    Claim(String),
+    /// Any other failure, by the [`headline`] of its message, or by its signature.
     Other(String),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A part of the cluster that must recover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Part {
     Catalog,
     Replicas,
@@ -59,6 +64,7 @@ impl Cause {
             Cause::Oracle(oracle, finding) => return format!("{oracle}: {finding}"),
             Cause::Step(line) => return format!("{outcome}: {} of {scenario}", Line::of(*line)),
             Cause::Query { line, nth } => return format!("{outcome}: {} (query {nth}) of {scenario}", Line::of(*line)),
+            Cause::Claim(_) => return format!("{outcome}: `happened` of {scenario}"),
             Cause::Rule(name) => &format!("the rule \"{name}\""),
             Cause::Branch => "branch #",
             Cause::Budget(time) => &format!("the budget of {time} of virtual time is used up"),
@@ -68,22 +74,6 @@ impl Cause {
             Cause::Other(words) => words,
         };
         format!("{outcome}: {}", without_numbers(headline(words)))
-    }
-
-    /// The cause that a signature stands for. Its texts have `#` for each number.
-    pub(crate) fn of(signature: &str) -> Cause {
-        let (finder, words) = signature.split_once(": ").unwrap_or((signature, ""));
-        let Ok(outcome) = finder.parse() else { return Cause::Oracle(finder.to_string(), words.to_string()) };
-        let between = |start: &str, end: char| words.strip_prefix(start)?.split(end).next().map(str::to_string);
-        let nth = words
-            .split_once(" of ")
-            .and_then(|(place, _)| place.split_once(" (query ")?.1.strip_suffix(')')?.parse().ok());
-        let parts = [Part::Catalog, Part::Replicas, Part::Tables].map(Cause::Convergence);
-        (parts.into_iter().chain([Cause::Branch]).find(|cause| cause.signature(outcome, "") == signature))
-            .or_else(|| Line::at_start_of(words).map(|line| Cause::on_line(line.number(), nth.unwrap_or(1))))
-            .or_else(|| between("the rule \"", '"').map(Cause::Rule))
-            .or_else(|| between("the budget of ", ' ').map(Cause::Budget))
-            .unwrap_or_else(|| Cause::Other(words.to_string()))
     }
 }
 
@@ -113,29 +103,5 @@ impl Failed {
 
     pub(crate) fn at_line(self, line: &Line) -> Failed {
         Failed { cause: Cause::Step(line.number()), what: format!("{line}: {}", self.what), ..self }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stored_signatures_are_written_and_read() {
-        for (cause, signature) in [
-            (Cause::Oracle("raft".into(), "line 3".into()), "raft: line 3"),
-            (Cause::Step(12), "liveness: line 12 of x"),
-            (Cause::on_line(12, 2), "liveness: line 12 (query 2) of x"),
-            (Cause::Step(20_000_003), "liveness: line 3 in SQL file 2 of x"),
-            (Cause::Step(990_000_007), "liveness: line 7 (implied wait) of x"),
-            (Cause::Rule("after the faults".into()), "liveness: the rule \"after the faults\""),
-            (Cause::Branch, "liveness: branch #"),
-            (Cause::Budget("#m".into()), "liveness: the budget of #m of virtual time is used up"),
-            (Cause::Convergence(Part::Tables), "liveness: the tables cannot be read after the faults are over"),
-            (Cause::Other("client w/#, statement #".into()), "liveness: client w/#, statement #"),
-        ] {
-            assert_eq!(cause.signature(Outcome::Liveness, "x"), signature);
-            assert_eq!(Cause::of(signature), cause);
-        }
     }
 }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::wording::plain;
+use super::wording::{Wording, is_unnamed};
 use crate::text::as_text;
 
 /// The part of a plan that asks for a fault.
@@ -138,24 +138,22 @@ impl FromStr for Source {
 
 as_text!(Source);
 
-impl fmt::Display for InjectedFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&plain(&self.what))?;
+impl InjectedFault {
+    /// The fault in plain words, with its victims and its source.
+    pub(crate) fn line(&self, wording: &Wording) -> String {
+        let mut line = wording.plain(&self.what);
         if !self.victims.is_empty() {
             let victims: Vec<String> = self.victims.iter().map(|node| format!("n{node}")).collect();
-            write!(f, " [{}]", victims.join(", "))?;
+            line += &format!(" [{}]", victims.join(", "));
         }
-        match &self.source {
-            Source::Step(line) => write!(f, " (step on line {line}")?,
-            Source::Storm(name) => write!(f, " ({name}")?,
-            // A rule without a name is called `rule 2`.
-            Source::Rule(name) if name.starts_with("rule ") => write!(f, " ({name}")?,
-            source => write!(f, " ({source}")?,
-        }
-        if self.nth > 1 {
-            write!(f, ", injection {}", self.nth)?;
-        }
-        f.write_str(if self.muted { ", muted)" } else { ")" })
+        let source = match &self.source {
+            Source::Step(line) => format!("step on line {line}"),
+            Source::Storm(name) => name.clone(),
+            Source::Rule(name) if is_unnamed(name) => name.clone(),
+            source => source.to_string(),
+        };
+        let nth = if self.nth > 1 { format!(", injection {}", self.nth) } else { String::new() };
+        format!("{line} ({source}{nth}{})", if self.muted { ", muted" } else { "" })
     }
 }
 

@@ -20,7 +20,7 @@ impl Line {
     /// The most SQL files of a scenario. Each has its own range of numbers, and the waits have the range after theirs.
     pub const FILES_MAX: u32 = 98;
     /// More lines than fit into a file of the largest size.
-    const RANGE: u32 = 10_000_000;
+    pub(crate) const RANGE: u32 = 10_000_000;
 
     pub fn of(number: u32) -> Line {
         let line = number % Line::RANGE;
@@ -46,21 +46,6 @@ impl Line {
             Line::Own(number) => Line::of(number),
             other => other,
         })
-    }
-
-    /// Reads the line at the start of a signature's words.
-    pub fn at_start_of(text: &str) -> Option<Line> {
-        let below = |word: &str, end: u32| word.parse().ok().filter(|number| *number < end);
-        match text.split(' ').collect::<Vec<_>>()[..] {
-            ["line", line, "in", "SQL", "file", file, ..] => Some(Line::Shared {
-                file: below(file, Line::FILES_MAX + 1)?,
-                name: None,
-                line: below(line, Line::RANGE)?,
-            }),
-            ["line", line, "(implied", "wait)", ..] => below(line, Line::RANGE).map(|rule| Line::Wait { rule }),
-            ["line", line, ..] => line.parse().ok().map(Line::Own),
-            _ => None,
-        }
     }
 }
 

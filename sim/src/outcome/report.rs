@@ -7,12 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use super::Outcome;
 use super::account::Account;
+use super::cause::Cause;
 use super::chronicle::Chronicle;
 use super::costs::Phase;
 use super::curve::FillCurve;
 use super::injected::{InjectedFault, Point};
 use super::overrun::Overrun;
 use super::resumed::Resumed;
+use super::wording::Wording;
 use crate::bits::Bits;
 use crate::draw::Decision;
 
@@ -26,6 +28,9 @@ pub struct Report {
     pub outcome: Outcome,
     /// What kind of failure: the same for two seeds that fail in the same way. Empty: it passed.
     pub signature: String,
+    /// What the signature stands for. None: it passed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cause: Option<Cause>,
     /// Hash over everything that happened, 32 hex digits; empty if the run did not get that far.
     pub fingerprint: String,
     /// The fingerprint after so many events, ascending: where two runs part is found between two of them.
@@ -75,6 +80,9 @@ pub struct Report {
     /// The faults that were injected or muted, in order. Empty in the reports of older programs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<InjectedFault>,
+    /// The plain words for the run's faults and unnamed rules.
+    #[serde(default, skip_serializing_if = "Wording::is_empty")]
+    pub(crate) wording: Wording,
     /// The virtual time of the first step in microseconds. The times of a storm's faults count from there.
     #[serde(default)]
     pub first_step_us: u64,
@@ -153,6 +161,9 @@ pub struct Report {
 pub(crate) struct FailedCheck {
     /// As [`Report::signature`].
     pub signature: String,
+    /// As [`Report::cause`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Cause>,
     /// The statement or the claim that failed.
     pub statement: Option<String>,
 }
@@ -262,19 +273,35 @@ impl Report {
     pub fn turned(mut self, outcome: Outcome, signature: impl Into<String>, what: impl Into<String>) -> Report {
         self.outcome = outcome;
         self.signature = signature.into();
+        self.cause = Some(Cause::Other(self.signature.clone()));
         let failure = self.failure.get_or_insert_default();
         failure.what = what.into();
         self
     }
 
+    /// The same run of `scenario`, failed for this cause.
+    pub(crate) fn blamed(self, outcome: Outcome, cause: Cause, scenario: &str, what: impl Into<String>) -> Report {
+        let report = self.turned(outcome, cause.signature(outcome, scenario), what);
+        Report { cause: Some(cause), ..report }
+    }
+
+    /// The line of the step or the query that failed, if one did.
+    pub(crate) fn failed_line(&self) -> Option<u32> {
+        self.cause.as_ref()?.line()
+    }
+
     /// Makes the run count as passed.
     pub fn excuse(&mut self) {
-        (self.outcome, self.signature, self.failure) = (Outcome::Pass, String::new(), None);
+        (self.outcome, self.signature, self.cause, self.failure) = (Outcome::Pass, String::new(), None, None);
     }
 
     /// All failures of the run. The first one has the report's signature.
     pub(crate) fn failed_checks(&self) -> Vec<FailedCheck> {
-        let first = FailedCheck { signature: self.signature.clone(), statement: self.statement.clone() };
+        let first = FailedCheck {
+            signature: self.signature.clone(),
+            cause: self.cause.clone(),
+            statement: self.statement.clone(),
+        };
         [first].into_iter().chain(self.further.clone()).collect()
     }
 

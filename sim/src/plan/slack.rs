@@ -46,8 +46,7 @@ impl Slack {
             return Slack::default();
         }
         let may_never_end = |line: u32| {
-            let signature = Cause::Step(line).signature(Outcome::Liveness, &plan.scenario);
-            plan.is_inconclusive(&Report::failed(Outcome::Liveness, signature, ""))
+            plan.is_inconclusive(&Report::default().blamed(Outcome::Liveness, Cause::Step(line), &plan.scenario, ""))
         };
 
         let budget = written.budget == Scenario::USUAL_BUDGET;

@@ -68,10 +68,11 @@ impl Plan {
         // Such a rule relies on the steps that run when it fires, and it may now fire at another time.
         let mut of_rules = self.rules.iter().map(|rule| rule.fault.properties());
         let has_timed_rule = of_rules.any(|fault| fault.role == Role::Statement || fault.awaits.is_some());
-        let line = match Cause::of(&report.signature) {
+        let Some(cause) = &report.cause else { return false };
+        let line = match *cause {
             Cause::Step(line) | Cause::Query { line, .. } => line,
             Cause::Rule(_) => return has_timed_rule,
-            Cause::Branch | Cause::Budget(_) | Cause::Other(_) => {
+            Cause::Branch | Cause::Budget(_) | Cause::Claim(_) | Cause::Other(_) => {
                 return has_timed_rule && report.outcome == Outcome::Liveness;
             }
             Cause::Oracle(..) | Cause::Convergence(_) => return false,
@@ -293,7 +294,9 @@ happened = ["a fill was resumed exactly once", "a view failed at most 2 times"]
 
     #[test]
     fn a_stuck_fill_and_an_oracle_count_but_a_step_that_depends_on_timing_does_not() {
-        let is = |plan: &Plan, outcome, signature: &str| plan.is_inconclusive(&Report::failed(outcome, signature, ""));
+        let is = |plan: &Plan, outcome, signature: &str| {
+            plan.is_inconclusive(&crate::report::stored::tests::failed(outcome, signature, ""))
+        };
         let plan = relaxed("");
         let at = |step: usize| format!("liveness: line {} of x", plan.steps[step].id());
         assert!(!is(&plan, Outcome::Liveness, &at(1)));

@@ -225,6 +225,7 @@ impl<'a> Failed<'a> {
             scenario: repro.scenario.clone(),
             seed: repro.seed,
             signature: repro.report.signature.clone(),
+            wording: repro.report.wording.clone(),
             fingerprint: repro.report.fingerprint.clone(),
             complete: false,
             verdict: String::new(),

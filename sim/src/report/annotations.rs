@@ -5,7 +5,6 @@
 
 use super::screen::FailureScreen;
 use super::totals::Totals;
-use crate::outcome::cause::Cause;
 use crate::outcome::line::Line;
 use crate::text::printable;
 
@@ -32,7 +31,7 @@ pub fn annotation(level: Level, file: &str, screen: &FailureScreen<'_>) -> Strin
     lines[1..].rotate_right(1);
     let level = if level == Level::Error { "error" } else { "warning" };
     let file = &crate::text::in_repository(file);
-    let line = match Cause::of(&screen.report.signature).line().map(Line::of) {
+    let line = match screen.report.failed_line().map(Line::of) {
         Some(Line::Own(line @ 1..) | Line::Wait { rule: line }) => format!(",line={line}"),
         _ => String::new(),
     };

@@ -12,7 +12,6 @@ use super::text::{columns, story_text};
 use super::{faults, stored, timeline};
 use crate::outcome::Outcome;
 use crate::outcome::report::Report;
-use crate::outcome::wording::plain;
 use crate::plan::Plan;
 use crate::text::{candidates, printable_line, seconds};
 
@@ -267,7 +266,10 @@ pub(crate) fn write_seed(directory: &Path, repro: &Repro, plan: &Plan) -> Result
     let faults = faults::lines(&repro.report, usize::MAX).join("\n");
     let events = columns(around, usize::MAX).join("\n");
     let holds = holds(&repro.report);
-    let story = format!("{}\nfaults: {faults}\n{holds}\n{events}\n", plain(&story_text(&repro.report.story)));
+    let story = format!(
+        "{}\nfaults: {faults}\n{holds}\n{events}\n",
+        repro.report.wording.plain(&story_text(&repro.report.story))
+    );
     write(&directory.join(PLAN), &plan.to_toml()?)?;
     write(&directory.join(STORY), &story)?;
     for kind in Kind::ALL.into_iter().filter(|kind| *kind != Kind::Fill || !repro.report.fills.is_empty()) {

@@ -3,7 +3,6 @@
 use engine::types::NodeId;
 
 use crate::outcome::report::StoryLine;
-use crate::outcome::wording::plain;
 use crate::run::cluster::CLIENTS;
 use crate::text::seconds;
 
@@ -39,7 +38,7 @@ pub fn columns(lines: &[StoryLine], room: usize) -> Vec<String> {
         format!("  {time:>10}  {:indent$}{}", "", clipped(text, room)).trim_end().to_string()
     };
     let heading = row("", 0, &nodes.iter().map(name).collect::<String>());
-    let events = shown.iter().map(|line| row(&seconds(line.at_ms), indent(line.node), &plain(&line.text)));
+    let events = shown.iter().map(|line| row(&seconds(line.at_ms), indent(line.node), &line.text));
     [heading].into_iter().chain(events).collect()
 }
 

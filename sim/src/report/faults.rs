@@ -33,7 +33,7 @@ pub fn lines(report: &Report, room: usize) -> Vec<String> {
         let which = if end == injected.len() { "last" } else { "nearest" };
         heading += &format!(" ({kinds}); the {which} {room} are below, all are in story.txt");
     }
-    let line = |fault: &&InjectedFault| format!("{}  {}", seconds(fault.at_us / 1000), describe(fault, &report.tables));
+    let line = |fault: &&InjectedFault| format!("{}  {}", seconds(fault.at_us / 1000), describe(fault, report));
     let width = |fault: &&InjectedFault| seconds(fault.at_us / 1000).len();
     let widest = listed.iter().map(width).max().unwrap_or_default();
     let aligned = |fault| clipped(&format!("{}{}", " ".repeat(widest - width(fault)), line(fault)), WIDTH);
@@ -41,8 +41,8 @@ pub fn lines(report: &Report, room: usize) -> Vec<String> {
 }
 
 /// A fault with the region or node that a rule's `it` stood for.
-pub fn describe(fault: &InjectedFault, tables: &BTreeMap<u32, String>) -> String {
-    let mut fault = fault.clone();
+pub fn describe(fault: &InjectedFault, report: &Report) -> String {
+    let mut fault = InjectedFault { what: report.wording.plain(&fault.what), ..fault.clone() };
     if let Some(region) = &fault.region {
         for role in ["leader", "follower", "followers", "replica"] {
             fault.what = replace_words(&fault.what, &format!("{role} of it"), &format!("{role} of {region}"));
@@ -60,7 +60,7 @@ pub fn describe(fault: &InjectedFault, tables: &BTreeMap<u32, String>) -> String
     if fault.victims.iter().all(is_named) {
         fault.victims.clear();
     }
-    with_region_names(tables, &fault.to_string())
+    with_region_names(&report.tables, &fault.line(&report.wording))
 }
 
 /// Replaces `words` where no further letter follows them: `of it`, but not `of items`.
@@ -118,8 +118,8 @@ pub(super) mod tests {
 
     #[test]
     fn it_is_replaced_by_what_it_stood_for() {
-        let tables = BTreeMap::from([(1, "items".to_string())]);
-        let text = |what| describe(&fault(0, "crash", what), &tables);
+        let report = Report { tables: [(1, "items".to_string())].into(), ..Report::default() };
+        let text = |what| describe(&fault(0, "crash", what), &report);
         assert_eq!(text("crash of it, back after 1s"), "crash of n2, back after 1s (rule lights out)");
         assert_eq!(text("crash of leader of it"), "crash of leader of items/0 [n2] (rule lights out)");
         assert_eq!(text("crash of leader of items/1"), "crash of leader of items/1 [n2] (rule lights out)");
@@ -131,8 +131,7 @@ pub(super) mod tests {
 
         for effect in DiskEffect::WORDS {
             let keys = serde_json::json!({ "node": "n2", "files": "any", "op": "any", "nth": 1, "effect": effect });
-            let recorded = Fault::Disk(serde_json::from_value(keys).unwrap()).to_string();
-            let words = describe(&fault(0, "disk", &recorded), &BTreeMap::new());
+            let words = Fault::Disk(serde_json::from_value(keys).unwrap()).plain();
             assert!(!words.contains("any") && !words.contains('_'), "{words}");
         }
     }

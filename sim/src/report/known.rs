@@ -9,6 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use toml::Spanned;
 use toml::value::Datetime;
 
+use super::stored::signature;
+use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
 use crate::outcome::report::{FailedCheck, Report};
 use crate::text::near;
@@ -28,6 +30,9 @@ struct List {
 pub(crate) struct Entry {
     #[serde(deserialize_with = "text")]
     pub signature: String,
+    /// The outcome, and the step or query, if the signature in the project's file names a line.
+    #[serde(skip)]
+    pub place: Option<(Outcome, Cause)>,
     /// It applies only to this scenario.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scenario: Option<String>,
@@ -54,15 +59,15 @@ impl Entry {
         let Some(statement) = &self.statement else { return self.signature == failed.signature.trim() };
 
         // An edit above the statement moves its line.
-        let moved = match (Cause::of(&self.signature), Cause::of(&failed.signature), failed.signature.split_once(": "))
-        {
-            (own, found, Some((outcome, _))) if own.line().is_some() && found.line().is_some() => {
-                outcome.parse().ok().map(|it| own.signature(it, scenario))
+        let has_moved = match (&self.place, &failed.cause) {
+            (Some((outcome, own)), Some(found)) if found.line().is_some() => {
+                own.signature(*outcome, scenario) == self.signature
+                    && found.signature(*outcome, scenario) == failed.signature
             }
-            _ => None,
+            _ => false,
         };
         let words = |text: &str| Vec::from_iter(text.trim().trim_end_matches(';').split_whitespace().map(String::from));
-        self.signature == moved.as_deref().unwrap_or(failed.signature.trim())
+        (has_moved || self.signature == failed.signature.trim())
             && failed.statement.as_deref().map(words) == Some(words(statement))
     }
 }
@@ -73,7 +78,8 @@ pub(crate) fn assign(entries: &[Entry], scenario: &str, report: &Report) -> Vec<
     free.sort_by_key(|at| (entries[*at].statement.is_none(), entries[*at].scenario.is_none()));
     let with_entry = |failed: FailedCheck| {
         // An entry may have been written for the failure's later effect.
-        let later = report.later_signature.clone().map(|signature| FailedCheck { signature, statement: None });
+        let later =
+            report.later_signature.clone().map(|signature| FailedCheck { signature, cause: None, statement: None });
         let found = free
             .iter()
             .position(|at| [&failed].into_iter().chain(&later).any(|one| entries[*at].matches(scenario, one)));
@@ -114,7 +120,12 @@ fn parse(text: &str, file: &str) -> Result<Vec<Entry>, String> {
         if entries.iter().any(|earlier| earlier.is_same(entry.get_ref())) {
             return Err(error(entry.span().start, "an earlier entry has the same signature"));
         }
-        entries.push(entry.into_inner());
+        let mut entry = entry.into_inner();
+        let cause = signature::cause(&entry.signature, "");
+        if cause.line().is_some() {
+            entry.place = signature::outcome(&entry.signature).map(|outcome| (outcome, cause));
+        }
+        entries.push(entry);
     }
     Ok(entries)
 }

@@ -10,7 +10,7 @@ use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Entry, Kind, Need, Skip};
 use crate::outcome::effect::{Effect, Effects};
 use crate::outcome::help::linked;
-use crate::outcome::wording::plain;
+use crate::outcome::wording::Wording;
 use crate::text::{counted, printable_line};
 
 /// The skips that the terminal names although other checks of their demand ran. An edit of the scenario can end them.
@@ -42,6 +42,9 @@ struct Sum {
     runs: u64,
     /// Those among them that skipped it at least once, by the reason.
     runs_skipped: BTreeMap<Skip, u64>,
+    /// The name of a fault in plain words, if they differ from the recorded ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    words: Option<String>,
 }
 
 /// A required demand that no run has checked.
@@ -75,6 +78,7 @@ impl Ledger {
         scenario: Option<&str>,
         cell: Option<&str>,
         account: impl Iterator<Item = (&'a Demand, &'a Entry)>,
+        wording: &Wording,
     ) {
         let mut run: BTreeMap<Demand, Entry> = BTreeMap::new();
         for (demand, entry) in account {
@@ -90,9 +94,11 @@ impl Ledger {
             if scenario.is_none() {
                 sum.effects = Effects::default();
             }
+            let words = wording.of(&demand.name).cloned();
+            sum.remark = sum.remark.map(|remark| wording.plain(&remark));
             let key = Key { scenario: scenario.map(String::from), cell: scenario.and(cell).map(String::from), demand };
             let runs_skipped = sum.skipped.keys().map(|skip| (*skip, 1)).collect();
-            self.0.entry(key).or_default().merge(Sum { sum, runs: 1, runs_skipped });
+            self.0.entry(key).or_default().merge(Sum { sum, runs: 1, runs_skipped, words });
         }
     }
 
@@ -103,7 +109,7 @@ impl Ledger {
 
     pub fn zeros(&self) -> Vec<Zero<'_>> {
         let mut zeros: Vec<Zero<'_>> = Vec::new();
-        for (key, Sum { sum, runs, .. }) in &self.0 {
+        for (key, totals @ Sum { sum, runs, .. }) in &self.0 {
             let Some(scenario) = &key.scenario else { continue };
             let why = match () {
                 () if sum.need == Need::Optional || !sum.is_zero() => continue,
@@ -127,9 +133,9 @@ impl Ledger {
             let what = match &sum.detail {
                 // The detail of a rule has its line, and what it waited for.
                 Some(detail) if key.demand.kind == Kind::Rule && sum.skipped.len() == 1 => detail.clone(),
-                _ => format!("no seed checked {}: {reasons}", key.demand),
+                _ => format!("no seed checked {}: {reasons}", totals.named(&key.demand)),
             };
-            let message = printable_line(&format!("{}: {}", key.subject(), plain(&what)));
+            let message = printable_line(&format!("{}: {what}", key.subject()));
             let message = linked(&message, key.demand.kind.help());
             zeros.push(Zero { scenario, why, outcome, message });
         }
@@ -227,7 +233,13 @@ impl Key {
 }
 
 impl Sum {
+    /// Its demand, named in plain words.
+    fn named(&self, demand: &Demand) -> Demand {
+        Demand { name: self.words.clone().unwrap_or_else(|| demand.name.clone()), ..demand.clone() }
+    }
+
     fn merge(&mut self, other: Sum) {
+        self.words = self.words.take().or(other.words);
         add(&mut self.sum, &other.sum);
         self.runs += other.runs;
         other.runs_skipped.into_iter().for_each(|(skip, runs)| *self.runs_skipped.entry(skip).or_default() += runs);
@@ -268,7 +280,7 @@ fn line((key, totals): (&Key, &Sum)) -> String {
         (Kind::Oracle, Some((percent, _))) => format!(" ({percent} % checked)"),
         _ => String::new(),
     };
-    printable_line(&plain(&format!("  {}: {}: {}{share}", key.subject(), key.demand, totals.entry().text())))
+    printable_line(&format!("  {}: {}: {}{share}", key.subject(), totals.named(&key.demand), totals.entry().text()))
 }
 
 fn add(sum: &mut Entry, part: &Entry) {

@@ -1,6 +1,8 @@
 //! Upgrades the run directory of an earlier release once, on load. All other code sees only today's form.
 
 mod chronicle;
+mod fault;
+pub(super) mod signature;
 
 use std::path::Path;
 
@@ -9,6 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::summary::Summary;
 use super::totals::Totals;
+use crate::outcome::injected::Source;
 use crate::outcome::report::Report;
 
 /// Earlier releases kept some observations among the decisions, as JSON. Their names begin with this.
@@ -52,6 +55,28 @@ fn upgrade(report: &mut Report) {
         report.quoted_result = Some(quoted);
     }
     report.decisions.retain(|decision| !decision.name.starts_with(OBSERVED));
+
+    if report.cause.is_none() && !report.signature.is_empty() {
+        let what = report.failure.as_ref().map_or("", |failure| &failure.what);
+        report.cause = Some(signature::cause(&report.signature, what));
+    }
+    if report.wording.is_empty() {
+        add_wording(report);
+    }
+}
+
+fn add_wording(report: &mut Report) {
+    for injected in &report.faults {
+        if let Some(fault) = fault::of_text(&injected.what) {
+            report.wording.add(injected.what.clone(), fault.plain());
+        }
+        if let Source::Rule(name) = &injected.source {
+            report.wording.add_rule(name);
+        }
+    }
+    for line in report.failure.iter_mut().flat_map(|failure| &mut failure.around) {
+        line.text = report.wording.plain(&line.text);
+    }
 }
 
 fn observed<T: DeserializeOwned>(report: &Report, name: &str) -> Option<T> {
@@ -60,11 +85,19 @@ fn observed<T: DeserializeOwned>(report: &Report, name: &str) -> Option<T> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use serde_json::json;
 
     use super::*;
     use crate::draw::Decision;
+    use crate::outcome::Outcome;
+
+    /// A failure of which only the signature was stored.
+    pub(crate) fn failed(outcome: Outcome, signature: &str, what: &str) -> Report {
+        let mut report = Report { cause: None, ..Report::failed(outcome, signature, what) };
+        upgrade(&mut report);
+        report
+    }
 
     #[test]
     fn observations_leave_the_decisions() {

@@ -123,7 +123,12 @@ impl Summary {
                 _ => cell.failed = 1,
             }
         }
-        self.ledger.add((!self.is_search).then_some(done.scenario.as_str()), done.cell.as_deref(), account.iter());
+        self.ledger.add(
+            (!self.is_search).then_some(done.scenario.as_str()),
+            done.cell.as_deref(),
+            account.iter(),
+            &done.report.wording,
+        );
         self.part_for(&mut done).add(done);
     }
 
@@ -138,6 +143,7 @@ impl Summary {
         assigned.iter().filter_map(|(_, entry)| *entry).for_each(|at| self.known[at].was_met = true);
         let (failed, entry) = assigned.iter().find(|(_, entry)| entry.is_none()).unwrap_or(&assigned[0]);
         done.report.signature.clone_from(&failed.signature);
+        done.report.cause.clone_from(&failed.cause);
         entry.map_or(&mut self.totals, |at| &mut self.known[at].runs)
     }
 
@@ -388,6 +394,7 @@ mod tests {
         ] {
             let entry = Entry {
                 signature: "raft: a".into(),
+                place: None,
                 scenario: None,
                 statement: None,
                 reason: "open".into(),

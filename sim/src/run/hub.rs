@@ -231,8 +231,13 @@ impl Hub {
 
     /// Records an event of the harness, such as a fault or a client's answer.
     pub fn note(&self, kind: &'static str, text: &str) {
+        self.note_as(kind, text, text);
+    }
+
+    /// As [`Hub::note`]. The fingerprint has the `recorded` text, and people read `text`.
+    pub fn note_as(&self, kind: &'static str, recorded: &str, text: &str) {
         let at = now();
-        self.0.trace.event(at, 0, kind, text.as_bytes(), format_args!("{text}"));
+        self.0.trace.event(at, 0, kind, recorded.as_bytes(), format_args!("{text}"));
         if kind == "fault" {
             self.notify(Notice::Fault);
         }
@@ -415,6 +420,9 @@ mod tests {
         assert_eq!((raft.findings, raft.idle, raft.was_needed()), (2, true, true));
         assert_eq!((raft.reason.as_str(), raft.first.join(": ").as_str()), ("on purpose", "it is wrong: here"));
         hub.fail(found("clients"));
-        assert_eq!(hub.state().failure().map(|(_, signature)| signature.clone()), Some("clients: it is wrong".into()));
+        assert_eq!(
+            hub.state().failure().map(|(_, cause)| cause.signature(crate::outcome::Outcome::Safety, "")),
+            Some("clients: it is wrong".into())
+        );
     }
 }

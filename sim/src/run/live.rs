@@ -9,7 +9,6 @@ use super::invariant::Invariants;
 use super::message::Message;
 use crate::outcome::overrun::Overrun;
 use crate::outcome::report::Report;
-use crate::outcome::wording;
 use crate::trace::Seen;
 
 type Overruns = Box<dyn Fn() -> Vec<Overrun> + Send>;
@@ -63,7 +62,6 @@ impl Live {
         let Seen { at, node, kind, payload, text } = seen;
         let (seconds, nanos) = (at.as_secs(), at.subsec_nanos());
         let digest = payload.0 as u64;
-        let text = wording::of_event(kind, text).unwrap_or_else(|| text.to_string());
         let line = format!("{seconds}.{nanos:09} n{node} {kind} {digest:016x} {text}").replace('\n', " ");
         let mut record = record.lock().unwrap_or_else(PoisonError::into_inner);
         // A runner that has stopped reading kills the worker, so the error needs no report.

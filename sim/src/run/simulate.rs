@@ -605,6 +605,7 @@ impl Run {
     /// The report of the run so far.
     async fn report(&self, plan: &Plan, ended: Ended) -> Report {
         let mut report = Report::new(Outcome::Pass);
+        self.records.history.word(plan);
         let mut quoted_result: Vec<ResultRows> = Vec::new();
         if let Some(parts) = &self.parts {
             parts.injector.count_pairs();
@@ -774,6 +775,7 @@ fn report_of_panic(records: &Records) -> Report {
 fn summary(records: &Records, mut report: Report) -> Report {
     let Records { hub, branches, history, first_step } = records;
     report.faults = history.faults();
+    report.wording = history.wording();
     report.features = history.features();
     report.features.extend(hub.state_features());
     report.features.extend(hub.state().progress.ending_features.iter().cloned());

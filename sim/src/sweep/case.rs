@@ -111,8 +111,7 @@ impl Sweep<'_> {
 
         // Scans change the schedule, so the times of the two runs decide only between two oracles.
         let found_at = |report: &Report| {
-            let is_finding =
-                report.outcome == Outcome::Safety && matches!(Cause::of(&report.signature), Cause::Oracle(..));
+            let is_finding = report.outcome == Outcome::Safety && matches!(report.cause, Some(Cause::Oracle(..)));
             report.failure.as_ref().filter(|_| is_finding)?.at_ms
         };
         let is_earlier = found_at(&again).is_some_and(|at| found_at(&report).is_none_or(|first| at < first));

@@ -85,8 +85,10 @@ pub(crate) fn judge_kinds(
         [others @ .., last] => format!("the {} and the {last} differ from their snapshots", others.join(", the ")),
     };
     let signature = |kind| format!("snapshot: {kind} of {}", scenario.name);
-    report.further =
-        kinds[1..].iter().map(|kind| FailedCheck { signature: signature(kind), statement: None }).collect();
+    report.further = kinds[1..]
+        .iter()
+        .map(|kind| FailedCheck { signature: signature(kind), cause: None, statement: None })
+        .collect();
     let mut report = report.turned(Outcome::Snapshot, signature(&kinds[0]), what);
     report.failure.get_or_insert_default().evidence = evidence.concat();
     report
@@ -118,7 +120,7 @@ fn canary(report: Report, expected: Outcome) -> Report {
     match report.outcome {
         _ if invariant::has_failed(&report) => report,
         outcome if outcome == expected && (is_found || expected != Outcome::Safety) => {
-            Report { outcome: Outcome::Pass, signature: String::new(), ..report }
+            Report { outcome: Outcome::Pass, signature: String::new(), cause: None, ..report }
         }
         Outcome::Pass => {
             let what = format!("the scenario must fail with {expected}, but it passed: no oracle saw the failure");

@@ -8,7 +8,7 @@ use crate::outcome::account::Kind;
 use crate::outcome::injected::Source;
 use crate::outcome::report::Report;
 use crate::outcome::resumed::Resumed;
-use crate::outcome::wording::{is_numbered, plain};
+use crate::outcome::wording::is_numbered;
 use crate::scenario::Scenario;
 
 /// A rule or a workload without a name.
@@ -26,7 +26,7 @@ pub(super) fn locate(report: &mut Report, scenario: &Scenario) {
     let workloads = scenario.workload_lines.iter().map(|(name, line)| (name.as_str(), *line));
     let mut items = unnamed(Kind::Rule, rules.collect());
     items.extend(unnamed(Kind::Workload, workloads.collect()));
-    let reword = |text: &str| items.iter().fold(plain(text), |text, item| item.reword(&text));
+    let reword = |text: &str| items.iter().fold(report.wording.plain(text), |text, item| item.reword(&text));
 
     let account = &mut report.checks;
     items.iter().for_each(|item| account.place(item.kind, item.name, &item.place));

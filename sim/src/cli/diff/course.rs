@@ -125,7 +125,7 @@ impl Run<'_> {
 
         let victims: String = fault.victims.iter().map(|node| format!("n{node}, ")).collect();
         let detail = format!("fault {number}, {victims}{}, event {}", time(fault.at_us), fault.events_before);
-        Fact { what: crate::outcome::wording::plain(&fault.what) + &role, detail }
+        Fact { what: self.report.wording.plain(&fault.what) + &role, detail }
     }
 
     /// The elections of one region.

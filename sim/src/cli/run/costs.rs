@@ -7,6 +7,7 @@ use serde_json::json;
 use super::{Failure, Format, Outcome, Run, Summary, Sweep, say};
 use crate::cli::snapshots::Written;
 use crate::outcome::account::{Demand, Entry, Kind, Need, Skip};
+use crate::outcome::wording::Wording;
 use crate::report::snapshot::{pending, remove};
 use crate::sweep::costs::CostSnapshot;
 use crate::sweep::project::Project;
@@ -31,7 +32,7 @@ impl Run {
         self.compare_costs(sweep, (index, project), stop, summary, files, &mut entry)?;
         let scenario = &sweep.scenarios[index];
         if scenario.is_measured() || !entry.is_zero() {
-            summary.ledger.add(Some(&scenario.name), None, [(&demand(), &entry)].into_iter());
+            summary.ledger.add(Some(&scenario.name), None, [(&demand(), &entry)].into_iter(), &Wording::default());
         }
         Ok(())
     }

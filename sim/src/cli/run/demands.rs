@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Mode, Profile, Project, Run, Scenario, Summary, Unchecked, costs};
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
+use crate::outcome::wording::Wording;
 use crate::report::ledger::{Key, Ledger};
 use crate::report::snapshot;
 use crate::scenario::fault::storm::StormKind;
@@ -63,7 +64,7 @@ fn list_unplanned_kinds(scenario: &Scenario, profile: Profile, ledger: &mut Ledg
         let entry = account.list(Demand::new(Kind::Fault, format!("{}/{kind}", storm.name)), Need::Optional);
         entry.remark = Some(format!("it needs `--profile {}`", Profile::Lying));
     }
-    ledger.add(Some(&scenario.name), None, account.iter());
+    ledger.add(Some(&scenario.name), None, account.iter(), &Wording::default());
 }
 
 /// A reviewed file is a demand, also if an edit has made its scenario stop producing it.
@@ -82,7 +83,7 @@ fn list_unused_files(scenarios: &[Scenario], ledger: &mut Ledger) {
             let mut account = Account::default();
             account.list(demand.clone(), Need::SomeRun);
             account.void(&demand, Skip::Unused, detail.clone());
-            ledger.add(Some(&scenario.name), None, account.iter());
+            ledger.add(Some(&scenario.name), None, account.iter(), &Wording::default());
         }
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use super::*;
 use crate::hunt::recipe::Recipe;
 use crate::outcome::Outcome;
-use crate::outcome::report::Report;
+use crate::report::stored::tests::failed;
 use crate::scenario::Scenario;
 
 const TEXT: &str = r#"# Goal.
@@ -86,7 +86,7 @@ fn a_company_explains_only_the_failures_of_steps() {
     let mut plan = plan("");
     let recipe = Recipe { company: companies(&plan).pop(), ..Recipe::written("x", 1) };
     plan.loosen();
-    let is_inconclusive = |outcome, signature| recipe.is_inconclusive(&plan, &Report::failed(outcome, signature, ""));
+    let is_inconclusive = |outcome, signature| recipe.is_inconclusive(&plan, &failed(outcome, signature, ""));
     assert!(is_inconclusive(Outcome::Harness, "harness: line 3 of x"));
     assert!(!is_inconclusive(Outcome::Safety, "views: a view has failed"));
     assert!(!is_inconclusive(Outcome::Safety, "safety: n# stopped by itself"));

@@ -85,9 +85,14 @@ impl Explainer<'_> {
         let kind = if report.faults.len() > FEW_FAULTS { "one of many faults" } else { "fault" };
         let faults = report.faults.iter().filter(|fault| fault.hit && !HAVE_EVENTS.contains(&fault.verb.as_str()));
         notes.extend(faults.map(|fault| {
-            Entry::new(Duration::from_micros(fault.at_us), 0, What::Note(kind, format!("fault: {}", fault.what)))
+            Entry::new(
+                Duration::from_micros(fault.at_us),
+                0,
+                What::Note(kind, format!("fault: {}", report.wording.plain(&fault.what))),
+            )
         }));
         failure.around = select(self.logbook, self.model, Selection { focus: &focus, moment, with_log_events, notes });
+        failure.around.iter_mut().for_each(|line| line.text = report.wording.plain(&line.text));
         failure.about = about;
         if report.outcome != Outcome::Vacuous {
             let views = positions.unwrap_or_else(|| self.all_positions());

@@ -71,7 +71,7 @@ pub(super) fn write(record: &Record<'_>, title: &str, is_exact: bool, lines: &mu
     for fired in &all {
         let Fired { at, rule, progress, .. } = *fired;
         let amount = if is_exact { record.stored(&record.round(progress), at.position) } else { record.share(fired) };
-        lines.push(format!("  {}, with {amount}{}", record.when(progress), record.cause(rule)));
+        lines.push(format!("  {}, with {amount}{}", record.when(progress), record.cause(rule, ToString::to_string)));
 
         let is_phase = matches!(progress, Progress::EndOfRound(_) | Progress::GoingLive);
         let sequel = match fill.sequel(fired.at) {

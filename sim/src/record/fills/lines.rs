@@ -13,7 +13,6 @@ use super::{reads_stage, touch};
 use crate::facts::fills::Subject;
 use crate::facts::fills::course::Sequel;
 use crate::facts::fills::resumes::Impact;
-use crate::outcome::wording::plain;
 use crate::scenario::Rule;
 use crate::scenario::fault::Fault;
 use crate::scenario::progress::{FillDetail, Progress, share_of};
@@ -126,9 +125,7 @@ impl<'a> Writer<'a> {
     }
 
     fn cause(&self, rule: &Rule) -> String {
-        let cause = self.record.cause(rule);
-        // A statement stays as its user wrote it.
-        if self.words < Words::Current || matches!(rule.fault, Fault::Sql(_)) { cause } else { plain(&cause) }
+        self.record.cause(rule, if self.words < Words::Current { Fault::to_string } else { Fault::plain })
     }
 
     /// Says so if a write was meant for the middle of a round, and came after its last row because all remaining

@@ -200,13 +200,13 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// `, 2s later: power loss of the source's leader`
-    pub fn cause(&self, rule: &Rule) -> String {
+    /// `, 2s later: power loss of the source's leader`. `words` names a fault that has no words of its own here.
+    pub fn cause(&self, rule: &Rule, words: fn(&Fault) -> String) -> String {
         let delay = rule.after.map(|after| format!(", {after} later")).unwrap_or_default();
-        format!("{delay}: {}", self.fault(&rule.fault))
+        format!("{delay}: {}", self.fault(&rule.fault, words))
     }
 
-    fn fault(&self, fault: &Fault) -> String {
+    fn fault(&self, fault: &Fault, words: fn(&Fault) -> String) -> String {
         let source = named(self.model, self.id.source);
         let whom = |target: &Target| match target {
             target if impact::is_leader_of(target, &source) => "the source's leader".to_string(),
@@ -228,7 +228,7 @@ impl<'a> Record<'a> {
             }
             Fault::TransferLeader { region, .. } => format!("leader transfer of {region}"),
             Fault::Sql(sql) => printable_line(&sql.split_whitespace().collect::<Vec<_>>().join(" ")),
-            other => other.to_string(),
+            other => words(other),
         }
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::parts::{ends, faults, made_by, words, workload_words};
 use crate::outcome::Outcome;
-use crate::outcome::cause::{BROKEN_CLAIM, CHECK_FAILED, Cause, headline};
+use crate::outcome::cause::{CHECK_FAILED, Cause, headline};
 use crate::outcome::report::Report;
 use crate::scenario::build::statement;
 use crate::scenario::fault::{Fault, Profile};
@@ -27,6 +27,10 @@ pub struct Goal {
     pub line: Option<u32>,
     /// How that step failed: the code of its error, or the first words of the message. Of a broken claim: its text.
     pub cause: String,
+    /// Whether a claim of `happened` is beyond its bound.
+    pub is_of_a_claim: bool,
+    /// Whether the query of a `check` workload has returned a row.
+    pub is_of_a_check: bool,
     /// How far storms go.
     pub profile: Profile,
     /// The scenario passes without its faults, and so must each candidate. That shows that its expectation still holds.
@@ -48,12 +52,21 @@ impl Goal {
     /// The failure of `report`.
     pub fn of(report: &Report, profile: Profile) -> Goal {
         let what = report.failure.as_ref().map_or("", |failure| failure.what.as_str());
-        let line = Cause::of(&report.signature).line();
-        let cause = match broken_claim(report) {
-            Some(claim) => claim.to_string(),
-            None => line.and(what.split_once(": ")).map_or_else(String::new, |(_, message)| cause(message)),
+        let line = report.failed_line();
+        let cause = match &report.cause {
+            Some(Cause::Claim(claim)) => claim.clone(),
+            _ => line.and(what.split_once(": ")).map_or_else(String::new, |(_, message)| cause(message)),
         };
-        Goal { outcome: report.outcome, signature: report.signature.clone(), line, cause, profile, has_control: false }
+        Goal {
+            outcome: report.outcome,
+            signature: report.signature.clone(),
+            line,
+            cause,
+            is_of_a_claim: matches!(report.cause, Some(Cause::Claim(_))),
+            is_of_a_check: matches!(&report.cause, Some(Cause::Oracle(_, finding)) if finding == CHECK_FAILED),
+            profile,
+            has_control: false,
+        }
     }
 
     /// Whether the run failed in this way.
@@ -68,16 +81,12 @@ impl Goal {
 
     /// The claim of `happened` whose bound was exceeded, if that is the failure.
     pub fn claim(&self) -> Option<&str> {
-        self.signature.starts_with(BROKEN_CLAIM).then_some(self.cause.as_str())
+        self.is_of_a_claim.then_some(self.cause.as_str())
     }
 
     /// Whether a mistake in the scenario could cause it too.
     pub fn is_expectation(&self) -> bool {
-        self.line.is_some() || self.outcome == Outcome::Liveness || self.is_of_a_check() || self.claim().is_some()
-    }
-
-    fn is_of_a_check(&self) -> bool {
-        matches!(Cause::of(&self.signature), Cause::Oracle(_, words) | Cause::Other(words) if words == CHECK_FAILED)
+        self.line.is_some() || self.outcome == Outcome::Liveness || self.is_of_a_check || self.claim().is_some()
     }
 
     /// Whether `after`, an edit of `before`, passes on a correct engine if `before` does.
@@ -119,7 +128,7 @@ impl Goal {
         let step = steps.iter().find(|step| Some(step.id()) == self.line).map(|step| &step.action);
         let held = scenario.expect.holds.iter().find(|held| Some(held.line) == self.line).map(|held| &held.sql);
         let of_workloads = scenario.workloads.iter().filter_map(|workload| match &workload.kind {
-            WorkloadKind::Check { query, .. } if self.is_of_a_check() => Some(query),
+            WorkloadKind::Check { query, .. } if self.is_of_a_check => Some(query),
             // It waits for rows.
             WorkloadKind::Increment { table, .. } if self.outcome == Outcome::Liveness => Some(table),
             _ => None,
@@ -246,12 +255,6 @@ fn is_same(one: &Step, other: &Step) -> bool {
         (Action::Load(one), Action::Load(other)) => (one.rows, &one.file) == (other.rows, &other.file),
         (one, other) => one == other,
     }
-}
-
-/// The first claim that the run has broken. Its message quotes it.
-fn broken_claim(report: &Report) -> Option<&str> {
-    let what = &report.failure.as_ref().filter(|_| report.signature.starts_with(BROKEN_CLAIM))?.what;
-    Some(what.strip_prefix('"')?.split_once("\" does not hold")?.0)
 }
 
 /// The code of the error in `message`, or else its first words without numbers.

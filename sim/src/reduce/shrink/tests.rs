@@ -7,6 +7,7 @@ use super::goal::Goal;
 use super::parts::Size;
 use super::search::{Attempt, Found, Search, Seen, Test};
 use crate::outcome::Outcome;
+use crate::outcome::cause::Cause;
 use crate::outcome::injected::{Anchor, InjectedFault, Source};
 use crate::outcome::report::Report;
 use crate::plan::Plan;
@@ -78,7 +79,7 @@ fn finding() -> Goal {
 }
 
 fn failed_at(line: u32, message: &str) -> Report {
-    Report::failed(Outcome::Safety, format!("safety: line {line} of x"), format!("line {line}: {message}"))
+    Report::default().blamed(Outcome::Safety, Cause::Step(line), "x", format!("line {line}: {message}"))
 }
 
 fn search(start: &Scenario, goal: &Goal, fake: &Fake<impl Fn(&str, u64) -> bool>) -> (Found, Result<(), Halt>) {

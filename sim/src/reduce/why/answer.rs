@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use super::search::Tally;
 use crate::outcome::injected::InjectedFault;
+use crate::outcome::wording::Wording;
 use crate::text::{counted, seconds};
 
 /// What made a failure inevitable.
@@ -27,6 +28,9 @@ pub struct Answer {
     pub verdict: String,
     /// The last fault that was in every failing run. `None`: the failure needs no fault.
     pub cause: Option<InjectedFault>,
+    /// The plain words for the faults.
+    #[serde(skip)]
+    pub(crate) wording: Wording,
     /// The tests of the faults before the cause, latest first.
     pub earlier: Vec<Earlier>,
     /// The number of faults after the cause. A run failed without them.
@@ -170,7 +174,10 @@ impl Answer {
 
     /// The verdict that the other fields support.
     pub(super) fn conclude(&self) -> String {
-        let fault = self.cause.as_ref().map(|cause| format!("the fault at {}: {cause}", time(cause.at_us)));
+        let fault = self
+            .cause
+            .as_ref()
+            .map(|cause| format!("the fault at {}: {}", time(cause.at_us), cause.line(&self.wording)));
         let Some(window) = &self.window else {
             return "No moment makes the failure inevitable: runs avoid it even after the last event.".to_string();
         };
@@ -266,7 +273,10 @@ impl Answer {
                 Need::Unclear => format!("unclear, because the schedule alone matters there: {counts}"),
                 Need::NotNeeded | Need::Untested => continue,
             };
-            lines.extend([format!("  {:>13} {fault}", time(fault.at_us)), format!("  {:13} {need}", "")]);
+            lines.extend([
+                format!("  {:>13} {}", time(fault.at_us), fault.line(&self.wording)),
+                format!("  {:13} {need}", ""),
+            ]);
         }
         let count = |need: Need| self.earlier.iter().filter(|earlier| earlier.need == need).count() as u64;
         let kind = if self.cause.is_some() { "later fault" } else { "fault" };

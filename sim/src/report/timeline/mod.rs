@@ -183,7 +183,7 @@ fn name_faults(timeline: &mut Timeline, report: &Report) {
     let tracks = timeline.groups.iter_mut().filter(|group| group.name == "run").flat_map(|group| &mut group.tracks);
     for track in tracks.filter(|track| track.name == "faults" && !report.faults.is_empty()) {
         let kind = track.marks.first().map_or(0, |mark| mark.kind);
-        let mark = |fault: &InjectedFault| Mark { at: fault.at_us, kind, text: describe(fault, &report.tables) };
+        let mark = |fault: &InjectedFault| Mark { at: fault.at_us, kind, text: describe(fault, report) };
         track.marks = report.faults.iter().filter(|fault| fault.hit).map(mark).collect();
         track.marks.sort_by_key(|mark| mark.at);
     }

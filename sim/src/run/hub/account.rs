@@ -25,7 +25,11 @@ impl Hub {
             failed.cause = Cause::on_line(line, before.unwrap_or(0) + 1);
         }
         let signature = failed.cause.signature(failed.outcome, &state.scenario);
-        state.failed_checks.push(FailedCheck { signature, statement: Some(statement.to_string()) });
+        state.failed_checks.push(FailedCheck {
+            signature,
+            cause: Some(failed.cause.clone()),
+            statement: Some(statement.to_string()),
+        });
         failed
     }
 }

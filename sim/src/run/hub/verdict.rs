@@ -9,14 +9,15 @@ use super::{Hub, State, now};
 use crate::oracle::checks::{Checked, Checks};
 use crate::oracle::{LIVENESS, NEED_HISTORY, Violation, excuse, meaning};
 use crate::outcome::account::{Demand, Skip};
+use crate::outcome::cause::Cause;
 use crate::outcome::report::{Exempted, Failure, Stall};
 use crate::plan::Plan;
 use crate::record::failure::Positions;
 use crate::scenario::fault::Profile;
 
 pub(super) struct Verdict {
-    /// The first failure and its signature.
-    failure: Option<(Failure, String)>,
+    /// The first failure and its cause.
+    failure: Option<(Failure, Cause)>,
     /// The exempt oracles, with what they found.
     pub(super) exempted: BTreeMap<String, Exempted>,
     /// All checks up to the moment at which the model lost track of the history.
@@ -92,7 +93,7 @@ impl State {
         };
         self.logbook.close();
         self.verdict.positions = Some(self.explainer().all_positions());
-        self.verdict.failure = Some((failure, format!("{oracle}: {signature}")));
+        self.verdict.failure = Some((failure, Cause::Oracle(oracle.to_string(), signature)));
     }
 
     /// Records a violation if its oracle is exempt. Returns whether it is.
@@ -113,8 +114,8 @@ impl State {
         true
     }
 
-    /// What went wrong, and its signature.
-    pub fn failure(&self) -> Option<&(Failure, String)> {
+    /// What went wrong, and its cause.
+    pub(crate) fn failure(&self) -> Option<&(Failure, Cause)> {
         self.verdict.failure.as_ref()
     }
 

@@ -100,7 +100,7 @@ impl Injector {
     /// Injects a fault after the calm. It stays until the next one.
     pub(in crate::run) async fn sicken(&self, fault: &Fault) {
         let injection = Injection::new(Source::Step(0), "ending", "the ending".to_string(), fault, It::default());
-        self.hub.note("fault", &format!("fault ending: {fault}"));
+        self.hub.note_as("fault", &format!("fault ending: {fault}"), &format!("fault ending: {}", fault.plain()));
         self.apply(&Injection { reach: Reach::Repairable, ..injection }).await;
     }
 

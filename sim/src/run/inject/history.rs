@@ -11,6 +11,8 @@ use super::activity::Activity;
 use super::pairs::Pairs;
 use crate::facts::Input;
 use crate::outcome::injected::{Anchor, InjectedFault};
+use crate::outcome::wording::Wording;
+use crate::plan::Plan;
 use crate::record::magnitudes::Magnitudes;
 use crate::run::hub::now;
 use crate::scenario::overlap;
@@ -22,6 +24,7 @@ pub struct History(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     faults: Vec<InjectedFault>,
+    wording: Wording,
     /// The number of the engine's events so far, by name and node.
     counts: BTreeMap<&'static str, BTreeMap<NodeId, u64>>,
     proposals: BTreeMap<CommandKind, u64>,
@@ -45,6 +48,18 @@ impl History {
     /// All injections so far.
     pub fn faults(&self) -> Vec<InjectedFault> {
         self.state().faults.clone()
+    }
+
+    /// Notes the plain words of the faults and rules of `plan`. Other faults get theirs when they are injected.
+    pub fn word(&self, plan: &Plan) {
+        let wording = &mut self.state().wording;
+        plan.all_faults().for_each(|fault| wording.add(fault.to_string(), fault.plain()));
+        plan.rules.iter().for_each(|rule| wording.add_rule(&rule.name));
+    }
+
+    /// The plain words of the plan, and of all injections so far.
+    pub fn wording(&self) -> Wording {
+        self.state().wording.clone()
     }
 
     /// The kinds of events, commands, procedures, faults, overlaps and magnitudes so far, as `family:name`.
@@ -106,6 +121,7 @@ impl History {
             nth: state.counts[name].values().sum(),
             nth_on_node: state.counts[name][&node],
         });
+        state.wording.add(injection.fault.to_string(), injection.fault.plain());
         state.faults.push(InjectedFault {
             source: injection.source.clone(),
             nth,

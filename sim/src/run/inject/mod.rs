@@ -249,7 +249,11 @@ impl Injector {
             self.history.pairs(|pairs| pairs.add_fault(now(), &injection.label, fault));
         }
         let missed = if hit { "" } else { ": no target" };
-        self.hub.note("fault", &format!("fault {name}: {fault}{missed}"));
+        self.hub.note_as(
+            "fault",
+            &format!("fault {name}: {fault}{missed}"),
+            &format!("fault {name}: {}{missed}", fault.plain()),
+        );
         if fault.properties().meets.is_only_delayed() {
             self.hub.state().oracles.sinks.discount_fault();
         }
@@ -287,7 +291,7 @@ impl Injector {
             }
         }
         self.shared().muted.insert(label.clone());
-        self.hub.note("muted", &format!("muted {name}: {fault}"));
+        self.hub.note_as("muted", &format!("muted {name}: {fault}"), &format!("muted {name}: {}", fault.plain()));
     }
 
     /// Whether a muted fault was aimed at the node. A step that waits for the node to go down would wait in vain.

@@ -6,7 +6,7 @@ use super::{Ended, Parts, Run};
 use crate::oracle::{LIVENESS, READS, excuse, images};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
-use crate::outcome::cause::{BROKEN_CLAIM, Cause};
+use crate::outcome::cause::Cause;
 use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::injected::{InjectedFault, Source};
 use crate::outcome::report::{Effect as Did, FailedCheck, Failure, Report};
@@ -109,7 +109,7 @@ impl Run {
             }
         }
         if report.failure.is_none()
-            && let Some(why) = account.why_vacuous()
+            && let Some(why) = account.why_vacuous(&report.wording)
         {
             report = report.turned(Outcome::Vacuous, format!("vacuous: {}", plan.scenario), why);
         }
@@ -120,9 +120,13 @@ impl Run {
 
 /// An oracle's finding comes first. Next comes a failed expectation, or a timeout that is not exempt.
 fn take_failure(plan: &Plan, state: &State, report: &mut Report, ended: Ended) {
-    if let Some((failure, signature)) = state.failure() {
+    if let Some((failure, cause)) = state.failure() {
         report.outcome = if failure.oracle == LIVENESS { Outcome::Liveness } else { Outcome::Safety };
-        report.signature = signature.clone();
+        report.signature = cause.signature(report.outcome, &plan.scenario);
+        report.cause = Some(match cause {
+            Cause::Oracle(oracle, finding) if oracle == LIVENESS => Cause::Other(finding.clone()),
+            cause => cause.clone(),
+        });
         report.failure = Some(failure.clone());
     } else if let Ended::Failed(Failed { outcome, cause, what }) = ended
         && (outcome != Outcome::Liveness || !state.is_exempt(LIVENESS))
@@ -136,6 +140,7 @@ fn take_failure(plan: &Plan, state: &State, report: &mut Report, ended: Ended) {
         report.failure = Some(Failure { oracle: oracle.to_string(), what, at_ms, ..Failure::default() });
         report.outcome = outcome;
         report.signature = cause.signature(outcome, &plan.scenario);
+        report.cause = Some(cause);
     }
 }
 
@@ -150,7 +155,7 @@ fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: Report) 
     let mut proofs = effects.clone();
     *proofs.entry(Did::DiskFull).or_default() += parts.clients.refused_as_full();
 
-    let signature = format!("{BROKEN_CLAIM}{}", plan.scenario);
+    let mut first_broken = None;
     let mut exceeded = Vec::new();
     for claim in &plan.expect.happened {
         let demand = Demand::new(Kind::Claim, claim);
@@ -173,11 +178,21 @@ fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: Report) 
             _ => state.account.conclude(&demand, excess.is_empty()),
         }
         if !excess.is_empty() {
-            state.failed_checks.push(FailedCheck { signature: signature.clone(), statement: Some(claim.to_string()) });
+            let cause = Cause::Claim(claim.to_string());
+            let signature = cause.signature(Outcome::Safety, &plan.scenario);
+            state.failed_checks.push(FailedCheck {
+                signature,
+                cause: Some(cause.clone()),
+                statement: Some(claim.to_string()),
+            });
+            first_broken.get_or_insert(cause);
         }
         exceeded.extend(excess);
     }
-    if exceeded.is_empty() { report } else { report.turned(Outcome::Safety, signature, exceeded.join("\n")) }
+    match first_broken {
+        Some(cause) => report.blamed(Outcome::Safety, cause, &plan.scenario, exceeded.join("\n")),
+        None => report,
+    }
 }
 
 /// Each rule must have fired in time, and each fault must have had an effect.

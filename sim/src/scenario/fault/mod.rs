@@ -6,6 +6,7 @@ mod hold;
 pub(crate) mod lasting;
 mod model;
 pub(crate) mod network;
+mod plain;
 mod process;
 pub(crate) mod producers;
 pub(crate) mod properties;

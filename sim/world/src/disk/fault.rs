@@ -112,6 +112,21 @@ pub enum Effect {
     Stall(Option<Duration>),
 }
 
+impl fmt::Display for Effect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Effect::Fail(Failure::Io) => "I/O error",
+            Effect::Fail(Failure::Full) => "no space",
+            Effect::Rot => "rot",
+            Effect::BadSector => "bad sector",
+            Effect::Misdirect => "misdirect",
+            Effect::Lie => "lie",
+            Effect::Stall(None) => "stall",
+            Effect::Stall(Some(time)) => return write!(f, "stall of {time:?}"),
+        })
+    }
+}
+
 /// The error of a failed operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {

@@ -26,13 +26,11 @@ mod mount;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
+use std::{fmt, fs, io};
 
 use madsim::time::TimeHandle;
 use seedbed_io::disk::Disk;
@@ -311,21 +309,22 @@ impl<C: FileClass> SimDisk<C> {
     fn aim(&self, rule: Rule<C>, guard: Option<Guard>) -> RuleId {
         let class = rule.class.map_or("every file".to_string(), |class| class.to_string());
         let ops: Vec<&str> = rule.ops.iter().map(|op| op.name()).collect();
-        let what = format!("{} of {class}: {:?}", ops.join(" or "), rule.effect);
+        let (work, effect) = (format!("{} of {class}", ops.join(" or ")), rule.effect);
         let id = self.0.state().rules.arm(rule, guard);
-        self.trace_fault("disk_fault.begins", id, &what);
+        self.trace_fault("disk_fault.begins", id, &format!("{work}: {effect:?}"), &format!("{work}: {effect}"));
         id
     }
 
     /// Disarms a fault. Operations that it has stalled stay stalled.
     pub fn disarm(&self, id: RuleId) {
         self.0.state().rules.disarm(id);
-        self.trace_fault("disk_fault.ends", id, "");
+        self.trace_fault("disk_fault.ends", id, "", "");
     }
 
-    fn trace_fault(&self, kind: &'static str, id: RuleId, what: &str) {
+    /// The fingerprint has the `recorded` text, and people read `what`.
+    fn trace_fault(&self, kind: &'static str, id: RuleId, recorded: &str, what: &str) {
         let now = time(&self.0.state());
-        self.0.traced(now, kind, |digest| digest.write(what.as_bytes()), format_args!("{} {what}", id.0));
+        self.0.traced(now, kind, |digest| digest.write(recorded.as_bytes()), format_args!("{} {what}", id.0));
     }
 
     /// The number of operations that a rule has hit. It stays available after the rule is disarmed.
