@@ -7,9 +7,9 @@
 //! use std::{sync::Arc, time::Duration};
 //!
 //! use engine::server::{Node, NodeConfig, Seams};
-//! use engine::types::{NodeId, RegionId};
-//! use engine::{clock::OsClock, disk::OsDisk, event::Events, frontend::Output, net::OsNet, protocol::Request};
-//! use seedbed_io::runtime::{os::runtime::Builder, sleep};
+//! use engine::types::NodeId;
+//! use engine::{clock::OsClock, disk::OsDisk, event::Events, frontend::Output, net::OsNet};
+//! use seedbed_io::runtime::os::runtime::Builder;
 //!
 //! let (id, listen) = (NodeId(1), "127.0.0.1:0".to_string());
 //! let nodes = [(id, listen.clone())].into();
@@ -20,15 +20,12 @@
 //!
 //! let runtime = Builder::new_multi_thread().thread_stack_size(16 << 20).enable_all().build()?;
 //! runtime.block_on(async {
-//!     // As `seedbed init`, `serve` and `bootstrap`. A node is busy until it has opened its store.
+//!     // As `seedbed init`, `serve` and `bootstrap`.
 //!     Node::init(&config, seams.disk.as_ref()).await?;
-//!     let bootstrap = Request::InitGroup { region: RegionId::META, members: Node::meta_members(&config) };
 //!     let (started, node) = tokio::sync::oneshot::channel();
 //!     let running = runtime.spawn(Node::run(config, seams, |node| drop(started.send(node))));
 //!     let node = node.await?;
-//!     while let Err(engine::Error::Busy { .. }) = node.handle(id, bootstrap.clone(), Duration::from_secs(30)).await {
-//!         sleep(Duration::from_millis(10)).await;
-//!     }
+//!     node.bootstrap(Duration::from_secs(30)).await?;
 //!
 //!     let session = node.frontend().session();
 //!     session.execute("CREATE TABLE t (k INT PRIMARY KEY)").await?;
@@ -229,6 +226,7 @@ pub mod metrics;
 pub mod net;
 pub mod options;
 pub mod pg;
+#[cfg_attr(doc, doc(hidden))]
 pub mod protocol;
 #[cfg_attr(doc, doc(hidden))]
 pub mod raft;

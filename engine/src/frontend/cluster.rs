@@ -12,9 +12,9 @@ use super::system::{batch, texts};
 use super::{Frontend, Output, Session};
 use crate::error::Result;
 use crate::protocol::cluster::{ClusterChange, ClusterStatus, FillWait};
-use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::protocol::roster::Roster;
+use crate::protocol::{Request, Response};
 use crate::types::NodeId;
 
 impl Session {
@@ -30,19 +30,19 @@ impl Session {
 impl Frontend {
     /// What meta has ended by now.
     pub(crate) async fn current_roster(&self, within: Duration) -> Result<Roster> {
-        match self.routes().ask_meta(FullRequest::Roster { of_leader: true }, Deadline::after(within)).await.result? {
-            FullResponse::Roster(answer) => Ok(answer.roster),
+        match self.routes().ask_meta(Request::Roster { of_leader: true }, Deadline::after(within)).await.result? {
+            Response::Roster(answer) => Ok(answer.roster),
             other => Err(mismatch(&other)),
         }
     }
 
     /// Tells meta that `node` has stored its own removal.
     pub(crate) async fn report_departure(&self, node: NodeId, within: Duration) -> Result<()> {
-        self.routes().ask_meta(FullRequest::Depart(node), Deadline::after(within)).await.result.map(drop)
+        self.routes().ask_meta(Request::Depart(node), Deadline::after(within)).await.result.map(drop)
     }
 
     pub(super) async fn nodes(&self, deadline: Deadline) -> Result<(SchemaRef, RecordBatch)> {
-        let ClusterStatus { nodes, health, .. } = self.cluster(FullRequest::ClusterHealth, deadline).await?;
+        let ClusterStatus { nodes, health, .. } = self.cluster(Request::ClusterHealth, deadline).await?;
         let health = health.unwrap_or_default().nodes;
         // A removed node has none.
         let conditions = || nodes.iter().map(|one| health.iter().find(|condition| condition.node == one.node));
@@ -69,13 +69,13 @@ impl Frontend {
 
     /// What the fills wait for. It only adds to an answer, so it is empty if meta does not say it soon.
     pub(super) async fn fill_waits(&self, deadline: Deadline) -> Vec<FillWait> {
-        let status = self.cluster(FullRequest::ClusterHealth, self.soon(deadline)).await;
+        let status = self.cluster(Request::ClusterHealth, self.soon(deadline)).await;
         status.ok().and_then(|status| status.health).unwrap_or_default().fills
     }
 
-    pub(super) async fn cluster(&self, request: FullRequest, deadline: Deadline) -> Result<ClusterStatus> {
-        match self.routes().leader_of_meta(request, deadline).await.result? {
-            MetaAnswer::Cluster(status) => Ok(status),
+    pub(super) async fn cluster(&self, request: Request, deadline: Deadline) -> Result<ClusterStatus> {
+        match self.routes().ask_meta(request, deadline).await.result? {
+            Response::Meta(MetaAnswer::Cluster(status)) => Ok(status),
             other => Err(mismatch(&other)),
         }
     }

@@ -90,7 +90,6 @@ use crate::clock::Clock;
 use crate::error::Result;
 use crate::event::Events;
 use crate::options::Options;
-use crate::protocol::full::FullRequest;
 use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::protocol::{Request, Response};
 use crate::rpc::router::Router;
@@ -195,16 +194,6 @@ impl Frontend {
     /// Sends `request` to the current leader of `region`, following moved replicas. Times out after `within`.
     pub async fn ask_leader(&self, region: &RegionDef, request: &Request, within: Duration) -> Result<Response> {
         self.routes().region(region, request, Deadline::after(within)).await.result
-    }
-
-    /// As [`Frontend::ask_leader`], for any request.
-    pub(crate) async fn ask_leader_full(
-        &self,
-        region: &RegionDef,
-        request: FullRequest,
-        within: Duration,
-    ) -> Result<Response> {
-        self.routes().leader_of(region, request, Deadline::after(within)).await.result
     }
 
     /// Sends `request` to the leader of meta. Times out after `within`.

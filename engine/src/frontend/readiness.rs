@@ -11,12 +11,11 @@ use seedbed_io::runtime::timeout;
 use super::deadline::Deadline;
 use super::route::mismatch;
 use super::{Frontend, Output};
-use crate::error::{Error, Invalid, Result};
-use crate::protocol::Request;
+use crate::error::{Error, Result};
 use crate::protocol::cluster::{ClusterStatus, NodeState, Trouble};
-use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::meta::MetaRequest;
 use crate::protocol::readiness::{Assignment, Unready};
+use crate::protocol::{Request, Response};
 use crate::task::join_all;
 use crate::types::NodeId;
 
@@ -34,8 +33,8 @@ enum Doubt {
 impl Frontend {
     /// The replicas that the catalog gives `node` by now.
     pub(crate) async fn assignment(&self, node: NodeId, within: Duration) -> Result<Assignment> {
-        match self.routes().ask_meta(FullRequest::Assignment(node), Deadline::after(within)).await.result? {
-            FullResponse::Assignment(assignment) => Ok(*assignment),
+        match self.routes().ask_meta(Request::Assignment(node), Deadline::after(within)).await.result? {
+            Response::Assignment(assignment) => Ok(*assignment),
             other => Err(mismatch(&other)),
         }
     }
@@ -43,7 +42,7 @@ impl Frontend {
     pub(super) async fn wait_for_cluster(&self, deadline: Deadline) -> Result<Output> {
         let mut backoff = self.options().pauses();
         let nodes = loop {
-            let status = self.cluster(Request::Meta(MetaRequest::Cluster).into(), deadline).await?;
+            let status = self.cluster(Request::Meta(MetaRequest::Cluster), deadline).await?;
             let Some(waiting_for) = status.waits_for else { break status.nodes };
             if !deadline.pause(&mut backoff).await {
                 return Err(Error::Deadline { waiting_for });
@@ -66,7 +65,7 @@ impl Frontend {
 
             // Only meta's word lets the wait pass over a node.
             if doubts.keys().any(|node| Some(*node) != own)
-                && let Ok(status) = self.cluster(FullRequest::ClusterHealth, self.soon(deadline)).await
+                && let Ok(status) = self.cluster(Request::ClusterHealth, self.soon(deadline)).await
             {
                 doubts.retain(|node, doubt| Some(*node) == own || !may_pass_over(*node, doubt, &status));
             }
@@ -101,8 +100,6 @@ impl Frontend {
                 Ok(readiness) => return readiness.err().map(Doubt::Unready),
                 // Its address refuses the connection.
                 Err(Error::Busy { .. }) => break,
-                // A program's own transport may know only the requests of earlier releases.
-                Err(Error::Invalid { code: Invalid::Request, .. }) => return None,
                 Err(err) => return Some(Doubt::Unanswered(err)),
             }
         }

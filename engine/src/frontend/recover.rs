@@ -23,7 +23,6 @@ use super::route::{Routes, mismatch};
 use super::{Frontend, Output, Session};
 use crate::catalog::{ClusterChange, Fate, Findings, RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::meta::MetaAnswer;
 use crate::protocol::region::{ReplicaStatus, ViewChange};
 use crate::protocol::{ProcedureRef, Request, Response};
@@ -117,7 +116,7 @@ async fn living_nodes(routes: &Routes, without: &BTreeSet<NodeId>, deadline: Dea
     let pairs = Vec::from_iter(askers.flat_map(|asker| silent.iter().map(move |lost| (*asker, *lost))));
     let mut asked = Vec::new();
     for (asker, lost) in &pairs {
-        asked.push(routes.node(format!("node {lost}"), *asker, FullRequest::StatusOf(*lost), deadline));
+        asked.push(routes.node(format!("node {lost}"), *asker, Request::StatusOf(*lost), deadline));
     }
     for ((asker, lost), answer) in pairs.iter().zip(join_all(asked).await) {
         if matches!(answer?, Response::Status(replicas) if !replicas.is_empty()) {
@@ -175,7 +174,7 @@ async fn examine_rivals(routes: &Routes, survey: &Survey, tables: &[TableDef], d
     let soon = Deadline::after(deadline.left() / 3);
     let mut asked = Vec::new();
     for ReplicaStatus { region, replica, node, .. } in survey.rivals(tables) {
-        asked.push(routes.replica(*region, *node, FullRequest::Examine(*replica), soon));
+        asked.push(routes.replica(*region, *node, Request::Examine(*replica), soon));
     }
     !join_all(asked).await.is_empty()
 }
@@ -188,12 +187,12 @@ async fn take_survey(
 ) -> Result<Survey> {
     let mut asked = Vec::new();
     for node in nodes {
-        asked.push(routes.ask_node(format!("node {node}"), *node, FullRequest::Inventory, deadline));
+        asked.push(routes.node(format!("node {node}"), *node, Request::Inventory, deadline));
     }
     let mut inventories = BTreeMap::new();
     for (node, answer) in nodes.iter().zip(join_all(asked).await) {
         match answer? {
-            FullResponse::Inventory(inventory) => inventories.insert(*node, *inventory),
+            Response::Inventory(inventory) => inventories.insert(*node, *inventory),
             other => return Err(mismatch(&other)),
         };
     }
@@ -202,7 +201,7 @@ async fn take_survey(
 
 /// The catalog as one replica of meta has applied it.
 async fn local_tables(routes: &Routes, meta: &ReplicaStatus, deadline: Deadline) -> Result<Vec<TableDef>> {
-    match routes.node("meta".to_string(), meta.node, FullRequest::LocalTables, deadline).await? {
+    match routes.node("meta".to_string(), meta.node, Request::LocalTables, deadline).await? {
         Response::Meta(MetaAnswer::Tables(tables)) => Ok(tables),
         other => Err(mismatch(&other)),
     }
@@ -225,7 +224,7 @@ async fn open_closed(routes: &Routes, survey: &Survey, tables: &[TableDef], dead
 /// Gives the roster to the surveyed nodes. One that cannot store it learns it from its peers' beats.
 async fn fence(frontend: &Frontend, findings: &Findings, deadline: Deadline) -> Result<()> {
     let routes = frontend.routes();
-    let request = FullRequest::StoreRoster(Box::new(frontend.current_roster(deadline.left()).await?));
+    let request = Request::Fence(Box::new(frontend.current_roster(deadline.left()).await?));
     let soon = Deadline::after(deadline.left() / 4);
     let mut asked = Vec::new();
     for node in findings.stores.keys() {
@@ -246,7 +245,7 @@ async fn prepare_adoptions(
     for table in findings.traces.tables.values().filter(|table| findings.can_adopt(table)) {
         if !findings.traces.origins.contains_key(&table.id) && tables.iter().all(|known| known.id != table.id) {
             for ReplicaStatus { region, replica, node, .. } in survey.replicas_of(table.id) {
-                routes.replica(*region, *node, FullRequest::PurgeFirstEntry(*replica), deadline).await?;
+                routes.replica(*region, *node, Request::PurgeFirstEntry(*replica), deadline).await?;
             }
         }
     }
@@ -257,7 +256,7 @@ async fn prepare_adoptions(
 async fn recover_meta(routes: &Routes, survey: &Survey, findings: &Findings, deadline: Deadline) -> Result<()> {
     let meta = &survey.best(RegionId::META).expect("the findings have its survivor").status;
     let (surveyed, findings) = (survey.last_entry(RegionId::META), Some(Box::new(findings.clone())));
-    let request = FullRequest::Force { replica: meta.replica, surveyed, findings };
+    let request = Request::Force { replica: meta.replica, surveyed, findings };
     routes.replica(RegionId::META, meta.node, request, deadline).await
 }
 
@@ -275,8 +274,7 @@ async fn recover_regions(routes: &Routes, survey: &Survey, findings: &Findings, 
                 Fate::Lost | Fate::Intact => None,
             };
             if let Some((replica, node)) = voter {
-                let force =
-                    FullRequest::Force { replica: *replica, surveyed: survey.last_entry(def.id), findings: None };
+                let force = Request::Force { replica: *replica, surveyed: survey.last_entry(def.id), findings: None };
                 asked.push(routes.replica(def.id, *node, force, deadline));
             }
         }

@@ -10,7 +10,7 @@ use super::route::mismatch;
 use super::{Frontend, Output, Session};
 use crate::catalog::{ClusterChange, CreateTable, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::full::FullRequest;
+use crate::protocol::Request;
 use crate::protocol::meta::{MetaAnswer, MetaRequest, ViewStatus};
 use crate::sql::{self, CreateView, Statement, create_statement, redefine_view, restated};
 use crate::task::try_join_all;
@@ -88,12 +88,12 @@ impl Frontend {
     pub(crate) async fn ask_regions(
         &self,
         table: &TableDef,
-        request: &(dyn Fn(RegionId) -> FullRequest + Sync),
+        request: &(dyn Fn(RegionId) -> Request + Sync),
         within: Duration,
     ) -> Result<()> {
         let ask = |at: usize| async move {
             let region = &table.regions[at];
-            self.routes().leader_of(region, request(region.id), Deadline::after(within)).await.result?;
+            self.routes().region(region, &request(region.id), Deadline::after(within)).await.result?;
             Ok::<_, Error>(())
         };
         try_join_all((0..table.regions.len()).map(ask)).await.map(drop)

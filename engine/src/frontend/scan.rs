@@ -34,9 +34,8 @@ use super::route::mismatch;
 use super::snapshot::Snapshot;
 use crate::catalog::{RegionDef, TableDef, columns};
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::Response;
-use crate::protocol::full::FullRequest;
 use crate::protocol::region::{ScanAnswer, ScanRequest};
+use crate::protocol::{Request, Response};
 use crate::sql::lookup::SEQUENCE;
 use crate::sql::{Planner, Tables, to_value, with_determined_groups};
 use crate::task::try_join_all;
@@ -465,7 +464,7 @@ impl RegionScan {
         let (routes, deadline) = (self.source.frontend.routes(), self.source.deadline.renewed());
         let answer = match (self.source.trash, self.source.staleness) {
             (Some((node, replica)), _) => {
-                let request = FullRequest::ScanTrash { replica, scan: Box::new(scan) };
+                let request = Request::ScanTrash { replica, scan: Box::new(scan) };
                 Box::pin(routes.node(format!("node {node}"), node, request, deadline)).await
             }
             (None, Duration::ZERO) => routes.scan(region, scan, deadline).await,

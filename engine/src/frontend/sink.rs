@@ -16,9 +16,9 @@ use super::route::mismatch;
 use super::{Frontend, Output, Session};
 use crate::catalog::{ClusterChange, CreateTable, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::full::{FullRequest, FullResponse};
-use crate::protocol::meta::{MetaRequest, ViewStatus};
+use crate::protocol::meta::{MetaRequest, ViewPhase, ViewStatus};
 use crate::protocol::sink::{Shipping, SinkControl, SinkStatus};
+use crate::protocol::{Request, Response};
 use crate::sql::{CreateSink, SinkStatement, SinkVerb, suggest};
 use crate::types::{Heritage, Refill, RegionId, Sequence, SinkDef, TableId};
 
@@ -234,7 +234,7 @@ impl Frontend {
 
     async fn lag_of(&self, sink: &Sink, goal: &mut Option<Goal>, deadline: Deadline) -> Result<Option<String>> {
         let table = &sink.status.view;
-        if goal.is_none() && sink.status.state == "ready" {
+        if goal.is_none() && sink.status.state == ViewPhase::Ready {
             *goal = Some(Goal {
                 sink: table.id,
                 sequence: self.sink_sequence(table, deadline).await?,
@@ -247,7 +247,7 @@ impl Frontend {
 
         if let Some(goal) = goal.as_mut().filter(|goal| status.has_shipped(goal.sequence)) {
             let age_ms_max = goal.shipped_at.get_or_insert_with(Instant::now).elapsed().as_millis() as u64;
-            let request = FullRequest::ConfirmSink { region: table.regions[0].id, age_ms_max };
+            let request = Request::ConfirmSink { region: table.regions[0].id, age_ms_max };
             status = self.ask_region_of(sink, request, deadline).await?;
             sink.check_alive(Some(&status.shipping))?;
             match &status.confirmation {
@@ -271,12 +271,12 @@ impl Frontend {
     }
 
     async fn ask_sink(&self, sink: &Sink, control: Option<SinkControl>, deadline: Deadline) -> Result<SinkStatus> {
-        self.ask_region_of(sink, FullRequest::Sink { region: sink.status.view.regions[0].id, control }, deadline).await
+        self.ask_region_of(sink, Request::Sink { region: sink.status.view.regions[0].id, control }, deadline).await
     }
 
-    async fn ask_region_of(&self, sink: &Sink, request: FullRequest, deadline: Deadline) -> Result<SinkStatus> {
-        match self.routes().ask_region(&sink.status.view.regions[0], request, deadline).boxed().await.result? {
-            FullResponse::Sink(status) => Ok(status),
+    async fn ask_region_of(&self, sink: &Sink, request: Request, deadline: Deadline) -> Result<SinkStatus> {
+        match self.routes().region(&sink.status.view.regions[0], &request, deadline).boxed().await.result? {
+            Response::Sink(status) => Ok(status),
             other => Err(mismatch(&other)),
         }
     }

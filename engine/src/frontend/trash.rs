@@ -14,11 +14,10 @@ use super::scan::RegionTable;
 use super::snapshot::Snapshot;
 use super::system::{batch, texts};
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::Request;
 use crate::protocol::cluster::NodeState;
-use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::meta::MetaRequest;
 use crate::protocol::trash::TrashStatus;
+use crate::protocol::{Request, Response};
 use crate::task::join_all;
 use crate::types::{NodeId, ReplicaId};
 
@@ -51,14 +50,11 @@ impl Frontend {
             let message = format!("no node has replica {} in its trash; see sys.trash", replica.0);
             return Err(Error::invalid(Invalid::UnknownTable, message));
         };
-        let table = match self
-            .routes()
-            .ask_node(format!("node {node}"), *node, FullRequest::DescribeTrash(replica), deadline)
-            .await?
-        {
-            FullResponse::Definition(table) => Arc::from(table),
-            other => return Err(mismatch(&other)),
-        };
+        let table =
+            match self.routes().node(format!("node {node}"), *node, Request::DescribeTrash(replica), deadline).await? {
+                Response::Definition(table) => Arc::from(table),
+                other => return Err(mismatch(&other)),
+            };
         // Its sequences are not those of the living region, so it has a snapshot of its own.
         let snapshot = Arc::new(Snapshot::new(self.shared.clock.now()));
         Ok(Arc::new(RegionTable::new(self.clone(), table, snapshot, Duration::ZERO, deadline).in_trash(*node, replica)))
@@ -66,7 +62,7 @@ impl Frontend {
 
     /// A node that does not answer has one row without a replica.
     async fn list_trash(&self, deadline: Deadline) -> Result<Vec<(NodeId, Option<TrashStatus>)>> {
-        let mut nodes = self.cluster(Request::Meta(MetaRequest::Cluster).into(), deadline).await?.nodes;
+        let mut nodes = self.cluster(Request::Meta(MetaRequest::Cluster), deadline).await?.nodes;
         nodes.retain(|one| one.state != NodeState::Removed);
         let answers = join_all(nodes.iter().map(|one| self.routes().trash(one.node, deadline))).await;
         let mut rows = Vec::new();

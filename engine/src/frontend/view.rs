@@ -19,7 +19,7 @@ use super::{Frontend, Output, Session};
 use crate::catalog::{CreateTable, PlanVersion, TableDef, successors};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::Request;
-use crate::protocol::meta::{Control, MetaAnswer, MetaRequest, ViewStatus};
+use crate::protocol::meta::{Control, MetaAnswer, MetaRequest, ViewPhase, ViewStatus};
 use crate::protocol::region::{LegStatus, PositionStatus};
 use crate::sql::{CreateView, JobVerb, restated};
 use crate::task::join_all;
@@ -118,9 +118,9 @@ impl Fill {
                 most.values().sum()
             })
         };
-        let state = match (self.status.state.as_str(), self.status.is_paused) {
-            ("filling", true) => "paused",
-            (state, _) => state,
+        let state = match (self.status.state, self.status.is_paused) {
+            (ViewPhase::Filling, true) => "paused",
+            (state, _) => state.name(),
         };
         let rows_done = self.of_all(|legs| legs.iter().map(|leg| self.rows(leg).0).sum());
         let rows_estimate = self.of_all(|legs| legs.iter().map(|leg| self.rows(leg).1).sum());
@@ -185,7 +185,7 @@ impl Fill {
         let own = of_leg.or_else(|| self.error.clone());
         let of_meta = self.status.failed.clone();
         // Of a ready view, meta only knows why its last successor was dropped.
-        if self.status.state == "ready" { own.or(of_meta) } else { of_meta.or(own) }
+        if self.status.state == ViewPhase::Ready { own.or(of_meta) } else { of_meta.or(own) }
     }
 }
 
@@ -227,7 +227,7 @@ impl Frontend {
 
     /// Fails if a successor cannot take over until its data is corrected.
     async fn check_successor(&self, successor: &ViewStatus, deadline: Deadline) -> Result<()> {
-        if successor.state != "ready" || successor.is_paused {
+        if successor.state != ViewPhase::Ready || successor.is_paused {
             return Ok(());
         }
         match self.check_health(&successor.view, deadline).await {
@@ -309,7 +309,7 @@ impl Frontend {
                 Err(err) => error = Some(err.to_string()),
             }
         }
-        if error.is_none() && (status.failed.is_none() || status.state == "ready") {
+        if error.is_none() && (status.failed.is_none() || status.state == ViewPhase::Ready) {
             error = self.check_health(&status.view, deadline).await.err().map(|err| err.to_string());
         }
         Fill { regions: [(status.view.id, status.view.regions.len())].into(), status, legs, total, positions, error }
@@ -333,8 +333,8 @@ impl Frontend {
         // The job of a successor ends with the switch.
         let successors = successors(fills.iter().map(|fill| &fill.status.view));
         for Fill { status, .. } in &mut fills {
-            if successors.contains(&status.view.id) && status.state == "ready" {
-                status.state = "filling".to_string();
+            if successors.contains(&status.view.id) && status.state == ViewPhase::Ready {
+                status.state = ViewPhase::Filling;
                 status.step = Some("replacing".to_string());
             }
         }
@@ -357,7 +357,7 @@ impl Frontend {
         batch(vec![
             ("view_id", false, Arc::new(UInt32Array::from_iter_values(views.iter().map(|status| status.view.id.0)))),
             ("view_name", false, texts(views.iter().map(|status| Some(status.view.name.clone())))),
-            ("state", false, texts(views.iter().map(|status| Some(status.state.clone())))),
+            ("state", false, texts(views.iter().map(|status| Some(status.state.name().to_string())))),
             ("job_id", false, Arc::new(UInt64Array::from_iter_values(views.iter().map(|status| status.job.0)))),
             ("reads", false, texts(views.iter().map(|status| Some(reads(status))))),
             ("query", false, texts(views.iter().map(query))),
@@ -440,7 +440,7 @@ fn ready_view<'a>(views: &'a [ViewStatus], name: &str) -> Result<Option<&'a View
 pub(super) fn require_ready(status: &ViewStatus) -> Result<()> {
     let name = &status.view.name;
     let (code, what) = match &status.failed {
-        _ if status.state == "ready" => return Ok(()),
+        _ if status.state == ViewPhase::Ready => return Ok(()),
         Some(reason) => (Invalid::ViewFailed, format!("has failed: {reason}; REFILL or DROP it")),
         None => (
             Invalid::ViewNotReady,

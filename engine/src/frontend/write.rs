@@ -17,7 +17,6 @@ use super::running::FEW_ROWS;
 use super::session::OpenStatement;
 use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::full::FullRequest;
 use crate::protocol::region::{WriteAnswer, WriteRequest};
 use crate::protocol::{Request, Response};
 use crate::sql::to_column;
@@ -350,8 +349,8 @@ impl Frontend {
             let mut answer = self.routes().region(region, &request, deadline).await;
             if answer.uncertain && matches!(answer.result, Err(Error::SessionExpired { .. })) {
                 // After a recovery, the attempt without an answer has mostly gone to a lost node.
-                let confirm = FullRequest::ConfirmFenced { region: region.id, write: id };
-                answer.uncertain = Box::pin(self.routes().leader_of(region, confirm, deadline)).await.result.is_err();
+                let confirm = Request::ConfirmFenced { region: region.id, write: id };
+                answer.uncertain = Box::pin(self.routes().region(region, &confirm, deadline)).await.result.is_err();
             }
             match answer.result {
                 Ok(Response::Write(written)) => return Ok(written),

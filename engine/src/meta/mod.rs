@@ -55,7 +55,6 @@ pub(crate) use state::{Phase, Renewal, SwitchStep, first_doubtful};
 pub use watch::Obstacles;
 
 use crate::error::Result;
-use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::{Request, Response};
 use crate::types::NodeId;
 
@@ -78,11 +77,6 @@ pub trait Group: Send + Sync + 'static {
 pub trait Nodes: Send + Sync + 'static {
     /// Sends `request` to `to`, with the timeout `within`.
     async fn call(&self, to: NodeId, request: Request, within: Duration) -> Result<Response>;
-
-    /// As [`Nodes::call`], for any request. By default only the released ones are sent.
-    async fn ask(&self, to: NodeId, request: FullRequest, within: Duration) -> Result<FullResponse> {
-        self.call(to, request.into_base()?, within).await.map(FullResponse::Base)
-    }
 
     /// What this node's beats have found of all nodes. By default nothing is known.
     fn sickness(&self) -> crate::rpc::Sickness {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 pub use crate::catalog::ClusterChange;
 use crate::types::{NodeId, RegionId, TableId, Timestamp};
@@ -36,13 +36,8 @@ pub struct ClusterStatus {
     pub(crate) nodes: Vec<NodeStatus>,
     /// What the changes wait for. None: all are complete.
     pub(crate) waits_for: Option<String>,
-    /// Only in the answer to `FullRequest::ClusterHealth`. It ends its message, so the others keep their bytes.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_present")]
+    /// Only in the answer to `Request::ClusterHealth`.
     pub(crate) health: Option<HealthStatus>,
-}
-
-fn if_present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<HealthStatus>, D::Error> {
-    Ok(Option::deserialize(deserializer).unwrap_or(None))
 }
 
 /// Meta's view of health.

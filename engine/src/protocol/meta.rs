@@ -168,6 +168,25 @@ pub enum Control {
     RateLimit(Option<u64>),
 }
 
+/// The state of a view, as its user sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ViewPhase {
+    Filling,
+    Ready,
+    Failed,
+}
+
+impl ViewPhase {
+    /// Its name in `sys` tables and messages.
+    pub fn name(self) -> &'static str {
+        match self {
+            ViewPhase::Filling => "filling",
+            ViewPhase::Ready => "ready",
+            ViewPhase::Failed => "failed",
+        }
+    }
+}
+
 /// A view of the catalog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewStatus {
@@ -177,8 +196,8 @@ pub struct ViewStatus {
     pub job: ProcedureId,
     /// When the fill was recorded, by the clock of meta's leader at that time.
     pub started_at: Timestamp,
-    /// `filling`, `ready` or `failed`.
-    pub state: String,
+    /// Whether it can be read.
+    pub state: ViewPhase,
     /// Why it has failed. For a ready view: why its last successor was dropped.
     pub failed: Option<String>,
     /// Whether its fill is paused.

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::TableDef;
 use crate::types::{
-    FillPosition, IndexId, LegId, LogId, NodeId, Position, Predicate, ReadOrder, RegionId, ReplicaId, RequestId,
-    Sequence, Source, TableId, Timestamp,
+    FillPosition, IndexId, LegId, LogId, NodeId, Position, Predicate, ProcedureId, ReadOrder, RegionId, ReplicaId,
+    RequestId, Sequence, Source, TableId, Timestamp,
 };
 
 /// Rows to put and delete in one region, as one entry: all of them or none.
@@ -390,4 +390,12 @@ pub struct SstStatus {
     pub times: Option<(i64, i64)>,
     /// The version of the schema that it was written with.
     pub schema_version: u64,
+}
+
+/// Whether a region of a view refuses new reads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gate {
+    /// The step of the switch that asks for it. A later step has a greater id.
+    pub(crate) step: ProcedureId,
+    pub(crate) is_closed: bool,
 }

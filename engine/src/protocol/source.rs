@@ -167,7 +167,7 @@ pub struct PartitionOffsets {
     pub last_skipped: Option<String>,
 }
 
-/// The answer of a region's leader to [`Request::Offsets`](super::Request::Offsets).
+/// The answer of a region's leader to [`Request::Progress`](super::Request::Progress).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceStatus {
     /// What the region has stored.

@@ -8,8 +8,7 @@ use super::Region;
 use super::command::encode_outcome;
 use crate::error::{Error, Result};
 use crate::event::LaterEvent;
-use crate::protocol::full::Gate;
-use crate::protocol::region::WriteAnswer;
+use crate::protocol::region::{Gate, WriteAnswer};
 use crate::types::LogId;
 
 impl Region {

@@ -10,8 +10,8 @@
 //! 16  len       u32   of the body
 //! 20  crc       u32   of the body
 //! 24  crc       u32   of the 24 bytes before
-//! 28  body            postcard of `Request` or `Result<Response, Error>`, or 0x7f and that of their successor; in a hello of the
-//!                     cluster's name, the intended node and, from a node, its store format and the version of its raft messages
+//! 28  body            postcard of `Request` or `Result<Response, Error>`; in a hello of the cluster's name, the intended
+//!                     node and, from a node, its store format and the version of its raft messages
 //! ```
 //!
 //! Numbers are little-endian. The first frame of a connection is a handshake (`Hello`) from the node that opened it. A node
@@ -19,28 +19,26 @@
 //! No input makes the decoder panic, allocate out of
 //! proportion to the received bytes, or recurse without bound.
 
-use std::fmt;
-use std::io;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use postcard::de_flavors::Flavor;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::Lane;
 use crate::error::{Error, Invalid, Result};
 use crate::format::STORE_FORMAT;
-use crate::protocol::full::{FullRequest, FullResponse, LaterKind};
-use crate::protocol::{Kind, Request, Response};
+use crate::protocol::{Kind, Request, Response, Subkind};
 use crate::types::NodeId;
 
 /// Length of a header.
 pub const HEADER_BYTES: usize = 28;
 
 /// The upper four bits identify the protocol, and the lower four its version.
-const VERSION: u8 = 0xd2;
+const VERSION: u8 = 0xd3;
 const ANSWER: u8 = 1;
 const HELLO: u8 = 2;
 
@@ -86,50 +84,13 @@ pub fn peek_request(frame: &[u8]) -> Option<Request> {
     decode(frame.get(HEADER_BYTES..)?).ok()
 }
 
-/// As [`peek_request`], for any request.
-pub fn peek_full_request(frame: &[u8]) -> Option<FullRequest> {
-    decode_request(frame.get(HEADER_BYTES..)?).ok()
-}
-
-/// The kind of the later request in this whole frame. A released request is not decoded.
-pub fn peek_later_kind(frame: &[u8]) -> Option<LaterKind> {
-    if frame.get(HEADER_BYTES) != Some(&LATER_REQUEST) {
+/// The subkind of the request in this whole frame.
+pub fn peek_subkind(frame: &[u8]) -> Option<Subkind> {
+    // Most frames are appends, and those have none.
+    if peek(frame)?.kind? == Kind::Append {
         return None;
     }
-    peek_full_request(frame)?.later_kind()
-}
-
-/// The first byte of a request that is no [`Request`]. That enum is frozen with fewer variants.
-const LATER_REQUEST: u8 = 0x7f;
-
-pub(super) fn encode_request(request: &FullRequest, limit: u64) -> Result<Bytes> {
-    match request {
-        FullRequest::Base(request) => encode(request, limit),
-        later => encode(&(LATER_REQUEST, later), limit),
-    }
-}
-
-pub(super) fn decode_request(body: &[u8]) -> Result<FullRequest, Malformed> {
-    match body {
-        [LATER_REQUEST, rest @ ..] => decode(rest),
-        _ => decode(body).map(FullRequest::Base),
-    }
-}
-
-/// A later answer has the same first byte as a later request. A `Result` begins with 0 or 1.
-pub(super) fn encode_answer(answer: Result<FullResponse>, limit: u64) -> Result<Bytes> {
-    match answer {
-        Ok(FullResponse::Base(response)) => encode(&Ok::<_, Error>(response), limit),
-        Ok(later) => encode(&(LATER_REQUEST, later), limit),
-        Err(err) => encode(&Err::<Response, _>(err), limit),
-    }
-}
-
-pub(super) fn decode_answer(body: &[u8]) -> Result<Result<FullResponse>, Malformed> {
-    match body {
-        [LATER_REQUEST, rest @ ..] => decode(rest).map(Ok),
-        _ => decode(body).map(|answer: Result<Response>| answer.map(FullResponse::Base)),
-    }
+    peek_request(frame)?.subkind()
 }
 
 /// Decodes the whole frame of an answer, for an observer of the stream.
@@ -138,11 +99,11 @@ pub fn peek_response(frame: &[u8]) -> Option<Result<Response>> {
 }
 
 /// What two nodes must have in common.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Release {
     /// The store format.
     pub format: u32,
-    /// The version of raft's messages. Version 0 is not sent.
+    /// The version of raft's messages.
     pub raft: u32,
 }
 
@@ -165,8 +126,7 @@ pub(super) enum Frame {
         to: NodeId,
         /// The lane of the connection.
         lane: Lane,
-        /// The release of a node. Clients send none, and neither do nodes before format 4. A node refuses a hello that has
-        /// more fields than it knows, because bytes are left over.
+        /// The release of a node. Clients send none.
         release: Option<Release>,
     },
     /// A request.
@@ -302,12 +262,7 @@ impl Frame {
         let hello;
         let (flags, kind, lane, id, within, body) = match self {
             Frame::Hello { cluster, node, to, lane, release } => {
-                let body = match release {
-                    Some(Release { format, raft: 0 }) => postcard::to_stdvec(&(cluster, to, format)),
-                    Some(Release { format, raft }) => postcard::to_stdvec(&(cluster, to, format, raft)),
-                    None => postcard::to_stdvec(&(cluster, to)),
-                };
-                hello = body.expect("plain data has an encoding").into();
+                hello = postcard::to_stdvec(&(cluster, to, release)).expect("plain data has an encoding").into();
                 (HELLO, 0, *lane as u8, node.0, Duration::ZERO, &hello)
             }
             Frame::Request { kind, id, within, body } => (0, *kind as u8, 0, *id, *within, body),
@@ -359,11 +314,7 @@ impl Frame {
                 Frame::Request { kind, id, within: Duration::from_millis(header.within_ms.into()), body }
             }
             (None, Some(lane)) => {
-                let of_node = decode(&body).or_else(|_| decode(&body).map(|(names, format)| (names, format, 0)));
-                let ((cluster, to), release) = match of_node {
-                    Ok((names, format, raft)) => (names, Some(Release { format, raft })),
-                    Err(_) => (decode(&body)?, None),
-                };
+                let (cluster, to, release) = decode(&body)?;
                 Frame::Hello { cluster, node: NodeId(id), to, lane, release }
             }
             (kind, lane) => {
@@ -644,7 +595,7 @@ mod tests {
         fn no_bytes_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = peek(&bytes);
             let _ = Frame::take(&mut BytesMut::from(&bytes[..]), LIMIT);
-            let _ = decode_request(&bytes);
+            let _ = decode::<Request>(&bytes);
             let _ = decode::<Result<Response>>(&bytes);
         }
 
@@ -682,15 +633,5 @@ mod tests {
             bytes[at / 8] ^= 1 << (at % 8);
             prop_assert!(!matches!(Frame::take(&mut bytes, LIMIT), Ok(Some(_))));
         }
-    }
-
-    #[test]
-    fn a_released_request_keeps_its_bytes_and_a_later_one_is_none_of_them() {
-        assert_eq!(encode_request(&Request::Ping.into(), LIMIT), encode(&Request::Ping, LIMIT));
-
-        let recover = FullRequest::Recover(crate::types::ReplicaId(7));
-        let body = encode_request(&recover, LIMIT).unwrap();
-        assert_eq!(decode_request(&body).unwrap(), recover);
-        assert!(decode::<Request>(&body).is_err());
     }
 }

@@ -34,14 +34,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Error, Invalid, Result};
-use crate::protocol::full::{FullRequest, FullResponse};
+use crate::error::Result;
 use crate::protocol::{Kind, Request, Response};
 use crate::types::NodeId;
 
 pub use client::Peers;
 pub(crate) use departure::{client_left, watch_client};
-pub use frame::{HEADER_BYTES, Peek, peek, peek_full_request, peek_later_kind, peek_request, peek_response};
+pub use frame::{HEADER_BYTES, Peek, peek, peek_request, peek_response, peek_subkind};
 pub(crate) use pace::Pace;
 pub use server::{serve, serve_guarded};
 pub use vitals::Sickness;
@@ -51,38 +50,9 @@ pub use vitals::Sickness;
 pub trait Handler: Send + Sync + 'static {
     /// Handles `request` from the node `from` (0 for a client). The peer stops waiting after `within`. The handler runs
     /// to completion even if the connection is lost, so that no request is left half done.
-    async fn handle(&self, from: NodeId, request: Request, within: Duration) -> Result<Response>;
-
-    /// Handles `request` from a client that has proved to be `user`, with that user's rights. By default a user has none.
-    async fn handle_as(&self, user: &str, request: Request, _within: Duration) -> Result<Response> {
-        let message = format!("user {user:?} may not send the request {}", request.kind().name());
-        Err(Error::invalid(Invalid::PermissionDenied, message))
-    }
-
-    /// Handles any request that has a released answer. By default it passes the released requests to the other two methods.
-    async fn handle_full(
-        &self,
-        from: NodeId,
-        user: Option<&str>,
-        request: FullRequest,
-        within: Duration,
-    ) -> Result<Response> {
-        match user {
-            Some(user) => self.handle_as(user, request.into_base()?, within).await,
-            None => self.handle(from, request.into_base()?, within).await,
-        }
-    }
-
-    /// Handles any request. Connections call this; by default it calls [`Handler::handle_full`].
-    async fn respond(
-        &self,
-        from: NodeId,
-        user: Option<&str>,
-        request: FullRequest,
-        within: Duration,
-    ) -> Result<FullResponse> {
-        self.handle_full(from, user, request, within).await.map(FullResponse::Base)
-    }
+    ///
+    /// A client that has proved to be `user` has only that user's rights.
+    async fn handle(&self, from: NodeId, user: Option<&str>, request: Request, within: Duration) -> Result<Response>;
 
     /// A guard for a request of this kind. The connection drops it when the answer is written or cannot be sent any more.
     fn track(&self, _kind: Kind) -> Option<Box<dyn Send>> {

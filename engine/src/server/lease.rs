@@ -33,8 +33,8 @@ use crate::clock::Clock;
 use crate::disk::{Disk, write_atomically};
 use crate::error::{Error, Result};
 use crate::event::{Events, LaterEvent};
-use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::roster::{LEASE, Roster, RosterAnswer, Silences, Vouch};
+use crate::protocol::{Request, Response};
 use crate::raft::{Group, Surroundings, Vouches};
 use crate::sink::Leased;
 use crate::task::join_all;
@@ -213,9 +213,9 @@ impl Lease {
         let (mut due, mut backoff) = (self.due.subscribe(), options.pauses());
         while self.vouch().is_void || due.changed().await.is_ok() {
             let asked = Moment::now(self.clock.as_ref());
-            let answer = around.router.ask(node, FullRequest::Roster { of_leader: false }, within).await;
+            let answer = around.router.call(node, Request::Roster { of_leader: false }, within).await;
             let was_void = self.vouch().is_void;
-            if let Ok(FullResponse::Roster(answer)) = answer {
+            if let Ok(Response::Roster(answer)) = answer {
                 self.tally().record_answer(node, asked, *answer);
                 self.answered.notify_waiters();
             }

@@ -16,7 +16,6 @@ use crate::disk::{Disk, reserve_of, room_of};
 use crate::error::{Error, IoKind, Result};
 use crate::frontend::added_bytes;
 use crate::protocol::Request;
-use crate::protocol::full::FullRequest;
 use crate::protocol::meta::MetaRequest;
 use crate::types::{NodeId, Purpose};
 
@@ -43,7 +42,7 @@ impl DiskAdmission {
     /// `largest_pinned` gives the size of the largest file of a pinned region.
     pub fn admit(
         &self,
-        request: &FullRequest,
+        request: &Request,
         disk: &dyn Disk,
         node: NodeId,
         in_trash: impl FnOnce() -> u64,
@@ -54,8 +53,8 @@ impl DiskAdmission {
         space.free_bytes += in_trash();
         let for_compaction = (space.total_bytes / 4).min(COMPACTION_BYTES_MAX);
         let reserve = match request {
-            FullRequest::Base(Request::Meta(MetaRequest::OpenSession)) => SESSION_BYTES,
-            FullRequest::Retract { .. } => room_of(disk).map_or(0, |room| room.needed(0, Purpose::Retraction)),
+            Request::Meta(MetaRequest::OpenSession) => SESSION_BYTES,
+            Request::Retract { .. } => room_of(disk).map_or(0, |room| room.needed(0, Purpose::Retraction)),
             _ if space.free_bytes < 2 * for_compaction + bytes as u64 => {
                 reserve_of(space.total_bytes) + (2 * largest_pinned()).min(for_compaction)
             }

@@ -34,7 +34,7 @@ struct Server {
 
 #[async_trait]
 impl Handler for Server {
-    async fn handle(&self, _: NodeId, request: Request, _: Duration) -> Result<Response> {
+    async fn handle(&self, _: NodeId, _: Option<&str>, request: Request, _: Duration) -> Result<Response> {
         let Request::Sql { session, sql } = request else { return Ok(Response::Raft(Bytes::new())) };
         self.began.lock().unwrap().push(sql.clone());
         if session > 0 {

@@ -4,18 +4,16 @@
 //! all bytes unchanged, and does not affect the run.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
+use std::{fmt, io};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use engine::net::{Listener, Net, Stream};
-use engine::protocol::Kind;
-use engine::protocol::full::LaterKind;
-use engine::rpc::{HEADER_BYTES, Peek, peek, peek_later_kind};
+use engine::protocol::{Kind, Subkind};
+use engine::rpc::{HEADER_BYTES, Peek, peek, peek_subkind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use super::Frame;
@@ -25,7 +23,7 @@ use super::Frame;
 pub struct Request {
     /// Its kind.
     pub kind: Kind,
-    pub(crate) later: Option<LaterKind>,
+    pub(crate) subkind: Option<Subkind>,
     addr: Arc<str>,
     /// The handshake of its connection, which names the sender.
     hello: Bytes,
@@ -51,16 +49,16 @@ pub type Watcher = Arc<dyn Fn(&Request, Stage) -> bool + Send + Sync>;
 #[derive(Clone, Default)]
 pub struct Tap {
     watchers: Arc<Mutex<Vec<Watcher>>>,
-    later: Arc<Mutex<LaterCalls>>,
+    subkinds: Arc<Mutex<Subkinds>>,
 }
 
-/// The kinds of later requests, which only their bodies tell.
+/// The subkinds of requests, which only their bodies tell.
 #[derive(Default)]
-struct LaterCalls {
+struct Subkinds {
     /// The request in the current write. The network's frame hook runs inside that write.
-    writing: Option<LaterKind>,
+    writing: Option<Subkind>,
     /// By connection and id.
-    sent: BTreeMap<(u64, u64), LaterKind>,
+    sent: BTreeMap<(u64, u64), Subkind>,
 }
 
 impl Tap {
@@ -80,17 +78,17 @@ impl Tap {
         drop(watchers);
     }
 
-    /// The kind of the later request that `frame` is or answers. The frame hook must call this for each frame.
-    pub(crate) fn later_kind(&self, frame: &Frame) -> Option<LaterKind> {
-        let (mut calls, call) = (self.later(), (frame.connection, frame.id));
+    /// The subkind of the request that `frame` is or answers. The frame hook must call this for each frame.
+    pub(crate) fn subkind(&self, frame: &Frame) -> Option<Subkind> {
+        let (mut calls, call) = (self.subkinds(), (frame.connection, frame.id));
         if let Some(kind) = calls.writing {
             calls.sent.insert(call, kind);
         }
         calls.sent.get(&call).copied()
     }
 
-    fn later(&self) -> MutexGuard<'_, LaterCalls> {
-        self.later.lock().unwrap_or_else(PoisonError::into_inner)
+    fn subkinds(&self) -> MutexGuard<'_, Subkinds> {
+        self.subkinds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn pass(&self, request: &Request, stage: Stage) -> io::Result<()> {
@@ -142,7 +140,7 @@ impl Net for TappedNet {
             addr: addr.into(),
             hello: Bytes::new(),
             unwritten: 0,
-            later: None,
+            subkind: None,
             open: BTreeMap::new(),
             answers: Answers::default(),
         }))
@@ -156,8 +154,8 @@ struct TappedStream {
     hello: Bytes,
     /// The remaining bytes of the frame that is being written.
     unwritten: usize,
-    /// The kind of that frame, if it is a later request.
-    later: Option<LaterKind>,
+    /// The subkind of that frame.
+    subkind: Option<Subkind>,
     /// The watched requests without an answer, by id.
     open: BTreeMap<u64, Request>,
     answers: Answers,
@@ -171,7 +169,7 @@ impl TappedStream {
             return Ok(());
         };
         self.unwritten = len;
-        self.later = kind.and_then(|_| peek_later_kind(&bytes[..len]));
+        self.subkind = kind.and_then(|_| peek_subkind(&bytes[..len]));
         let frame = || Bytes::copy_from_slice(&bytes[..len]);
         match kind {
             None => self.hello = frame(),
@@ -179,7 +177,7 @@ impl TappedStream {
             Some(kind) => {
                 let request = Request {
                     kind,
-                    later: self.later,
+                    subkind: self.subkind,
                     addr: self.addr.clone(),
                     hello: self.hello.clone(),
                     frame: frame(),
@@ -198,9 +196,9 @@ impl AsyncWrite for TappedStream {
             self.begin_frame(buf)?;
         }
 
-        self.tap.later().writing = self.later;
+        self.tap.subkinds().writing = self.subkind;
         let polled = Pin::new(&mut self.stream).poll_write(cx, buf);
-        self.tap.later().writing = None;
+        self.tap.subkinds().writing = None;
 
         // The simulated network ends each write at the end of a frame.
         let written = ready!(polled)?;

@@ -10,6 +10,7 @@ use engine::Error;
 use engine::catalog::TableDef;
 use engine::error::Invalid;
 use engine::protocol::region::{ReplicaStatus, ScanRequest};
+use engine::protocol::source::Ends;
 use engine::protocol::{Request, Response};
 use engine::storage::changes::SIGN_COLUMN;
 use engine::types::{
@@ -232,7 +233,7 @@ async fn ask(cluster: &Cluster, hub: &Hub, part: &'static str, node: NodeId, req
 /// Asks a node. A read that needs a leader counts for the check of progress, or its timeout would hide a stall from the
 /// queries that follow.
 async fn ask_owed(cluster: &Cluster, hub: &Hub, node: NodeId, request: Request) -> engine::Result<Response> {
-    let (Request::Pins { region } | Request::Legs { region, .. } | Request::Offsets { region, .. }) = request else {
+    let (Request::Pins { region } | Request::Legs { region, .. } | Request::Progress { region, .. }) = request else {
         return cluster.ask(node, request, LOOK).await;
     };
     let table = hub.state().model.name(region.table().0).unwrap_or_default();
@@ -477,8 +478,8 @@ pub async fn look_at_sources(cluster: &Cluster, hub: &Hub) {
     let regions = hub.state().source_regions();
     for region in regions {
         let Some(leader) = leader_for(hub, SOURCES, region) else { continue };
-        let request = Request::Offsets { region, with_ends: false };
-        let Some(Response::Offsets(status)) = ask(cluster, hub, SOURCES, leader, request).await else { continue };
+        let request = Request::Progress { region, ends: Ends::None };
+        let Some(Response::Progress(status, _)) = ask(cluster, hub, SOURCES, leader, request).await else { continue };
         if !hub.check(|state| state.oracles.sources.check_offsets(region, &status.offsets)) {
             return;
         }

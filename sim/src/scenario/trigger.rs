@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use engine::protocol::full::LaterKind;
+use engine::protocol::Subkind;
 use engine::types::NodeId;
 
 use super::condition::Condition;
@@ -72,8 +72,8 @@ pub(crate) struct Sending {
 
 impl Sending {
     /// Whether `frame` is one of these, before or after it was sent.
-    pub fn matches(&self, frame: &Frame, later: Option<LaterKind>) -> bool {
-        self.kind.covers(frame.kind, later)
+    pub fn matches(&self, frame: &Frame, subkind: Option<Subkind>) -> bool {
+        self.kind.covers(frame.kind, subkind)
             && (self.side == Side::Answer, self.when == When::After) == (frame.answer, frame.sent)
             && self.node.is_none_or(|node| NodeId(u64::from(node)) == frame.from)
     }

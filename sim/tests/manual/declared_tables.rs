@@ -4,8 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::protocol::Kind;
-use engine::protocol::full::LaterKind;
+use engine::protocol::{Kind, Subkind};
 use proc_macro2::{TokenStream, TokenTree};
 use quote::ToTokens;
 use syn::{Expr, ImplItem, Item, Lit, Stmt};
@@ -76,14 +75,33 @@ fn the_reasons_for_a_skip_are_current() {
 
 /// The variants of the enum `name` that `code` has outside brackets.
 fn variants(name: &str, code: &impl ToTokens) -> Vec<String> {
-    let tokens = Vec::from_iter(code.to_token_stream().into_iter().map(|token| token.to_string()));
+    let mut tokens = Vec::from_iter(code.to_token_stream());
+    // The formatter puts the body of a long arm in braces.
+    if let [TokenTree::Group(block)] = &tokens[..] {
+        tokens = Vec::from_iter(block.stream());
+    }
+    let tokens = Vec::from_iter(tokens.iter().map(TokenTree::to_string));
     tokens.windows(4).filter(|path| path[..3] == [name, ":", ":"]).map(|path| path[3].clone()).collect()
 }
 
-/// The arms of the `match` in `FullRequest::kind`.
+/// Each request with the name of its subkind, from a list like `Subkind = "name": [A, B], ..`.
+fn subkinds_of_requests(list: TokenStream) -> Vec<(String, String)> {
+    let tokens = Vec::from_iter(list);
+    let mut found = Vec::new();
+    for entry in tokens.windows(3) {
+        if let [TokenTree::Literal(name), _, TokenTree::Group(requests)] = entry {
+            let Lit::Str(name) = Lit::new(name.clone()) else { panic!("{name} is no name") };
+            let requests = requests.stream().into_iter().filter(|token| matches!(token, TokenTree::Ident(_)));
+            found.extend(requests.map(|request| (request.to_string(), name.value())));
+        }
+    }
+    found
+}
+
+/// The arms of the `match` in `Request::kind`.
 fn arms_of_kind(items: &[Item]) -> &[syn::Arm] {
     let members = items.iter().flat_map(|item| match item {
-        Item::Impl(block) if block.self_ty.to_token_stream().to_string() == "FullRequest" => &block.items[..],
+        Item::Impl(block) if block.self_ty.to_token_stream().to_string() == "Request" => &block.items[..],
         _ => &[],
     });
     for member in members {
@@ -94,25 +112,26 @@ fn arms_of_kind(items: &[Item]) -> &[syn::Arm] {
             return &body.arms;
         }
     }
-    panic!("`FullRequest::kind` is not a single `match`")
+    panic!("`Request::kind` is not a single `match`")
 }
 
 #[test]
 fn the_requests_that_travel_under_another_kind_are_current() {
-    let items = items("engine/src/protocol/full.rs");
-    let later = BTreeMap::from_iter(calls(&items, "later_kinds").into_iter().flat_map(worded));
+    let items = items("engine/src/protocol/kind.rs");
+    let subkinds = BTreeMap::from_iter(calls(&items, "subkinds").into_iter().flat_map(subkinds_of_requests));
 
     let mut carried: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for arm in arms_of_kind(&items) {
-        for request in variants("FullRequest", &arm.pat).iter().filter(|request| *request != "Base") {
+        for request in variants("Request", &arm.pat).iter().filter(|request| subkinds.contains_key(*request)) {
             let named = variants("Kind", &arm.body);
             let class = Kind::ALL.iter().find(|(kind, _)| named == [format!("{kind:?}")]);
             let (_, class) = class.unwrap_or_else(|| panic!("the arm of {request} is not a plain `Kind`"));
-            carried.entry(*class).or_default().insert(later[request].as_str());
+            carried.entry(*class).or_default().insert(subkinds[request].as_str());
         }
     }
     let found = BTreeSet::from_iter(carried.values().flatten().copied());
-    assert_eq!(found, BTreeSet::from_iter(LaterKind::ALL.iter().map(|kind| kind.name())));
+    let sent = Subkind::ALL.iter().filter(|kind| **kind != Subkind::LastEntry);
+    assert_eq!(found, BTreeSet::from_iter(sent.map(|kind| kind.name())));
 
     let row = |(class, kinds): (&str, BTreeSet<&str>)| {
         [format!("`{class}`"), format!("`{}`", Vec::from_iter(kinds).join("`, `"))]

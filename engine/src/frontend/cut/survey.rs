@@ -10,8 +10,8 @@ use crate::frontend::deadline::Deadline;
 use crate::frontend::flush::{owner_of, refuse_stopped};
 use crate::frontend::route::mismatch;
 use crate::protocol::cut::{Goal, Probe, Probed};
-use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::meta::ViewStatus;
+use crate::protocol::{Request, Response};
 use crate::task::try_join_all;
 use crate::types::{RegionId, TableId};
 
@@ -83,8 +83,8 @@ impl Survey<'_> {
     }
 
     async fn ask(&self, region: &RegionDef, probe: Probe, deadline: Deadline) -> Result<Probed> {
-        match self.frontend.routes().ask_region(region, FullRequest::Probe(probe), deadline).await.result? {
-            FullResponse::Probed(answer) => Ok(answer),
+        match self.frontend.routes().region(region, &Request::Probe(probe), deadline).await.result? {
+            Response::Probed(answer) => Ok(answer),
             other => Err(mismatch(&other)),
         }
     }

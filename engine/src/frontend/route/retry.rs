@@ -16,7 +16,6 @@ use crate::error::{Error, IoKind};
 use crate::frontend::full_disks::{FullDisks, Step, added_bytes};
 use crate::options::{Options, Pauses};
 use crate::protocol::Request;
-use crate::protocol::full::FullRequest;
 use crate::protocol::meta::MetaRequest;
 use crate::types::{NodeId, RegionId};
 
@@ -155,14 +154,13 @@ pub(super) struct Next {
 }
 
 impl Traits {
-    pub fn of(request: &FullRequest) -> Traits {
-        let base = request.base();
+    pub fn of(request: &Request) -> Traits {
         Traits {
-            has_effect: base.is_some_and(has_effect),
-            is_write: matches!(base, Some(Request::Write { .. })),
-            replaces_rows: matches!(base, Some(Request::Write { .. } | Request::Feed { .. })),
-            is_large: matches!(base, Some(Request::CheckIndex { .. } | Request::Scan { .. })),
-            is_batch: matches!(request, FullRequest::Retract { .. }) || matches!(base, Some(Request::Absorb { .. })),
+            has_effect: has_effect(request),
+            is_write: matches!(request, Request::Write { .. }),
+            replaces_rows: matches!(request, Request::Write { .. } | Request::Feed { .. }),
+            is_large: matches!(request, Request::CheckIndex { .. } | Request::Scan { .. }),
+            is_batch: matches!(request, Request::Retract { .. } | Request::Absorb { .. }),
             added_bytes: added_bytes(request),
         }
     }

@@ -15,7 +15,8 @@ use crate::catalog::{LegDef, TableDef};
 use crate::error::{Error, Invalid, Result};
 use crate::frontend::deadline::Deadline;
 use crate::frontend::{Frontend, Output, Session};
-use crate::protocol::full::FullRequest;
+use crate::protocol::Request;
+use crate::protocol::meta::ViewPhase;
 use crate::protocol::sink::SinkStatus;
 use crate::sql::{CreateView, is_labelled, quote_name, row_key};
 use crate::types::{Alteration, ColumnType, FormerKeyTypes, Lineage, Replacement, Schema, Value};
@@ -150,7 +151,7 @@ impl Frontend {
         if old == 0 || sink.def.reuses_topic || lineage.is_shared {
             return Ok(false);
         }
-        let request = FullRequest::ConfirmSink { region: sink.status.view.regions[0].id, age_ms_max: 0 };
+        let request = Request::ConfirmSink { region: sink.status.view.regions[0].id, age_ms_max: 0 };
         Ok(self.ask_region_of(sink, request, deadline).await?.unwritten_topic?.is_some_and(|id| id != old))
     }
 
@@ -165,7 +166,8 @@ impl Frontend {
         let Err(refusal) = sink.check_spelling(schema, query) else { return Ok(()) };
         let (soon, mut backoff) = (self.soon(deadline), self.options().pauses());
         loop {
-            let is_current = sink.status.state == "ready" && self.sink_sequence(&sink.status.view, soon).await.is_ok();
+            let is_current =
+                sink.status.state == ViewPhase::Ready && self.sink_sequence(&sink.status.view, soon).await.is_ok();
             let Ok(status) = self.ask_sink(sink, None, self.soon(deadline)).await else { return Err(refusal) };
             let shipping = status.shipping;
             let lineage = self.lineage_until(&sink.status.view, shipping.attempt, deadline).await?;

@@ -6,6 +6,7 @@ use crate::catalog::successors;
 use crate::error::{Error, Invalid, Result};
 use crate::frontend::Session;
 use crate::frontend::deadline::Deadline;
+use crate::protocol::meta::ViewPhase;
 use crate::sql::{JobVerb, Statement};
 
 impl Session {
@@ -16,7 +17,7 @@ impl Session {
 
         // A cancelled fill drops its table. No later sink could delete the keys of this one.
         let sinks = Sink::all(&self.frontend().routes().views(deadline).await?);
-        let is_refilling = |sink: &&Sink| sink.def.refill.is_some() && sink.status.state == "filling";
+        let is_refilling = |sink: &&Sink| sink.def.refill.is_some() && sink.status.state == ViewPhase::Filling;
         let Some(sink) = sinks.iter().filter(is_refilling).find(|sink| sink.status.job.0 == *id) else { return Ok(()) };
         let name = &sink.status.view.name;
         let message = format!("the refill of sink {name} cannot be cancelled; PAUSE JOB {id}, or DROP SINK {name}");

@@ -10,7 +10,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::frontend::Frontend;
 use crate::frontend::deadline::Deadline;
 use crate::frontend::route::mismatch;
-use crate::protocol::full::{FullRequest, FullResponse};
+use crate::protocol::{Request, Response};
 use crate::types::{Attempt, Lineage, NodeId, RegionId, Sequence};
 
 impl Frontend {
@@ -48,7 +48,7 @@ impl Frontend {
         bytes: u64,
         within: Duration,
     ) -> Result<()> {
-        let request = FullRequest::SinkFitness { region, bytes };
+        let request = Request::SinkFitness { region, bytes };
         self.routes().replica(region, node, request, Deadline::after(within)).boxed().await
     }
 
@@ -69,9 +69,9 @@ impl Frontend {
     }
 
     async fn ask_lineage(&self, sink: &TableDef, change: Option<[Lineage; 2]>, deadline: Deadline) -> Result<Lineage> {
-        let request = FullRequest::Lineage { sink: sink.id, change: change.map(Box::new) };
+        let request = Request::Lineage { sink: sink.id, change: change.map(Box::new) };
         match self.routes().ask_meta(request, deadline).boxed().await.result {
-            Ok(FullResponse::Lineage(lineage)) => Ok(lineage),
+            Ok(Response::Lineage(lineage)) => Ok(lineage),
             Ok(other) => Err(mismatch(&other)),
             // A statement then starts again, with the sink that has the name now.
             Err(Error::Invalid { code: Invalid::UnknownTable, .. }) => {

@@ -12,7 +12,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::frontend::Frontend;
 use crate::frontend::deadline::Deadline;
 use crate::frontend::system::{batch, texts};
-use crate::protocol::meta::ViewStatus;
+use crate::protocol::meta::{ViewPhase, ViewStatus};
 use crate::protocol::sink::{Due, Shipping, SinkStatus};
 use crate::sql::CreateSink;
 use crate::task::join_all;
@@ -61,7 +61,7 @@ impl Frontend {
             let paused = serving.find(|status| status.is_paused && upstream.contains(&status.view.name))?;
             Some(format!("the job of {} is paused; RESUME JOB {}", paused.view.name, paused.job.0))
         };
-        if sink.status.state != "ready" {
+        if sink.status.state != ViewPhase::Ready {
             return paused().map(Hindrance::Slow);
         }
         Some(match self.sink_sequence(&sink.status.view, deadline).await.err()? {
@@ -95,7 +95,7 @@ impl Sink {
         }
 
         // A refill ends with its audit.
-        let is_filled = self.status.state == "ready" && !status.is_starting();
+        let is_filled = self.status.state == ViewPhase::Ready && !status.is_starting();
         let state = if is_filled { "running" } else { "filling" };
         match (status.error.clone().or(lost), hindrance) {
             (_, Some(Hindrance::Blocked(cause))) | (Some(cause), _) => ("retrying", Some(cause)),

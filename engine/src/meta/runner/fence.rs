@@ -18,8 +18,8 @@ use crate::meta::command::{Command, Outcome, Progress, Reshape};
 use crate::meta::procedure::{Procedure, ProcedureState};
 use crate::meta::state::MetaState;
 use crate::protocol::cluster::Trouble;
-use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::roster::{LEASE, Roster, Silences};
+use crate::protocol::{Request, Response};
 use crate::task::join_all;
 use crate::types::NodeId;
 
@@ -169,8 +169,8 @@ impl Runner {
 
     /// None: the node may not have stored it.
     async fn store_roster(&self, node: NodeId, roster: &Roster) -> Option<Silences> {
-        match self.nodes.ask(node, FullRequest::Fence(Box::new(roster.clone())), self.call).await {
-            Ok(FullResponse::Silences(silences)) => Some(silences),
+        match self.nodes.call(node, Request::Fence(Box::new(roster.clone())), self.call).await {
+            Ok(Response::Silences(silences)) => Some(silences),
             // Nodes that know only the first release's requests have no leases.
             Err(Error::Invalid { code: Invalid::Request, .. }) => Some(Silences::default()),
             _ => None,

@@ -7,7 +7,7 @@ use seedbed_io::runtime::Instant;
 use super::{Answered, Runner};
 use crate::error::Error;
 use crate::meta::procedure::{Procedure, ProcedureState};
-use crate::protocol::full::{FullRequest, FullResponse};
+use crate::protocol::{Request, Response};
 use crate::types::LogId;
 
 /// A copy that has started again more often than this advances only beyond its best attempt.
@@ -36,8 +36,8 @@ impl Runner {
             && self.watch.health().responds(node)
         {
             copy.asked = Some(Instant::now());
-            if let Ok(FullResponse::Copied(Some(reached))) =
-                self.nodes.ask(node, FullRequest::Copied(replica), self.call).await
+            if let Ok(Response::Copied(Some(reached))) =
+                self.nodes.call(node, Request::Copied(replica), self.call).await
             {
                 copy.record(reached, Instant::now());
             }

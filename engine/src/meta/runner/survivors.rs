@@ -9,7 +9,6 @@ use super::Runner;
 use crate::catalog::RegionDef;
 use crate::error::{Error, Invalid, Result};
 use crate::meta::procedure::{Move, Procedure, ProcedureState};
-use crate::protocol::full::FullRequest;
 use crate::protocol::region::ReplicaStatus;
 use crate::protocol::{Request, Response};
 use crate::types::{LogId, NodeId, RegionId, ReplicaId};
@@ -92,7 +91,7 @@ impl Runner {
     async fn verify_a_member(&self, def: &RegionDef) -> Result<()> {
         let mut cause = Error::Busy { what: "no replica answers".into() };
         for replica in self.responding(def.replicas.clone()).into_iter().rev() {
-            match self.nodes.ask(def.replicas[&replica], FullRequest::Examine(replica), self.call).await {
+            match self.nodes.call(def.replicas[&replica], Request::Examine(replica), self.call).await {
                 // Nodes that know only the first release's requests cannot verify.
                 Ok(_) | Err(Error::Invalid { code: Invalid::Request, .. }) => return Ok(()),
                 Err(err) => cause = err,
@@ -122,9 +121,7 @@ impl Runner {
             if is_late {
                 self.spread_roster().await;
                 let surveyed = LogId { term: status.term, index: 0 };
-                self.nodes
-                    .ask(node, FullRequest::Force { replica: member, surveyed, findings: None }, self.call)
-                    .await?;
+                self.nodes.call(node, Request::Force { replica: member, surveyed, findings: None }, self.call).await?;
             }
         }
         Err(Error::Busy { what: format!("replica {outcast} is kept until region {region} is recovered") })

@@ -23,7 +23,6 @@ use crate::error::{Error, Invalid, IoKind, Result};
 use crate::fill;
 use crate::frontend::{Output, Session};
 use crate::meta::Step;
-use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::{Kind as RequestKind, Request, Response, SqlAnswer};
 use crate::region::command::Command;
 use crate::rpc::Handler;
@@ -33,43 +32,15 @@ use crate::types::{Incarnation, NodeId, RegionId, Sequence};
 
 // Without `#[async_trait]`: under its lifetime bounds the compiler caches no proof of `Send`, and takes 20 s for each of these futures.
 impl Handler for Shared {
-    fn handle<'s: 'f, 'f>(
-        &'s self,
-        from: NodeId,
-        request: Request,
-        within: Duration,
-    ) -> BoxFuture<'f, Result<Response>> {
-        self.handle_full(from, None, request.into(), within)
-    }
-
-    fn handle_as<'s: 'f, 'u: 'f, 'f>(
-        &'s self,
-        user: &'u str,
-        request: Request,
-        within: Duration,
-    ) -> BoxFuture<'f, Result<Response>> {
-        self.handle_full(NodeId::default(), Some(user), request.into(), within)
-    }
-
-    fn handle_full<'s: 'f, 'u: 'f, 'f>(
+    fn handle<'s: 'f, 'u: 'f, 'f>(
         &'s self,
         from: NodeId,
         user: Option<&'u str>,
-        request: FullRequest,
+        request: Request,
         within: Duration,
     ) -> BoxFuture<'f, Result<Response>> {
-        self.respond(from, user, request, within).map(|answer| answer?.into_base()).boxed()
-    }
-
-    fn respond<'s: 'f, 'u: 'f, 'f>(
-        &'s self,
-        from: NodeId,
-        user: Option<&'u str>,
-        request: FullRequest,
-        within: Duration,
-    ) -> BoxFuture<'f, Result<FullResponse>> {
         self.lease.record_request(from);
-        if matches!(request, FullRequest::Base(Request::Ping))
+        if matches!(request, Request::Ping)
             && let Err(err) = self.refuse_removed(from)
         {
             return Box::pin(std::future::ready(Err(err)));
@@ -90,9 +61,9 @@ impl Shared {
     fn answer_within<'a>(
         &'a self,
         user: Option<&'a str>,
-        request: FullRequest,
+        request: Request,
         within: Duration,
-    ) -> BoxFuture<'a, Result<FullResponse>> {
+    ) -> BoxFuture<'a, Result<Response>> {
         Box::pin(async move {
             if let Some((user, (role, action))) = user.zip(needed_role(&request)) {
                 self.frontend.session_as(user).check_role(role, action, until_answered(within)).boxed().await?;
@@ -107,7 +78,7 @@ impl Shared {
     }
 
     /// Each request allocates and moves this future, and most are beats or raft's. So the work of all others is boxed.
-    async fn answer(&self, user: Option<&str>, request: FullRequest, within: Duration) -> Result<FullResponse> {
+    async fn answer(&self, user: Option<&str>, request: Request, within: Duration) -> Result<Response> {
         let largest_pinned = || self.store().map_or(0, |store| store.largest_pinned_file());
         let in_trash = || self.store().map_or(0, |store| store.trash.bytes());
         let admitted = self.space.admit(&request, self.seams.disk.as_ref(), self.config.node, in_trash, largest_pinned);
@@ -115,111 +86,6 @@ impl Shared {
         if let Some(procedure) = request.procedure() {
             self.lease.admit_procedure(procedure)?;
         }
-        let answer = match request {
-            FullRequest::Roster { of_leader } => {
-                let current =
-                    async { self.store()?.roster(if of_leader { within } else { within / 2 }).await }.boxed().await;
-                let current = if of_leader { Some(current?) } else { current.ok() };
-                return Ok(FullResponse::Roster(Box::new(self.lease.answer(current))));
-            }
-            FullRequest::StoreRoster(roster) => self.store_roster(*roster).boxed().await.map(|()| Response::Done),
-            FullRequest::Fence(roster) => {
-                self.store_roster(*roster).boxed().await?;
-                return Ok(FullResponse::Silences(self.lease.silences()));
-            }
-            FullRequest::Depart(node) => self.store()?.record_departure(node).boxed().await.map(|()| Response::Done),
-            FullRequest::SetAside { region, replica, table, .. } => {
-                self.store()?.set_aside(region, replica, table).boxed().await.map(|()| Response::Done)
-            }
-            FullRequest::ConfirmFenced { region, write } => {
-                self.store()?.confirm_fenced(region, write).boxed().await.map(|()| Response::Done)
-            }
-            FullRequest::Trash => return Ok(FullResponse::Trash(self.store()?.trash.list())),
-            FullRequest::DescribeTrash(replica) => {
-                return Ok(FullResponse::Definition(Box::new(self.store()?.describe_trash(replica).boxed().await?)));
-            }
-            FullRequest::ScanTrash { replica, scan } => {
-                let region = self.store()?.read_trash(replica).boxed().await?;
-                region.scan_closed(*scan).boxed().await.map(Response::Scan)
-            }
-            FullRequest::LendTrash { region, bytes, checksum } => {
-                self.store()?.lease_from_trash(region, bytes, checksum).boxed().await.map(Response::Lend)
-            }
-            FullRequest::Copied(replica) => {
-                return self.store()?.copied(replica).boxed().await.map(FullResponse::Copied);
-            }
-            FullRequest::Inventory => {
-                return Ok(FullResponse::Inventory(Box::new(self.store()?.inventory().boxed().await?)));
-            }
-            FullRequest::LogEntry { region, entry } => {
-                return self.store()?.log_entry(region, entry).boxed().await.map(FullResponse::LogEntry);
-            }
-            FullRequest::Cut { relations, since } => {
-                let term = self.store()?.led(RegionId::META)?.group.leadership().term;
-                return Ok(FullResponse::Cut(self.cutter.cut(term, relations, since, within / 3).boxed().await));
-            }
-            FullRequest::Probe(probe) => {
-                return self.store()?.probe(&probe, within / 3).boxed().await.map(FullResponse::Probed);
-            }
-            FullRequest::Sink { region, control } => {
-                let region = self.store()?.sink(region, control).boxed().await?;
-                return Ok(FullResponse::Sink(self.sinks.status(&region, None, within).boxed().await));
-            }
-            FullRequest::ConfirmSink { region, age_ms_max } => {
-                let region = self.store()?.sink(region, None).boxed().await?;
-                let age_max = Some(Duration::from_millis(age_ms_max));
-                return Ok(FullResponse::Sink(self.sinks.status(&region, age_max, within / 3).boxed().await));
-            }
-            FullRequest::SinkFitness { region, bytes } => {
-                let region = self.store()?.any_replica(region)?;
-                self.sinks.check_fitness(&region, bytes).boxed().await.map(|()| Response::Done)
-            }
-            FullRequest::Lineage { sink, change } => {
-                let change = change.map(|change| *change);
-                return self.store()?.lineage(sink, change, within).boxed().await.map(FullResponse::Lineage);
-            }
-            FullRequest::HandOver { region, to, applied } => {
-                let within = Duration::from_millis(self.options.election_min_ms).min(within / 2);
-                let replica = self.store()?.of_region(region)?;
-                replica.group.transfer_if_caught_up(to, applied, within).boxed().await.map(|_| Response::Done)
-            }
-            FullRequest::Lag => return Ok(FullResponse::Lag(self.lag().boxed().await)),
-            FullRequest::Readiness => return Ok(FullResponse::Readiness(self.readiness().boxed().await)),
-            FullRequest::Assignment(node) => {
-                return Ok(FullResponse::Assignment(Box::new(self.store()?.assignment(node, within).boxed().await?)));
-            }
-            FullRequest::Release { region, cut } => self.store()?.release(region, cut).map(|()| Response::Done),
-            FullRequest::Base(request) => self.answer_base(user, request, within).await,
-            FullRequest::Verify { replica, .. } | FullRequest::Examine(replica) => {
-                self.store()?.verify(replica).boxed().await.map(|()| Response::Done)
-            }
-            FullRequest::LastEntry(replica) => self.store()?.last_entry(replica).map(Response::ReadIndex),
-            FullRequest::Force { replica, surveyed, findings } => {
-                self.store()?.recover(replica, surveyed, findings).boxed().await.map(|()| Response::Done)
-            }
-            FullRequest::Recover(replica) => {
-                self.store()?.recover_now(replica, None).boxed().await.map(|()| Response::Done)
-            }
-            FullRequest::RecoverMeta { replica, findings } => {
-                self.store()?.recover_now(replica, Some(findings)).boxed().await.map(|()| Response::Done)
-            }
-            FullRequest::PurgeFirstEntry(replica) => {
-                self.store()?.purge_first_entry(replica).boxed().await.map(|()| Response::Done)
-            }
-            FullRequest::LocalTables => self.store()?.local_tables().map(Response::Meta),
-            FullRequest::StatusOf(node) => self.store()?.relay_status(node, within).boxed().await,
-            FullRequest::Retract { region, batch } => {
-                self.store()?.absorb(region, batch, within).boxed().await.map(Response::Taken)
-            }
-            FullRequest::ClusterHealth => self.store()?.cluster_health(within).boxed().await.map(Response::Meta),
-            FullRequest::Gate { region, gate } => {
-                self.store()?.gate(region, gate).boxed().await.map(|()| Response::Done)
-            }
-        };
-        answer.map(FullResponse::Base)
-    }
-
-    async fn answer_base(&self, user: Option<&str>, request: Request, within: Duration) -> Result<Response> {
         match request {
             Request::Raft { to, verb, message } => {
                 Ok(Response::Raft(self.store()?.addressee(to)?.group.answer(verb, &message).await?))
@@ -253,11 +119,6 @@ impl Shared {
             Request::Alter { region, by, schema } => {
                 let command = Command::Alter { by: by.procedure, schema };
                 self.store()?.change(region, command).boxed().await.map(|()| Response::Done)
-            }
-            Request::Ingest { table, file, content } => {
-                let session = self.session_of(user);
-                let ingesting = session.ingest_parquet(&table, &file, content, until_answered(within)).boxed();
-                self.admission().run(ingesting, || true).boxed().await.map(Response::Ingest)
             }
             Request::Compact { region, is_strict } => {
                 self.store()?.compact(region, is_strict).boxed().await.map(|()| Response::Done)
@@ -293,21 +154,15 @@ impl Shared {
                     .await
                     .map(|()| Response::Done)
             }
-            Request::ChangeMembers { region, change, by } if change.leaving().is_some() => self
-                .store()?
-                .replace_voter(region, &change, by.procedure, within)
-                .boxed()
-                .await
-                .map(|()| Response::Done),
+            Request::ChangeMembers { region, change, .. } if change.leaving().is_some() => {
+                self.store()?.replace_voter(region, &change, within).boxed().await.map(|()| Response::Done)
+            }
             Request::ChangeMembers { region, change, .. } => {
                 self.store()?.of_region(region)?.group.change_members(&change).boxed().await.map(|()| Response::Done)
             }
-            Request::RemoveLearner { region, change, by } => self
-                .store()?
-                .remove_learner(region, &change, by.procedure, within)
-                .boxed()
-                .await
-                .map(|()| Response::Done),
+            Request::RemoveLearner { region, change, .. } => {
+                self.store()?.remove_learner(region, &change, within).boxed().await.map(|()| Response::Done)
+            }
             Request::Ping => self.pong(),
             Request::View { region, change, by } => {
                 self.store()?.change(region, change.by(by.procedure)).boxed().await.map(|()| Response::Done)
@@ -355,10 +210,6 @@ impl Shared {
             Request::Feed { region, feed } => {
                 self.store()?.feed(region, feed, within).boxed().await.map(|()| Response::Done)
             }
-            Request::Offsets { region, with_ends } => {
-                let region = self.store()?.caught_up(region).boxed().await?;
-                Ok(Response::Offsets(self.sources.status(&region, with_ends.then_some(within / 2)).boxed().await))
-            }
             Request::Progress { region, ends } => {
                 let region = self.store()?.caught_up(region).boxed().await?;
                 let (status, tracks) = self.sources.progress(&region, ends, within / 2).boxed().await;
@@ -389,6 +240,86 @@ impl Shared {
             }
             Request::Meta(request) => self.store()?.meta(request, within).boxed().await.map(Response::Meta),
             Request::Sql { session, sql } => self.sql(user, session, &sql, within).boxed().await.map(Response::Sql),
+            Request::Roster { of_leader } => {
+                let current =
+                    async { self.store()?.roster(if of_leader { within } else { within / 2 }).await }.boxed().await;
+                let current = if of_leader { Some(current?) } else { current.ok() };
+                Ok(Response::Roster(Box::new(self.lease.answer(current))))
+            }
+            Request::Fence(roster) => {
+                self.store_roster(*roster).boxed().await?;
+                Ok(Response::Silences(self.lease.silences()))
+            }
+            Request::Depart(node) => self.store()?.record_departure(node).boxed().await.map(|()| Response::Done),
+            Request::SetAside { region, replica, table, .. } => {
+                self.store()?.set_aside(region, replica, table).boxed().await.map(|()| Response::Done)
+            }
+            Request::ConfirmFenced { region, write } => {
+                self.store()?.confirm_fenced(region, write).boxed().await.map(|()| Response::Done)
+            }
+            Request::Trash => Ok(Response::Trash(self.store()?.trash.list())),
+            Request::DescribeTrash(replica) => {
+                Ok(Response::Definition(Box::new(self.store()?.describe_trash(replica).boxed().await?)))
+            }
+            Request::ScanTrash { replica, scan } => {
+                let region = self.store()?.read_trash(replica).boxed().await?;
+                region.scan_closed(*scan).boxed().await.map(Response::Scan)
+            }
+            Request::LendTrash { region, bytes, checksum } => {
+                self.store()?.lease_from_trash(region, bytes, checksum).boxed().await.map(Response::Lend)
+            }
+            Request::Copied(replica) => self.store()?.copied(replica).boxed().await.map(Response::Copied),
+            Request::Inventory => Ok(Response::Inventory(Box::new(self.store()?.inventory().boxed().await?))),
+            Request::LogEntry { region, entry } => {
+                self.store()?.log_entry(region, entry).boxed().await.map(Response::LogEntry)
+            }
+            Request::Cut { relations, since } => {
+                let term = self.store()?.led(RegionId::META)?.group.leadership().term;
+                Ok(Response::Cut(self.cutter.cut(term, relations, since, within / 3).boxed().await))
+            }
+            Request::Probe(probe) => self.store()?.probe(&probe, within / 3).boxed().await.map(Response::Probed),
+            Request::Sink { region, control } => {
+                let region = self.store()?.sink(region, control).boxed().await?;
+                Ok(Response::Sink(self.sinks.status(&region, None, within).boxed().await))
+            }
+            Request::ConfirmSink { region, age_ms_max } => {
+                let region = self.store()?.sink(region, None).boxed().await?;
+                let age_max = Some(Duration::from_millis(age_ms_max));
+                Ok(Response::Sink(self.sinks.status(&region, age_max, within / 3).boxed().await))
+            }
+            Request::SinkFitness { region, bytes } => {
+                let region = self.store()?.any_replica(region)?;
+                self.sinks.check_fitness(&region, bytes).boxed().await.map(|()| Response::Done)
+            }
+            Request::Lineage { sink, change } => {
+                let change = change.map(|change| *change);
+                self.store()?.lineage(sink, change, within).boxed().await.map(Response::Lineage)
+            }
+            Request::HandOver { region, to, applied } => {
+                let within = Duration::from_millis(self.options.election_min_ms).min(within / 2);
+                let replica = self.store()?.of_region(region)?;
+                replica.group.transfer_if_caught_up(to, applied, within).boxed().await.map(|_| Response::Done)
+            }
+            Request::Lag => Ok(Response::Lag(self.lag().boxed().await)),
+            Request::Readiness => Ok(Response::Readiness(self.readiness().boxed().await)),
+            Request::Assignment(node) => {
+                Ok(Response::Assignment(Box::new(self.store()?.assignment(node, within).boxed().await?)))
+            }
+            Request::Release { region, cut } => self.store()?.release(region, cut).map(|()| Response::Done),
+            Request::Examine(replica) => self.store()?.verify(replica).boxed().await.map(|()| Response::Done),
+            Request::Force { replica, surveyed, findings } => {
+                self.store()?.recover(replica, surveyed, findings).boxed().await.map(|()| Response::Done)
+            }
+            Request::PurgeFirstEntry(replica) => {
+                self.store()?.purge_first_entry(replica).boxed().await.map(|()| Response::Done)
+            }
+            Request::LocalTables => self.store()?.local_tables().map(Response::Meta),
+            Request::StatusOf(node) => self.store()?.relay_status(node, within).boxed().await,
+            Request::Retract { region, batch } => {
+                self.store()?.absorb(region, batch, within).boxed().await.map(Response::Taken)
+            }
+            Request::ClusterHealth => self.store()?.cluster_health(within).boxed().await.map(Response::Meta),
+            Request::Gate { region, gate } => self.store()?.gate(region, gate).boxed().await.map(|()| Response::Done),
         }
     }
 
@@ -473,11 +404,11 @@ pub(in crate::server) fn until_answered(within: Duration) -> Duration {
 }
 
 /// The role that a user needs for `request`, and what an error calls the request.
-fn needed_role(request: &FullRequest) -> Option<(Role, &'static str)> {
-    match request.base() {
+fn needed_role(request: &Request) -> Option<(Role, &'static str)> {
+    match request {
         // The user's session checks a statement.
-        Some(Request::Sql { .. } | Request::Ping | Request::Metrics) => None,
-        Some(Request::Ingest { .. } | Request::Load(_)) => Some((Role::ReadWrite, "ingest")),
+        Request::Sql { .. } | Request::Ping | Request::Metrics => None,
+        Request::Load(_) => Some((Role::ReadWrite, "ingest")),
         _ => Some((Role::Admin, "a backup, a restore or another direct request")),
     }
 }
@@ -510,7 +441,7 @@ mod tests {
         fn size<F>(_: impl FnOnce(&'static Shared) -> F) -> usize {
             size_of::<F>()
         }
-        let bytes = size(|node| node.answer(None, Request::Ping.into(), Duration::ZERO));
+        let bytes = size(|node| node.answer(None, Request::Ping, Duration::ZERO));
         assert!(bytes <= 6_000, "{bytes} bytes: box the new work");
     }
 }

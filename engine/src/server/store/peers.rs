@@ -13,8 +13,8 @@ use seedbed_io::runtime::Instant;
 
 use super::{Store, folder, to_its_end};
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::Replacement;
-use crate::protocol::full::{FullRequest, Gate};
+use crate::protocol::region::Gate;
+use crate::protocol::{Replacement, Request};
 use crate::raft::{Group, answer_beat};
 use crate::region::command::{Command, decode_outcome};
 use crate::server::trash::bytes_in;
@@ -81,7 +81,7 @@ impl Store {
         within: Duration,
     ) -> Result<()> {
         let group = self.of_region(region)?.group.clone();
-        let is_intact = self.check_copy(&group, &change.stay, by, within / 2).boxed();
+        let is_intact = self.check_copy(&group, &change.stay, within / 2).boxed();
         group.remove_voter_if(change, by, is_intact, is_current).await
     }
 
@@ -90,18 +90,17 @@ impl Store {
         &self,
         region: RegionId,
         change: &Replacement,
-        by: ProcedureId,
         within: Duration,
     ) -> Result<()> {
         let group = self.of_region(region)?.group.clone();
         let is_intact = async {
             // The learner serves nothing yet, so it reads its files first.
-            let Err(err) = self.check_copy(&group, &[change.joins.0].into(), by, within / 3).await else {
+            let Err(err) = self.check_copy(&group, &[change.joins.0].into(), within / 3).await else {
                 return Ok(());
             };
             // The move waits, because a damaged learner repairs itself.
             let busy = |_| Error::Busy { what: format!("region {region}: {err}") };
-            self.check_copy(&group, &change.stay, by, within / 3).await.map_err(busy)
+            self.check_copy(&group, &change.stay, within / 3).await.map_err(busy)
         };
         group.replace_voter_if(change, is_intact.boxed()).await
     }
@@ -112,15 +111,14 @@ impl Store {
         &self,
         region: RegionId,
         change: &Replacement,
-        by: ProcedureId,
         within: Duration,
     ) -> Result<()> {
         let group = self.of_region(region)?.group.clone();
         let learner = BTreeSet::from_iter(change.joining().map(|(replica, _)| replica));
         let voters = BTreeSet::from_iter(group.standing().membership.voters.into_iter().flatten());
         if !group.current_among(&learner).is_empty()
-            && let Err(err) = self.check_copy(&group, &voters, by, within / 3).await
-            && self.check_copy(&group, &learner, by, within / 3).await.is_ok()
+            && let Err(err) = self.check_copy(&group, &voters, within / 3).await
+            && self.check_copy(&group, &learner, within / 3).await.is_ok()
         {
             let is_known = matches!(err, Error::Invalid { .. });
             return Err(if is_known {
@@ -134,16 +132,10 @@ impl Store {
 
     /// Succeeds if one of `replicas` has the entries from before the change, and has read all its files. Fails with
     /// `Mismatch` if none can read them.
-    async fn check_copy(
-        &self,
-        group: &Group,
-        replicas: &BTreeSet<ReplicaId>,
-        by: ProcedureId,
-        within: Duration,
-    ) -> Result<()> {
+    async fn check_copy(&self, group: &Group, replicas: &BTreeSet<ReplicaId>, within: Duration) -> Result<()> {
         // A slow link needs the whole timeout. If the caller gives up first, it waits longer at its next attempt.
         let within = within.max(Duration::from_millis(self.context.options.rpc_timeout_ms));
-        let verify = |(replica, node)| self.context.router.call_full(node, FullRequest::Verify { replica, by }, within);
+        let verify = |(replica, node)| self.context.router.call(node, Request::Examine(replica), within);
         let mut verdicts: FuturesUnordered<_> = group.current_among(replicas).into_iter().map(verify).collect();
         let mut refusal = None;
         while let Some(verdict) = verdicts.next().await {

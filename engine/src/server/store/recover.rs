@@ -43,10 +43,6 @@ impl Store {
         Ok(inventory)
     }
 
-    pub(in crate::server) fn last_entry(&self, replica: ReplicaId) -> Result<LogId> {
-        Ok(self.replica(replica)?.group.last_entry().unwrap_or_default())
-    }
-
     /// Makes a replica the only voter of its region, for the recovery that has found `surveyed` as its last entry.
     pub(in crate::server) async fn recover(
         &self,
@@ -68,11 +64,6 @@ impl Store {
         };
         let doubted = replica.first_doubtful().await?;
         replica.group.become_sole_voter(self.identity.node, surveyed, doubted, first).await
-    }
-
-    /// As [`Store::recover`], for a frontend of an earlier release, which does not name its recovery.
-    pub(in crate::server) async fn recover_now(&self, id: ReplicaId, findings: Option<Box<Findings>>) -> Result<()> {
-        Box::pin(self.recover(id, self.last_entry(id)?, findings)).await
     }
 
     /// Purges the first entry of a replica that has flushed it. A new peer then gets a snapshot, and replays nothing.

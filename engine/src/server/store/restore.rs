@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::Store;
 use crate::error::{Error, Result};
 use crate::event::LaterEvent;
-use crate::protocol::full::{FullRequest, FullResponse};
+use crate::protocol::{Request, Response};
 use crate::types::{LogId, RegionId, ReplicaId};
 
 impl Store {
@@ -48,8 +48,8 @@ impl Store {
     async fn fetch_entry(&self, region: RegionId, entry: LogId) -> Option<Bytes> {
         let within = Duration::from_millis(self.context.options.rpc_timeout_ms);
         for node in self.context.nodes.iter().filter(|node| **node != self.identity.node) {
-            let answer = self.context.router.ask(*node, FullRequest::LogEntry { region, entry }, within).await;
-            if let Ok(FullResponse::LogEntry(payload)) = answer {
+            let answer = self.context.router.call(*node, Request::LogEntry { region, entry }, within).await;
+            if let Ok(Response::LogEntry(payload)) = answer {
                 return Some(payload);
             }
         }

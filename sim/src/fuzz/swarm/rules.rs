@@ -1,7 +1,7 @@
 //! Faults that wait for a state: an event, a durable step, a message or a place in a fill. Also the occasional storm.
 
 use engine::event::Event;
-use engine::protocol::full::LaterKind;
+use engine::protocol::Subkind;
 
 use super::catalog::Relation;
 use super::dice::Dice;
@@ -292,7 +292,7 @@ impl Walk {
             return;
         }
 
-        let mut kinds = dice.shuffled(LaterKind::ALL.iter().map(|kind| kind.name()).collect());
+        let mut kinds = dice.shuffled(Subkind::ALL.iter().map(|kind| kind.name()).collect());
         kinds.truncate(dice.range(4, kinds.len() as u64) as usize);
         let effect = dice.pick(MessageEffect::ALL);
         let delay = effect.needs_delay().then(|| dice.spread(5, 10_000));

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use engine::protocol::region::Taken;
 use engine::protocol::{RaftVerb, Request, Response};
 use engine::raft::{describe_request, describe_response};
-use engine::rpc::{HEADER_BYTES, Peek, peek, peek_full_request, peek_response};
+use engine::rpc::{HEADER_BYTES, Peek, peek, peek_request, peek_response};
 use engine::types::{NodeId, RegionId};
 
 use super::Names;
@@ -75,13 +75,13 @@ impl Connection {
     }
 
     fn request(&mut self, header: Peek, frame: &[u8], names: &Names) -> Option<String> {
-        let request = peek_full_request(frame)?;
+        let request = peek_request(frame)?;
         let kind = request.name();
-        let region = request.base().and_then(region_of).map(|region| format!(" {}", names.region(&region.to_string())));
+        let region = region_of(&request).map(|region| format!(" {}", names.region(&region.to_string())));
         let mut subject = format!("{kind}{}", region.unwrap_or_default());
         let mut raft_verb = None;
-        let fields = match request.base() {
-            Some(Request::Raft { to, verb, message }) => {
+        let fields = match &request {
+            Request::Raft { to, verb, message } => {
                 let (term, fields) = describe_request(*verb, message).ok()?;
                 subject = format!("{kind} {} term={term}", names.region_of(*to).unwrap_or_else(|| to.to_string()));
                 raft_verb = Some(*verb);
@@ -148,7 +148,6 @@ pub(crate) fn region_of(request: &Request) -> Option<RegionId> {
         | Request::Ingested { region, .. }
         | Request::CatchUp { region, .. }
         | Request::Feed { region, .. }
-        | Request::Offsets { region, .. }
         | Request::Hold { region, .. }
         | Request::Progress { region, .. } => Some(*region),
         Request::Status { region } | Request::Ticket { leader_of: region } => *region,

@@ -15,7 +15,7 @@ use engine::error::Invalid;
 use engine::event::Events;
 use engine::frontend::{Frontend, Output};
 use engine::options::Options;
-use engine::protocol::meta::{MetaAnswer, MetaRequest};
+use engine::protocol::meta::{MetaAnswer, MetaRequest, ViewPhase};
 use engine::protocol::region::ReplicaStatus;
 use engine::protocol::{Request, Response};
 use engine::rpc::router::{Remote, Router};
@@ -269,7 +269,7 @@ impl Replicas {
             let name = &status.view.name;
             match &status.failed {
                 Some(reason) => answer.notes.push(format!("{name} has failed: {reason}")),
-                None if status.state == "filling" => answer.notes.push(format!("{name} is still filling")),
+                None if status.state == ViewPhase::Filling => answer.notes.push(format!("{name} is still filling")),
                 None => {}
             }
         }

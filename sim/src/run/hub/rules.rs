@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::event::AnyEvent;
-use engine::protocol::full::LaterKind;
+use engine::protocol::Subkind;
 use engine::types::{NodeId, RegionId};
 
 use super::pending::Pendings;
@@ -91,9 +91,9 @@ impl Rules {
         })
     }
 
-    pub(super) fn sending(&mut self, model: &Model, frame: &Frame, later: Option<LaterKind>) -> Vec<Firing> {
+    pub(super) fn sending(&mut self, model: &Model, frame: &Frame, subkind: Option<Subkind>) -> Vec<Firing> {
         self.meet(model, frame.from, None, |trigger, _| match trigger {
-            Trigger::Sending(sending) => sending.matches(frame, later),
+            Trigger::Sending(sending) => sending.matches(frame, subkind),
             _ => false,
         })
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use engine::command_kind::CommandKind;
 use engine::event::{Event, FillPage, LaterEvent, Listen, Metadata};
-use engine::protocol::full::LaterKind;
+use engine::protocol::Subkind;
 use engine::types::{NodeId, RegionId};
 use tokio::sync::mpsc;
 
@@ -162,8 +162,8 @@ impl Injector {
                 injector.cluster.exposure().report(Meets::Task, || Spot::Node(node));
             }
             injector.sample_progress();
-            let later = injector.cluster.tap().later_kind(frame);
-            let fate = if watches_sends { injector.at_send(frame, later) } else { injector.fate(frame, later) };
+            let subkind = injector.cluster.tap().subkind(frame);
+            let fate = if watches_sends { injector.at_send(frame, subkind) } else { injector.fate(frame, subkind) };
             injector.report_fate(frame, fate);
             // A rule would not hear that a delayed frame has left.
             if has_sending_rule { fate } else { injector.cluster.with_head_start(frame, fate) }
@@ -290,9 +290,9 @@ impl Injector {
     }
 
     /// Decides the fate of a frame, and asks to be called again when the frame has left.
-    fn at_send(&self, frame: &Frame, later: Option<LaterKind>) -> FrameFate {
+    fn at_send(&self, frame: &Frame, subkind: Option<Subkind>) -> FrameFate {
         if !is_client(frame.from) {
-            self.hub.fired_by_frame(frame, later).into_iter().for_each(|fired| self.fire_and_halt(fired));
+            self.hub.fired_by_frame(frame, subkind).into_iter().for_each(|fired| self.fire_and_halt(fired));
             let when = if frame.sent { "after" } else { "before" };
             let side = if frame.answer { "answer" } else { "request" };
             self.pass_point(frame.from, None, format_args!("{when} sending {} {side}", frame.kind.name()));
@@ -300,7 +300,7 @@ impl Injector {
         if frame.sent {
             return FrameFate::Deliver;
         }
-        match self.fate(frame, later) {
+        match self.fate(frame, subkind) {
             FrameFate::Deliver => FrameFate::Tell,
             other => other,
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine::protocol::full::LaterKind;
+use engine::protocol::Subkind;
 use engine::types::NodeId;
 
 use super::super::hub::It;
@@ -124,13 +124,13 @@ impl Injector {
     }
 
     /// Decides whether a frame is delivered, late or lost.
-    pub(super) fn fate(&self, frame: &Frame, later: Option<LaterKind>) -> FrameFate {
+    pub(super) fn fate(&self, frame: &Frame, subkind: Option<Subkind>) -> FrameFate {
         // An answer travels the other way; the scenario names the ends of the call.
         let (asker, asked) = if frame.answer { (frame.to, frame.from) } else { (frame.from, frame.to) };
         let hit: Vec<(Payee, Option<Duration>)> = {
             let mut shared = self.shared();
             let aimed = |cut: &&mut Cut| {
-                cut.kind.covers(frame.kind, later)
+                cut.kind.covers(frame.kind, subkind)
                     && cut.answer == frame.answer
                     && cut.from.is_none_or(|from| from == asker)
                     && cut.to.is_none_or(|to| to == asked)

@@ -53,7 +53,7 @@ impl Injector {
                 MessageEffect::LoseAnswer => stage != Stage::Unsent,
                 MessageEffect::Repeat => stage == Stage::Answered { is_ok: true },
             };
-            let Some(kind) = fault.kind_of(request.kind, request.later).map(|kind| kind.name()) else { return false };
+            let Some(kind) = fault.kind_of(request.kind, request.subkind).map(|kind| kind.name()) else { return false };
             if !is_due || until.is_some_and(|until| now() >= until) {
                 return false;
             }

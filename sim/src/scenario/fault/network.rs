@@ -3,8 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use engine::protocol::Kind;
-use engine::protocol::full::LaterKind;
+use engine::protocol::{Kind, Subkind};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -71,12 +70,12 @@ pub(crate) struct MessageFault {
 
 impl MessageFault {
     /// The kind under which it counts such a request. None: it spares the request.
-    pub fn kind_of(&self, class: Kind, later: Option<LaterKind>) -> Option<FrameKind> {
+    pub fn kind_of(&self, class: Kind, subkind: Option<Subkind>) -> Option<FrameKind> {
         match self.kinds[..] {
             _ if !self.effect.applies_to(class) => None,
             [] => Some(FrameKind::Class(class)),
-            _ => later
-                .map(FrameKind::Later)
+            _ => subkind
+                .map(FrameKind::Subkind)
                 .into_iter()
                 .chain([FrameKind::Class(class)])
                 .find(|it| self.kinds.contains(it)),
@@ -139,9 +138,9 @@ impl MessageEffect {
 /// The kind of a frame, by the name that the engine gives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrameKind {
-    /// The kind in a frame's header. It includes the later requests that travel under it.
+    /// The kind in a frame's header. It includes its subkinds.
     Class(Kind),
-    Later(LaterKind),
+    Subkind(Subkind),
 }
 
 impl fmt::Display for FrameKind {
@@ -168,18 +167,18 @@ impl FrameKind {
 
     pub fn all() -> impl Iterator<Item = FrameKind> {
         let classes = Kind::ALL.iter().map(|(kind, _)| FrameKind::Class(*kind));
-        classes.chain(LaterKind::ALL.iter().copied().map(FrameKind::Later))
+        classes.chain(Subkind::ALL.iter().copied().map(FrameKind::Subkind))
     }
 
     pub fn name(self) -> &'static str {
         match self {
             FrameKind::Class(kind) => kind.name(),
-            FrameKind::Later(kind) => kind.name(),
+            FrameKind::Subkind(kind) => kind.name(),
         }
     }
 
-    pub fn covers(self, class: Kind, later: Option<LaterKind>) -> bool {
-        self == FrameKind::Class(class) || Some(self) == later.map(FrameKind::Later)
+    pub fn covers(self, class: Kind, subkind: Option<Subkind>) -> bool {
+        self == FrameKind::Class(class) || Some(self) == subkind.map(FrameKind::Subkind)
     }
 }
 
