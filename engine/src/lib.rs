@@ -226,7 +226,7 @@ pub mod metrics;
 pub mod net;
 pub mod options;
 pub mod pg;
-#[cfg_attr(doc, doc(hidden))]
+#[doc(hidden)]
 pub mod protocol;
 #[cfg_attr(doc, doc(hidden))]
 pub mod raft;

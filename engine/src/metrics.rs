@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(doc)]
 use crate::event::Events;
-use crate::event::{Event, LaterEvent, Listen};
+use crate::event::{Event, Listen};
 use crate::types::{NodeId, RegionId};
 
 /// Upper bounds of the buckets of a histogram, in seconds.
@@ -73,15 +73,6 @@ struct Histogram {
 }
 
 impl Listen for Metrics {
-    fn on_later_event(&self, _: NodeId, event: &LaterEvent) {
-        let name = match event {
-            LaterEvent::FileRewritten { .. } => "seedbed_damaged_files_total",
-            LaterEvent::LeaseLost { .. } => "seedbed_lease_losses_total",
-            _ => return,
-        };
-        *self.inner().counters.entry((None, name)).or_default() += 1;
-    }
-
     fn on_event(&self, _: NodeId, event: &Event) {
         let region = event.region();
         let add = |counts: &[(&'static str, u64)]| {
@@ -96,6 +87,8 @@ impl Listen for Metrics {
         };
         let observe = |name, ms: u64| observe_us(name, ms * 1_000);
         match event {
+            Event::FileRewritten { .. } => count("seedbed_damaged_files_total"),
+            Event::LeaseLost { .. } => count("seedbed_lease_losses_total"),
             Event::FlushFinished { rows, took_ms, .. } => {
                 add(&[("seedbed_flushes_total", 1), ("seedbed_flush_rows_total", *rows)]);
                 observe("seedbed_flush_seconds", *took_ms);

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::{AnyEvent, Event, Fields, FillPage, LaterEvent, Metadata};
+use super::{Event, Fields, FillPage, Metadata};
 use crate::types::{NodeId, RegionId};
 
 /// The name under which events are logged and filtered.
@@ -14,16 +14,13 @@ pub trait Listen: Send + Sync + 'static {
     /// Called at the event, synchronously. Must not block, await or call back into the engine.
     fn on_event(&self, node: NodeId, event: &Event);
 
-    /// As [`Listen::on_event`]. The default ignores the event.
-    fn on_later_event(&self, _node: NodeId, _event: &LaterEvent) {}
-
     /// Called when a leader hands `command` to raft. It is encoded as in [`Event::Applied`]. The default does nothing.
     fn on_proposal(&self, _node: NodeId, _region: RegionId, _command: &[u8]) {}
 
     /// Called before each [`Event::Applied`] of a region, while its state is locked. The default does nothing.
     fn on_metadata(&self, _node: NodeId, _metadata: &Metadata<'_>) {}
 
-    /// Called before each [`LaterEvent::FillPageRead`]. The default does nothing.
+    /// Called before each [`Event::FillPageRead`]. The default does nothing.
     fn on_fill_page(&self, _node: NodeId, _page: &FillPage<'_>) {}
 }
 
@@ -67,23 +64,9 @@ impl Events {
         self.tell(None, event);
     }
 
-    /// As [`Events::detail`], for a [`LaterEvent`].
-    pub fn emit_later(&self, event: LaterEvent) {
-        tracing::debug!(target: TARGET, node = self.node.0, "{} {}", event.name(), &event as &dyn AnyEvent);
-        if let Some(listener) = &self.listener {
-            listener.on_later_event(self.node, &event);
-        }
-    }
-
     /// Reports and counts a damaged file that the node replaces from its memory.
     pub(crate) fn file_rewritten(&self, file: &str) {
-        self.emit_counted(LaterEvent::FileRewritten { file: file.to_string() });
-    }
-
-    /// As [`Events::emit_later`], for an event that has a metric.
-    pub(crate) fn emit_counted(&self, event: LaterEvent) {
-        self.counter.iter().for_each(|counter| counter.on_later_event(self.node, &event));
-        self.emit_later(event);
+        self.emit(|| Event::FileRewritten { file: file.to_string() });
     }
 
     /// Shows a proposed command to the listener. It is too large for the log.
@@ -105,7 +88,7 @@ impl Events {
         if let Some(listener) = &self.listener {
             listener.on_fill_page(self.node, &page);
         }
-        self.emit_later(LaterEvent::FillPageRead { region: page.region, rows: page.rows });
+        self.detail(|| Event::FillPageRead { region: page.region, rows: page.rows });
     }
 
     fn tell(&self, counter: Option<&dyn Listen>, event: impl FnOnce() -> Event) {

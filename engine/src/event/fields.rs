@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{AnyEvent, Event, SCHEMA};
+use super::{Event, SCHEMA};
 
 /// What people call a region, of its id as it is written.
 pub type RegionNames<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -21,14 +21,7 @@ impl fmt::Display for Fields<'_> {
     }
 }
 
-/// The event's fields, as [`Fields`] writes them.
-impl fmt::Display for dyn AnyEvent + '_ {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_fields(f, self, None)
-    }
-}
-
-fn write_fields(f: &mut fmt::Formatter<'_>, event: &dyn AnyEvent, regions: Option<RegionNames<'_>>) -> fmt::Result {
+fn write_fields(f: &mut fmt::Formatter<'_>, event: &Event, regions: Option<RegionNames<'_>>) -> fmt::Result {
     let kind = SCHEMA.iter().find(|(name, _)| *name == event.name());
     let fields = kind.map_or(&[][..], |(_, fields)| *fields);
     let mut space = "";

@@ -2,7 +2,7 @@
 
 use crate::types::{IndexId, LegId, Position, RegionId, Sequence};
 
-/// The place of a [`FillPageRead`](super::LaterEvent::FillPageRead).
+/// The place of a [`FillPageRead`](super::Event::FillPageRead).
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct FillPage<'a> {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::Region;
 use super::command::encode_outcome;
 use crate::error::{Error, Result};
-use crate::event::LaterEvent;
+use crate::event::Event;
 use crate::protocol::region::{Gate, WriteAnswer};
 use crate::types::LogId;
 
@@ -21,7 +21,7 @@ impl Region {
             gate = state.side.gate;
             encode_outcome(&Ok(WriteAnswer { rows: 0, sequence: state.side.sequence }))
         });
-        self.spec.events.emit_later(LaterEvent::ViewGated { region: self.id, log_id: id, is_closed: gate.is_closed });
+        self.spec.events.detail(|| Event::ViewGated { region: self.id, log_id: id, is_closed: gate.is_closed });
         outcome
     }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use seedbed_io::runtime::{Instant, sleep, timeout};
 
 use super::node::Shared;
-use crate::event::LaterEvent;
+use crate::event::Event;
 use crate::protocol::Request;
 use crate::protocol::region::ReplicaStatus;
 use crate::raft::{Group, Membership};
@@ -30,7 +30,7 @@ impl Shared {
         let until_eighth = |count: u32| (bound * count / 8).saturating_sub(began.elapsed());
         let leaders = || self.store().map_or(0, |store| store.led_groups().len() as u64);
         tracing::info!(node = %self.id(), "draining");
-        self.events().emit_later(LaterEvent::DrainStarted { leaders: leaders() });
+        self.events().detail(|| Event::DrainStarted { leaders: leaders() });
 
         // Hand over all leaders while the clients leave. Their statements go on under the new leaders.
         let clients = self.admission();
@@ -60,7 +60,7 @@ impl Shared {
 
         let (leaders, took_ms) = (leaders(), began.elapsed().as_millis() as u64);
         tracing::info!(node = %self.id(), leaders, took_ms, "drained");
-        self.events().emit_later(LaterEvent::DrainFinished { leaders, took_ms });
+        self.events().detail(|| Event::DrainFinished { leaders, took_ms });
     }
 
     /// Returns when the node leads only the regions in `kept`. It adds those that no other node can lead.

@@ -32,7 +32,7 @@ use super::store::to_its_end;
 use crate::clock::Clock;
 use crate::disk::{Disk, write_atomically};
 use crate::error::{Error, Result};
-use crate::event::{Events, LaterEvent};
+use crate::event::{Event, Events};
 use crate::protocol::roster::{LEASE, Roster, RosterAnswer, Silences, Vouch};
 use crate::protocol::{Request, Response};
 use crate::raft::{Group, Surroundings, Vouches};
@@ -234,7 +234,7 @@ impl Lease {
         if *stored < Some(version) {
             store(self.disk.as_ref(), ROSTER, &roster).await?;
             *stored = Some(version);
-            self.events.emit_later(LaterEvent::RosterStored { version });
+            self.events.detail(|| Event::RosterStored { version });
         }
         Ok(())
     }
@@ -288,11 +288,11 @@ impl Vouches for Lease {
         match (self.is_lost.swap(age >= LEASE, Ordering::Relaxed), age >= LEASE) {
             (false, true) => {
                 tracing::warn!(%node, age_ms, "lost the lease: the node reaches neither meta nor most nodes, and stops serving");
-                self.events.emit_counted(LaterEvent::LeaseLost { age_ms });
+                self.events.emit(|| Event::LeaseLost { age_ms });
             }
             (true, false) => {
                 tracing::info!(%node, "has a lease again");
-                self.events.emit_later(LaterEvent::LeaseRegained { age_ms });
+                self.events.detail(|| Event::LeaseRegained { age_ms });
             }
             _ => {}
         }

@@ -23,7 +23,7 @@ use super::store::REPLICAS;
 use crate::clock::Clock;
 use crate::disk::{Disk, Open, remove_if_there, remove_tree, room_of};
 use crate::error::{Error, Result};
-use crate::event::{Events, LaterEvent};
+use crate::event::{Event, Events};
 use crate::protocol::trash::{Label, TrashStatus};
 use crate::region::Region;
 use crate::types::{Purpose, ReplicaId};
@@ -203,10 +203,10 @@ impl Trash {
             // An open file would keep its space.
             (item.is_going, item.reader) = (true, None);
             let region = item.status.label.as_ref().map(|label| label.region).unwrap_or_default();
-            LaterEvent::TrashEmptied { region, replica, is_expired: item.until <= Instant::now() }
+            Event::TrashEmptied { region, replica, is_expired: item.until <= Instant::now() }
         });
         if let Some(event) = begun {
-            self.events.emit_later(event);
+            self.events.detail(|| event);
             // The caller may be dropped halfway.
             self.changed.notify_one();
         }

@@ -6,7 +6,7 @@ use super::Leader;
 use super::json::Encoder;
 use super::topic::{Cursor, Extent, Origin, Topic, Unreadable};
 use crate::error::{Error, Invalid, Result};
-use crate::event::LaterEvent;
+use crate::event::Event;
 use crate::kafka::{Message, Metadata};
 use crate::protocol::sink::{Due, Ledger, Ship};
 use crate::source::reports::busy;
@@ -81,7 +81,7 @@ impl Leader<'_> {
             self.claim_all().await.map_err(|err| self.region.noticed(err))?;
         }
         let sequence = self.log(Ship::Begin { after, attempt }).await?;
-        self.sinks.events.emit_later(LaterEvent::SinkResumed {
+        self.sinks.events.detail(|| Event::SinkResumed {
             region: self.region.region(),
             producer: producer as u64,
             epoch: epoch as u64,

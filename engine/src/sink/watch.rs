@@ -11,7 +11,7 @@ use seedbed_io::runtime::{Instant, timeout};
 use super::Leader;
 use super::topic::describe;
 use crate::error::{Error, Result};
-use crate::event::LaterEvent;
+use crate::event::Event;
 use crate::protocol::sink::{Due, Ledger, Retained, Ship};
 use crate::region::Region;
 use crate::source::reports::{Reports, busy, no_leader};
@@ -43,7 +43,7 @@ impl Leader<'_> {
 
     /// Stops the sink, because its topic is another one.
     pub(super) async fn stop(&self) -> Result<()> {
-        self.sinks.events.emit_later(LaterEvent::SinkStopped { region: self.region.region() });
+        self.sinks.events.detail(|| Event::SinkStopped { region: self.region.region() });
         self.log(Ship::Stop).await.map(drop)
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use engine::event::{AnyEvent, Event, FillPage, LaterEvent, Metadata};
+use engine::event::{Event, FillPage, Metadata};
 use engine::meta::{Command, MetaState, Outcome};
 use engine::protocol::region::WriteAnswer;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
@@ -14,8 +14,6 @@ use crate::disk::SimDisk;
 #[derive(Clone, Copy)]
 pub(crate) enum Input<'a> {
     Event(NodeId, &'a Event),
-    /// An event of a kind that was added after the enum [`Event`] was closed to new variants.
-    Later(NodeId, &'a LaterEvent),
     /// A page that a fill has read.
     FillPage(NodeId, &'a FillPage<'a>),
     /// A replica's metadata after an entry.
@@ -31,19 +29,15 @@ pub(crate) enum Input<'a> {
 }
 
 impl<'a> Input<'a> {
-    /// The event of either kind, with its node.
-    pub fn event(self) -> Option<(NodeId, &'a (dyn AnyEvent + 'static))> {
-        match self {
-            Input::Event(node, event) => Some((node, event)),
-            Input::Later(node, event) => Some((node, event)),
-            _ => None,
-        }
+    /// The event with its node.
+    pub fn event(self) -> Option<(NodeId, &'a Event)> {
+        if let Input::Event(node, event) = self { Some((node, event)) } else { None }
     }
 
     /// The node that it comes from or happens to. A notice comes from the harness, which is node 0.
     pub fn node(self) -> NodeId {
         match self {
-            Input::Event(node, _) | Input::Later(node, _) | Input::FillPage(node, _) | Input::Metadata(node, _) => node,
+            Input::Event(node, _) | Input::FillPage(node, _) | Input::Metadata(node, _) => node,
             Input::Halt(node) | Input::Crash { node, .. } => node,
             Input::Notice(_) => NodeId::default(),
         }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::Input;
@@ -64,7 +64,7 @@ impl Leaders {
                 return Some(Led { region: *region, vacated: leader.died.take() });
             }
             // The survivor may have missed the latest terms.
-            Input::Later(_, LaterEvent::RegionRecovered { region, .. }) => _ = self.current.remove(region),
+            Input::Event(_, Event::RegionRecovered { region, .. }) => _ = self.current.remove(region),
 
             Input::Event(node, &Event::WriteProposed { region, rows, .. }) => {
                 *self.unanswered.entry((region, node)).or_default() += rows;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::types::NodeId;
 
 use super::Input;
@@ -42,7 +42,7 @@ impl Nodes {
                 self.halted.remove(&node);
                 self.drained.remove(&node);
             }
-            Input::Later(node, LaterEvent::DrainStarted { .. }) => _ = self.drained.insert(node),
+            Input::Event(node, Event::DrainStarted { .. }) => _ = self.drained.insert(node),
             Input::Event(node, Event::NodeStopped { reason }) => {
                 let is_killed = self.is_killed(node);
                 self.outages.insert(node, Outage { since: at, cause: Cause::Stop(reason.clone()), is_killed });

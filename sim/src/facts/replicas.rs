@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::RegionDef;
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId};
 
 use super::Input;
@@ -109,11 +109,11 @@ impl Replicas {
 
     pub(super) fn receive(&mut self, at: Duration, input: Input<'_>, rows: &Rows) {
         match input {
+            Input::Event(_, Event::LogRestored { replica, .. }) => self.state(*replica).is_broken = false,
             Input::Event(node, event) => {
                 self.follow_life(node, event);
                 self.follow_log(at, event, rows);
             }
-            Input::Later(_, LaterEvent::LogRestored { replica, .. }) => self.state(*replica).is_broken = false,
             Input::Notice(Notice::ReplicaWiped(node, replica)) => {
                 self.wiped.insert((node, replica));
                 self.wiped_in_part.insert(node);

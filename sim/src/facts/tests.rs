@@ -1,7 +1,7 @@
 //! The facts of hand-written inputs, without a cluster.
 
 use bytes::Bytes;
-use engine::event::LaterEvent;
+use engine::event::Event;
 use engine::protocol::region::{Taken, WriteRequest};
 use engine::region::command::{Command, LegAnswer, encode_answer};
 use engine::region::fill::progress::{Leg, LegStep};
@@ -52,8 +52,8 @@ impl Run {
 
     /// The variants of a later event cannot be built outside the engine.
     fn later(&mut self, node: u64, event: serde_json::Value) {
-        let event: LaterEvent = serde_json::from_value(event).unwrap();
-        self.receive(Input::Later(NodeId(node), &event));
+        let event: Event = serde_json::from_value(event).unwrap();
+        self.receive(Input::Event(NodeId(node), &event));
     }
 
     fn crash(&mut self, node: u64) {

@@ -46,7 +46,6 @@ impl Disturbances {
             self.regions.entry(event.region().unwrap_or(RegionId::META)).or_default().push(work);
         }
 
-        let Input::Event(_, event) = input else { return };
         let (region, kind, replica) = match *event {
             Event::BecameLeader { region, replica, .. } => (region, Unrest::Election, replica),
             Event::TransferStarted { region, to, .. } => (region, Unrest::Transfer, to),

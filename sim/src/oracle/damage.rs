@@ -25,7 +25,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::meta::{Command, MetaState};
 use engine::types::{NodeId, ReplicaId};
 
@@ -102,6 +102,7 @@ impl Oracle for Damage {
             self.log_tried_since.insert(node, context.at);
         }
         let report = match event {
+            Event::FileRewritten { file } => return self.check_rewritten(node, file),
             Event::FileDamaged { file, .. } | Event::ReplicaLost { file, .. } => Report::Damaged(file),
             Event::NodeRejoined { file, .. } => Report::Rejoined(file),
             Event::LogOpened { rotten: 1.., .. } => Report::Damaged("log"),
@@ -140,11 +141,6 @@ impl Oracle for Damage {
             self.suspects.insert((node, file.to_string()), suspect);
         }
         Ok(())
-    }
-
-    fn observe_later(&mut self, context: &Context<'_>, _: &MetaState, event: &LaterEvent) -> Result<(), Violation> {
-        let LaterEvent::FileRewritten { file, .. } = event else { return Ok(()) };
-        self.check_rewritten(context.node, file)
     }
 
     fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {

@@ -4,7 +4,7 @@
 //!
 //! * Every checker of events implements [`Oracle`] and is registered in `run/hub/oracles.rs`. The checks that wait
 //!   are in `run/scrub.rs` and `run/ending/judge.rs`.
-//! * It receives each [`Event`], each [`LaterEvent`] and each [`Notice`] synchronously and in order.
+//! * It receives each [`Event`] and each [`Notice`] synchronously and in order.
 //! * It reads entries, leaders and replicas from the [`model`], unless its own record of them is the check.
 //! * It never awaits, draws or calls the cluster. The run's probes and clients bring it what they read.
 //! * Expected rows come from the [`model`] or from clients' statements, never from the engine's storage or view code.
@@ -54,7 +54,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use engine::catalog::ClusterChange;
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::meta::MetaState;
 use engine::types::{NodeId, RegionId};
 
@@ -202,6 +202,8 @@ pub(crate) struct Context<'a> {
     pub node: NodeId,
     /// What has happened and what each region must hold, including this event.
     pub model: &'a Model,
+    /// The current catalog.
+    pub meta: &'a MetaState,
     /// The oracles that are registered before this one. They have received the event.
     pub earlier: &'a [&'a dyn Oracle],
 }
@@ -209,7 +211,8 @@ pub(crate) struct Context<'a> {
 impl<'a> Context<'a> {
     /// For an oracle that receives an input without the others.
     pub fn alone(at: Duration, node: NodeId, model: &'a Model) -> Context<'a> {
-        Context { at, node, model, earlier: &[] }
+        static META: std::sync::LazyLock<MetaState> = std::sync::LazyLock::new(MetaState::new);
+        Context { at, node, model, meta: &META, earlier: &[] }
     }
 
     /// The oracle of type `T`, if it is registered before this one.
@@ -236,16 +239,6 @@ pub(crate) trait Oracle: Any + Send {
 
     /// Checks an event.
     fn on_event(&mut self, _context: &Context<'_>, _event: &Event) -> Result<(), Violation> {
-        Ok(())
-    }
-
-    /// As [`Oracle::on_event`], for a [`LaterEvent`]. `meta` is the current catalog.
-    fn observe_later(
-        &mut self,
-        _context: &Context<'_>,
-        _meta: &MetaState,
-        _event: &LaterEvent,
-    ) -> Result<(), Violation> {
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::RegionDef;
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::meta::MetaState;
 use engine::options::Options;
 use engine::types::{NodeId, RegionId, ReplicaId};
@@ -256,7 +256,7 @@ impl Oracle for Readiness {
         let process = self.nodes.entry(node).or_default();
         match *event {
             Event::NodeStarted { .. } => (process.is_up, process.setback) = (true, at),
-            Event::NodeStopped { .. } => process.stop(),
+            Event::NodeStopped { .. } | Event::DrainFinished { .. } => process.stop(),
             Event::LogOpened { .. } => {
                 // The store has failed, if it had replicas.
                 if !std::mem::take(&mut process.open).is_empty() {
@@ -282,13 +282,6 @@ impl Oracle for Readiness {
                 self.record_service(at, node, replica);
             }
             _ => {}
-        }
-        Ok(())
-    }
-
-    fn observe_later(&mut self, context: &Context<'_>, _: &MetaState, event: &LaterEvent) -> Result<(), Violation> {
-        if let LaterEvent::DrainFinished { .. } = event {
-            self.nodes.entry(context.node).or_default().stop();
         }
         Ok(())
     }

@@ -40,7 +40,7 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use engine::catalog::TableDef;
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::frontend::Output;
 use engine::kafka::Message;
 use engine::meta::view::ViewState;
@@ -409,21 +409,19 @@ impl Oracle for Sinks {
     }
 
     fn on_event(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
-        let Event::ViewWritten { region, sequence, .. } = event else { return Ok(()) };
-        let found = self.sinks.get_mut(&region.table()).zip(context.model.region(*region));
-        found.map_or(Ok(()), |(sink, rows)| sink.check_entry(rows, *sequence))
-    }
-
-    fn observe_later(&mut self, context: &Context<'_>, _: &MetaState, event: &LaterEvent) -> Result<(), Violation> {
         match event {
-            LaterEvent::CutTaken { sequences, .. } => {
+            Event::ViewWritten { region, sequence, .. } => {
+                let found = self.sinks.get_mut(&region.table()).zip(context.model.region(*region));
+                return found.map_or(Ok(()), |(sink, rows)| sink.check_entry(rows, *sequence));
+            }
+            Event::CutTaken { sequences, .. } => {
                 for (region, sequence) in sequences {
                     self.sinks
                         .entry(region.table())
                         .and_modify(|sink| sink.record_cut(context.at, *sequence, sequences));
                 }
             }
-            LaterEvent::SinkResumed { region, producer, epoch, sequence, .. } => {
+            Event::SinkResumed { region, producer, epoch, sequence, .. } => {
                 let has_id = |other: &&Sink| other.epochs.keys().any(|(id, _)| *id == *producer as i64);
                 let line = self.sinks.values().rfind(has_id).map(|other| other.line);
                 let Some(sink) = self.sinks.get_mut(&region.table()) else { return Ok(()) };
@@ -437,12 +435,11 @@ impl Oracle for Sinks {
                 sink.epochs.insert((*producer as i64, *epoch as i16), *sequence);
                 sink.epoch_times.insert((*producer as i64, *epoch as i16), context.at);
             }
-            LaterEvent::SinkLossFound { region, partition, .. }
-            | LaterEvent::SinkKeysExpired { region, partition, .. } => {
+            Event::SinkLossFound { region, partition, .. } | Event::SinkKeysExpired { region, partition, .. } => {
                 let Some(sink) = self.sinks.get_mut(&region.table()) else { return Ok(()) };
                 let (topic, partition) = (&self.topics[&sink.def.topic], *partition as u32);
                 let has_cause = match event {
-                    LaterEvent::SinkKeysExpired { keys, .. } => {
+                    Event::SinkKeysExpired { keys, .. } => {
                         sink.expired.insert(partition);
                         *keys <= topic.expired_keys(sink, partition)
                     }
@@ -455,13 +452,13 @@ impl Oracle for Sinks {
                 sink.checks.count(NAME, if has_cause { Ok(()) } else { Err(Skip::LostByBroker) }, 1);
             }
             // The region stores each RESUME, so a recovery may bring an earlier pause back. A refill keeps it.
-            LaterEvent::RegionRecovered { region, .. } => {
+            Event::RegionRecovered { region, .. } => {
                 let name = self.sinks.get(&region.table()).map(|sink| &sink.table.name);
                 if let Some(name) = name.filter(|name| self.ever_paused.contains(*name)) {
                     self.paused.insert(name.clone(), context.at);
                 }
             }
-            LaterEvent::SinkStopped { region, .. } => {
+            Event::SinkStopped { region, .. } => {
                 let Some(sink) = self.sinks.get_mut(&region.table()) else { return Ok(()) };
                 sink.is_stopped = true;
                 let topic = &sink.def.topic;

@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::Error;
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::frontend::Output;
 use engine::meta::{self, Answer, MetaState, Outcome, StatementId};
 use engine::protocol::cluster::ClusterChange;
@@ -203,6 +203,9 @@ impl Oracle for Statements {
     }
 
     fn on_event(&mut self, &Context { at, model, .. }: &Context<'_>, event: &Event) -> Result<(), Violation> {
+        if let Event::CutTaken { sequences } = event {
+            self.consistency.record_cut(at, sequences.iter().copied().collect());
+        }
         let Some(entry) = model.log.new_entry(event) else { return Ok(()) };
         let (region, sequence) = (&entry.region, &entry.sequence);
         let Some(before) = self.history.advance(at, *region, *sequence) else { return Ok(()) };
@@ -239,13 +242,6 @@ impl Oracle for Statements {
             return Err(record.violation("a write was applied again", format!("it changed the row {key} twice")));
         }
         record.check()
-    }
-
-    fn observe_later(&mut self, context: &Context<'_>, _: &MetaState, event: &LaterEvent) -> Result<(), Violation> {
-        if let LaterEvent::CutTaken { sequences, .. } = event {
-            self.consistency.record_cut(context.at, sequences.iter().copied().collect());
-        }
-        Ok(())
     }
 
     fn on_notice(&mut self, &Context { at, .. }: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {

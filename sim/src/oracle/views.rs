@@ -42,7 +42,7 @@ use std::collections::BTreeMap;
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::cast;
 use engine::catalog::{LegDef, TableDef, columns};
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::frontend::split;
 use engine::meta::MetaState;
 use engine::protocol::region::ViewChange;
@@ -117,6 +117,16 @@ impl Oracle for ViewOracle {
     }
 
     fn on_event(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
+        match *event {
+            Event::CutTaken { ref sequences } => {
+                return self.check_cut(context.model, &sequences.iter().copied().collect());
+            }
+            Event::ViewGated { region, log_id, is_closed } => {
+                return self.check_gate(context, context.meta, region, log_id.index, is_closed);
+            }
+            _ => {}
+        }
+
         let fills = context.earlier().expect("the oracle of fills is registered before that of views");
         self.flushes.values_mut().for_each(|flush| flush.follow(context.model, fills));
         self.switches.follow(context.model, fills);
@@ -145,18 +155,6 @@ impl Oracle for ViewOracle {
             _ => {}
         }
         self.check_event(context.model, fills, event)
-    }
-
-    fn observe_later(&mut self, context: &Context<'_>, meta: &MetaState, event: &LaterEvent) -> Result<(), Violation> {
-        match *event {
-            LaterEvent::CutTaken { ref sequences, .. } => {
-                self.check_cut(context.model, &sequences.iter().copied().collect())
-            }
-            LaterEvent::ViewGated { region, log_id, is_closed, .. } => {
-                self.check_gate(context, meta, region, log_id.index, is_closed)
-            }
-            _ => Ok(()),
-        }
     }
 
     fn on_notice(&mut self, &Context { model, .. }: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {

@@ -137,6 +137,7 @@ impl Marks {
                 self.reached(Mark::SnapshotAtFeeder, scene.is_read);
                 self.reached(Mark::SnapshotAtView, scene.is_filled);
             }
+            Event::BatchRepeated { .. } => self.reached(Mark::BatchSentAgain, true),
             Event::WriteRepeated { .. } => self.reached(Mark::WriteRepeated, true),
             Event::WriteConflict { .. } => self.reached(Mark::WriteConflict, true),
             Event::WriteOutdated { .. } => self.reached(Mark::WriteOutdated, true),

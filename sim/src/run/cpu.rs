@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::types::{NodeId, RegionId, ReplicaId, Sequence};
 use madsim::time::timeout;
 use seedbed_world::io::compute::occupy;
@@ -77,9 +77,6 @@ impl Cpus {
             let before = self.cores().entry(node).or_default().sequences.insert(replica, to);
             to.0.saturating_sub(before.unwrap_or_default().0)
         };
-        if let Input::Later(_, LaterEvent::FillPageRead { rows, .. }) = input {
-            self.compute(node, *rows);
-        }
         let Input::Event(_, event) = input else { return };
         match *event {
             Event::NodeStarted { .. } => self.cores().entry(node).or_default().free_at = Duration::ZERO,
@@ -87,7 +84,9 @@ impl Cpus {
             Event::Applied { region, replica, sequence, .. } if region != RegionId::META => {
                 self.compute(node, advance(replica, sequence));
             }
-            Event::FlushStarted { rows, .. } | Event::CompactionFinished { rows, .. } => self.compute(node, rows),
+            Event::FillPageRead { rows, .. }
+            | Event::FlushStarted { rows, .. }
+            | Event::CompactionFinished { rows, .. } => self.compute(node, rows),
             _ => {}
         }
     }

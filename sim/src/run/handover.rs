@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::protocol::{Request, Response};
 use engine::types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -35,13 +35,11 @@ pub(crate) struct Handover {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Heard {
+    /// Earlier releases wrote some kinds of event under the other name.
+    #[serde(alias = "later_event")]
     Event {
         node: NodeId,
         event: Event,
-    },
-    LaterEvent {
-        node: NodeId,
-        event: LaterEvent,
     },
     Killed {
         node: NodeId,
@@ -58,7 +56,6 @@ impl Heard {
     pub(super) fn of(input: Input<'_>) -> Option<Heard> {
         match input {
             Input::Event(node, event) => Some(Heard::Event { node, event: event.clone() }),
-            Input::Later(node, event) => Some(Heard::LaterEvent { node, event: event.clone() }),
             Input::Crash { node, power } => Some(Heard::Killed { node, power }),
             _ => None,
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind};
 use std::time::Duration;
 
-use engine::event::{AnyEvent, Event, LaterEvent};
+use engine::event::Event;
 use engine::types::NodeId;
 
 use crate::facts::Input;
@@ -36,7 +36,6 @@ pub struct Moment<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Seen<'a> {
     Event(NodeId, &'a Event),
-    Later(NodeId, &'a LaterEvent),
     End,
 }
 
@@ -47,14 +46,9 @@ type Check = Box<dyn FnMut(Moment<'_>) + Send>;
 pub(crate) struct Invariants(Vec<(String, Check)>);
 
 impl<'a> Moment<'a> {
-    /// The event, if its kind is one of [`Event`].
+    /// The event. None at the end of the run.
     pub fn event(&self) -> Option<&'a Event> {
         if let Seen::Event(_, event) = self.seen { Some(event) } else { None }
-    }
-
-    /// The event, if its kind is one of [`LaterEvent`].
-    pub fn later_event(&self) -> Option<&'a LaterEvent> {
-        if let Seen::Later(_, event) = self.seen { Some(event) } else { None }
     }
 
     /// Whether the run is complete. This is the last moment. A run that fails earlier does not reach it.
@@ -64,7 +58,7 @@ impl<'a> Moment<'a> {
 
     /// The node that emitted the event.
     pub fn node(&self) -> Option<NodeId> {
-        self.seen.any().map(|(node, _)| node)
+        self.seen.event().map(|(node, _)| node)
     }
 
     /// The name of the table or view whose region the event is about.
@@ -81,19 +75,11 @@ impl<'a> Moment<'a> {
 impl<'a> Seen<'a> {
     /// None: the input is no event.
     pub(super) fn of(input: Input<'a>) -> Option<Seen<'a>> {
-        match input {
-            Input::Event(node, event) => Some(Seen::Event(node, event)),
-            Input::Later(node, event) => Some(Seen::Later(node, event)),
-            _ => None,
-        }
+        input.event().map(|(node, event)| Seen::Event(node, event))
     }
 
-    fn any(self) -> Option<(NodeId, &'a (dyn AnyEvent + 'static))> {
-        match self {
-            Seen::Event(node, event) => Some((node, event)),
-            Seen::Later(node, event) => Some((node, event)),
-            Seen::End => None,
-        }
+    fn event(self) -> Option<(NodeId, &'a Event)> {
+        if let Seen::Event(node, event) = self { Some((node, event)) } else { None }
     }
 }
 
@@ -107,7 +93,7 @@ impl Invariants {
         if self.0.is_empty() {
             return Ok(());
         }
-        let region = seen.any().and_then(|(_, event)| event.region());
+        let region = seen.event().and_then(|(_, event)| event.region());
         let table = region.and_then(|region| tables.get(&region.table().0)).map(String::as_str);
         let moment = Moment { time: super::hub::now(), seen, table };
 
@@ -126,8 +112,10 @@ fn call(name: &str, check: &mut Check, moment: Moment<'_>) -> Result<(), Violati
     let Err(mut evidence) = called else { return Ok(()) };
 
     evidence.extend(place);
-    evidence.push(match moment.seen.any() {
-        Some((node, event)) => format!("on {node}: {} {event}", event.name()),
+    evidence.push(match moment.seen.event() {
+        Some((node, event)) => {
+            format!("on {node}: {} {}", event.name(), engine::event::Fields { event, regions: None })
+        }
         None => "at the end of the run".to_string(),
     });
     Err(Violation { oracle: NAME, signature: name.to_string(), evidence })

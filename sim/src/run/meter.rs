@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::protocol::{Request, Response};
 use engine::types::NodeId;
 
@@ -68,7 +68,7 @@ impl Meter {
         match input {
             Input::Event(_, Event::Applied { .. }) => self.change(Cost::LogEntries, |count| count + 1),
             Input::Event(_, Event::BecameLeader { .. }) => self.change(Cost::Elections, |count| count + 1),
-            Input::Event(_, Event::PageRead { rows, .. }) | Input::Later(_, LaterEvent::FillPageRead { rows, .. }) => {
+            Input::Event(_, Event::PageRead { rows, .. } | Event::FillPageRead { rows, .. }) => {
                 self.change(Cost::RowsRead, |count| count + rows)
             }
             _ => {}

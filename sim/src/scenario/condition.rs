@@ -8,7 +8,7 @@ pub(crate) mod domain;
 use std::fmt;
 use std::str::FromStr;
 
-use engine::event::{AnyEvent, Event};
+use engine::event::Event;
 use engine::types::{NodeId, RegionId};
 
 use super::period::as_text;
@@ -102,7 +102,7 @@ impl Condition {
     pub(crate) fn matches_any(
         &self,
         node: NodeId,
-        event: &dyn AnyEvent,
+        event: &Event,
         table: &dyn Fn(u32) -> Option<String>,
         it: Option<RegionId>,
     ) -> bool {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use engine::event::{AnyEvent, Event};
+use engine::event::Event;
 use engine::types::{NodeId, RegionId, ReplicaId};
 
 use self::limit::Limit;
@@ -363,7 +363,7 @@ impl Tally {
     pub(crate) fn count(
         &mut self,
         node: NodeId,
-        event: &dyn AnyEvent,
+        event: &Event,
         is_another: bool,
         table: &dyn Fn(u32) -> Option<String>,
     ) {

@@ -10,7 +10,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub use engine::event::{Event, LaterEvent};
+pub use engine::event::Event;
 use seedbed_world::Host;
 
 use crate::outcome::report::Report;

@@ -5,7 +5,7 @@ mod recipe;
 use std::path::Path;
 use std::process::Command;
 
-use sim::test::{Event, LaterEvent, Simulation};
+use sim::test::{Event, Simulation};
 
 use super::command::all;
 use super::project::installed;
@@ -74,7 +74,7 @@ fn a_false_invariant_fails_and_its_command_fails_with_the_same_fingerprint() {
 fn a_file_runs_as_under_sim_run() {
     let mut pages = 0;
     let test = Simulation::file(FILE).seeds([5]).invariant("a fill reads pages", move |moment| {
-        pages += u32::from(matches!(moment.later_event(), Some(LaterEvent::FillPageRead { .. })));
+        pages += u32::from(matches!(moment.event(), Some(Event::FillPageRead { .. })));
         assert!(!moment.is_end() || pages > 0);
     });
     let mut runs = Vec::new();

@@ -9,7 +9,7 @@ use openraft::raft::AppendEntriesRequest;
 
 use super::{FIRST_ENTRY, Group, raft_error};
 use crate::error::{Error, Invalid, Result};
-use crate::event::LaterEvent;
+use crate::event::Event;
 use crate::log::ReplicaLog;
 use crate::raft::types::{
     Membership, Payload, Proposal, RaftEntry, decode_payload, raft_log_id, raft_membership, raft_vote,
@@ -78,10 +78,10 @@ impl Group {
         if let Some(first) = doubted.filter(|first| Some(*first) > self.log.state().committed.max(raft.applied))
             && let Some(before) = first.index.checked_sub(1).and_then(|index| self.log.log_id(index))
         {
-            self.events.emit_later(LaterEvent::EntriesDoubted { region: self.region, replica: self.replica, first });
+            self.events.detail(|| Event::EntriesDoubted { region: self.region, replica: self.replica, first });
             last = Some(before);
         }
-        self.events.emit_later(LaterEvent::RegionRecovered { region: self.region, replica: self.replica });
+        self.events.detail(|| Event::RegionRecovered { region: self.region, replica: self.replica });
 
         let mut payloads = Vec::from_iter(first.into_iter().map(|command| Payload::Normal(Proposal(command))));
         // Every log begins with a membership.

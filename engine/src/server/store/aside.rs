@@ -19,7 +19,7 @@ use super::{Store, folder, to_its_end};
 use crate::catalog::{RegionDef, TableDef};
 use crate::disk::{room_of, write_atomically};
 use crate::error::{Error, Invalid, Result};
-use crate::event::{Events, LaterEvent};
+use crate::event::{Event, Events};
 use crate::protocol::trash::Label;
 use crate::raft::SnapshotFile;
 use crate::region::{BlockCache, Buffer, Region, ReplicaSpec, Want};
@@ -67,9 +67,9 @@ impl Store {
         if is_dropped || self.trash.keep.is_zero() || names_in(disk, &folder(replica)).await?.is_empty() {
             return Ok(());
         }
-        self.context.events.emit_later(LaterEvent::ReplicaSetAside { region, replica });
+        self.context.events.detail(|| Event::ReplicaSetAside { region, replica });
         if !self.has_room_for(0) {
-            self.context.events.emit_later(LaterEvent::TrashEmptied { region, replica, is_expired: false });
+            self.context.events.detail(|| Event::TrashEmptied { region, replica, is_expired: false });
             return self.trash.delete(replica).await;
         }
         let made = async {

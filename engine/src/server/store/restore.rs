@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::Store;
 use crate::error::{Error, Result};
-use crate::event::LaterEvent;
+use crate::event::Event;
 use crate::protocol::{Request, Response};
 use crate::types::{LogId, RegionId, ReplicaId};
 
@@ -40,7 +40,7 @@ impl Store {
 
         let entries = copies.len() as u64;
         match log.restore(copies).await {
-            Ok(()) => self.context.events.emit_later(LaterEvent::LogRestored { region, replica, entries }),
+            Ok(()) => self.context.events.detail(|| Event::LogRestored { region, replica, entries }),
             Err(err) => tracing::warn!(%region, %replica, %err, "cannot restore the log yet"),
         }
     }

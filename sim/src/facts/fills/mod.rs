@@ -17,7 +17,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::options::Options;
 use engine::protocol::region::Taken;
 use engine::region::command::Command;
@@ -217,7 +217,7 @@ impl Fills {
                 let link = self.links.entry((*region, *destination)).or_default();
                 link.in_flight += u64::from(link.attempt.node == Some(node));
             }
-            Input::Later(node, event @ LaterEvent::BatchResent { .. }) if !scene.nodes.is_dead(node) => {
+            Input::Event(node, event @ Event::BatchResent { .. }) if !scene.nodes.is_dead(node) => {
                 self.resend(scene.at, event)
             }
             // The node's attempts have ended, even if it restarts and continues to lead in the same term.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine::event::LaterEvent;
+use engine::event::Event;
 use engine::protocol::region::Taken;
 use engine::region::command::{LegAnswer, decode_answer};
 use engine::region::fill::progress::Leg;
@@ -107,8 +107,8 @@ impl Fills {
         Some(id)
     }
 
-    pub(super) fn resend(&mut self, time: Duration, event: &LaterEvent) {
-        let &LaterEvent::BatchResent { source, destination, ref from, ref to, was_refused, .. } = event else { return };
+    pub(super) fn resend(&mut self, time: Duration, event: &Event) {
+        let &Event::BatchResent { source, destination, ref from, ref to, was_refused, .. } = event else { return };
         let Some(Fill { course, resent, .. }) = self.all.get_mut(&FillId::of_view(destination, source)) else { return };
         let (from, to) = (course.position(from), course.position(to));
         if from < to {

@@ -1,6 +1,6 @@
 //! Faults that wait for a state: an event, a durable step, a message or a place in a fill. Also the occasional storm.
 
-use engine::event::Event;
+use engine::event::SCHEMA;
 use engine::protocol::Subkind;
 
 use super::catalog::Relation;
@@ -183,10 +183,8 @@ impl Walk {
                 (build::durable(named(file), step, when), format!("durable {file}"))
             }
             _ => {
-                let event =
-                    if self.dice.percent(90) { self.dice.pick(topic.events) } else { self.dice.pick(Event::SCHEMA).0 };
-                let mut fields =
-                    Event::SCHEMA.iter().filter(|(name, _)| *name == event).flat_map(|(_, fields)| fields.iter());
+                let event = if self.dice.percent(90) { self.dice.pick(topic.events) } else { self.dice.pick(SCHEMA).0 };
+                let mut fields = SCHEMA.iter().filter(|(name, _)| *name == event).flat_map(|(_, fields)| fields.iter());
                 has_region = fields.any(|(field, _)| *field == "region");
                 // The start of the cluster and the creation of regions emit these too.
                 nth += match event {

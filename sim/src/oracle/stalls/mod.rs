@@ -25,7 +25,7 @@ mod work;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::options::Options;
 use engine::types::{NodeId, RegionId, TableId};
 
@@ -150,9 +150,9 @@ impl Stalls {
                 self.follow_limits(scene);
             } else if let Event::ProcedureStep { .. } = event {
                 self.step_definitions(scene);
+            } else if let Event::RegionRecovered { .. } = event {
+                self.health.touch(Part::Cluster, Cause::Members, now, now);
             }
-        } else if let Input::Later(_, LaterEvent::RegionRecovered { .. }) = input {
-            self.health.touch(Part::Cluster, Cause::Members, now, now);
         }
         for work in self.tracker.follow(scene, input) {
             self.count_step(scene, work);

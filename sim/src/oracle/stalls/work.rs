@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::TableDef;
-use engine::event::{Event, LaterEvent, PageReader};
+use engine::event::{Event, PageReader};
 use engine::meta::MetaState;
 use engine::meta::view::ViewState;
 use engine::protocol::region::{Taken, ViewChange};
@@ -131,18 +131,14 @@ impl Tracker {
     /// Follows an input that the scene has received. Returns the work that it advances.
     pub fn follow(&mut self, scene: Scene<'_>, input: Input<'_>) -> Vec<Work> {
         match input {
-            Input::Event(_, event) => match scene.model.log.new_entry(event) {
-                Some(entry) => self.follow_entry(scene, entry),
-                None => Vec::from_iter(self.follow_event(scene, event)),
-            },
             Input::FillPage(_, page) => match page.reader {
                 PageReader::Leg { leg, .. } if scene.fills.is_live(leg, page.region) == Some(false) => {
                     vec![Work::Round(leg, page.region)]
                 }
                 _ => Vec::new(),
             },
-            Input::Later(_, LaterEvent::SinkAcknowledged { region, .. }) => vec![Work::Sink(region.table())],
-            Input::Later(_, LaterEvent::CutStep { region, step, .. }) => {
+            Input::Event(_, Event::SinkAcknowledged { region, .. }) => vec![Work::Sink(region.table())],
+            Input::Event(_, Event::CutStep { region, step, .. }) => {
                 let holds = self.holds.entry(*region).or_default();
                 match step.as_str() {
                     "hold" => holds.push((scene.fills.sequence(*region), scene.now)),
@@ -151,6 +147,10 @@ impl Tracker {
                 }
                 Vec::new()
             }
+            Input::Event(_, event) => match scene.model.log.new_entry(event) {
+                Some(entry) => self.follow_entry(scene, entry),
+                None => Vec::from_iter(self.follow_event(scene, event)),
+            },
             _ => Vec::new(),
         }
     }

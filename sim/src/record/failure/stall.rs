@@ -134,7 +134,8 @@ impl Explainer<'_> {
         }
 
         let lately = self.logbook.entries().iter().rev().take_while(|entry| entry.last + LATELY >= end);
-        let lately: Vec<&Event> = lately.filter_map(event_of).filter(|event| event.region() == Some(region)).collect();
+        let lately: Vec<&Event> =
+            lately.filter_map(|entry| entry.what.event()).filter(|event| event.region() == Some(region)).collect();
         let elections = lately.iter().filter(|event| matches!(event, Event::BecameLeader { .. })).count();
         match self.model.leader(region) {
             None => Some("no leader was ever elected".to_string()),
@@ -192,7 +193,7 @@ impl Explainer<'_> {
     fn last_step_of_a_fill(&self, focus: &Focus) -> Option<Moment> {
         let concerned = self.logbook.entries().iter().filter(|entry| focus.concerns(self.model, entry));
         let steps = concerned.filter_map(|entry| {
-            let step = match event_of(entry)? {
+            let step = match entry.what.event()? {
                 Event::BatchAbsorbed { region, feeder, .. } => format!("{region} stored its last batch from {feeder}"),
                 Event::RoundStarted { region, round, .. } => format!("{region} began round {round}"),
                 Event::LegLive { region, .. } => format!("the fill from {region} went live"),
@@ -208,7 +209,7 @@ impl Explainer<'_> {
     fn last_step_of_a_procedure(&self) -> Option<Moment> {
         let (mut taken, mut last) = (BTreeSet::new(), None);
         for entry in self.logbook.entries() {
-            let Some(Event::ProcedureStep { kind, step, .. }) = event_of(entry) else { continue };
+            let Some(Event::ProcedureStep { kind, step, .. }) = entry.what.event() else { continue };
             if step == "done" {
                 taken.clear();
             }
@@ -233,7 +234,7 @@ impl Explainer<'_> {
     /// A node that has stopped by itself and is still down.
     fn stopped_node(&self) -> Option<Moment> {
         let stops =
-            self.logbook.entries().iter().filter(|entry| matches!(event_of(entry), Some(Event::NodeStopped { .. })));
+            self.logbook.entries().iter().filter(|entry| matches!(entry.what.event(), Some(Event::NodeStopped { .. })));
         let is_down = |entry: &&Entry| {
             let (nodes, node) = (&self.model.nodes, NodeId(entry.node));
             !nodes.is_drained(node) && nodes.outages().get(&node).is_some_and(|outage| outage.since <= entry.last)
@@ -264,11 +265,4 @@ fn grouped(troubles: impl Iterator<Item = (impl Display, String)>) -> Vec<String
     let mut groups: BTreeMap<String, Vec<String>> = BTreeMap::new();
     troubles.for_each(|(who, trouble)| groups.entry(trouble).or_default().push(who.to_string()));
     groups.into_iter().map(|(trouble, all)| format!("{}: {trouble}", all.join(", "))).collect()
-}
-
-fn event_of(entry: &Entry) -> Option<&Event> {
-    match &entry.what {
-        What::Event(event) => Some(event),
-        What::Later(_) | What::Note(..) => None,
-    }
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use engine::catalog::TableDef;
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 
 use super::{Entry, What, region_of_event, view_of};
@@ -84,7 +84,6 @@ impl Focus {
             // The answer to a step's statement says more than the end of the step.
             What::Note(kind, _) => return *kind != "step",
             _ if self.regions.is_empty() => return self.nodes.is_empty() || self.nodes.contains(&NodeId(entry.node)),
-            What::Later(event) => return self.concerns_later(event),
             What::Event(event) => event,
         };
         let is_view = |name: &str| self.views.iter().any(|(_, view)| view == name);
@@ -98,17 +97,12 @@ impl Focus {
             Event::BatchAbsorbed { region, feeder, .. } | Event::BatchRefused { region, feeder, .. } => {
                 self.concerns_batch(*feeder, *region)
             }
+            Event::BatchResent { source, destination: region, .. } | Event::BatchRepeated { source, region, .. } => {
+                self.concerns_batch(source.feeder, *region)
+            }
+            Event::CutTaken { sequences, .. } => sequences.iter().any(|(region, _)| self.regions.contains(region)),
             Event::ProcedureStep { .. } => self.regions.contains(&RegionId::META),
             event => region_of_event(model, event).is_none_or(|region| self.regions.contains(&region)),
-        }
-    }
-
-    fn concerns_later(&self, event: &LaterEvent) -> bool {
-        match event {
-            LaterEvent::BatchResent { source, destination: region, .. }
-            | LaterEvent::BatchRepeated { source, region, .. } => self.concerns_batch(source.feeder, *region),
-            LaterEvent::CutTaken { sequences, .. } => sequences.iter().any(|(region, _)| self.regions.contains(region)),
-            event => event.region().is_none_or(|region| self.regions.contains(&region)),
         }
     }
 

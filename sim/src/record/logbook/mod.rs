@@ -12,7 +12,7 @@ pub mod wording;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use engine::event::{AnyEvent, Event, LaterEvent};
+use engine::event::Event;
 use engine::types::{RegionId, ReplicaId};
 
 pub use focus::{Focus, mentions};
@@ -68,18 +68,15 @@ pub struct Entry {
 pub enum What {
     /// An event of the engine.
     Event(Event),
-    /// One that is newer than [`Event`].
-    Later(LaterEvent),
     /// Something that the harness did or saw, with its kind.
     Note(&'static str, String),
 }
 
 impl What {
     /// None for a note.
-    pub fn event(&self) -> Option<&dyn AnyEvent> {
+    pub fn event(&self) -> Option<&Event> {
         match self {
             What::Event(event) => Some(event),
-            What::Later(event) => Some(event),
             What::Note(..) => None,
         }
     }
@@ -105,10 +102,6 @@ impl Logbook {
         match input {
             _ if self.is_closed => {}
             Input::Event(_, event) => self.keep(at, node.0, event, model),
-            Input::Later(_, event @ LaterEvent::FillPageRead { .. }) => {
-                self.latest.insert(event.name(), Entry::new(at, node.0, What::Later(event.clone())));
-            }
-            Input::Later(_, event) => self.push(Entry::new(at, node.0, What::Later(event.clone()))),
             Input::Crash { power: true, .. } => self.note(at, node.0, "down", &format!("{node} lost power")),
             // After a clean stop, the simulator kills the node's process only to remove it. That is no crash.
             Input::Crash { .. } if model.nodes.has_stopped(node) => {
@@ -120,16 +113,10 @@ impl Logbook {
     }
 
     /// The text of an event in the `events` file. `model` has not received it yet.
-    pub fn text_of(&self, input: Input<'_>, model: &Model) -> String {
-        let fields = match input {
-            Input::Event(_, event) => {
-                self.names.learn(event, model);
-                let version = version_of_view(model, event).filter(|version| *version > 1);
-                wording::fields(event, model) + &version.map(|it| format!(" version={it}")).unwrap_or_default()
-            }
-            Input::Later(_, event) => wording::later_fields(event, model),
-            _ => String::new(),
-        };
+    pub fn text_of(&self, event: &Event, model: &Model) -> String {
+        self.names.learn(event, model);
+        let version = version_of_view(model, event).filter(|version| *version > 1);
+        let fields = wording::fields(event, model) + &version.map(|it| format!(" version={it}")).unwrap_or_default();
         self.names.named(&fields)
     }
 
@@ -152,6 +139,7 @@ impl Logbook {
             }
             Event::VersionSwapped { .. }
             | Event::PageRead { .. }
+            | Event::FillPageRead { .. }
             | Event::ViewWritten { .. }
             | Event::IndexDiffers { .. } => _ = self.latest.insert(event.name(), entry()),
             _ if is_echo(model, event) => {}
@@ -242,16 +230,6 @@ impl Entry {
     fn kind(&self) -> Kind {
         let event = match &self.what {
             What::Note(kind, text) => return (self.node, kind, None, 0, text.clone()),
-            What::Later(event) => {
-                let other = match event {
-                    LaterEvent::BatchResent { destination, .. } => destination.0,
-                    LaterEvent::BatchRepeated { source, .. } => source.feeder.0,
-                    LaterEvent::ViewGated { is_closed, .. } => u64::from(*is_closed),
-                    _ => 0,
-                };
-                let text = event.field("step").or_else(|| event.field("file")).unwrap_or_default();
-                return (self.node, event.name(), event.region(), other, text);
-            }
             What::Event(event) => event,
         };
         let other = match event {
@@ -259,6 +237,12 @@ impl Entry {
             Event::BatchSent { destination, .. } | Event::BatchAcknowledged { destination, .. } => destination.0,
             Event::PeerConnected { peer } | Event::PeerLost { peer, .. } => peer.0,
             Event::IndexBackfilled { index, .. } | Event::IndexComplete { index, .. } => index.0.into(),
+            Event::BatchResent { destination, .. } => destination.0,
+            Event::BatchRepeated { source, .. } => source.feeder.0,
+            Event::ViewGated { is_closed, .. } => u64::from(*is_closed),
+            Event::CutStep { step: text, .. } | Event::FileRewritten { file: text } => {
+                return (self.node, event.name(), event.region(), 0, text.clone());
+            }
             // A procedure that is retried has a new id each time.
             Event::ProcedureStep { kind, step, .. } => {
                 return (self.node, event.name(), None, 0, format!("{kind} {step}"));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::types::{Incarnation, NodeId};
 
 use super::{Entry, Focus, Kind, Logbook, What, wording};
@@ -80,7 +80,6 @@ pub fn select(logbook: &Logbook, model: &Model, selection: Selection<'_>) -> Vec
         let what = entry.opening.as_deref().filter(|_| entry.last > moment).unwrap_or(&entry.what);
         let text = match what {
             What::Event(event) => format!("{}{repeats} {}", event.name(), wording::brief(event, model)),
-            What::Later(event) => format!("{}{repeats} {}", event.name(), wording::brief_later(event, model)),
             What::Note(_, text) => format!("{text}{repeats}"),
         };
         StoryLine { at_ms: shown, node: entry.node, text: text.trim_end().to_string(), weight: (LINES - rank) as u8 }
@@ -119,7 +118,6 @@ fn reach(focus: &Focus, moment: Duration, entry: &Entry) -> Reach {
         What::Note("fault", _) => return Reach::Turn,
         What::Note("calm" | "answer" | "held" | "one of many faults", _) => return Reach::Work,
         What::Note(..) => return Reach::Noise,
-        What::Later(event) => return reach_of_later(event),
         What::Event(event) => event,
     };
     let is_about_a_view = !focus.views.is_empty();
@@ -169,22 +167,14 @@ fn reach(focus: &Focus, moment: Duration, entry: &Entry) -> Reach {
         | Event::WritesSlowed { .. }
         | Event::WriteConflict { .. }
         | Event::ViewReady { .. } => Reach::Work,
-        _ => Reach::Turn,
-    }
-}
-
-fn reach_of_later(event: &LaterEvent) -> Reach {
-    match event {
-        LaterEvent::FillPageRead { .. } | LaterEvent::CutStep { .. } | LaterEvent::ScrubFinished { failed: 0, .. } => {
-            Reach::Noise
-        }
-        LaterEvent::BatchResent { .. }
-        | LaterEvent::BatchRepeated { .. }
-        | LaterEvent::ViewGated { .. }
-        | LaterEvent::CutTaken { .. }
-        | LaterEvent::FilesSurveyed { .. }
-        | LaterEvent::SinkSending { .. }
-        | LaterEvent::SinkAcknowledged { .. } => Reach::Work,
+        Event::FillPageRead { .. } | Event::CutStep { .. } | Event::ScrubFinished { failed: 0, .. } => Reach::Noise,
+        Event::BatchResent { .. }
+        | Event::BatchRepeated { .. }
+        | Event::ViewGated { .. }
+        | Event::CutTaken { .. }
+        | Event::FilesSurveyed { .. }
+        | Event::SinkSending { .. }
+        | Event::SinkAcknowledged { .. } => Reach::Work,
         _ => Reach::Turn,
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The engine puts a position into an event as text with the key in hexadecimal, because only the catalog knows the key's types.
 
-use engine::event::{AnyEvent, Event, Fields, LaterEvent};
+use engine::event::{Event, Fields};
 use engine::types::{FillPosition, Key, Position, RegionId, Sequence};
 
 use super::region_of_event;
@@ -19,25 +19,18 @@ pub fn fields(event: &Event, model: &Model) -> String {
         Event::BatchRefused { region, replica, feeder, answer } => {
             format!("region={region} replica={replica} feeder={feeder} answer={}", refusal(answer, *feeder, model))
         }
+        Event::BatchResent { source, destination, from, to, was_refused, .. } => {
+            let [from, to] = [from, to].map(|position| position_text(schema_of(model, source.feeder), position));
+            let source = source_text(*source);
+            format!("source={source} destination={destination} from={from} to={to} was_refused={was_refused}")
+        }
+        Event::BatchRepeated { region, source, .. } => format!("region={region} source={}", source_text(*source)),
         Event::Truncated { .. } | Event::ReplicaOpened { .. } => {
             let fields = Fields { event, regions: None }.to_string();
             fields.replace("=None", "=none").replace("=Some(", "=").replace(')', "")
         }
         Event::VoteSaved { replica, vote } => format!("replica={replica} vote={vote}"),
         event => Fields { event, regions: None }.to_string(),
-    }
-}
-
-/// As [`fields`].
-pub(crate) fn later_fields(event: &LaterEvent, model: &Model) -> String {
-    match event {
-        LaterEvent::BatchResent { source, destination, from, to, was_refused, .. } => {
-            let [from, to] = [from, to].map(|position| position_text(schema_of(model, source.feeder), position));
-            let source = source_text(*source);
-            format!("source={source} destination={destination} from={from} to={to} was_refused={was_refused}")
-        }
-        LaterEvent::BatchRepeated { region, source, .. } => format!("region={region} source={}", source_text(*source)),
-        _ => (event as &dyn AnyEvent).to_string(),
     }
 }
 
@@ -53,6 +46,14 @@ pub fn brief(event: &Event, model: &Model) -> String {
         Event::BatchRefused { region, feeder, answer, .. } => {
             return format!("{feeder} -> {region}: {}", refusal(answer, *feeder, model));
         }
+        Event::BatchResent { source, destination, to, .. } => {
+            return format!(
+                "{} -> {destination}, up to {}",
+                source.feeder,
+                position_text(schema_of(model, source.feeder), to)
+            );
+        }
+        Event::BatchRepeated { region, source } => return format!("{} -> {region}", source.feeder),
         Event::Applied { region, replica, log_id, sequence, .. } => {
             return format!("{region} {replica} entry={log_id} sequence={sequence}");
         }
@@ -63,17 +64,6 @@ pub fn brief(event: &Event, model: &Model) -> String {
         _ => {}
     }
     shortened(region_of_event(model, event), &fields(event, model))
-}
-
-/// As [`brief`].
-pub fn brief_later(event: &LaterEvent, model: &Model) -> String {
-    match event {
-        LaterEvent::BatchResent { source, destination, to, .. } => {
-            format!("{} -> {destination}, up to {}", source.feeder, position_text(schema_of(model, source.feeder), to))
-        }
-        LaterEvent::BatchRepeated { region, source, .. } => format!("{} -> {region}", source.feeder),
-        _ => shortened(event.region(), &(event as &dyn AnyEvent).to_string()),
-    }
 }
 
 fn shortened(region: Option<RegionId>, fields: &str) -> String {

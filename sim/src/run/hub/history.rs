@@ -43,7 +43,6 @@ impl Hub {
                     self.absorb(Input::Event(node, &event));
                     self.state().oracles.fills.forget_leaders();
                 }
-                Heard::LaterEvent { node, event } => _ = self.absorb(Input::Later(node, &event)),
                 Heard::Killed { node, power } => self.lost(node, power),
                 Heard::Learned { table } => {
                     let known = self.state().meta.tables().find(|known| known.id.0 == table).cloned();

@@ -6,13 +6,13 @@ pub(super) mod tests;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use engine::event::{AnyEvent, Event, FillPage, LaterEvent, Listen, Metadata};
+use engine::event::{Event, FillPage, Listen, Metadata};
 use engine::types::{NodeId, RegionId};
 
 use super::rules::{Firing, standing_of};
 use super::{Hub, State, now};
 use crate::facts::{Input, Model};
-use crate::record::marks::{Mark, Marks, Scene};
+use crate::record::marks::{Marks, Scene};
 use crate::run::handover::Heard;
 use crate::run::invariant::Seen;
 use crate::scenario::condition::domain::assert_listed;
@@ -28,10 +28,6 @@ pub(super) struct Caused {
 impl Listen for Hub {
     fn on_event(&self, node: NodeId, event: &Event) {
         self.receive(Input::Event(node, event));
-    }
-
-    fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
-        self.receive(Input::Later(node, event));
     }
 
     fn on_fill_page(&self, node: NodeId, page: &FillPage<'_>) {
@@ -55,12 +51,7 @@ impl Hub {
             self.check_invariants(seen);
         }
 
-        // A wake is part of the schedule. So a newer kind of input changes only the runs that ask for it.
-        let wakes = match input {
-            Input::Event(..) | Input::Crash { .. } => true,
-            Input::Later(_, event) if !firings.is_empty() || self.state().rules.awaits(event) => true,
-            _ => has_violation,
-        };
+        let wakes = has_violation || matches!(input, Input::Event(..) | Input::Crash { .. });
         self.inject(firings);
         if let Input::Event(node, Event::VersionSwapped { region, .. }) = input {
             let _ = self.0.swaps.send((node, *region));
@@ -73,14 +64,9 @@ impl Hub {
     /// Adds the input to the fingerprint and to the state. It does not act.
     pub(super) fn absorb(&self, input: Input<'_>) -> Caused {
         let at = now();
-        let payload = match input {
-            Input::Event(_, event) => Some(postcard::to_allocvec(event)),
-            Input::Later(_, event) => Some(postcard::to_allocvec(event)),
-            _ => None,
-        };
-        if let Some(((node, event), payload)) = input.event().zip(payload) {
-            let payload = payload.expect("every event has an encoding");
-            let describe = |state: &State| state.logbook.text_of(input, &state.model);
+        if let Some((node, event)) = input.event() {
+            let payload = postcard::to_allocvec(event).expect("every event has an encoding");
+            let describe = |state: &State| state.logbook.text_of(event, &state.model);
             let text = if self.0.trace.is_heard() { describe(&self.state()) } else { String::new() };
             self.0.trace.event(at, node.0, event.name(), &payload, format_args!("{text}"));
         }
@@ -132,7 +118,7 @@ impl State {
 
         // Count it for the claims, the waits and the rules.
         let Some((node, event)) = input.event() else { return Caused { firings: Vec::new(), has_violation } };
-        let mut firings = self.count_event(node, event, matches!(input, Input::Event(_, Event::BecameLeader { .. })));
+        let mut firings = self.count_event(node, event);
         firings.extend(self.rules.fire_in_fills(&mut self.model, &self.journal, at, node, &moved));
         for firing in &mut firings {
             firing.seen = standing_of(&self.model, firing.it);
@@ -153,9 +139,6 @@ impl State {
                 };
                 self.progress.marks.hear(node, event, scene);
             }
-            Input::Later(_, LaterEvent::BatchRepeated { .. }) => {
-                self.progress.marks.reached(Mark::BatchSentAgain, true)
-            }
             Input::Crash { node, power } => {
                 mark_crash(&self.model, &mut self.tally, &mut self.progress.marks, node, power)
             }
@@ -165,32 +148,26 @@ impl State {
 
     /// Does what the hub itself derives from an event: the catalog, a recovery, the features and the story.
     fn follow(&mut self, at: Duration, input: Input<'_>) {
-        match input {
-            Input::Event(node, event) => {
-                match *event {
-                    Event::ReplicaDropping { replica, .. } if self.is_lost(node, replica) => {
-                        self.oracles.raft.release(node, replica)
-                    }
-                    Event::Applied { region: RegionId::META, .. } => self.follow_meta(at, event),
-                    _ => {}
-                }
-                self.progress.states.on_event(event, &self.model, &self.meta);
-                self.story.hear(node, event, &|table| self.model.name(table));
+        let Input::Event(node, event) = input else { return };
+        match *event {
+            Event::ReplicaDropping { replica, .. } if self.is_lost(node, replica) => {
+                self.oracles.raft.release(node, replica)
             }
-            Input::Later(node, event) => match *event {
-                LaterEvent::EntriesDoubted { replica, first, .. } => self.oracles.raft.doubt(node, replica, first),
-                LaterEvent::RegionRecovered { region, replica, .. } => self.accept_loss(at, node, region, replica),
-                LaterEvent::ScrubFinished { took_ms, .. } => {
-                    self.progress.scrubs.insert(node, at.saturating_sub(Duration::from_millis(took_ms)));
-                }
-                _ => {}
-            },
+            Event::Applied { region: RegionId::META, .. } => self.follow_meta(at, event),
+            Event::EntriesDoubted { replica, first, .. } => self.oracles.raft.doubt(node, replica, first),
+            Event::RegionRecovered { region, replica } => self.accept_loss(at, node, region, replica),
+            Event::ScrubFinished { took_ms, .. } => {
+                self.progress.scrubs.insert(node, at.saturating_sub(Duration::from_millis(took_ms)));
+            }
             _ => {}
         }
+        self.progress.states.on_event(event, &self.model, &self.meta);
+        self.story.hear(node, event, &|table| self.model.name(table));
     }
 
     /// Counts an event for the claims, the waits and the rules. Returns the rules that it fires.
-    fn count_event(&mut self, node: NodeId, event: &dyn AnyEvent, is_election: bool) -> Vec<Firing> {
+    fn count_event(&mut self, node: NodeId, event: &Event) -> Vec<Firing> {
+        let is_election = matches!(event, Event::BecameLeader { .. });
         let table = |id: u32| self.model.name(id);
         let has_changed = is_election && event.region().is_some_and(|region| self.model.leaders.has_changed(region));
         self.tally.count(node, event, has_changed, &table);

@@ -161,10 +161,9 @@ impl State {
         let mut earlier: Vec<&dyn Oracle> = Vec::with_capacity(oracles.size_hint().1.unwrap_or_default());
         let mut violations = Vec::new();
         for oracle in oracles {
-            let context = Context { at, node: input.node(), model, earlier: &earlier };
+            let context = Context { at, node: input.node(), model, meta, earlier: &earlier };
             match input {
                 Input::Event(_, event) => violations.extend(oracle.on_event(&context, event).err()),
-                Input::Later(_, event) => violations.extend(oracle.observe_later(&context, meta, event).err()),
                 Input::Notice(notice) => violations.extend(oracle.on_notice(&context, notice).err()),
                 Input::Crash { node, power } => oracle.on_crash(node, power),
                 Input::FillPage(..) | Input::Metadata(..) | Input::Halt(_) => {}

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::event::AnyEvent;
+use engine::event::Event;
 use engine::protocol::Subkind;
 use engine::types::{NodeId, RegionId};
 
@@ -76,11 +76,6 @@ impl Rules {
         let held = names.filter(|name| plan.rules.iter().any(|rule| rule.starts(name)));
         let (aim, turns, pending) = (Aim::new(plan), Turns::new(plan), Pendings::new(plan));
         Rules { armed: armed.collect(), waits: waits.collect(), held: held.collect(), aim, turns, pending }
-    }
-
-    /// Whether a step waits for events of this kind.
-    pub(super) fn awaits(&self, event: &dyn AnyEvent) -> bool {
-        self.waits.iter().any(|(condition, _)| condition.event == event.name())
     }
 
     pub(super) fn step(&mut self, model: &Model, node: NodeId, seen: &Seen) -> Vec<Firing> {
@@ -232,7 +227,7 @@ pub(super) fn standing_of(model: &Model, it: It) -> Option<String> {
 }
 
 impl Armed {
-    pub(super) fn hear(&mut self, node: NodeId, event: &dyn AnyEvent, table: TableNames) -> Option<Firing> {
+    pub(super) fn hear(&mut self, node: NodeId, event: &Event, table: TableNames) -> Option<Firing> {
         match &self.rule.on {
             Trigger::Event(condition) if condition.matches_any(node, event, table, None) => {
                 self.count(node, event.region(), table)

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 use engine::meta::{Command, Outcome, ProcedureState};
 use engine::sql::{Recovery, Statement};
 use engine::types::{NodeId, RegionId, ReplicaId, TableId};
@@ -173,10 +173,10 @@ impl State {
                     self.record_erasure(Stored { has_files: true, ..stored });
                 }
             }
-            Input::Later(node, &LaterEvent::ReplicaSetAside { region, replica, .. }) => {
+            Input::Event(node, &Event::ReplicaSetAside { region, replica, .. }) => {
                 self.record_set_aside(node, region, replica)
             }
-            Input::Later(node, LaterEvent::TrashEmptied { replica, .. }) => {
+            Input::Event(node, Event::TrashEmptied { replica, .. }) => {
                 self.record_erasure(self.truth().stored(node, *replica))
             }
             _ => {}

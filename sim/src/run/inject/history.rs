@@ -99,7 +99,6 @@ impl History {
         let mut state = self.state();
         state.pairs.receive(now(), input);
 
-        // The anchors in stored plans count only the events of the frozen type.
         let Input::Event(node, event) = input else { return };
         let name = event.name();
         *state.counts.entry(name).or_default().entry(node).or_default() += 1;

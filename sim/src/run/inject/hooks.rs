@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use engine::command_kind::CommandKind;
-use engine::event::{Event, FillPage, LaterEvent, Listen, Metadata};
+use engine::event::{Event, FillPage, Listen, Metadata};
 use engine::protocol::Subkind;
 use engine::types::{NodeId, RegionId};
 use tokio::sync::mpsc;
@@ -103,7 +103,7 @@ impl Listener {
                 injector.cluster.cpus().receive(input);
                 injector.after_event(node, event);
             }
-            _ => injector.cluster.cpus().receive(input),
+            _ => {}
         }
     }
 }
@@ -111,10 +111,6 @@ impl Listener {
 impl Listen for Listener {
     fn on_event(&self, node: NodeId, event: &Event) {
         self.receive(Input::Event(node, event));
-    }
-
-    fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
-        self.receive(Input::Later(node, event));
     }
 
     fn on_fill_page(&self, node: NodeId, page: &FillPage<'_>) {

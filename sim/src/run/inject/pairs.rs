@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use engine::event::{Event, LaterEvent};
+use engine::event::Event;
 
 use crate::facts::Input;
 use crate::scenario::fault::Fault;
@@ -44,16 +44,14 @@ impl Pairs {
     }
 
     pub(super) fn receive(&mut self, at: Duration, input: Input<'_>) {
-        let (operation, since) = match input {
-            Input::Event(_, event) => match event {
-                Event::BatchSent { .. } | Event::IndexBackfilled { .. } => (Operation::Fill, at),
-                Event::ProcedureStep { kind, .. } if kind == "move_replica" => (Operation::Rebuild, at),
-                Event::FileDamaged { .. } | Event::ReplicaMended { .. } => (Operation::Repair, at),
-                Event::SnapshotSending { .. } | Event::SnapshotInstalled { .. } => (Operation::CatchUp, at),
-                _ => return,
-            },
-            Input::Later(_, LaterEvent::SinkSending { .. } | LaterEvent::SinkRetried { .. }) => (Operation::Ship, at),
-            Input::Later(_, LaterEvent::ScrubFinished { took_ms, .. }) => {
+        let Input::Event(_, event) = input else { return };
+        let (operation, since) = match event {
+            Event::BatchSent { .. } | Event::IndexBackfilled { .. } => (Operation::Fill, at),
+            Event::ProcedureStep { kind, .. } if kind == "move_replica" => (Operation::Rebuild, at),
+            Event::FileDamaged { .. } | Event::ReplicaMended { .. } => (Operation::Repair, at),
+            Event::SnapshotSending { .. } | Event::SnapshotInstalled { .. } => (Operation::CatchUp, at),
+            Event::SinkSending { .. } | Event::SinkRetried { .. } => (Operation::Ship, at),
+            Event::ScrubFinished { took_ms, .. } => {
                 (Operation::Scrub, at.saturating_sub(Duration::from_millis(*took_ms)))
             }
             _ => return,

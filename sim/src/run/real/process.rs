@@ -94,7 +94,7 @@ impl Link {
     /// Checks that the server has our events, and returns its port.
     pub(super) async fn greet(&mut self) -> io::Result<SocketAddr> {
         self.readable().await?;
-        if self.read().ok() != postcard::to_allocvec(Event::SCHEMA).ok() {
+        if self.read().ok() != postcard::to_allocvec(engine::event::SCHEMA).ok() {
             let said = end_of(&self.log);
             return Err(io::Error::other(format!(
                 "expected the real build of `seedbed`, of this simulator's release\n{said}"
@@ -114,12 +114,10 @@ impl Link {
 
     /// Blocks until the server's task has yielded. The server waits at each event until it was passed on.
     pub(super) fn read_events(&mut self, events: &Events) -> io::Result<()> {
-        const SAME: &str = "the server has the same schema";
         loop {
-            match postcard::take_from_bytes(&self.read()?).expect(SAME) {
-                (Some(event), _) => events.emit(|| event),
-                (None, []) => return self.answer(),
-                (None, later) => events.emit_later(postcard::from_bytes(later).expect(SAME)),
+            match postcard::from_bytes::<Option<Event>>(&self.read()?).expect("the server has the same schema") {
+                Some(event) => events.emit(|| event),
+                None => return self.answer(),
             }
             self.answer()?;
         }

@@ -1,6 +1,6 @@
 //! The values that the fields of events can have, so that a filter which matches nothing is refused. Pure.
 
-use engine::event::AnyEvent;
+use engine::event::Event;
 
 use super::{Comparison, Condition, Test};
 use crate::scenario::position::among;
@@ -70,7 +70,7 @@ impl TableRole {
 }
 
 /// Panics if the engine has a value that [`WORDS`] lacks. No scenario could name it.
-pub(crate) fn assert_listed(event: &dyn AnyEvent) {
+pub(crate) fn assert_listed(event: &Event) {
     let name = event.name();
     for (_, field, words) in WORDS.iter().filter(|(kind, ..)| *kind == name) {
         let value = event.field(field).unwrap_or_default();

@@ -1,6 +1,5 @@
 use engine::event::SCHEMA;
 use engine::meta::MetaState;
-use serde::de::DeserializeOwned;
 
 use super::*;
 use crate::oracle::checks::Checks;
@@ -21,18 +20,13 @@ impl Oracle for Witness {
         Ok(())
     }
 
-    fn observe_later(&mut self, _: &Context<'_>, _: &MetaState, event: &LaterEvent) -> Result<(), Violation> {
-        self.0.push(event.name());
-        Ok(())
-    }
-
     fn checks(&self, _: &MetaState, _: &Model) -> Checks {
         Checks::default()
     }
 }
 
 /// The variant with this number. All its fields are zero or empty.
-fn blank<T: DeserializeOwned>(variant: usize) -> T {
+fn blank(variant: usize) -> Event {
     let mut bytes = postcard::to_allocvec(&variant).unwrap();
     bytes.resize(64, 0);
     postcard::from_bytes(&bytes).unwrap()
@@ -43,10 +37,7 @@ fn every_event_reaches_the_oracles_the_logbook_and_the_history() {
     for (number, (name, _)) in SCHEMA.iter().enumerate() {
         let hub = hub("");
         hub.keep_history();
-        match number.checked_sub(Event::SCHEMA.len()) {
-            None => hub.absorb(Input::Event(NodeId(1), &blank(number))),
-            Some(later) => hub.absorb(Input::Later(NodeId(1), &blank(later))),
-        };
+        hub.absorb(Input::Event(NodeId(1), &blank(number)));
 
         let stored = serde_json::to_string(&hub.take_history()).unwrap();
         let history: Vec<(Duration, Heard)> = serde_json::from_str(&stored).unwrap();
