@@ -1,5 +1,5 @@
 //! Every scenario at its pinned seeds: one test each, so a new TOML file is a new test. It runs in a process of its own and
-//! must pass, and its snapshots must equal the reviewed files. `sim::report::snapshot` lists the kinds and their files.
+//! must pass, and its snapshots must equal the reviewed files. `sim/src/report/snapshot.rs` lists the kinds and their files.
 //!
 //! `cargo sim review` or `cargo insta review` shows what changed.
 //!
@@ -16,20 +16,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use libtest_mimic::{Arguments, Failed, Trial};
-use sim::outcome::Outcome;
-use sim::outcome::report::Report;
-use sim::report::directory::read_repro;
-use sim::report::snapshot::{self, Kind, Snapshot};
-use sim::scenario::Scenario;
-use sim::sweep::judge::judge_alone;
-use sim::sweep::process::Workers;
-use sim::sweep::project::Project;
-use sim::sweep::seeds::Shard;
-use sim::sweep::written::Written;
+use sim::internal::{
+    Cells, Check, Job, Keep, Kind, Outcome, Plan, Project, Report, Requests, Scenario, Setup, Shard, Snapshot, Work,
+    Workers, judge_alone, read_repro, to_compare,
+};
 use tempfile::TempDir;
 
 fn main() {
@@ -111,17 +106,22 @@ const REPEATS: &[&str] = &[
     "standard_fill_resumes_within_a_round",
 ];
 
+/// Of a matrix, this decodes the first cell and those of `seeds`. A run finds the mistakes in the SQL of its own cell.
+fn read(project: &Project, file: &Path, seeds: &[u64]) -> Result<Scenario, String> {
+    Scenario::read_cells(file, &project.shown(file), Check::Syntax, Cells::OfSeeds(seeds))
+        .map_err(|problems| problems.to_string())
+}
+
 fn tests_of_file(project: &Project, file: &Path) -> Result<Vec<Trial>, String> {
-    let written = Written::parse(project, file, &[])?;
-    let scenario = &written.outline;
-    let seeds = seeds(project, &written);
+    let scenario = &read(project, file, &[])?;
+    let seeds = seeds(project, scenario);
     let has_fill = seeds.iter().any(|(_, has_fill)| *has_fill);
     let is_left_out = std::env::var_os("ONLY_FILLS").is_some() && !is_quick(&scenario.name, has_fill);
 
     let mut tests = Vec::new();
     for (seed, has_fill) in seeds {
         let name = format!("{}@seed-{seed}", scenario.name);
-        if has_fill || Kind::Story.file(&project.snapshots(), scenario, seed).is_some() {
+        if has_fill || Kind::Story.path(&project.snapshots(), scenario, seed).is_some() {
             let (project, scenario) = (project.clone(), scenario.name.clone());
             let repeat = Trial::test(format!("{name}{STIRRED}"), move || stirred(&project, &scenario, seed));
             tests.push(repeat.with_ignored_flag(true));
@@ -168,13 +168,13 @@ fn generated(project: &Project, seed: u64) -> Trial {
 
 /// The pinned seeds, or seed 1; and a seed for each other cell of a matrix that has a fill snapshot. Each comes with
 /// whether it has one.
-fn seeds(project: &Project, written: &Written) -> Vec<(u64, bool)> {
-    let scenario = &written.outline;
+fn seeds(project: &Project, scenario: &Scenario) -> Vec<(u64, bool)> {
+    let has_fill = |seed| Kind::Fill.path(&project.snapshots(), scenario, seed).is_some_and(|file| file.is_file());
     let pinned = if scenario.seeds.is_empty() { &[1] } else { scenario.seeds.as_slice() };
-    let mut seeds = Vec::from_iter(pinned.iter().map(|seed| (*seed, written.has_fill(project, *seed))));
+    let mut seeds = Vec::from_iter(pinned.iter().map(|seed| (*seed, has_fill(*seed))));
     let mut covered = BTreeSet::from_iter(pinned.iter().map(|seed| scenario.of_seed(*seed).1));
     for seed in 1..=scenario.cells.len() as u64 {
-        if covered.insert(scenario.of_seed(seed).1) && written.has_fill(project, seed) {
+        if covered.insert(scenario.of_seed(seed).1) && has_fill(seed) {
             seeds.push((seed, true));
         }
     }
@@ -266,8 +266,8 @@ fn copy(project: &Project, name: &str, stated: Stated) -> Result<TempDir, Failed
     std::fs::create_dir(at("snapshots"))?;
     std::os::unix::fs::symlink(project.root.join("scenarios/data"), at("scenarios/data"))?;
     std::fs::write(at(&format!("scenarios/{name}.toml")), format!("# As the original.\n{scenario}"))?;
-    let original = project.read(&file)?;
-    let files = [Kind::Result, Kind::Fill].map(|kind| kind.file(&project.snapshots(), &original[0], 1));
+    let original = read(project, &file[0], &[1])?;
+    let files = [Kind::Result, Kind::Fill].map(|kind| kind.path(&project.snapshots(), &original, 1));
     for reviewed in files.into_iter().flatten().filter(|file| file.is_file()) {
         std::fs::copy(&reviewed, at("snapshots").join(reviewed.file_name().unwrap_or_default()))?;
     }
@@ -326,10 +326,13 @@ fn first_difference(one: &History, other: &History) -> Option<String> {
 }
 
 fn test(project: &Project, file: &Path, seed: u64) -> Result<(), Failed> {
-    let written = Written::parse(project, file, &[seed])?;
-    let scenario = &written.outline;
+    let scenario = &read(project, file, &[seed])?;
     let workers = Workers::new(env!("CARGO_BIN_EXE_sim").into(), Duration::from_secs(300));
-    let report = judge_alone(written.run(seed, &workers, 4_096), scenario.expect.outcome);
+    let setup =
+        Setup { plan: Plan::resolve(scenario, seed), directory: scenario.directory.clone(), until: None, disks: None };
+    let job = Job { work: Work::Run(Box::new(setup)), memory_mb: 4_096, wall_ms: 300_000, record: false, trace: None };
+    let report = workers.run(&job, &Requests::default(), &Keep::default(), &AtomicBool::new(false));
+    let report = judge_alone(report, scenario.expect.outcome);
     if report.outcome != Outcome::Pass {
         // Only a failure is worth the recording of its events.
         let mut replay = Command::new(env!("CARGO_BIN_EXE_sim"));
@@ -337,7 +340,7 @@ fn test(project: &Project, file: &Path, seed: u64) -> Result<(), Failed> {
         return Err(format!("{}\n{}", report.signature, String::from_utf8_lossy(&replay.output()?.stdout)).into());
     }
     // Each one is asserted, so that one review shows all that changed.
-    let asserted: Vec<_> = snapshot::of_run(&project.snapshots(), scenario, seed, &report)
+    let asserted: Vec<_> = to_compare(&project.snapshots(), scenario, seed, &report)
         .iter()
         .map(|one| assert_snapshot(one, &report))
         .collect();

@@ -24,9 +24,6 @@
 //! `sim help rust` prints the page on such tests, with the manifest that another workspace needs. To test a store or a
 //! service of your own, use the crate `seedbed_world`.
 //!
-//! The other modules are the internals of the program `sim`, and are hidden from this documentation. Programs that use
-//! them keep compiling.
-//!
 //! # The path of one seed
 //!
 //! 1. `Scenario::of_file` in `scenario/file.rs` decodes the TOML file, or reports the line and column of each mistake.
@@ -38,50 +35,34 @@
 //! 5. The worker returns a `Report` (`outcome/report.rs`). `sweep::judge` compares it with the reviewed snapshots.
 //! 6. A failing seed runs again with all events recorded, and is kept in a run directory (`report::directory`).
 //! 7. `report` writes the failure screen, the timeline, JSON, JUnit and GitHub's annotations.
-#![warn(missing_docs)]
+#![warn(missing_docs, unreachable_pub)]
 
 /// For the harness and its tests. A tenth of a simulation's time went into the system's allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-// A plain `doc(hidden)` would also turn `missing_docs` off.
-#[cfg_attr(doc, doc(hidden))]
-pub mod archive;
+mod archive;
 mod bits;
-#[cfg_attr(doc, doc(hidden))]
-pub mod cli;
-#[cfg_attr(doc, doc(hidden))]
-pub mod disk;
-#[cfg_attr(doc, doc(hidden))]
-pub mod explore;
+mod cli;
+mod disk;
+mod explore;
 mod facts;
-#[cfg_attr(doc, doc(hidden))]
-pub mod fuzz;
-#[cfg_attr(doc, doc(hidden))]
-pub mod hunt;
-#[cfg_attr(doc, doc(hidden))]
-pub mod net;
-#[cfg_attr(doc, doc(hidden))]
-pub mod oracle;
-#[cfg_attr(doc, doc(hidden))]
-pub mod outcome;
-#[cfg_attr(doc, doc(hidden))]
-pub mod plan;
-mod record;
-#[cfg_attr(doc, doc(hidden))]
-pub mod reduce;
-#[cfg_attr(doc, doc(hidden))]
-pub mod report;
-#[cfg_attr(doc, doc(hidden))]
-pub mod run;
-#[cfg_attr(doc, doc(hidden))]
-pub mod scenario;
-mod statement;
-#[cfg_attr(doc, doc(hidden))]
-pub mod sweep;
-pub mod test;
-#[cfg_attr(doc, doc(hidden))]
-pub mod text;
-
+mod fuzz;
+mod hunt;
 #[doc(hidden)]
-pub use seedbed_world::{clock, determinism, draw, hash, trace};
+pub mod internal;
+mod net;
+mod oracle;
+mod outcome;
+mod plan;
+mod record;
+mod reduce;
+mod report;
+mod run;
+mod scenario;
+mod statement;
+mod sweep;
+pub mod test;
+mod text;
+
+use seedbed_world::{clock, determinism, draw, hash, trace};

@@ -25,9 +25,9 @@ const MANUAL: &[(&str, &str)] = pages! {
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
-    if arguments.next().is_some_and(|first| first == sim::sweep::worker::ARGUMENT) && arguments.next().is_none() {
-        return sim::sweep::worker::main();
+    if arguments.next().is_some_and(|first| first == sim::internal::WORKER_ARGUMENT) && arguments.next().is_none() {
+        return sim::internal::worker_main();
     }
-    sim::report::program::identify(seedbed_stamp::stamp!());
-    sim::cli::main_with_manual(MANUAL)
+    sim::internal::identify(seedbed_stamp::stamp!());
+    sim::internal::main(MANUAL)
 }

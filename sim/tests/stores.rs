@@ -19,12 +19,7 @@ use engine::server::{Node, NodeConfig, Seams, print_rows};
 use engine::storage::manifest::Manifest;
 use engine::types::NodeId;
 use madsim::time::sleep;
-use sim::archive::Archive;
-use sim::disk::SimDisk;
-use sim::plan::Plan;
-use sim::run::cluster::Cluster;
-use sim::run::hub::Hub;
-use sim::trace::Trace;
+use sim::internal::{Archive, Cluster, Plan, SimDisk};
 
 const N1: NodeId = NodeId(1);
 
@@ -33,16 +28,16 @@ fn data() -> PathBuf {
 }
 
 /// A cluster on a golden store. Its nodes run from the caller's next `await` on.
-async fn start(format: u32, nodes: u32) -> (Cluster, Hub) {
+async fn start(format: u32, nodes: u32) -> Cluster {
     let folder = if nodes == 1 { "one" } else { "three" };
     let text = format!(
         "# A golden store.\ntitle = \"it opens\"\n[cluster]\nnodes = {nodes}\noptions = {{ fill_stale_ms = 0 }}\n\
          store = {{ file = \"store-v{format}.tar.gz\", folder = \"store-v{format}/{folder}\" }}\n[expect]\nholds = [\"SELECT 1\"]"
     );
-    let scenario = sim::scenario::parse(&text, "store.toml", "store", &data()).unwrap_or_else(|err| panic!("{err}"));
+    let scenario =
+        sim::internal::Scenario::parse(&text, "store.toml", "store", &data()).unwrap_or_else(|err| panic!("{err}"));
     let plan = Plan::resolve(&scenario, 1);
-    let (hub, ..) = Hub::new(&plan, Trace::new());
-    (Cluster::start_in(&data(), &plan.cluster, hub.draws(), hub.trace(), &hub).await.unwrap(), hub)
+    Cluster::start_alone(&plan, &data()).await.unwrap()
 }
 
 /// The answer as `seedbed sql` prints it.
@@ -87,7 +82,7 @@ async fn settle(cluster: &Cluster) {
 async fn gives_its_answers(format: u32, nodes: u32) {
     let archive = Archive::read(&data().join(format!("store-v{format}.tar.gz"))).unwrap();
     let text = |name| String::from_utf8(archive.file(&format!("store-v{format}/{name}")).unwrap().to_vec()).unwrap();
-    let (cluster, hub) = start(format, nodes).await;
+    let cluster = start(format, nodes).await;
     // Every region elects a leader.
     sleep(Duration::from_secs(15)).await;
     let mut found = Vec::new();
@@ -105,8 +100,7 @@ async fn gives_its_answers(format: u32, nodes: u32) {
         assert!(found == expected, "format {format}, {nodes} nodes: found\n{found}\nexpected\n{expected}");
     }
     assert_eq!(found.len(), expected.len());
-    assert_eq!(hub.state().failure(), None);
-    assert_eq!(hub.state().oracles.images.judge_given_up(|_| false), Ok(()));
+    cluster.assert_no_violation();
     for node in cluster.ids() {
         assert_eq!(files(cluster.disk(node)).await["format"], format!("{STORE_FORMAT}\n"));
     }
@@ -136,7 +130,7 @@ fn each_view_of_the_golden_stores_encodes_to_its_old_bytes() {
 
 /// The definitions of views in the manifests of a golden store, each with its bytes.
 async fn stored_views(format: u32) -> Vec<(TableDef, Bytes)> {
-    let (cluster, _hub) = start(format, 1).await;
+    let cluster = start(format, 1).await;
     let (files, disk) = (cluster.disk(N1).files(), cluster.disk(N1).copy().mount());
     let mut views = Vec::new();
     for folder in files.iter().filter_map(|file| file.path.strip_suffix("/manifest/CURRENT")) {
@@ -159,8 +153,8 @@ async fn files(disk: &SimDisk) -> BTreeMap<String, Bytes> {
 }
 
 /// The three nodes of format 1, after `change` gave a file of n1 other content and n1 was started on it.
-async fn start_changed(path: &str, change: impl FnOnce(&mut Vec<u8>)) -> (Cluster, Hub, BTreeMap<String, Bytes>) {
-    let (cluster, hub) = start(1, 3).await;
+async fn start_changed(path: &str, change: impl FnOnce(&mut Vec<u8>)) -> (Cluster, BTreeMap<String, Bytes>) {
+    let cluster = start(1, 3).await;
     cluster.kill(N1, false);
     let mut bytes = files(cluster.disk(N1)).await.remove(path).unwrap_or_default().to_vec();
     change(&mut bytes);
@@ -168,13 +162,13 @@ async fn start_changed(path: &str, change: impl FnOnce(&mut Vec<u8>)) -> (Cluste
     let before = files(cluster.disk(N1)).await;
     cluster.boot(N1);
     sleep(Duration::from_secs(20)).await;
-    (cluster, hub, before)
+    (cluster, before)
 }
 
 #[tokio::test]
 async fn a_store_of_a_newer_format_is_refused_and_no_byte_of_it_changes() {
     let newer = STORE_FORMAT + 1;
-    let (cluster, _, before) = start_changed("format", |bytes| *bytes = format!("{newer}\n").into()).await;
+    let (cluster, before) = start_changed("format", |bytes| *bytes = format!("{newer}\n").into()).await;
     let [(N1, stop)] = &cluster.stopped()[..] else { panic!("n1 runs") };
     let told = format!("[mismatch] the store has format {newer}, and this program reads formats up to {STORE_FORMAT}");
     assert!(stop.0.to_string().starts_with(&told), "{stop}");
@@ -207,10 +201,10 @@ fn a_file_of_a_later_version_stops_the_node_and_costs_no_replica() {
         ("replicas/1/catalog", next_catalog as fn(&mut Vec<u8>)),
     ] {
         madsim::runtime::Runtime::new().block_on(async {
-            let (cluster, hub, before) = start_changed(path, change).await;
+            let (cluster, before) = start_changed(path, change).await;
             let [(N1, stop)] = &cluster.stopped()[..] else { panic!("n1 runs with another version of {path}") };
             assert!(stop.0.code() == "mismatch" && stop.0.to_string().contains("is of another format"), "{stop}");
-            assert_eq!(hub.state().oracles.images.judge_given_up(|_| false), Ok(()));
+            cluster.assert_no_violation();
             assert_eq!(files(cluster.disk(N1)).await[path], before[path]);
         });
     }

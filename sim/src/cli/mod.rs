@@ -255,13 +255,8 @@ enum Failure {
 
 type Ended = Result<Outcome, Failure>;
 
-/// The command line of `sim`, without the manual.
-pub fn main() -> ExitCode {
-    main_with_manual(&[])
-}
-
 /// The command line of `sim`. `pages` has the path and the text of each page that `sim help` prints.
-pub fn main_with_manual(pages: &[(&str, &str)]) -> ExitCode {
+pub fn main(pages: &[(&str, &str)]) -> ExitCode {
     let cli = match grammar().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         // clap repeats the argument that it refuses, and a shell may have taken that from a file's name.

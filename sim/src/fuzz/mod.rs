@@ -59,7 +59,7 @@ impl Generator {
     }
 
     /// The scenario of `seed` as a file that runs by itself.
-    pub(crate) fn file_text(self, seed: u64) -> String {
+    pub fn file_text(self, seed: u64) -> String {
         self.print(self.draw(seed), seed)
     }
 

@@ -77,7 +77,7 @@ impl Kind {
     pub const ALL: [Kind; 3] = [Kind::Fill, Kind::Result, Kind::Story];
 
     /// A run's text of this kind.
-    pub(crate) fn text(self, report: &Report) -> String {
+    pub fn text(self, report: &Report) -> String {
         match self {
             Kind::Fill => story_text(&report.fills),
             Kind::Result => tables(report.quoted_result.as_ref().unwrap_or(&report.result), RESULT_ROWS),
@@ -138,7 +138,7 @@ impl Kind {
     /// The reviewed file in or below `snapshots`. None if the seed cannot have a snapshot of this kind.
     ///
     /// Only a run shows whether it has a fill snapshot: see [`to_compare`].
-    pub(crate) fn path(self, snapshots: &Path, scenario: &Scenario, seed: u64) -> Option<PathBuf> {
+    pub fn path(self, snapshots: &Path, scenario: &Scenario, seed: u64) -> Option<PathBuf> {
         let must_pass = scenario.expect.outcome == Outcome::Pass;
         let suffix = match self {
             Kind::Fill => must_pass.then(|| format!("{}.fill", cell_suffix(scenario, seed))),
@@ -199,7 +199,7 @@ impl fmt::Display for Kind {
 ///
 /// If a fill snapshot was reviewed and the run has none, it is here with an empty text, so that it differs. A snapshot
 /// that agrees with a file of an earlier release has that file's text.
-pub(crate) fn to_compare(snapshots: &Path, scenario: &Scenario, seed: u64, report: &Report) -> Vec<Snapshot> {
+pub fn to_compare(snapshots: &Path, scenario: &Scenario, seed: u64, report: &Report) -> Vec<Snapshot> {
     let mut all = to_record(snapshots, scenario, seed, report);
     for snapshot in &mut all {
         if let Ok(Some(reviewed)) = Stored::read(&snapshot.file)

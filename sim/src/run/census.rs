@@ -144,8 +144,7 @@ async fn count(plan: Plan, directory: &Path) -> Option<Vec<Source>> {
     // The machines need a hub. It hears no event, and its verdict is not read.
     let plan = &counter.plan;
     let (hub, ..) = Hub::of(plan, Trace::new());
-    let started =
-        Cluster::start_heard_by(counter.clone(), None, directory, &plan.cluster, hub.draws(), hub.trace(), &hub);
+    let started = Cluster::start(counter.clone(), None, directory, &plan.cluster, hub.draws(), hub.trace(), &hub);
     let cluster = started.await.ok()?;
     cluster.bootstrap().await.ok()?;
 

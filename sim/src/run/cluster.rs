@@ -148,8 +148,21 @@ struct State {
 }
 
 impl Cluster {
+    /// Panics if an oracle has failed, or if a node has given up files that were intact.
+    pub fn assert_no_violation(&self) {
+        let mut state = self.0.hub.state();
+        assert_eq!(state.failure(), None);
+        assert_eq!(state.oracles.images.judge_given_up(|_| false), Ok(()));
+    }
+
+    /// The plan's cluster without its clients and faults. Its data files are in `directory`.
+    pub async fn start_alone(plan: &crate::plan::Plan, directory: &Path) -> Result<Cluster> {
+        let (hub, ..) = Hub::of(plan, Trace::new());
+        Cluster::start(Arc::new(hub.clone()), None, directory, &plan.cluster, hub.draws(), hub.trace(), &hub).await
+    }
+
     /// Makes the machines and starts them. The engine's events go to `listener`, which must pass them on to the hub.
-    pub(crate) async fn start_heard_by(
+    pub(crate) async fn start(
         listener: Arc<dyn Listen>,
         real: Option<Arc<Real>>,
         directory: &Path,

@@ -83,7 +83,7 @@ pub struct Setup {
 /// What a run or a self-test does in addition to its setup.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Requests {
+pub struct Requests {
     /// Report the blocks that the run reaches, and list the points that follow these blocks.
     pub blocks: Option<Bits>,
     pub breakpoint: Option<breakpoint::Breakpoint>,

@@ -453,8 +453,7 @@ impl Run {
         let real = self.real.clone();
         hub.state().has_wrong_clock = real.is_some();
         hub.state().oracles.stalls.disabled = real.is_some().then_some(Skip::OtherMode);
-        let cluster =
-            Cluster::start_heard_by(listener.clone(), real, directory, &plan.cluster, hub.draws(), hub.trace(), hub);
+        let cluster = Cluster::start(listener.clone(), real, directory, &plan.cluster, hub.draws(), hub.trace(), hub);
         let cluster = cluster.await.map_err(broken)?;
         self.breakpoint.watch(&cluster);
 

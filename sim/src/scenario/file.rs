@@ -21,7 +21,7 @@ const BRACES_AND_DOTS_MAX: usize = 500_000;
 
 /// How far the SQL of a file is checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Check {
+pub enum Check {
     Syntax,
     /// As in [`Scenario::dry_run`].
     DryRun,
@@ -29,7 +29,7 @@ pub(crate) enum Check {
 
 /// Which cells of a matrix are decoded. A large matrix takes longer to decode than a seed takes to run.
 #[derive(Clone, Copy)]
-pub(crate) enum Cells<'a> {
+pub enum Cells<'a> {
     All,
     /// Those that these seeds run, and the first, which gives the scenario its own keys. The others have only names.
     OfSeeds(&'a [u64]),

@@ -95,7 +95,7 @@ impl Workers {
         Workers { program, wall, aslr: false, environment: Vec::new(), directory: PathBuf::from("/") }
     }
 
-    pub(crate) fn run(&self, job: &Job, requests: &Requests, keep: &Keep<'_>, stop: &AtomicBool) -> Report {
+    pub fn run(&self, job: &Job, requests: &Requests, keep: &Keep<'_>, stop: &AtomicBool) -> Report {
         self.run_hosted(None, job, requests, keep, stop)
     }
 

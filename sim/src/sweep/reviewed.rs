@@ -27,7 +27,7 @@ impl Scenario {
     }
 
     /// Reads these cells of the scenario at `path`. A mistake in another cell is not noticed.
-    pub(crate) fn read_cells(path: &Path, shown: &str, check: Check, cells: Cells<'_>) -> Result<Scenario, Problems> {
+    pub fn read_cells(path: &Path, shown: &str, check: Check, cells: Cells<'_>) -> Result<Scenario, Problems> {
         Ok(Scenario::of_file(path, shown, check, cells)?.with_batches().with_reviewed_batches())
     }
 

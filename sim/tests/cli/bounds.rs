@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::Value;
-use sim::scenario::happened::Happened;
+use sim::internal::Happened;
 
 use crate::command::{Project, all};
 

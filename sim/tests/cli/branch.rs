@@ -1,8 +1,6 @@
 //! Mutes, branches and `--until`: each keeps the run before it exactly as it was.
 
-use sim::outcome::injected::{InjectedFault, Source};
-use sim::outcome::report::Report;
-use sim::report::directory::{only_seed, read_repro};
+use sim::internal::{InjectedFault, Report, Source, only_seed, read_repro};
 
 use super::command::{Project, all};
 

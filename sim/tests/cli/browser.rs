@@ -12,8 +12,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use sim::report::{directory, timeline};
-use sim::sweep::process::run_within;
+use sim::internal::{draw_timeline, read_repro, run_within};
 
 use super::command::Project;
 use super::screen::{INDEX_FILL, STALLED_FILL, VIEW_FILL};
@@ -213,7 +212,7 @@ fn a_fill_is_a_curve_with_its_interruption_and_its_resume_point() {
 fn a_stall_opens_at_its_last_progress_and_shows_the_result_of_why_as_text() {
     let markup = "</script><img src=x onerror=alert(1)>{{run}}";
     let (_project, run) = replayed(&STALLED_FILL.replace("\"lights out\"", &format!("{markup:?}")), 11);
-    let repro = directory::read_repro(&run).unwrap();
+    let repro = read_repro(&run).unwrap();
     let stalled = repro.report.failure.as_ref().and_then(|failure| failure.stall.as_ref()).unwrap().since_ms * 1000;
     let point =
         |at_us: u64, failed: u64| json!({ "at_us": at_us, "failed": failed, "runs": 8, "low": 0.0, "high": 1.0 });
@@ -222,7 +221,7 @@ fn a_stall_opens_at_its_last_progress_and_shows_the_result_of_why_as_text() {
             ([point(stalled - 500, 0), point(stalled, 8)], json!({ "from_us": stalled, "to_us": stalled }));
         let why = json!({ "v": 1, "fingerprint": fingerprint, "points": points, "window": window, "verdict": markup });
         std::fs::write(run.join("why.json"), why.to_string()).unwrap();
-        timeline::draw(&run, &repro).unwrap();
+        draw_timeline(&run, &repro).unwrap();
     };
     why(&repro.report.fingerprint);
     let seen = format!(

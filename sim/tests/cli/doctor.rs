@@ -1,6 +1,6 @@
 //! The doctor is shown each way in which something gets into a run that no seed decides, and must find it.
 
-use sim::run::leak::Leak;
+use sim::internal::Leak;
 
 use super::command::Project;
 

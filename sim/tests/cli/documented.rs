@@ -111,14 +111,14 @@ fn refusal(written: &Written, scenarios: &Path) -> Option<String> {
         return None;
     }
     let is_sim = written.words[0] == "sim";
-    let grammar = if is_sim { sim::cli::grammar() } else { seedbed::Args::command().version("any") };
+    let grammar = if is_sim { sim::internal::grammar() } else { seedbed::Args::command().version("any") };
     let is_placeholder = |word: &str| word.starts_with(char::is_uppercase) && !word.contains(char::is_lowercase);
     let words = written.words.iter().map(|word| if is_placeholder(word) { "1" } else { word });
     match grammar.try_get_matches_from(words) {
         Ok(matches) => {
             let (_, arguments) = matches.subcommand()?;
             let mut names = arguments.try_get_many::<String>("scenarios").ok()??;
-            let project = sim::sweep::project::Project { root: scenarios.parent()?.to_path_buf() };
+            let project = sim::internal::Project { root: scenarios.parent()?.to_path_buf() };
             let is_missing = |name: &&String| {
                 *name != "1" && !name.contains(['/', '.']) && project.select(std::slice::from_ref(*name)).is_err()
             };

@@ -153,7 +153,7 @@ fn a_file_may_rely_on_the_oracles_if_they_check_something() {
     project(&["CREATE TABLE t (k INT PRIMARY KEY)"], &[ALONE]).sim(RUN, 14);
 
     let exempt =
-        Vec::from_iter(sim::oracle::NAMES.iter().map(|name| format!("{{ oracle = '{name}', reason = 'a test' }}")));
+        Vec::from_iter(sim::internal::ORACLES.iter().map(|name| format!("{{ oracle = '{name}', reason = 'a test' }}")));
     let output = project(&[TABLE], &[ALONE, &format!("expect.exempt = [{}]", exempt.join(", "))]).sim(RUN, 14);
     assert_lines(&output, "no oracle checked anything", 1);
 }

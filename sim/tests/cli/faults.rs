@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sim::explore::trial::TrialFault;
-use sim::outcome::injected::{InjectedFault, Source};
-use sim::report::directory::{only_seed, read_repro};
+use sim::internal::{InjectedFault, Source, TrialFault, only_seed, read_repro};
 
 use super::command::{Project, all};
 
@@ -116,7 +114,7 @@ impl Case {
 }
 
 fn fault_verbs() -> BTreeSet<String> {
-    let schema = sim::scenario::schema::schema();
+    let schema = sim::internal::schema();
     let verbs =
         schema["$defs"]["step"]["oneOf"].as_array().unwrap().iter().map(|one| one["required"][0].as_str().unwrap());
     verbs.filter(|verb| !OTHER_VERBS.contains(verb)).map(String::from).collect()
@@ -161,7 +159,7 @@ fn check(case: &Case) {
         let is_drawn = |fault: &TrialFault| matches!(fault, TrialFault::Drawn(kind) if kind.sample().verb() == verb);
         let fault =
             TrialFault::all().iter().find(|fault| fault.verb() == verb || is_drawn(fault)).expect("no trial has it");
-        sim::cli::grammar().try_get_matches_from(["sim", "explore", "x", "--faults", fault.verb()]).unwrap();
+        sim::internal::grammar().try_get_matches_from(["sim", "explore", "x", "--faults", fault.verb()]).unwrap();
     }
 
     let idle = match case.idle {

@@ -95,10 +95,10 @@ fn a_scenario_is_read_however_it_was_saved() {
     let text = std::fs::read_to_string(&path).unwrap();
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let clean = sim::scenario::read(&path, "shop").unwrap();
+    let clean = sim::internal::Scenario::read(&path, "shop").unwrap();
     for bytes in [windows.into_bytes(), utf16, format!("#:schema ../schema.json\n{text}").into_bytes()] {
         std::fs::write(&path, bytes).unwrap();
-        let read = sim::scenario::read(&path, "shop").unwrap();
+        let read = sim::internal::Scenario::read(&path, "shop").unwrap();
         assert_eq!((&read.goal, &read.steps[0].action), (&clean.goal, &clean.steps[0].action));
     }
 }
@@ -120,7 +120,12 @@ fn a_file_past_its_limit_is_refused() {
 #[test]
 fn generated_scenarios_pass_the_dry_run() {
     for seed in 1..=10 {
-        let checked = sim::scenario::dry_run(&sim::fuzz::text(seed), "fuzz.toml", "fuzz", std::path::Path::new("."));
+        let checked = sim::internal::Scenario::dry_run(
+            &sim::internal::Generator::Long.file_text(seed),
+            "fuzz.toml",
+            "fuzz",
+            std::path::Path::new("."),
+        );
         checked.unwrap_or_else(|problems| panic!("seed {seed}: {problems}"));
     }
 }

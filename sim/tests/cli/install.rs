@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::process::Command;
 
-use sim::report::directory::TARGET;
+use sim::internal::TARGET;
 use tempfile::TempDir;
 
 use super::command::all;

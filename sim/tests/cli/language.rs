@@ -2,8 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use sim::plan::Plan;
-use sim::scenario::parse;
+use sim::internal::{Plan, Scenario};
 
 fn here() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cli")
@@ -35,7 +34,7 @@ fn every_wrong_scenario_is_told_where_and_why() {
         let text = std::fs::read_to_string(&file).unwrap();
         let (body, expected): (Vec<&str>, Vec<&str>) = text.lines().partition(|line| !line.starts_with("#= "));
         let body = body.iter().map(|line| format!("{line}\n")).collect::<String>();
-        let found: Vec<String> = match parse(&body, "f", "f", &here()) {
+        let found: Vec<String> = match Scenario::parse(&body, "f", "f", &here()) {
             Ok(_) => vec!["#= it is taken".to_string()],
             Err(problems) => problems
                 .0
@@ -59,7 +58,8 @@ fn the_whole_language_is_taken_and_survives_the_plan() {
     // Where the data is.
     let scenarios = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let text = std::fs::read_to_string(here().join("examples.toml")).unwrap();
-    let scenario = parse(&text, "examples.toml", "examples", &scenarios).unwrap_or_else(|err| panic!("{err}"));
+    let scenario =
+        Scenario::parse(&text, "examples.toml", "examples", &scenarios).unwrap_or_else(|err| panic!("{err}"));
     assert!(scenario.goal.ends_with("what the README promises."), "{}", scenario.goal);
     let plan = Plan::resolve(&scenario, 5);
     assert_eq!(plan.loads().iter().map(|(_, file)| *file).collect::<Vec<_>>(), ["data/flights-2013-01.parquet"]);

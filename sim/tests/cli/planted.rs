@@ -6,8 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
-use sim::plan::Plan;
-use sim::scenario::fault::Fault;
+use sim::internal::{Fault, Plan, Scenario};
 
 use super::command::{Project, all};
 
@@ -38,21 +37,20 @@ fn collect_keys(value: &Value, keys: &mut BTreeSet<String>) {
 #[test]
 #[ignore = "repeat: a rare tool"]
 fn the_patches_are_few_and_cover_each_oracle_and_each_kind_of_fault() {
-    let project = sim::sweep::project::Project::find(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let project = sim::internal::Project::find(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
     let files = fs::read_dir(project.root.join("sim/planted")).unwrap();
     let patches: Vec<String> = files.map(|file| fs::read_to_string(file.unwrap().path()).unwrap()).collect();
     assert!(patches.len() <= PATCHES_MAX, "{} patches", patches.len());
     let header = |key| patches.iter().filter_map(move |patch| patch.lines().find_map(|line| line.strip_prefix(key)));
     assert_eq!(header("# scenarios: ").count(), patches.len(), "a scenario must find each patch");
-    for oracle in sim::oracle::NAMES {
+    for oracle in sim::internal::ORACLES {
         assert!(header("# oracle: ").any(|named| named == *oracle), "no patch is for the oracle {oracle}");
     }
 
     let names: Vec<String> = header("# scenarios: ").flat_map(|names| names.split(", ")).map(str::to_string).collect();
     let mut planned = BTreeSet::new();
-    let all = sim::sweep::written::Written::parse_all(&project).unwrap();
     for name in BTreeSet::from_iter(&names) {
-        let scenario = &all.iter().find(|written| written.outline.name == *name).expect(name).outline;
+        let scenario = &Scenario::read_quickly(&project.select(std::slice::from_ref(name)).unwrap()[0], name).unwrap();
         for seed in 1..=20 {
             collect_keys(&serde_json::to_value(Plan::resolve(scenario, seed)).unwrap(), &mut planned);
         }

@@ -2,7 +2,7 @@
 //! marks the resumes that a replay prints.
 
 use serde_json::Value;
-use sim::report::directory::read_repro;
+use sim::internal::read_repro;
 
 use crate::command::Project;
 

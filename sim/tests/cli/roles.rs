@@ -1,7 +1,6 @@
 //! A role names a node that can play it now, and a fault that misses says why.
 
-use sim::outcome::injected::InjectedFault;
-use sim::report::directory::read_repro;
+use sim::internal::{InjectedFault, read_repro};
 
 use crate::account::{HOLDS, TABLE, VIEW, project};
 

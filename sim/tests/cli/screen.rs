@@ -124,7 +124,7 @@ fn a_failure_of_a_sweep_has_the_position_of_each_region_of_its_view_and_the_curv
     let positions = output.lines().find(|line| line.contains("from t/0 (at s40): ")).unwrap_or_default();
     assert!(["v/0", "v/1", " at key ('"].iter().all(|wanted| positions.contains(wanted)), "{output}");
 
-    let report = sim::report::directory::read_repro(&project.path("out/x@1")).unwrap().report;
+    let report = sim::internal::read_repro(&project.path("out/x@1")).unwrap().report;
     assert!(matches!(&report.curves[..], [curve] if (4..40).contains(&curve.stored())), "{:?}", report.curves);
 }
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use sim::scenario::{Action, Scenario, Unknown, read};
+use sim::internal::{Action, Scenario, Unknown};
 
 use super::command::Project;
 use super::project::installed;
@@ -21,7 +21,7 @@ fn project(keys: &str) -> Project {
 }
 
 fn scenario(project: &Project) -> Scenario {
-    read(&project.path("scenarios/x.toml"), "x").unwrap_or_else(|problems| panic!("{problems}"))
+    Scenario::read(&project.path("scenarios/x.toml"), "x").unwrap_or_else(|problems| panic!("{problems}"))
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn mistakes_name_the_sql_file_and_a_run_directory_carries_it() {
     assert!(project.refusal("check x").contains("scenarios/more.sql:2:3: the engine will refuse"));
 
     project.write("scenarios/more.sql", "SELECT 1;\nSELECT 1 / (k - 1) FROM t;");
-    let code = sim::outcome::Outcome::Harness.exit_code().into();
+    let code = sim::internal::Outcome::Harness.exit_code().into();
     assert!(installed(&project.path(""), &["replay", "x", "--seed=1", "--out=out"], code).contains("more.sql:2: "));
     fs::remove_dir_all(project.path("scenarios")).unwrap();
     assert!(installed(&project.path(""), &["replay", "out", "--out=again"], code).contains("more.sql:2: "));

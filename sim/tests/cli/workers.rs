@@ -4,12 +4,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use sim::outcome::Outcome;
-use sim::outcome::report::Report;
-use sim::run::SelfTest;
-use sim::sweep::pool;
-use sim::sweep::process::{Keep, Workers};
-use sim::sweep::worker::{Job, Work};
+use sim::internal::{Job, Keep, Outcome, Report, Requests, SelfTest, Work, Workers, pool};
 
 fn workers() -> Workers {
     Workers::new(PathBuf::from(env!("CARGO_BIN_EXE_sim")), Duration::from_secs(60))
@@ -20,7 +15,7 @@ fn job(test: SelfTest, seed: u64) -> Job {
 }
 
 fn run(test: SelfTest, seed: u64) -> Report {
-    workers().run(&job(test, seed), &Keep::default(), &AtomicBool::new(false))
+    workers().run(&job(test, seed), &Requests::default(), &Keep::default(), &AtomicBool::new(false))
 }
 
 fn without_costs(mut report: Report) -> Report {
@@ -80,7 +75,7 @@ fn too_much_memory_and_an_exit_are_the_harness_s() {
 fn a_worker_without_an_end_says_how_far_it_got_and_is_killed_if_it_does_not() {
     for test in [SelfTest::Hang, SelfTest::Spin] {
         let job = Job { wall_ms: 2_000, ..job(test, 1) };
-        let report = workers().run(&job, &Keep::default(), &AtomicBool::new(false));
+        let report = workers().run(&job, &Requests::default(), &Keep::default(), &AtomicBool::new(false));
         assert_eq!((report.outcome, report.signature.as_str()), (Outcome::Harness, "harness: wall limit"), "{test}");
         let failure = report.failure.unwrap();
         assert!(failure.what.contains("a task may be looping without ever waiting"), "{test}: {}", failure.what);
@@ -90,7 +85,7 @@ fn a_worker_without_an_end_says_how_far_it_got_and_is_killed_if_it_does_not() {
     }
     let workers = Workers { wall: Duration::from_millis(300), ..workers() };
     let started = Instant::now();
-    let report = workers.run(&job(SelfTest::Hang, 1), &Keep::default(), &AtomicBool::new(false));
+    let report = workers.run(&job(SelfTest::Hang, 1), &Requests::default(), &Keep::default(), &AtomicBool::new(false));
     assert_eq!((report.outcome, report.signature.as_str()), (Outcome::Harness, "harness: wall limit"));
     assert!(report.failure.unwrap().what.ends_with("and was killed"));
     assert!(started.elapsed() < Duration::from_secs(30));
@@ -102,7 +97,7 @@ fn what_is_tried_again_and_again_without_waiting_is_found_wherever_it_runs() {
     // The limit is a count of events. A slow machine needs more than the usual real time to reach it.
     let workers = Workers::new(PathBuf::from(env!("CARGO_BIN_EXE_sim")), Duration::from_secs(600));
     let flood = Job { wall_ms: 600_000, ..job(SelfTest::Flood, 1) };
-    let run = || workers.run(&flood, &Keep::default(), &AtomicBool::new(false));
+    let run = || workers.run(&flood, &Requests::default(), &Keep::default(), &AtomicBool::new(false));
     let report = run();
     assert_eq!(report.outcome, Outcome::Panic, "{:?}", report.failure);
     assert!(report.signature.ends_with("something tries again without waiting"), "{}", report.signature);
@@ -112,10 +107,11 @@ fn what_is_tried_again_and_again_without_waiting_is_found_wherever_it_runs() {
 #[test]
 fn a_program_that_is_not_there_is_the_harness_s() {
     let workers = Workers::new(PathBuf::from("/nowhere/sim"), Duration::from_secs(1));
-    let report = workers.run(&job(SelfTest::Quiet, 1), &Keep::default(), &AtomicBool::new(false));
+    let report = workers.run(&job(SelfTest::Quiet, 1), &Requests::default(), &Keep::default(), &AtomicBool::new(false));
     assert_eq!(report.outcome, Outcome::Harness);
     let not_a_worker = Workers::new(PathBuf::from("/bin/cat"), Duration::from_secs(10));
-    let report = not_a_worker.run(&job(SelfTest::Quiet, 1), &Keep::default(), &AtomicBool::new(false));
+    let report =
+        not_a_worker.run(&job(SelfTest::Quiet, 1), &Requests::default(), &Keep::default(), &AtomicBool::new(false));
     assert_eq!(report.outcome, Outcome::Harness);
 }
 
@@ -123,7 +119,7 @@ fn a_program_that_is_not_there_is_the_harness_s() {
 fn a_full_disk_under_the_recording_is_the_harness_s_and_ends() {
     let keep = Keep { events: Some(std::path::Path::new("/dev/full")), log: None };
     let job = Job { record: true, ..job(SelfTest::Hang, 1) };
-    let report = workers().run(&job, &keep, &AtomicBool::new(false));
+    let report = workers().run(&job, &Requests::default(), &keep, &AtomicBool::new(false));
     assert_eq!((report.outcome, report.signature.as_str()), (Outcome::Harness, "harness: no worker"));
 }
 
@@ -141,7 +137,7 @@ fn a_stop_ends_the_worker_at_once() {
             std::thread::sleep(Duration::from_millis(200));
             stop.store(true, Ordering::Relaxed);
         });
-        workers().run(&job(SelfTest::Hang, 1), &Keep::default(), &stop)
+        workers().run(&job(SelfTest::Hang, 1), &Requests::default(), &Keep::default(), &stop)
     });
     assert_eq!(report.outcome, Outcome::Interrupted);
 }

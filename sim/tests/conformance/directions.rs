@@ -40,6 +40,7 @@ const SIM: Layers = &[
     &["explore", "reduce"],
     &["hunt"],
     &["cli", "test"],
+    &["internal"],
 ];
 
 /// Describes each upward import, and each difference between the table and the modules that exist.

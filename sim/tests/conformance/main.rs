@@ -15,9 +15,7 @@ mod rpc;
 use engine::disk::Open;
 use engine::types::NodeId;
 use madsim::runtime::Runtime;
-use sim::disk::{DiskOptions, SimDisk};
-use sim::draw::Draws;
-use sim::net::{NetConfig, SimNet};
+use sim::internal::{DiskOptions, Draws, NetConfig, SimDisk, SimNet};
 
 #[tokio::test]
 async fn the_simulated_disk_conforms() {

@@ -51,7 +51,7 @@ fn the_options_page_is_current() {
     let values = |options: Options| -> BTreeMap<String, serde_json::Value> {
         serde_json::from_value(serde_json::to_value(options).unwrap()).unwrap()
     };
-    let (server, simulator) = (values(Options::default()), values(sim::scenario::default_options()));
+    let (server, simulator) = (values(Options::default()), values(sim::internal::default_options()));
     let options = documented_items(&read("engine/src/options.rs"), "pub struct Options {");
     assert_eq!(BTreeSet::from_iter(options.iter().map(|(name, _)| name)), server.keys().collect());
     let rows = options.into_iter().map(|(name, meaning)| {

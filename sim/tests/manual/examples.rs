@@ -32,7 +32,7 @@ fn every_quoted_scenario_is_valid() {
         for block in page.blocks() {
             let Some(text) = scenario(&block) else { continue };
             let shown = format!("{}, block at line {}", page.name, block.line);
-            let parsed = sim::scenario::parse(&text, &shown, "example", &root().join("scenarios"));
+            let parsed = sim::internal::Scenario::parse(&text, &shown, "example", &root().join("scenarios"));
             // `parse` refuses a valid file that a released `Scenario` cannot hold.
             let is_too_new = |found: &String| found.ends_with("use `sweep::written`");
             problems.extend(parsed.err().map(|found| found.to_string()).filter(|found| !is_too_new(found)));

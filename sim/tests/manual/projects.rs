@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
 
-use sim::outcome::Outcome;
+use sim::internal::Outcome;
 use tempfile::TempDir;
 
 use crate::page::{Block, Page, without_snapshot_header};

@@ -2,7 +2,7 @@
 
 use engine::error::Error;
 use serde_json::{Value, json};
-use sim::scenario::happened::Happened;
+use sim::internal::Happened;
 
 use crate::page::{Page, cell, table};
 
@@ -21,7 +21,7 @@ fn keys(schema: &Value) -> Vec<(&String, &Value)> {
 
 /// The kinds of request, which several keys take.
 fn requests() -> Vec<String> {
-    let schema = sim::scenario::schema::schema();
+    let schema = sim::internal::schema();
     serde_json::from_value(schema["$defs"]["step"]["properties"]["cut"]["properties"]["kind"]["enum"].clone()).unwrap()
 }
 
@@ -123,7 +123,7 @@ impl Reference {
 
 #[test]
 fn the_scenario_reference_is_current() {
-    let Reference { text, undescribed } = Reference::of(&sim::scenario::schema::schema());
+    let Reference { text, undescribed } = Reference::of(&sim::internal::schema());
     let claims: String = Happened::forms().iter().map(|form| format!("- `{form}`\n")).collect();
     let text = format!("{text}\n## Requests\n\n`{}`\n", requests().join("`, `"));
     let text = format!("{text}\n## Claims\n\nThese are the sentences of `happened`. {REGIONS}\n\n{claims}\n");

@@ -131,7 +131,7 @@ mod tests {
         for seed in 0..SEEDS {
             let scenario = crate::fuzz::Generator::Long
                 .generate(seed, Path::new("."))
-                .unwrap_or_else(|err| panic!("{err}\n{}", text(seed)));
+                .unwrap_or_else(|err| panic!("{err}\n{}", crate::fuzz::Generator::Long.file_text(seed)));
             let plan = Plan::resolve(&scenario, seed);
             // A plan lists each fault of its storms, so it is slow to read.
             if seed % 8 == 0 {

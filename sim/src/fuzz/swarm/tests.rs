@@ -32,7 +32,6 @@ fn every_seed_parses_and_passes_the_sql_check() {
 
 fn assert_valid(seeds: std::ops::Range<u64>) {
     for seed in seeds {
-        crate::scenario::parse(&text(seed), FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{seed}: {err}"));
         let scenario = Scenario::dry_run(&Generator::Short.file_text(seed), FILE, NAME, Path::new("."));
         let plan = Plan::resolve(&scenario.unwrap_or_else(|err| panic!("{seed}: {err}")), seed);
         assert_eq!(Plan::read(&plan.to_toml().unwrap(), "plan.toml").unwrap_or_else(|err| panic!("{err}")), plan);
@@ -188,7 +187,7 @@ fn every_operator_and_aggregate_is_generated_in_a_view() {
         "max(",
     ];
     let is_found = (0..MANY).any(|seed| {
-        for view in text(seed).lines().filter(|line| line.contains("CREATE MATERIALIZED VIEW")) {
+        for view in Generator::Short.file_text(seed).lines().filter(|line| line.contains("CREATE MATERIALIZED VIEW")) {
             wanted.retain(|call| !view.contains(call));
         }
         wanted.is_empty()

@@ -29,8 +29,7 @@ fn with_cluster(nodes: u32, test: impl AsyncFnOnce(&Finale, &Plan) + Send + 'sta
     let run = async move || {
         let hub = Hub::of(&plan, Trace::new()).0;
         let listener = Arc::new(Listener::new(hub.clone(), History::default()));
-        let start =
-            Cluster::start_heard_by(listener.clone(), None, here, &plan.cluster, hub.draws(), hub.trace(), &hub);
+        let start = Cluster::start(listener.clone(), None, here, &plan.cluster, hub.draws(), hub.trace(), &hub);
         let cluster = start.await.unwrap();
         cluster.bootstrap().await.unwrap();
 

@@ -8,7 +8,10 @@ const TABLES: &str = "{ sql = 'CREATE TABLE t (k INT PRIMARY KEY, v INT, s STRIN
 /// The problems of a scenario whose `steps` begin in line 6, after a table `t` and a view `m`.
 fn problems(steps: &str, rest: &str) -> String {
     let text = format!("# .\ntitle = 't'\nstep = [\n{TABLES}\n{steps}\n]\n{rest}\n[expect]\nholds = ['SELECT 1']\n");
-    dry_run(&text, "f", "f", Path::new(".")).err().map(|problems| problems.to_string()).unwrap_or_default()
+    crate::scenario::Scenario::dry_run(&text, "f", "f", Path::new("."))
+        .err()
+        .map(|problems| problems.to_string())
+        .unwrap_or_default()
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! `FILL_CASES=200 FILL_SEEDS=10 cargo test --workspace --test cli all_seeds` runs more. `FILL_FIRST` is the first case.
 
-use sim::draw::Draws;
+use sim::internal::Draws;
 
 use crate::command::{Project, all};
 
