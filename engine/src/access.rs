@@ -54,7 +54,7 @@ impl Verifier {
     const PREFIX: &str = "SCRAM-SHA-256$";
 
     /// Hashes `text` with a random salt. A text in the form of [`Verifier::reveal`] is taken as it is, as in PostgreSQL.
-    pub fn of_password(text: &str) -> Result<Verifier> {
+    pub(crate) fn of_password(text: &str) -> Result<Verifier> {
         let refused = |message: &str| Error::invalid(Invalid::Option, message);
         if text.is_empty() {
             return Err(refused("the password is empty; write PASSWORD NULL for a user without one"));
@@ -144,7 +144,7 @@ impl fmt::Debug for Password {
 
 impl UserChange<Password> {
     /// The change with a verifier in place of its password.
-    pub fn hashed(&self) -> Result<UserChange> {
+    pub(crate) fn hashed(&self) -> Result<UserChange> {
         let hash =
             |password: &Option<Password>| password.as_ref().map(|text| Verifier::of_password(&text.0)).transpose();
         Ok(match self {

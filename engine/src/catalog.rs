@@ -12,13 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::change::SinkStep;
-pub use self::change::{ClusterChange, SinkChange, WrittenView};
+pub use self::change::ClusterChange;
+pub(crate) use self::change::{SinkChange, SinkStep};
 pub use self::findings::Findings;
 pub(crate) use self::findings::{Fate, FoundRegion, Traces};
 pub use self::plan_version::PlanVersion;
-pub(crate) use self::stack::{Stack, Stage, stage_name};
-pub use self::stack::{StackPlace, successors};
+pub use self::stack::successors;
+pub(crate) use self::stack::{Stack, StackPlace, Stage, stage_name};
 pub use self::view::ViewDef;
 use crate::error::{Error, Invalid, Result};
 use crate::types::{
@@ -169,7 +169,7 @@ pub mod columns {
     /// BINARY: the value, encoded in the order in which the aggregate chooses. Empty in parts 0 and 1.
     pub const VALUE: &str = "__value";
     /// BINARY: the state of a group (part 1), or the number of occurrences of a value or a chunk of values (parts 2 and up).
-    pub const STATE: &str = "__state";
+    pub(crate) const STATE: &str = "__state";
     /// A part of a sink. It has one row for each key whose newest value the topic may lack.
     pub const MARKS: u8 = 3;
 
@@ -279,7 +279,7 @@ pub enum PartitionExpr {
 
 impl PartitionExpr {
     /// Maximum depth of the tree. The limit for a statement is lower.
-    pub const DEPTH: usize = 1_000;
+    pub(crate) const DEPTH: usize = 1_000;
     /// Maximum number of comparisons in one expression.
     pub const COMPARISONS: usize = 10_000;
 

@@ -3,8 +3,7 @@
 
 mod detail;
 
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 

@@ -51,7 +51,7 @@
 //! | Serve PostgreSQL clients, encrypt, or reach brokers | [`pg`], [`tls`], [`kafka`] |
 //! | Test the engine under faults | The crate `sim` |
 //!
-//! The internal modules are hidden from this documentation. Programs that use them keep compiling.
+//! The other modules are hidden from this documentation. They are public only for the simulator, and may change at any time.
 //!
 //! # A tour of the sources
 //!
@@ -154,7 +154,7 @@
 //! 23. `region::Region::leg_page` reads a page of the window's changes (`storage::version::Version::changes`). `view::Leg::run`
 //!     filters, projects and pre-aggregates them. [`frontend::split`] divides the result among the view's regions.
 //! 24. Each share arrives as `region::command::Command::Absorb`. `Region::apply_absorb` accepts it if it starts at the region's
-//!     position. It updates the groups (`view::Fold::apply`), and writes rows and position in one entry.
+//!     position. It updates the groups (`view::Fold::fold`), and writes rows and position in one entry.
 //! 25. When all regions have the window, the leader logs the end of the round. The next round starts, or the leg goes live and
 //!     follows the writes. When all legs are live, [`ViewChange::Ready`](protocol::region::ViewChange::Ready) makes the view's
 //!     regions readable, and the catalog marks the view as ready. The view fails if a group cannot be computed.
@@ -198,7 +198,7 @@
 //! * `source`: reads a topic into the regions of a table, each message once.
 //! * `sink`: sends the changed rows of a table or view to a topic.
 //! * [`server`]: the node, which assembles all of these.
-#![warn(missing_docs)]
+#![warn(missing_docs, unreachable_pub)]
 
 // A plain `doc(hidden)` would also turn `missing_docs` off.
 #[cfg_attr(doc, doc(hidden))]
@@ -211,8 +211,7 @@ pub mod command_kind;
 pub mod disk;
 pub mod error;
 pub mod event;
-#[cfg_attr(doc, doc(hidden))]
-pub mod fill;
+mod fill;
 #[cfg_attr(doc, doc(hidden))]
 pub mod format;
 pub mod frontend;
@@ -249,7 +248,6 @@ mod testing;
 mod testscripts;
 pub mod tls;
 pub mod types;
-#[cfg_attr(doc, doc(hidden))]
-pub mod view;
+mod view;
 
 pub use error::{Error, Result};

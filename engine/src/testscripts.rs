@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use goldenscript::{Command, Context, Runner};
 
 /// Runs every script of the folder, each with a runner of its own.
-pub fn run_all<R: Runner + Default>(folder: &str) {
+pub(crate) fn run_all<R: Runner + Default>(folder: &str) {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("testscripts").join(folder);
     let mut scripts: Vec<PathBuf> = folder.read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
     scripts.sort();
@@ -20,7 +20,7 @@ pub fn run_all<R: Runner + Default>(folder: &str) {
 
 /// Runs a script whose commands are async. A [`Runner`] cannot await, so a first pass collects the commands, the caller runs them, and
 /// a second pass compares their outputs with the script.
-pub struct Replay<C> {
+pub(crate) struct Replay<C> {
     script: PathBuf,
     /// Each command with its prefix.
     pub commands: Vec<(C, Option<String>)>,
@@ -29,7 +29,7 @@ pub struct Replay<C> {
 
 impl<C: Clone + for<'a> TryFrom<&'a Command, Error = Box<dyn Error>>> Replay<C> {
     #[expect(clippy::disallowed_methods, reason = "a test reads its script")]
-    pub fn read(script: impl Into<PathBuf>) -> Replay<C> {
+    pub(crate) fn read(script: impl Into<PathBuf>) -> Replay<C> {
         let mut replay = Replay { script: script.into(), commands: Vec::new(), outputs: None };
         let text = std::fs::read_to_string(&replay.script).unwrap();
         goldenscript::generate(&mut replay, &text).unwrap();
@@ -37,7 +37,7 @@ impl<C: Clone + for<'a> TryFrom<&'a Command, Error = Box<dyn Error>>> Replay<C> 
     }
 
     /// Panics unless the script expects these outputs, one for each command.
-    pub fn check(mut self, outputs: Vec<String>) {
+    pub(crate) fn check(mut self, outputs: Vec<String>) {
         self.outputs = Some(outputs.into_iter());
         let script = self.script.clone();
         goldenscript::run(&mut self, script).unwrap();

@@ -72,7 +72,7 @@ impl Archive {
     }
 
     /// The stores of the nodes 1 to `nodes` in `folder`. Node 2 has `n2`, as `sim replay --disks` writes it, or `data2`.
-    pub fn stores(&self, folder: &str, nodes: u32) -> Result<BTreeMap<NodeId, Archive>, String> {
+    pub(crate) fn stores(&self, folder: &str, nodes: u32) -> Result<BTreeMap<NodeId, Archive>, String> {
         let store = |node: u32| {
             let paths = ["n", "data"].map(|name| normalized(&Path::new(folder).join(format!("{name}{node}"))));
             let path = paths.into_iter().flatten().find(|path| self.file(&format!("{path}/identity")).is_some())?;
@@ -92,7 +92,7 @@ impl Archive {
     }
 
     /// Writes all files and folders to `disk`, durably.
-    pub async fn copy_to(&self, disk: &dyn Disk) -> io::Result<()> {
+    pub(crate) async fn copy_to(&self, disk: &dyn Disk) -> io::Result<()> {
         // A folder sorts before its content.
         for (path, content) in &self.0 {
             match content {

@@ -3,21 +3,17 @@
 use std::fmt;
 
 use seedbed_world::disk as world;
-pub use seedbed_world::disk::{
-    DiskOptions, Effect, Effects, Failure, Fate, FileInfo, Guard, Harm, Keep, Loss, Moment, Op, RuleId,
-};
+pub use seedbed_world::disk::DiskOptions;
+pub(crate) use seedbed_world::disk::{Effect, Effects, Failure, Fate, FileInfo, Guard, Harm, Keep, Loss, Moment, Op};
 
 /// The disk of one node.
 pub type SimDisk = world::SimDisk<Class>;
 
 /// A fault aimed at some operations on a class of files.
-pub type Rule = world::Rule<Class>;
+pub(crate) type Rule = world::Rule<Class>;
 
-/// One disk operation, as a [`Hook`] sees it.
-pub type Site<'a> = world::Site<'a, Class>;
-
-/// Called before and after every disk operation.
-pub type Hook = world::Hook<Class>;
+/// One disk operation, as a hook sees it.
+pub(crate) type Site<'a> = world::Site<'a, Class>;
 
 /// The class of a file in a store. Its path determines it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -11,10 +11,11 @@ macro_rules! pages {
 /// The pages of `sim help`. They are here, so that an edit of a page does not compile the library again.
 const MANUAL: &[(&str, &str)] = pages! {
     "": ["README"]
+    "sim/": ["CHANGELOG"]
     "sim/docs/": [
         "account" "ci" "data" "debug-tools" "debugging" "endings" "faults" "generated" "hunting" "kafka" "language"
         "oracle-rules" "oracles" "other-runs" "recipes" "reference" "rust" "scenarios" "search" "snapshots" "sweeps"
-        "testing" "tutorial" "upgrading" "vacuous" "workloads"
+        "testing" "tutorial" "vacuous" "workloads"
     ]
     "sim/world/": ["README"]
     "engine/docs/": [

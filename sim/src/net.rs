@@ -2,23 +2,19 @@
 
 #[cfg(test)]
 mod rpc_tests;
-pub mod tap;
+pub(crate) mod tap;
 
 use engine::protocol::Kind;
 use engine::rpc::{HEADER_BYTES, Peek, peek};
+pub use seedbed_world::net::NetConfig;
 use seedbed_world::net::{self as world, Framing, Header};
-pub use seedbed_world::net::{
-    Effects, FrameFate, NetConfig, NetTrace, Obstacle, Profile, Slowness, TraceHook, TraceWhat,
-};
+pub(crate) use seedbed_world::net::{FrameFate, NetTrace, Obstacle, Profile, Slowness, TraceWhat};
 
 /// The network of one simulation.
 pub type SimNet = world::SimNet<Rpc>;
 
 /// A request or response whose header was just written.
-pub type Frame = world::Frame<Kind>;
-
-/// Decides the fate of each frame.
-pub type FrameHook = world::FrameHook<Kind>;
+pub(crate) type Frame = world::Frame<Kind>;
 
 /// Parses the frame headers of the engine's RPC protocol.
 #[derive(Clone, Copy, Debug)]

@@ -9,9 +9,10 @@ mod demands;
 mod model;
 pub(crate) mod slack;
 mod storm;
-pub mod tolerance;
+pub(crate) mod tolerance;
 mod varied;
 
-pub use self::branch::{At, Mute};
+pub(crate) use self::branch::{At, Mute};
+pub use self::model::Plan;
 use self::model::check_share;
-pub use self::model::{Branch, Plan, PlannedFault, PlannedWorkload};
+pub(crate) use self::model::{Branch, PlannedFault, PlannedWorkload};

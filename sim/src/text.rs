@@ -5,18 +5,20 @@ mod shell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use seedbed_world::sweep::without_numbers;
-pub(crate) use shell::{call_program_sim, in_repository, repository_of};
-pub use shell::{called_from, command, near, printable, printable_line, program, quoted, recalled, without_program};
+pub(crate) use seedbed_world::sweep::without_numbers;
+pub(crate) use shell::{
+    call_program_sim, called_from, command, in_repository, near, printable, printable_line, program, quoted, recalled,
+    repository_of, without_program,
+};
 
 /// Region `t5/0` by the name of its table: `flights/0`.
-pub fn region_name(tables: &BTreeMap<u32, String>, region: &str) -> Option<String> {
+pub(crate) fn region_name(tables: &BTreeMap<u32, String>, region: &str) -> Option<String> {
     let (table, number) = region.strip_prefix('t')?.split_once('/')?;
     Some(format!("{}/{number}", tables.get(&table.parse().ok()?)?))
 }
 
 /// The text with each region by the name of its table.
-pub fn with_region_names(tables: &BTreeMap<u32, String>, text: &str) -> String {
+pub(crate) fn with_region_names(tables: &BTreeMap<u32, String>, text: &str) -> String {
     let is_within = |letter: char| letter.is_alphanumeric() || matches!(letter, '/' | '_');
     let word = |piece: &str| {
         let (word, rest) = piece.split_at(piece.trim_end_matches(|letter| !is_within(letter)).len());
@@ -37,12 +39,12 @@ pub(crate) fn by_numbers(one: &str, other: &str) -> std::cmp::Ordering {
 }
 
 /// `1 row`, `2 rows`
-pub fn counted(count: u64, one: &str) -> String {
+pub(crate) fn counted(count: u64, one: &str) -> String {
     format!("{count} {one}{}", if count == 1 { "" } else { "s" })
 }
 
 /// `12.345 s`
-pub fn seconds(ms: u64) -> String {
+pub(crate) fn seconds(ms: u64) -> String {
     format!("{}.{:03} s", ms / 1000, ms % 1000)
 }
 

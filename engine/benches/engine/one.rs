@@ -13,7 +13,7 @@ use engine::event::Events;
 use engine::frontend::{Output, Session};
 use engine::net::OsNet;
 use engine::options::Options;
-use engine::protocol::meta::{MetaAnswer, MetaRequest};
+use engine::protocol::meta::{MetaAnswer, MetaRequest, ViewPhase};
 use engine::protocol::{Request, Response};
 use engine::server::{Node, NodeConfig, Seams};
 use engine::types::{NodeId, RegionId};
@@ -159,10 +159,10 @@ impl One {
                 let answer = self.node.frontend().ask_meta(MetaRequest::Views, WITHIN).await.unwrap();
                 let MetaAnswer::Views(views) = answer else { panic!("another answer than to the request: {answer:?}") };
                 let status = views.into_iter().find(|status| status.view.name == view).unwrap();
-                if status.state == "ready" {
+                if status.state == ViewPhase::Ready {
                     break;
                 }
-                assert!(status.state == "filling" && begun.elapsed() < WITHIN, "{status:?}");
+                assert!(status.state == ViewPhase::Filling && begun.elapsed() < WITHIN, "{status:?}");
                 seedbed_io::runtime::sleep(Duration::from_millis(1)).await;
             }
         });

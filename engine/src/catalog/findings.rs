@@ -86,18 +86,18 @@ impl Findings {
 
 impl Traces {
     /// Keeps `table`, unless a newer schema is known.
-    pub fn note_table(&mut self, table: &TableDef) {
+    pub(crate) fn note_table(&mut self, table: &TableDef) {
         if self.tables.get(&table.id).is_none_or(|known| known.schema.version < table.schema.version) {
             self.tables.insert(table.id, TableDef { regions: Vec::new(), indexes: BTreeMap::new(), ..table.clone() });
         }
     }
 
-    pub fn note_control(&mut self, view: TableId, by: ProcedureId) {
+    pub(crate) fn note_control(&mut self, view: TableId, by: ProcedureId) {
         let last = self.controlled.entry(view).or_default();
         *last = by.max(*last);
     }
 
-    pub fn merge(&mut self, other: &Traces) {
+    pub(crate) fn merge(&mut self, other: &Traces) {
         other.tables.values().for_each(|table| self.note_table(table));
         self.origins.extend(other.origins.clone());
         for (view, regions) in &other.feeders {

@@ -64,7 +64,7 @@ pub fn successors<'a>(catalog: impl IntoIterator<Item = &'a TableDef>) -> BTreeS
 
 impl Stack {
     /// The stage that is the user's view, with its place. A query of one stage has none.
-    pub fn into_last(mut self) -> (Stage, Option<StackPlace>) {
+    pub(crate) fn into_last(mut self) -> (Stage, Option<StackPlace>) {
         let number = self.0.len() - 1;
         if number == 0 {
             return (self.0.remove(0), None);

@@ -5,7 +5,7 @@ use std::fmt;
 use super::{Event, SCHEMA};
 
 /// What people call a region, of its id as it is written.
-pub type RegionNames<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub(crate) type RegionNames<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// What an event says, in one line: `region=t5/0 replica=r9 flushed=1.36`.
 pub struct Fields<'a> {

@@ -28,7 +28,7 @@ pub(super) struct Pace {
 impl Pace {
     /// Records the start of a round over the changes from `since` to `upto`. `least` is the initial delay of writes,
     /// and `most` the maximum.
-    pub fn round(&mut self, since: Option<Sequence>, upto: Sequence, least: Duration, most: Duration) {
+    pub(crate) fn round(&mut self, since: Option<Sequence>, upto: Sequence, least: Duration, most: Duration) {
         // The first round has all rows, so it does not show whether the fill or the writers are faster.
         let Some(since) = since else { return };
         let size = upto.0.saturating_sub(since.0);
@@ -43,7 +43,14 @@ impl Pace {
 
     /// Records a window of a live leg. A window of at most `reach` rows means that the leg keeps up, and ends the
     /// delay.
-    pub fn window(&mut self, since: Option<Sequence>, upto: Sequence, reach: u64, least: Duration, most: Duration) {
+    pub(crate) fn window(
+        &mut self,
+        since: Option<Sequence>,
+        upto: Sequence,
+        reach: u64,
+        least: Duration,
+        most: Duration,
+    ) {
         let is_long = upto.0.saturating_sub(since.map_or(0, |since| since.0)) > reach;
         match self.window.replace(upto) == Some(upto) {
             true => {}
@@ -53,7 +60,7 @@ impl Pace {
     }
 
     /// The current delay of each write. It is zero for a leg that the user has paused or limited.
-    pub fn delay(&self, leg: &Leg) -> Duration {
+    pub(crate) fn delay(&self, leg: &Leg) -> Duration {
         // The rate limit applies only until the leg is live.
         let is_held = leg.is_paused || leg.rate_limit.is_some() && !leg.is_live;
         if is_held { Duration::ZERO } else { self.delay }

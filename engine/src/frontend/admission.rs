@@ -28,24 +28,28 @@ pub(crate) struct Pass(watch::Sender<u64>);
 
 impl Admission {
     /// Fails with `Stopped` once the node drains.
-    pub fn enter(&self) -> Result<Pass> {
+    pub(crate) fn enter(&self) -> Result<Pass> {
         // Count first, so that a drain on another thread cannot miss this client.
         let pass = self.hold();
         if self.is_closed() { Err(Error::Stopped) } else { Ok(pass) }
     }
 
     /// Makes a drain wait, even if it has begun. A refusal has to reach its client too.
-    pub fn hold(&self) -> Pass {
+    pub(crate) fn hold(&self) -> Pass {
         self.passes.send_modify(|count| *count += 1);
         Pass(self.passes.clone())
     }
 
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         *self.phase.borrow() >= Phase::Closed
     }
 
     /// Runs one request. If it is cut off, `has_written` decides its error.
-    pub async fn run<T>(&self, work: impl Future<Output = Result<T>>, has_written: impl FnOnce() -> bool) -> Result<T> {
+    pub(crate) async fn run<T>(
+        &self,
+        work: impl Future<Output = Result<T>>,
+        has_written: impl FnOnce() -> bool,
+    ) -> Result<T> {
         let _pass = self.enter()?;
         tokio::select! {
             biased;
@@ -54,24 +58,24 @@ impl Admission {
         }
     }
 
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.advance(Phase::Closed);
     }
 
-    pub fn cut_off(&self) {
+    pub(crate) fn cut_off(&self) {
         self.advance(Phase::CutOff);
     }
 
-    pub async fn until_closed(&self) {
+    pub(crate) async fn until_closed(&self) {
         self.until(Phase::Closed).await;
     }
 
-    pub async fn until_cut_off(&self) {
+    pub(crate) async fn until_cut_off(&self) {
         self.until(Phase::CutOff).await;
     }
 
     /// Waits until all clients have left.
-    pub async fn until_empty(&self) {
+    pub(crate) async fn until_empty(&self) {
         let _ = self.passes.subscribe().wait_for(|count| *count == 0).await;
     }
 

@@ -143,7 +143,7 @@ impl Frontend {
 
 impl Session {
     /// The types that the parameters of `statement` get from their context.
-    pub fn parameter_types<'a>(
+    pub(crate) fn parameter_types<'a>(
         &'a self,
         statement: &'a Statement,
         within: Duration,

@@ -38,7 +38,7 @@ pub(super) struct IngestedFile {
 
 impl IngestedFile {
     /// The file `name` with `rows`. `format_1_rows`: the same file as a release of format 1 read it. Neither has a dictionary.
-    pub fn new(name: &str, rows: &RecordBatch, format_1_rows: &RecordBatch) -> Result<IngestedFile> {
+    pub(crate) fn new(name: &str, rows: &RecordBatch, format_1_rows: &RecordBatch) -> Result<IngestedFile> {
         let refused = |err: &dyn std::fmt::Display| {
             Error::invalid(Invalid::WrongType, format!("file {name:?} has a column of an unsupported type: {err}"))
         };
@@ -49,13 +49,13 @@ impl IngestedFile {
     }
 
     /// A piece of a file for `table`.
-    pub fn piece(piece: Piece, table: TableId) -> IngestedFile {
+    pub(crate) fn piece(piece: Piece, table: TableId) -> IngestedFile {
         let (name, checksum) = (piece.name.clone(), piece.checksum);
         IngestedFile { name, checksum, format_1_checksum: checksum, piece: Some((piece, table)) }
     }
 
     /// How a write names it.
-    pub fn named(&self) -> FileName {
+    pub(crate) fn named(&self) -> FileName {
         match &self.piece {
             Some((piece, _)) => piece.file_name(),
             None => FileName { name: self.name.clone(), checksum: self.checksum },
@@ -63,12 +63,12 @@ impl IngestedFile {
     }
 
     /// How a write of format 1 named it. That format had no pieces.
-    pub fn named_in_format_1(&self) -> Option<FileName> {
+    pub(crate) fn named_in_format_1(&self) -> Option<FileName> {
         self.piece.is_none().then(|| FileName { name: self.name.clone(), checksum: self.format_1_checksum })
     }
 
     /// The ids of its `rows` rows in a table without a key.
-    pub fn row_ids(&self, rows: usize) -> Result<ArrayRef> {
+    pub(crate) fn row_ids(&self, rows: usize) -> Result<ArrayRef> {
         let first = self.piece.as_ref().map_or(0, |(piece, _)| piece.rows.start);
         super::row_id::of_file(&self.name, self.checksum, first, rows)
     }
@@ -82,7 +82,7 @@ pub(super) struct Checksum {
 
 impl Checksum {
     /// For batches with columns of these names, in this order.
-    pub fn of_columns<'a>(names: impl IntoIterator<Item = &'a str>) -> Checksum {
+    pub(crate) fn of_columns<'a>(names: impl IntoIterator<Item = &'a str>) -> Checksum {
         let column = |name: &str| {
             let (mut bytes, mut hasher) = (Vec::new(), Hasher::new());
             put(&mut bytes, b'c', Some(name));
@@ -93,7 +93,7 @@ impl Checksum {
     }
 
     /// Adds the next rows, which have no dictionary.
-    pub fn add(&mut self, rows: &RecordBatch) -> Result<(), ArrowError> {
+    pub(crate) fn add(&mut self, rows: &RecordBatch) -> Result<(), ArrowError> {
         let mut bytes = Vec::new();
         for ((_, hasher), cells) in self.columns.iter_mut().zip(rows.columns()) {
             for start in (0..cells.len()).step_by(ROWS) {
@@ -107,7 +107,7 @@ impl Checksum {
     }
 
     /// The checksum of all rows.
-    pub fn finish(mut self) -> u32 {
+    pub(crate) fn finish(mut self) -> u32 {
         self.columns.sort_by(|(one, _), (other, _)| one.cmp(other));
         let mut hasher = Hasher::new();
         hasher.update(&self.rows.to_le_bytes());

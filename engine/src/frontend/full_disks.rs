@@ -46,12 +46,12 @@ pub(super) enum Step {
 
 impl FullDisks {
     /// Whether each node that has refused is one of `members`.
-    pub fn are_among(&self, members: &[NodeId]) -> bool {
+    pub(crate) fn are_among(&self, members: &[NodeId]) -> bool {
         self.full.iter().all(|node| members.contains(node))
     }
 
     /// Records the answer of `node`, one of `nodes` in its group. None: no full disk explains the answer.
-    pub fn record(&mut self, node: NodeId, answer: &Error, nodes: usize) -> Option<Step> {
+    pub(crate) fn record(&mut self, node: NodeId, answer: &Error, nodes: usize) -> Option<Step> {
         let majority = nodes / 2 + 1;
         match answer {
             Error::Io { kind: IoKind::StorageFull, .. } => {

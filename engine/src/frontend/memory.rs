@@ -9,7 +9,7 @@ use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryLimit, MemoryPo
 
 /// The memory of one query.
 #[derive(Debug)]
-pub struct QueryMemory {
+pub(crate) struct QueryMemory {
     own: GreedyMemoryPool,
     all: Arc<GreedyMemoryPool>,
     is_crowded: AtomicBool,
@@ -17,12 +17,12 @@ pub struct QueryMemory {
 
 impl QueryMemory {
     /// Allows up to `most` bytes, taken from the node's pool `all`.
-    pub fn new(most: usize, all: Arc<GreedyMemoryPool>) -> QueryMemory {
+    pub(crate) fn new(most: usize, all: Arc<GreedyMemoryPool>) -> QueryMemory {
         QueryMemory { own: GreedyMemoryPool::new(most), all, is_crowded: AtomicBool::new(false) }
     }
 
     /// Whether the query was refused memory within its own limit, because other queries held it.
-    pub fn is_crowded(&self) -> bool {
+    pub(crate) fn is_crowded(&self) -> bool {
         self.is_crowded.load(Ordering::Relaxed)
     }
 }

@@ -83,7 +83,7 @@ pub use self::parquet_file::parquet_reader;
 pub use self::partition::split;
 use self::route::Routes;
 pub use self::session::Session;
-pub use self::stream::{RowStream, Streamed};
+pub(crate) use self::stream::{RowStream, Streamed};
 use self::users::UserCache;
 use crate::catalog::RegionDef;
 use crate::clock::Clock;

@@ -22,7 +22,7 @@ pub(super) struct Refusals {
 }
 
 impl Refusals {
-    pub fn record(&mut self, region: RegionId, node: NodeId, err: &Error, now: Instant) {
+    pub(crate) fn record(&mut self, region: RegionId, node: NodeId, err: &Error, now: Instant) {
         let Error::Busy { what } = err else { return };
         if !self.by_region.contains_key(&region) {
             self.by_region.retain(|_, nodes| nodes.values().any(|(at, _)| now - *at < KEPT));
@@ -31,12 +31,12 @@ impl Refusals {
     }
 
     /// The region has answered.
-    pub fn forget(&mut self, region: RegionId) {
+    pub(crate) fn forget(&mut self, region: RegionId) {
         self.by_region.remove(&region);
     }
 
     /// Adds each node's last refusal `since` then to the `timeout`, which may name one already.
-    pub fn explain(
+    pub(crate) fn explain(
         &self,
         mut timeout: Error,
         is_asked: impl Fn(RegionId) -> bool,

@@ -53,7 +53,7 @@ pub(super) struct Running {
 pub(super) struct StopOnDrop(Arc<AtomicBool>);
 
 impl Running {
-    pub fn new(memory: Arc<QueryMemory>) -> (Arc<Running>, StopOnDrop) {
+    pub(crate) fn new(memory: Arc<QueryMemory>) -> (Arc<Running>, StopOnDrop) {
         let is_stopped = Arc::new(AtomicBool::new(false));
         let stop = StopOnDrop(is_stopped.clone());
         let flag = is_stopped.clone();
@@ -62,13 +62,13 @@ impl Running {
     }
 
     /// The budget of the query's planning.
-    pub fn budget(&self, deadline: Deadline) -> Budget {
+    pub(crate) fn budget(&self, deadline: Deadline) -> Budget {
         let is_stopped = self.is_stopped.clone();
         Budget::until(move || is_stopped.load(Ordering::Relaxed) || deadline.is_over())
     }
 
     /// Runs `work` under the query's limits.
-    pub fn scope<T>(self: &Arc<Self>, work: impl FnOnce() -> T) -> T {
+    pub(crate) fn scope<T>(self: &Arc<Self>, work: impl FnOnce() -> T) -> T {
         RUNNING.sync_scope(self.clone(), || self.meter.scope(work))
     }
 }

@@ -66,7 +66,7 @@ pub(super) struct RegionTable {
 
 impl RegionTable {
     /// `table` as queries see it.
-    pub fn new(
+    pub(crate) fn new(
         frontend: Frontend,
         table: Arc<TableDef>,
         snapshot: Arc<Snapshot>,
@@ -78,7 +78,7 @@ impl RegionTable {
     }
 
     /// The columns of `table` that `schema` has.
-    pub fn of_columns(
+    pub(crate) fn of_columns(
         frontend: Frontend,
         table: Arc<TableDef>,
         schema: SchemaRef,
@@ -90,7 +90,7 @@ impl RegionTable {
     }
 
     /// `table` as UPDATE and DELETE read it: with the ids and sequences of its rows; all rows, or those with these keys.
-    pub fn target(
+    pub(crate) fn target(
         frontend: Frontend,
         table: Arc<TableDef>,
         keys: Option<BTreeSet<Key>>,
@@ -105,7 +105,7 @@ impl RegionTable {
     }
 
     /// The same, but it reads a replica in the trash of `node`.
-    pub fn in_trash(self, node: NodeId, replica: ReplicaId) -> RegionTable {
+    pub(crate) fn in_trash(self, node: NodeId, replica: ReplicaId) -> RegionTable {
         RegionTable { trash: Some((node, replica)), ..self }
     }
 
@@ -180,12 +180,12 @@ impl RegionTable {
     }
 
     /// The table that it reads.
-    pub fn definition(&self) -> &Arc<TableDef> {
+    pub(crate) fn definition(&self) -> &Arc<TableDef> {
         &self.table
     }
 
     /// Reads these columns of the rows that may satisfy `predicates`, without a plan.
-    pub fn read(
+    pub(crate) fn read(
         self,
         columns: SchemaRef,
         mut predicates: Vec<Predicate>,
@@ -388,7 +388,7 @@ impl RegionScan {
     }
 
     /// One line for each region of the table: what is asked of it.
-    pub fn explain(&self) -> Vec<(String, String)> {
+    pub(crate) fn explain(&self) -> Vec<(String, String)> {
         let what = self.asks();
         let line = |(at, region): (usize, &RegionDef)| {
             let text = if self.regions.contains(&at) { what.clone() } else { "not read: no row can match".to_string() };

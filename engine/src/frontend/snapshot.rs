@@ -55,7 +55,7 @@ struct Reading {
 
 impl Snapshot {
     /// The snapshot of a statement that begins now.
-    pub fn new(now: Timestamp) -> Snapshot {
+    pub(crate) fn new(now: Timestamp) -> Snapshot {
         Snapshot {
             now,
             is_kept: false,
@@ -67,64 +67,64 @@ impl Snapshot {
     }
 
     /// The snapshot of a statement that reads at `cut`.
-    pub fn at(now: Timestamp, cut: Arc<Cut>) -> Snapshot {
+    pub(crate) fn at(now: Timestamp, cut: Arc<Cut>) -> Snapshot {
         let fixed = Snapshot::as_of(now, cut.sequences.clone());
         Snapshot { is_kept: false, cut: Some(cut), ..fixed }
     }
 
     /// A snapshot that is fixed at these sequences.
-    pub fn as_of(now: Timestamp, upto: BTreeMap<RegionId, Sequence>) -> Snapshot {
+    pub(crate) fn as_of(now: Timestamp, upto: BTreeMap<RegionId, Sequence>) -> Snapshot {
         let reading = |(region, upto)| (region, Reading { upto: Some(upto), ..Reading::default() });
         let regions = Mutex::new(upto.into_iter().map(reading).collect());
         Snapshot { is_kept: true, regions, ..Snapshot::new(now) }
     }
 
     /// A copy that cannot restart. Reading it fails if its versions were dropped.
-    pub fn kept(&self) -> Snapshot {
+    pub(crate) fn kept(&self) -> Snapshot {
         let known = self.regions().iter().filter_map(|(region, reading)| Some((*region, reading.upto?))).collect();
         let tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Snapshot { tables: Mutex::new(tables), cut: self.cut.clone(), ..Snapshot::as_of(self.now, known) }
     }
 
     /// Binds `name` to `table`. Returns false if a kept snapshot has bound it to another table.
-    pub fn reads(&self, name: &str, table: TableId) -> bool {
+    pub(crate) fn reads(&self, name: &str, table: TableId) -> bool {
         let mut tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);
         let before = tables.insert(name.to_string(), table);
         !self.is_kept || before.is_none_or(|before| before == table)
     }
 
     /// What `now()` is in the statement.
-    pub fn now(&self) -> Timestamp {
+    pub(crate) fn now(&self) -> Timestamp {
         self.now
     }
 
     /// Whether the snapshot is fixed, and cannot restart.
-    pub fn is_kept(&self) -> bool {
+    pub(crate) fn is_kept(&self) -> bool {
         self.is_kept
     }
 
     /// The cut at which it reads, if any.
-    pub fn cut(&self) -> Option<&Cut> {
+    pub(crate) fn cut(&self) -> Option<&Cut> {
         self.cut.as_deref()
     }
 
     /// The staleness of its scans, in a session that allows `staleness`. A cut has used that up.
-    pub fn staleness(&self, staleness: Duration) -> Duration {
+    pub(crate) fn staleness(&self, staleness: Duration) -> Duration {
         if self.cut.is_some() { Duration::ZERO } else { staleness }
     }
 
     /// Notes that rows go to the client, so that the statement can no longer start again.
-    pub fn start_streaming(&self) {
+    pub(crate) fn start_streaming(&self) {
         self.is_streaming.store(true, Ordering::Relaxed);
     }
 
     /// Whether the statement can start again without its client noticing.
-    pub fn can_restart(&self) -> bool {
+    pub(crate) fn can_restart(&self) -> bool {
         !self.is_kept && !self.is_streaming.load(Ordering::Relaxed)
     }
 
     /// A scan of a `region` of `table` was planned.
-    pub fn planned(&self, table: &TableDef, region: &RegionDef) {
+    pub(crate) fn planned(&self, table: &TableDef, region: &RegionDef) {
         let mut regions = self.regions();
         let reading = regions.entry(region.id).or_default();
         reading.scans += 1;
@@ -133,7 +133,7 @@ impl Snapshot {
     }
 
     /// Fixes the moments of the regions that several scans read.
-    pub async fn settle(&self, routes: &Routes, deadline: Deadline) -> Result<()> {
+    pub(crate) async fn settle(&self, routes: &Routes, deadline: Deadline) -> Result<()> {
         for (region, sequence) in self.newest(|reading| reading.scans > 1, routes, deadline).await? {
             self.note(region, sequence);
         }
@@ -141,7 +141,7 @@ impl Snapshot {
     }
 
     /// Reserves a sequence in each region of a view that has not been read yet.
-    pub async fn reserve_views(&self, routes: &Routes, deadline: Deadline) -> Result<()> {
+    pub(crate) async fn reserve_views(&self, routes: &Routes, deadline: Deadline) -> Result<()> {
         for (region, sequence) in self.newest(|reading| reading.is_view, routes, deadline).await? {
             self.regions().entry(region).or_default().reserved = Some(sequence);
         }
@@ -149,7 +149,7 @@ impl Snapshot {
     }
 
     /// Fixes the region at its reserved sequence. Returns false if it has none.
-    pub fn use_reserved(&self, region: RegionId) -> bool {
+    pub(crate) fn use_reserved(&self, region: RegionId) -> bool {
         let reserved = self.regions().get(&region).and_then(|reading| reading.reserved);
         if let Some(sequence) = reserved {
             self.note(region, sequence);
@@ -172,22 +172,22 @@ impl Snapshot {
     }
 
     /// At which sequence the region is read; none: as it is now.
-    pub fn upto(&self, region: RegionId) -> Option<Sequence> {
+    pub(crate) fn upto(&self, region: RegionId) -> Option<Sequence> {
         self.regions().get(&region).and_then(|reading| reading.upto)
     }
 
     /// The region was read at that sequence.
-    pub fn note(&self, region: RegionId, sequence: Sequence) {
+    pub(crate) fn note(&self, region: RegionId, sequence: Sequence) {
         self.regions().entry(region).or_default().upto.get_or_insert(sequence);
     }
 
     /// Whether the snapshot needs versions before `oldest`, which the region has dropped.
-    pub fn lacks(&self, region: RegionId, oldest: Sequence) -> bool {
+    pub(crate) fn lacks(&self, region: RegionId, oldest: Sequence) -> bool {
         self.regions().get(&region).is_some_and(|reading| reading.scans > 0 && reading.upto < Some(oldest))
     }
 
     /// Forgets the sequences, so that the statement can restart. Returns false if the snapshot is kept or has a cut.
-    pub fn try_begin_anew(&self) -> bool {
+    pub(crate) fn try_begin_anew(&self) -> bool {
         let is_free = !self.is_kept && self.cut.is_none();
         if is_free {
             self.regions().clear();

@@ -396,7 +396,7 @@ impl Part<'_> {
 
 impl Written {
     /// The error of a statement that stopped at `failure`.
-    pub fn failed(&self, failure: Error, in_part: bool) -> Error {
+    pub(crate) fn failed(&self, failure: Error, in_part: bool) -> Error {
         match failure {
             Error::Partial { .. } => failure,
             failure if self.regions.is_empty() && !in_part => failure,

@@ -67,39 +67,39 @@ struct Queue {
 }
 
 impl Outgoing {
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
 }
 
 impl Producer {
-    pub fn new(id: i64, epoch: i16, partitions: u32) -> Producer {
+    pub(crate) fn new(id: i64, epoch: i16, partitions: u32) -> Producer {
         let (partitions, queues, oversized) = (partitions.max(1), Vec::new(), Vec::new());
         Producer { id, epoch, partitions, queues, batch_bytes_max: usize::MAX, oversized, is_out_of_step: false }
     }
 
     /// The partition that Kafka's own producer would choose.
-    pub fn partition_of(&self, key: &[u8]) -> u32 {
+    pub(crate) fn partition_of(&self, key: &[u8]) -> u32 {
         (murmur2(key) & 0x7fff_ffff) % self.partitions
     }
 
     /// Queues the message for the partition of its key.
-    pub fn push(&mut self, message: Outgoing) {
+    pub(crate) fn push(&mut self, message: Outgoing) {
         self.push_to(self.partition_of(&message.key), message);
     }
 
-    pub fn push_to(&mut self, partition: u32, message: Outgoing) {
+    pub(crate) fn push_to(&mut self, partition: u32, message: Outgoing) {
         self.queues.resize_with(self.queues.len().max(partition as usize + 1), Queue::default);
         self.queues[partition as usize].messages.push_back(message);
     }
 
     /// Whether every message is stored, or was taken as oversized.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.oversized.is_empty() && self.queues.iter().all(|queue| queue.messages.is_empty())
     }
 
     /// The next batch of each partition that has messages. Each needs a [verdict](Producer::record) before the next call.
-    pub fn batches(&self) -> Vec<Batch> {
+    pub(crate) fn batches(&self) -> Vec<Batch> {
         let batch = |(partition, queue): (u32, &Queue)| {
             let count = if queue.in_doubt > 0 { queue.in_doubt } else { queue.fitting(self.batch_bytes_max) };
             let messages = queue.messages.iter().take(count).cloned().collect();
@@ -109,17 +109,17 @@ impl Producer {
     }
 
     /// Whether the partition has stored a batch of this epoch, and so refuses older ones.
-    pub fn has_fenced(&self, partition: u32) -> bool {
+    pub(crate) fn has_fenced(&self, partition: u32) -> bool {
         self.queues.get(partition as usize).is_some_and(|queue| queue.sequence > 0)
     }
 
     /// Whether the partition's next batch may be stored already.
-    pub fn is_in_doubt(&self, partition: u32) -> bool {
+    pub(crate) fn is_in_doubt(&self, partition: u32) -> bool {
         self.queues[partition as usize].in_doubt > 0
     }
 
     /// Returns the verdict's error, unless the next batch can follow at once.
-    pub fn record(&mut self, batch: &Batch, verdict: Verdict) -> Result<()> {
+    pub(crate) fn record(&mut self, batch: &Batch, verdict: Verdict) -> Result<()> {
         let queue = &mut self.queues[batch.partition as usize];
         let count = batch.messages.len();
         match verdict {
@@ -148,12 +148,12 @@ impl Producer {
     }
 
     /// Takes the messages that were left out because of their size.
-    pub fn take_oversized(&mut self) -> Vec<(Outgoing, u32, Error)> {
+    pub(crate) fn take_oversized(&mut self) -> Vec<(Outgoing, u32, Error)> {
         std::mem::take(&mut self.oversized)
     }
 
     /// Whether further messages need a new epoch. That also keeps sequence numbers from wrapping around.
-    pub fn is_spent(&self) -> bool {
+    pub(crate) fn is_spent(&self) -> bool {
         self.is_out_of_step || self.queues.iter().any(|queue| queue.sequence > i32::MAX / 2)
     }
 }

@@ -87,12 +87,12 @@ pub(crate) struct EpochEnd {
 
 impl Metadata {
     /// Whether it is known to come from another Kafka cluster than `cluster`.
-    pub fn is_outside(&self, cluster: Option<&String>) -> bool {
+    pub(crate) fn is_outside(&self, cluster: Option<&String>) -> bool {
         self.cluster.as_ref().zip(cluster).is_some_and(|(own, other)| own != other)
     }
 
     /// The partitions, by the address of their leader.
-    pub fn by_leader(&self) -> BTreeMap<Option<String>, Vec<Led>> {
+    pub(crate) fn by_leader(&self) -> BTreeMap<Option<String>, Vec<Led>> {
         let mut groups: BTreeMap<_, Vec<Led>> = BTreeMap::new();
         for (partition, leader) in (0..).zip(&self.leaders) {
             groups.entry(leader.address.clone()).or_default().push(Led { partition, epoch: leader.epoch });

@@ -29,17 +29,17 @@ pub(super) struct Proof {
 }
 
 impl Scram<'_> {
-    pub fn new(login: &Credentials, nonce: String) -> Scram<'_> {
+    pub(crate) fn new(login: &Credentials, nonce: String) -> Scram<'_> {
         Scram { login, nonce }
     }
 
     /// The client's first message.
-    pub fn first(&self) -> String {
+    pub(crate) fn first(&self) -> String {
         format!("n,,{}", self.bare())
     }
 
     /// Answers the server's first message.
-    pub fn prove(&self, challenge: &str) -> Result<Proof, String> {
+    pub(crate) fn prove(&self, challenge: &str) -> Result<Proof, String> {
         let attribute = |name: &str| challenge.split(',').find_map(|part| part.strip_prefix(name));
         let nonce = attribute("r=").filter(|nonce| nonce.len() > self.nonce.len() && nonce.starts_with(&self.nonce));
         let nonce = nonce.ok_or("its SCRAM nonce does not extend the client's")?;

@@ -59,7 +59,7 @@ pub(super) const METADATA_WITH_IDS: Shape = Shape {
 
 impl Shape {
     /// Whether `body` starts with a whole answer of this shape.
-    pub fn fits(&self, mut body: &[u8]) -> bool {
+    pub(crate) fn fits(&self, mut body: &[u8]) -> bool {
         self.skip_struct(self.fields, &mut body).is_some()
     }
 

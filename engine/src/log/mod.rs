@@ -116,7 +116,7 @@ impl From<Error> for OpenError {
 
 impl Log {
     /// Whether there is a log in the folder `dir`, which exists.
-    pub async fn is_at(disk: &dyn Disk, dir: &str) -> Result<bool> {
+    pub(crate) async fn is_at(disk: &dyn Disk, dir: &str) -> Result<bool> {
         let names = disk.list(dir).await.map_err(|err| Error::io(&err, format!("list {dir}")))?;
         Ok(names.iter().any(|name| segment::number_of(name).is_some()))
     }
@@ -179,7 +179,7 @@ impl Log {
     }
 
     /// Changes when there is a new segment.
-    pub fn watch_segments(&self) -> watch::Receiver<u64> {
+    pub(crate) fn watch_segments(&self) -> watch::Receiver<u64> {
         self.shared.newest.subscribe()
     }
 
@@ -304,7 +304,7 @@ impl ReplicaLog {
     }
 
     /// Reads the damaged entries again, because a read error may have been temporary.
-    pub async fn look_again(&self) -> Result<()> {
+    pub(crate) async fn look_again(&self) -> Result<()> {
         let rotten = self.log.shared.core().index.rotten(self.replica);
         for (id, slot) in rotten {
             let file = self.log.shared.core().files.get(&slot.place.segment).cloned();
@@ -328,7 +328,7 @@ impl ReplicaLog {
     }
 
     /// Saves how far entries are committed. It becomes durable with the next change of any replica.
-    pub fn save_committed(&self, upto: LogId) -> Result<()> {
+    pub(crate) fn save_committed(&self, upto: LogId) -> Result<()> {
         let mut core = self.log.shared.core();
         core.check()?;
         core.save_committed(self.replica, upto);
@@ -337,7 +337,7 @@ impl ReplicaLog {
     }
 
     /// Removes the entries after `last`, or all entries if it is none. Reads see the change at once.
-    pub fn truncate_after(&self, last: Option<LogId>) -> Flushed {
+    pub(crate) fn truncate_after(&self, last: Option<LogId>) -> Flushed {
         self.log.flushed(|core| self.truncate(core, last.map_or(0, |last| last.index + 1)))
     }
 
@@ -367,7 +367,7 @@ impl ReplicaLog {
 
     /// Copies the replica's entries to the end of the log, if they total at most `max_bytes`. This frees the old
     /// segments of a replica that can neither apply nor purge them.
-    pub async fn write_again(&self, max_bytes: u64) -> Result<()> {
+    pub(crate) async fn write_again(&self, max_bytes: u64) -> Result<()> {
         if self.log.shared.core().index.bytes(self.replica) > max_bytes {
             return Err(Error::Busy { what: format!("the log of replica {} is too long to rewrite", self.replica) });
         }

@@ -12,7 +12,7 @@ use crate::types::{NodeId, RegionId, ReplicaId};
 
 /// A planned leader transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HandOver {
+pub(crate) struct HandOver {
     /// The region.
     pub region: RegionId,
     /// The current leader's node.

@@ -64,7 +64,13 @@ struct Conduct {
 
 impl Fitness {
     /// The judgement after one more survey of the `regions`, `elapsed` after the last.
-    pub fn after(&self, regions: &[RegionDef], roll: &RollCall, elapsed: Duration, timeouts: Timeouts) -> Fitness {
+    pub(crate) fn after(
+        &self,
+        regions: &[RegionDef],
+        roll: &RollCall,
+        elapsed: Duration,
+        timeouts: Timeouts,
+    ) -> Fitness {
         let mut next = Fitness::default();
         let remaining = self.distrusted.iter().filter_map(|(place, left)| Some((*place, left.checked_sub(elapsed)?)));
         next.distrusted.extend(remaining);
@@ -110,35 +116,35 @@ impl Fitness {
     }
 
     /// The replica's flaw at the last survey.
-    pub fn flaw(&self, replica: ReplicaId) -> Option<Flaw> {
+    pub(crate) fn flaw(&self, replica: ReplicaId) -> Option<Flaw> {
         self.replicas.get(&replica)?.flaw
     }
 
     /// The replica's flaw, if it has lasted from one survey to the next and has no excuse.
-    pub fn lasting_flaw(&self, replica: ReplicaId) -> Option<Flaw> {
+    pub(crate) fn lasting_flaw(&self, replica: ReplicaId) -> Option<Flaw> {
         self.replicas.get(&replica).filter(|conduct| !conduct.is_excused && !conduct.flawed_for.is_zero())?.flaw
     }
 
     /// Whether a replica lacks an entry. Only a survey within the grace period can tell whether it keeps up.
-    pub fn has_lag(&self) -> bool {
+    pub(crate) fn has_lag(&self) -> bool {
         self.replicas.values().any(|conduct| conduct.lacks.is_some() && !conduct.is_excused)
     }
 
-    pub fn is_excused(&self, replica: ReplicaId) -> bool {
+    pub(crate) fn is_excused(&self, replica: ReplicaId) -> bool {
         self.replicas.get(&replica).is_some_and(|conduct| conduct.is_excused)
     }
 
-    pub fn failed(&self) -> &BTreeSet<ReplicaId> {
+    pub(crate) fn failed(&self) -> &BTreeSet<ReplicaId> {
         &self.failed
     }
 
     /// Whether a replica of the region has lately failed on the node.
-    pub fn distrusts(&self, region: RegionId, node: NodeId) -> bool {
+    pub(crate) fn distrusts(&self, region: RegionId, node: NodeId) -> bool {
         self.distrusted.contains_key(&(region, node))
     }
 
     /// The size of one replica of the region.
-    pub fn bytes(&self, region: RegionId) -> u64 {
+    pub(crate) fn bytes(&self, region: RegionId) -> u64 {
         self.bytes.get(&region).copied().unwrap_or(0)
     }
 }

@@ -74,7 +74,7 @@ struct NodeHealth {
 }
 
 impl Timeouts {
-    pub fn of(options: &Options) -> Timeouts {
+    pub(crate) fn of(options: &Options) -> Timeouts {
         let dead = (options.node_dead_ms > 0).then(|| Duration::from_millis(options.node_dead_ms));
         let grace = Duration::from_millis(options.election_max_ms + options.rpc_timeout_ms) * 3;
         let overdue = dead.map_or(grace, |dead| grace.min(dead / 2));
@@ -84,12 +84,12 @@ impl Timeouts {
 
 impl ClusterHealth {
     /// The view of a leader that has observed nothing yet.
-    pub fn new(timeouts: Timeouts) -> ClusterHealth {
+    pub(crate) fn new(timeouts: Timeouts) -> ClusterHealth {
         ClusterHealth { timeouts, ..ClusterHealth::default() }
     }
 
     /// Takes in the `beats`, `elapsed` after the last time. `age` gives the time since a node's record was logged.
-    pub fn observe(
+    pub(crate) fn observe(
         &mut self,
         state: &MetaState,
         beats: &Sickness,
@@ -127,14 +127,14 @@ impl ClusterHealth {
     }
 
     /// Records which of the nodes have answered a request. It counts from the next [`ClusterHealth::observe`].
-    pub fn record_answers(&mut self, asked: &BTreeSet<NodeId>, answered: impl Fn(NodeId) -> bool) {
+    pub(crate) fn record_answers(&mut self, asked: &BTreeSet<NodeId>, answered: impl Fn(NodeId) -> bool) {
         for (node, health) in self.nodes.iter_mut().filter(|(node, _)| asked.contains(node)) {
             health.has_missed = !answered(*node);
         }
     }
 
     /// Records a survey of the `regions`, `elapsed` after the last one.
-    pub fn record_survey(&mut self, regions: &[RegionDef], mut roll: RollCall, elapsed: Duration) {
+    pub(crate) fn record_survey(&mut self, regions: &[RegionDef], mut roll: RollCall, elapsed: Duration) {
         let is_silent = |health: &NodeHealth| match health.trouble {
             Some(Trouble::SickDisk) => false,
             trouble => health.has_missed || health.is_stuck && trouble == Some(Trouble::Silent),
@@ -144,7 +144,7 @@ impl ClusterHealth {
     }
 
     /// A change that the log lacks. `now` is the leader's wall clock.
-    pub fn unlogged(&self, state: &MetaState, now: Timestamp) -> Option<(NodeId, NodeRecord)> {
+    pub(crate) fn unlogged(&self, state: &MetaState, now: Timestamp) -> Option<(NodeId, NodeRecord)> {
         // If most disks are full, an entry would take the room that the reads need.
         if !self.is_majority(state, |health| health.trouble.is_none()) {
             return None;
@@ -167,7 +167,7 @@ impl ClusterHealth {
     }
 
     /// What `sys.nodes` shows of a node.
-    pub fn condition(&self, state: &MetaState, node: NodeId, now: Timestamp) -> NodeCondition {
+    pub(crate) fn condition(&self, state: &MetaState, node: NodeId, now: Timestamp) -> NodeCondition {
         let (trouble, record) = (self.trouble(node), state.node_record(node));
         let since = match record {
             Some(record) if record.trouble.is_some() == trouble.is_some() => Some(record.since),
@@ -178,7 +178,7 @@ impl ClusterHealth {
     }
 
     /// Whether no replica has failed, and all nodes are usable: in this view, in the log, and in the latest `beats`.
-    pub fn is_calm(&self, state: &MetaState, beats: &Sickness) -> bool {
+    pub(crate) fn is_calm(&self, state: &MetaState, beats: &Sickness) -> bool {
         let is_member = |node: &NodeId| state.nodes().is_some_and(|nodes| nodes.contains(node));
         beats.pulses.iter().all(|(node, pulse)| trouble(pulse, false).is_none() || !is_member(node))
             && self
@@ -190,39 +190,39 @@ impl ClusterHealth {
     }
 
     /// Whether a majority answers the leader.
-    pub fn has_majority(&self) -> bool {
+    pub(crate) fn has_majority(&self) -> bool {
         self.has_majority
     }
 
-    pub fn trouble(&self, node: NodeId) -> Option<Trouble> {
+    pub(crate) fn trouble(&self, node: NodeId) -> Option<Trouble> {
         self.nodes.get(&node)?.trouble
     }
 
     /// For how long the node has not been usable.
-    pub fn lasted(&self, node: NodeId) -> Duration {
+    pub(crate) fn lasted(&self, node: NodeId) -> Duration {
         self.nodes.get(&node).map_or(Duration::ZERO, |health| health.lasted)
     }
 
     /// Whether the node can take replicas and leaders.
-    pub fn is_usable(&self, node: NodeId) -> bool {
+    pub(crate) fn is_usable(&self, node: NodeId) -> bool {
         self.trouble(node).is_none()
     }
 
     /// Whether its replicas count for a majority. Those on a full disk still store the entries that free space.
-    pub fn responds(&self, node: NodeId) -> bool {
+    pub(crate) fn responds(&self, node: NodeId) -> bool {
         matches!(self.trouble(node), None | Some(Trouble::FullDisk))
     }
 
-    pub fn is_overdue(&self, node: NodeId) -> bool {
+    pub(crate) fn is_overdue(&self, node: NodeId) -> bool {
         !self.is_usable(node) && self.lasted(node) >= self.timeouts.overdue
     }
 
-    pub fn is_dead(&self, node: NodeId) -> bool {
+    pub(crate) fn is_dead(&self, node: NodeId) -> bool {
         self.has_majority && !self.is_usable(node) && self.timeouts.dead.is_some_and(|dead| self.downtime(node) >= dead)
     }
 
     /// The nodes that get a replica of a new table only if there are too few others.
-    pub fn avoided(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn avoided(&self) -> BTreeSet<NodeId> {
         let is_avoided = |(node, health): &(&NodeId, &NodeHealth)| match health.trouble {
             Some(Trouble::Silent) => health.has_missed || health.lasted >= self.timeouts.avoid,
             Some(_) => true,
@@ -232,27 +232,27 @@ impl ClusterHealth {
     }
 
     /// The nodes to send a request to: `all` that may answer, or those whose only trouble is a missed request.
-    pub fn to_ask(&self, all: bool) -> BTreeSet<NodeId> {
+    pub(crate) fn to_ask(&self, all: bool) -> BTreeSet<NodeId> {
         let asked = self.nodes.iter().filter(|(_, health)| !health.is_stuck && (all || health.has_missed));
         asked.map(|(node, _)| *node).collect()
     }
 
     /// Whether the node can store `bytes` more, and keep its reserve.
-    pub fn has_room(&self, node: NodeId, bytes: u64) -> bool {
+    pub(crate) fn has_room(&self, node: NodeId, bytes: u64) -> bool {
         self.room(node).is_none_or(|room| room.fits(bytes, Purpose::Growth))
     }
 
-    pub fn room(&self, node: NodeId) -> Option<Room> {
+    pub(crate) fn room(&self, node: NodeId) -> Option<Room> {
         self.report(node)?.disk.room
     }
 
     /// Whether the node has no room for the writes that it gets.
-    pub fn is_refusing(&self, node: NodeId) -> bool {
+    pub(crate) fn is_refusing(&self, node: NodeId) -> bool {
         !self.has_room(node, 0) || self.report(node).is_some_and(|report| report.is_refusing)
     }
 
     /// Whether the node is usable but a poor choice among `peers`: its disk was slow lately, or it is remote.
-    pub fn is_slow(&self, node: NodeId, peers: &BTreeSet<NodeId>) -> bool {
+    pub(crate) fn is_slow(&self, node: NodeId, peers: &BTreeSet<NodeId>) -> bool {
         self.report(node).is_some_and(|own| {
             let mut others = peers.iter().filter(|peer| self.is_usable(**peer)).filter_map(|peer| self.report(*peer));
             own.disk.state != DiskState::Well || others.any(|other| own.is_remote(other, peers))
@@ -260,7 +260,7 @@ impl ClusterHealth {
     }
 
     /// Whether `node` would keep the leadership of a group with these `voters`.
-    pub fn can_lead(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> bool {
+    pub(crate) fn can_lead(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> bool {
         // A node also beats the addresses of nodes that have left, or have not joined yet.
         let answers = |peer: &NodeId| self.nodes.get(peer).is_some_and(|peer| peer.trouble != Some(Trouble::Silent));
         let mut links = self.report(node).into_iter().flat_map(|own| &own.links);
@@ -272,12 +272,12 @@ impl ClusterHealth {
     }
 
     /// Whether the last survey has found the replica open and undamaged.
-    pub fn is_fit(&self, replica: ReplicaId) -> bool {
+    pub(crate) fn is_fit(&self, replica: ReplicaId) -> bool {
         matches!(self.fitness.flaw(replica), None | Some(Flaw::Behind))
     }
 
     /// The size of one replica of the region, by the last survey.
-    pub fn bytes(&self, region: RegionId) -> u64 {
+    pub(crate) fn bytes(&self, region: RegionId) -> u64 {
         self.fitness.bytes(region)
     }
 

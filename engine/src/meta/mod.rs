@@ -44,12 +44,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 pub use command::{Command, Decision, Entry, Limits, Outcome, Progress, Reached, Reshape, StatementId, Step};
-pub use health::NodeRecord;
+pub(crate) use health::NodeRecord;
 pub use machine::Machine;
 pub use place::{Load, emptiest, place};
-pub use procedure::{Action, Move, Next, Procedure, ProcedureState, Subject, Target};
+pub use procedure::{Action, Move, Procedure, ProcedureState, Subject, Target};
 pub use runner::Runner;
-pub use service::Service;
+pub(crate) use service::Service;
 pub use state::{Answer, MetaState};
 pub(crate) use state::{Phase, Renewal, SwitchStep, first_doubtful};
 pub use watch::Obstacles;

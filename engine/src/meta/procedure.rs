@@ -663,7 +663,7 @@ impl ProcedureState {
     }
 
     /// Whether a timeout may abort this step.
-    pub fn can_be_given_up(&self) -> bool {
+    pub(crate) fn can_be_given_up(&self) -> bool {
         matches!(self, ProcedureState::Making(_) | ProcedureState::Joining(_) | ProcedureState::Switching(_))
     }
 
@@ -678,7 +678,7 @@ impl ProcedureState {
     }
 
     /// Whether it truncates or alters a table, or controls a fill. These exclude each other.
-    pub fn is_of_rows(&self) -> bool {
+    pub(crate) fn is_of_rows(&self) -> bool {
         let controls = matches!(self, ProcedureState::View(work) if matches!(work.doing, Doing::Controlling { .. }));
         controls || matches!(self, ProcedureState::Truncating { .. } | ProcedureState::Altering { .. })
     }

@@ -46,7 +46,7 @@ pub(super) struct Block {
 }
 
 impl Block {
-    pub fn status(&self) -> TransactionStatus {
+    pub(crate) fn status(&self) -> TransactionStatus {
         match self.is_open {
             true if self.has_failed => TransactionStatus::Error,
             true => TransactionStatus::Transaction,
@@ -55,29 +55,29 @@ impl Block {
     }
 
     /// A statement has changed data, or may have.
-    pub fn note_write(&mut self) {
+    pub(crate) fn note_write(&mut self) {
         self.has_written = true;
         self.savepoints.clear();
     }
 
     /// Whether the client may expect a rollback of something that is committed.
-    pub fn has_open_writes(&self) -> bool {
+    pub(crate) fn has_open_writes(&self) -> bool {
         self.is_open && self.has_written
     }
 
     /// The client was sent an error.
-    pub fn note_error(&mut self) {
+    pub(crate) fn note_error(&mut self) {
         self.has_failed = self.is_open;
     }
 
     /// Fails if the block has failed.
-    pub fn check(&self) -> Outcome<()> {
+    pub(crate) fn check(&self) -> Outcome<()> {
         let message = "current transaction is aborted, commands ignored until end of transaction block";
         if self.has_failed { Err(Failure::new("25P02", Invalid::Request, message)) } else { Ok(()) }
     }
 
     /// Returns the command tag, and a notice for the client.
-    pub fn apply(&mut self, control: Control) -> Outcome<(&'static str, Option<&'static str>)> {
+    pub(crate) fn apply(&mut self, control: Control) -> Outcome<(&'static str, Option<&'static str>)> {
         let tag = match control {
             Control::Begin { .. } if self.is_open => "BEGIN",
             Control::Begin { is_read_only } => {

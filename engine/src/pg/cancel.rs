@@ -16,7 +16,7 @@ pub(super) struct Cancels(Arc<Mutex<BTreeMap<Key, watch::Sender<bool>>>>);
 pub(super) type Key = (i32, i32);
 
 impl Cancels {
-    pub fn register(&self) -> Cancel {
+    pub(crate) fn register(&self) -> Cancel {
         let random = || i32::from_be_bytes(super::random());
         let (key, flag) = ((random() & i32::MAX, random()), watch::Sender::new(false));
         self.flags().insert(key, flag.clone());
@@ -24,7 +24,7 @@ impl Cancels {
     }
 
     /// Cancels the statement that the connection with `key` is running. An unknown key has no effect.
-    pub fn request(&self, key: Key) {
+    pub(crate) fn request(&self, key: Key) {
         if let Some(flag) = self.flags().get(&key) {
             flag.send_replace(true);
         }
@@ -44,16 +44,16 @@ pub(super) struct Cancel {
 
 impl Cancel {
     /// Forgets a request that arrived while the connection was idle.
-    pub fn reset(&self) {
+    pub(crate) fn reset(&self) {
         self.flag.send_replace(false);
     }
 
-    pub fn check(&self) -> Result<(), Failure> {
+    pub(crate) fn check(&self) -> Result<(), Failure> {
         if *self.flag.borrow() { Err(cancelled()) } else { Ok(()) }
     }
 
     /// Runs `work`. None: it was cancelled and dropped.
-    pub async fn unless_requested<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn unless_requested<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut flag = self.flag.subscribe();
         tokio::select! {
             biased;

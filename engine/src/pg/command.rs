@@ -56,7 +56,7 @@ pub(super) fn split(text: &str) -> Outcome<Vec<Vec<TokenWithSpan>>> {
 }
 
 impl Command {
-    pub fn parse(tokens: Vec<TokenWithSpan>, parameters: Parameters) -> Outcome<Command> {
+    pub(crate) fn parse(tokens: Vec<TokenWithSpan>, parameters: Parameters) -> Outcome<Command> {
         if let Some(query) = CatalogQuery::parse(&tokens) {
             return Ok(Command::Catalog(query));
         }
@@ -70,7 +70,7 @@ impl Command {
     }
 
     /// Fails in a block that has failed, unless the command can end that state.
-    pub fn check_in(&self, block: &Block) -> Outcome<()> {
+    pub(crate) fn check_in(&self, block: &Block) -> Outcome<()> {
         match self {
             Command::Empty
             | Command::Transaction(Control::Commit | Control::Rollback | Control::RollbackToSavepoint(_)) => Ok(()),
@@ -79,7 +79,7 @@ impl Command {
     }
 
     /// Whether it returns rows. Such a command changes no data, so the port may start it to learn its columns.
-    pub fn has_rows(&self) -> bool {
+    pub(crate) fn has_rows(&self) -> bool {
         match self {
             Command::Engine(statement) => statement.class().has_rows(),
             Command::Show(_) | Command::Catalog(_) => true,

@@ -25,7 +25,7 @@ use crate::sql::Statement;
 const PIECE_BYTES: usize = 64 << 10;
 
 impl Connection<'_> {
-    pub async fn copy(&mut self, copy: Copy) -> Outcome<()> {
+    pub(crate) async fn copy(&mut self, copy: Copy) -> Outcome<()> {
         let rows = match copy {
             Copy::From { table, columns, format } => self.copy_from(table, columns, format).await?,
             Copy::To { query, format } => self.copy_to(query, &format).await?,

@@ -23,7 +23,7 @@ pub(super) struct Column {
 
 impl Column {
     /// The columns of `schema`, in text format.
-    pub fn all(schema: &Schema, names: &Names) -> Outcome<Vec<Column>> {
+    pub(crate) fn all(schema: &Schema, names: &Names) -> Outcome<Vec<Column>> {
         if schema.fields().len() > i16::MAX as usize {
             return Err(Failure::limit(format!("a result has at most {} columns", i16::MAX)));
         }
@@ -76,13 +76,13 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    pub fn new(rows: RowStream, names: &Names, tag: &'static str) -> Outcome<Cursor> {
+    pub(crate) fn new(rows: RowStream, names: &Names, tag: &'static str) -> Outcome<Cursor> {
         let columns = Column::all(rows.schema(), names)?;
         Ok(Cursor { columns, tag, rows, cells: Vec::new(), length: 0, next: 0, text: String::new() })
     }
 
     /// Sends the rows in the formats of a Bind, and in the types that the client was told when it prepared the statement.
-    pub fn conform(&mut self, described: Option<&[Column]>, formats: &[i16]) -> Outcome<()> {
+    pub(crate) fn conform(&mut self, described: Option<&[Column]>, formats: &[i16]) -> Outcome<()> {
         if let Some(described) = described {
             let fits =
                 |(is, was): (&Column, &Column)| is.name == was.name && is_convertible(&is.data_type, &was.data_type);
@@ -102,7 +102,7 @@ impl Cursor {
     }
 
     /// Moves to the next row. False: there is none.
-    pub async fn advance(&mut self, cancel: &Cancel, wire: &mut Wire) -> Outcome<bool> {
+    pub(crate) async fn advance(&mut self, cancel: &Cancel, wire: &mut Wire) -> Outcome<bool> {
         while self.next == self.length {
             self.rows.spend(wire.busy_time());
             let next = wire.watching(self.rows.next_batch());
@@ -116,7 +116,7 @@ impl Cursor {
     }
 
     /// The text of the current row's cell in `column`; none for NULL.
-    pub fn text(&mut self, column: usize, has_nanos: bool) -> Outcome<Option<&str>> {
+    pub(crate) fn text(&mut self, column: usize, has_nanos: bool) -> Outcome<Option<&str>> {
         let (cells, row) = (&self.cells[column], self.next - 1);
         if cells.is_null(row) {
             return Ok(None);
@@ -127,7 +127,7 @@ impl Cursor {
     }
 
     /// The current row.
-    pub fn data_row(&mut self, has_nanos: bool) -> Outcome<DataRow> {
+    pub(crate) fn data_row(&mut self, has_nanos: bool) -> Outcome<DataRow> {
         let (mut data, row) = (BytesMut::with_capacity(16 * self.columns.len()), self.next - 1);
         for column in 0..self.columns.len() {
             data.put_i32(-1);

@@ -17,7 +17,7 @@ pub(super) struct Names(BTreeMap<String, String>);
 
 impl Names {
     /// The name for the client of the column that the engine calls `name`.
-    pub fn of<'a>(&'a self, name: &'a str) -> &'a str {
+    pub(crate) fn of<'a>(&'a self, name: &'a str) -> &'a str {
         self.0.get(name).map_or(name, String::as_str)
     }
 }

@@ -22,7 +22,7 @@ use crate::sql::{Effect, Setting, Statement};
 
 impl Connection<'_> {
     /// Starts `command`. One with rows returns its cursor. Any other runs to its end, and its completion is sent.
-    pub async fn start(&mut self, command: Command) -> Outcome<Option<Cursor>> {
+    pub(crate) async fn start(&mut self, command: Command) -> Outcome<Option<Cursor>> {
         self.cancel.check()?;
         command.check_in(&self.block)?;
         let tag = match command {
@@ -63,7 +63,7 @@ impl Connection<'_> {
     }
 
     /// Sends rows up to the end, then the completion. After `most` rows it suspends the portal instead.
-    pub async fn send_rows(&mut self, cursor: &mut Cursor, most: Option<u64>) -> Outcome<()> {
+    pub(crate) async fn send_rows(&mut self, cursor: &mut Cursor, most: Option<u64>) -> Outcome<()> {
         let (mut count, has_nanos) = (0, self.settings.wants_nanoseconds());
         while most != Some(count) {
             if !cursor.advance(&self.cancel, self.wire).await? {
@@ -77,12 +77,12 @@ impl Connection<'_> {
         self.wire.send(&PortalSuspended::new())
     }
 
-    pub fn complete(&mut self, tag: String) -> Outcome<()> {
+    pub(crate) fn complete(&mut self, tag: String) -> Outcome<()> {
         self.wire.send(&CommandComplete::new(tag))
     }
 
     /// Refuses `action` if the client has asked for a read-only connection or block.
-    pub fn check_writable(&self, action: &str) -> Outcome<()> {
+    pub(crate) fn check_writable(&self, action: &str) -> Outcome<()> {
         match self.is_read_only() {
             true => {
                 Err(Failure::new("25006", Invalid::PermissionDenied, format!("{action} in a read-only transaction")))
@@ -92,7 +92,7 @@ impl Connection<'_> {
     }
 
     /// Runs a statement of the engine. One without rows gets its completion.
-    pub async fn statement(&mut self, mut statement: Statement) -> Outcome<Option<Cursor>> {
+    pub(crate) async fn statement(&mut self, mut statement: Statement) -> Outcome<Option<Cursor>> {
         let names = self.adapt(&mut statement);
         let class = statement.class();
         if class.changes_data() {
@@ -117,7 +117,7 @@ impl Connection<'_> {
     }
 
     /// Prepares a query for the engine, and returns the names of its columns.
-    pub fn adapt(&self, statement: &mut Statement) -> Names {
+    pub(crate) fn adapt(&self, statement: &mut Statement) -> Names {
         match statement {
             Statement::Query(query) => adapt(query, &self.settings, self.cancel.key.0),
             _ => Names::default(),

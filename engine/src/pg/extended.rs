@@ -74,17 +74,17 @@ enum Portal {
 }
 
 impl Prepared {
-    pub fn close_portals(&mut self) {
+    pub(crate) fn close_portals(&mut self) {
         self.portals.clear();
     }
 
-    pub fn deallocate(&mut self, name: &str) -> Outcome<()> {
+    pub(crate) fn deallocate(&mut self, name: &str) -> Outcome<()> {
         let statement = self.statements.remove(name).ok_or_else(|| no_statement(name))?;
         self.bytes -= statement.bytes(name);
         Ok(())
     }
 
-    pub fn deallocate_all(&mut self) {
+    pub(crate) fn deallocate_all(&mut self) {
         (self.statements, self.bytes) = (BTreeMap::new(), 0);
     }
 
@@ -132,7 +132,7 @@ impl Statement {
 }
 
 impl Connection<'_> {
-    pub async fn parse(&mut self, parse: Parse) -> Outcome<()> {
+    pub(crate) async fn parse(&mut self, parse: Parse) -> Outcome<()> {
         let name = parse.name.unwrap_or_default();
         if name.is_empty() {
             let _ = self.prepared.deallocate(&name);
@@ -157,7 +157,7 @@ impl Connection<'_> {
         self.wire.send(&ParseComplete::new())
     }
 
-    pub fn bind(&mut self, bind: Bind) -> Outcome<()> {
+    pub(crate) fn bind(&mut self, bind: Bind) -> Outcome<()> {
         let name = bind.portal_name.unwrap_or_default();
         if name.is_empty() {
             self.prepared.portals.remove(&name);
@@ -184,7 +184,7 @@ impl Connection<'_> {
         self.wire.send(&BindComplete::new())
     }
 
-    pub async fn describe(&mut self, describe: Describe) -> Outcome<()> {
+    pub(crate) async fn describe(&mut self, describe: Describe) -> Outcome<()> {
         let name = describe.name.unwrap_or_default();
         let columns = match describe.target_type {
             TARGET_TYPE_BYTE_STATEMENT => self.describe_statement(&name).await?,
@@ -197,7 +197,7 @@ impl Connection<'_> {
         }
     }
 
-    pub async fn execute(&mut self, execute: Execute) -> Outcome<()> {
+    pub(crate) async fn execute(&mut self, execute: Execute) -> Outcome<()> {
         let name = execute.name.unwrap_or_default();
         let portal = self.prepared.take_portal(&name)?;
         let Some(mut cursor) = self.open(portal, false).await? else { return Ok(()) };
@@ -206,7 +206,7 @@ impl Connection<'_> {
         Ok(())
     }
 
-    pub fn close(&mut self, close: Close) -> Outcome<()> {
+    pub(crate) fn close(&mut self, close: Close) -> Outcome<()> {
         let name = close.name.unwrap_or_default();
         match close.target_type {
             TARGET_TYPE_BYTE_STATEMENT => drop(self.prepared.deallocate(&name)),

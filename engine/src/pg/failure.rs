@@ -21,39 +21,39 @@ pub(super) struct Failure {
 
 impl Failure {
     /// An error whose SQLSTATE is more specific than that of its code.
-    pub fn new(state: &'static str, code: Invalid, message: impl Into<String>) -> Failure {
+    pub(crate) fn new(state: &'static str, code: Invalid, message: impl Into<String>) -> Failure {
         Failure::from(Error::invalid(code, message)).with_state(state)
     }
 
-    pub fn invalid(code: Invalid, message: impl Into<String>) -> Failure {
+    pub(crate) fn invalid(code: Invalid, message: impl Into<String>) -> Failure {
         Error::invalid(code, message).into()
     }
 
     /// The client broke the protocol.
-    pub fn protocol(message: impl Into<String>) -> Failure {
+    pub(crate) fn protocol(message: impl Into<String>) -> Failure {
         Failure::new("08P01", Invalid::Request, message)
     }
 
     /// The client exceeded a limit of the port.
-    pub fn limit(message: impl Into<String>) -> Failure {
+    pub(crate) fn limit(message: impl Into<String>) -> Failure {
         Failure::new("54000", Invalid::QueryTooLarge, message)
     }
 
     /// A prepared statement no longer has the columns that the client was told. Drivers then prepare it again.
-    pub fn stale_statement() -> Failure {
+    pub(crate) fn stale_statement() -> Failure {
         let message = "cached plan must not change result type; prepare the statement again";
         Failure::invalid(Invalid::Unsupported, message)
     }
 
-    pub fn with_state(self, state: &'static str) -> Failure {
+    pub(crate) fn with_state(self, state: &'static str) -> Failure {
         Failure { state, ..self }
     }
 
-    pub fn fatal(self) -> Failure {
+    pub(crate) fn fatal(self) -> Failure {
         Failure { is_fatal: true, ..self }
     }
 
-    pub fn response(&self) -> ErrorResponse {
+    pub(crate) fn response(&self) -> ErrorResponse {
         let mut fields = fields(if self.is_fatal { "FATAL" } else { "ERROR" }, self.state, &self.message);
         if *self == Failure::stale_statement() {
             // Drivers recognize this error by the routine of PostgreSQL that raises it.

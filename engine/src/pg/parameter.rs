@@ -32,7 +32,7 @@ pub(super) type Constant = Vec<Token>;
 
 impl Parameter {
     /// A parameter of the type that the client has declared, or else of the type of its context, or else text.
-    pub fn new(declared: Option<u32>, inferred: &ParameterTypes, number: usize) -> Parameter {
+    pub(crate) fn new(declared: Option<u32>, inferred: &ParameterTypes, number: usize) -> Parameter {
         let context = inferred.data_type(number);
         Parameter {
             oid: declared.unwrap_or(context.map_or(WireType::Text, WireType::of).oid()),
@@ -43,7 +43,7 @@ impl Parameter {
     }
 
     /// NULL. If `is_typed`, it has the type of the parameter's other constants.
-    pub fn null(self, is_typed: bool) -> Constant {
+    pub(crate) fn null(self, is_typed: bool) -> Constant {
         use WireType::*;
         let null = Token::make_keyword("NULL");
         match WireType::from_oid(self.oid).filter(|_| is_typed) {
@@ -57,12 +57,12 @@ impl Parameter {
     }
 
     /// A NULL of the parameter's type, with which a statement is planned before it has values.
-    pub fn sample(self) -> Constant {
+    pub(crate) fn sample(self) -> Constant {
         cast(Token::make_keyword("NULL"), WireType::from_oid(self.oid).unwrap_or(WireType::Text).sql())
     }
 
     /// The constant of a value of `$number`.
-    pub fn constant(self, number: usize, bytes: &[u8], is_binary: bool) -> Outcome<Constant> {
+    pub(crate) fn constant(self, number: usize, bytes: &[u8], is_binary: bool) -> Outcome<Constant> {
         let Some(of) = WireType::from_oid(self.oid) else {
             let message = format!(
                 "parameter ${number} has the type with OID {}, which is not supported; for an array, write IN ($1, $2, ..)",
@@ -84,7 +84,7 @@ impl Parameter {
     }
 
     /// `constant` as an integer, if it is a whole `numeric`.
-    pub fn as_integer(self, constant: &Constant) -> Option<Constant> {
+    pub(crate) fn as_integer(self, constant: &Constant) -> Option<Constant> {
         match &constant[..] {
             _ if self.oid != WireType::Numeric.oid() => None,
             [_, Token::LParen, Token::Number(digits, _) | Token::SingleQuotedString(digits), ..] => {

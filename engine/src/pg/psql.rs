@@ -64,7 +64,7 @@ type Row = Vec<(&'static str, String)>;
 
 impl CatalogQuery {
     /// None: `tokens` are not a query of `pg_catalog`.
-    pub fn parse(tokens: &[TokenWithSpan]) -> Option<CatalogQuery> {
+    pub(crate) fn parse(tokens: &[TokenWithSpan]) -> Option<CatalogQuery> {
         let is_system = |token: &TokenWithSpan| matches!(&token.token, Token::Word(word) if word.value.get(..3).is_some_and(|start| start.eq_ignore_ascii_case("pg_")));
         let mut rest = Words(tokens);
         if !rest.take("SELECT") || !tokens.iter().any(is_system) {
@@ -91,11 +91,11 @@ impl CatalogQuery {
         is_catalog.then(|| CatalogQuery { items, from: from.to_string(), words: words.clone() })
     }
 
-    pub fn column_names(&self) -> Vec<&str> {
+    pub(crate) fn column_names(&self) -> Vec<&str> {
         self.items.iter().map(|(name, _)| name.as_str()).collect()
     }
 
-    pub fn answer(&self, catalog: &Catalog) -> Outcome<Vec<Vec<Option<String>>>> {
+    pub(crate) fn answer(&self, catalog: &Catalog) -> Outcome<Vec<Vec<Option<String>>>> {
         let cell = |row: &Row, (name, expr): &(String, String)| {
             let is_it = |key: &str| if key.contains('(') { expr.starts_with(key) } else { key == name };
             row.iter().find(|(key, _)| is_it(key)).map(|(_, value)| value.clone())

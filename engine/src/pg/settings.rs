@@ -78,7 +78,7 @@ pub(super) struct Settings {
 
 impl Settings {
     /// The settings that a startup message asks for. `timeout` and `view_reads` are the node's defaults.
-    pub fn at_startup(
+    pub(crate) fn at_startup(
         parameters: &BTreeMap<String, String>,
         is_admin: bool,
         timeout: Duration,
@@ -120,7 +120,7 @@ impl Settings {
     }
 
     /// None: the value that the connection began with.
-    pub fn set(&mut self, name: &str, value: Option<&str>) -> Outcome<()> {
+    pub(crate) fn set(&mut self, name: &str, value: Option<&str>) -> Outcome<()> {
         let at = position(name)?;
         let (name, default, rule, _) = KNOWN[at];
         let Some(value) = value else {
@@ -149,21 +149,21 @@ impl Settings {
         Ok(())
     }
 
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.values = self.at_startup.clone();
     }
 
     /// The name as PostgreSQL spells it, and the value.
-    pub fn show(&self, name: &str) -> Outcome<(&'static str, &str)> {
+    pub(crate) fn show(&self, name: &str) -> Outcome<(&'static str, &str)> {
         position(name).map(|at| (KNOWN[at].0, self.values[at].as_str()))
     }
 
-    pub fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
         KNOWN.iter().zip(&self.values).map(|((name, ..), value)| (*name, value.as_str()))
     }
 
     /// The settings that the client must be told of now.
-    pub fn take_changes(&mut self) -> Vec<(&'static str, String)> {
+    pub(crate) fn take_changes(&mut self) -> Vec<(&'static str, String)> {
         let mut changes = Vec::new();
         for (((name, .., is_reported), value), reported) in KNOWN.iter().zip(&self.values).zip(&mut self.reported) {
             if *is_reported && reported.as_ref() != Some(value) {
@@ -175,25 +175,25 @@ impl Settings {
     }
 
     /// `statement_timeout`; a year if it is 0.
-    pub fn timeout(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         const YEAR_MS: u64 = 365 * 86_400_000;
         let ms = milliseconds(self.value("statement_timeout")).filter(|ms| *ms > 0);
         Duration::from_millis(ms.unwrap_or(YEAR_MS).min(YEAR_MS))
     }
 
-    pub fn view_reads(&self) -> ViewReads {
+    pub(crate) fn view_reads(&self) -> ViewReads {
         ViewReads::named(self.value("view_reads")).expect("`set` has checked the value")
     }
 
-    pub fn is_read_only(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         self.value("default_transaction_read_only") == "on"
     }
 
-    pub fn wants_nanoseconds(&self) -> bool {
+    pub(crate) fn wants_nanoseconds(&self) -> bool {
         self.value("nanoseconds") == "on"
     }
 
-    pub fn wants_notices(&self) -> bool {
+    pub(crate) fn wants_notices(&self) -> bool {
         !["warning", "error"].iter().any(|level| self.value("client_min_messages").eq_ignore_ascii_case(level))
     }
 

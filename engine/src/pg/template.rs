@@ -40,7 +40,7 @@ struct Template {
 
 impl Templates {
     /// The statement `text` with these constants, whose copies may have `most` bytes. None: it must be parsed.
-    pub fn bind(&mut self, text: &Arc<str>, constants: &[Constant], most: usize) -> Option<Statement> {
+    pub(crate) fn bind(&mut self, text: &Arc<str>, constants: &[Constant], most: usize) -> Option<Statement> {
         let forms = constants.iter().map(form).collect::<Option<Vec<_>>>()?;
         let at = self.0.iter().position(|known| known.text == *text && known.forms == forms)?;
         let template = self.0.remove(at)?;
@@ -60,7 +60,13 @@ impl Templates {
     }
 
     /// Keeps `statement`, which was parsed from the `tokens` of `text` with these constants, if others can replace them.
-    pub fn add(&mut self, text: &Arc<str>, tokens: &[TokenWithSpan], constants: &[Constant], statement: &Statement) {
+    pub(crate) fn add(
+        &mut self,
+        text: &Arc<str>,
+        tokens: &[TokenWithSpan],
+        constants: &[Constant],
+        statement: &Statement,
+    ) {
         let Some(template) = Template::new(text, tokens, constants, statement) else { return };
         self.0.push_front(template);
         let mut total = 0;

@@ -24,7 +24,7 @@ pub(super) enum WireType {
 
 impl WireType {
     /// The narrowest type that holds every value of `data_type`. Text, if there is none.
-    pub fn of(data_type: &DataType) -> WireType {
+    pub(crate) fn of(data_type: &DataType) -> WireType {
         use DataType::*;
         match data_type {
             Boolean => WireType::Bool,
@@ -46,7 +46,7 @@ impl WireType {
     }
 
     /// The type that a client means by `oid`.
-    pub fn from_oid(oid: u32) -> Option<WireType> {
+    pub(crate) fn from_oid(oid: u32) -> Option<WireType> {
         use WireType::*;
         // name, json, bpchar and varchar
         const TEXTS: [u32; 4] = [19, 114, 1042, 1043];
@@ -70,12 +70,12 @@ impl WireType {
         all.into_iter().find(|known| known.oid() == oid).or(TEXTS.contains(&oid).then_some(Text))
     }
 
-    pub fn oid(self) -> u32 {
+    pub(crate) fn oid(self) -> u32 {
         self as u32
     }
 
     /// The length of the binary form; -1 if it varies.
-    pub fn size(self) -> i16 {
+    pub(crate) fn size(self) -> i16 {
         use WireType::*;
         match self {
             Bool => 1,
@@ -88,7 +88,7 @@ impl WireType {
     }
 
     /// The type in a CAST of the engine.
-    pub fn sql(self) -> &'static str {
+    pub(crate) fn sql(self) -> &'static str {
         use WireType::*;
         match self {
             Bool => "BOOLEAN",

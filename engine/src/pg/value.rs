@@ -30,7 +30,7 @@ pub(super) struct Cells {
 }
 
 impl Cells {
-    pub fn new(array: &ArrayRef) -> Outcome<Cells> {
+    pub(crate) fn new(array: &ArrayRef) -> Outcome<Cells> {
         if let DataType::Dictionary(_, values) = array.data_type() {
             return Cells::new(&cast(array, values)?);
         }
@@ -66,12 +66,12 @@ impl Cells {
         Ok(Cells { wire, array, unit_nanos })
     }
 
-    pub fn is_null(&self, row: usize) -> bool {
+    pub(crate) fn is_null(&self, row: usize) -> bool {
         self.array.is_null(row)
     }
 
     /// Appends the text form of a cell that is not NULL. Without `has_nanos` a timestamp is rounded down to microseconds.
-    pub fn text(&self, row: usize, has_nanos: bool, out: &mut String) -> Outcome<()> {
+    pub(crate) fn text(&self, row: usize, has_nanos: bool, out: &mut String) -> Outcome<()> {
         let array = &self.array;
         let nanos = || if has_nanos { self.nanos(row) } else { self.nanos(row).div_euclid(1_000) * 1_000 };
         match self.wire {
@@ -94,7 +94,7 @@ impl Cells {
     }
 
     /// Appends the binary form of a cell that is not NULL. That form counts times in microseconds.
-    pub fn binary(&self, row: usize, out: &mut BytesMut) -> Outcome<()> {
+    pub(crate) fn binary(&self, row: usize, out: &mut BytesMut) -> Outcome<()> {
         let array = &self.array;
         match self.wire {
             WireType::Bool => out.put_u8(array.as_boolean().value(row).into()),

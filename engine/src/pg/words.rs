@@ -10,11 +10,11 @@ use crate::error::Invalid;
 pub(super) struct Words<'a>(pub &'a [TokenWithSpan]);
 
 impl<'a> Words<'a> {
-    pub fn peek(self) -> Option<&'a Token> {
+    pub(crate) fn peek(self) -> Option<&'a Token> {
         { self }.advance()
     }
 
-    pub fn advance(&mut self) -> Option<&'a Token> {
+    pub(crate) fn advance(&mut self) -> Option<&'a Token> {
         let at = self.0.iter().position(|token| !is_space(token))?;
         let token = &self.0[at].token;
         self.0 = &self.0[at + 1..];
@@ -22,7 +22,7 @@ impl<'a> Words<'a> {
     }
 
     /// Takes the words of `phrase` if all of them come next.
-    pub fn take(&mut self, phrase: &str) -> bool {
+    pub(crate) fn take(&mut self, phrase: &str) -> bool {
         let mut rest = *self;
         let is_there = phrase.split(' ').all(|word| rest.advance().is_some_and(|token| is_word(token, word)));
         if is_there {
@@ -32,23 +32,23 @@ impl<'a> Words<'a> {
     }
 
     /// Takes the first of `phrases` that comes next.
-    pub fn take_any(&mut self, phrases: &[&str]) -> bool {
+    pub(crate) fn take_any(&mut self, phrases: &[&str]) -> bool {
         phrases.iter().any(|phrase| self.take(phrase))
     }
 
-    pub fn take_token(&mut self, token: &Token) -> bool {
+    pub(crate) fn take_token(&mut self, token: &Token) -> bool {
         self.peek() == Some(token) && self.advance().is_some()
     }
 
     /// A name: as written if it is quoted, otherwise in lower case.
-    pub fn name(&mut self) -> Outcome<String> {
+    pub(crate) fn name(&mut self) -> Outcome<String> {
         let Some(Token::Word(word)) = self.peek() else { return Err(self.expected("a name")) };
         self.advance();
         Ok(if word.quote_style.is_some() { word.value.clone() } else { word.value.to_ascii_lowercase() })
     }
 
     /// Names with commas between them.
-    pub fn names(&mut self) -> Outcome<Vec<String>> {
+    pub(crate) fn names(&mut self) -> Outcome<Vec<String>> {
         let mut names = vec![self.name()?];
         while self.take_token(&Token::Comma) {
             names.push(self.name()?);
@@ -57,7 +57,7 @@ impl<'a> Words<'a> {
     }
 
     /// A string, a number or a word.
-    pub fn value(&mut self) -> Outcome<String> {
+    pub(crate) fn value(&mut self) -> Outcome<String> {
         let sign = if self.take_token(&Token::Minus) { "-" } else { "" };
         let text = match self.peek() {
             Some(Token::Word(word)) => &word.value,
@@ -68,15 +68,15 @@ impl<'a> Words<'a> {
         Ok(format!("{sign}{text}"))
     }
 
-    pub fn expect(&mut self, token: &Token) -> Outcome<()> {
+    pub(crate) fn expect(&mut self, token: &Token) -> Outcome<()> {
         if self.take_token(token) { Ok(()) } else { Err(self.expected(&token.to_string())) }
     }
 
-    pub fn end(self) -> Outcome<()> {
+    pub(crate) fn end(self) -> Outcome<()> {
         if self.peek().is_none() { Ok(()) } else { Err(self.expected("the end of the statement")) }
     }
 
-    pub fn expected(self, what: &str) -> Failure {
+    pub(crate) fn expected(self, what: &str) -> Failure {
         let found = self.0.iter().find(|token| !is_space(token));
         let found = found.map_or("the end".to_string(), |token| format!("{token}{}", token.span.start));
         Failure::invalid(Invalid::Syntax, format!("expected {what}, found: {found}"))

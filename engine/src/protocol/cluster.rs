@@ -70,7 +70,7 @@ pub(crate) enum Trouble {
 }
 
 impl Trouble {
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Trouble::Silent => "silent",
             Trouble::SickDisk => "sick_disk",

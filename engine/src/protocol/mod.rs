@@ -7,7 +7,7 @@
 
 pub mod cluster;
 pub mod cut;
-pub mod inventory;
+pub(crate) mod inventory;
 mod kind;
 pub mod load;
 pub mod meta;
@@ -15,11 +15,12 @@ pub mod readiness;
 pub mod region;
 mod request;
 mod response;
-pub mod roster;
+pub(crate) mod roster;
 pub mod sink;
 pub mod source;
 pub mod trash;
 
 pub use self::kind::{Kind, Subkind};
-pub use self::request::{ProcedureRef, RaftVerb, Replacement, Request, Ticket};
+pub(crate) use self::request::{ProcedureRef, Replacement};
+pub use self::request::{RaftVerb, Request, Ticket};
 pub use self::response::{Response, SqlAnswer};

@@ -93,7 +93,7 @@ impl Roster {
 
 impl Recoveries {
     /// Whether only lost entries of meta can have published `table`.
-    pub fn has_missed(&self, table: TableId) -> bool {
+    pub(crate) fn has_missed(&self, table: TableId) -> bool {
         self.lost_ids.range(..=table).any(|(_, end)| table < *end) && !self.adopted.contains(&table)
     }
 }

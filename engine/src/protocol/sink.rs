@@ -187,7 +187,7 @@ pub struct SinkStatus {
 }
 
 impl Shipping {
-    pub fn is_paused(&self, sink: &SinkDef) -> bool {
+    pub(crate) fn is_paused(&self, sink: &SinkDef) -> bool {
         self.is_paused.unwrap_or(sink.starts_paused)
     }
 }
@@ -207,23 +207,23 @@ impl SinkStatus {
 }
 
 impl Ship {
-    pub fn note(news: Ledger) -> Ship {
+    pub(crate) fn note(news: Ledger) -> Ship {
         Ship::Note { audited: BTreeMap::new(), news }
     }
 }
 
 impl Ledger {
-    pub fn doubt(&mut self, partition: u32, due: Due) {
+    pub(crate) fn doubt(&mut self, partition: u32, due: Due) {
         self.due.entry(partition).and_modify(|known| *known = known.widest(due)).or_insert(due);
     }
 
     /// Whether it has these doubts already.
-    pub fn knows(&self, doubts: &BTreeMap<u32, Due>) -> bool {
+    pub(crate) fn knows(&self, doubts: &BTreeMap<u32, Due>) -> bool {
         doubts.iter().all(|(partition, due)| self.due.get(partition).is_some_and(|known| known.widest(*due) == *known))
     }
 
     /// Whether the partition may have a late batch before the offset `end` that no audit has read.
-    pub fn is_unread(&self, partition: u32, end: u64) -> bool {
+    pub(crate) fn is_unread(&self, partition: u32, end: u64) -> bool {
         match self.due.get(&partition) {
             Some(Due::After(offset)) => *offset < end,
             Some(Due::Loss | Due::Refill) => true,
@@ -232,7 +232,7 @@ impl Ledger {
     }
 
     /// The log of `epoch` has a batch of the sink at these offsets.
-    pub fn extend(&mut self, partition: u32, offsets: Range<u64>, epoch: Option<Epoch>) {
+    pub(crate) fn extend(&mut self, partition: u32, offsets: Range<u64>, epoch: Option<Epoch>) {
         match self.tails.insert(partition, Tail { end: offsets.end, epoch, is_fenced: true }) {
             Some(old) if offsets.start < old.end => self.doubt(partition, Due::Loss),
             Some(old) if offsets.start > old.end && !old.is_fenced => self.doubt(partition, Due::After(old.end)),
@@ -241,19 +241,19 @@ impl Ledger {
     }
 
     /// Its doubts, and the tails that `stored` lacks.
-    pub fn news_for(&self, stored: &Ledger) -> Ledger {
+    pub(crate) fn news_for(&self, stored: &Ledger) -> Ledger {
         let mut news = self.clone();
         news.tails.retain(|partition, tail| stored.tails.get(partition) != Some(tail));
         news
     }
 
-    pub fn add(&mut self, news: Ledger) {
+    pub(crate) fn add(&mut self, news: Ledger) {
         self.tails.extend(news.tails);
         news.due.into_iter().for_each(|(partition, due)| self.doubt(partition, due));
     }
 
     /// The tails as the positions of a reader, so that a loss is found as for a source.
-    pub fn progress(&self) -> Progress {
+    pub(crate) fn progress(&self) -> Progress {
         let mut progress = Progress::default();
         for (&partition, tail) in &self.tails {
             progress.seek(Seek { partition, restarts: 0, to: tail.end, epoch: tail.epoch });
@@ -264,19 +264,19 @@ impl Ledger {
 
 impl Tail {
     /// The end of a log whose leader has `epoch`. That epoch need not have a message.
-    pub fn at(end: u64, epoch: Option<u32>, is_fenced: bool) -> Tail {
+    pub(crate) fn at(end: u64, epoch: Option<u32>, is_fenced: bool) -> Tail {
         Tail { end, epoch: epoch.map(|number| Epoch { number, since: end }), is_fenced }
     }
 }
 
 impl Due {
     /// Whether its audit reads the partition from the start.
-    pub fn is_whole(self) -> bool {
+    pub(crate) fn is_whole(self) -> bool {
         !matches!(self, Due::After(_))
     }
 
     /// The audit that settles both.
-    pub fn widest(self, other: Due) -> Due {
+    pub(crate) fn widest(self, other: Due) -> Due {
         match (self, other) {
             (Due::After(one), Due::After(other)) => Due::After(one.min(other)),
             (Due::Refill, _) | (_, Due::Refill) => Due::Refill,

@@ -237,22 +237,22 @@ impl Offsets {
 }
 
 impl Progress {
-    pub fn track(&self, partition: u32) -> Track {
+    pub(crate) fn track(&self, partition: u32) -> Track {
         self.tracks.get(&partition).copied().unwrap_or_default()
     }
 
     /// The next offset of `partition`, if it has one.
-    pub fn next(&self, partition: u32) -> Option<u64> {
+    pub(crate) fn next(&self, partition: u32) -> Option<u64> {
         self.offsets.next(partition).filter(|_| self.track(partition).pending.is_none())
     }
 
     /// The offset before which all of `regions` have the partition. Reading resumes there.
-    pub fn least(regions: &[Progress], partition: u32) -> Option<u64> {
+    pub(crate) fn least(regions: &[Progress], partition: u32) -> Option<u64> {
         regions.iter().map(|region| region.next(partition)).min().flatten()
     }
 
     /// Applies a [`Feed::Topic`] for a source that begins at `start`.
-    pub fn learn(&mut self, id: u128, partitions: u32, start: StartAt) {
+    pub(crate) fn learn(&mut self, id: u128, partitions: u32, start: StartAt) {
         if self.offsets.topic_id == 0 {
             self.offsets.topic_id = id;
         }
@@ -262,7 +262,7 @@ impl Progress {
         }
     }
 
-    pub fn seek(&mut self, Seek { partition, restarts, to, epoch }: Seek) {
+    pub(crate) fn seek(&mut self, Seek { partition, restarts, to, epoch }: Seek) {
         self.extend(partition.saturating_add(1), StartAt::Earliest);
         let track = self.tracks.entry(partition).or_default();
         let offsets = &mut self.offsets.partitions[partition as usize];
@@ -278,7 +278,7 @@ impl Progress {
     }
 
     /// Moves to the end of `spans`, which have no conflict.
-    pub fn advance(&mut self, spans: &[Span], epochs: &BTreeMap<u32, Epoch>) {
+    pub(crate) fn advance(&mut self, spans: &[Span], epochs: &BTreeMap<u32, Epoch>) {
         self.offsets.advance(spans);
         for span in spans {
             let track = self.track(span.partition);

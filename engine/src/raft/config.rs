@@ -9,7 +9,7 @@ use crate::types::RegionId;
 /// How many committed batches may queue while the state machine cannot apply them.
 const WAITING_BATCHES: u64 = 1 << 20;
 
-pub fn config(region: RegionId, options: &Options) -> Result<Config> {
+pub(crate) fn config(region: RegionId, options: &Options) -> Result<Config> {
     // openraft refuses candidates for its longest timeout after each append. That lease must end before an election is due.
     let lease = options.election_min_ms.max(options.heartbeat_ms + 2);
     let config = Config {
@@ -39,6 +39,6 @@ pub fn config(region: RegionId, options: &Options) -> Result<Config> {
     config.validate().map_err(refused)
 }
 
-pub fn refused(err: ConfigError) -> Error {
+pub(crate) fn refused(err: ConfigError) -> Error {
     Error::Busy { what: format!("raft refuses its options: {err}") }
 }

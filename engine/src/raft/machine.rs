@@ -84,7 +84,7 @@ pub struct SnapshotFile {
 }
 
 /// openraft's view of a [`Machine`].
-pub struct Driver {
+pub(crate) struct Driver {
     machine: Arc<dyn Machine>,
     applied: Option<LogId>,
     membership: Membership,
@@ -95,7 +95,7 @@ pub struct Driver {
 impl Driver {
     /// Once `is_stopped` is set, no apply starts or continues. openraft's shutdown does not wait for the task that
     /// applies.
-    pub fn new(machine: Arc<dyn Machine>, refusal: Refusal, is_stopped: watch::Receiver<bool>) -> Driver {
+    pub(crate) fn new(machine: Arc<dyn Machine>, refusal: Refusal, is_stopped: watch::Receiver<bool>) -> Driver {
         let (applied, membership) = machine.flushed();
         Driver { machine, applied, membership, refusal, is_stopped }
     }
@@ -165,7 +165,7 @@ impl RaftStateMachine<Types> for Driver {
 }
 
 /// Converts the machine's snapshot for openraft.
-pub struct Builder(Arc<dyn Machine>);
+pub(crate) struct Builder(Arc<dyn Machine>);
 
 impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = Snapshot;

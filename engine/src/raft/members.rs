@@ -21,7 +21,7 @@ use crate::types::{LogId, ReplicaId};
 
 /// The stage of a replacement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub(crate) enum Place {
     /// The new replica is not a member yet.
     Outside,
     /// The new replica gets the log but has no vote.
@@ -36,7 +36,7 @@ pub enum Place {
 
 /// The next action of a replacement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// The goal is already reached.
     Done,
     /// Add the learner, and remove the learners of aborted moves.
@@ -54,7 +54,7 @@ pub enum Step {
 }
 
 /// The stage of `change` in `membership`.
-pub fn place(membership: &Membership, change: &Replacement) -> Place {
+pub(crate) fn place(membership: &Membership, change: &Replacement) -> Place {
     let (old, new) = sets(change);
     match membership.voters.as_slice() {
         [one] if *one == new => Place::Switched,
@@ -66,7 +66,7 @@ pub fn place(membership: &Membership, change: &Replacement) -> Place {
 }
 
 /// The step that makes the new replica a learner.
-pub fn to_learner(membership: &Membership, change: &Replacement) -> Step {
+pub(crate) fn to_learner(membership: &Membership, change: &Replacement) -> Step {
     match place(membership, change) {
         Place::Outside => {
             let (old, _) = sets(change);
@@ -84,7 +84,7 @@ pub fn to_learner(membership: &Membership, change: &Replacement) -> Step {
 }
 
 /// The step that makes the learner a voter. `is_close` is whether it has nearly caught up.
-pub fn to_voter(membership: &Membership, change: &Replacement, is_close: bool) -> Step {
+pub(crate) fn to_voter(membership: &Membership, change: &Replacement, is_close: bool) -> Step {
     match place(membership, change) {
         Place::Outside if change.joining().is_none() => Step::Vote { voters: sets(change).1 },
         Place::Learner if !is_close => Step::Behind,
@@ -95,7 +95,7 @@ pub fn to_voter(membership: &Membership, change: &Replacement, is_close: bool) -
 }
 
 /// The step that removes the learner. Its id is unique to this move, so the other members do not matter.
-pub fn to_nothing(membership: &Membership, change: &Replacement) -> Step {
+pub(crate) fn to_nothing(membership: &Membership, change: &Replacement) -> Step {
     let joins = change.joins.0;
     match place(membership, change) {
         Place::Joint | Place::Switched => Step::Votes,
@@ -108,20 +108,20 @@ pub fn to_nothing(membership: &Membership, change: &Replacement) -> Step {
 }
 
 /// Whether `replica` is a member without a vote, while the voters do not change.
-pub fn is_learner(membership: &Membership, replica: ReplicaId) -> bool {
+pub(crate) fn is_learner(membership: &Membership, replica: ReplicaId) -> bool {
     let has_no_vote = matches!(&membership.voters[..], [voters] if !voters.contains(&replica));
     has_no_vote && membership.replicas.contains_key(&replica)
 }
 
 /// Whether a follower whose log matches up to `matched` can catch up with one message.
-pub fn is_close(matched: Option<LogId>, last: Option<u64>, added: Option<LogId>, batch: u64) -> bool {
+pub(crate) fn is_close(matched: Option<LogId>, last: Option<u64>, added: Option<LogId>, batch: u64) -> bool {
     let (Some(matched), Some(last)) = (matched, last) else { return false };
     // It must at least have the entry that made it a learner.
     Some(matched) >= added && last.saturating_sub(matched.index) <= batch
 }
 
 /// The voters before and after.
-pub fn sets(change: &Replacement) -> (BTreeSet<ReplicaId>, BTreeSet<ReplicaId>) {
+pub(crate) fn sets(change: &Replacement) -> (BTreeSet<ReplicaId>, BTreeSet<ReplicaId>) {
     let (mut old, mut new) = (change.stay.clone(), change.stay.clone());
     old.extend(change.leaving().map(|(replica, _)| replica));
     new.extend(change.joining().map(|(replica, _)| replica));

@@ -56,7 +56,7 @@ impl<'a> FileReader<'a> {
 
 /// For each peer, the transfers since it last installed a snapshot.
 #[derive(Default)]
-pub struct FailedInstalls(Mutex<BTreeMap<ReplicaId, Transfers>>);
+pub(crate) struct FailedInstalls(Mutex<BTreeMap<ReplicaId, Transfers>>);
 
 #[derive(Clone, Copy, Default)]
 struct Transfers {

@@ -10,11 +10,11 @@ use crate::error::{Error, Invalid};
 
 /// Clones share the error.
 #[derive(Clone, Default)]
-pub struct Refusal(Arc<Mutex<Option<Error>>>);
+pub(crate) struct Refusal(Arc<Mutex<Option<Error>>>);
 
 impl Refusal {
     /// Converts an error from decoding or applying an entry for openraft. Keeps it if it is a mismatch.
-    pub fn pass(&self, err: Error) -> io::Error {
+    pub(crate) fn pass(&self, err: Error) -> io::Error {
         if let Error::Invalid { code: Invalid::Mismatch, .. } = &err {
             *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(err.clone());
         }
@@ -22,7 +22,7 @@ impl Refusal {
     }
 
     /// The mismatch, if there was one.
-    pub fn take(&self) -> Option<Error> {
+    pub(crate) fn take(&self) -> Option<Error> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }

@@ -17,11 +17,11 @@ const SMALL_BYTES: u64 = 2 << 10;
 
 /// The followers that have no room for what their leader has to send next.
 #[derive(Default)]
-pub struct FullFollowers(Mutex<BTreeMap<ReplicaId, Error>>);
+pub(crate) struct FullFollowers(Mutex<BTreeMap<ReplicaId, Error>>);
 
 impl FullFollowers {
     /// Records whether `follower` took what it was to get, or refused it for lack of room.
-    pub fn record<T>(&self, follower: ReplicaId, outcome: &Result<T>) {
+    pub(crate) fn record<T>(&self, follower: ReplicaId, outcome: &Result<T>) {
         match outcome {
             Ok(_) => _ = self.inner().remove(&follower),
             Err(full @ Error::Io { kind: IoKind::StorageFull, .. }) => _ = self.inner().insert(follower, full.clone()),
@@ -30,7 +30,7 @@ impl FullFollowers {
     }
 
     /// Fails with the follower's last refusal.
-    pub fn check(&self, follower: ReplicaId) -> Result<()> {
+    pub(crate) fn check(&self, follower: ReplicaId) -> Result<()> {
         self.inner().get(&follower).cloned().map_or(Ok(()), Err)
     }
 
@@ -40,7 +40,12 @@ impl FullFollowers {
 }
 
 /// Fails with `storage_full` unless the disk of `replica` has room for `bytes`.
-pub fn admit(replica: ReplicaId, room: Option<Room>, bytes: u64, purpose: impl FnOnce() -> Purpose) -> Result<()> {
+pub(crate) fn admit(
+    replica: ReplicaId,
+    room: Option<Room>,
+    bytes: u64,
+    purpose: impl FnOnce() -> Purpose,
+) -> Result<()> {
     let Some(room) = room.filter(|room| bytes > SMALL_BYTES && !room.fits(bytes, Purpose::Growth)) else {
         return Ok(());
     };
@@ -53,12 +58,12 @@ pub fn admit(replica: ReplicaId, room: Option<Room>, bytes: u64, purpose: impl F
 }
 
 /// The purpose of what `replica` receives.
-pub fn purpose(replica: ReplicaId, members: &Membership) -> Purpose {
+pub(crate) fn purpose(replica: ReplicaId, members: &Membership) -> Purpose {
     if members.voters.iter().any(|set| set.contains(&replica)) { Purpose::Upkeep } else { Purpose::Growth }
 }
 
 /// The bytes of the commands in `entries`.
-pub fn payload_bytes(entries: &[RaftEntry]) -> u64 {
+pub(crate) fn payload_bytes(entries: &[RaftEntry]) -> u64 {
     let bytes = |entry: &RaftEntry| match &entry.payload {
         EntryPayload::Normal(proposal) => proposal.0.len() as u64,
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,

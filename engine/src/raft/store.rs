@@ -23,7 +23,7 @@ use crate::types::{RegionId, ReplicaId};
 
 /// The log of one replica. Clones are readers.
 #[derive(Clone)]
-pub struct Store {
+pub(crate) struct Store {
     log: ReplicaLog,
     region: RegionId,
     replica: ReplicaId,
@@ -35,7 +35,13 @@ pub struct Store {
 }
 
 impl Store {
-    pub fn new(log: ReplicaLog, region: RegionId, around: &Surroundings, stall: Arc<Stall>, refusal: Refusal) -> Store {
+    pub(crate) fn new(
+        log: ReplicaLog,
+        region: RegionId,
+        around: &Surroundings,
+        stall: Arc<Stall>,
+        refusal: Refusal,
+    ) -> Store {
         let (events, read_bytes) = (around.events.clone(), around.options.rpc_frame_bytes / 4);
         let replica = log.replica();
         Store { log, region, replica, events, read_bytes, stall, refusal }

@@ -14,11 +14,11 @@ use crate::types::{LogId, NodeId, ReplicaId, Vote};
 
 /// A proposed command, opaque to raft: the state machine decodes it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Proposal(pub Bytes);
+pub(crate) struct Proposal(pub Bytes);
 
 /// The result of applying a command, opaque to raft.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outcome(pub Bytes);
+pub(crate) struct Outcome(pub Bytes);
 
 macro_rules! opaque {
     ($name:ident) => {
@@ -41,7 +41,7 @@ opaque!(Outcome);
 
 openraft::declare_raft_types!(
     /// One leader per term. A node id is a replica id, and a node is the replica's host.
-    pub Types:
+    pub(crate) Types:
         D = Proposal,
         R = Outcome,
         NodeId = u64,
@@ -51,15 +51,15 @@ openraft::declare_raft_types!(
         AsyncRuntime = super::runtime::Runtime,
 );
 
-pub type RaftLogId = openraft::alias::LogIdOf<Types>;
-pub type RaftVote = openraft::alias::VoteOf<Types>;
-pub type RaftEntry = openraft::alias::EntryOf<Types>;
-pub type RaftMembership = openraft::alias::StoredMembershipOf<Types>;
-pub type Payload = openraft::alias::EntryPayloadOf<Types>;
+pub(crate) type RaftLogId = openraft::alias::LogIdOf<Types>;
+pub(crate) type RaftVote = openraft::alias::VoteOf<Types>;
+pub(crate) type RaftEntry = openraft::alias::EntryOf<Types>;
+pub(crate) type RaftMembership = openraft::alias::StoredMembershipOf<Types>;
+pub(crate) type Payload = openraft::alias::EntryPayloadOf<Types>;
 
 /// openraft's answer to an append, in a form that has an encoding.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Appended {
+pub(crate) enum Appended {
     /// The follower's log is durable up to this entry.
     Upto(Option<RaftLogId>),
     /// The follower lacks this entry. The hint samples its log.
@@ -68,7 +68,7 @@ pub enum Appended {
 }
 
 impl Appended {
-    pub fn of(result: AppendResult<Types>) -> Appended {
+    pub(crate) fn of(result: AppendResult<Types>) -> Appended {
         match result {
             Ok(last) => Appended::Upto(last),
             Err(AppendError::Conflict { log_id, hint }) => Appended::Conflict(log_id, hint.map(|hint| hint.log_ids)),
@@ -76,7 +76,7 @@ impl Appended {
         }
     }
 
-    pub fn into_result(self) -> AppendResult<Types> {
+    pub(crate) fn into_result(self) -> AppendResult<Types> {
         match self {
             Appended::Upto(last) => Ok(last),
             Appended::Conflict(log_id, hint) => {
@@ -87,7 +87,7 @@ impl Appended {
     }
 }
 
-pub type Term = openraft::alias::CommittedLeaderIdOf<Types>;
+pub(crate) type Term = openraft::alias::CommittedLeaderIdOf<Types>;
 
 /// A group's voters (two sets during a change), and the node of each replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,28 +100,28 @@ pub struct Membership {
     pub replicas: BTreeMap<ReplicaId, NodeId>,
 }
 
-pub fn log_id(id: &RaftLogId) -> LogId {
+pub(crate) fn log_id(id: &RaftLogId) -> LogId {
     LogId { term: *id.leader_id, index: id.index }
 }
 
-pub fn raft_log_id(id: LogId) -> RaftLogId {
+pub(crate) fn raft_log_id(id: LogId) -> RaftLogId {
     RaftLogId { leader_id: Term::new(id.term), index: id.index }
 }
 
-pub fn vote(vote: &RaftVote) -> Vote {
+pub(crate) fn vote(vote: &RaftVote) -> Vote {
     Vote { term: vote.leader_id.term, voted_for: ReplicaId(vote.leader_id.voted_for), committed: vote.committed }
 }
 
-pub fn raft_vote(vote: Vote) -> RaftVote {
+pub(crate) fn raft_vote(vote: Vote) -> RaftVote {
     let leader_id = openraft::impls::leader_id_std::LeaderId::new(vote.term, vote.voted_for.0);
     RaftVote { leader_id, committed: vote.committed }
 }
 
-pub fn membership(stored: &RaftMembership) -> Membership {
+pub(crate) fn membership(stored: &RaftMembership) -> Membership {
     config(stored.log_id().as_ref().map(log_id), stored.membership())
 }
 
-pub fn config(log_id: Option<LogId>, membership: &openraft::Membership<u64, u64>) -> Membership {
+pub(crate) fn config(log_id: Option<LogId>, membership: &openraft::Membership<u64, u64>) -> Membership {
     let voters = membership.get_joint_config().iter();
     Membership {
         log_id,
@@ -132,7 +132,7 @@ pub fn config(log_id: Option<LogId>, membership: &openraft::Membership<u64, u64>
 
 /// # Panics
 /// If a voter has no node: such a membership was never in a log.
-pub fn raft_membership(membership: &Membership) -> RaftMembership {
+pub(crate) fn raft_membership(membership: &Membership) -> RaftMembership {
     let voters = membership.voters.iter().map(|set| set.iter().map(|id| id.0).collect::<BTreeSet<_>>()).collect();
     let nodes: BTreeMap<u64, u64> = membership.replicas.iter().map(|(id, node)| (id.0, node.0)).collect();
     let config = openraft::Membership::new(voters, nodes).expect("a stored membership is consistent");
@@ -153,7 +153,7 @@ const NORMAL: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
 /// An entry's bytes in the log: a tag, then the command or the encoded membership.
-pub fn encode_payload(payload: &Payload) -> Bytes {
+pub(crate) fn encode_payload(payload: &Payload) -> Bytes {
     match payload {
         Payload::Blank => Bytes::from_static(&[BLANK]),
         Payload::Normal(proposal) => {
@@ -173,7 +173,7 @@ pub fn encode_payload(payload: &Payload) -> Bytes {
 }
 
 /// The payload that [`encode_payload`] wrote.
-pub fn decode_payload(bytes: &Bytes) -> Result<Payload> {
+pub(crate) fn decode_payload(bytes: &Bytes) -> Result<Payload> {
     const WHAT: &str = "an entry of the log";
     match bytes.first() {
         Some(&BLANK) => Ok(Payload::Blank),

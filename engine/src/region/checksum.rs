@@ -25,7 +25,7 @@ impl Region {
     }
 
     /// The last applied entry, and the CRC-32 of the replicated metadata.
-    pub fn side_checksum(&self) -> (Option<LogId>, Option<u32>) {
+    pub(crate) fn side_checksum(&self) -> (Option<LogId>, Option<u32>) {
         let state = self.state.lock().expect("no panic holds the lock");
         (state.side.applied, Some(crc32fast::hash(&state.side.encode())))
     }

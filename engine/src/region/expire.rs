@@ -46,7 +46,7 @@ impl Region {
     }
 
     /// The earliest row time at or after `from`. The search stops early at any time up to `enough`.
-    pub async fn next_time(&self, from: i64, enough: i64) -> Result<Option<i64>> {
+    pub(crate) async fn next_time(&self, from: i64, enough: i64) -> Result<Option<i64>> {
         let version = self.version();
         let schema = version.schema();
         let Some(time) = schema.time_index().map(|at| schema.columns()[at].name.clone()) else { return Ok(None) };

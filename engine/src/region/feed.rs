@@ -24,7 +24,7 @@ use crate::types::LogId;
 
 impl Region {
     /// The table as of the last applied entry, if this region's leader reads a topic. That is region 0 of a source.
-    pub fn source_table(&self) -> Option<Arc<TableDef>> {
+    pub(crate) fn source_table(&self) -> Option<Arc<TableDef>> {
         let state = self.state.lock().expect("no panic holds the lock");
         (self.id.number() == 0 && state.table.schema.source().is_some()).then(|| state.table.clone())
     }
@@ -39,7 +39,7 @@ impl Region {
     }
 
     /// The command to propose for `feed`.
-    pub fn validate_feed(&self, feed: Feed) -> Result<Bytes> {
+    pub(crate) fn validate_feed(&self, feed: Feed) -> Result<Bytes> {
         let schema = self.version().schema().clone();
         if schema.source().is_none() {
             return Err(Error::invalid(Invalid::Request, format!("region {} does not belong to a source", self.id)));

@@ -19,12 +19,12 @@ pub(super) struct Horizon {
 }
 
 impl Horizon {
-    pub fn new(keep: Duration, sequence: Sequence) -> Horizon {
+    pub(crate) fn new(keep: Duration, sequence: Sequence) -> Horizon {
         Horizon { keep, marks: VecDeque::new(), last: (Instant::now(), sequence) }
     }
 
     /// Records the newest sequence. Versions between two samples are kept a little longer than needed.
-    pub fn note(&mut self, sequence: Sequence) {
+    pub(crate) fn note(&mut self, sequence: Sequence) {
         let now = Instant::now();
         let apart = (self.keep / 16).max(Duration::from_millis(1));
         if self.marks.back().is_none_or(|(at, _)| now.duration_since(*at) >= apart) {
@@ -34,7 +34,7 @@ impl Horizon {
     }
 
     /// The newest sequence that was recorded at least `keep` ago, if any.
-    pub fn passed(&mut self) -> Option<Sequence> {
+    pub(crate) fn passed(&mut self) -> Option<Sequence> {
         let now = Instant::now();
         let passed = |(at, _): &(Instant, Sequence)| now.duration_since(*at) >= self.keep;
         if passed(&self.last) {

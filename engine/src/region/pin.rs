@@ -32,7 +32,7 @@ impl Region {
     }
 
     /// Estimates the bytes written after `sequence`.
-    pub fn bytes_since(&self, sequence: Sequence) -> u64 {
+    pub(crate) fn bytes_since(&self, sequence: Sequence) -> u64 {
         self.version().bytes_since(sequence)
     }
 

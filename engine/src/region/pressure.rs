@@ -23,7 +23,7 @@ const LEAST_FILL_LIMIT: Each = Each { region: 8 << 20, node: 16 << 20 };
 
 /// Bounds in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub(crate) struct Limits {
     /// Above it the biggest memtables of the node are flushed.
     pub flush: u64,
     /// Writes wait above this limit.
@@ -36,29 +36,29 @@ pub struct Limits {
 
 /// A limit for each region, and one for the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Each {
+pub(crate) struct Each {
     pub region: u64,
     pub node: u64,
 }
 
 /// Which of the two limits applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub(crate) enum Scope {
     Region,
     Node,
 }
 
 /// Identifies an open replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Share(pub u64);
+pub(crate) struct Share(pub u64);
 
 /// A write that is admitted or waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ticket(pub u64);
+pub(crate) struct Ticket(pub u64);
 
 /// The decision about a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     Admitted(Ticket),
     /// The write waits at this limit until [`Pressure::resume`] returns it.
     Stalled(Ticket, Scope),
@@ -69,7 +69,7 @@ pub enum Verdict {
 
 /// Why a write is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Full {
+pub(crate) struct Full {
     pub scope: Scope,
     /// Bytes in memtables and in admitted writes.
     pub used: u64,
@@ -80,7 +80,7 @@ pub struct Full {
 
 /// A memtable that is to be flushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Due {
+pub(crate) struct Due {
     pub share: Share,
     pub bytes: u64,
     /// The limit that calls for the flush.
@@ -89,7 +89,7 @@ pub struct Due {
 
 /// The write memory of a node.
 #[derive(Debug)]
-pub struct Pressure {
+pub(crate) struct Pressure {
     limits: Limits,
     shares: BTreeMap<Share, Sizes>,
     /// Of all shares.
@@ -138,7 +138,7 @@ struct Write {
 
 impl Limits {
     /// The limits in `options`.
-    pub fn of(options: &Options) -> Limits {
+    pub(crate) fn of(options: &Options) -> Limits {
         Limits {
             flush: options.write_buffer_bytes,
             stall: Each { region: options.region_buffer_stall_bytes, node: options.write_buffer_stall_bytes },
@@ -158,7 +158,7 @@ impl Each {
 }
 
 impl Pressure {
-    pub fn new(limits: Limits) -> Pressure {
+    pub(crate) fn new(limits: Limits) -> Pressure {
         Pressure {
             limits,
             shares: BTreeMap::new(),
@@ -173,7 +173,7 @@ impl Pressure {
     }
 
     /// A replica is opened.
-    pub fn open(&mut self) -> Share {
+    pub(crate) fn open(&mut self) -> Share {
         let share = Share(self.next_share);
         self.next_share += 1;
         self.shares.insert(share, Sizes::default());
@@ -181,7 +181,7 @@ impl Pressure {
     }
 
     /// Releases the memory of a closed replica, and ends its writes.
-    pub fn close(&mut self, share: Share) {
+    pub(crate) fn close(&mut self, share: Share) {
         let writes: Vec<Ticket> =
             self.writes.iter().filter(|(_, write)| write.share == share).map(|(ticket, _)| *ticket).collect();
         writes.into_iter().for_each(|ticket| self.over(ticket));
@@ -191,7 +191,7 @@ impl Pressure {
     }
 
     /// Records the sizes of the replica's mutable and frozen memtables.
-    pub fn holds(&mut self, share: Share, mutable: u64, frozen: u64) {
+    pub(crate) fn holds(&mut self, share: Share, mutable: u64, frozen: u64) {
         if let Some(sizes) = self.shares.get_mut(&share) {
             self.node.held = self.node.held - sizes.sums.held + mutable + frozen;
             sizes.sums.held = mutable + frozen;
@@ -200,14 +200,14 @@ impl Pressure {
     }
 
     /// Records that a flush has begun or ended, with any outcome.
-    pub fn flushing(&mut self, share: Share, is_flushing: bool) {
+    pub(crate) fn flushing(&mut self, share: Share, is_flushing: bool) {
         if let Some(sizes) = self.shares.get_mut(&share) {
             sizes.is_flushing = is_flushing;
         }
     }
 
     /// Decides about a write of `bytes`. None: the replica is closed.
-    pub fn write(&mut self, share: Share, bytes: u64) -> Option<Verdict> {
+    pub(crate) fn write(&mut self, share: Share, bytes: u64) -> Option<Verdict> {
         let bytes = bytes.min(self.limits.stall.region / 2).min(self.limits.stall.node / 2);
         let sizes = self.shares.get(&share)?;
         for (scope, sums) in [(Scope::Region, sizes.sums), (Scope::Node, self.node)] {
@@ -242,7 +242,7 @@ impl Pressure {
 
     /// Whether a fill should wait before its next batch for `share`, which is one of the view's `regions`. If so,
     /// [`Pressure::due`] names the memtables that make room.
-    pub fn holds_fill_back(&mut self, share: Share, regions: usize) -> bool {
+    pub(crate) fn holds_fill_back(&mut self, share: Share, regions: usize) -> bool {
         let most = (self.limits.flush / 8 / regions.max(1) as u64).max(LEAST_FILL_LIMIT.region);
         let is_full = self.shares.get(&share).is_some_and(|sizes| sizes.sums.held > most);
         if is_full {
@@ -253,7 +253,7 @@ impl Pressure {
     }
 
     /// Ends a write that was applied, failed or stopped waiting.
-    pub fn over(&mut self, ticket: Ticket) {
+    pub(crate) fn over(&mut self, ticket: Ticket) {
         let Some(Write { share, bytes }) = self.writes.remove(&ticket) else { return };
         if self.queue.contains(&ticket) {
             self.let_in(ticket, share, bytes);
@@ -265,17 +265,17 @@ impl Pressure {
     }
 
     /// The bytes of all memtables, admitted writes and waiting writes.
-    pub fn used(&self) -> u64 {
+    pub(crate) fn used(&self) -> u64 {
         self.node.held + self.node.let_in + self.node.waiting
     }
 
     /// Whether the write waits.
-    pub fn is_waiting(&self, ticket: Ticket) -> bool {
+    pub(crate) fn is_waiting(&self, ticket: Ticket) -> bool {
         self.queue.contains(&ticket)
     }
 
     /// Admits the waiting writes that now fit, and returns them.
-    pub fn resume(&mut self) -> Vec<Ticket> {
+    pub(crate) fn resume(&mut self) -> Vec<Ticket> {
         let mut resumed = Vec::new();
         let mut behind = BTreeSet::new();
         for ticket in self.queue.clone() {
@@ -294,7 +294,7 @@ impl Pressure {
     }
 
     /// The memtables that need a flush and have none running.
-    pub fn due(&mut self) -> Vec<Due> {
+    pub(crate) fn due(&mut self) -> Vec<Due> {
         let mut due = BTreeMap::new();
         let mut node_waits = std::mem::take(&mut self.is_fill_waiting);
         let refused = self.refused.take().filter(|(share, _)| self.shares.contains_key(share));

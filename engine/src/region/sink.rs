@@ -263,7 +263,7 @@ impl Region {
 
 impl Marks {
     /// The next keys. Empty at the end.
-    pub async fn next_batch(&mut self) -> Result<Vec<Marked>> {
+    pub(crate) async fn next_batch(&mut self) -> Result<Vec<Marked>> {
         let Some(mut marks) = self.marks.next().await? else { return Ok(Vec::new()) };
         marks.keys.retain(|key| key.0.starts_with(&Key::of_byte(columns::MARKS)));
         if marks.keys.is_empty() {
@@ -293,7 +293,7 @@ impl ShownRows {
     }
 
     /// The next rows. Empty at the end.
-    pub async fn next_batch(&mut self) -> Result<Vec<Shown>> {
+    pub(crate) async fn next_batch(&mut self) -> Result<Vec<Shown>> {
         let types = key_types(self.version.schema());
         let mut shown = Vec::new();
         while shown.is_empty()

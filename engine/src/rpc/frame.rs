@@ -110,7 +110,7 @@ pub(super) struct Release {
 impl Release {
     /// Raise `raft` when a message between replicas changes, as it may with each release of openraft. Also
     /// raise it when a node of the previous release would apply a new entry differently.
-    pub const THIS: Release = Release { format: STORE_FORMAT, raft: 4 };
+    pub(crate) const THIS: Release = Release { format: STORE_FORMAT, raft: 4 };
 }
 
 /// The unit that is sent on a connection.

@@ -42,7 +42,8 @@ pub use client::Peers;
 pub(crate) use departure::{client_left, watch_client};
 pub use frame::{HEADER_BYTES, Peek, peek, peek_request, peek_response, peek_subkind};
 pub(crate) use pace::Pace;
-pub use server::{serve, serve_guarded};
+pub use server::serve;
+pub(crate) use server::serve_guarded;
 pub use vitals::Sickness;
 
 /// Handles the requests that a node receives.

@@ -18,7 +18,7 @@ pub(super) struct Unreadable(Option<(String, Instant)>);
 
 impl Unreadable {
     /// Records a failed attempt that `began` at that time. Returns the damage if the error has lasted.
-    pub fn record(&mut self, failure: &OpenError, began: Instant, now: Instant) -> Option<Error> {
+    pub(crate) fn record(&mut self, failure: &OpenError, began: Instant, now: Instant) -> Option<Error> {
         self.0.take_if(|(file, _)| failure.unreadable.as_ref() != Some(file));
         let file = failure.unreadable.as_ref()?;
         let (_, since) = self.0.get_or_insert_with(|| (file.clone(), now));

@@ -27,7 +27,7 @@ const AFTER_FORMAT_1: [u8; 2] = [1, 0xff];
 
 /// The cluster and the node that a store belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
+pub(crate) struct Identity {
     /// The name of its cluster.
     pub cluster: String,
     /// The node that owns the store.
@@ -40,7 +40,7 @@ pub struct Identity {
 
 impl Identity {
     /// Creates the store of a founding `node` of `cluster` on an empty disk. Refuses an existing store.
-    pub async fn create(
+    pub(crate) async fn create(
         disk: &dyn Disk,
         cluster: &str,
         node: NodeId,
@@ -50,12 +50,12 @@ impl Identity {
     }
 
     /// Creates the store of a `node` that joins a running `cluster`. Meta assigns `first`.
-    pub async fn join(disk: &dyn Disk, cluster: &str, node: NodeId, first: ReplicaId) -> Result<Identity> {
+    pub(crate) async fn join(disk: &dyn Disk, cluster: &str, node: NodeId, first: ReplicaId) -> Result<Identity> {
         Identity { cluster: cluster.into(), node, meta: BTreeMap::new(), first }.write(disk).await
     }
 
     /// Gives up all replicas with ids below `first`, durably.
-    pub async fn renew(&mut self, disk: &dyn Disk, first: ReplicaId) -> Result<()> {
+    pub(crate) async fn renew(&mut self, disk: &dyn Disk, first: ReplicaId) -> Result<()> {
         let renewed = Identity { meta: BTreeMap::new(), first, ..self.clone() };
         renewed.store(disk).await?;
         *self = renewed;
@@ -63,7 +63,7 @@ impl Identity {
     }
 
     /// Refuses a disk that is a store, or has anything else on it.
-    pub async fn refuse_taken(disk: &dyn Disk) -> Result<()> {
+    pub(crate) async fn refuse_taken(disk: &dyn Disk) -> Result<()> {
         check_format(disk).await?;
         let taken = disk.list("").await.map_err(|err| Error::io(&err, "list the store"))?;
         // A crash during an earlier attempt leaves a temporary file or the format number. A new file system has
@@ -94,7 +94,7 @@ impl Identity {
 
     /// Raises the store's format to [`STORE_FORMAT`], durably. Comes before the first write in that format. The number is written
     /// last, so the next start repeats an upgrade that was interrupted.
-    pub async fn upgrade(&self, disk: &dyn Disk) -> Result<()> {
+    pub(crate) async fn upgrade(&self, disk: &dyn Disk) -> Result<()> {
         self.store(disk).await?;
         write_format(disk).await
     }
@@ -110,7 +110,7 @@ impl Identity {
     }
 
     /// The identity of the store. An error if the disk is no store, or another node's.
-    pub async fn load(disk: &dyn Disk, cluster: &str, node: NodeId) -> Result<Identity> {
+    pub(crate) async fn load(disk: &dyn Disk, cluster: &str, node: NodeId) -> Result<Identity> {
         let identity = Identity::read(disk).await?.ok_or_else(|| Error::Damaged {
             file: IDENTITY.into(),
             message:
@@ -126,14 +126,14 @@ impl Identity {
     }
 
     /// This node's replica of the meta group, if the cluster was set up with it.
-    pub fn meta_replica(&self) -> Option<ReplicaId> {
+    pub(crate) fn meta_replica(&self) -> Option<ReplicaId> {
         self.meta.iter().find(|(_, node)| **node == self.node).map(|(replica, _)| *replica)
     }
 }
 
 /// The number in the store's file `format`; none without the file, which means format 1. Refuses a format newer than
 /// [`STORE_FORMAT`]. Writes nothing.
-pub async fn check_format(disk: &dyn Disk) -> Result<Option<u32>> {
+pub(crate) async fn check_format(disk: &dyn Disk) -> Result<Option<u32>> {
     let bytes = match read_whole(disk, FORMAT).await {
         Ok(bytes) => bytes,
         Err(err) if err.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -173,7 +173,7 @@ pub async fn stored_cluster(disk: &dyn Disk) -> Result<Option<String>> {
 }
 
 /// Counts a start of the process, durably.
-pub async fn next_incarnation(disk: &dyn Disk) -> Result<Incarnation> {
+pub(crate) async fn next_incarnation(disk: &dyn Disk) -> Result<Incarnation> {
     let last: Option<Incarnation> = load(disk, INCARNATION).await?;
     let next = Incarnation(last.unwrap_or_default().0 + 1);
     store(disk, INCARNATION, &next).await?;
@@ -181,12 +181,12 @@ pub async fn next_incarnation(disk: &dyn Disk) -> Result<Incarnation> {
 }
 
 /// Replicas that were dropped from this store. A request to make one of them comes too late and is refused.
-pub async fn load_dropped(disk: &dyn Disk) -> Result<BTreeSet<ReplicaId>> {
+pub(crate) async fn load_dropped(disk: &dyn Disk) -> Result<BTreeSet<ReplicaId>> {
     Ok(load(disk, DROPPED).await?.unwrap_or_default())
 }
 
 /// Remembers the dropped replicas, durably.
-pub async fn store_dropped(disk: &dyn Disk, dropped: &BTreeSet<ReplicaId>) -> Result<()> {
+pub(crate) async fn store_dropped(disk: &dyn Disk, dropped: &BTreeSet<ReplicaId>) -> Result<()> {
     store(disk, DROPPED, dropped).await
 }
 

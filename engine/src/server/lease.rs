@@ -69,7 +69,7 @@ pub(super) struct Lease {
 
 impl Lease {
     /// `nodes` are those of the configuration.
-    pub async fn load(
+    pub(crate) async fn load(
         identity: &Identity,
         nodes: Vec<NodeId>,
         disk: Arc<dyn Disk>,
@@ -109,7 +109,7 @@ impl Lease {
     }
 
     /// Fails unless the replica may answer a client that accepts this `staleness`. It waits for the lease for `within`.
-    pub async fn admit(&self, group: &Group, staleness: Duration, within: Duration) -> Result<()> {
+    pub(crate) async fn admit(&self, group: &Group, staleness: Duration, within: Duration) -> Result<()> {
         let (region, began) = (group.region(), Instant::now());
         loop {
             let answered = self.answered.notified();
@@ -134,12 +134,12 @@ impl Lease {
     }
 
     /// False from the end of the lease to its renewal.
-    pub fn is_held(&self) -> bool {
+    pub(crate) fn is_held(&self) -> bool {
         !self.is_lost.load(Ordering::Relaxed)
     }
 
     /// From now on, the node vouches as one that has joined, even after a restart.
-    pub async fn record_join(&self) -> Result<()> {
+    pub(crate) async fn record_join(&self) -> Result<()> {
         let written = write_atomically(self.disk.as_ref(), JOINED, Bytes::new()).await;
         written.map_err(|err| Error::io(&err, format!("write {JOINED}")))?;
         self.tally().record_join();
@@ -147,17 +147,17 @@ impl Lease {
     }
 
     /// Any request may renew the lease of `peer`: a beat, a question, or an append by which it confirms that it leads meta.
-    pub fn record_request(&self, peer: NodeId) {
+    pub(crate) fn record_request(&self, peer: NodeId) {
         self.heard().insert(peer, Instant::now());
     }
 
-    pub fn silences(&self) -> Silences {
+    pub(crate) fn silences(&self) -> Silences {
         let by_peer = self.heard().iter().map(|(peer, last)| (*peer, last.elapsed())).collect();
         Silences { uptime: self.started.elapsed(), by_peer }
     }
 
     /// Refuses a late request of a procedure that has ended, or that a recovery has lost.
-    pub fn admit_procedure(&self, procedure: ProcedureId) -> Result<()> {
+    pub(crate) fn admit_procedure(&self, procedure: ProcedureId) -> Result<()> {
         if !self.tally().roster().has_ended(procedure) {
             return Ok(());
         }
@@ -166,28 +166,28 @@ impl Lease {
     }
 
     /// Whether `session` was opened before the last recovery of `region`.
-    pub fn is_fenced(&self, region: RegionId, session: SessionId) -> bool {
+    pub(crate) fn is_fenced(&self, region: RegionId, session: SessionId) -> bool {
         self.tally().roster().recoveries.sessions.get(&region).is_some_and(|first| session < *first)
     }
 
-    pub fn vouch(&self) -> Vouch {
+    pub(crate) fn vouch(&self) -> Vouch {
         self.tally().vouch()
     }
 
     /// The version of the newest roster that the node has seen.
-    pub fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.tally().roster().version()
     }
 
     /// `current` is the roster of meta's leader, if that is on this node.
-    pub fn answer(&self, current: Option<Roster>) -> RosterAnswer {
+    pub(crate) fn answer(&self, current: Option<Roster>) -> RosterAnswer {
         let tally = self.tally();
         let is_current = current.is_some();
         RosterAnswer { roster: current.unwrap_or_else(|| tally.roster().clone()), vouch: tally.vouch(), is_current }
     }
 
     /// Afterwards the node never vouches for an older roster, even after a restart.
-    pub async fn store(self: &Arc<Self>, roster: Roster) -> Result<()> {
+    pub(crate) async fn store(self: &Arc<Self>, roster: Roster) -> Result<()> {
         self.tally().promise(roster);
         // This roster may be late, and older than one that the node has forgotten.
         if self.vouch().is_void {
@@ -197,7 +197,7 @@ impl Lease {
     }
 
     /// Renews the lease whenever that is due. Each node is asked by itself, so that a silent one delays no other.
-    pub async fn renew(self: &Arc<Self>, around: &Surroundings) -> Infallible {
+    pub(crate) async fn renew(self: &Arc<Self>, around: &Surroundings) -> Infallible {
         let mut asking = Vec::new();
         for node in around.nodes.iter() {
             asking.push(self.keep_asking(around, *node));

@@ -40,7 +40,7 @@ pub(super) struct Admitted<'a> {
 impl DiskAdmission {
     /// Fails with `storage_full` if `request` adds data and the disk of `node` has no room for it.
     /// `largest_pinned` gives the size of the largest file of a pinned region.
-    pub fn admit(
+    pub(crate) fn admit(
         &self,
         request: &Request,
         disk: &dyn Disk,

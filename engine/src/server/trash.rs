@@ -66,7 +66,7 @@ struct Item {
 
 impl Trash {
     /// No error of the trash keeps a store from opening.
-    pub async fn open(disk: Arc<dyn Disk>, clock: Arc<dyn Clock>, events: Events, keep: Duration) -> Arc<Trash> {
+    pub(crate) async fn open(disk: Arc<dyn Disk>, clock: Arc<dyn Clock>, events: Events, keep: Duration) -> Arc<Trash> {
         let trash = Trash {
             disk,
             clock,
@@ -81,20 +81,20 @@ impl Trash {
         Arc::new(trash)
     }
 
-    pub fn list(&self) -> Vec<TrashStatus> {
+    pub(crate) fn list(&self) -> Vec<TrashStatus> {
         self.items().values().filter(|item| !item.is_going).map(|item| item.status.clone()).collect()
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.items().values().map(|item| item.status.bytes).sum()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.items().is_empty()
     }
 
     /// Finds the folders that are new. After an error, [`Trash::tend`] tries again.
-    pub async fn take_stock(&self) {
+    pub(crate) async fn take_stock(&self) {
         let _changing = self.changing.lock().await;
         let listed = self.add_folders().await.inspect_err(|err| tracing::warn!(%err, "cannot list the trash yet"));
         self.is_listed.store(listed.is_ok(), Ordering::Relaxed);
@@ -102,7 +102,7 @@ impl Trash {
     }
 
     /// The open rows of a replica, which are `opened` if that is given. Each call keeps them open for longer.
-    pub fn reader(&self, replica: ReplicaId, opened: Option<Arc<Region>>) -> Option<Arc<Region>> {
+    pub(crate) fn reader(&self, replica: ReplicaId, opened: Option<Arc<Region>>) -> Option<Arc<Region>> {
         let mut items = self.items();
         let item = items.get_mut(&replica).filter(|item| !item.is_going)?;
         let region = opened.or_else(|| item.reader.take().map(|(region, _)| region))?;
@@ -112,13 +112,13 @@ impl Trash {
     }
 
     /// Deletes the oldest replicas until the disk can take `bytes` and keep its reserve.
-    pub async fn make_room(&self, bytes: u64) {
+    pub(crate) async fn make_room(&self, bytes: u64) {
         let is_short = || room_of(self.disk.as_ref()).is_some_and(|room| !room.fits(bytes, Purpose::Growth));
         while !self.is_empty() && is_short() && Box::pin(self.delete_oldest_if(&is_short)).await {}
     }
 
     /// Returns whether there is more room than before. A concurrent call may have made enough.
-    pub async fn delete_oldest_if(&self, is_needed: &(dyn Fn() -> bool + Sync)) -> bool {
+    pub(crate) async fn delete_oldest_if(&self, is_needed: &(dyn Fn() -> bool + Sync)) -> bool {
         let before = self.bytes();
         let _changing = self.changing.lock().await;
         let rank =
@@ -134,13 +134,13 @@ impl Trash {
     }
 
     /// Deletes what the trash has of a replica, also if its move is not complete.
-    pub async fn delete(&self, replica: ReplicaId) -> Result<()> {
+    pub(crate) async fn delete(&self, replica: ReplicaId) -> Result<()> {
         let _changing = self.changing.lock().await;
         self.delete_locked(replica).await
     }
 
     /// Deletes the replicas whose time is over, and closes idle readers. An empty trash has no timer.
-    pub async fn tend(&self) -> Infallible {
+    pub(crate) async fn tend(&self) -> Infallible {
         loop {
             let now = Instant::now();
             let (mut due, mut times) = (Vec::new(), Vec::new());

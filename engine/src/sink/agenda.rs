@@ -21,7 +21,7 @@ pub(super) struct Agenda {
 
 impl Agenda {
     /// `done`: the topic has every change up to this sequence.
-    pub fn tasks(
+    pub(crate) fn tasks(
         &self,
         due: &BTreeMap<u32, Due>,
         retained: &BTreeMap<u32, Retained>,
@@ -41,7 +41,7 @@ impl Agenda {
     }
 
     /// An audit has ended its `tasks`, except in the `stuck` partitions.
-    pub fn record(&mut self, tasks: &BTreeMap<u32, Task>, stuck: BTreeMap<u32, Error>, rest_until: Instant) {
+    pub(crate) fn record(&mut self, tasks: &BTreeMap<u32, Task>, stuck: BTreeMap<u32, Error>, rest_until: Instant) {
         for (partition, task) in tasks {
             self.stuck.remove(partition);
             if *task == Task::Count || stuck.contains_key(partition) {
@@ -51,7 +51,7 @@ impl Agenda {
         self.stuck.extend(stuck);
     }
 
-    pub fn error(&self) -> Option<&Error> {
+    pub(crate) fn error(&self) -> Option<&Error> {
         self.stuck.values().next()
     }
 }

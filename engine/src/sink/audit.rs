@@ -82,7 +82,7 @@ pub(super) enum Stepped {
 
 impl Audit {
     /// Starts these tasks. The tails of the partitions to repair move to the ends that it will read.
-    pub async fn begin(
+    pub(crate) async fn begin(
         leader: &Leader<'_>,
         topic: &mut Topic<'_>,
         found: &Metadata,
@@ -145,17 +145,17 @@ impl Audit {
     }
 
     /// Whether a pass may run before the next step. Otherwise a correction could take a key back.
-    pub fn allows_a_pass(&self) -> bool {
+    pub(crate) fn allows_a_pass(&self) -> bool {
         matches!(self.phase, Phase::Read)
     }
 
     /// Whether the last corrections are only fences.
-    pub fn is_fencing(&self) -> bool {
+    pub(crate) fn is_fencing(&self) -> bool {
         matches!(self.phase, Phase::Fence)
     }
 
     /// The partitions that it has repaired, each with the cause and the first offset that it could read.
-    pub fn repaired(&self) -> impl Iterator<Item = (u32, Due, u64)> {
+    pub(crate) fn repaired(&self) -> impl Iterator<Item = (u32, Due, u64)> {
         self.partitions.iter().filter_map(|(number, partition)| match partition.task {
             Task::Repair(due) if !self.stuck.contains_key(number) => {
                 Some((*number, due, partition.extent.offsets.start))
@@ -165,7 +165,7 @@ impl Audit {
     }
 
     /// The entry that ends it.
-    pub fn findings(&self, news: Ledger) -> Ship {
+    pub(crate) fn findings(&self, news: Ledger) -> Ship {
         let (mut audited, mut retained) = (BTreeMap::new(), BTreeMap::new());
         for (number, partition) in self.partitions.iter().filter(|(number, _)| !self.stuck.contains_key(number)) {
             if let Task::Repair(due) = partition.task {
@@ -179,7 +179,7 @@ impl Audit {
     }
 
     /// Takes the next step. The producer must have sent the corrections of the last one.
-    pub async fn step(
+    pub(crate) async fn step(
         &mut self,
         leader: &Leader<'_>,
         topic: &mut Topic<'_>,

@@ -34,17 +34,17 @@ pub(super) struct Held {
 }
 
 impl Interrupted {
-    pub fn since(settled: BTreeMap<u32, u64>) -> Interrupted {
+    pub(crate) fn since(settled: BTreeMap<u32, u64>) -> Interrupted {
         Interrupted { settled, audits: BTreeMap::new(), candidates: BTreeMap::new() }
     }
 
     /// Whether the partition has had no such key yet.
-    pub fn is_new(&self, partition: u32) -> bool {
+    pub(crate) fn is_new(&self, partition: u32) -> bool {
         !self.audits.contains_key(&partition)
     }
 
     /// Whether such a key must keep its mark. The first one of a partition adds the audit to `ledger`.
-    pub fn holds(&mut self, partition: u32, key: &Bytes, ledger: &mut Ledger) -> bool {
+    pub(crate) fn holds(&mut self, partition: u32, key: &Bytes, ledger: &mut Ledger) -> bool {
         let candidates = self.candidates.entry(partition).or_default();
         candidates.insert((key.len(), key.clone()));
         if candidates.len() > CANDIDATES_MAX {
@@ -61,12 +61,12 @@ impl Interrupted {
     }
 
     /// The offset from which a held key needs the partition to be read. None: no key waits for it.
-    pub fn needs(&self, partition: u32) -> Option<u64> {
+    pub(crate) fn needs(&self, partition: u32) -> Option<u64> {
         (self.audits.get(&partition) == Some(&false)).then(|| self.settled.get(&partition).copied().unwrap_or(0))
     }
 
     /// The partitions whose keys wait for an audit.
-    pub fn held(&self) -> BTreeMap<u32, Held> {
+    pub(crate) fn held(&self) -> BTreeMap<u32, Held> {
         let held = |(partition, keys): (&u32, &BTreeSet<(usize, Bytes)>)| {
             let candidates = keys.iter().map(|(_, key)| key.clone()).collect();
             Some((*partition, Held { since: self.needs(*partition)?, candidates }))
@@ -74,7 +74,7 @@ impl Interrupted {
         self.candidates.iter().filter_map(held).collect()
     }
 
-    pub fn record_audit(&mut self, partition: u32) {
+    pub(crate) fn record_audit(&mut self, partition: u32) {
         self.audits.entry(partition).and_modify(|has_ended| *has_ended = true);
     }
 }

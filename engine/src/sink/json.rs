@@ -22,19 +22,19 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
-    pub fn new(schema: &Schema, sink: &SinkDef) -> Encoder {
+    pub(crate) fn new(schema: &Schema, sink: &SinkDef) -> Encoder {
         let field = |column: &Column| (quoted(&column.name), column.column_type);
         let key = sink.key.iter().filter_map(|name| schema.column(name)).map(|(_, column)| field(column));
         Encoder { key: key.collect(), value: schema.visible_columns().map(field).collect() }
     }
 
     /// Whether `key` begins as each key of the sink does, whatever the types of its columns.
-    pub fn may_have_written(&self, key: &[u8]) -> bool {
+    pub(crate) fn may_have_written(&self, key: &[u8]) -> bool {
         let start = self.key.first().map_or("}", |(name, _)| name);
         key.strip_prefix(b"{").is_some_and(|fields| fields.starts_with(start.as_bytes()))
     }
 
-    pub fn message(&self, key: &[Value], row: Option<&[Value]>) -> Outgoing {
+    pub(crate) fn message(&self, key: &[Value], row: Option<&[Value]>) -> Outgoing {
         Outgoing { key: object(&self.key, key), value: row.map(|row| object(&self.value, row)) }
     }
 }

@@ -15,7 +15,7 @@ use crate::source::reports::busy;
 
 impl Sinks {
     /// Fails unless this node can log `bytes` in the sink's region, and can reach the leader of each partition.
-    pub async fn check_fitness(&self, region: &Region, bytes: u64) -> Result<()> {
+    pub(crate) async fn check_fitness(&self, region: &Region, bytes: u64) -> Result<()> {
         self.require_room(region, bytes as usize)?;
         let table = region.applied_table();
         let not_a_sink = || Error::invalid(Invalid::Request, format!("{} is not a sink", table.name));

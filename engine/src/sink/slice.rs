@@ -47,32 +47,32 @@ pub(super) struct Found {
 }
 
 impl Found {
-    pub fn has(&self, value: &[u8]) -> bool {
+    pub(crate) fn has(&self, value: &[u8]) -> bool {
         self.digest == Some(digest_of(value))
     }
 }
 
 impl Slice {
-    pub fn first(bytes_max: usize) -> Slice {
+    pub(crate) fn first(bytes_max: usize) -> Slice {
         Slice { after: None, upto: None, live: BTreeMap::new(), bytes: 0, bytes_max }
     }
 
     /// None: this is the last slice.
-    pub fn next(&self) -> Option<Slice> {
+    pub(crate) fn next(&self) -> Option<Slice> {
         Some(Slice { after: Some(self.upto.clone()?), ..Slice::first(self.bytes_max) })
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.live.is_empty()
     }
 
-    pub fn touches(&self, partition: u32) -> bool {
+    pub(crate) fn touches(&self, partition: u32) -> bool {
         self.after.as_ref().is_none_or(|(first, _)| *first <= partition)
             && self.upto.as_ref().is_none_or(|(last, _)| partition <= *last)
     }
 
     /// Follows the next message of a partition.
-    pub fn record(&mut self, place: Place, offset: u64, value: Option<&[u8]>, author: Author) {
+    pub(crate) fn record(&mut self, place: Place, offset: u64, value: Option<&[u8]>, author: Author) {
         if !self.covers(&place) {
             return;
         }
@@ -87,12 +87,12 @@ impl Slice {
         }
     }
 
-    pub fn contains(&self, place: &Place) -> bool {
+    pub(crate) fn contains(&self, place: &Place) -> bool {
         self.live.contains_key(place)
     }
 
     /// A key with a value, once those of all rows are removed.
-    pub fn take_leftover(&mut self) -> Option<Place> {
+    pub(crate) fn take_leftover(&mut self) -> Option<Place> {
         loop {
             let place = self.live.keys().next()?.clone();
             if self.remove(&place).is_some_and(|found| !found.is_deleted) {
@@ -101,7 +101,7 @@ impl Slice {
         }
     }
 
-    pub fn covers(&self, place: &Place) -> bool {
+    pub(crate) fn covers(&self, place: &Place) -> bool {
         self.after.as_ref().is_none_or(|after| after < place) && self.upto.as_ref().is_none_or(|upto| place <= upto)
     }
 
@@ -117,7 +117,7 @@ impl Slice {
         }
     }
 
-    pub fn remove(&mut self, place: &Place) -> Option<Found> {
+    pub(crate) fn remove(&mut self, place: &Place) -> Option<Found> {
         let found = self.live.remove(place)?;
         self.bytes -= place.1.len() + KEY_OVERHEAD;
         Some(found)

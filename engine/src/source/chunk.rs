@@ -53,14 +53,14 @@ pub(super) struct Rows {
 }
 
 impl Chunk {
-    pub fn new(schema: &Schema) -> Chunk {
+    pub(crate) fn new(schema: &Schema) -> Chunk {
         let columns = vec![Vec::new(); schema.columns().len()];
         let key = (schema.source_reading().format == Format::Debezium).then(|| schema.key());
         Chunk { columns, bytes: 0, covered: Covered::default(), key, positions: BTreeMap::new() }
     }
 
     /// Adds a row of a message.
-    pub fn push(&mut self, partition: u32, offset: u64, row: Decoded) {
+    pub(crate) fn push(&mut self, partition: u32, offset: u64, row: Decoded) {
         if let Some(key) = &self.key {
             let key = key.iter().map(|at| row.cells[*at].clone()).collect();
             self.positions.entry(key).or_default().push(self.covered.rows.len());
@@ -71,14 +71,14 @@ impl Chunk {
     }
 
     /// The cells of the key's last row, or None if that is a deletion. The outer None: the chunk lacks the key.
-    pub fn last_row(&self, key: &[Value]) -> Option<Option<Vec<Value>>> {
+    pub(crate) fn last_row(&self, key: &[Value]) -> Option<Option<Vec<Value>>> {
         let at = *self.positions.get(key)?.last()?;
         let (.., op) = self.covered.rows[at];
         Some((op == Op::Put).then(|| self.columns.iter().map(|column| column[at].clone()).collect()))
     }
 
     /// The key's row after the chunk, in a table with `merge_mode = last_non_null` that has `stored` before it.
-    pub fn merged_row(&self, key: &[Value], stored: Option<Vec<Value>>) -> Option<Vec<Value>> {
+    pub(crate) fn merged_row(&self, key: &[Value], stored: Option<Vec<Value>>) -> Option<Vec<Value>> {
         let Some(all) = self.positions.get(key) else { return stored };
         let puts = all.rsplit(|at| self.covered.rows[*at].2 == Op::Delete).next().filter(|puts| !puts.is_empty())?;
         let stored = if puts.len() == all.len() { stored } else { None };
@@ -90,19 +90,19 @@ impl Chunk {
     }
 
     /// Notes a message that could not be decoded.
-    pub fn skip(&mut self, partition: u32, offset: u64, cause: &str) {
+    pub(crate) fn skip(&mut self, partition: u32, offset: u64, cause: &str) {
         self.bytes += cause.len() as u64;
         self.covered.skipped.insert((partition, offset), format!("skipped offset {offset}: {cause}"));
     }
 
     /// Notes a message whose rows may leave the table different from the upstream one.
-    pub fn doubt(&mut self, partition: u32, offset: u64, doubt: &str) {
+    pub(crate) fn doubt(&mut self, partition: u32, offset: u64, doubt: &str) {
         self.bytes += doubt.len() as u64;
         self.covered.doubted.insert((partition, offset), format!("applied offset {offset}, but {doubt}"));
     }
 
     /// Declares that the chunk holds every message of `offsets`. They continue the partition's earlier ones.
-    pub fn cover(&mut self, partition: u32, offsets: Range<u64>, epoch: Option<Epoch>) {
+    pub(crate) fn cover(&mut self, partition: u32, offsets: Range<u64>, epoch: Option<Epoch>) {
         if offsets.is_empty() {
             return;
         }
@@ -119,14 +119,14 @@ impl Chunk {
     }
 
     /// Whether it has the size of a write. With one more row of the largest size it would still fit into half a frame.
-    pub fn is_full(&self, options: &Options) -> bool {
+    pub(crate) fn is_full(&self, options: &Options) -> bool {
         let messages = self.covered.rows.len() + self.covered.skipped.len();
         let bytes_max = (options.rpc_frame_bytes / 4).min(options.source_batch_bytes);
         messages as u64 >= options.write_batch_rows || self.bytes >= bytes_max
     }
 
     /// Empties the chunk and returns its rows. None: it covers no offset.
-    pub fn take(&mut self, table: &TableDef) -> Result<Option<Rows>> {
+    pub(crate) fn take(&mut self, table: &TableDef) -> Result<Option<Rows>> {
         if self.covered.ranges.is_empty() {
             return Ok(None);
         }
@@ -144,12 +144,12 @@ impl Chunk {
 }
 
 impl Rows {
-    pub fn epochs(&self) -> &BTreeMap<u32, Epoch> {
+    pub(crate) fn epochs(&self) -> &BTreeMap<u32, Epoch> {
         &self.covered.epochs
     }
 
     /// What `region` lacks of the chunk, if it is at `stored`. None: it has everything.
-    pub fn share(&self, region: RegionId, stored: &Offsets) -> Result<Option<Delivery>> {
+    pub(crate) fn share(&self, region: RegionId, stored: &Offsets) -> Result<Option<Delivery>> {
         let Covered { ranges, rows, skipped, doubted, .. } = &self.covered;
         let mut spans = Vec::new();
         for &(partition, Range { start, end: to }) in ranges {

@@ -67,12 +67,12 @@ struct Schema {
 struct Shared(Rc<Schema>);
 
 impl<'a> Typed<'a> {
-    pub fn plain(document: Document<'a>) -> Typed<'a> {
+    pub(crate) fn plain(document: Document<'a>) -> Typed<'a> {
         Typed { document, schema: None }
     }
 
     /// Takes the payload out of `{"schema": .., "payload": ..}`. Any other document is its own payload.
-    pub fn unwrap(document: Document<'a>) -> Result<Typed<'a>, String> {
+    pub(crate) fn unwrap(document: Document<'a>) -> Result<Typed<'a>, String> {
         let wrapped = document.named("schema").zip(document.named("payload"));
         let Some((schema, payload)) = wrapped.filter(|_| document.field_count() == 2) else {
             return Ok(Typed::plain(document));
@@ -81,18 +81,18 @@ impl<'a> Typed<'a> {
         Ok(Typed { document: Document::of_part(payload), schema })
     }
 
-    pub fn json(&self) -> &'a str {
+    pub(crate) fn json(&self) -> &'a str {
         self.document.text()
     }
 
     /// See [`Document::named`].
-    pub fn named(&self, name: &str) -> Option<Typed<'a>> {
+    pub(crate) fn named(&self, name: &str) -> Option<Typed<'a>> {
         let schema = self.schema.as_ref().and_then(|schema| schema.field(name)).cloned();
         Some(Typed { document: Document::of_part(self.document.named(name)?), schema })
     }
 
     /// See [`Document::at`]. A path into a field that is unavailable gives the placeholder.
-    pub fn at(&self, path: &[PathStep]) -> Option<Typed<'a>> {
+    pub(crate) fn at(&self, path: &[PathStep]) -> Option<Typed<'a>> {
         if path.len() > 1
             && let Some(field) = self.at(&path[..1]).filter(Typed::is_unavailable)
         {
@@ -107,7 +107,7 @@ impl<'a> Typed<'a> {
         Some(Typed { document: Document::of_part(self.document.at(path)?), schema: schema.cloned() })
     }
 
-    pub fn is_unavailable(&self) -> bool {
+    pub(crate) fn is_unavailable(&self) -> bool {
         let json = self.json();
         let is_text = json.starts_with('"') && !json.starts_with("\"{");
         let compact = || json.bytes().filter(|byte| is_text || !byte.is_ascii_whitespace());
@@ -115,18 +115,18 @@ impl<'a> Typed<'a> {
     }
 
     /// Whether Debezium may have made this value up for a column that the database did not log: null, zero or the default.
-    pub fn may_be_filler(&self) -> bool {
+    pub(crate) fn may_be_filler(&self) -> bool {
         serde_json::from_str(self.json())
             .is_ok_and(|value| is_zero(&value) || self.schema.as_ref().is_some_and(|schema| schema.0.default == value))
     }
 
     /// The names of the fields that its schema declares.
-    pub fn declared(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn declared(&self) -> impl Iterator<Item = &str> {
         self.schema.iter().flat_map(|schema| &schema.0.fields).map(|one| one.0.field.as_str())
     }
 
     /// The cell of `column`, if the value has a logical type. None: it is plain JSON.
-    pub fn logical_cell(&self, column: &Column, decimals: Option<Decimals>) -> Result<Option<Value>, String> {
+    pub(crate) fn logical_cell(&self, column: &Column, decimals: Option<Decimals>) -> Result<Option<Value>, String> {
         let name = self.schema.as_ref().and_then(|schema| schema.0.name.as_deref()).unwrap_or_default();
         let kind = ["org.apache.kafka.connect.data.", "io.debezium.time.", "io.debezium.data."]
             .iter()

@@ -28,7 +28,7 @@ pub(super) enum Image {
 
 impl<'a> Change<'a> {
     /// Reads a message's value. None: it is null.
-    pub fn parse(value: Document<'a>) -> Result<Option<Change<'a>>, String> {
+    pub(crate) fn parse(value: Document<'a>) -> Result<Option<Change<'a>>, String> {
         let value = Typed::unwrap(value)?;
         if value.json() == "null" {
             return Ok(None);
@@ -67,7 +67,7 @@ impl<'a> Change<'a> {
     }
 
     /// Whether `before` certainly has all old values. By default PostgreSQL logs only those of the message's `key`.
-    pub fn is_before_whole(&self, key: &Key) -> bool {
+    pub(crate) fn is_before_whole(&self, key: &Key) -> bool {
         let Some(before) = &self.before else { return false };
         let connector = self.envelope.as_ref().and_then(|envelope| envelope.named("source")?.named("connector"));
         // Only a schema tells a value from a default.
@@ -80,12 +80,12 @@ impl<'a> Change<'a> {
     }
 
     /// The new row, or else the old one.
-    pub fn row(&self) -> Option<&Typed<'a>> {
+    pub(crate) fn row(&self) -> Option<&Typed<'a>> {
         self.after.as_ref().or(self.before.as_ref())
     }
 
     /// As [`Change::find`]. The old row supplies a value that is unavailable, if it has one.
-    pub fn available(&self, image: Image, selector: &Selector) -> Option<Typed<'a>> {
+    pub(crate) fn available(&self, image: Image, selector: &Selector) -> Option<Typed<'a>> {
         let found = self.find(image, selector)?;
         if !found.is_unavailable() {
             return Some(found);
@@ -94,7 +94,7 @@ impl<'a> Change<'a> {
     }
 
     /// The value that `selector` names. A selector of the new row reads `image`.
-    pub fn find(&self, image: Image, selector: &Selector) -> Option<Typed<'a>> {
+    pub(crate) fn find(&self, image: Image, selector: &Selector) -> Option<Typed<'a>> {
         let row = if image == Image::Before { &self.before } else { &self.after };
         match (selector, &self.envelope) {
             (Selector::Named(name), _) => row.as_ref()?.named(name),

@@ -25,7 +25,7 @@ struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl<'a> Document<'a> {
     /// Validates `bytes`. The error completes a sentence that starts with "the value" or "the key".
-    pub fn parse(bytes: &'a [u8]) -> Result<Document<'a>, String> {
+    pub(crate) fn parse(bytes: &'a [u8]) -> Result<Document<'a>, String> {
         // The serializers of a schema registry start with a zero byte and the id of a schema.
         if bytes.first() == Some(&0) {
             return Err("is not JSON: it starts with a zero byte, like the formats of a schema registry".to_string());
@@ -40,25 +40,25 @@ impl<'a> Document<'a> {
     }
 
     /// A value that was found in a valid document.
-    pub fn of_part(text: &'a str) -> Document<'a> {
+    pub(crate) fn of_part(text: &'a str) -> Document<'a> {
         Document { text, fields: text.starts_with('{').then(|| serde_json::from_str(text).ok()).flatten() }
     }
 
-    pub fn text(&self) -> &'a str {
+    pub(crate) fn text(&self) -> &'a str {
         self.text
     }
 
-    pub fn field_count(&self) -> usize {
+    pub(crate) fn field_count(&self) -> usize {
         self.fields.as_ref().map_or(0, |fields| fields.0.len())
     }
 
     /// The text of each field's value.
-    pub fn values(&self) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn values(&self) -> impl Iterator<Item = &'a str> {
         self.fields.iter().flat_map(|fields| &fields.0).map(|&(_, value)| value.get())
     }
 
     /// An error if no document of this kind has a value at `path`. It completes a sentence as that of `parse` does.
-    pub fn check_root(&self, path: &[PathStep]) -> Result<(), &'static str> {
+    pub(crate) fn check_root(&self, path: &[PathStep]) -> Result<(), &'static str> {
         match path.first() {
             Some(PathStep::Field(_)) if !self.is_object() => Err("is not a JSON object"),
             Some(PathStep::Index(_)) if !self.text.starts_with('[') => Err("is not a JSON array"),
@@ -66,18 +66,18 @@ impl<'a> Document<'a> {
         }
     }
 
-    pub fn is_object(&self) -> bool {
+    pub(crate) fn is_object(&self) -> bool {
         self.fields.is_some()
     }
 
     /// The text of the field `name`, or else of one whose name differs only in ASCII case.
-    pub fn named(&self, name: &str) -> Option<&'a str> {
+    pub(crate) fn named(&self, name: &str) -> Option<&'a str> {
         let fields = self.fields.as_ref()?;
         fields.find(|found| found == name).or_else(|| fields.find(|found| found.eq_ignore_ascii_case(name)))
     }
 
     /// The text of the value at `path`. None: there is no such value.
-    pub fn at(&self, path: &[PathStep]) -> Option<&'a str> {
+    pub(crate) fn at(&self, path: &[PathStep]) -> Option<&'a str> {
         let (start, rest) = match path {
             [PathStep::Field(name), rest @ ..] => (self.fields.as_ref()?.find(|found| found == name)?, rest),
             _ => (self.text, path),

@@ -18,7 +18,7 @@ pub(super) enum Key<'a> {
 }
 
 impl<'a> Key<'a> {
-    pub fn parse(bytes: Option<&'a [u8]>) -> Key<'a> {
+    pub(crate) fn parse(bytes: Option<&'a [u8]>) -> Key<'a> {
         let Some(bytes) = bytes else { return Key::Null };
         match Document::parse(bytes).and_then(Typed::unwrap) {
             Ok(key) if key.document.is_object() => Key::Object(key),
@@ -29,7 +29,7 @@ impl<'a> Key<'a> {
     }
 
     /// The text of the field that corresponds to `selector` in the message's value.
-    pub fn field(&self, selector: &Selector) -> Option<&'a str> {
+    pub(crate) fn field(&self, selector: &Selector) -> Option<&'a str> {
         match self {
             Key::Object(key) => field_of_key(key, selector).map(|found| found.json()),
             Key::Struct(fields) => {
@@ -41,12 +41,12 @@ impl<'a> Key<'a> {
     }
 
     /// Whether the whole key is this value.
-    pub fn is(&self, json: &str) -> bool {
+    pub(crate) fn is(&self, json: &str) -> bool {
         matches!(self, Key::Unnamed(bytes) if *bytes == json.trim_matches('"').as_bytes())
     }
 
     /// Whether it is known which fields of `row` the key holds.
-    pub fn is_located_in(&self, row: &Typed) -> bool {
+    pub(crate) fn is_located_in(&self, row: &Typed) -> bool {
         matches!(self, Key::Object(_) | Key::Struct(_)) || row.document.values().any(|json| self.is(json))
     }
 }

@@ -44,7 +44,7 @@ pub(super) enum Completed {
 
 impl Lookup {
     /// Completes the first of `messages`, which `omitted` comes from.
-    pub async fn complete(
+    pub(crate) async fn complete(
         &mut self,
         reader: &Reader<'_>,
         decoder: &Decoder<'_>,

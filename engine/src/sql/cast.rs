@@ -52,7 +52,7 @@ pub fn to_value(scalar: &ScalarValue, column_type: ColumnType) -> Option<Value> 
 }
 
 /// `value` as DataFusion's constant of `column_type`.
-pub fn to_scalar(value: &Value, column_type: ColumnType) -> ScalarValue {
+pub(crate) fn to_scalar(value: &Value, column_type: ColumnType) -> ScalarValue {
     let array = Value::to_array(std::slice::from_ref(value), column_type);
     ScalarValue::try_from_array(&array, 0).expect("every column type is one of DataFusion's")
 }

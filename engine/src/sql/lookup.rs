@@ -64,14 +64,14 @@ pub(crate) enum Selected {
 
 impl Resolved<'_> {
     /// Whether it has a [`Shape`].
-    pub fn computes(&self) -> bool {
+    pub(crate) fn computes(&self) -> bool {
         !self.computed.is_empty() || !self.conditions.is_empty()
     }
 }
 
 impl<'a> Lookup<'a> {
     /// None if `query` has another form.
-    pub fn of(query: &ast::Query) -> Option<Lookup<'_>> {
+    pub(crate) fn of(query: &ast::Query) -> Option<Lookup<'_>> {
         // No pattern has `..`, so a clause that a later sqlparser adds does not compile until it is listed.
         let ast::Query {
             with: None,
@@ -138,7 +138,7 @@ impl<'a> Lookup<'a> {
 
     /// None unless the query gives a value for each column of the PRIMARY KEY. A query that computes, and that of an UPDATE or DELETE,
     /// must name a single row.
-    pub fn resolve(&self, schema: &Schema) -> Option<Resolved<'a>> {
+    pub(crate) fn resolve(&self, schema: &Schema) -> Option<Resolved<'a>> {
         let mut resolved = self.outputs(schema)?;
         let mut compared = Vec::new();
         for condition in self.conditions() {
@@ -174,7 +174,7 @@ impl<'a> Lookup<'a> {
 
     /// The columns of the result, if the query selects plain columns and compares columns with constants or parameters. Each such
     /// parameter is noted in `types`.
-    pub fn describe(&self, schema: &Schema, types: &mut ParameterTypes) -> Option<Vec<Selected>> {
+    pub(crate) fn describe(&self, schema: &Schema, types: &mut ParameterTypes) -> Option<Vec<Selected>> {
         let resolved = self.outputs(schema)?;
         let compared = self.conditions().map(|part| self.equality(part, schema)).collect::<Option<Vec<_>>>()?;
         if resolved.computes() || !compared.iter().all(|(_, other)| is_constant(other)) {
@@ -187,7 +187,7 @@ impl<'a> Lookup<'a> {
     }
 
     /// Whether the planner would leave these names of a result's columns as they are. It calls `CAST(n AS TEXT)` `t.n`.
-    pub fn are_distinct<'n>(&self, names: impl Iterator<Item = &'n str>) -> bool {
+    pub(crate) fn are_distinct<'n>(&self, names: impl Iterator<Item = &'n str>) -> bool {
         let unqualified = |name: &'n str| name.strip_prefix(&self.alias)?.strip_prefix('.');
         let mut names: Vec<&str> = names.map(|name| unqualified(name).unwrap_or(name)).collect();
         names.sort_unstable();

@@ -44,7 +44,7 @@ pub(crate) struct Meter {
 
 impl Meter {
     /// Expressions take their memory from `pool`, and fail when `budget` is over.
-    pub fn new(pool: Arc<dyn MemoryPool>, budget: Budget) -> Arc<Meter> {
+    pub(crate) fn new(pool: Arc<dyn MemoryPool>, budget: Budget) -> Arc<Meter> {
         let scalars = MemoryConsumer::new("expressions").register(&pool);
         Arc::new(Meter { budget, scalars, arrays: Mutex::default() })
     }
@@ -60,7 +60,7 @@ impl Meter {
     }
 
     /// Meters the expressions that `work` evaluates.
-    pub fn scope<T>(self: &Arc<Self>, work: impl FnOnce() -> T) -> T {
+    pub(crate) fn scope<T>(self: &Arc<Self>, work: impl FnOnce() -> T) -> T {
         METER.sync_scope(self.clone(), work)
     }
 
@@ -69,12 +69,12 @@ impl Meter {
     }
 
     /// Fails if the statement must stop.
-    pub fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         self.budget.check_time()
     }
 
     /// Reserves `bytes` until the result is dropped.
-    pub fn reserve(&self, bytes: usize) -> Result<MemoryReservation> {
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<MemoryReservation> {
         self.arrays().retain(|(array, _)| array.strong_count() > 0);
         let reservation = self.scalars.new_empty();
         // The pool's own sum must not overflow.
@@ -92,7 +92,7 @@ impl Meter {
     }
 
     /// Stops counting all values, because an operator has finished a batch. Returns whether there were any.
-    pub fn release(&self) -> bool {
+    pub(crate) fn release(&self) -> bool {
         let arrays = std::mem::take(&mut *self.arrays());
         self.scalars.free() > 0 || !arrays.is_empty()
     }

@@ -50,17 +50,17 @@ use crate::types::{NodeId, SourceControl};
 pub use alter::{AlterTable, Written};
 pub use budget::Budget;
 pub(crate) use cast::{show, show_value};
-pub use cast::{to_column, to_scalar, to_value};
+pub use cast::{to_column, to_value};
 pub use class::{Class, Effect};
 pub use compat::checked::{checked, checked_condition};
-pub use create::{ColumnDef, CreateTable, Partition};
+pub use create::{CreateTable, Partition};
 pub use definition::{create_index_statements, create_statement, quote_name};
 pub(crate) use definition::{default_text, indexed_columns, shown_columns};
 pub use error::invalid;
 pub(crate) use label::is_labelled;
 pub(crate) use meter::{Meter, array_bytes};
 pub use names::{nearest, suggest};
-pub use parameters::ParameterTypes;
+pub(crate) use parameters::ParameterTypes;
 pub use parser::{parse, redact};
 pub(crate) use parser::{parse_prepared, parse_tokens, tokenize};
 pub use planner::{Evaluator, Planner, TARGET, Tables};
@@ -69,10 +69,12 @@ pub use setting::Setting;
 pub use sink::{CreateSink, SinkStatement, SinkVerb};
 pub use values::{Values, for_column, is_default};
 pub use view::{
-    AggregatePlan, Call, CreateView, Function, KeyedPlan, LegPlan, Operator, StagePlan, ViewPlan, break_ties,
-    explain as explain_view, redefine as redefine_view, restated, stage_plan,
+    AggregatePlan, Call, CreateView, Function, KeyedPlan, LegPlan, Operator, StagePlan, break_ties, restated,
+    stage_plan,
 };
-pub(crate) use view::{as_staged, in_query_order, row_key};
+pub(crate) use view::{
+    ViewPlan, as_staged, explain as explain_view, in_query_order, redefine as redefine_view, row_key,
+};
 
 /// One statement, as written: names are folded (an unquoted one to lower case), nothing is looked up.
 #[derive(Clone, Debug)]

@@ -25,18 +25,13 @@ pub(super) const CHOOSING: [&str; 6] = ["coalesce", "greatest", "ifnull", "least
 
 /// The type of each parameter by its number. The first type that is noted for a parameter stays.
 #[derive(Debug, Default)]
-pub struct ParameterTypes {
+pub(crate) struct ParameterTypes {
     types: BTreeMap<usize, DataType>,
     /// The names of the parameters that are a result of a CASE.
     branches: BTreeSet<String>,
 }
 
 impl ParameterTypes {
-    /// The type of `$number`, if it is known. It is STRING for a type that no column can have.
-    pub fn get(&self, number: usize) -> Option<ColumnType> {
-        self.data_type(number).map(|of| ColumnType::from_arrow(of).unwrap_or(ColumnType::String))
-    }
-
     /// The type of `$number`, which may also be an interval, a time of day, or a timestamp with a zone.
     pub(crate) fn data_type(&self, number: usize) -> Option<&DataType> {
         self.types.get(&number)
@@ -48,12 +43,12 @@ impl ParameterTypes {
     }
 
     /// Notes the parameters in `part` that are cast or compared with the current time, or that are a LIMIT or an OFFSET.
-    pub fn note_written(&mut self, part: &impl Visit) {
+    pub(crate) fn note_written(&mut self, part: &impl Visit) {
         let _ = visit(part, self);
     }
 
     /// Notes the parameters whose types follow from their neighbours, or from the function that takes them.
-    pub fn note_planned(&mut self, plan: &LogicalPlan) {
+    pub(crate) fn note_planned(&mut self, plan: &LogicalPlan) {
         let _ = plan.each_node(|node| {
             let schema = merge_schema(&node.inputs());
             node.each_expression(|expr| {
@@ -66,7 +61,7 @@ impl ParameterTypes {
     }
 
     /// Notes the type `of` for `expr` if it is a parameter, or for the parameters that it chooses among.
-    pub fn note(&mut self, expr: &Expr, of: ColumnType) {
+    pub(crate) fn note(&mut self, expr: &Expr, of: ColumnType) {
         match expr {
             Expr::Nested(inner) => self.note(inner, of),
             Expr::Case { conditions, else_result, .. } => {
@@ -87,7 +82,7 @@ impl ParameterTypes {
     }
 
     /// As [`ParameterTypes::note`], also for the operands of arithmetic that computes a number of type `of`.
-    pub fn note_operands(&mut self, expr: &Expr, of: ColumnType) {
+    pub(crate) fn note_operands(&mut self, expr: &Expr, of: ColumnType) {
         self.note(expr, of);
         if of.to_arrow().is_numeric() {
             let _ = visit_expressions(expr, |part| {

@@ -122,7 +122,7 @@ pub(super) fn show_with(
 }
 
 /// `rule` as SQL writes it.
-pub fn show_rule(rule: &PartitionRule, schema: &Schema) -> String {
+pub(crate) fn show_rule(rule: &PartitionRule, schema: &Schema) -> String {
     match rule {
         PartitionRule::Hash { columns, regions } => format!("HASH ({}) INTO {regions}", columns.join(", ")),
         PartitionRule::Expressions { columns, expressions } => {

@@ -22,8 +22,7 @@ use datafusion::execution::context::SQLOptions;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::MemoryPool;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
-use datafusion::execution::{FunctionRegistry, TaskContext};
-use datafusion::execution::{SessionState, SessionStateBuilder, SessionStateDefaults};
+use datafusion::execution::{FunctionRegistry, SessionState, SessionStateBuilder, SessionStateDefaults, TaskContext};
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
 use datafusion::logical_expr::simplify::SimplifyContext;
@@ -116,7 +115,7 @@ impl Planner {
     }
 
     /// What a view is planned with: nothing in it depends on a time.
-    pub fn timeless(&self) -> SessionState {
+    pub(crate) fn timeless(&self) -> SessionState {
         let mut state = self.at(Timestamp(0));
         state.execution_props_mut().query_execution_start_time = None;
         state

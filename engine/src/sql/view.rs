@@ -28,9 +28,10 @@ use datafusion::logical_expr::Expr;
 
 use crate::types::ColumnType;
 
-pub use explain::explain;
+pub(crate) use explain::explain;
 pub(crate) use plan::{as_staged, in_query_order};
-pub use resolve::{CreateView, redefine};
+pub use resolve::CreateView;
+pub(crate) use resolve::redefine;
 pub use restate::restated;
 pub(crate) use rewrite::row_key;
 pub(super) use rewrite::with_joins;

@@ -117,19 +117,19 @@ pub(super) fn folded_name(name: &ObjectName) -> String {
 pub(super) struct WithScopes(Vec<(Vec<String>, usize)>);
 
 impl WithScopes {
-    pub fn enter(&mut self, query: &Query) {
+    pub(crate) fn enter(&mut self, query: &Query) {
         let defined = query.with.iter().flat_map(|with| &with.cte_tables);
         self.0.push((defined.map(|with| fold(&with.alias.name)).collect(), 0));
     }
 
-    pub fn leave(&mut self) {
+    pub(crate) fn leave(&mut self) {
         self.0.pop();
         if let Some((_, ended)) = self.0.last_mut() {
             *ended += 1;
         }
     }
 
-    pub fn hides(&self, table: &str) -> bool {
+    pub(crate) fn hides(&self, table: &str) -> bool {
         self.0.iter().any(|(defined, ended)| defined.iter().take(*ended).any(|one| one == table))
     }
 }

@@ -77,7 +77,7 @@ impl Strategy {
 
 /// The default window length, in units of the TIME INDEX: the smallest bucket above the median time span of the flushed
 /// files, or else `i64::MAX`. The median ignores files that a few late rows have widened.
-pub fn inferred_window<'a>(files: impl IntoIterator<Item = &'a FileMeta>, unit: TimeUnit) -> i64 {
+pub(crate) fn inferred_window<'a>(files: impl IntoIterator<Item = &'a FileMeta>, unit: TimeUnit) -> i64 {
     let flushed = files.into_iter().filter(|file| file.level == 0);
     let mut spans: Vec<i64> = flushed.map(|file| file.last_time.saturating_sub(file.first_time)).collect();
     spans.sort_unstable();

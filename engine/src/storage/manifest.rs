@@ -150,7 +150,7 @@ impl ManifestState {
     }
 
     /// The ids of its files.
-    pub fn file_ids(&self) -> BTreeSet<FileId> {
+    pub(crate) fn file_ids(&self) -> BTreeSet<FileId> {
         self.files.keys().copied().collect()
     }
 }
@@ -226,7 +226,7 @@ impl Manifest {
     }
 
     /// Whether the outcome of the last change is unknown. See [`Manifest::settle`].
-    pub fn is_uncertain(&self) -> bool {
+    pub(crate) fn is_uncertain(&self) -> bool {
         self.uncertain
     }
 

@@ -216,7 +216,7 @@ impl Merge {
     }
 
     /// The versions that `retention` keeps, for a compaction. `within` limits the rows to an inclusive time range.
-    pub fn retained(
+    pub(crate) fn retained(
         rules: &Arc<Rules>,
         ssts: impl IntoIterator<Item = Arc<Sst>>,
         retention: Retention,

@@ -26,7 +26,7 @@ pub mod changes;
 pub mod columns;
 pub mod compaction;
 pub mod manifest;
-pub mod memtable;
+pub(crate) mod memtable;
 pub mod merge;
 pub mod range;
 pub mod rows;
@@ -39,8 +39,7 @@ pub mod version;
 #[cfg(test)]
 mod tests;
 
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 

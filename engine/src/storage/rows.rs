@@ -15,9 +15,9 @@ use arrow::error::ArrowError;
 use crate::types::{Key, Op, Sequence};
 
 /// Name of the column that holds a row's sequence, in files and in replies.
-pub const SEQUENCE_COLUMN: &str = "__sequence";
+pub(crate) const SEQUENCE_COLUMN: &str = "__sequence";
 /// Name of the column that holds a row's op, in files and in replies.
-pub const OP_COLUMN: &str = "__op";
+pub(crate) const OP_COLUMN: &str = "__op";
 
 /// Consecutive rows are copied as a whole if they form stretches of at least this many, on average.
 const STRETCH_ROWS: usize = 64;
@@ -99,7 +99,7 @@ impl Rows {
     }
 
     /// The columns, then [`SEQUENCE_COLUMN`] and [`OP_COLUMN`] where asked for.
-    pub fn with_version_columns(&self, sequence: bool, op: bool) -> RecordBatch {
+    pub(crate) fn with_version_columns(&self, sequence: bool, op: bool) -> RecordBatch {
         let mut fields = self.batch.schema().fields().to_vec();
         let mut columns = self.batch.columns().to_vec();
         if sequence {

@@ -122,7 +122,7 @@ impl Version {
     }
 
     /// Estimates the bytes written after `sequence`. A file or memtable that spans it counts in proportion.
-    pub fn bytes_since(&self, sequence: Sequence) -> u64 {
+    pub(crate) fn bytes_since(&self, sequence: Sequence) -> u64 {
         let part = |(first, last): (Sequence, Sequence), bytes: u64| {
             let before = first.0.saturating_sub(1);
             let newer = last.0.saturating_sub(sequence.0.max(before));
@@ -146,7 +146,7 @@ impl Version {
     }
 
     /// Freezes each mutable memtable that has rows, and starts a new one.
-    pub fn with_frozen(&self) -> Version {
+    pub(crate) fn with_frozen(&self) -> Version {
         let mut next = self.clone();
         next.trees_mut(Version::freeze);
         next
@@ -179,7 +179,7 @@ impl Version {
 
     /// Replaces the memtables `written` with the files `added`. Returns `None` if one of them is not frozen here: the
     /// flush is then stale and must not be published.
-    pub fn with_flushed(
+    pub(crate) fn with_flushed(
         &self,
         written: &[Arc<Memtable>],
         added: impl IntoIterator<Item = Sst>,
@@ -205,7 +205,7 @@ impl Version {
 
     /// Replaces `inputs` with `outputs`, which support reads from `oldest` on. Returns `None` if an input is missing:
     /// the compaction is then stale and must not be published.
-    pub fn with_compacted(
+    pub(crate) fn with_compacted(
         &self,
         inputs: &[FileId],
         outputs: impl IntoIterator<Item = Sst>,
@@ -292,7 +292,7 @@ impl Version {
     }
 
     /// Memory of the mutable memtables, including those of indexes.
-    pub fn mutable_bytes(&self) -> usize {
+    pub(crate) fn mutable_bytes(&self) -> usize {
         self.trees().map(|(_, tree)| tree.mutable.bytes()).sum()
     }
 

@@ -103,7 +103,6 @@ pub enum Place {
 
 /// Why a table cannot be changed so. The message names the column.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "each variant is explained by its message")]
 pub enum AlterError {
     #[error("there is no column {0:?}")]
     UnknownColumn(String),

@@ -13,7 +13,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// Memory of the cells of one row at most, see [`row_bytes`]. A column of 2,048 of them, which are read together, is just what an
 /// Arrow array can hold.
-pub const ROW_BYTES: usize = 1 << 20;
+pub(crate) const ROW_BYTES: usize = 1 << 20;
 
 /// A batch of this size is encoded without copies, at the price of encoding its schema.
 const LARGE_BYTES: usize = 256 << 10;
@@ -71,7 +71,7 @@ pub fn encode_batch(batch: &RecordBatch) -> Bytes {
 }
 
 /// As [`encode_batch`], for columns of any type; an error if one is dictionary-encoded, or has such a part.
-pub fn try_encode_batch(batch: &RecordBatch) -> Result<Bytes, ColumnarError> {
+pub(crate) fn try_encode_batch(batch: &RecordBatch) -> Result<Bytes, ColumnarError> {
     let mut dictionaries = DictionaryTracker::new(false);
     let (others, encoded) = IpcDataGenerator::default().encode(
         batch,

@@ -43,7 +43,7 @@ impl TimeUnit {
     }
 
     /// How many of them so many milliseconds are; less than one is one.
-    pub fn of_ms(self, ms: u64) -> i64 {
+    pub(crate) fn of_ms(self, ms: u64) -> i64 {
         let units = u128::from(ms) * self.per_second() as u128 / 1_000;
         i64::try_from(units).unwrap_or(i64::MAX).max(1)
     }
@@ -224,7 +224,6 @@ pub struct Schema {
 
 /// Why some columns are no schema. The message names the column.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "each variant is explained by its message")]
 pub enum SchemaError {
     #[error("column {0:?} is defined twice")]
     DuplicateColumn(String),
@@ -248,15 +247,15 @@ pub fn index_column(at: usize) -> String {
 }
 
 /// What the schema of an index calls the column at this place of the row key.
-pub fn key_column(at: usize) -> String {
+pub(crate) fn key_column(at: usize) -> String {
     format!("__k{at}")
 }
 
 /// The hidden row key of a table that has neither a PRIMARY KEY nor a TIME INDEX. The frontend assigns its values.
-pub const ROW_ID: &str = "__row_id";
+pub(crate) const ROW_ID: &str = "__row_id";
 
 /// The type of [`ROW_ID`].
-pub const ROW_ID_TYPE: ColumnType = ColumnType::Decimal { precision: 38, scale: 0 };
+pub(crate) const ROW_ID_TYPE: ColumnType = ColumnType::Decimal { precision: 38, scale: 0 };
 
 /// `row_id` is the position of the one column that may have a reserved name.
 fn check_names(columns: &[Column], row_id: Option<usize>) -> Result<(), SchemaError> {
@@ -311,7 +310,7 @@ impl Schema {
     }
 
     /// A new table without a key of its own: `columns`, then the hidden key [`ROW_ID`].
-    pub fn with_row_id(mut columns: Vec<Column>) -> Result<Schema, SchemaError> {
+    pub(crate) fn with_row_id(mut columns: Vec<Column>) -> Result<Schema, SchemaError> {
         check_names(&columns, None)?;
         let last = columns.iter().map(|column| column.id.0).max().ok_or(SchemaError::NoColumns)?;
         let (id, name) = (ColumnId(last.saturating_add(1)), ROW_ID.to_string());
@@ -381,7 +380,7 @@ impl Schema {
     }
 
     /// The same with these options.
-    pub fn with_options(mut self, options: TableOptions) -> Result<Schema, OptionError> {
+    pub(crate) fn with_options(mut self, options: TableOptions) -> Result<Schema, OptionError> {
         if options.ttl_ms.is_some() && self.time_index.is_none() {
             return Err(OptionError::NoTime);
         }
@@ -558,7 +557,7 @@ impl Schema {
     }
 
     /// The unit of the TIME INDEX.
-    pub fn time_unit(&self) -> Option<TimeUnit> {
+    pub(crate) fn time_unit(&self) -> Option<TimeUnit> {
         match self.columns[self.time_index?].column_type {
             ColumnType::Timestamp(unit) => Some(unit),
             _ => None,

@@ -18,13 +18,12 @@ mod source;
 mod value;
 mod view_reads;
 
-pub use alter::{AlterError, Alteration, Place, widens};
-pub(crate) use batch::encode_bulk;
-pub use batch::{ColumnarError, ROW_BYTES, decode_batch, encode_batch, row_bytes, try_encode_batch, with_one_nan};
-pub use column::{
-    Column, ColumnDefault, ColumnId, ColumnType, IndexDef, ROW_ID, ROW_ID_TYPE, Schema, SchemaError, TimeUnit,
-    index_column, key_column,
-};
+pub(crate) use alter::AlterError;
+pub use alter::{Alteration, Place, widens};
+pub(crate) use batch::{ROW_BYTES, encode_bulk, try_encode_batch};
+pub use batch::{decode_batch, encode_batch, row_bytes, with_one_nan};
+pub use column::{Column, ColumnDefault, ColumnId, ColumnType, IndexDef, Schema, TimeUnit, index_column};
+pub(crate) use column::{ROW_ID, ROW_ID_TYPE, SchemaError, key_column};
 pub use duration::{DurationError, parse_duration_ms};
 pub use fill::{FillPosition, LegId, Source};
 pub use id::{
@@ -32,12 +31,14 @@ pub use id::{
     Timestamp, Vote,
 };
 pub(crate) use key::{FlatKeys, decode_columns};
-pub use key::{Key, KeyError, Position, ReadOrder, decode_key, encode_key, encode_keys};
-pub use options::{MergeMode, OptionError, TableOptions};
+pub use key::{Key, Position, ReadOrder, decode_key, encode_key, encode_keys};
+pub(crate) use options::OptionError;
+pub use options::{MergeMode, TableOptions};
 pub use predicate::{Condition, Predicate};
 pub(crate) use room::{Purpose, Room};
-pub(crate) use sink::{Attempt, FormerKeyTypes, Heritage, Refill, Replacement, StoredLineage};
-pub use sink::{Lineage, SinkDef};
-pub use source::{Decimals, Format, JsonPath, OnError, PathStep, Reading, Selector, SourceControl, SourceDef, StartAt};
+pub use sink::SinkDef;
+pub(crate) use sink::{Attempt, FormerKeyTypes, Heritage, Lineage, Refill, Replacement, StoredLineage};
+pub(crate) use source::JsonPath;
+pub use source::{Decimals, Format, OnError, PathStep, Reading, Selector, SourceControl, SourceDef, StartAt};
 pub use value::Value;
 pub use view_reads::ViewReads;

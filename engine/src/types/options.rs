@@ -55,7 +55,6 @@ pub struct TableOptions {
 
 /// Why a table option cannot be set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "each variant is explained by its message")]
 pub enum OptionError {
     #[error("table option {0:?} is unknown")]
     Unknown(String),

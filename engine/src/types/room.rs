@@ -25,7 +25,7 @@ pub(crate) enum Purpose {
 
 impl Room {
     /// The free bytes that a write of `bytes` needs.
-    pub fn needed(self, bytes: u64, purpose: Purpose) -> u64 {
+    pub(crate) fn needed(self, bytes: u64, purpose: Purpose) -> u64 {
         bytes.saturating_add(match purpose {
             Purpose::Growth => self.reserve_bytes,
             Purpose::Retraction => self.reserve_bytes / 2,
@@ -34,17 +34,17 @@ impl Room {
         })
     }
 
-    pub fn fits(self, bytes: u64, purpose: Purpose) -> bool {
+    pub(crate) fn fits(self, bytes: u64, purpose: Purpose) -> bool {
         self.free_bytes >= self.needed(bytes, purpose)
     }
 
     /// Whether the node should free what it can.
-    pub fn is_short(self) -> bool {
+    pub(crate) fn is_short(self) -> bool {
         self.free_bytes < 2 * self.reserve_bytes
     }
 
     /// Whether the node is about to stop following its leaders.
-    pub fn is_exhausted(self) -> bool {
+    pub(crate) fn is_exhausted(self) -> bool {
         self.free_bytes < self.reserve_bytes / 2
     }
 }

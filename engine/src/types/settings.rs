@@ -19,7 +19,7 @@ pub(super) struct Settings {
 
 impl Settings {
     /// None: the table is not a source.
-    pub fn control(&mut self, control: SourceControl) -> Option<()> {
+    pub(crate) fn control(&mut self, control: SourceControl) -> Option<()> {
         let source = self.source.as_mut()?;
         match control {
             SourceControl::Pause => source.is_paused = true,

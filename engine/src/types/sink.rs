@@ -123,7 +123,7 @@ impl SinkDef {
 }
 
 impl StoredLineage {
-    pub fn with_cluster(self, cluster: Option<String>) -> Lineage {
+    pub(crate) fn with_cluster(self, cluster: Option<String>) -> Lineage {
         let StoredLineage { attempt, producers, is_shared } = self;
         Lineage { attempt, producers, is_shared, cluster }
     }

@@ -8,7 +8,7 @@ use futures::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 
 use super::keyed::{Resume, Unpaired};
-use super::{Errors, Failure, Folded, Groups, Writes};
+use super::{Errors, Failure, Groups, Writes};
 use crate::error::{Error, Result};
 use crate::types::Key;
 
@@ -108,12 +108,6 @@ impl Backlog {
     pub(super) fn add(&mut self) -> [u8; 8] {
         self.stored += 1;
         (self.stored - 1).to_be_bytes()
-    }
-}
-
-impl Effect {
-    pub(super) fn folded(self) -> Folded {
-        Folded { writes: self.writes, broken: self.errors.total() }
     }
 }
 

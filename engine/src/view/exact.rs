@@ -16,7 +16,7 @@ const WORDS: usize = 34;
 /// A sum of floats, exactly.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "Stored", try_from = "Stored")]
-pub struct ExactSum {
+pub(crate) struct ExactSum {
     /// Of what is finite: units of 2^-1074, two's complement, the lowest word first.
     words: Words,
     nans: i64,
@@ -37,17 +37,17 @@ impl Default for Words {
 
 impl ExactSum {
     /// One more `value`.
-    pub fn add(&mut self, value: f64) {
+    pub(crate) fn add(&mut self, value: f64) {
         self.count(value, false);
     }
 
     /// One less `value`.
-    pub fn subtract(&mut self, value: f64) {
+    pub(crate) fn subtract(&mut self, value: f64) {
         self.count(value, true);
     }
 
     /// All that `other` has, too.
-    pub fn merge(&mut self, other: &ExactSum) {
+    pub(crate) fn merge(&mut self, other: &ExactSum) {
         let mut carry = false;
         for (word, other) in self.words.0.iter_mut().zip(other.words.0.iter()) {
             let (sum, first) = word.overflowing_add(*other);
@@ -60,19 +60,19 @@ impl ExactSum {
     }
 
     /// Whether as much was taken away as was added.
-    pub fn is_zero(&self) -> bool {
+    pub(crate) fn is_zero(&self) -> bool {
         (self.nans, self.above, self.below) == (0, 0, 0) && self.words.0.iter().all(|word| *word == 0)
     }
 
     /// Whether more of what is not finite was taken away than was there.
-    pub fn is_negative(&self) -> bool {
+    pub(crate) fn is_negative(&self) -> bool {
         self.nans < 0 || self.above < 0 || self.below < 0
     }
 
     /// The DOUBLE that is nearest to the sum, of two the even one. One that is too large for a DOUBLE is infinite, though not for
     /// ever: what is added and taken away later counts from the sum itself. Zero is 0.0, also where there are only -0.0, as
     /// DataFusion has it. NaN is always the same one.
-    pub fn value(&self) -> f64 {
+    pub(crate) fn value(&self) -> f64 {
         match (self.nans != 0, self.above != 0, self.below != 0) {
             (false, false, false) => self.rounded(),
             (false, true, false) => f64::INFINITY,

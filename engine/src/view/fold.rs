@@ -38,9 +38,9 @@ const SLICE_ENTRIES: usize = 16_384;
 /// more than 2 GiB.
 const PART_BYTES: usize = 32 << 20;
 
-/// The rows of a view as they are stored. Only what [`Fold::apply`] asks for is read.
+/// The rows of a view as they are stored. Only what [`Fold::fold`] asks for is read.
 #[async_trait]
-pub trait Groups: Sync {
+pub(crate) trait Groups: Sync {
     /// The cells in [`STATE`](crate::catalog::columns::STATE) of the rows with these row keys, which are ascending; none where there is no row.
     async fn states(&self, keys: &[Key]) -> Result<Vec<Option<Vec<u8>>>>;
 
@@ -59,7 +59,7 @@ pub trait Groups: Sync {
 /// Rows to put and to delete: whole rows of the view. A fold gives each key once, in order. Of a row to delete only the key
 /// says anything, and the rest is NULL.
 #[derive(Clone, Debug)]
-pub struct Writes {
+pub(crate) struct Writes {
     /// The rows.
     pub rows: RecordBatch,
     /// What is done with each.
@@ -68,25 +68,16 @@ pub struct Writes {
 
 /// What becomes of a group that cannot be shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Broken {
+pub(crate) enum Broken {
     /// It is an error: the view can be read.
     Fails,
     /// It has no row, and counts.
     Hidden,
 }
 
-/// What a delta comes to.
-#[derive(Clone, Debug)]
-pub struct Folded {
-    /// What is to be written, one after the other.
-    pub writes: Vec<Writes>,
-    /// How many groups more are broken than before.
-    pub broken: i64,
-}
-
 /// GROUP BY, aggregates and HAVING of a view.
 #[derive(Debug)]
-pub struct Fold {
+pub(crate) struct Fold {
     layout: Layout,
     calls: Arc<Calls>,
     /// For each call that keeps its values: its position, and the part that has them.
@@ -206,25 +197,6 @@ impl Fold {
         Ok(Some(effect))
     }
 
-    /// What is to be written where `delta`, of whatever leg, comes to the view. The groups that it has are read from `groups`.
-    ///
-    /// An error is one of reading, or of a delta that is none of this view; then nothing is said of the delta. A failure is what
-    /// cannot be shown, and that more rows would go than there are: no delta is added twice or left out, but a function like `ln`
-    /// may be computed otherwise by another system than the one that added the row.
-    pub async fn apply(
-        &self,
-        delta: &RecordBatch,
-        groups: &dyn Groups,
-        broken: Broken,
-    ) -> Result<Result<Folded, Failure>> {
-        let mut effect = Effect::default();
-        match self.fold(delta, groups, broken, broken == Broken::Hidden, &mut effect).await {
-            Ok(()) => Ok(Ok(effect.folded())),
-            Err(Stop::Failed(failure)) => Ok(Err(failure)),
-            Err(Stop::Unreadable(err)) => Err(err),
-        }
-    }
-
     pub(super) async fn fold(
         &self,
         delta: &RecordBatch,
@@ -277,7 +249,7 @@ impl Fold {
 
     /// Why one of these groups cannot be shown; none: all can. `states` are rows of part 1 with the columns of GROUP BY, then
     /// [`STATE`](crate::catalog::columns::STATE).
-    pub fn first_broken(&self, states: &RecordBatch) -> Result<Option<Failure>> {
+    pub(crate) fn first_broken(&self, states: &RecordBatch) -> Result<Option<Failure>> {
         let (cells, column) = states.columns().split_at(self.layout.types.len());
         let [column] = column else { return Err(self.layout.unreadable(&Key::default())) };
         let column = column.as_binary::<i32>();
@@ -291,7 +263,7 @@ impl Fold {
     }
 
     /// The names of the columns of GROUP BY.
-    pub fn groups(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn groups(&self) -> impl Iterator<Item = &str> {
         self.layout.columns.iter().map(|at| self.shape.schema.field(*at).name().as_str())
     }
 

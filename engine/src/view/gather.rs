@@ -23,7 +23,7 @@ const ROW_BYTES: usize = 180;
 
 /// An estimate of the size of a delta.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Size {
+pub(crate) struct Size {
     /// Number of groups, and of values of DISTINCT, MIN and MAX.
     pub entries: usize,
     /// Length of its encoding.

@@ -19,7 +19,7 @@ use crate::types::{Key, Op, Sequence};
 
 /// What becomes of the rows that one scan of a feeder reads.
 #[derive(Debug)]
-pub struct Leg {
+pub(crate) struct Leg {
     number: u32,
     select: Select,
     /// The columns of its deltas.
@@ -40,14 +40,14 @@ enum Into {
 }
 
 /// Combines the changes of several pages into one delta of a view with aggregates.
-pub struct Combiner<'a> {
+pub(crate) struct Combiner<'a> {
     leg: &'a Leg,
     gathered: Gathered,
 }
 
 /// What some changes come to in the view.
 #[derive(Clone, Debug)]
-pub struct Delta {
+pub(crate) struct Delta {
     /// Of a view without aggregates whole rows, at most one for each key. Otherwise one row for each group: its key, and what the
     /// changes come to, which is not nothing. A join or top-N has such a row for each changed row. In the order of the keys.
     pub rows: RecordBatch,
@@ -110,12 +110,12 @@ impl Leg {
     }
 
     /// The names of the feeder's columns to read, in this order: those that the query uses.
-    pub fn columns(&self) -> &[String] {
+    pub(crate) fn columns(&self) -> &[String] {
         &self.select.columns
     }
 
     /// Whether the keys of the feeder's rows decide what comes of them.
-    pub fn needs_keys(&self) -> bool {
+    pub(crate) fn needs_keys(&self) -> bool {
         !matches!(self.into, Into::Partials(_))
     }
 
@@ -159,7 +159,7 @@ impl Leg {
     }
 
     /// An empty combiner. None: the view has no aggregates.
-    pub fn combiner(&self) -> Option<Combiner<'_>> {
+    pub(crate) fn combiner(&self) -> Option<Combiner<'_>> {
         let Into::Partials(calls) = &self.into else { return None };
         Some(Combiner { leg: self, gathered: Gathered::new(calls, &self.delta) })
     }
@@ -229,12 +229,12 @@ impl Combiner<'_> {
     }
 
     /// How large the delta would be now.
-    pub fn size(&self) -> Size {
+    pub(crate) fn size(&self) -> Size {
         self.gathered.size()
     }
 
     /// The delta of all pages.
-    pub fn finish(self) -> Delta {
+    pub(crate) fn finish(self) -> Delta {
         Delta { rows: self.gathered.finish(), ops: Vec::new() }
     }
 }

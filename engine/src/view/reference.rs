@@ -18,7 +18,7 @@ use datafusion::scalar::ScalarValue;
 use super::ExactSum;
 
 /// Makes SUM and AVG of floats exact in the queries that are planned with `state`.
-pub fn use_exact_sums(state: &mut SessionState) {
+pub(crate) fn use_exact_sums(state: &mut SessionState) {
     for name in ["sum", "avg"] {
         let usual = state.udaf(name).expect("a planner has SUM and AVG");
         state.register_udaf(Arc::new(AggregateUDF::from(Exact { usual }))).expect("a state takes any function");

@@ -76,7 +76,7 @@ impl View {
 
     fn store_of(&self, is_filling: bool) -> Result<Store, Failure> {
         let mut store = Store { is_filling, ..Store::default() };
-        if let Some(folded) = self.program.initial(store.on_failure())? {
+        if let Some(folded) = self.program.begin(store.on_failure())?.map(Folded::from) {
             self.put(&mut store, &folded);
         }
         Ok(store)
@@ -85,7 +85,7 @@ impl View {
     /// Takes `changes` as one delta of each leg. All of them, or none.
     fn absorb(&self, store: &mut Store, changes: &[Change]) -> Result<(), Failure> {
         let mut next = store.clone();
-        for leg in 0..self.program.legs() {
+        for leg in 0..self.program.legs.len() {
             let Delta { rows, ops } = self.delta(leg as u32, changes)?;
             let rows = decode_batch(&encode_batch(&rows), self.program.delta()).unwrap();
             match self.program.fold() {
@@ -488,6 +488,35 @@ fn a_plan_of_another_view_is_refused() {
         for (other, plan) in views.iter().enumerate() {
             let made = Program::new(&table(of), &plan.plan, None);
             assert_eq!(made.is_ok(), at == other, "{} by {}", of.query, plan.query);
+        }
+    }
+}
+
+/// The writes of an [`Effect`], and how many more groups are broken than before.
+#[derive(Debug)]
+struct Folded {
+    writes: Vec<Writes>,
+    broken: i64,
+}
+
+impl From<Effect> for Folded {
+    fn from(effect: Effect) -> Folded {
+        Folded { broken: effect.errors.total(), writes: effect.writes }
+    }
+}
+
+impl Fold {
+    async fn apply(
+        &self,
+        delta: &RecordBatch,
+        groups: &dyn Groups,
+        broken: Broken,
+    ) -> crate::Result<Result<Folded, Failure>> {
+        let mut effect = Effect::default();
+        match self.fold(delta, groups, broken, broken == Broken::Hidden, &mut effect).await {
+            Ok(()) => Ok(Ok(effect.into())),
+            Err(entry::Stop::Failed(failure)) => Ok(Err(failure)),
+            Err(entry::Stop::Unreadable(err)) => Err(err),
         }
     }
 }

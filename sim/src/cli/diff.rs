@@ -112,11 +112,7 @@ fn two_builds(was: &Repro, is: &Repro) -> bool {
     let has_fill = !was.report.fills.is_empty() || !is.report.fills.is_empty();
     let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Fill || has_fill);
     let mut pairs = vec![("outcome".to_string(), was.report.outcome.to_string(), is.report.outcome.to_string())];
-    pairs.extend(
-        kinds.map(|kind| {
-            (kind.to_string(), kind.text(&was.report.clone().into()), kind.text(&is.report.clone().into()))
-        }),
-    );
+    pairs.extend(kinds.map(|kind| (kind.to_string(), kind.text(&was.report), kind.text(&is.report))));
     pairs.push(("decisions".to_string(), decisions(was), decisions(is)));
     let mut differ = false;
     for (what, was, is) in pairs {

@@ -9,8 +9,8 @@
 
 pub(crate) mod cost;
 mod points;
-pub mod queue;
-pub mod trial;
+pub(crate) mod queue;
+pub(crate) mod trial;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +22,7 @@ use crate::draw::Draws;
 use crate::outcome::Outcome;
 use crate::outcome::injected::Point;
 use crate::outcome::report::Report;
-pub use crate::plan::tolerance;
+pub(crate) use crate::plan::tolerance;
 use crate::report::search::Explored;
 use crate::report::totals::Done;
 use crate::run::fork::Fork;
@@ -46,7 +46,7 @@ pub(crate) fn list_points(sweep: &Sweep<'_>, case: &Case<'_>, stop: &AtomicBool)
 
 /// The trials of one seed, and how many of them have run.
 #[derive(Debug)]
-pub struct Exploration<'a> {
+pub(crate) struct Exploration<'a> {
     explorer: Explorer<'a>,
     depth: usize,
     may_fork: bool,
@@ -76,7 +76,7 @@ struct Level {
 
 impl<'a> Exploration<'a> {
     /// Plans the trials at `points`, which are those of the explorer's run without a fault. `depth` is 1 or 2.
-    pub fn new(explorer: Explorer<'a>, points: &[Point], depth: usize, seed: u64) -> Exploration<'a> {
+    pub(crate) fn new(explorer: Explorer<'a>, points: &[Point], depth: usize, seed: u64) -> Exploration<'a> {
         let mut levels: Vec<Level> = (0..depth).map(|_| Level::default()).collect();
         levels[0].add(explorer.first_trials(points));
         let agenda = Agenda {
@@ -104,7 +104,7 @@ impl<'a> Exploration<'a> {
     }
 
     /// The totals so far, by depth.
-    pub fn totals(&self) -> Vec<Explored> {
+    pub(crate) fn totals(&self) -> Vec<Explored> {
         self.agenda().levels.iter().map(|level| level.totals).collect()
     }
 

@@ -16,7 +16,7 @@ const CATCH_UP_US: u64 = 100_000;
 ///
 /// A node's disk and its peers change only when it writes or sends. So the distinct points are both sides of a durable step and
 /// the end of a send. The first apply after one of these counts too.
-pub fn distinct(points: &[&Point]) -> Vec<bool> {
+pub(crate) fn distinct(points: &[&Point]) -> Vec<bool> {
     let mut has_applied: BTreeMap<u64, bool> = BTreeMap::new();
     let is_distinct = |point: &&Point| {
         let what = point.what.as_str();
@@ -35,7 +35,7 @@ pub fn distinct(points: &[&Point]) -> Vec<bool> {
 /// The points of the recovery from a fault at the point `number`. The fault killed `victim`, or else it moved a leadership.
 ///
 /// The recovery ends when the victim applies entries again or a new leader is elected, and the fill then advances or is over.
-pub fn recovery(points: &[Point], number: u64, victim: Option<u64>) -> &[Point] {
+pub(crate) fn recovery(points: &[Point], number: u64, victim: Option<u64>) -> &[Point] {
     let after = &points[points.partition_point(|point| point.number <= number)..];
     let find = |from: usize, is_it: &dyn Fn(&Point) -> bool| Some(from + after[from..].iter().position(is_it)?);
     let back = match victim {

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use crate::draw::Draws;
 
 /// How many items of each class were taken. Several queues can share it.
-pub type Taken = BTreeMap<String, u64>;
+pub(crate) type Taken = BTreeMap<String, u64>;
 
 /// Items by class.
 #[derive(Debug)]
-pub struct Queue<T> {
+pub(crate) struct Queue<T> {
     classes: BTreeMap<String, Vec<T>>,
 }
 
@@ -27,7 +27,7 @@ impl<T> Extend<(String, T)> for Queue<T> {
 
 impl<T> Queue<T> {
     /// Removes a drawn item of the class that was taken least.
-    pub fn pop(&mut self, taken: &mut Taken, draws: &Draws) -> Option<T> {
+    pub(crate) fn pop(&mut self, taken: &mut Taken, draws: &Draws) -> Option<T> {
         let rank = |class: &&String| (taken.get(*class).copied().unwrap_or(0), draws.u64(class));
         let class = self.classes.keys().min_by_key(rank)?.clone();
         let count = taken.entry(class.clone()).or_default();
@@ -46,7 +46,7 @@ impl<T> Queue<T> {
     }
 
     /// Whether no item is left.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.classes.is_empty()
     }
 }

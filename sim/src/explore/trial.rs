@@ -45,7 +45,7 @@ pub enum TrialFault {
 
 /// What is explored.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// The faults that each point gets.
     pub kinds: Vec<TrialFault>,
     /// How long a node stays down. None: either shorter or longer than an election, drawn for each trial.
@@ -58,7 +58,7 @@ pub struct Settings {
 
 /// One run: a fault, and perhaps an earlier one whose recovery it interrupts.
 #[derive(Clone, Debug)]
-pub struct Trial {
+pub(crate) struct Trial {
     first: Option<Injection>,
     last: Injection,
 }
@@ -81,7 +81,7 @@ struct Place {
 
 /// The trials at some points.
 #[derive(Debug, Default)]
-pub struct Found {
+pub(crate) struct Found {
     /// Each trial with its class: the faults, the kind of the point, and the states of its node.
     pub trials: Vec<(String, Trial)>,
     /// The number of points that have a trial.
@@ -92,7 +92,7 @@ pub struct Found {
 
 /// What the run of a trial has shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// It passed or failed.
     Checked,
     /// It ended early, at a step that the fault may legally break.
@@ -103,7 +103,7 @@ pub enum Verdict {
 
 /// Makes the trials of one seed of one scenario.
 #[derive(Debug)]
-pub struct Explorer<'a> {
+pub(crate) struct Explorer<'a> {
     base: Case<'a>,
     settings: Settings,
 }
@@ -150,7 +150,7 @@ impl Default for Settings {
 
 impl Trial {
     /// The number of its faults.
-    pub fn depth(&self) -> usize {
+    pub(crate) fn depth(&self) -> usize {
         self.injections().count()
     }
 
@@ -160,7 +160,7 @@ impl Trial {
     }
 
     /// A line for each fault, such as `crash at point 17: n2 before fsync of log segment`.
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let line = |Injection { kind, place }: &Injection| {
             format!("{} at point {}: n{} {}", kind.verb(), place.number, place.node, place.what)
         };
@@ -217,14 +217,14 @@ impl<'a> Explorer<'a> {
     }
 
     /// The trials with one fault, from the points of the run without any.
-    pub fn first_trials(&self, points: &[Point]) -> Found {
+    pub(crate) fn first_trials(&self, points: &[Point]) -> Found {
         let is_whole = self.settings.whole_run || !points.iter().any(|point| point.scene.in_fill);
         let points: Vec<&Point> = points.iter().filter(|point| is_whole || point.scene.in_fill).collect();
         self.trials(&points, None, self.settings.shard)
     }
 
     /// The trials with a second fault, from the points of the run of `trial`.
-    pub fn second_trials(&self, trial: &Trial, points: &[Point]) -> Found {
+    pub(crate) fn second_trials(&self, trial: &Trial, points: &[Point]) -> Found {
         let Injection { kind, place } = &trial.last;
         let victim = (*kind != TrialFault::TransferLeader).then_some(place.node);
         let points: Vec<&Point> = points::recovery(points, place.number, victim).iter().collect();
@@ -232,7 +232,7 @@ impl<'a> Explorer<'a> {
     }
 
     /// Makes the report of a run that is vacuous or inconclusive a pass, and names the points in that of a failure.
-    pub fn assess(&self, trial: Option<&Trial>, report: &mut Report) -> Verdict {
+    pub(crate) fn assess(&self, trial: Option<&Trial>, report: &mut Report) -> Verdict {
         // A step may need the sick node. The oracle `availability` has checked the step, and the work that does not.
         let is_sick = trial.is_some_and(|trial| trial.injections().any(|one| one.kind.stays()));
         let is_late = report.outcome == Outcome::Liveness

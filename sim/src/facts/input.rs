@@ -30,12 +30,12 @@ pub(crate) enum Input<'a> {
 
 impl<'a> Input<'a> {
     /// The event with its node.
-    pub fn event(self) -> Option<(NodeId, &'a Event)> {
+    pub(crate) fn event(self) -> Option<(NodeId, &'a Event)> {
         if let Input::Event(node, event) = self { Some((node, event)) } else { None }
     }
 
     /// The node that it comes from or happens to. A notice comes from the harness, which is node 0.
-    pub fn node(self) -> NodeId {
+    pub(crate) fn node(self) -> NodeId {
         match self {
             Input::Event(node, _) | Input::FillPage(node, _) | Input::Metadata(node, _) => node,
             Input::Halt(node) | Input::Crash { node, .. } => node,
@@ -47,7 +47,7 @@ impl<'a> Input<'a> {
 /// A fact that the harness knows and that no [`Event`] reports.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
-pub enum Notice<'a> {
+pub(crate) enum Notice<'a> {
     /// A process starts on the node, with this disk.
     Started(NodeId, &'a SimDisk),
     /// A fault of any kind was injected.
@@ -71,7 +71,7 @@ pub enum Notice<'a> {
 
 /// Where a region goes on after a recovery.
 #[non_exhaustive]
-pub struct Rewind<'a> {
+pub(crate) struct Rewind<'a> {
     pub(crate) region: RegionId,
     /// The index of the first lost entry.
     pub(crate) first: u64,
@@ -83,7 +83,7 @@ pub struct Rewind<'a> {
 /// What a replica says is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Promise {
+pub(crate) enum Promise {
     /// It votes for no other candidate in this term.
     Vote {
         /// The term.

@@ -84,12 +84,12 @@ impl Leaders {
         None
     }
 
-    pub fn of(&self, region: RegionId) -> Option<&Leader> {
+    pub(crate) fn of(&self, region: RegionId) -> Option<&Leader> {
         self.current.get(&region)
     }
 
     /// The regions that have a leader, also dropped ones.
-    pub fn regions(&self) -> impl Iterator<Item = RegionId> {
+    pub(crate) fn regions(&self) -> impl Iterator<Item = RegionId> {
         self.current.keys().copied()
     }
 
@@ -99,7 +99,7 @@ impl Leaders {
 
     /// For each region, its elections, each with the time at which that leadership ended: at the node's death or at the
     /// next election. Omits an election that was reported after one of a higher term.
-    pub fn reigns(&self, nodes: &Nodes) -> impl Iterator<Item = (RegionId, Vec<(Election, Option<Duration>)>)> {
+    pub(crate) fn reigns(&self, nodes: &Nodes) -> impl Iterator<Item = (RegionId, Vec<(Election, Option<Duration>)>)> {
         self.elections.keys().map(|region| {
             let mut reigns: Vec<(Election, Option<Duration>)> = Vec::new();
             for election in self.elections[region].iter().filter(|election| !election.is_late) {
@@ -113,12 +113,12 @@ impl Leaders {
     }
 
     /// The node that led the region in `term`.
-    pub fn winner(&self, region: RegionId, term: u64) -> Option<NodeId> {
+    pub(crate) fn winner(&self, region: RegionId, term: u64) -> Option<NodeId> {
         self.elections(region).iter().rfind(|election| election.term == term).map(|election| election.node)
     }
 
     /// Whether the region's last election had another winner than the one before it.
-    pub fn has_changed(&self, region: RegionId) -> bool {
+    pub(crate) fn has_changed(&self, region: RegionId) -> bool {
         matches!(self.elections(region), [.., before, last] if before.replica != last.replica)
     }
 

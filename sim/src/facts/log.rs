@@ -66,7 +66,7 @@ struct RegionLog {
 
 impl Entry {
     /// Decodes an `Applied` event. The region had the sequence `before` until then.
-    pub fn of(at: Duration, node: NodeId, event: &Event, before: Sequence) -> Option<Entry> {
+    pub(crate) fn of(at: Duration, node: NodeId, event: &Event, before: Sequence) -> Option<Entry> {
         let &Event::Applied { region, replica, log_id, ref command, ref outcome, sequence, digest, .. } = event else {
             return None;
         };
@@ -81,22 +81,22 @@ impl Entry {
     }
 
     /// The command of an entry outside meta.
-    pub fn command(&self) -> Option<&Command> {
+    pub(crate) fn command(&self) -> Option<&Command> {
         if let Content::Region(command) = &self.content { Some(command) } else { None }
     }
 
     /// The entry of meta.
-    pub fn of_meta(&self) -> Option<&meta::Entry> {
+    pub(crate) fn of_meta(&self) -> Option<&meta::Entry> {
         if let Content::Meta(entry) = &self.content { Some(entry) } else { None }
     }
 
     /// The batch for a view, with the region's answer.
-    pub fn batch(&self) -> Option<(&Absorb, Taken)> {
+    pub(crate) fn batch(&self) -> Option<(&Absorb, Taken)> {
         let Command::Absorb(batch) = self.command()? else { return None };
         Some((batch, decode_answer(&self.outcome).ok()?))
     }
 
-    pub fn kind(&self) -> Option<CommandKind> {
+    pub(crate) fn kind(&self) -> Option<CommandKind> {
         match &self.content {
             Content::Blank => None,
             Content::Region(command) => CommandKind::of(self.region, &command.encode()),
@@ -124,7 +124,7 @@ impl Log {
     }
 
     /// The run begins with stores that have the region's entries up to the index `last`.
-    pub fn start_after(&mut self, region: RegionId, last: u64) {
+    pub(crate) fn start_after(&mut self, region: RegionId, last: u64) {
         self.0.entry(region).or_default().stored = Some(last);
     }
 
@@ -136,43 +136,43 @@ impl Log {
     /// Records that a recovery may have lost entries, in a run that lacks the history to tell which. The first entry of
     /// a later term will show where the log was cut. Meta's entries are always kept, because the simulator cannot
     /// rebuild its copy of the catalog.
-    pub fn expect_rewind(&mut self, region: RegionId) {
+    pub(crate) fn expect_rewind(&mut self, region: RegionId) {
         self.0.entry(region).or_default().may_rewind = region != RegionId::META;
     }
 
     /// The entry of the latest event, if that event was the first to apply it.
-    pub fn new_entry(&self, event: &Event) -> Option<&Arc<Entry>> {
+    pub(crate) fn new_entry(&self, event: &Event) -> Option<&Arc<Entry>> {
         let Event::Applied { region, log_id, .. } = event else { return None };
         self.fresh(*region).filter(|entry| entry.id == *log_id)
     }
 
     /// The region's last entry, if the region's latest `Applied` event was the first for that entry. While that holds,
     /// the region's events report the effects of this entry, and not those of a replay.
-    pub fn fresh(&self, region: RegionId) -> Option<&Arc<Entry>> {
+    pub(crate) fn fresh(&self, region: RegionId) -> Option<&Arc<Entry>> {
         self.last(region).filter(|_| self.0[&region].is_fresh)
     }
 
-    pub fn last(&self, region: RegionId) -> Option<&Arc<Entry>> {
+    pub(crate) fn last(&self, region: RegionId) -> Option<&Arc<Entry>> {
         self.0.get(&region)?.entries.last().map(|(entry, _)| entry)
     }
 
     /// The index of the last entry that any replica of the region has applied.
-    pub fn last_index(&self, region: RegionId) -> Option<u64> {
+    pub(crate) fn last_index(&self, region: RegionId) -> Option<u64> {
         self.0.get(&region)?.last_index()
     }
 
     /// Oldest first.
-    pub fn entries(&self, region: RegionId) -> impl DoubleEndedIterator<Item = &Arc<Entry>> {
+    pub(crate) fn entries(&self, region: RegionId) -> impl DoubleEndedIterator<Item = &Arc<Entry>> {
         self.history(region).map(|(entry, _)| entry)
     }
 
     /// The entries that gave rows their sequences, oldest first.
-    pub fn writes(&self, region: RegionId) -> impl DoubleEndedIterator<Item = &Arc<Entry>> {
+    pub(crate) fn writes(&self, region: RegionId) -> impl DoubleEndedIterator<Item = &Arc<Entry>> {
         self.entries(region).filter(|entry| entry.before < entry.sequence)
     }
 
     /// Each entry with its events `ViewWritten` and `ViewFailed`, oldest first.
-    pub fn history(&self, region: RegionId) -> impl DoubleEndedIterator<Item = (&Arc<Entry>, &[Event])> {
+    pub(crate) fn history(&self, region: RegionId) -> impl DoubleEndedIterator<Item = (&Arc<Entry>, &[Event])> {
         let entries = self.0.get(&region).into_iter().flat_map(|log| &log.entries);
         entries.map(|(entry, effects)| (entry, effects.as_slice()))
     }

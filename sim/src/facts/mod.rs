@@ -35,7 +35,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::catalog::TableDef;
-use engine::event::Event;
 use engine::options::Options;
 use engine::types::{Key, NodeId, RegionId, Sequence, TableId};
 
@@ -50,7 +49,7 @@ use self::unrest::Disturbances;
 
 /// What has happened in a run, and the rows that each region must therefore hold.
 #[derive(Default)]
-pub struct Model {
+pub(crate) struct Model {
     pub(crate) log: Log,
     pub(crate) nodes: Nodes,
     pub(crate) leaders: Leaders,
@@ -91,12 +90,13 @@ impl Model {
     }
 
     /// Takes an applied entry into account, once however many replicas apply it.
-    pub fn on_event(&mut self, event: &Event) {
+    #[cfg(test)]
+    pub(crate) fn on_event(&mut self, event: &engine::event::Event) {
         self.receive(Duration::ZERO, Input::Event(NodeId::default(), event));
     }
 
     /// A table exists: its regions' commands can be read now.
-    pub fn learn(&mut self, table: &TableDef) {
+    pub(crate) fn learn(&mut self, table: &TableDef) {
         self.names.insert(table.id.0, table.name.clone());
         table.regions.iter().for_each(|region| self.replicas.place(region));
         self.rows.learn(table);
@@ -168,12 +168,12 @@ impl Model {
     }
 
     /// The tables that are known.
-    pub fn tables(&self) -> impl Iterator<Item = &TableDef> {
+    pub(crate) fn tables(&self) -> impl Iterator<Item = &TableDef> {
         self.rows.tables()
     }
 
     /// The table of that id.
-    pub fn table(&self, id: TableId) -> Option<&TableDef> {
+    pub(crate) fn table(&self, id: TableId) -> Option<&TableDef> {
         self.rows.table(id)
     }
 
@@ -196,28 +196,19 @@ impl Model {
     }
 
     /// The content of a region; none if nothing was written to it.
-    pub fn region(&self, id: RegionId) -> Option<&RegionModel> {
+    pub(crate) fn region(&self, id: RegionId) -> Option<&RegionModel> {
         self.rows.region(id)
     }
 
-    /// The versions of a key in all regions of a table, dropped ones too.
-    pub fn histories<'a>(
-        &'a self,
-        table: TableId,
-        key: &'a Key,
-    ) -> impl Iterator<Item = (Sequence, Option<&'a Row>)> + 'a {
-        self.rows.regions_of(table).flat_map(move |region| region.history(key))
-    }
-
     /// The rows of a table that are visible now.
-    pub fn rows(&self, table: &TableDef) -> Vec<(Key, Row)> {
+    pub(crate) fn rows(&self, table: &TableDef) -> Vec<(Key, Row)> {
         let regions = table.regions.iter().filter_map(|region| self.region(region.id));
         let rows = regions.flat_map(|region| region.visible(region.sequence()));
         rows.map(|(key, _, row)| (key.clone(), row)).collect()
     }
 
     /// The newest sequences of a table's regions.
-    pub fn sequences(&self, table: &TableDef) -> Vec<Sequence> {
+    pub(crate) fn sequences(&self, table: &TableDef) -> Vec<Sequence> {
         table.regions.iter().filter_map(|region| self.region(region.id)).map(RegionModel::sequence).collect()
     }
 

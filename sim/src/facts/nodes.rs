@@ -57,37 +57,37 @@ impl Nodes {
         }
     }
 
-    pub fn outages(&self) -> &BTreeMap<NodeId, Outage> {
+    pub(crate) fn outages(&self) -> &BTreeMap<NodeId, Outage> {
         &self.outages
     }
 
     /// Whether the node has died, or is halted and about to die. What it still reports has no effect.
-    pub fn is_dead(&self, node: NodeId) -> bool {
+    pub(crate) fn is_dead(&self, node: NodeId) -> bool {
         self.halted.contains(&node) || self.is_killed(node)
     }
 
     /// Whether the node is down because it has stopped by itself.
-    pub fn has_stopped(&self, node: NodeId) -> bool {
+    pub(crate) fn has_stopped(&self, node: NodeId) -> bool {
         self.outages.get(&node).is_some_and(|outage| matches!(outage.cause, Cause::Stop(_)))
     }
 
     /// Whether the node was asked to stop cleanly, and has not started again.
-    pub fn is_drained(&self, node: NodeId) -> bool {
+    pub(crate) fn is_drained(&self, node: NodeId) -> bool {
         self.drained.contains(&node)
     }
 
     /// Whether a hook has stopped the node, and it has not started again.
-    pub fn is_halted(&self, node: NodeId) -> bool {
+    pub(crate) fn is_halted(&self, node: NodeId) -> bool {
         self.halted.contains(&node)
     }
 
     /// The number of nodes that were killed and have not started again.
-    pub fn killed(&self) -> usize {
+    pub(crate) fn killed(&self) -> usize {
         self.outages.values().filter(|outage| outage.is_killed).count()
     }
 
     /// The node's first crash or power loss from the time `since` on.
-    pub fn next_death(&self, node: NodeId, since: Duration) -> Option<Duration> {
+    pub(crate) fn next_death(&self, node: NodeId, since: Duration) -> Option<Duration> {
         self.deaths.iter().find(|(at, dead)| *dead == node && *at >= since).map(|(at, _)| *at)
     }
 

@@ -134,83 +134,83 @@ impl Replicas {
     }
 
     /// The catalog has exactly these replicas of the region.
-    pub fn replace(&mut self, region: &RegionDef) {
+    pub(crate) fn replace(&mut self, region: &RegionDef) {
         self.retain(|other| other != region.id);
         self.place(region);
     }
 
     /// Forgets the places of the regions that have left the catalog.
-    pub fn retain(&mut self, is_there: impl Fn(RegionId) -> bool) {
+    pub(crate) fn retain(&mut self, is_there: impl Fn(RegionId) -> bool) {
         self.places.retain(|_, (region, _)| is_there(*region));
     }
 
     /// The region and the node of each replica in the catalog.
-    pub fn places(&self) -> &BTreeMap<ReplicaId, (RegionId, NodeId)> {
+    pub(crate) fn places(&self) -> &BTreeMap<ReplicaId, (RegionId, NodeId)> {
         &self.places
     }
 
     /// The region's replicas in the catalog, by node.
-    pub fn of_region(&self, region: RegionId) -> Vec<(NodeId, ReplicaId)> {
+    pub(crate) fn of_region(&self, region: RegionId) -> Vec<(NodeId, ReplicaId)> {
         let of_region = self.places.iter().filter(|(_, (id, _))| *id == region);
         let mut places = Vec::from_iter(of_region.map(|(replica, (_, node))| (*node, *replica)));
         places.sort_unstable();
         places
     }
 
-    pub fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
+    pub(crate) fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
         self.places.get(&replica).map(|(_, node)| *node).or_else(|| self.get(replica).creator)
     }
 
-    pub fn get(&self, replica: ReplicaId) -> &Replica {
+    pub(crate) fn get(&self, replica: ReplicaId) -> &Replica {
         self.states.get(&replica).unwrap_or(&UNKNOWN)
     }
 
     /// The region's replicas that were opened and not dropped.
-    pub fn opened(&self, region: RegionId) -> impl Iterator<Item = ReplicaId> {
+    pub(crate) fn opened(&self, region: RegionId) -> impl Iterator<Item = ReplicaId> {
         self.opened.get(&region).into_iter().flatten().copied()
     }
 
     /// Whether the node has ever had a replica of the table.
-    pub fn has_hosted(&self, table: TableId, node: NodeId) -> bool {
+    pub(crate) fn has_hosted(&self, table: TableId, node: NodeId) -> bool {
         self.hosts.contains(&(table, node))
     }
 
     /// Whether a fault or a remedy has deleted the replica's files or its log.
-    pub fn is_wiped(&self, node: NodeId, replica: ReplicaId) -> bool {
+    pub(crate) fn is_wiped(&self, node: NodeId, replica: ReplicaId) -> bool {
         self.wiped.contains(&(node, replica))
     }
 
     /// Whether the node has ever lost a log or a replica, and kept its disk.
-    pub fn was_wiped_in_part(&self, node: NodeId) -> bool {
+    pub(crate) fn was_wiped_in_part(&self, node: NodeId) -> bool {
         self.wiped_in_part.contains(&node)
     }
 
     /// Whether the node has started or begun to reopen a replica, and has neither opened one nor rejoined since.
-    pub fn is_opening(&self, node: NodeId) -> bool {
+    pub(crate) fn is_opening(&self, node: NodeId) -> bool {
         self.opening.contains(&node)
     }
 
     /// The replicas that the engine has not erased, with their regions.
-    pub fn copies(&self) -> impl Iterator<Item = (RegionId, &Stored)> {
+    pub(crate) fn copies(&self) -> impl Iterator<Item = (RegionId, &Stored)> {
         self.states.values().filter_map(|state| state.region.zip(state.stored.as_ref()))
     }
 
     /// Changes what is known of the replica's disk, unless the engine has erased it.
-    pub fn update(&mut self, replica: ReplicaId, change: impl FnOnce(&mut Stored)) {
+    pub(crate) fn update(&mut self, replica: ReplicaId, change: impl FnOnce(&mut Stored)) {
         if let Some(stored) = self.states.get_mut(&replica).and_then(|state| state.stored.as_mut()) {
             change(stored);
         }
     }
 
     /// The engine deletes the replica for good. Returns its region, unless it was erased before.
-    pub fn erase(&mut self, replica: ReplicaId) -> Option<RegionId> {
+    pub(crate) fn erase(&mut self, replica: ReplicaId) -> Option<RegionId> {
         let state = self.states.get_mut(&replica)?;
         state.stored.take().and(state.region)
     }
 
     /// Records a recovery of `regions`, which may leave out any of their replicas. A recovery of meta may lose any
     /// table, so it affects the replicas of all regions.
-    pub fn supersede(&mut self, regions: &[RegionId]) {
+    pub(crate) fn supersede(&mut self, regions: &[RegionId]) {
         for state in self.states.values_mut() {
             if let Some((region, stored)) = state.region.zip(state.stored.as_mut()) {
                 stored.is_superseded |= regions.contains(&region) || regions.contains(&RegionId::META);
@@ -303,12 +303,12 @@ impl Replicas {
 
 impl Stored {
     /// The only definition of *intact*: no fault has erased or damaged its files or its log.
-    pub fn is_intact(&self) -> bool {
+    pub(crate) fn is_intact(&self) -> bool {
         !self.is_wiped && !self.has_damaged_files && !self.has_damaged_log
     }
 
     /// Whether it exists and is intact.
-    pub fn is_a_copy(&self) -> bool {
+    pub(crate) fn is_a_copy(&self) -> bool {
         self.has_files && self.is_intact()
     }
 

@@ -30,18 +30,18 @@ use engine::types::{
 use super::log::{Content, Entry};
 
 /// A row's cells by column id, which an ALTER does not change. Rows are shared, because each scan returns all of them.
-pub type Row = Arc<Cells>;
+pub(crate) type Row = Arc<Cells>;
 
 /// The versions of a key by sequence. None is a tombstone.
 type Versions = BTreeMap<Sequence, Option<Row>>;
 
 /// Cells, sorted by column id. It is a vector because a run builds and compares millions of short rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Cells(Vec<(ColumnId, Value)>);
+pub(crate) struct Cells(Vec<(ColumnId, Value)>);
 
 impl Cells {
     /// The cell of a column, if there is one.
-    pub fn get(&self, column: &ColumnId) -> Option<&Value> {
+    pub(crate) fn get(&self, column: &ColumnId) -> Option<&Value> {
         // Ids are consecutive until a column is dropped.
         let guess = column.0.wrapping_sub(self.0.first()?.0.0) as usize;
         match self.0.get(guess) {
@@ -51,7 +51,7 @@ impl Cells {
     }
 
     /// All of them.
-    pub fn iter(&self) -> impl Iterator<Item = (&ColumnId, &Value)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&ColumnId, &Value)> {
         self.0.iter().map(|(column, cell)| (column, cell))
     }
 }
@@ -73,17 +73,17 @@ impl FromIterator<(ColumnId, Value)> for Cells {
 }
 
 /// The row of `schema` with these cells, in the order of its columns.
-pub fn row(schema: &Schema, cells: impl IntoIterator<Item = Value>) -> Row {
+pub(crate) fn row(schema: &Schema, cells: impl IntoIterator<Item = Value>) -> Row {
     Arc::new(schema.columns().iter().map(|column| column.id).zip(cells).collect())
 }
 
 /// A row of `rows`, which are whole rows of `schema`.
-pub fn row_at(schema: &Schema, rows: &RecordBatch, number: usize) -> Row {
+pub(crate) fn row_at(schema: &Schema, rows: &RecordBatch, number: usize) -> Row {
     row(schema, rows.columns().iter().map(|column| Value::of_cell(column, number)))
 }
 
 /// Whether two rows are equal in their common columns. Numbers are compared across widened types.
-pub fn agree(one: &Row, other: &Row) -> bool {
+pub(crate) fn agree(one: &Row, other: &Row) -> bool {
     // A decimal value does not carry its scale, and an ALTER may have raised it.
     let digits = |value: &Value| {
         let mut number = match value {
@@ -124,7 +124,7 @@ pub(super) struct Rows {
 
 /// One region's content.
 #[derive(Default)]
-pub struct RegionModel {
+pub(crate) struct RegionModel {
     /// The highest entry taken into account.
     last: Option<u64>,
     /// In a view, the last entry whose rows were added.
@@ -149,7 +149,7 @@ pub struct RegionModel {
 
 /// How far a destination has read a feeder region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Frontier {
+pub(crate) struct Frontier {
     /// It has all rows that were visible at this sequence.
     pub since: Option<Sequence>,
     /// Up to this position, it has the rows that were visible at this later sequence.
@@ -158,7 +158,7 @@ pub struct Frontier {
 
 /// A row that was added or removed.
 #[derive(Clone, Debug)]
-pub struct Change {
+pub(crate) struct Change {
     /// Its key.
     pub key: Key,
     /// Its version.
@@ -171,7 +171,7 @@ pub struct Change {
 
 /// The progress of an index's backfill. A chunk counts only if it starts where the previous one ended.
 #[derive(Clone, Debug, Default)]
-pub struct Backfilled {
+pub(crate) struct Backfilled {
     cursor: Option<Key>,
     /// Rows in these chunks.
     pub rows: u64,
@@ -189,7 +189,7 @@ enum Pinned {
 }
 
 impl Rows {
-    pub fn learn(&mut self, table: &TableDef) {
+    pub(crate) fn learn(&mut self, table: &TableDef) {
         self.tables.insert(table.id.0, table.clone());
         let first = self.first.entry(table.id.0).or_insert_with(|| table.schema.clone());
         for (id, region) in &mut self.regions {
@@ -199,15 +199,15 @@ impl Rows {
         }
     }
 
-    pub fn tables(&self) -> impl Iterator<Item = &TableDef> {
+    pub(crate) fn tables(&self) -> impl Iterator<Item = &TableDef> {
         self.tables.values()
     }
 
-    pub fn table(&self, id: TableId) -> Option<&TableDef> {
+    pub(crate) fn table(&self, id: TableId) -> Option<&TableDef> {
         self.tables.get(&id.0)
     }
 
-    pub fn stages<'a>(&'a self, stage: &'a TableDef) -> Vec<&'a TableDef> {
+    pub(crate) fn stages<'a>(&'a self, stage: &'a TableDef) -> Vec<&'a TableDef> {
         let number = |table: &TableDef| table.view.as_ref().and_then(|view| view.stage_number());
         let earlier = |wanted: usize| {
             let mut older = self.tables.range(..stage.id.0).map(|(_, table)| table);
@@ -217,7 +217,7 @@ impl Rows {
     }
 
     /// Applies a new entry, or keeps it until its table is known.
-    pub fn on_entry(&mut self, entry: &Arc<Entry>) {
+    pub(crate) fn on_entry(&mut self, entry: &Arc<Entry>) {
         if entry.region == RegionId::META || matches!(entry.content, Content::Blank) {
             return;
         }
@@ -231,7 +231,7 @@ impl Rows {
     }
 
     /// Adds the rows that a region of a view reports, once for each entry.
-    pub fn on_effect(&mut self, event: &Event) {
+    pub(crate) fn on_effect(&mut self, event: &Event) {
         let &Event::ViewWritten { region: id, log_id, ref rows, ref ops, sequence: last, .. } = event else { return };
         let Some(first) = self.first.get(&id.table().0) else { return };
         let region = self.regions.entry(id).or_default();
@@ -246,28 +246,23 @@ impl Rows {
     }
 
     /// Forgets all entries of a region.
-    pub fn forget(&mut self, region: RegionId) {
+    pub(crate) fn forget(&mut self, region: RegionId) {
         self.regions.remove(&region);
     }
 
-    pub fn region(&self, id: RegionId) -> Option<&RegionModel> {
+    pub(crate) fn region(&self, id: RegionId) -> Option<&RegionModel> {
         self.regions.get(&id)
-    }
-
-    /// The regions of a table, dropped ones too.
-    pub fn regions_of(&self, table: TableId) -> impl Iterator<Item = &RegionModel> {
-        self.regions.iter().filter(move |(id, _)| id.table() == table).map(|(_, region)| region)
     }
 }
 
 impl RegionModel {
     /// The newest sequence.
-    pub fn sequence(&self) -> Sequence {
+    pub(crate) fn sequence(&self) -> Sequence {
         self.sequence
     }
 
     /// The rows that a read at `upto` must return, each with its version: in key order, the newest first.
-    pub fn visible(&self, upto: Sequence) -> impl Iterator<Item = (&Key, Sequence, Row)> {
+    pub(crate) fn visible(&self, upto: Sequence) -> impl Iterator<Item = (&Key, Sequence, Row)> {
         self.versions.iter().flat_map(move |(key, versions)| {
             self.rows_of(versions, upto).into_iter().map(move |(sequence, row)| (key, sequence, row))
         })
@@ -284,11 +279,6 @@ impl RegionModel {
         }
     }
 
-    /// The newest version of a key; none: it is gone, or never was.
-    pub fn newest_row(&self, key: &Key) -> Option<&Row> {
-        self.versions.get(key)?.values().next_back()?.as_ref()
-    }
-
     /// The newest rows of the keys that start with `prefix`.
     pub(crate) fn newest_rows(&self, prefix: Key) -> impl Iterator<Item = &Row> {
         let versions = self.versions.range(prefix.clone()..).take_while(move |(key, _)| key.0.starts_with(&prefix.0));
@@ -296,33 +286,33 @@ impl RegionModel {
     }
 
     /// The row that a read by key finds at `upto`.
-    pub fn row_at(&self, key: &Key, upto: Sequence) -> Option<Row> {
+    pub(crate) fn row_at(&self, key: &Key, upto: Sequence) -> Option<Row> {
         self.rows_of(self.versions.get(key)?, upto).into_iter().next().map(|(_, row)| row)
     }
 
     /// The row that was written at `sequence`. None: a tombstone, or no version of this key.
-    pub fn version(&self, key: &Key, sequence: Sequence) -> Option<&Row> {
+    pub(crate) fn version(&self, key: &Key, sequence: Sequence) -> Option<&Row> {
         self.versions.get(key)?.get(&sequence)?.as_ref()
     }
 
     /// The number of keys that a full read visits, or of rows if the table appends.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         if self.mode() == MergeMode::Append { self.order.len() } else { self.versions.len() }
     }
 
     /// The key of each version after `since`, up to `upto`.
-    pub fn written(&self, since: Sequence, upto: Sequence) -> impl Iterator<Item = &Key> {
+    pub(crate) fn written(&self, since: Sequence, upto: Sequence) -> impl Iterator<Item = &Key> {
         let first = self.order.partition_point(|(sequence, _)| *sequence <= since);
         self.order[first..].iter().take_while(move |(sequence, _)| *sequence <= upto).map(|(_, key)| key)
     }
 
     /// The rows that a reader has at `frontier`, in key order.
-    pub fn read<'a>(&'a self, frontier: &'a Frontier) -> impl Iterator<Item = Row> + 'a {
+    pub(crate) fn read<'a>(&'a self, frontier: &'a Frontier) -> impl Iterator<Item = Row> + 'a {
         self.versions.iter().flat_map(|(key, versions)| self.rows_at(key, versions, frontier)).map(|(_, row)| row)
     }
 
     /// The changes between two frontiers. For each key, removals come first.
-    pub fn slice(&self, from: &Frontier, to: &Frontier) -> Vec<Change> {
+    pub(crate) fn slice(&self, from: &Frontier, to: &Frontier) -> Vec<Change> {
         let mut changes = Vec::new();
         for (key, versions) in self.keys_between(from, to) {
             let (was, is) = (self.rows_at(key, versions, from), self.rows_at(key, versions, to));
@@ -409,12 +399,12 @@ impl RegionModel {
     }
 
     /// The merge mode of the newest schema.
-    pub fn mode(&self) -> MergeMode {
+    pub(crate) fn mode(&self) -> MergeMode {
         self.newest().map(|schema| schema.options().merge_mode).unwrap_or_default()
     }
 
     /// The rows that were removed (-1) or added (1) between `since` and `upto`.
-    pub fn changes(&self, since: Sequence, upto: Sequence) -> Vec<(Key, i8, Row)> {
+    pub(crate) fn changes(&self, since: Sequence, upto: Sequence) -> Vec<(Key, i8, Row)> {
         let mut changes = Vec::new();
         for (key, versions) in &self.versions {
             if versions.last_key_value().is_none_or(|(newest, _)| *newest <= since.min(upto)) {
@@ -438,12 +428,12 @@ impl RegionModel {
     }
 
     /// The pinned sequences, each with the entry that pinned it.
-    pub fn pins(&self) -> Vec<(Sequence, u64)> {
+    pub(crate) fn pins(&self) -> Vec<(Sequence, u64)> {
         self.pins.values().copied().collect()
     }
 
     /// The row that a read by key finds after each of the key's versions; none: it finds none.
-    pub fn states(&self, key: &Key) -> impl Iterator<Item = (Sequence, Option<Row>)> {
+    pub(crate) fn states(&self, key: &Key) -> impl Iterator<Item = (Sequence, Option<Row>)> {
         self.versions.get(key).into_iter().flat_map(|versions| {
             let state = |sequence| self.rows_of(versions, sequence).into_iter().next().map(|(_, row)| row);
             versions.keys().map(move |sequence| (*sequence, state(*sequence)))
@@ -451,12 +441,12 @@ impl RegionModel {
     }
 
     /// The versions of one key, oldest first; none: a tombstone.
-    pub fn history(&self, key: &Key) -> impl Iterator<Item = (Sequence, Option<&Row>)> {
+    pub(crate) fn history(&self, key: &Key) -> impl Iterator<Item = (Sequence, Option<&Row>)> {
         self.versions.get(key).into_iter().flatten().map(|(sequence, row)| (*sequence, row.as_ref()))
     }
 
     /// The backfills of all indexes that have had this name.
-    pub fn backfills(&self, name: &str) -> impl Iterator<Item = &Backfilled> {
+    pub(crate) fn backfills(&self, name: &str) -> impl Iterator<Item = &Backfilled> {
         let named = self.schemas.iter().flat_map(Schema::indexes).filter(move |index| index.name == name);
         named.filter_map(|index| self.backfills.get(&index.id))
     }
@@ -468,27 +458,27 @@ impl RegionModel {
     }
 
     /// The sequence of the last truncation at which nothing was pinned. No reader needs older versions.
-    pub fn emptied(&self) -> Sequence {
+    pub(crate) fn emptied(&self) -> Sequence {
         self.emptied
     }
 
     /// The index of the last log entry that this model has applied.
-    pub fn last(&self) -> Option<u64> {
+    pub(crate) fn last(&self) -> Option<u64> {
         self.last
     }
 
     /// The newest schema; none: its table is not known yet.
-    pub fn newest(&self) -> Option<&Schema> {
+    pub(crate) fn newest(&self) -> Option<&Schema> {
         self.schemas.last()
     }
 
     /// The schema of that version, if the region has or had it.
-    pub fn schema(&self, version: u64) -> Option<&Schema> {
+    pub(crate) fn schema(&self, version: u64) -> Option<&Schema> {
         self.schemas.iter().find(|schema| schema.version == version)
     }
 
     /// Converts a row from schema `version` to the newest schema.
-    pub fn carried(&self, row: Row, version: u64) -> Row {
+    pub(crate) fn carried(&self, row: Row, version: u64) -> Row {
         let later = self.schemas.iter().enumerate().filter(|(_, schema)| schema.version > version);
         later.fold(row, |row, (at, schema)| carried(row, &self.schemas[at.saturating_sub(1)], schema))
     }
@@ -630,11 +620,11 @@ fn carried(row: Row, from: &Schema, to: &Schema) -> Row {
 }
 
 /// The key types of a table, in key order.
-pub fn key_types(table: &TableDef) -> Vec<ColumnType> {
+pub(crate) fn key_types(table: &TableDef) -> Vec<ColumnType> {
     table.schema.key().iter().map(|at| table.schema.columns()[*at].column_type).collect()
 }
 
 /// Whether a version is at or before `place` in scan order: by key, then newest first.
-pub fn is_before(key: &Key, sequence: Sequence, place: &Position) -> bool {
+pub(crate) fn is_before(key: &Key, sequence: Sequence, place: &Position) -> bool {
     (key, Reverse(sequence)) <= (&place.key, Reverse(place.sequence))
 }

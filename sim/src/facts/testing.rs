@@ -13,9 +13,9 @@ use engine::types::{
     Source, Timestamp,
 };
 
-pub const FEEDER: RegionId = RegionId(1 << 32);
-pub const PLACE: RegionId = RegionId(9 << 32);
-pub const BY: ProcedureId = ProcedureId(1);
+pub(crate) const FEEDER: RegionId = RegionId(1 << 32);
+pub(crate) const PLACE: RegionId = RegionId(9 << 32);
+pub(crate) const BY: ProcedureId = ProcedureId(1);
 
 fn columns() -> Vec<Column> {
     let column = |(at, name): (usize, &&str)| Column {
@@ -28,7 +28,7 @@ fn columns() -> Vec<Column> {
     ["k", "n"].iter().enumerate().map(column).collect()
 }
 
-pub fn table() -> TableDef {
+pub(crate) fn table() -> TableDef {
     let region = RegionDef { id: FEEDER, replicas: BTreeMap::new() };
     TableDef {
         id: FEEDER.table(),
@@ -41,7 +41,7 @@ pub fn table() -> TableDef {
     }
 }
 
-pub fn view() -> TableDef {
+pub(crate) fn view() -> TableDef {
     let schema = table().schema;
     let uses = schema.columns().iter().map(|column| column.id).collect();
     let leg = LegDef { feeder: FEEDER.table(), name: "t".into(), schema, uses };
@@ -56,7 +56,7 @@ pub fn view() -> TableDef {
     }
 }
 
-pub fn leg() -> Leg {
+pub(crate) fn leg() -> Leg {
     Leg {
         view: Box::new(view()),
         epoch: 0,
@@ -75,21 +75,21 @@ pub fn leg() -> Leg {
     }
 }
 
-pub fn source() -> Source {
+pub(crate) fn source() -> Source {
     Source { leg: 0, feeder: FEEDER }
 }
 
-pub fn done() -> Bytes {
+pub(crate) fn done() -> Bytes {
     encode_outcome(&Ok(WriteAnswer { rows: 0, sequence: Sequence(0) }))
 }
 
 /// A batch without rows.
-pub fn absorb(epoch: u64, from: FillPosition, to: FillPosition) -> Absorb {
+pub(crate) fn absorb(epoch: u64, from: FillPosition, to: FillPosition) -> Absorb {
     Absorb { source: source(), epoch, from, to, rows: Bytes::new(), ops: Bytes::new(), changes: 0, read: 0, settled: 0 }
 }
 
 /// The region's only replica applies an entry.
-pub fn applied(region: RegionId, log_id: LogId, command: &Command, outcome: Bytes, sequence: u64) -> Event {
+pub(crate) fn applied(region: RegionId, log_id: LogId, command: &Command, outcome: Bytes, sequence: u64) -> Event {
     let replica = ReplicaId(1);
     let command = command.encode();
     let sequence = Sequence(sequence);

@@ -60,12 +60,12 @@ impl Disturbances {
     }
 
     /// Starts or ends the record of all events. Returns whether they were recorded before.
-    pub fn watch(&mut self, is_watched: bool) -> bool {
+    pub(crate) fn watch(&mut self, is_watched: bool) -> bool {
         std::mem::replace(&mut self.is_watched, is_watched)
     }
 
     /// Oldest first.
-    pub fn of(&self, region: RegionId) -> &[Disturbance] {
+    pub(crate) fn of(&self, region: RegionId) -> &[Disturbance] {
         self.regions.get(&region).map_or(&[], Vec::as_slice)
     }
 }

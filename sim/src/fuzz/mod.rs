@@ -3,7 +3,7 @@
 //! Both generators build a [`Scenario`]. It is printed and parsed again before it runs, so the file is the run.
 
 mod long;
-pub mod swarm;
+pub(crate) mod swarm;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,10 +14,10 @@ pub(crate) use swarm::options::extreme_options;
 pub(crate) use swarm::vary;
 
 /// The name of every generated scenario, as reports and `sim replay` use it.
-pub const NAME: &str = "fuzz";
+pub(crate) const NAME: &str = "fuzz";
 
 /// The file that the scenario of a seed is kept in. Its stem is [`NAME`]: the data of workloads is drawn by it.
-pub const FILE: &str = "fuzz.toml";
+pub(crate) const FILE: &str = "fuzz.toml";
 
 /// One of the two generators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

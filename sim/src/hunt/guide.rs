@@ -25,7 +25,7 @@ const AIMED_ENTRIES: u32 = 12;
 const RESERVED: [(Mark, f64); 2] = [(Mark::ResumedFirstRound, 0.6), (Mark::ResumedLaterRound, 0.2)];
 
 #[derive(Debug)]
-pub struct Guide {
+pub(crate) struct Guide {
     pub corpus: Corpus,
     pub change: Change,
     /// The features that the runs of this hunt have reached.
@@ -56,7 +56,7 @@ struct Use {
 
 /// A run that starts from an entry.
 #[derive(Debug)]
-pub struct Order {
+pub(crate) struct Order {
     pub entry: usize,
     pub recipe: Arc<Recipe>,
     pub how: How,
@@ -69,7 +69,7 @@ pub struct Order {
 }
 
 #[derive(Clone, Debug)]
-pub enum How {
+pub(crate) enum How {
     Replay,
     Reseed,
     Branch(Arc<Trail>),
@@ -80,7 +80,7 @@ pub enum How {
 
 /// A run that has passed.
 #[derive(Debug)]
-pub struct Lesson {
+pub(crate) struct Lesson {
     pub run: Entry,
     /// Whether its coverage includes the engine's code.
     pub is_measured: bool,
@@ -89,7 +89,13 @@ pub struct Lesson {
 
 impl Guide {
     /// `takes_part` selects the written scenarios.
-    pub fn new(corpus: Corpus, change: Change, seed: u64, shard: Shard, takes_part: &dyn Fn(&str) -> bool) -> Guide {
+    pub(crate) fn new(
+        corpus: Corpus,
+        change: Change,
+        seed: u64,
+        shard: Shard,
+        takes_part: &dyn Fn(&str) -> bool,
+    ) -> Guide {
         let recipes = || corpus.entries().iter().map(|entry| &*entry.recipe);
         let unused = |it: &Recipe| Use { is_excluded: it.text.is_none() && !takes_part(&it.name), ..Use::default() };
         Guide {
@@ -108,21 +114,21 @@ impl Guide {
     }
 
     /// The entries of generated scenarios stay in the corpus, and do not run.
-    pub fn exclude_generated(&mut self) {
+    pub(crate) fn exclude_generated(&mut self) {
         for (entry, used) in self.corpus.entries().iter().zip(&mut self.uses) {
             used.is_excluded |= entry.recipe.text.is_some();
         }
     }
 
     /// The best entry of this shard that has not run yet.
-    pub fn replay(&mut self) -> Option<Order> {
+    pub(crate) fn replay(&mut self) -> Option<Order> {
         let is_own = |at: usize| at as u64 % self.shard.of == self.shard.part - 1;
         let (at, ..) = self.usable().find(|(at, entry, used)| is_own(*at) && !entry.is_reserve && !used.has_run)?;
         Some(self.order(at, How::Replay, None))
     }
 
     /// A variation. Most are of written scenarios that resume a fill. Otherwise rare features and a low cost count.
-    pub fn vary(&mut self) -> Option<Order> {
+    pub(crate) fn vary(&mut self) -> Option<Order> {
         if let Some(at) = self.draw_resume() {
             return Some(self.variation(at, None));
         }
@@ -133,7 +139,7 @@ impl Guide {
     }
 
     /// A run in which `column` meets such a command. If no run has shown yet where one is proposed, a run that will.
-    pub fn meet(&mut self, kind: CommandKind, column: &'static str) -> Option<Order> {
+    pub(crate) fn meet(&mut self, kind: CommandKind, column: &'static str) -> Option<Order> {
         let feature = self.corpus.features.find(&overlap::proposed(kind))?;
         let trail = |used: &Use| used.trail.clone().filter(|trail| trail.proposals.iter().any(|(of, _)| *of == kind));
         let holders = || self.usable().filter(|(_, entry, _)| entry.reached.contains(feature));
@@ -145,7 +151,7 @@ impl Guide {
     }
 
     /// A cut of a costly entry that is the cheapest way to rare features.
-    pub fn shrink(&mut self) -> Option<Order> {
+    pub(crate) fn shrink(&mut self) -> Option<Order> {
         let worths = self.corpus.worths();
         let costly = self.usable().filter(|(_, entry, _)| entry.recipe.text.is_some() && entry.cpu_ms > CHEAP_MS);
         let weights =
@@ -155,7 +161,7 @@ impl Guide {
     }
 
     /// A run that reaches the change: an entry that has not run yet, or a variation of one.
-    pub fn aim(&mut self) -> Option<Order> {
+    pub(crate) fn aim(&mut self) -> Option<Order> {
         let target = self.draw_target()?;
         let holders = || self.usable().filter(|(_, entry, _)| entry.reached.contains(target));
         // The rank counts too, because the cheapest runs do little with what they reach.
@@ -171,7 +177,7 @@ impl Guide {
     }
 
     /// The features of a run. They count as reached, whatever its outcome.
-    pub fn observe(&mut self, report: &Report, code: Option<(&CodeMap, &Bits)>) -> Bits {
+    pub(crate) fn observe(&mut self, report: &Report, code: Option<(&CodeMap, &Bits)>) -> Bits {
         let mut reached = self.corpus.features.of_report(report);
         if let Some((map, blocks)) = code {
             blocks.each(|block| {
@@ -187,7 +193,7 @@ impl Guide {
     }
 
     /// Keeps a run if it adds to the corpus. Returns the number of features that no entry had reached.
-    pub fn learn(&mut self, order: Option<&Order>, Lesson { run, is_measured, trail }: Lesson) -> u64 {
+    pub(crate) fn learn(&mut self, order: Option<&Order>, Lesson { run, is_measured, trail }: Lesson) -> u64 {
         let gain = self.corpus.gain(&run.reached, run.cpu_ms);
         if let Some(order) = order {
             // Branches start from the last run that has none of its own, so that they do not pile up.
@@ -217,17 +223,17 @@ impl Guide {
     }
 
     /// Stops using an outdated entry.
-    pub fn discard(&mut self, entry: usize) {
+    pub(crate) fn discard(&mut self, entry: usize) {
         self.corpus.discard(entry);
         self.uses[entry].is_excluded = true;
     }
 
     /// Whether a written scenario has an entry.
-    pub fn knows(&self, scenario: &str) -> bool {
+    pub(crate) fn knows(&self, scenario: &str) -> bool {
         self.written.contains(scenario)
     }
 
-    pub fn has_reached(&self, feature: &str) -> bool {
+    pub(crate) fn has_reached(&self, feature: &str) -> bool {
         self.corpus.features.find(feature).is_some_and(|feature| self.reached.contains(feature))
     }
 

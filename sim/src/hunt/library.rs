@@ -8,7 +8,7 @@ use crate::scenario::Scenario;
 use crate::sweep::project::Project;
 
 #[derive(Debug, Default)]
-pub struct Library(BTreeMap<String, Written>);
+pub(crate) struct Library(BTreeMap<String, Written>);
 
 #[derive(Debug, Default)]
 struct Written {
@@ -18,7 +18,7 @@ struct Written {
 }
 
 impl Library {
-    pub fn of_files(project: &Project, files: &[PathBuf]) -> Library {
+    pub(crate) fn of_files(project: &Project, files: &[PathBuf]) -> Library {
         let unread = |file: &PathBuf| {
             let name = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
             (name, Written { file: file.clone(), shown: project.shown(file), scenario: OnceLock::new() })
@@ -26,21 +26,16 @@ impl Library {
         Library(files.iter().map(unread).collect())
     }
 
-    pub fn of_scenarios(scenarios: &[Scenario]) -> Library {
-        let read = |one: &Scenario| Written { scenario: OnceLock::from(Ok(one.clone())), ..Written::default() };
-        Library(scenarios.iter().map(|one| (one.name.clone(), read(one))).collect())
-    }
-
-    pub fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         self.0.keys().cloned().collect()
     }
 
-    pub fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }
 
     /// Its SQL is only parsed, without a dry run.
-    pub fn get(&self, name: &str) -> Result<&Scenario, String> {
+    pub(crate) fn get(&self, name: &str) -> Result<&Scenario, String> {
         let Written { file, shown, scenario } =
             self.0.get(name).ok_or_else(|| format!("there is no scenario {name}"))?;
         scenario
@@ -49,7 +44,7 @@ impl Library {
             .map_err(String::clone)
     }
 
-    pub fn read_all(&self) {
+    pub(crate) fn read_all(&self) {
         self.0.keys().for_each(|name| _ = self.get(name));
     }
 
@@ -63,12 +58,12 @@ impl Library {
     }
 
     /// The mistakes in the files that were read so far.
-    pub fn problems(&self) -> Vec<String> {
+    pub(crate) fn problems(&self) -> Vec<String> {
         self.0.values().filter_map(|written| written.scenario.get()?.as_ref().err().cloned()).collect()
     }
 
     /// The scenarios that are among the `changed` files, or name one of them as their data.
-    pub fn affected_by(&self, changed: &[String]) -> Vec<String> {
+    pub(crate) fn affected_by(&self, changed: &[String]) -> Vec<String> {
         let is_affected = |written: &Written| {
             let text = std::fs::read_to_string(&written.file).unwrap_or_default();
             let names = |name: &str| text.contains(&format!("{name}\"")) || text.contains(&format!("{name}'"));

@@ -20,7 +20,7 @@ pub(crate) mod diff;
 mod guide;
 pub(crate) mod library;
 mod recipe;
-pub mod schedule;
+pub(crate) mod schedule;
 mod statements;
 mod supply;
 mod vary;
@@ -64,7 +64,7 @@ const WRITTEN: u64 = 10;
 
 /// What a hunt does.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// No run starts after this time.
     pub time: Duration,
     /// All seeds follow from it.
@@ -79,7 +79,7 @@ pub struct Settings {
 
 /// A hunt over the scenarios of a sweep, and over generated ones.
 #[derive(Debug)]
-pub struct Hunt<'a> {
+pub(crate) struct Hunt<'a> {
     sweep: Sweep<'a>,
     settings: Settings,
     stop: &'a AtomicBool,
@@ -173,7 +173,7 @@ impl<'a> Hunt<'a> {
     }
 
     /// The totals so far, by source.
-    pub fn totals(&self) -> BTreeMap<String, Hunted> {
+    pub(crate) fn totals(&self) -> BTreeMap<String, Hunted> {
         self.state().totals.clone()
     }
 
@@ -219,7 +219,7 @@ impl<'a> Hunt<'a> {
         // An idle source pays for its ticket too, so that it saves up no time.
         let mut idle = Vec::new();
         loop {
-            let ticket = state.scheduler.start_without(&idle, u64::try_from(left.as_millis()).unwrap_or(u64::MAX))?;
+            let ticket = state.scheduler.start(&idle, u64::try_from(left.as_millis()).unwrap_or(u64::MAX))?;
             match state.supply.take(ticket.source, &mut state.guide) {
                 Some(task) => return Some((ticket, task)),
                 None => idle.push(ticket.source),

@@ -26,7 +26,7 @@ const IMAGE_PERCENT: u64 = 1;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Recipe {
+pub(crate) struct Recipe {
     /// A written scenario, or the generator that `text` stems from.
     pub name: String,
     pub seed: u64,
@@ -50,11 +50,11 @@ pub struct Recipe {
 }
 
 impl Recipe {
-    pub fn written(name: &str, seed: u64) -> Recipe {
+    pub(crate) fn written(name: &str, seed: u64) -> Recipe {
         Recipe { name: name.to_string(), seed, ..Recipe::default() }
     }
 
-    pub fn generated(name: &str, text: &str, seed: u64) -> Recipe {
+    pub(crate) fn generated(name: &str, text: &str, seed: u64) -> Recipe {
         // The first line names a command that prints the scenario, which does not hold for a variation.
         let rest = text.split_once('\n').map_or("", |(_, rest)| rest);
         let text =
@@ -63,13 +63,13 @@ impl Recipe {
     }
 
     /// Names it in messages and run directories.
-    pub fn id(&self) -> String {
+    pub(crate) fn id(&self) -> String {
         let json = serde_json::to_vec(self).expect("a recipe has only strings as keys");
         format!("{:010x}", Hash128::of(&json) as u64 >> 24)
     }
 
     /// Whether it is a written scenario with all its expectations.
-    pub fn is_as_written(&self) -> bool {
+    pub(crate) fn is_as_written(&self) -> bool {
         self.text.is_none()
             && !self.relaxed
             && self.ending.is_none()
@@ -79,14 +79,14 @@ impl Recipe {
             && self.company.is_none()
     }
 
-    pub fn scenario(&self, library: &Library) -> Result<Scenario, String> {
+    pub(crate) fn scenario(&self, library: &Library) -> Result<Scenario, String> {
         let Some(text) = &self.text else { return library.get(&self.name).cloned() };
         let generator = Generator::named(&self.name).ok_or_else(|| format!("there is no generator {}", self.name))?;
         Scenario::parse(text, generator.file(), generator.name(), Path::new(".")).map_err(|err| err.to_string())
     }
 
     /// The run. An error means that the recipe is outdated, or that a written scenario is invalid.
-    pub fn case(&self, sweep: &Sweep<'_>, library: &Library) -> Result<Case<'static>, String> {
+    pub(crate) fn case(&self, sweep: &Sweep<'_>, library: &Library) -> Result<Case<'static>, String> {
         let scenario = self.scenario(library)?;
         let mut plan = Plan::resolve_as(&scenario, self.seed, sweep.profile);
         // The file may have changed since the recipe was stored, and another profile or seed may add damage.
@@ -144,7 +144,7 @@ impl Recipe {
     }
 
     /// Whether the run ended at something that the recipe's additions may legally break.
-    pub fn is_inconclusive(&self, plan: &Plan, report: &Report) -> bool {
+    pub(crate) fn is_inconclusive(&self, plan: &Plan, report: &Report) -> bool {
         // The steps were written for other tables or settings. That explains no hang, no stopped node and no failed ending.
         if (self.company.is_some() || !plan.varied && !self.settings.is_empty())
             && matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Harness)
@@ -178,7 +178,7 @@ fn may_block_a_step(sql: &str) -> bool {
 }
 
 /// Whether a correct engine survives the plan with one more fault or another ending.
-pub fn takes_faults(plan: &Plan) -> bool {
+pub(crate) fn takes_faults(plan: &Plan) -> bool {
     // The steps that open closed replicas allow no fault before them.
     !plan.closes_replicas()
         && plan.expect.outcome == Outcome::Pass

@@ -21,7 +21,7 @@ const TO_FRESH_SEEDS: f64 = 55.0;
 
 /// Where the runs of a hunt come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Source {
+pub(crate) enum Source {
     /// Short generated scenarios.
     Swarm,
     /// The project's scenarios, at fresh seeds.
@@ -44,13 +44,13 @@ pub enum Source {
 
 /// Chooses the source of each run.
 #[derive(Debug)]
-pub struct Scheduler {
+pub(crate) struct Scheduler {
     accounts: BTreeMap<Source, Account>,
 }
 
 /// A run that has started. Its source has paid for it in advance, so that parallel jobs do not all choose the same source.
 #[derive(Clone, Copy, Debug)]
-pub struct Ticket {
+pub(crate) struct Ticket {
     /// The source.
     pub source: Source,
     expected_ms: f64,
@@ -67,16 +67,17 @@ struct Account {
 
 impl Source {
     /// The sources that need no corpus.
-    pub const ALL: [Source; 4] = [Source::Swarm, Source::Scenarios, Source::Explore, Source::Fuzz];
+    #[cfg(test)]
+    pub(crate) const ALL: [Source; 4] = [Source::Swarm, Source::Scenarios, Source::Explore, Source::Fuzz];
 
     /// All sources.
-    pub const EVERY: &[Source] = {
+    pub(crate) const EVERY: &[Source] = {
         use Source::*;
         &[Diff, Corpus, Vary, Shrink, Overlap, Swarm, Scenarios, Explore, Fuzz]
     };
 
     /// The name in reports and on the command line.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Source::Swarm => "swarm",
             Source::Scenarios => "scenarios",
@@ -115,18 +116,14 @@ impl Source {
 
 impl Scheduler {
     /// A scheduler over these sources.
-    pub fn new(sources: &[Source]) -> Scheduler {
+    pub(crate) fn new(sources: &[Source]) -> Scheduler {
         let account = |source: &Source| Account { expected_ms: source.first_cost_ms(), recent: (0.0, 0.0), paid: 0.0 };
         Scheduler { accounts: sources.iter().map(|source| (*source, account(source))).collect() }
     }
 
-    /// Chooses the source of the next run. One whose runs take longer than `left_ms` is chosen only if all do.
-    pub fn start(&mut self, left_ms: u64) -> Option<Ticket> {
-        self.start_without(&[], left_ms)
-    }
-
-    /// [`Scheduler::start`], without the sources that have no run at the moment.
-    pub(super) fn start_without(&mut self, idle: &[Source], left_ms: u64) -> Option<Ticket> {
+    /// Chooses the source of the next run, but none that is `idle`. One whose runs take longer than `left_ms` is chosen only if
+    /// all do.
+    pub(super) fn start(&mut self, idle: &[Source], left_ms: u64) -> Option<Ticket> {
         let tickets = self.accounts.iter().filter(|(source, _)| !idle.contains(source)).map(|(source, account)| {
             let ticket = Ticket { source: *source, expected_ms: account.expected_ms, share: self.share(*source) };
             let excess = (ticket.expected_ms - left_ms as f64).max(0.0);
@@ -138,7 +135,7 @@ impl Scheduler {
     }
 
     /// Records that a run took `cpu_ms`, and reached new coverage of this `worth`.
-    pub fn finish(&mut self, ticket: Ticket, cpu_ms: u64, worth: u64) {
+    pub(crate) fn finish(&mut self, ticket: Ticket, cpu_ms: u64, worth: u64) {
         let Some(account) = self.accounts.get_mut(&ticket.source) else { return };
         let cost = cpu_ms.max(1) as f64;
         let decay = 0.5_f64.powf(cost / HALF_LIFE_MS);
@@ -164,7 +161,7 @@ impl Scheduler {
 
 /// Takes turns among scenarios: the next one is the one that has used the least CPU time. So cheap ones run more seeds.
 #[derive(Debug, Default)]
-pub struct Turns {
+pub(crate) struct Turns {
     /// In the order of the first round.
     entries: Vec<Turn>,
 }
@@ -178,19 +175,19 @@ struct Turn {
 
 impl Turns {
     /// Turns among `items`. Their first round has this order.
-    pub fn new(items: &[usize]) -> Turns {
+    pub(crate) fn new(items: &[usize]) -> Turns {
         Turns { entries: items.iter().map(|item| Turn { item: *item, runs: 0, cpu_ms: 0 }).collect() }
     }
 
     /// The next item, and the number of its earlier turns.
-    pub fn take(&mut self) -> Option<(usize, u64)> {
+    pub(crate) fn take(&mut self) -> Option<(usize, u64)> {
         let turn = self.entries.iter_mut().min_by_key(|turn| (turn.cpu_ms, turn.runs))?;
         turn.runs += 1;
         Some((turn.item, turn.runs - 1))
     }
 
     /// Records the cost of a run of `item`.
-    pub fn charge(&mut self, item: usize, cpu_ms: u64) {
+    pub(crate) fn charge(&mut self, item: usize, cpu_ms: u64) {
         self.entries.iter_mut().filter(|turn| turn.item == item).for_each(|turn| turn.cpu_ms += cpu_ms);
     }
 }
@@ -203,7 +200,7 @@ mod tests {
     fn percents(total_ms: u64, run: impl Fn(Source, u64) -> (u64, u64)) -> [u64; 4] {
         let (mut scheduler, mut used, mut now) = (Scheduler::new(&Source::ALL), [0; 4], 0);
         while now < total_ms {
-            let ticket = scheduler.start(total_ms - now).unwrap();
+            let ticket = scheduler.start(&[], total_ms - now).unwrap();
             let (cpu_ms, worth) = run(ticket.source, now);
             scheduler.finish(ticket, cpu_ms, worth);
             used[ticket.source as usize] += cpu_ms;
@@ -225,7 +222,7 @@ mod tests {
         let mut scheduler = Scheduler::new(&sources);
         let mut old = 0;
         for _ in 0..1_000 {
-            let ticket = scheduler.start(u64::MAX).unwrap();
+            let ticket = scheduler.start(&[], u64::MAX).unwrap();
             scheduler.finish(ticket, 500, is_old(ticket.source).into());
             old += u32::from(is_old(ticket.source));
         }
@@ -270,8 +267,8 @@ mod tests {
         let [.., fuzz] = percents(600_000, |source, _| (if source == Source::Fuzz { 12_000 } else { 300 }, 0));
         assert!(matches!(fuzz, 2 | 4), "one or two runs: {fuzz}");
         let mut scheduler = Scheduler::new(&[Source::Swarm, Source::Fuzz]);
-        assert!((0..1_000).all(|_| scheduler.start(1_000).unwrap().source == Source::Swarm));
-        assert_eq!(scheduler.start(60_000).unwrap().source, Source::Fuzz);
+        assert!((0..1_000).all(|_| scheduler.start(&[], 1_000).unwrap().source == Source::Swarm));
+        assert_eq!(scheduler.start(&[], 60_000).unwrap().source, Source::Fuzz);
     }
 
     #[test]

@@ -26,7 +26,7 @@ const AIMED_SEEDS: u64 = 1 << 24;
 
 /// What a job does next.
 #[derive(Debug)]
-pub struct Task {
+pub(crate) struct Task {
     /// The run.
     pub run: Run,
     /// The index of the written scenario that pays for it.
@@ -35,7 +35,7 @@ pub struct Task {
 
 /// A run of a hunt.
 #[derive(Debug)]
-pub enum Run {
+pub(crate) enum Run {
     /// A seed as it is.
     Plain(Origin, u64),
     /// A seed whose points are listed for trials.
@@ -55,7 +55,7 @@ pub enum Run {
 
 /// Where a scenario comes from.
 #[derive(Debug)]
-pub enum Origin {
+pub(crate) enum Origin {
     /// A file.
     Written(String),
     /// A generator.
@@ -66,7 +66,7 @@ pub enum Origin {
 
 /// The seeds and trials that have not run yet.
 #[derive(Debug)]
-pub struct Supply {
+pub(crate) struct Supply {
     scenarios: Vec<String>,
     /// The scenarios that a diff has changed.
     changed: Vec<String>,
@@ -99,7 +99,7 @@ struct Cell {
 
 impl Supply {
     /// The runs that follow from `seed`. Different shards get different seeds.
-    pub fn new(scenarios: Vec<String>, changed: Vec<String>, guide: &Guide, seed: u64, shard: Shard) -> Supply {
+    pub(crate) fn new(scenarios: Vec<String>, changed: Vec<String>, guide: &Guide, seed: u64, shard: Shard) -> Supply {
         let draws = Draws::new(seed);
         let mut order: Vec<usize> = (0..scenarios.len()).collect();
         draws.shuffle("hunt/scenarios", &mut order);
@@ -133,13 +133,13 @@ impl Supply {
     }
 
     /// Explores only written scenarios. There must be one.
-    pub fn exclude_generated(&mut self) {
+    pub(crate) fn exclude_generated(&mut self) {
         assert!(!self.scenarios.is_empty(), "a hunt without generated scenarios needs a written one");
         self.explores_generated = false;
     }
 
     /// The next run of `source`. None: it has none at the moment.
-    pub fn take(&mut self, source: Source, guide: &mut Guide) -> Option<Task> {
+    pub(crate) fn take(&mut self, source: Source, guide: &mut Guide) -> Option<Task> {
         let run = match source {
             Source::Scenarios => {
                 let (at, earlier) = self.written.take()?;
@@ -159,13 +159,19 @@ impl Supply {
     }
 
     /// Records the cost of a run of the written `scenario`.
-    pub fn charge(&mut self, source: Source, scenario: usize, cpu_ms: u64) {
+    pub(crate) fn charge(&mut self, source: Source, scenario: usize, cpu_ms: u64) {
         let turns = if source == Source::Explore { &mut self.explorable } else { &mut self.written };
         turns.charge(scenario, cpu_ms);
     }
 
     /// Plans a few of the trials that were `found` in a run that took `cpu_ms`.
-    pub fn plan(&mut self, explorer: &Arc<Explorer<'static>>, found: Found, scenario: Option<usize>, cpu_ms: u64) {
+    pub(crate) fn plan(
+        &mut self,
+        explorer: &Arc<Explorer<'static>>,
+        found: Found,
+        scenario: Option<usize>,
+        cpu_ms: u64,
+    ) {
         let is_first = found.trials.first().is_some_and(|(_, trial)| trial.depth() == 1);
         let count = (TRIALS_MS / cpu_ms.max(1)).clamp(1, if is_first { TRIALS_MAX } else { SECOND_TRIALS });
         let mut queue = Queue::default();

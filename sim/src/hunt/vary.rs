@@ -36,7 +36,7 @@ const QUERY_LOGIC: [&str; 2] = ["sql/", "view/"];
 
 /// A run that takes further faults, and its points right after the code of interest.
 #[derive(Debug)]
-pub struct Trail {
+pub(crate) struct Trail {
     pub recipe: Arc<Recipe>,
     pub points: Vec<Point>,
     /// The points right after some proposals of each kind.
@@ -69,7 +69,7 @@ fn other_seed(recipe: &Recipe, scenario: &Scenario, draws: &Draws) -> u64 {
 
 /// The same scenario under another seed, and perhaps with a company, other settings, actions or another ending.
 /// `rows` is the size of its largest write, batch or file.
-pub fn reseeded(recipe: &Recipe, scenario: &Scenario, rows: u64, draws: &Draws) -> Recipe {
+pub(crate) fn reseeded(recipe: &Recipe, scenario: &Scenario, rows: u64, draws: &Draws) -> Recipe {
     if recipe.text.is_none() && draws.chance("opened", OPENED_SHARE) {
         return opened(recipe, scenario, rows, draws);
     }
@@ -105,7 +105,7 @@ pub fn reseeded(recipe: &Recipe, scenario: &Scenario, rows: u64, draws: &Draws) 
 
 /// The run of `trail` up to a place near one of its points. There it gets a fault, a statement or another schedule.
 /// `aim` is the feature of interest.
-pub fn branched(trail: &Trail, scenario: &Scenario, aim: Option<&str>, draws: &Draws) -> Option<Recipe> {
+pub(crate) fn branched(trail: &Trail, scenario: &Scenario, aim: Option<&str>, draws: &Draws) -> Option<Recipe> {
     // Early points are listed more densely.
     let index = |name: &str| draws.range(name, 0..trail.points.len() as u64) as usize;
     let point = &trail.points[index("point").max(index("other point"))];
@@ -129,7 +129,13 @@ pub fn branched(trail: &Trail, scenario: &Scenario, aim: Option<&str>, draws: &D
 }
 
 /// The run of `trail` up to a proposal of `kind`. The logs then stall, and the intrusion of `column` meets the entry.
-pub fn met(trail: &Trail, scenario: &Scenario, kind: CommandKind, column: &str, draws: &Draws) -> Option<Recipe> {
+pub(crate) fn met(
+    trail: &Trail,
+    scenario: &Scenario,
+    kind: CommandKind,
+    column: &str,
+    draws: &Draws,
+) -> Option<Recipe> {
     let points = Vec::from_iter(trail.proposals.iter().filter(|(of, _)| *of == kind).map(|(_, point)| point));
     let point = *draws.pick("proposal", &points)?;
     let mut recipe = Recipe::clone(&trail.recipe);
@@ -226,7 +232,7 @@ fn is_awaited(step: &Step, workloads: &[Workload]) -> bool {
 /// A generated scenario without some of its parts. The corpus keeps it if it reaches the rare features more cheaply.
 ///
 /// Only what no other step relies on is cut, so the rest holds under any seed. The ending stays.
-pub fn shrunk(recipe: &Recipe, mut scenario: Scenario, draws: &Draws) -> Option<Recipe> {
+pub(crate) fn shrunk(recipe: &Recipe, mut scenario: Scenario, draws: &Draws) -> Option<Recipe> {
     let share = *draws.pick("share", &[0.2, 0.4, 0.6])?;
     let mut drawn = 0_u64;
     let mut stays = || {

@@ -20,7 +20,7 @@ use super::Frame;
 
 /// A request with all that is needed to send it again.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub(crate) struct Request {
     /// Its kind.
     pub kind: Kind,
     pub(crate) subkind: Option<Subkind>,
@@ -32,7 +32,7 @@ pub struct Request {
 
 /// How far a request has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// No byte of it has been sent.
     Unsent,
     /// Its answer has arrived, and the sender has not read it.
@@ -43,11 +43,11 @@ pub enum Stage {
 }
 
 /// Sees each request at each stage. It returns true to break the connection there. It runs in a task of the sender.
-pub type Watcher = Arc<dyn Fn(&Request, Stage) -> bool + Send + Sync>;
+pub(crate) type Watcher = Arc<dyn Fn(&Request, Stage) -> bool + Send + Sync>;
 
 /// The watchers of a simulation. Clones are the same tap.
 #[derive(Clone, Default)]
-pub struct Tap {
+pub(crate) struct Tap {
     watchers: Arc<Mutex<Vec<Watcher>>>,
     subkinds: Arc<Mutex<Subkinds>>,
 }
@@ -63,17 +63,17 @@ struct Subkinds {
 
 impl Tap {
     /// `net`, with this tap on the connections that it opens.
-    pub fn on(&self, net: Arc<dyn Net>) -> Arc<dyn Net> {
+    pub(crate) fn on(&self, net: Arc<dyn Net>) -> Arc<dyn Net> {
         Arc::new(TappedNet { net, tap: self.clone() })
     }
 
     /// Adds a watcher. It sees the requests that are sent from now on.
-    pub fn watch(&self, watcher: Watcher) {
+    pub(crate) fn watch(&self, watcher: Watcher) {
         self.watchers().push(watcher);
     }
 
     /// Drops all watchers.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         let watchers = std::mem::take(&mut *self.watchers());
         drop(watchers);
     }
@@ -106,7 +106,7 @@ impl Tap {
 
 impl Request {
     /// Sends it on a new connection of `net`, in the name of its first sender. Returns when the receiver answers or hangs up.
-    pub async fn deliver(&self, net: &dyn Net) -> io::Result<()> {
+    pub(crate) async fn deliver(&self, net: &dyn Net) -> io::Result<()> {
         let mut stream = net.connect(&self.addr).await?;
         stream.write_all(&self.hello).await?;
         stream.write_all(&self.frame).await?;

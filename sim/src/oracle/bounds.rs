@@ -21,12 +21,12 @@ pub(crate) struct Bounds {
 }
 
 impl Bounds {
-    pub fn new(allows_slow: bool) -> Bounds {
+    pub(crate) fn new(allows_slow: bool) -> Bounds {
         Bounds { allows_slow, missed: BTreeMap::new() }
     }
 
     /// Records a missed bound. Returns whether the run goes on.
-    pub fn tolerate(&mut self, overrun: Overrun) -> bool {
+    pub(crate) fn tolerate(&mut self, overrun: Overrun) -> bool {
         if !self.allows_slow {
             return false;
         }
@@ -38,11 +38,11 @@ impl Bounds {
     }
 
     /// Takes back the overrun of a demand that has turned out not to be owed.
-    pub fn forget(&mut self, what: &str) {
+    pub(crate) fn forget(&mut self, what: &str) {
         self.missed.remove(what);
     }
 
-    pub fn missed(&self) -> impl Iterator<Item = &Overrun> {
+    pub(crate) fn missed(&self) -> impl Iterator<Item = &Overrun> {
         self.missed.values()
     }
 }

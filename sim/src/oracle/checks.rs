@@ -25,22 +25,22 @@ pub(crate) const HELD: Checked = Ok(None);
 pub(crate) struct Checks(BTreeMap<&'static str, Entry>);
 
 impl Checks {
-    pub fn held(&mut self, part: &'static str) {
+    pub(crate) fn held(&mut self, part: &'static str) {
         self.count(part, Ok(()), 1);
     }
 
-    pub fn excused(&mut self, part: &'static str, reason: Skip) {
+    pub(crate) fn excused(&mut self, part: &'static str, reason: Skip) {
         self.count(part, Err(reason), 1);
     }
 
     /// Returns the violation, for the caller to pass on.
-    pub fn broken(&mut self, part: &'static str, violation: Violation) -> Result<(), Violation> {
+    pub(crate) fn broken(&mut self, part: &'static str, violation: Violation) -> Result<(), Violation> {
         self.0.entry(part).or_default().failed += 1;
         Err(violation)
     }
 
     /// Counts a check as it has ended.
-    pub fn conclude(&mut self, part: &'static str, checked: Checked) -> Result<(), Violation> {
+    pub(crate) fn conclude(&mut self, part: &'static str, checked: Checked) -> Result<(), Violation> {
         match checked {
             Ok(None) => self.held(part),
             Ok(Some(reason)) => self.excused(part, reason),
@@ -50,17 +50,17 @@ impl Checks {
     }
 
     /// As [`Checks::conclude`], for a check that has no excuse.
-    pub fn report(&mut self, part: &'static str, checked: Result<(), Violation>) -> Result<(), Violation> {
+    pub(crate) fn report(&mut self, part: &'static str, checked: Result<(), Violation>) -> Result<(), Violation> {
         self.conclude(part, checked.and(HELD))
     }
 
     /// Counts the excuse, if there is one. Returns whether the caller must leave its check out.
-    pub fn excuses(&mut self, part: &'static str, excuse: Option<Skip>) -> bool {
+    pub(crate) fn excuses(&mut self, part: &'static str, excuse: Option<Skip>) -> bool {
         excuse.inspect(|reason| self.excused(part, *reason)).is_some()
     }
 
     /// Counts several checks that held, or that have the same excuse.
-    pub fn count(&mut self, part: &'static str, checked: Result<(), Skip>, times: u64) {
+    pub(crate) fn count(&mut self, part: &'static str, checked: Result<(), Skip>, times: u64) {
         let entry = self.0.entry(part).or_default();
         match checked {
             Ok(()) => entry.checked += times,
@@ -69,20 +69,20 @@ impl Checks {
     }
 
     /// Forgets a part, so that it can be counted again.
-    pub fn reset(&mut self, part: &str) {
+    pub(crate) fn reset(&mut self, part: &str) {
         self.0.remove(part);
     }
 
-    pub fn add(&mut self, other: &Checks) {
+    pub(crate) fn add(&mut self, other: &Checks) {
         other.0.iter().for_each(|(part, entry)| self.0.entry(part).or_default().add_counts(entry));
     }
 
     /// The number of checks that held or were broken.
-    pub fn ran(&self, part: &str) -> u64 {
+    pub(crate) fn ran(&self, part: &str) -> u64 {
         self.0.get(part).map_or(0, |entry| entry.checked + entry.failed)
     }
 
-    pub fn entry(&self, part: &str) -> Entry {
+    pub(crate) fn entry(&self, part: &str) -> Entry {
         self.0.get(part).cloned().unwrap_or_default()
     }
 }

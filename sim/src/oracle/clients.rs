@@ -33,7 +33,7 @@ const VERSIONS: usize = 4;
 
 /// See the module.
 #[derive(Default)]
-pub struct ClientOracle {
+pub(crate) struct ClientOracle {
     /// The versions of each key that a client has seen, and since when. The newest is last.
     floors: BTreeMap<(RegionId, Key), Vec<(Duration, Sequence)>>,
     /// The regions that have lost entries.
@@ -69,16 +69,16 @@ impl Oracle for ClientOracle {
 
 impl ClientOracle {
     /// How reports name it.
-    pub const NAME: &str = NAME;
+    pub(crate) const NAME: &str = NAME;
 
     /// The oldest version of `key` that a read may return if it begins `at` this time.
-    pub fn floor(&self, region: RegionId, key: &Key, at: Duration) -> Sequence {
+    pub(crate) fn floor(&self, region: RegionId, key: &Key, at: Duration) -> Sequence {
         let floors = self.floors.get(&(region, key.clone())).map_or(&[][..], Vec::as_slice);
         floors.iter().rev().find(|(since, _)| *since <= at).map_or(Sequence(0), |(_, sequence)| *sequence)
     }
 
     /// A write of `row` (none: a delete) under `key` was acknowledged.
-    pub fn acknowledged(
+    pub(crate) fn acknowledged(
         &mut self,
         model: &Model,
         now: Duration,
@@ -98,7 +98,7 @@ impl ClientOracle {
     }
 
     /// A read of `key` that began when its floor was `floor` found `rows`.
-    pub fn read(
+    pub(crate) fn read(
         &mut self,
         model: &Model,
         now: Duration,
@@ -138,7 +138,7 @@ impl ClientOracle {
     }
 
     /// At the end: `rows` were read from the whole `table`, which must hold `expected`.
-    pub fn check_table(
+    pub(crate) fn check_table(
         &mut self,
         table: &TableDef,
         expected: &[(Key, Row)],
@@ -154,7 +154,7 @@ impl ClientOracle {
 
     /// As [`ClientOracle::check_table`], for a table without a key. A query does not show the row ids, so the other cells
     /// are compared.
-    pub fn check_keyless_table(
+    pub(crate) fn check_keyless_table(
         &mut self,
         table: &TableDef,
         expected: &[(Key, Row)],

@@ -56,7 +56,7 @@ enum Report<'a> {
 
 /// Compares reports of damage with the faults that hit each disk.
 #[derive(Default)]
-pub struct Damage {
+pub(crate) struct Damage {
     disks: BTreeMap<NodeId, SimDisk>,
     has_faults: bool,
     pub(crate) checks: Checks,

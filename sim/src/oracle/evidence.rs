@@ -19,13 +19,13 @@ const DIFF_ROWS: usize = 6;
 const DIFF_WIDTH: usize = 110;
 
 /// The newest schema of a region, if the model knows its table.
-pub fn schema_of(model: &Model, region: RegionId) -> Option<&Schema> {
+pub(crate) fn schema_of(model: &Model, region: RegionId) -> Option<&Schema> {
     let newest = model.region(region).and_then(|region| region.newest());
     newest.or_else(|| model.table(region.table()).map(|table| &table.schema))
 }
 
 /// A cell as SQL prints it. Dates, timestamps and decimals need their column's type.
-pub fn value_text(value: &Value, column_type: ColumnType) -> String {
+pub(crate) fn value_text(value: &Value, column_type: ColumnType) -> String {
     let is_scaled = matches!(value, Value::Date(_) | Value::Timestamp(_) | Value::Decimal(_));
     if !is_scaled || !value.fits(column_type) {
         return printable_line(&value.to_string());
@@ -37,7 +37,7 @@ pub fn value_text(value: &Value, column_type: ColumnType) -> String {
 
 /// The values of a key: `('EWR', 1187, 2013-01-01T09:00:00)`. A key that does not fit `schema` is printed as a binary
 /// value.
-pub fn key_text(schema: Option<&Schema>, key: &Key) -> String {
+pub(crate) fn key_text(schema: Option<&Schema>, key: &Key) -> String {
     let decoded = schema.and_then(|schema| {
         let types: Vec<ColumnType> = schema.key().iter().map(|at| schema.columns()[*at].column_type).collect();
         let values = decode_key(key, &types).ok()?;
@@ -47,12 +47,12 @@ pub fn key_text(schema: Option<&Schema>, key: &Key) -> String {
 }
 
 /// The values of a row, in the order of its columns.
-pub fn row_text(schema: Option<&Schema>, row: &Row) -> String {
+pub(crate) fn row_text(schema: Option<&Schema>, row: &Row) -> String {
     format!("({})", list(cells(schema, row)))
 }
 
 /// The values of a row without those of its key.
-pub fn fields_text(schema: Option<&Schema>, row: &Row) -> String {
+pub(crate) fn fields_text(schema: Option<&Schema>, row: &Row) -> String {
     let fields =
         cells(schema, row).into_iter().enumerate().filter(|(at, _)| !schema.is_some_and(|one| one.is_key(*at)));
     format!("({})", fields.map(|(_, cell)| cell).collect::<Vec<_>>().join(", "))
@@ -68,7 +68,7 @@ fn cells(schema: Option<&Schema>, row: &Row) -> Vec<String> {
 }
 
 /// How far a view's region is with a source region, whose schema is `schema`.
-pub fn position_text(schema: Option<&Schema>, position: &FillPosition) -> String {
+pub(crate) fn position_text(schema: Option<&Schema>, position: &FillPosition) -> String {
     match (position.done, &position.within) {
         (None, None) => "the start".to_string(),
         (Some(done), None) => format!("the end of {done}"),
@@ -78,7 +78,7 @@ pub fn position_text(schema: Option<&Schema>, position: &FillPosition) -> String
 }
 
 /// The leader that has a fill's epoch: `term 3`, or `term 3, attempt 2` if it has restarted the fill.
-pub fn epoch_text(epoch: u64) -> String {
+pub(crate) fn epoch_text(epoch: u64) -> String {
     match (epoch >> EPOCH_ATTEMPTS, epoch & ((1 << EPOCH_ATTEMPTS) - 1)) {
         (term, 0) => format!("term {term}"),
         (term, restarts) => format!("term {term}, attempt {}", restarts + 1),
@@ -86,7 +86,7 @@ pub fn epoch_text(epoch: u64) -> String {
 }
 
 /// `a vote for r2 in term 3`
-pub fn vote_text(vote: Option<Vote>) -> String {
+pub(crate) fn vote_text(vote: Option<Vote>) -> String {
     match vote {
         None => "no vote".to_string(),
         Some(Vote { term, voted_for, committed: false }) => format!("a vote for {voted_for} in term {term}"),
@@ -95,7 +95,7 @@ pub fn vote_text(vote: Option<Vote>) -> String {
 }
 
 /// A source region, with its leg if the view's query has several scans.
-pub fn source_text(source: Source) -> String {
+pub(crate) fn source_text(source: Source) -> String {
     match source.leg {
         0 => source.feeder.to_string(),
         leg => format!("{} (leg {leg})", source.feeder),
@@ -103,14 +103,14 @@ pub fn source_text(source: Source) -> String {
 }
 
 /// `a, b, c`, or `none`.
-pub fn list(items: impl IntoIterator<Item = impl Display>) -> String {
+pub(crate) fn list(items: impl IntoIterator<Item = impl Display>) -> String {
     let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     if items.is_empty() { "none".to_string() } else { items.join(", ") }
 }
 
 /// One row of a [`Diff`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Differing {
+pub(crate) enum Differing {
     /// Expected and not found.
     Missing(Vec<String>),
     /// Found and not expected.
@@ -119,7 +119,7 @@ pub enum Differing {
 
 /// The rows in which two results differ.
 #[derive(Clone, Debug, Default)]
-pub struct Diff {
+pub(crate) struct Diff {
     /// The names of the columns.
     pub columns: Vec<String>,
     /// The positions of the columns that identify a row. They are never left out.
@@ -134,7 +134,7 @@ pub struct Diff {
 
 impl Diff {
     /// The counts, then a table of the first differing rows.
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let missing = self.rows.iter().filter(|row| matches!(row, Differing::Missing(_))).count();
         let mut lines = vec![format!(
             "expected {}, found {}: {missing} missing (-), {} unexpected (+)",
@@ -184,12 +184,12 @@ impl Diff {
 }
 
 /// Rows as [`rows_diff`] takes them.
-pub fn pairs(rows: &[(Key, Row)]) -> impl Iterator<Item = (&Key, &Row)> {
+pub(crate) fn pairs(rows: &[(Key, Row)]) -> impl Iterator<Item = (&Key, &Row)> {
     rows.iter().map(|(key, row)| (key, row))
 }
 
 /// The diff of two results whose rows have keys. The first line names the first key that differs.
-pub fn rows_diff<'a>(
+pub(crate) fn rows_diff<'a>(
     schema: Option<&Schema>,
     expected: impl IntoIterator<Item = (&'a Key, &'a Row)>,
     found: impl IntoIterator<Item = (&'a Key, &'a Row)>,

@@ -1,4 +1,4 @@
-//! Checks the protocol of [`engine::fill`] from the logs of feeders and views, when an entry is first applied.
+//! Checks the protocol of `engine::fill` from the logs of feeders and views, when an entry is first applied.
 //!
 //! # Invariants
 //!
@@ -49,7 +49,7 @@ pub(super) const NAME: &str = "fills";
 
 /// See the module.
 #[derive(Debug, Default)]
-pub struct FillOracle {
+pub(crate) struct FillOracle {
     regions: BTreeMap<RegionId, Region>,
     /// The destination of each new leader's first batch, and whether the batch started at the stored position.
     resumed: Vec<(RegionId, bool)>,
@@ -133,7 +133,7 @@ struct Progress {
 
 /// A row of SHOW JOBS.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Job {
+pub(crate) struct Job {
     /// The name of a view, or `INDEX on TABLE`.
     pub object: String,
     /// `filling`, `paused`, `ready` or `failed`.
@@ -182,15 +182,15 @@ impl Oracle for FillOracle {
 
 impl FillOracle {
     /// How reports name it.
-    pub const NAME: &str = NAME;
+    pub(crate) const NAME: &str = NAME;
 
     /// For a cluster with this `fill_window`.
-    pub fn new(window: u64) -> FillOracle {
+    pub(crate) fn new(window: u64) -> FillOracle {
         FillOracle { window, ..FillOracle::default() }
     }
 
     /// A node starts with this `fill_window`. The largest one so far counts, as batches outlive their sender.
-    pub fn allow_window(&mut self, window: u64) {
+    pub(crate) fn allow_window(&mut self, window: u64) {
         self.window = self.window.max(window);
     }
 
@@ -248,17 +248,17 @@ impl FillOracle {
     }
 
     /// Whether the region has a leg that is not yet live.
-    pub fn is_read(&self, region: RegionId) -> bool {
+    pub(crate) fn is_read(&self, region: RegionId) -> bool {
         self.regions.get(&region).is_some_and(|region| region.legs.values().any(|leg| !leg.is_live))
     }
 
     /// Whether it is a region of a view that is not READY.
-    pub fn is_filled(&self, region: RegionId) -> bool {
+    pub(crate) fn is_filled(&self, region: RegionId) -> bool {
         self.stage(region) == Some(Stage::Filling)
     }
 
     /// Whether it is a region of a view that is READY.
-    pub fn is_ready(&self, region: RegionId) -> bool {
+    pub(crate) fn is_ready(&self, region: RegionId) -> bool {
         self.stage(region) == Some(Stage::Ready)
     }
 
@@ -267,12 +267,12 @@ impl FillOracle {
     }
 
     /// The destinations whose fill has resumed since the last call, and whether it did so at the stored position.
-    pub fn take_resumed(&mut self) -> Vec<(RegionId, bool)> {
+    pub(crate) fn take_resumed(&mut self) -> Vec<(RegionId, bool)> {
         std::mem::take(&mut self.resumed)
     }
 
     /// How far `place`, a region of a view, is with `source`.
-    pub fn frontier(&self, place: RegionId, source: Source) -> Frontier {
+    pub(crate) fn frontier(&self, place: RegionId, source: Source) -> Frontier {
         let leg = LegId { view: place.table(), leg: source.leg };
         let done = self.done(leg, source.feeder);
         let filled = self.regions.get(&place).and_then(|region| region.filled.as_ref());
@@ -301,17 +301,17 @@ impl FillOracle {
     }
 
     /// The newest sequence of a region.
-    pub fn sequence(&self, region: RegionId) -> Sequence {
+    pub(crate) fn sequence(&self, region: RegionId) -> Sequence {
         self.regions.get(&region).map(|known| known.sequence).unwrap_or_default()
     }
 
     /// The regions that `view` reads.
-    pub fn feeders(&self, model: &Model, view: &TableDef) -> Vec<RegionId> {
+    pub(crate) fn feeders(&self, model: &Model, view: &TableDef) -> Vec<RegionId> {
         legs_of(model, view).into_iter().map(|(_, feeder)| feeder).collect()
     }
 
     /// Why `view` is behind its feeders, if it is. A feeder in `due` need only be read up to the sequence given there.
-    pub fn lag(&self, model: &Model, view: &TableDef, due: &BTreeMap<RegionId, Sequence>) -> Option<String> {
+    pub(crate) fn lag(&self, model: &Model, view: &TableDef, due: &BTreeMap<RegionId, Sequence>) -> Option<String> {
         for (leg, feeder) in legs_of(model, view) {
             let known = self.regions.get(&feeder);
             let newest = due.get(&feeder).copied().unwrap_or_else(|| self.sequence(feeder));
@@ -332,7 +332,7 @@ impl FillOracle {
     }
 
     /// At calm: checks that the log and the `leader` of `region` have exactly the legs of `views`.
-    pub fn judge_residue<'a>(
+    pub(crate) fn judge_residue<'a>(
         &mut self,
         model: &Model,
         views: impl Iterator<Item = &'a TableDef>,
@@ -383,7 +383,7 @@ impl FillOracle {
     }
 
     /// At calm: those of `legs` that feed the view are paused and limited as the catalog says.
-    pub fn check_controls(table: &TableDef, view: &View, legs: &[LegStatus]) -> Result<(), Violation> {
+    pub(crate) fn check_controls(table: &TableDef, view: &View, legs: &[LegStatus]) -> Result<(), Violation> {
         let wanted = (view.is_paused, view.rate_limit);
         let differs = |leg: &&LegStatus| leg.leg.view == table.id && (leg.is_paused, leg.rate_limit) != wanted;
         let Some(leg) = legs.iter().find(differs) else { return Ok(()) };
@@ -396,7 +396,7 @@ impl FillOracle {
     }
 
     /// Checks the rows of SHOW JOBS against the progress in the logs.
-    pub fn judge_jobs(&mut self, model: &Model, jobs: &[Job]) -> Result<(), Violation> {
+    pub(crate) fn judge_jobs(&mut self, model: &Model, jobs: &[Job]) -> Result<(), Violation> {
         for job in jobs {
             let mut of_name = model.tables().filter(|table| table.name == job.object && table.view.is_some());
             let checked = match (of_name.next(), of_name.next()) {

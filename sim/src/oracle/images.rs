@@ -40,7 +40,7 @@ pub(crate) const NAME: &str = "disk_images";
 
 /// What nodes have promised so far.
 #[derive(Default)]
-pub struct DiskImageOracle {
+pub(crate) struct DiskImageOracle {
     promises: BTreeMap<NodeId, BTreeMap<ReplicaId, Promise>>,
     /// The first damaged file for which each node discarded replicas.
     given_up: BTreeMap<NodeId, String>,
@@ -52,7 +52,7 @@ pub struct DiskImageOracle {
 
 /// What a replica's disk must hold.
 #[derive(Clone, Debug, Default)]
-pub struct Promise {
+pub(crate) struct Promise {
     vote: Option<Vote>,
     durable: Option<LogId>,
     flushed: Option<LogId>,
@@ -74,7 +74,7 @@ pub(crate) struct Suspect {
 
 impl Promise {
     /// Whether the log knows of the replica.
-    pub fn has_voted(&self) -> bool {
+    pub(crate) fn has_voted(&self) -> bool {
         self.vote.is_some()
     }
 }
@@ -120,9 +120,6 @@ impl Oracle for DiskImageOracle {
 }
 
 impl DiskImageOracle {
-    /// How reports name it.
-    pub const NAME: &str = NAME;
-
     fn note_promises(&mut self, node: NodeId, event: &Event) {
         let replicas = self.promises.entry(node).or_default();
         match event {
@@ -180,23 +177,23 @@ impl DiskImageOracle {
     }
 
     /// A new disk is not bound by the promises of the old one.
-    pub fn on_wipe(&mut self, node: NodeId) {
+    pub(crate) fn on_wipe(&mut self, node: NodeId) {
         self.promises.remove(&node);
     }
 
     /// A fault has taken what the replica had stored.
-    pub fn release(&mut self, node: NodeId, replica: ReplicaId) {
+    pub(crate) fn release(&mut self, node: NodeId, replica: ReplicaId) {
         self.promises.entry(node).or_default().remove(&replica);
     }
 
     /// Checks that only nodes that a fault `has_damaged` discarded replicas. The repair would otherwise hide a bug.
-    pub fn judge_given_up(&self, has_damaged: impl Fn(NodeId) -> bool) -> Result<(), Violation> {
+    pub(crate) fn judge_given_up(&self, has_damaged: impl Fn(NodeId) -> bool) -> Result<(), Violation> {
         let Some((node, file)) = self.given_up.iter().find(|(node, _)| !has_damaged(**node)) else { return Ok(()) };
         Err(violation("a file is damaged, and no fault did it", *node, vec![file.clone()]))
     }
 
     /// What the node's disk must hold now.
-    pub fn promises(&self, node: NodeId) -> BTreeMap<ReplicaId, Promise> {
+    pub(crate) fn promises(&self, node: NodeId) -> BTreeMap<ReplicaId, Promise> {
         let mut promises = self.promises.get(&node).cloned().unwrap_or_default();
         promises.values_mut().for_each(|promise| promise.history = self.history.clone());
         promises
@@ -211,7 +208,7 @@ impl DiskImageOracle {
 
 /// Checks `disk`, a copy of a node's durable content, and changes it. `rotten` are the files that faults have
 /// corrupted.
-pub async fn check(
+pub(crate) async fn check(
     node: NodeId,
     disk: Arc<dyn Disk>,
     rotten: &BTreeSet<String>,

@@ -30,7 +30,7 @@ pub(super) const NAME: &str = "indexes";
 
 /// See the module.
 #[derive(Debug, Default)]
-pub struct IndexOracle {
+pub(crate) struct IndexOracle {
     pub(crate) checks: Checks,
     is_due: bool,
     /// By table and name: whether each comparison of the index's entries with its rows came out right.
@@ -83,25 +83,25 @@ impl Oracle for IndexOracle {
 
 impl IndexOracle {
     /// How reports name it.
-    pub const NAME: &str = NAME;
+    pub(crate) const NAME: &str = NAME;
 
     /// A replica has completed an index.
-    pub fn note_complete(&mut self) {
+    pub(crate) fn note_complete(&mut self) {
         self.is_due = true;
     }
 
     /// Whether any index was completed.
-    pub fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         self.is_due
     }
 
     /// Whether the index had exactly the entries of its rows each time; none if it was never compared.
-    pub fn was_right(&self, table: TableId, name: &str) -> Option<bool> {
+    pub(crate) fn was_right(&self, table: TableId, name: &str) -> Option<bool> {
         self.compared.get(&(table, name.to_string())).copied()
     }
 
     /// Checks the entries of an index.
-    pub fn judge_entries(
+    pub(crate) fn judge_entries(
         &mut self,
         name: &str,
         node: NodeId,
@@ -136,7 +136,7 @@ impl IndexOracle {
     }
 
     /// Checks a lookup of `value` in `column` through the index `name`.
-    pub fn judge_read(
+    pub(crate) fn judge_read(
         &mut self,
         model: &Model,
         name: &str,
@@ -149,7 +149,7 @@ impl IndexOracle {
     }
 
     /// Checks a row of SHOW JOBS for an index. If several indexes have had its name, the furthest counts.
-    pub fn judge_job(&mut self, model: &Model, job: &Job) -> Result<(), Violation> {
+    pub(crate) fn judge_job(&mut self, model: &Model, job: &Job) -> Result<(), Violation> {
         let Some((name, table)) = job.object.split_once(" on ") else { return Ok(()) };
         let mut of_name = model.tables().filter(|known| known.name == table);
         let Some(table) = of_name.next() else { return Ok(()) };
@@ -176,7 +176,7 @@ impl IndexOracle {
     }
 
     /// A value that some row of the region has in `column` at `sequence`: the row in the middle.
-    pub fn value_of(model: &Model, region: RegionId, column: ColumnId, sequence: Sequence) -> Option<Value> {
+    pub(crate) fn value_of(model: &Model, region: RegionId, column: ColumnId, sequence: Sequence) -> Option<Value> {
         let model = model.region(region)?;
         let mut rows: Vec<Row> = Vec::new();
         model.each_visible(sequence, &mut |_, row| rows.push(row.clone()));

@@ -116,18 +116,18 @@ impl Oracle for Ledger {
 }
 
 impl Ledger {
-    pub fn now(&self) -> Tick {
+    pub(crate) fn now(&self) -> Tick {
         self.now
     }
 
     /// The names that are owed rows.
-    pub fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         let has_rows = |book: &Book| book.ops.values().any(|op| matches!(op.effect, Effect::Put { .. }));
         self.books.iter().filter(|(_, book)| has_rows(book)).map(|(name, _)| name.clone()).collect()
     }
 
     /// None: the statement decides no row.
-    pub fn begin(&mut self, sql: &str, statement: Statement, describe: Describe) -> Option<Pending> {
+    pub(crate) fn begin(&mut self, sql: &str, statement: Statement, describe: Describe) -> Option<Pending> {
         self.has_recovered |= Kind::of(&statement) == Kind::AdminRecover;
         let (table, effect, insert) = match statement {
             Statement::Insert(insert) => (insert.table.clone(), Effect::Put { rows: None, adds: true }, Some(insert)),
@@ -145,12 +145,18 @@ impl Ledger {
     }
 
     /// A client sends rows without SQL, perhaps as a `file`.
-    pub fn begin_load(&mut self, table: &str, rows: &[RecordBatch], file: Option<&str>, describe: Describe) -> Pending {
+    pub(crate) fn begin_load(
+        &mut self,
+        table: &str,
+        rows: &[RecordBatch],
+        file: Option<&str>,
+        describe: Describe,
+    ) -> Pending {
         let rows = describe(table).and_then(|schema| Rows::of_batches(rows, &schema));
         self.open(table.to_string(), "a load", Effect::Put { rows, adds: true }, file, describe)
     }
 
-    pub fn answer(
+    pub(crate) fn answer(
         &mut self,
         Pending { table, id, schema: before, insert }: Pending,
         answer: Result<&Output, &Error>,

@@ -12,13 +12,13 @@ use crate::facts::Model;
 
 /// See the module.
 #[derive(Debug, Default)]
-pub struct LivenessOracle {
+pub(crate) struct LivenessOracle {
     pub(crate) checks: Checks,
 }
 
 impl LivenessOracle {
     /// The run checks whether the replicas have converged.
-    pub fn convergence_checked(&mut self) {
+    pub(crate) fn convergence_checked(&mut self) {
         self.checks.held(LIVENESS);
     }
 }

@@ -93,6 +93,6 @@ const MEANINGS: &[(&str, &str)] = &[
 ];
 
 /// The sentence that explains a signature. A signature that needs none is returned as it is.
-pub fn meaning(signature: &str) -> &str {
+pub(crate) fn meaning(signature: &str) -> &str {
     MEANINGS.iter().find(|(known, _)| *known == signature).map_or(signature, |(_, meaning)| meaning)
 }

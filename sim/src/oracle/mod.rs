@@ -11,7 +11,7 @@
 //! * It counts each check in its [`checks::Checks`], as held, excused or broken.
 //! * An oracle that applies to a run and checks nothing makes the run vacuous.
 //!
-//! Each module lists what it does not check. *At calm* means after all faults are lifted. [`engine::fill`] defines the
+//! Each module lists what it does not check. *At calm* means after all faults are lifted. `engine::fill` defines the
 //! terms of fills.
 
 pub(crate) mod availability;
@@ -19,12 +19,12 @@ pub(crate) mod bounds;
 pub(crate) mod checks;
 pub(crate) mod clients;
 pub(crate) mod damage;
-pub mod evidence;
+pub(crate) mod evidence;
 pub(crate) mod excuse;
 mod fills;
 pub(crate) mod harm;
 pub(crate) mod ids;
-pub mod images;
+pub(crate) mod images;
 mod indexes;
 pub(crate) mod leaks;
 pub(crate) mod ledger;
@@ -59,25 +59,21 @@ use engine::meta::MetaState;
 use engine::types::{NodeId, RegionId};
 
 use crate::facts::Model;
-pub use crate::facts::input::{Notice, Promise, Rewind};
+pub(crate) use crate::facts::input::{Notice, Promise, Rewind};
 pub(crate) use crate::facts::rows::is_shown;
 use checks::Checks;
-pub use clients::ClientOracle;
+pub(crate) use clients::ClientOracle;
 pub(crate) use fills::rereads::Rereads;
-pub use fills::{FillOracle, Job};
-pub use images::DiskImageOracle;
-pub use indexes::IndexOracle;
-pub use liveness::LivenessOracle;
-pub use meaning::meaning;
-pub(crate) use raft::Loss;
-pub use raft::RaftOracle;
-pub use replicas::{ReplicaOracle, SILENT, judge_checksums};
-pub(crate) use scans::NAME as SCANS;
-pub use scans::{ScanOracle, Scanned};
-pub(crate) use sources::NAME as SOURCES;
-pub use sources::SourceOracle;
-pub use views::ViewOracle;
-pub(crate) use views::{Cut, rows_routed_to};
+pub(crate) use fills::{FillOracle, Job};
+pub(crate) use images::DiskImageOracle;
+pub(crate) use indexes::IndexOracle;
+pub(crate) use liveness::LivenessOracle;
+pub(crate) use meaning::meaning;
+pub(crate) use raft::{Loss, RaftOracle};
+pub(crate) use replicas::{ReplicaOracle, SILENT, judge_checksums};
+pub(crate) use scans::{NAME as SCANS, ScanOracle, Scanned};
+pub(crate) use sources::{NAME as SOURCES, SourceOracle};
+pub(crate) use views::{Cut, ViewOracle, rows_routed_to};
 
 /// The names of all oracles in reports, exemptions and planted bugs.
 pub const NAMES: &[&str] = &[
@@ -151,15 +147,15 @@ pub(crate) const PARTS: &[&str] = &[
 ];
 
 /// The oracles that need every entry since the cluster was created. A run from stored data lacks the early ones.
-pub const NEED_HISTORY: &[&str] =
+pub(crate) const NEED_HISTORY: &[&str] =
     &[clients::NAME, fills::NAME, indexes::NAME, raft::NAME, scans::NAME, sinks::NAME, sources::NAME, views::NAME];
 
 /// The name of the [`LivenessOracle`].
-pub const LIVENESS: &str = "liveness";
+pub(crate) const LIVENESS: &str = "liveness";
 
 /// A promise that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
+pub(crate) struct Violation {
     /// The oracle that saw it.
     pub oracle: &'static str,
     /// Names the kind of violation, the same for every seed that hits it.
@@ -190,7 +186,7 @@ pub(crate) fn recovered_by(change: &ClusterChange) -> Vec<RegionId> {
 }
 
 /// The value as text, or `nothing`.
-pub fn or_nothing(what: Option<impl Display>) -> String {
+pub(crate) fn or_nothing(what: Option<impl Display>) -> String {
     what.map_or_else(|| "nothing".to_string(), |what| what.to_string())
 }
 
@@ -210,13 +206,13 @@ pub(crate) struct Context<'a> {
 
 impl<'a> Context<'a> {
     /// For an oracle that receives an input without the others.
-    pub fn alone(at: Duration, node: NodeId, model: &'a Model) -> Context<'a> {
+    pub(crate) fn alone(at: Duration, node: NodeId, model: &'a Model) -> Context<'a> {
         static META: std::sync::LazyLock<MetaState> = std::sync::LazyLock::new(MetaState::new);
         Context { at, node, model, meta: &META, earlier: &[] }
     }
 
     /// The oracle of type `T`, if it is registered before this one.
-    pub fn earlier<T: Oracle>(&self) -> Option<&T> {
+    pub(crate) fn earlier<T: Oracle>(&self) -> Option<&T> {
         self.earlier.iter().find_map(|oracle| (*oracle as &dyn Any).downcast_ref())
     }
 }

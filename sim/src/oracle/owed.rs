@@ -210,7 +210,7 @@ pub(crate) fn owed(world: &World) -> Owed {
 
 impl Timers {
     /// A replica that keeps up has each entry within this time. It is twice the grace period of the manual.
-    pub fn lag_max(&self) -> Duration {
+    pub(crate) fn lag_max(&self) -> Duration {
         (6 * self.attempt).min(self.dead_after.unwrap_or(Duration::MAX))
     }
 }
@@ -218,7 +218,7 @@ impl Timers {
 impl World {
     /// These `nodes` have lost their logs. Each is impaired while one of its regions has no majority, because it cannot
     /// rejoin until then.
-    pub fn note_rejoining(&mut self, nodes: &BTreeSet<NodeId>) {
+    pub(crate) fn note_rejoining(&mut self, nodes: &BTreeSet<NodeId>) {
         let blocks = |node: &NodeId, group: &Group| group.replicas.contains_key(node) && self.serves(group).is_err();
         let waiting = Vec::from_iter(nodes.iter().filter(|node| self.regions.values().any(|it| blocks(node, it))));
         for (_, machine) in self.nodes.iter_mut().filter(|(node, _)| waiting.contains(node)) {
@@ -229,24 +229,24 @@ impl World {
     }
 
     /// The regions whose intact replicas are no majority. A closed replica can vote again.
-    pub fn without_majority(&self) -> Vec<RegionId> {
+    pub(crate) fn without_majority(&self) -> Vec<RegionId> {
         let is_there = |node: &NodeId| self.nodes[node].health != Health::Silent;
         let nodes = self.nodes.keys().copied().filter(is_there).collect();
         let is_lost = |group: &Group| !group.with_intact(|replica| replica == Replica::Closed).has_majority_in(&nodes);
         self.regions.iter().filter(|(_, group)| is_lost(group)).map(|(region, _)| *region).collect()
     }
 
-    pub fn has_closed_replicas(&self) -> bool {
+    pub(crate) fn has_closed_replicas(&self) -> bool {
         self.regions.values().flat_map(|group| group.replicas.values()).any(|replica| *replica == Replica::Closed)
     }
 
     /// The statement that opens a replica needs meta.
-    pub fn can_open_replicas(&self) -> bool {
+    pub(crate) fn can_open_replicas(&self) -> bool {
         self.has_closed_replicas() && !self.without_majority().contains(&RegionId::META)
     }
 
     /// Whether a region lacks the room for its writes, or for its replicas on the nodes that stay.
-    pub fn lacks_room(&self) -> bool {
+    pub(crate) fn lacks_room(&self) -> bool {
         let staying = Vec::from_iter(self.nodes.iter().filter(|(_, machine)| !machine.is_leaving));
         self.regions.values().any(|group| {
             let is_fit =
@@ -259,12 +259,12 @@ impl World {
     }
 
     /// Whether a replica of the region is behind on a node that answers and is not in the `core`.
-    pub fn has_sick_laggard(&self, region: RegionId, core: &BTreeSet<NodeId>) -> bool {
+    pub(crate) fn has_sick_laggard(&self, region: RegionId, core: &BTreeSet<NodeId>) -> bool {
         self.regions[&region].behind.iter().any(|node| !core.contains(node) && !self.is_silent(*node, core))
     }
 
     /// Whether a replica of the region is on a disk whose fsyncs may add up to more than the allowed lag.
-    pub fn has_slow_disk(&self, region: RegionId) -> bool {
+    pub(crate) fn has_slow_disk(&self, region: RegionId) -> bool {
         let mut machines = self.regions[&region].replicas.keys().filter_map(|node| self.nodes.get(node));
         machines.any(|machine| machine.health != Health::Silent && 2 * machine.fsync > self.timers.lag_max())
     }
@@ -293,19 +293,19 @@ impl World {
     }
 
     /// Whether the node works, and stores an entry well within the timeouts.
-    pub fn is_usable(&self, node: NodeId) -> bool {
+    pub(crate) fn is_usable(&self, node: NodeId) -> bool {
         let is_fast = |machine: &Machine| machine.fsync <= fsync_max(self.timers.shortest_timeout);
         self.nodes.get(&node).is_some_and(|machine| machine.health == Health::Works && is_fast(machine))
     }
 
     /// Whether no node of `core` gets an answer from the node.
-    pub fn is_silent(&self, node: NodeId, core: &BTreeSet<NodeId>) -> bool {
+    pub(crate) fn is_silent(&self, node: NodeId, core: &BTreeSet<NodeId>) -> bool {
         let is_cut_off = !core.contains(&node) && core.iter().all(|other| self.link(node, *other).is_none());
         is_cut_off || self.nodes.get(&node).is_none_or(|machine| machine.health == Health::Silent)
     }
 
     /// Whether every node is usable, and reaches every other.
-    pub fn is_sound(&self) -> bool {
+    pub(crate) fn is_sound(&self) -> bool {
         let joins_all = |node: &NodeId| self.nodes.keys().all(|other| self.connects(*node, *other));
         self.nodes.keys().all(joins_all)
     }
@@ -470,7 +470,7 @@ impl Group {
     }
 
     /// Whether `nodes` have an intact majority of each set of voters.
-    pub fn has_majority_in(&self, nodes: &BTreeSet<NodeId>) -> bool {
+    pub(crate) fn has_majority_in(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let votes = |node: &&NodeId| {
             nodes.contains(*node) && self.replicas.get(*node).is_none_or(|replica| *replica == Replica::Intact)
         };

@@ -34,7 +34,7 @@ const COMMITTED: u8 = 2;
 
 /// Checks promises against the disks.
 #[derive(Default)]
-pub struct Promises {
+pub(crate) struct Promises {
     logs: BTreeMap<NodeId, (SimDisk, DurableLog)>,
     /// The index up to which a replica needs no log.
     flushed: BTreeMap<ReplicaId, u64>,

@@ -36,7 +36,7 @@ pub(super) const NAME: &str = "raft";
 
 /// See the module.
 #[derive(Default)]
-pub struct RaftOracle {
+pub(crate) struct RaftOracle {
     /// For each node that has discarded its log, the lowest replica id that may run there.
     rejoined: BTreeMap<NodeId, ReplicaId>,
     replicas: BTreeMap<ReplicaId, Replica>,
@@ -176,12 +176,12 @@ impl Oracle for RaftOracle {
 
 impl RaftOracle {
     /// A fault has destroyed the replica's data. It may now open with less than it flushed, or be dropped as a voter.
-    pub fn release(&mut self, node: NodeId, id: ReplicaId) {
+    pub(crate) fn release(&mut self, node: NodeId, id: ReplicaId) {
         self.replica(node, id).is_lost = true;
     }
 
     /// A fault has cut the entries after `last` off the replica's log.
-    pub fn log_end_lost(&mut self, node: NodeId, id: ReplicaId, last: LogId) {
+    pub(crate) fn log_end_lost(&mut self, node: NodeId, id: ReplicaId, last: LogId) {
         let replica = self.replica(node, id);
         let cut = replica.log.split_off(&(last.index + 1));
         let end = cut.last_key_value().map(|(index, stored)| LogId { term: stored.term, index: *index });
@@ -190,14 +190,14 @@ impl RaftOracle {
     }
 
     /// Whether the replica needs a snapshot, because `leader` has purged entries that it lacks.
-    pub fn is_left_behind(&self, id: ReplicaId, leader: ReplicaId) -> bool {
+    pub(crate) fn is_left_behind(&self, id: ReplicaId, leader: ReplicaId) -> bool {
         let (Some(replica), Some(leader)) = (self.replicas.get(&id), self.replicas.get(&leader)) else { return false };
         let last = replica.log.keys().next_back().copied().max(replica.purged.map(|purged| purged.index));
         leader.purged.is_some_and(|purged| Some(purged.index) > last)
     }
 
     /// Sets the tables of the catalog. The replicas of other tables may be dropped at any time.
-    pub fn stand(&mut self, tables: BTreeSet<TableId>) {
+    pub(crate) fn stand(&mut self, tables: BTreeSet<TableId>) {
         self.tables = tables;
     }
 

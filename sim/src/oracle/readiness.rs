@@ -83,7 +83,7 @@ pub(crate) struct Scene<'a> {
 type Finding = (&'static str, String);
 
 impl Wait {
-    pub fn new(began: Duration, receiver: Option<NodeId>, model: &Model, meta: &MetaState) -> Wait {
+    pub(crate) fn new(began: Duration, receiver: Option<NodeId>, model: &Model, meta: &MetaState) -> Wait {
         let replicas = meta.regions().flat_map(|def| def.replicas.keys());
         Wait {
             began,
@@ -97,14 +97,14 @@ impl Wait {
 
 impl Readiness {
     /// A node starts with these options.
-    pub fn allow(&mut self, options: &Options) {
+    pub(crate) fn allow(&mut self, options: &Options) {
         let memory_ms =
             options.election_max_ms.saturating_add(options.rpc_timeout_ms).saturating_add(options.retry_max_ms);
         self.memory = self.memory.max(Duration::from_millis(memory_ms));
     }
 
     /// A beat arrives at `node`, or an append for `replica`.
-    pub fn record_call(&mut self, at: Duration, node: NodeId, replica: Option<ReplicaId>) {
+    pub(crate) fn record_call(&mut self, at: Duration, node: NodeId, replica: Option<ReplicaId>) {
         let process = self.nodes.entry(node).or_default();
         process.called = Some(at);
         if let Some(opened) = replica.and_then(|replica| process.open.get_mut(&replica)) {
@@ -113,7 +113,7 @@ impl Readiness {
     }
 
     /// The checks of a wait that has succeeded: one for each running node, and one for each of its replicas.
-    pub fn check(&self, wait: &Wait, scene: &Scene<'_>) -> Vec<Checked> {
+    pub(crate) fn check(&self, wait: &Wait, scene: &Scene<'_>) -> Vec<Checked> {
         let mut checks = Vec::new();
         let members = scene.meta.nodes().into_iter().flatten();
         for (node, process) in members.filter_map(|node| self.nodes.get_key_value(node)).filter(|(_, it)| it.is_up) {

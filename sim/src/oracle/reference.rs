@@ -15,7 +15,7 @@
 //!
 //! A wrong result is excused if [ties] in a sort leave it open. Whatever cannot be decided is a [`Skip`], and is counted.
 
-pub mod rows;
+pub(crate) mod rows;
 #[cfg(test)]
 mod tests;
 mod ties;
@@ -100,7 +100,7 @@ const BUDGET: u64 = 400_000;
 
 /// How a result is wrong.
 #[derive(Clone, Debug)]
-pub struct Difference {
+pub(crate) struct Difference {
     /// The evidence.
     pub lines: Vec<String>,
     /// The engine's plan gives the result over the model too, and the plain plan does not.
@@ -109,17 +109,17 @@ pub struct Difference {
 
 impl Difference {
     /// A difference that one line describes.
-    pub fn of(line: &str) -> Difference {
+    pub(crate) fn of(line: &str) -> Difference {
         Difference { lines: vec![line.to_string()], is_of_planner: false }
     }
 }
 
 /// The outcome of a comparison. `Ok(None)`: the result is right.
-pub type Verdict = Result<Option<Difference>, Skip>;
+pub(crate) type Verdict = Result<Option<Difference>, Skip>;
 
 /// Counts comparisons and their work.
 #[derive(Debug, Default)]
-pub struct Tally {
+pub(crate) struct Tally {
     pub(crate) checks: Checks,
     by_engine: u64,
     work: u64,
@@ -127,12 +127,16 @@ pub struct Tally {
 
 impl Tally {
     /// Fails once the budget is used up.
-    pub fn has_budget(&self) -> Result<(), Skip> {
+    pub(crate) fn has_budget(&self) -> Result<(), Skip> {
         if self.work < BUDGET { Ok(()) } else { Err(Skip::OverBudget) }
     }
 
     /// Counts a verdict. `blame` describes its difference, if it has one.
-    pub fn conclude(&mut self, verdict: Verdict, blame: impl FnOnce(Difference) -> Violation) -> Result<(), Violation> {
+    pub(crate) fn conclude(
+        &mut self,
+        verdict: Verdict,
+        blame: impl FnOnce(Difference) -> Violation,
+    ) -> Result<(), Violation> {
         let checked = match verdict {
             Ok(None) => Ok(None),
             Ok(Some(difference)) => Err(blame(difference)),
@@ -142,7 +146,7 @@ impl Tally {
     }
 
     /// The counts that are not zero, by the names that reports use.
-    pub fn counts(&self) -> impl Iterator<Item = (String, u64)> {
+    pub(crate) fn counts(&self) -> impl Iterator<Item = (String, u64)> {
         let compared = [
             ("a result was compared with the reference".to_string(), self.checks.ran(RESULTS)),
             ("a result needed the engine's planner as its reference".to_string(), self.by_engine),
@@ -159,7 +163,7 @@ impl Tally {
 
 /// How a query adds floats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sums {
+pub(crate) enum Sums {
     /// It rounds after each addition, as SELECT does.
     Rounded,
     /// It rounds once, as a view does.
@@ -168,14 +172,14 @@ pub enum Sums {
 
 /// Plans and runs queries.
 #[derive(Default)]
-pub struct Reference {
+pub(crate) struct Reference {
     planner: Planner,
     /// Built at its first use.
     plain: OnceLock<SessionState>,
 }
 
 /// A query that can be run over several states.
-pub struct Prepared<'a> {
+pub(crate) struct Prepared<'a> {
     reference: &'a Reference,
     query: &'a ast::Query,
     schemas: &'a BTreeMap<String, &'a Schema>,
@@ -236,17 +240,17 @@ impl PartitionStream for Feed {
 
 impl Reference {
     /// The engine's planner.
-    pub fn planner(&self) -> &Planner {
+    pub(crate) fn planner(&self) -> &Planner {
         &self.planner
     }
 
     /// Evaluates constants as the engine does.
-    pub fn evaluator(&self) -> Evaluator<'_> {
+    pub(crate) fn evaluator(&self) -> Evaluator<'_> {
         self.planner.evaluator(Timestamp(0))
     }
 
     /// The names of the tables that `query` reads.
-    pub fn tables(&self, query: &ast::Query) -> Result<Vec<String>, Skip> {
+    pub(crate) fn tables(&self, query: &ast::Query) -> Result<Vec<String>, Skip> {
         let mut names = Planner::tables(query).map_err(|_| Skip::Uncomputable)?;
         names.retain(|name| !self.planner.is_table_function(name));
         Ok(names)
@@ -259,7 +263,7 @@ impl Reference {
     }
 
     /// Plans `query` over tables with these names and schemas.
-    pub fn prepare<'a>(
+    pub(crate) fn prepare<'a>(
         &'a self,
         query: &'a ast::Query,
         schemas: &'a BTreeMap<String, &'a Schema>,
@@ -323,12 +327,12 @@ impl Reference {
 
 impl Prepared<'_> {
     /// The table of each scan of the query.
-    pub fn scans(&self) -> &[String] {
+    pub(crate) fn scans(&self) -> &[String] {
         &self.written.scans
     }
 
     /// Checks that `found` is the result in one of `states` states. `inputs` gives the rows of each scan in a state.
-    pub fn check(
+    pub(crate) fn check(
         &self,
         states: usize,
         inputs: &dyn Fn(usize) -> Vec<Vec<Row>>,

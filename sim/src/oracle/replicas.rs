@@ -27,7 +27,7 @@ pub(super) const NAME: &str = "replicas";
 
 /// See the module.
 #[derive(Default)]
-pub struct ReplicaOracle {
+pub(crate) struct ReplicaOracle {
     regions: BTreeMap<RegionId, Region>,
     pub(crate) checks: Checks,
 }
@@ -57,10 +57,14 @@ struct Applied {
 pub(super) const OTHER_SIDE: &str = "replicas of a region have other side states at the same entry";
 
 /// The signature for a replica that returns no checksum.
-pub const SILENT: &str = "replicas of a region cannot say what they have";
+pub(crate) const SILENT: &str = "replicas of a region cannot say what they have";
 
 /// Checks the rows of `ADMIN CHECKSUM TABLE`: all replicas agree, and answer unless their node `may_fail`.
-pub fn judge_checksums(table: &str, rows: &[Vec<String>], may_fail: impl Fn(&str) -> bool) -> Result<(), Violation> {
+pub(crate) fn judge_checksums(
+    table: &str,
+    rows: &[Vec<String>],
+    may_fail: impl Fn(&str) -> bool,
+) -> Result<(), Violation> {
     // Region, replica, node, applied, sequence, rows, checksum, error.
     let mut regions: BTreeMap<&str, Vec<&[String]>> = BTreeMap::new();
     for row in rows {
@@ -93,7 +97,7 @@ impl ReplicaOracle {
     }
 
     /// The violation for two replicas with different replicated metadata at the same entry.
-    pub fn other_side(region: RegionId, one: &ReplicaStatus, other: &ReplicaStatus) -> Violation {
+    pub(crate) fn other_side(region: RegionId, one: &ReplicaStatus, other: &ReplicaStatus) -> Violation {
         let a = format!("{} on {}", one.replica, one.node);
         let b = format!("{} on {}", other.replica, other.node);
         let differs = format!("the replicas {a} and {b} have different sessions, pins, fills or backfills");

@@ -28,7 +28,7 @@ pub(crate) const NAME: &str = "replicas_scan";
 
 /// See the module.
 #[derive(Debug, Default)]
-pub struct ScanOracle {
+pub(crate) struct ScanOracle {
     pub(crate) checks: Checks,
     /// The regions that a recovery has set back.
     rewound: BTreeSet<RegionId>,
@@ -38,7 +38,7 @@ pub struct ScanOracle {
 
 /// All that a replica returned.
 #[derive(Clone, Debug)]
-pub struct Scanned {
+pub(crate) struct Scanned {
     /// Its group.
     pub region: RegionId,
     /// The replica.
@@ -80,11 +80,8 @@ impl Oracle for ScanOracle {
 }
 
 impl ScanOracle {
-    /// How reports name it.
-    pub const NAME: &str = NAME;
-
     /// Checks a scan that filters for `value` in `column`.
-    pub fn judge_some(
+    pub(crate) fn judge_some(
         &mut self,
         model: &Model,
         (name, column, value): (&str, ColumnId, &Value),
@@ -157,7 +154,7 @@ impl ScanOracle {
     }
 
     /// Compares a full scan with the model.
-    pub fn judge(&mut self, model: &Model, scanned: &Scanned) -> Result<(), Violation> {
+    pub(crate) fn judge(&mut self, model: &Model, scanned: &Scanned) -> Result<(), Violation> {
         self.compare(model, scanned, usize::MAX)
     }
 
@@ -198,7 +195,7 @@ impl ScanOracle {
     }
 
     /// Compares the changes after `since`, and their signs, with the model.
-    pub fn judge_changes(
+    pub(crate) fn judge_changes(
         &mut self,
         model: &Model,
         since: Sequence,
@@ -236,7 +233,7 @@ impl ScanOracle {
     }
 
     /// Checks that the replica can still read each sequence that it has pinned.
-    pub fn judge_pins(&mut self, model: &Model, status: &ReplicaStatus) -> Result<(), Violation> {
+    pub(crate) fn judge_pins(&mut self, model: &Model, status: &ReplicaStatus) -> Result<(), Violation> {
         let Some(model) = model.region(status.region) else { return Ok(()) };
         let applied = status.applied.map_or(0, |applied| applied.index);
         let lost = |(sequence, index): &(Sequence, u64)| *index <= applied && *sequence < status.oldest;
@@ -248,7 +245,12 @@ impl ScanOracle {
     }
 
     /// Checks that no flush or compaction from before a truncation has added to the replica's `files`.
-    pub fn judge_files(&self, model: &Model, status: &ReplicaStatus, files: &[SstStatus]) -> Result<(), Violation> {
+    pub(crate) fn judge_files(
+        &self,
+        model: &Model,
+        status: &ReplicaStatus,
+        files: &[SstStatus],
+    ) -> Result<(), Violation> {
         let emptied = model.region(status.region).map(|model| model.emptied());
         let Some(emptied) = emptied.filter(|emptied| *emptied <= status.sequence) else { return Ok(()) };
         let is_older = |file: &&SstStatus| file.replica == status.replica && file.first_sequence < emptied;
@@ -263,7 +265,12 @@ impl ScanOracle {
     }
 
     /// At calm: checks that the sequences that the leader has `kept` are exactly those that its log pins.
-    pub fn judge_kept(&mut self, model: &Model, region: RegionId, mut kept: Vec<Sequence>) -> Result<(), Violation> {
+    pub(crate) fn judge_kept(
+        &mut self,
+        model: &Model,
+        region: RegionId,
+        mut kept: Vec<Sequence>,
+    ) -> Result<(), Violation> {
         let pins = model.region(region).map(|model| model.pins()).unwrap_or_default();
         let mut pinned: Vec<Sequence> = pins.into_iter().map(|(sequence, _)| sequence).collect();
         pinned.sort_unstable();
@@ -277,7 +284,7 @@ impl ScanOracle {
     }
 
     /// Checks that an up-to-date replica has the model's newest schema.
-    pub fn judge_columns(&mut self, model: &Model, status: &ReplicaStatus) -> Result<(), Violation> {
+    pub(crate) fn judge_columns(&mut self, model: &Model, status: &ReplicaStatus) -> Result<(), Violation> {
         let Some(model) = model.region(status.region) else { return Ok(()) };
         let (Some(newest), Some(applied)) = (model.newest(), status.applied) else { return Ok(()) };
         if model.last() > Some(applied.index) || status.schema_version == newest.version {
@@ -292,7 +299,7 @@ impl ScanOracle {
     }
 
     /// The violation for a replica that reports damage or returns unreadable rows.
-    pub fn unreadable(&mut self, region: RegionId, node: NodeId, why: &str) -> Violation {
+    pub(crate) fn unreadable(&mut self, region: RegionId, node: NodeId, why: &str) -> Violation {
         let found = violation(NAME, "a replica cannot be read", [format!("{region} on {node}: {why}")]);
         self.checks.broken(NAME, found).expect_err("a broken check returns its violation")
     }

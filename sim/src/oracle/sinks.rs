@@ -109,23 +109,37 @@ pub(crate) struct Sinks {
 }
 
 impl Sinks {
-    pub fn new(interval: Duration) -> Sinks {
+    pub(crate) fn new(interval: Duration) -> Sinks {
         Sinks { interval, ..Sinks::default() }
     }
 
     /// The topic exists, with a new id.
-    pub fn record_topic(&mut self, topic: &str) {
+    pub(crate) fn record_topic(&mut self, topic: &str) {
         self.topics.entry(topic.to_string()).or_default().ids += 1;
     }
 
     /// A producer of the scenario has appended these messages. `is_hidden`: a deposed broker serves a log without them.
-    pub fn record_write(&mut self, at: Duration, topic: &str, partition: u32, messages: Vec<Message>, is_hidden: bool) {
+    pub(crate) fn record_write(
+        &mut self,
+        at: Duration,
+        topic: &str,
+        partition: u32,
+        messages: Vec<Message>,
+        is_hidden: bool,
+    ) {
         self.topics.entry(topic.to_string()).or_default().record_foreign(at, partition, messages, is_hidden);
     }
 
     /// After a fault, the partition has only the offsets from `start` to `end`. It had ended at `old_end`.
     /// `is_hidden`: a deposed broker still serves its old log.
-    pub fn record_bounds(&mut self, at: Duration, topic: &str, partition: u32, bounds: [u64; 3], is_hidden: bool) {
+    pub(crate) fn record_bounds(
+        &mut self,
+        at: Duration,
+        topic: &str,
+        partition: u32,
+        bounds: [u64; 3],
+        is_hidden: bool,
+    ) {
         let [start, end, old_end] = bounds;
         let sinks = self.sinks.values_mut().filter(|sink| sink.def.topic == topic);
         sinks.for_each(|sink| sink.truncate(partition, start, end));
@@ -137,17 +151,17 @@ impl Sinks {
     }
 
     /// The brokers have forgotten all producers.
-    pub fn record_forgetting(&mut self, at: Duration) {
+    pub(crate) fn record_forgetting(&mut self, at: Duration) {
         self.topics.values_mut().for_each(|topic| topic.record_forgetting(at));
     }
 
     /// The last fault only slows the nodes down.
-    pub fn discount_fault(&mut self) {
+    pub(crate) fn discount_fault(&mut self) {
         self.faults -= 1;
     }
 
     /// The batch has left its sink between `sent_after` and `at`.
-    pub fn check_batch(&mut self, [sent_after, at]: [Duration; 2], arrival: &Arrival) -> Result<(), Violation> {
+    pub(crate) fn check_batch(&mut self, [sent_after, at]: [Duration; 2], arrival: &Arrival) -> Result<(), Violation> {
         let Stamp { producer, epoch, .. } = arrival.stamp;
         let is_sender = |sink: &&Sink| sink.def.topic == arrival.topic && sink.epochs.contains_key(&(producer, epoch));
         let Some((id, line)) = self.sinks.values().rfind(is_sender).map(|sink| (sink.table.id, sink.line)) else {
@@ -168,14 +182,14 @@ impl Sinks {
         self.topics.entry(arrival.topic.clone()).or_default().check_batch(at, sink, newest, arrival)
     }
 
-    pub fn begin_statement(&mut self, ticket: Ticket, at: Duration, sql: &str) {
+    pub(crate) fn begin_statement(&mut self, ticket: Ticket, at: Duration, sql: &str) {
         if !self.topics.is_empty() {
             self.running.insert(ticket, (parse_sink(sql), at));
         }
     }
 
     /// `output` is None after an error.
-    pub fn end_statement(
+    pub(crate) fn end_statement(
         &mut self,
         ticket: Ticket,
         at: Duration,
@@ -207,7 +221,7 @@ impl Sinks {
     }
 
     /// Why the topic of a ready sink differs from its feeder. None: it does not, or the sink need not send.
-    pub fn lag(&self, table: &TableDef, model: &Model) -> Option<String> {
+    pub(crate) fn lag(&self, table: &TableDef, model: &Model) -> Option<String> {
         let sink = self.sinks.get(&table.id).filter(|sink| self.must_send(sink))?;
         if let Some(key) = sink.first_marked() {
             return Some(format!("{key} is not acknowledged"));
@@ -221,7 +235,7 @@ impl Sinks {
     }
 
     /// Checks that the `serving` sinks advance. The others cannot get a cut.
-    pub fn check_advance(&mut self, at: Duration, serving: &[TableId]) -> Result<(), Violation> {
+    pub(crate) fn check_advance(&mut self, at: Duration, serving: &[TableId]) -> Result<(), Violation> {
         for id in Vec::from_iter(self.sinks.keys().copied()) {
             let must_send = self.faults == 0 && serving.contains(&id) && self.must_send(&self.sinks[&id]);
             let sink = self.sinks.get_mut(&id).expect("it was just listed");
@@ -235,36 +249,36 @@ impl Sinks {
     }
 
     /// Whether `sys.sinks` may have to report hidden rows.
-    pub fn may_hide_rows(&self) -> bool {
+    pub(crate) fn may_hide_rows(&self) -> bool {
         self.sinks.values().any(|sink| sink.owes_every_row && !sink.has_unique_key())
     }
 
     /// Whether a sink has been renewed, and its feeder can have several rows for one key. A wait for it may report those.
-    pub fn may_report_duplicates(&self) -> bool {
+    pub(crate) fn may_report_duplicates(&self) -> bool {
         self.sinks.iter().any(|(id, sink)| sink.line != *id && !sink.has_unique_key())
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.sinks.is_empty()
     }
 
     /// Whether a new reader of the topic gets exactly the feeder's rows.
-    pub fn is_topic_current(&self, sink: TableId, model: &Model) -> bool {
+    pub(crate) fn is_topic_current(&self, sink: TableId, model: &Model) -> bool {
         self.sinks.get(&sink).is_none_or(|sink| self.compare_now(sink, model, Excuses::None) == Ok(0))
     }
 
     /// Whether a broker has stored a message of the sink's line.
-    pub fn has_sent(&self, sink: TableId) -> bool {
+    pub(crate) fn has_sent(&self, sink: TableId) -> bool {
         let Some(sink) = self.sinks.get(&sink) else { return false };
         self.topics.get(&sink.def.topic).is_some_and(|topic| topic.writers.contains(&Some(sink.line)))
     }
 
-    pub fn is_stopped(&self, sink: TableId) -> bool {
+    pub(crate) fn is_stopped(&self, sink: TableId) -> bool {
         self.sinks.get(&sink).is_some_and(|sink| sink.is_stopped)
     }
 
     /// The number of stored messages that have the value of the message before them.
-    pub fn repeated(&self) -> u64 {
+    pub(crate) fn repeated(&self) -> u64 {
         self.sinks.values().map(|sink| sink.repeated).sum()
     }
 

@@ -45,7 +45,7 @@ use crate::facts::{Model, log};
 pub(crate) const NAME: &str = "sources";
 
 /// See the module.
-pub struct SourceOracle {
+pub(crate) struct SourceOracle {
     options: Options,
     topics: BTreeMap<String, Topic>,
     sources: BTreeMap<TableId, Source>,
@@ -86,7 +86,7 @@ struct Position {
 
 impl SourceOracle {
     /// For nodes with these options.
-    pub fn new(options: Options) -> SourceOracle {
+    pub(crate) fn new(options: Options) -> SourceOracle {
         SourceOracle {
             options,
             topics: BTreeMap::new(),
@@ -97,7 +97,7 @@ impl SourceOracle {
     }
 
     /// The offset before which all regions of the source have the partition. None: one of them has not begun it.
-    pub fn least_offset(&self, table: &TableDef, partition: u32) -> Option<u64> {
+    pub(crate) fn least_offset(&self, table: &TableDef, partition: u32) -> Option<u64> {
         let positions = &self.sources.get(&table.id)?.positions;
         let next = |region: RegionId| positions.get(&(region.number(), partition)).map(|stored| stored.next);
         table.regions.iter().map(|region| next(region.id)).min().flatten()
@@ -135,7 +135,7 @@ impl SourceOracle {
     }
 
     /// Why `table` is behind its topic, or should have stopped. None: neither, or it is not a running source.
-    pub fn lag(&self, table: &TableDef) -> Option<String> {
+    pub(crate) fn lag(&self, table: &TableDef) -> Option<String> {
         let name = &table.name;
         let definition = table.schema.source().filter(|source| !source.is_paused)?;
         let topic = self.topics.get(&definition.topic)?;
@@ -160,7 +160,7 @@ impl SourceOracle {
     }
 
     /// Compares what a region reports, while nothing is delivered, with what its entries stored.
-    pub fn check_offsets(&mut self, region: RegionId, found: &Offsets) -> Result<(), Violation> {
+    pub(crate) fn check_offsets(&mut self, region: RegionId, found: &Offsets) -> Result<(), Violation> {
         // A partition that has not begun reports zeros.
         let mut expected = vec![(0, 0); found.partitions.len()];
         let positions = self.sources.get(&region.table()).into_iter().flat_map(|source| &source.positions);

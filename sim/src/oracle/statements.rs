@@ -65,10 +65,10 @@ const REMARKED: usize = 100;
 
 /// Identifies a statement of the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ticket(u64);
+pub(crate) struct Ticket(u64);
 
 /// What the checks may read when a statement is answered.
-pub struct Scene<'a> {
+pub(crate) struct Scene<'a> {
     /// Virtual time.
     pub now: Duration,
     /// The rows of all regions.
@@ -81,7 +81,7 @@ pub struct Scene<'a> {
 
 /// See the module.
 #[derive(Default)]
-pub struct Statements {
+pub(crate) struct Statements {
     /// The names of the workloads. Their clients check their own results.
     workloads: Vec<String>,
     begun: u64,
@@ -263,22 +263,22 @@ impl Oracle for Statements {
 
 impl Statements {
     /// For a run with workloads of these names, and this option.
-    pub fn new(workloads: Vec<String>, view_reads: ViewReads) -> Statements {
+    pub(crate) fn new(workloads: Vec<String>, view_reads: ViewReads) -> Statements {
         Statements { workloads, consistency: Consistency::new(view_reads), ..Statements::default() }
     }
 
     /// How many results were compared, and why others were not.
-    pub fn counts(&self) -> impl Iterator<Item = (String, u64)> {
+    pub(crate) fn counts(&self) -> impl Iterator<Item = (String, u64)> {
         self.tally.counts()
     }
 
     /// Names a statement whose result was not compared.
-    pub fn remark(&self) -> Option<String> {
+    pub(crate) fn remark(&self) -> Option<String> {
         self.first_skipped.as_ref().map(|sql| format!("not compared, for example: {sql}"))
     }
 
     /// `client` begins `sql`, in a session of its own or in one of `node`.
-    pub fn begin(&mut self, at: Duration, client: &str, node: Option<NodeId>, sql: &str) -> Ticket {
+    pub(crate) fn begin(&mut self, at: Duration, client: &str, node: Option<NodeId>, sql: &str) -> Ticket {
         self.begun += 1;
         let ticket = Ticket(self.begun);
         let reader = node.map_or_else(|| Reader::Client(client.to_string()), Reader::Node);
@@ -322,7 +322,7 @@ impl Statements {
     }
 
     /// `client` begins to insert `rows` rows below the parser.
-    pub fn begin_load(&mut self, at: Duration, client: &str, table: &str, rows: u64, is_file: bool) -> Ticket {
+    pub(crate) fn begin_load(&mut self, at: Duration, client: &str, table: &str, rows: u64, is_file: bool) -> Ticket {
         let ticket = self.begin(at, client, None, &format!("a load of {} into {table}", counted(rows, "row")));
         let record = self.record(ticket);
         (record.given, record.is_file, record.is_compared) = (Some(rows), is_file, false);
@@ -330,7 +330,7 @@ impl Statements {
     }
 
     /// The statement sends requests under `name`.
-    pub fn add_name(&mut self, ticket: Ticket, name: StatementId) -> Result<(), Violation> {
+    pub(crate) fn add_name(&mut self, ticket: Ticket, name: StatementId) -> Result<(), Violation> {
         self.record(ticket).is_named = true;
         let Some(earlier) = self.owners.insert(name, Some(ticket)) else { return Ok(()) };
         let other = earlier.and_then(|earlier| self.records.get(&earlier)).map_or("another client", |one| &one.client);
@@ -339,7 +339,7 @@ impl Statements {
     }
 
     /// The client has its answer.
-    pub fn answer(&mut self, ticket: Ticket, answer: Result<&Output, &Error>, scene: &Scene) -> Checked {
+    pub(crate) fn answer(&mut self, ticket: Ticket, answer: Result<&Output, &Error>, scene: &Scene) -> Checked {
         let mut record = self.records.remove(&ticket).expect("a statement is answered once");
         record.told = match answer {
             Ok(Output::Affected(rows)) => Told::Written(*rows),

@@ -34,7 +34,7 @@ pub(crate) struct Stop {
 
 impl Stop {
     /// At the node's exit: it has handed `region` over, and the heir has won within `gap_max`.
-    pub fn check_hand_over(self, model: &Model, region: RegionId, gap_max: Duration) -> Result<(), Violation> {
+    pub(crate) fn check_hand_over(self, model: &Model, region: RegionId, gap_max: Duration) -> Result<(), Violation> {
         const WAITS: &str = "a clean stop leaves a region to wait for an election";
         let (node, name) = (self.node, model.region_name(region).unwrap_or_else(|| region.to_string()));
         let history = model.unrest.of(region);
@@ -52,7 +52,7 @@ impl Stop {
     }
 
     /// Shortly after the node's exit: none of the run's `unanswered` statements is due to the stop.
-    pub fn check_statements(self, unanswered: &[Unanswered]) -> Result<(), Violation> {
+    pub(crate) fn check_statements(self, unanswered: &[Unanswered]) -> Result<(), Violation> {
         // The native protocol cannot tell an idle client that the node stops. So a request that is sent during the stop
         // may race with the closing of its connection.
         let has_crossed = |one: &Unanswered| one.native_port == Some(self.node) && one.sent >= self.began;
@@ -63,7 +63,7 @@ impl Stop {
     }
 
     /// The node had to be killed.
-    pub fn overdue(self, bound: Duration) -> Result<(), Violation> {
+    pub(crate) fn overdue(self, bound: Duration) -> Result<(), Violation> {
         let evidence = format!("{} still ran long after its drain_timeout_ms of {}", self.node, bound.as_millis());
         fail(NAME, "a clean stop outlasts its bound", [evidence])
     }

@@ -47,7 +47,7 @@ pub(crate) struct LostWrites {
 }
 
 impl Disk {
-    pub fn of(disk: &SimDisk) -> Disk {
+    pub(crate) fn of(disk: &SimDisk) -> Disk {
         let effects = disk.effects();
         let harms = disk.harms();
         let with = |kind: Harm| harms.iter().filter(|(_, harm)| *harm == kind).map(|(path, _)| path.clone()).collect();

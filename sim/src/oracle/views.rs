@@ -82,11 +82,11 @@ const WRONG: &str = "a region of a view is not what its query gives";
 const TOLERANCE: f64 = 1e-9;
 
 /// The cells of a row that SELECT shows, in the order of the view's columns.
-pub type Shown = Vec<Value>;
+pub(crate) type Shown = Vec<Value>;
 
 /// See the module.
 #[derive(Default)]
-pub struct ViewOracle {
+pub(crate) struct ViewOracle {
     queries: Queries,
     regions: BTreeMap<RegionId, Judged>,
     /// The backlogs of joins.
@@ -184,10 +184,10 @@ impl Oracle for ViewOracle {
 
 impl ViewOracle {
     /// How reports name it.
-    pub const NAME: &str = NAME;
+    pub(crate) const NAME: &str = NAME;
 
     /// With `may_fail`, a view may fail for a valid reason.
-    pub fn new(may_fail: bool) -> ViewOracle {
+    pub(crate) fn new(may_fail: bool) -> ViewOracle {
         ViewOracle { may_fail, ..ViewOracle::default() }
     }
 
@@ -217,7 +217,7 @@ impl ViewOracle {
     }
 
     /// Whether any view was created.
-    pub fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         self.is_due
     }
 
@@ -312,7 +312,7 @@ impl ViewOracle {
     }
 
     /// Checks that a successful SELECT read no view before it was READY.
-    pub fn judge_select(&mut self, model: &Model, sql: &str) -> Result<(), Violation> {
+    pub(crate) fn judge_select(&mut self, model: &Model, sql: &str) -> Result<(), Violation> {
         let Ok(Statement::Query(query)) = parse(sql) else { return Ok(()) };
         for name in Planner::tables(&query).unwrap_or_default() {
             // Several tables may have had this name.
@@ -332,7 +332,7 @@ impl ViewOracle {
     }
 
     /// At calm: compares a view that has caught up with its query.
-    pub fn judge_whole(&mut self, model: &Model, view: &TableDef) -> Result<(), Violation> {
+    pub(crate) fn judge_whole(&mut self, model: &Model, view: &TableDef) -> Result<(), Violation> {
         if model.is_doomed(view.id) {
             return fail(NAME, "a view is ready after a recovery has lost its rows", [format!("view {}", view.name)]);
         }
@@ -409,7 +409,12 @@ impl ViewOracle {
     }
 
     /// Compares a SELECT of the whole view with the model.
-    pub fn judge_read(&mut self, model: &Model, view: &TableDef, found: &[RecordBatch]) -> Result<(), Violation> {
+    pub(crate) fn judge_read(
+        &mut self,
+        model: &Model,
+        view: &TableDef,
+        found: &[RecordBatch],
+    ) -> Result<(), Violation> {
         let rows = view.regions.iter().flat_map(|region| content(model, view, region.id)).collect();
         let found = found.iter().flat_map(|batch| rows_of(view, batch)).collect();
         self.checks.report(NAME, compare("SELECT returns other rows of a view than are in it", view, None, rows, found))

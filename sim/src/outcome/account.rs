@@ -230,15 +230,15 @@ struct Listed {
 }
 
 impl Demand {
-    pub fn new(kind: Kind, name: impl ToString) -> Demand {
+    pub(crate) fn new(kind: Kind, name: impl ToString) -> Demand {
         Demand { kind, name: name.to_string(), place: None }
     }
 
-    pub fn at(self, place: impl ToString) -> Demand {
+    pub(crate) fn at(self, place: impl ToString) -> Demand {
         Demand { place: Some(place.to_string()), ..self }
     }
 
-    pub fn oracle(name: &str) -> Demand {
+    pub(crate) fn oracle(name: &str) -> Demand {
         Demand::new(Kind::Oracle, name)
     }
 }
@@ -264,44 +264,44 @@ impl fmt::Display for Demand {
 
 impl Skip {
     /// Whether the user has asked for it, or another failure already stands for it.
-    pub fn is_excuse(self) -> bool {
+    pub(crate) fn is_excuse(self) -> bool {
         use Skip::*;
         matches!(self, EarlierFailure | Stopped | Exempt | Relaxed | Varied | OtherMode | Unreviewed)
     }
 }
 
 impl Entry {
-    pub fn is_zero(&self) -> bool {
+    pub(crate) fn is_zero(&self) -> bool {
         self.checked == 0 && self.failed == 0
     }
 
-    pub fn skip(&mut self, skip: Skip, times: u64) {
+    pub(crate) fn skip(&mut self, skip: Skip, times: u64) {
         if times > 0 {
             *self.skipped.entry(skip).or_default() += times;
         }
     }
 
     /// Adds the checks of `other` that held, failed or were skipped.
-    pub fn add_counts(&mut self, other: &Entry) {
+    pub(crate) fn add_counts(&mut self, other: &Entry) {
         self.checked += other.checked;
         self.failed += other.failed;
         other.skipped.iter().for_each(|(skip, times)| self.skip(*skip, *times));
     }
 
     /// Reports one run of an item, with its effect.
-    pub fn count(&mut self, effect: Effect) {
+    pub(crate) fn count(&mut self, effect: Effect) {
         self.checked += 1;
         self.effects.add(effect);
     }
 
     /// Reports one run of a step that writes.
-    pub fn count_write(&mut self, rows: u64) {
+    pub(crate) fn count_write(&mut self, rows: u64) {
         self.checked += 1;
         self.effects.add_write(Unit::Writes, None, rows);
     }
 
     /// The percentage of its checks that ran, and the number of all. None: it had nothing to check.
-    pub fn share(&self) -> Option<(u64, u64)> {
+    pub(crate) fn share(&self) -> Option<(u64, u64)> {
         // These two count runs, and not checks.
         let skipped =
             self.skipped.iter().filter(|(skip, _)| !matches!(skip, Skip::NothingToCheck | Skip::EarlierFailure));
@@ -310,12 +310,12 @@ impl Entry {
         Some(((100 * ran).checked_div(all)?, all))
     }
 
-    pub fn reasons(&self) -> String {
+    pub(crate) fn reasons(&self) -> String {
         Vec::from_iter(self.skipped.keys().map(Skip::to_string)).join("; ")
     }
 
     /// `checked 3 times, skipped 1 time: it is too large`
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let mut parts = vec![format!("checked {}", counted(self.checked, "time"))];
         parts.extend((self.failed > 0).then(|| format!("failed {}", counted(self.failed, "time"))));
         parts.extend(self.skipped.iter().map(|(skip, times)| format!("skipped {}: {skip}", counted(*times, "time"))));
@@ -326,22 +326,22 @@ impl Entry {
 
 impl Account {
     /// Lists a demand, with nothing reported.
-    pub fn list(&mut self, demand: Demand, need: Need) -> &mut Entry {
+    pub(crate) fn list(&mut self, demand: Demand, need: Need) -> &mut Entry {
         self.0.entry(demand).insert_entry(Entry { need, ..Entry::default() }).into_mut()
     }
 
-    pub fn entry(&mut self, demand: &Demand) -> &mut Entry {
+    pub(crate) fn entry(&mut self, demand: &Demand) -> &mut Entry {
         self.0.get_mut(demand).unwrap_or_else(|| panic!("{demand} was not listed before the run"))
     }
 
     /// The entry of an item that reports only its effects. Such an item is optional, so the plan need not list it.
-    pub fn item(&mut self, demand: Demand) -> &mut Entry {
+    pub(crate) fn item(&mut self, demand: Demand) -> &mut Entry {
         assert!(matches!(demand.kind, Kind::Write | Kind::View | Kind::Fill), "{demand} must be listed before the run");
         self.0.entry(demand).or_default()
     }
 
     /// Reports a check that held, or why it did not run.
-    pub fn report(&mut self, demand: &Demand, checked: Result<(), Skip>) {
+    pub(crate) fn report(&mut self, demand: &Demand, checked: Result<(), Skip>) {
         match checked {
             Ok(()) => self.entry(demand).checked += 1,
             Err(skip) => self.entry(demand).skip(skip, 1),
@@ -349,13 +349,13 @@ impl Account {
     }
 
     /// Reports a check that ran.
-    pub fn conclude(&mut self, demand: &Demand, holds: bool) {
+    pub(crate) fn conclude(&mut self, demand: &Demand, holds: bool) {
         let entry = self.entry(demand);
         *if holds { &mut entry.checked } else { &mut entry.failed } += 1;
     }
 
     /// Reports that the demand has shown nothing, whatever was counted for it.
-    pub fn void(&mut self, demand: &Demand, skip: Skip, detail: String) {
+    pub(crate) fn void(&mut self, demand: &Demand, skip: Skip, detail: String) {
         let entry = self.entry(demand);
         entry.checked = 0;
         entry.skip(skip, 1);
@@ -363,13 +363,13 @@ impl Account {
     }
 
     /// Gives `skip` to each demand that nothing has reported.
-    pub fn close(&mut self, skip: Skip) {
+    pub(crate) fn close(&mut self, skip: Skip) {
         let unreported = self.0.values_mut().filter(|entry| entry.is_zero() && entry.skipped.is_empty());
         unreported.for_each(|entry| entry.skip(skip, 1));
     }
 
     /// Replaces the reason `old` in all demands.
-    pub fn replace_skip(&mut self, old: Skip, new: Skip) {
+    pub(crate) fn replace_skip(&mut self, old: Skip, new: Skip) {
         for entry in self.0.values_mut() {
             let times = entry.skipped.remove(&old).unwrap_or(0);
             entry.skip(new, times);
@@ -377,7 +377,7 @@ impl Account {
     }
 
     /// Adds the place of a demand that was listed without one.
-    pub fn place(&mut self, kind: Kind, name: &str, place: &str) {
+    pub(crate) fn place(&mut self, kind: Kind, name: &str, place: &str) {
         if let Some((demand, entry)) = self.0.remove_entry(&Demand::new(kind, name)) {
             self.0.insert(demand.at(place), entry);
         }
@@ -385,7 +385,7 @@ impl Account {
 
     /// Merges the writes at `place` that differ only in their numbers into one item. They come from a step that a
     /// counter repeats.
-    pub fn merge_rounds(&mut self, place: &str) {
+    pub(crate) fn merge_rounds(&mut self, place: &str) {
         let is_round = |demand: &Demand| demand.kind == Kind::Write && demand.place.as_deref() == Some(place);
         for (demand, round) in Vec::from_iter(self.0.extract_if(.., |demand, _| is_round(demand))) {
             // A long statement is cut, and ends with its checksum.
@@ -397,30 +397,30 @@ impl Account {
     }
 
     /// Changes the sentences that explain the skips.
-    pub fn reword(&mut self, reword: &dyn Fn(&str) -> String) {
+    pub(crate) fn reword(&mut self, reword: &dyn Fn(&str) -> String) {
         self.0.values_mut().for_each(|entry| entry.detail = entry.detail.as_deref().map(reword));
     }
 
     /// Makes all demands optional, for a run that need not reach its end.
-    pub fn waive(&mut self) {
+    pub(crate) fn waive(&mut self) {
         self.0.values_mut().for_each(|entry| entry.need = Need::Optional);
     }
 
     /// Makes the demands of a kind optional that were skipped for this reason.
-    pub fn waive_skipped(&mut self, kind: Kind, skip: Skip) {
+    pub(crate) fn waive_skipped(&mut self, kind: Kind, skip: Skip) {
         let skipped =
             self.0.iter_mut().filter(|(demand, entry)| demand.kind == kind && entry.skipped.contains_key(&skip));
         skipped.for_each(|(_, entry)| entry.need = Need::Optional);
     }
 
     /// Makes the demands of this kind and name optional, at all their places.
-    pub fn waive_named(&mut self, kind: Kind, name: &str) {
+    pub(crate) fn waive_named(&mut self, kind: Kind, name: &str) {
         let named = self.0.iter_mut().filter(|(demand, _)| demand.kind == kind && demand.name == name);
         named.for_each(|(_, entry)| entry.need = Need::Optional);
     }
 
     /// A sentence for each demand that makes the run vacuous, and the links to their edits. None if all are met.
-    pub fn why_vacuous(&self, wording: &Wording) -> Option<String> {
+    pub(crate) fn why_vacuous(&self, wording: &Wording) -> Option<String> {
         let unmet = Vec::from_iter(self.iter().filter(|(_, entry)| entry.need == Need::EachRun && entry.is_zero()));
         if unmet.is_empty() {
             return None;
@@ -435,7 +435,7 @@ impl Account {
     }
 
     /// Demands a check of some oracle, if nothing has checked anything.
-    pub fn demand_any_check(&mut self) {
+    pub(crate) fn demand_any_check(&mut self) {
         let is_check = |kind| matches!(kind, Kind::Oracle | Kind::Claim | Kind::Reply | Kind::Query | Kind::Workload);
         // The parts of an exempt oracle still count their comparisons.
         let is_part = |demand: &Demand| demand.kind == Kind::Oracle && demand.name.contains('/');
@@ -444,15 +444,15 @@ impl Account {
         }
     }
 
-    pub fn has(&self, demand: &Demand) -> bool {
+    pub(crate) fn has(&self, demand: &Demand) -> bool {
         self.0.contains_key(demand)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&Demand, &Entry)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Demand, &Entry)> {
         self.0.iter()
     }
 }

@@ -27,7 +27,7 @@ pub(crate) enum Cost {
 
 impl Cost {
     /// Each with its name in a snapshot.
-    pub const ALL: [(Cost, &str); 11] = [
+    pub(crate) const ALL: [(Cost, &str); 11] = [
         (Cost::Fsyncs, "fsyncs"),
         (Cost::BytesWritten, "bytes written"),
         (Cost::BytesRead, "bytes read"),
@@ -42,11 +42,11 @@ impl Cost {
     ];
 
     /// Only a phase in which a sink has written to its topic has these.
-    pub const OF_SINKS: [(Cost, &str); 2] =
+    pub(crate) const OF_SINKS: [(Cost, &str); 2] =
         [(Cost::Messages, "messages in topics"), (Cost::RepeatedMessages, "messages that repeat a value")];
 
     /// What the disks hold at the end of a phase. Snapshots of earlier releases lack these.
-    pub const STORED: [(Cost, &str); 2] = [
+    pub(crate) const STORED: [(Cost, &str); 2] = [
         (Cost::SstBytes, "bytes stored in SSTs"),
         (Cost::OtherStoredBytes, "bytes stored in other files, without the log"),
     ];

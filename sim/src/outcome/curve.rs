@@ -42,12 +42,12 @@ impl FillCurve {
     }
 
     /// The rows that were stored before `at`.
-    pub fn stored_before(&self, at: u64) -> u64 {
+    pub(crate) fn stored_before(&self, at: u64) -> u64 {
         self.points.iter().take_while(|(time, _)| *time < at).last().map_or(0, |(_, rows)| *rows)
     }
 
     /// Extends the curve.
-    pub fn reach(&mut self, at: u64, rows: u64) {
+    pub(crate) fn reach(&mut self, at: u64, rows: u64) {
         if rows != self.stored() {
             self.points.push((at, rows));
         }

@@ -55,21 +55,21 @@ pub(crate) struct Effect {
 pub(crate) struct Effects(Vec<Effect>);
 
 impl Effect {
-    pub fn new(unit: Unit, done: u64) -> Effect {
+    pub(crate) fn new(unit: Unit, done: u64) -> Effect {
         Effect { unit, part: None, done, asked: None, hint: None }
     }
 
-    pub fn of(self, asked: u64) -> Effect {
+    pub(crate) fn of(self, asked: u64) -> Effect {
         Effect { asked: Some(asked), ..self }
     }
 
     /// Keeps `hint` if the effect falls short.
-    pub fn or_else(self, hint: impl ToString) -> Effect {
+    pub(crate) fn or_else(self, hint: impl ToString) -> Effect {
         Effect { hint: self.falls_short().then(|| hint.to_string()), ..self }
     }
 
     /// Whether the item had no effect, or less than the file states.
-    pub fn falls_short(&self) -> bool {
+    pub(crate) fn falls_short(&self) -> bool {
         let asked = self.asked.unwrap_or(1);
         match self.unit {
             // If no write has changed a row, `Rows` says so.
@@ -118,7 +118,7 @@ impl fmt::Display for Effect {
 
 impl Effects {
     /// Adds an effect of the same run.
-    pub fn add(&mut self, effect: Effect) {
+    pub(crate) fn add(&mut self, effect: Effect) {
         match self.find(&effect) {
             Ok(at) => {
                 let sum = &mut self.0[at];
@@ -130,19 +130,19 @@ impl Effects {
     }
 
     /// Adds the effects of another part of the same run.
-    pub fn add_all(&mut self, other: Effects) {
+    pub(crate) fn add_all(&mut self, other: Effects) {
         other.0.into_iter().for_each(|effect| self.add(effect));
     }
 
     /// Adds one execution of a write, which `unit` counts. `number` is its place among the item's statements.
-    pub fn add_write(&mut self, unit: Unit, number: Option<u32>, rows: u64) {
+    pub(crate) fn add_write(&mut self, unit: Unit, number: Option<u32>, rows: u64) {
         for effect in [Effect::new(Unit::Rows, rows), Effect::new(unit, rows.min(1)).of(1)] {
             self.add(Effect { part: number.map(|number| format!("statement {number}")), ..effect });
         }
     }
 
     /// Adds another run. The run that misses most of a stated number stands for both, or else the one that did most.
-    pub fn merge(&mut self, other: &Effects) {
+    pub(crate) fn merge(&mut self, other: &Effects) {
         let rank = |effect: &Effect| (effect.missing(), effect.done, effect.hint.clone());
         for effect in &other.0 {
             match self.find(effect) {
@@ -153,18 +153,18 @@ impl Effects {
         }
     }
 
-    pub fn fall_short(&self) -> bool {
+    pub(crate) fn fall_short(&self) -> bool {
         self.0.iter().any(Effect::falls_short)
     }
 
     /// The effects that fall short. If none does, all.
-    pub fn shown(&self) -> impl Iterator<Item = &Effect> {
+    pub(crate) fn shown(&self) -> impl Iterator<Item = &Effect> {
         let has_shortfall = self.fall_short();
         let says_nothing = |it: &Effect| matches!(it.unit, Unit::Writes | Unit::DrawnWrites) && it.asked == Some(1);
         self.0.iter().filter(move |effect| effect.falls_short() == has_shortfall && !says_nothing(effect))
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

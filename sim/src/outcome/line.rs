@@ -18,11 +18,11 @@ pub(crate) enum Line {
 
 impl Line {
     /// The most SQL files of a scenario. Each has its own range of numbers, and the waits have the range after theirs.
-    pub const FILES_MAX: u32 = 98;
+    pub(crate) const FILES_MAX: u32 = 98;
     /// More lines than fit into a file of the largest size.
     pub(crate) const RANGE: u32 = 10_000_000;
 
-    pub fn of(number: u32) -> Line {
+    pub(crate) fn of(number: u32) -> Line {
         let line = number % Line::RANGE;
         match number / Line::RANGE {
             0 => Line::Own(line),
@@ -31,7 +31,7 @@ impl Line {
         }
     }
 
-    pub fn number(&self) -> u32 {
+    pub(crate) fn number(&self) -> u32 {
         let (range, line) = match *self {
             Line::Own(line) => (0, line),
             Line::Shared { file, line, .. } => (file, line),
@@ -41,7 +41,7 @@ impl Line {
     }
 
     /// Reads it from a plan of any release.
-    pub fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Line, D::Error> {
+    pub(crate) fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Line, D::Error> {
         Ok(match Line::deserialize(deserializer)? {
             Line::Own(number) => Line::of(number),
             other => other,

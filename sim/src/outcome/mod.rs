@@ -4,15 +4,15 @@ pub(crate) mod account;
 pub(crate) mod cause;
 pub(crate) mod chronicle;
 pub(crate) mod costs;
-pub mod curve;
+pub(crate) mod curve;
 pub(crate) mod effect;
 pub(crate) mod help;
-pub mod injected;
+pub(crate) mod injected;
 pub(crate) mod line;
 pub(crate) mod overrun;
-pub mod report;
+pub(crate) mod report;
 pub(crate) mod resumed;
-pub mod victim;
+pub(crate) mod victim;
 pub(crate) mod wording;
 
 use std::fmt;
@@ -76,7 +76,7 @@ impl Outcome {
     }
 
     /// The worst of several: pass if there is no other.
-    pub fn worst(outcomes: impl IntoIterator<Item = Outcome>) -> Outcome {
+    pub(crate) fn worst(outcomes: impl IntoIterator<Item = Outcome>) -> Outcome {
         let rank = |outcome: &Outcome| Outcome::PRECEDENCE.iter().position(|other| other == outcome);
         outcomes.into_iter().filter(|outcome| *outcome != Outcome::Pass).min_by_key(rank).unwrap_or(Outcome::Pass)
     }

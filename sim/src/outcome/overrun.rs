@@ -30,23 +30,23 @@ pub(crate) enum Unit {
 }
 
 impl Overrun {
-    pub fn of_time(what: &str, figure: Duration, bound: Duration) -> Overrun {
+    pub(crate) fn of_time(what: &str, figure: Duration, bound: Duration) -> Overrun {
         let [figure, bound] = [figure, bound].map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
         Overrun { unit: Unit::Ms, ..Overrun::of_work(what, figure, bound, 1) }
     }
 
     /// Work comes in pieces of the size `piece`. A smaller bound, such as 0, gets the overtime of one piece.
-    pub fn of_work(what: &str, figure: u64, bound: u64, piece: u64) -> Overrun {
+    pub(crate) fn of_work(what: &str, figure: u64, bound: u64, piece: u64) -> Overrun {
         let limit = bound.saturating_add(bound.max(piece).saturating_mul(OVERTIME));
         Overrun { what: what.to_string(), unit: Unit::Count, figure, bound, limit }
     }
 
-    pub fn is_stuck(&self) -> bool {
+    pub(crate) fn is_stuck(&self) -> bool {
         self.figure > self.limit
     }
 
     /// The used part of the overtime, in thousandths. It compares overruns of different units.
-    pub fn severity(&self) -> u64 {
+    pub(crate) fn severity(&self) -> u64 {
         let used = self.figure.saturating_sub(self.bound).saturating_mul(1_000);
         used / self.limit.saturating_sub(self.bound).max(1)
     }

@@ -183,7 +183,7 @@ pub struct Exempted {
 
 impl Exempted {
     /// Whether the run needed the exemption.
-    pub fn was_needed(&self) -> bool {
+    pub(crate) fn was_needed(&self) -> bool {
         self.findings > 0 || self.idle
     }
 }
@@ -270,7 +270,7 @@ impl Report {
     }
 
     /// The same run, judged anew.
-    pub fn turned(mut self, outcome: Outcome, signature: impl Into<String>, what: impl Into<String>) -> Report {
+    pub(crate) fn turned(mut self, outcome: Outcome, signature: impl Into<String>, what: impl Into<String>) -> Report {
         self.outcome = outcome;
         self.signature = signature.into();
         self.cause = Some(Cause::Other(self.signature.clone()));
@@ -291,7 +291,7 @@ impl Report {
     }
 
     /// Makes the run count as passed.
-    pub fn excuse(&mut self) {
+    pub(crate) fn excuse(&mut self) {
         (self.outcome, self.signature, self.cause, self.failure) = (Outcome::Pass, String::new(), None, None);
     }
 

@@ -2,7 +2,7 @@
 
 /// One fact about a node. Several can hold at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum VictimState {
+pub(crate) enum VictimState {
     /// It leads no region.
     Follower,
     /// It leads a region of a table or a view.
@@ -37,7 +37,7 @@ pub enum VictimState {
 
 impl VictimState {
     /// All states, in the order of reports.
-    pub const ALL: [VictimState; 15] = [
+    pub(crate) const ALL: [VictimState; 15] = [
         VictimState::Follower,
         VictimState::Leader,
         VictimState::MetaLeader,
@@ -56,7 +56,7 @@ impl VictimState {
     ];
 
     /// The name in reports.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             VictimState::Follower => "follower",
             VictimState::Leader => "leader",

@@ -45,7 +45,7 @@ impl Mute {
     }
 
     /// Whether it mutes the `nth` injection of `source`.
-    pub fn covers(&self, source: &Source, nth: u64) -> bool {
+    pub(crate) fn covers(&self, source: &Source, nth: u64) -> bool {
         self.source == *source && self.nth.is_none_or(|muted| muted == nth)
     }
 }

@@ -59,7 +59,7 @@ pub struct Plan {
     pub drawn: Vec<String>,
     /// Set by `--allow slow`: the run goes on after it has missed a bound.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub slack: Option<Slack>,
+    pub(crate) slack: Option<Slack>,
     /// The nodes.
     pub cluster: Cluster,
     /// What must be true.
@@ -90,7 +90,7 @@ pub struct Plan {
     pub branches: Vec<Branch>,
     /// The demands of the scenario that were removed, because an added fault or a drawn setting may legally break them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub dropped: Vec<Demand>,
+    pub(crate) dropped: Vec<Demand>,
 }
 
 /// A workload with the choices that its clients make.
@@ -191,7 +191,7 @@ impl Plan {
     }
 
     /// Makes every choice of `scenario` for `seed`; storms go as far as `profile` says.
-    pub fn resolve_as(scenario: &Scenario, seed: u64, profile: Profile) -> Plan {
+    pub(crate) fn resolve_as(scenario: &Scenario, seed: u64, profile: Profile) -> Plan {
         let (scenario, cell) = scenario.of_seed(seed);
         // What clients write is the scenario's; only when and what goes wrong is the seed's. So a result is one for all.
         let data = Draws::new(0);
@@ -273,17 +273,17 @@ impl Plan {
     }
 
     /// Whether `stored` is this plan, as this or an earlier release writes it.
-    pub fn is_stored_as(&self, stored: &Plan) -> bool {
+    pub(crate) fn is_stored_as(&self, stored: &Plan) -> bool {
         self == stored || self.unlabelled() == *stored
     }
 
     /// The plan without what only reports use.
-    pub fn unlabelled(&self) -> Plan {
+    pub(crate) fn unlabelled(&self) -> Plan {
         Plan { steps: unlabelled(&self.steps), dropped: Vec::new(), drawn: Vec::new(), ..self.clone() }
     }
 
     /// The data files that it reads, relative to the scenario, with the lines of the steps.
-    pub fn loads(&self) -> Vec<(&Line, &str)> {
+    pub(crate) fn loads(&self) -> Vec<(&Line, &str)> {
         let mut files = Vec::new();
         for step in all_steps(&self.steps) {
             if let Action::Load(load) = &step.action
@@ -296,7 +296,7 @@ impl Plan {
     }
 
     /// The events that steps wait for.
-    pub fn awaited(&self) -> Vec<&Condition> {
+    pub(crate) fn awaited(&self) -> Vec<&Condition> {
         let mut events = Vec::new();
         for step in all_steps(&self.steps) {
             if let Action::Wait(Wait { until: Until::Event(condition), .. }) = &step.action {

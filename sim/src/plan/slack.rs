@@ -34,13 +34,13 @@ pub(crate) struct Slack {
 
 impl Slack {
     /// For the plan of a generated scenario. No user wrote any of its timeouts.
-    pub fn of_generated(plan: &Plan) -> Slack {
+    pub(crate) fn of_generated(plan: &Plan) -> Slack {
         let steps = all_steps(&plan.steps).into_iter().filter(|step| can_be_repeated(step));
         Slack { budget: true, steps: steps.map(Step::id).collect() }
     }
 
     /// For a variation of a `written` scenario. A value that equals its default counts as not written.
-    pub fn of_varied(plan: &Plan, written: &Scenario) -> Slack {
+    pub(crate) fn of_varied(plan: &Plan, written: &Scenario) -> Slack {
         // A step that a correct engine may never finish would use up its overtime, only to be passed over.
         if plan.has_fragile_steps() {
             return Slack::default();
@@ -62,13 +62,13 @@ impl Slack {
     }
 
     /// For the same steps in another file. `lines` has the old and the new line of each.
-    pub fn renumbered(&self, lines: impl Iterator<Item = (u32, u32)>) -> Slack {
+    pub(crate) fn renumbered(&self, lines: impl Iterator<Item = (u32, u32)>) -> Slack {
         let steps = lines.filter(|(old, _)| self.steps.contains(old)).map(|(_, new)| new);
         Slack { budget: self.budget, steps: steps.collect() }
     }
 
     /// Several steps may share a line.
-    pub fn covers(&self, step: &Step) -> bool {
+    pub(crate) fn covers(&self, step: &Step) -> bool {
         self.steps.contains(&step.id()) && can_be_repeated(step)
     }
 }

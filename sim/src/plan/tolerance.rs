@@ -33,7 +33,7 @@ const RUN_EXTRA_MS: u64 = 600_000;
 
 impl Plan {
     /// Whether the plan destroys durable data. The replicas may just be able to repair that, but not after one more fault.
-    pub fn damages_disks(&self) -> bool {
+    pub(crate) fn damages_disks(&self) -> bool {
         self.all_faults().any(|fault| fault.properties().destroys == Loss::Durable)
     }
 
@@ -49,7 +49,7 @@ impl Plan {
     }
 
     /// Makes the steps patient, and removes the claims that another fault may legally break.
-    pub fn relax(&mut self) {
+    pub(crate) fn relax(&mut self) {
         let before = self.demands();
         relax_and_tell(self);
         self.note_dropped(&before);
@@ -61,7 +61,7 @@ impl Plan {
     }
 
     /// Whether a run of a relaxed plan ended at something that another fault may legally break.
-    pub fn is_inconclusive(&self, report: &Report) -> bool {
+    pub(crate) fn is_inconclusive(&self, report: &Report) -> bool {
         if !matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Harness) {
             return false;
         }

@@ -15,7 +15,7 @@ const LEAST_POWER: u32 = 5;
 pub(crate) struct Magnitudes(BTreeMap<(&'static str, &'static str), u64>);
 
 impl Magnitudes {
-    pub fn on_event(&mut self, event: &Event) {
+    pub(crate) fn on_event(&mut self, event: &Event) {
         let name = event.name();
         match event {
             Event::WriteProposed { rows, bytes, .. } => {
@@ -34,7 +34,7 @@ impl Magnitudes {
     }
 
     /// A feature for each power of two that an amount has exceeded.
-    pub fn features(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn features(&self) -> impl Iterator<Item = String> {
         self.0.iter().flat_map(|((event, unit), most)| {
             let exceeded = (LEAST_POWER..u64::BITS).map(|power| 1_u64 << power).take_while(move |size| size < most);
             exceeded.map(move |size| format!("magnitude:{event} over {size} {unit}"))

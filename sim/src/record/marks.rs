@@ -14,13 +14,13 @@ macro_rules! marks {
     ($($(#[$doc:meta])* $name:ident = $text:literal),* $(,)?) => {
         /// One situation.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Mark {
+        pub(crate) enum Mark {
             $($(#[$doc])* $name,)*
         }
 
         impl Mark {
             /// All, with the names that reports use.
-            pub const ALL: &'static [(Mark, &'static str)] = &[$((Mark::$name, $text)),*];
+            pub(crate) const ALL: &'static [(Mark, &'static str)] = &[$((Mark::$name, $text)),*];
         }
     };
 }
@@ -94,7 +94,7 @@ marks! {
 
 /// Counts marks.
 #[derive(Clone, Debug, Default)]
-pub struct Marks {
+pub(crate) struct Marks {
     counts: BTreeMap<Mark, u64>,
     up: BTreeSet<NodeId>,
     flushing: BTreeSet<(NodeId, ReplicaId)>,
@@ -112,7 +112,7 @@ pub struct Marks {
 
 /// The context of an event.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Scene {
+pub(crate) struct Scene {
     /// Clients wait for rows of the event's region.
     pub unanswered: bool,
     /// Meta has an open procedure.
@@ -125,7 +125,7 @@ pub struct Scene {
 
 impl Marks {
     /// Counts the marks that an event of `node` reaches.
-    pub fn hear(&mut self, node: NodeId, event: &Event, scene: Scene) {
+    pub(crate) fn hear(&mut self, node: NodeId, event: &Event, scene: Scene) {
         match event {
             Event::NodeStarted { .. } => drop(self.up.insert(node)),
             Event::BecameLeader { region, replica, .. } => self.elected(*region, *replica, scene),
@@ -179,7 +179,7 @@ impl Marks {
     }
 
     /// Records a crash, or with `power` a power loss. `led` has the node's regions with unanswered writes.
-    pub fn lost(&mut self, node: NodeId, power: bool, led: &[RegionId]) {
+    pub(crate) fn lost(&mut self, node: NodeId, power: bool, led: &[RegionId]) {
         self.reached(Mark::LeaderLostUnderWrites, !led.is_empty());
         self.orphaned.extend(led);
         let flushing = self.flushing.len();
@@ -195,7 +195,7 @@ impl Marks {
     }
 
     /// How often each was reached, those never reached with 0.
-    pub fn counts(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn counts(&self) -> BTreeMap<String, u64> {
         let count = |mark: &Mark| self.counts.get(mark).copied().unwrap_or_default();
         Mark::ALL.iter().map(|(mark, name)| ((*name).to_string(), count(mark))).collect()
     }

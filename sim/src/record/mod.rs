@@ -18,6 +18,6 @@ pub(crate) mod failure;
 pub(crate) mod fills;
 pub(crate) mod logbook;
 pub(crate) mod magnitudes;
-pub mod marks;
+pub(crate) mod marks;
 pub(crate) mod states;
 pub(crate) mod story;

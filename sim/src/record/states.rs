@@ -52,13 +52,13 @@ struct Relation {
 
 impl States {
     /// A recovery has lost these entries.
-    pub fn on_loss(&mut self, lost: &[Arc<Entry>]) {
+    pub(crate) fn on_loss(&mut self, lost: &[Arc<Entry>]) {
         self.cases
             .extend(lost.iter().filter_map(|entry| entry.kind()).map(|kind| format!("case:lost {}", kind.name())));
     }
 
     /// An ending starts to demand what the regions are `owed`.
-    pub fn on_demands(&mut self, world: &World, owed: &Owed) {
+    pub(crate) fn on_demands(&mut self, world: &World, owed: &Owed) {
         for (region, demands) in &owed.regions {
             if !demands.heals.is_ok_and(|heals| heals.has < heals.goal) {
                 continue;
@@ -77,7 +77,7 @@ impl States {
         }
     }
 
-    pub fn on_event(&mut self, event: &Event, model: &Model, meta: &MetaState) {
+    pub(crate) fn on_event(&mut self, event: &Event, model: &Model, meta: &MetaState) {
         self.follow(model, event);
         // Every run applies entries in all its states, and most events are of this kind.
         let Some(region) = event.region().filter(|_| !matches!(event, Event::Applied { .. })) else { return };
@@ -109,7 +109,7 @@ impl States {
         self.conditions.extend(held);
     }
 
-    pub fn features(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn features(&self) -> impl Iterator<Item = String> {
         let conditions =
             self.conditions.iter().map(|(event, (subject, value))| format!("state:{event} {subject}={value}"));
         let held = self.conditions.iter().map(|(_, (subject, value))| format!("condition:{subject}={value}"));

@@ -10,7 +10,7 @@ use engine::types::{NodeId, RegionId, ReplicaId};
 
 /// Collects milestones while the run goes on.
 #[derive(Clone, Debug, Default)]
-pub struct Story {
+pub(crate) struct Story {
     /// The outcomes of each step, by its line in the scenario. A repeated step can have several.
     steps: BTreeMap<u32, BTreeMap<String, u64>>,
     /// By name.
@@ -58,31 +58,31 @@ struct ViewStory {
 
 impl Story {
     /// Records an outcome of the step on `line`.
-    pub fn step(&mut self, line: u32, what: String) {
+    pub(crate) fn step(&mut self, line: u32, what: String) {
         *self.steps.entry(line).or_default().entry(what).or_default() += 1;
     }
 
     /// Records an injection of the fault `name`. `hit` describes the victim, in the same words in every run.
-    pub fn fault(&mut self, name: &str, what: String, hit: Option<String>) {
+    pub(crate) fn fault(&mut self, name: &str, what: String, hit: Option<String>) {
         let story = self.faults.entry(name.to_string()).or_default();
         story.what = what;
         story.hit.extend(hit);
     }
 
     /// Records that another leader resumed the fill of a view's region, and whether it did so at the stored position.
-    pub fn resumed(&mut self, region: RegionId, at_position: bool) {
+    pub(crate) fn resumed(&mut self, region: RegionId, at_position: bool) {
         let Some(name) = self.tables.get(&region.table().0) else { return };
         let view = self.views.entry(name.clone()).or_default();
         view.resumed = Some(view.resumed.unwrap_or(true) && at_position);
     }
 
     /// From now on writes are resent because answers are lost, not by accident.
-    pub fn answers_are_lost(&mut self) {
+    pub(crate) fn answers_are_lost(&mut self) {
         self.answers_are_lost = true;
     }
 
     /// Records the event if it is a milestone.
-    pub fn hear(&mut self, _node: NodeId, event: &Event, table: &dyn Fn(u32) -> Option<String>) {
+    pub(crate) fn hear(&mut self, _node: NodeId, event: &Event, table: &dyn Fn(u32) -> Option<String>) {
         let Some(region) = event.region().filter(|region| *region != RegionId::META) else { return };
         if let Some(name) = table(region.table().0) {
             self.tables.insert(region.table().0, name);
@@ -117,7 +117,7 @@ impl Story {
     }
 
     /// The lines to review.
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (came, times) in self.steps.values().flatten() {
             let times = if *times == 1 { "" } else { " (many times)" };

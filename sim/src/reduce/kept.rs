@@ -14,7 +14,7 @@ use crate::text::{near, recalled};
 
 /// A seed that ended as `safety`, `liveness` or `panic`, and what is needed to run it again.
 #[derive(Clone, Debug)]
-pub struct Kept {
+pub(crate) struct Kept {
     /// Its run directory.
     pub directory: PathBuf,
     /// How it ended.
@@ -27,7 +27,7 @@ pub struct Kept {
 
 impl Kept {
     /// Reads the seed at `path`: its run directory, its plan in there, or a sweep's directory with one kept seed.
-    pub fn open(project: &Project, path: &Path) -> Result<Kept, String> {
+    pub(crate) fn open(project: &Project, path: &Path) -> Result<Kept, String> {
         let folder = match path.parent() {
             _ if path.is_dir() => path,
             Some(parent) if path.is_file() && path.file_name().is_some_and(|name| name == PLAN) => parent,
@@ -53,17 +53,17 @@ impl Kept {
     }
 
     /// The signature of the failure.
-    pub fn signature(&self) -> &str {
+    pub(crate) fn signature(&self) -> &str {
         &self.repro.report.signature
     }
 
     /// A run of `plan` with this seed's data files.
-    pub fn setup(&self, plan: Plan, until: Option<Period>) -> Setup {
+    pub(crate) fn setup(&self, plan: Plan, until: Option<Period>) -> Setup {
         Setup { plan, directory: self.data.clone(), until, disks: None }
     }
 
     /// Checks that the plan, run `again` by this build, failed as it did before.
-    pub fn confirm(&self, again: &Report) -> Result<(), String> {
+    pub(crate) fn confirm(&self, again: &Report) -> Result<(), String> {
         if again.signature == self.signature() {
             return Ok(());
         }

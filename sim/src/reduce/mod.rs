@@ -4,8 +4,8 @@
 //! [`shrink`] searches them for a small scenario with the same failure.
 
 mod kept;
-pub mod shrink;
-pub mod trials;
-pub mod why;
+pub(crate) mod shrink;
+pub(crate) mod trials;
+pub(crate) mod why;
 
-pub use kept::Kept;
+pub(crate) use kept::Kept;

@@ -23,7 +23,7 @@ const PLAIN_EVERY: Duration = Duration::from_secs(10);
 
 /// Why a run was not made.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Halt {
+pub(crate) enum Halt {
     /// The time budget is used up.
     OutOfTime,
     /// The user pressed Ctrl-C.
@@ -34,7 +34,7 @@ pub enum Halt {
 
 /// Runs plans in workers. No run starts after the deadline. Ctrl-C also kills those that are running.
 #[derive(Debug)]
-pub struct Trials {
+pub(crate) struct Trials {
     workers: Workers,
     jobs: usize,
     memory_mb: u64,
@@ -56,7 +56,13 @@ struct State {
 
 impl Trials {
     /// Runs `jobs` workers at a time until `time` is over or `stop` is set.
-    pub fn new(workers: Workers, jobs: usize, memory_mb: u64, time: Option<Duration>, stop: Arc<AtomicBool>) -> Trials {
+    pub(crate) fn new(
+        workers: Workers,
+        jobs: usize,
+        memory_mb: u64,
+        time: Option<Duration>,
+        stop: Arc<AtomicBool>,
+    ) -> Trials {
         let started = Instant::now();
         let style = ProgressStyle::with_template("{wide_msg}").unwrap_or_else(|_| ProgressStyle::default_spinner());
         let bar = std::io::stderr().is_terminal().then(|| ProgressBar::no_length().with_style(style));
@@ -101,11 +107,6 @@ impl Trials {
         self.run(setup, Some(filter.to_string()), &Keep { events: None, log: Some(log) })
     }
 
-    /// Makes all runs. The reports are in the order of `setups`.
-    pub(crate) fn run_all(&self, setups: Vec<Setup>) -> Result<Vec<Report>, Halt> {
-        self.run_some(setups).into_iter().collect()
-    }
-
     /// As [`Trials::all`], but a halt keeps the reports of the runs that were made.
     pub(crate) fn run_some(&self, setups: Vec<Setup>) -> Vec<Result<Report, Halt>> {
         let mut reports = BTreeMap::new();
@@ -115,7 +116,7 @@ impl Trials {
     }
 
     /// What `test` returns for the first item for which it returns something. The number of jobs does not change it.
-    pub fn first<C: Send, R: Send>(
+    pub(crate) fn first<C: Send, R: Send>(
         &self,
         items: impl Iterator<Item = C> + Send,
         test: impl Fn(C) -> Result<Option<R>, Halt> + Sync,
@@ -124,34 +125,34 @@ impl Trials {
     }
 
     /// Sets a new deadline, `time` from now. None removes the deadline.
-    pub fn allow(&self, time: Option<Duration>) {
+    pub(crate) fn allow(&self, time: Option<Duration>) {
         self.state().deadline = time.and_then(|time| Instant::now().checked_add(time));
     }
 
     /// Sets the text of the progress line.
-    pub fn status(&self, text: impl Into<String>) {
+    pub(crate) fn status(&self, text: impl Into<String>) {
         let mut state = self.state();
         state.status = text.into();
         self.show(&mut state);
     }
 
     /// Takes the progress line off the terminal.
-    pub fn finish(&self) {
+    pub(crate) fn finish(&self) {
         self.bar.iter().for_each(ProgressBar::finish_and_clear);
     }
 
     /// The number of runs so far.
-    pub fn runs(&self) -> u64 {
+    pub(crate) fn runs(&self) -> u64 {
         self.state().runs
     }
 
     /// The CPU time of the runs so far.
-    pub fn cpu_ms(&self) -> u64 {
+    pub(crate) fn cpu_ms(&self) -> u64 {
         self.state().cpu_ms
     }
 
     /// The number of workers at a time.
-    pub fn jobs(&self) -> usize {
+    pub(crate) fn jobs(&self) -> usize {
         self.jobs
     }
 

@@ -16,7 +16,7 @@ mod window;
 
 use std::path::Path;
 
-pub use self::answer::{Answer, Count, Earlier, Evidence, Line, Measured, Need, Window};
+pub(crate) use self::answer::{Answer, Earlier, Evidence, Measured, Window};
 use self::search::{Ending, Probe, Search};
 use self::window::Times;
 use super::Kept;
@@ -34,10 +34,10 @@ use crate::sweep::pool;
 use crate::text::{command, near};
 
 /// The answer's file in the run directory.
-pub const FILE: &str = "why.json";
+pub(crate) const FILE: &str = "why.json";
 
 /// The other schedules that are tried if the plan no longer fails.
-pub const SCHEDULES: u64 = 10;
+pub(crate) const SCHEDULES: u64 = 10;
 
 const AVOIDS: &str = "why-avoids.toml";
 const FAILS: &str = "why-fails.toml";
@@ -48,7 +48,7 @@ const LEAST_SLACK_MS: u64 = 3_000;
 
 /// How thorough the search is.
 #[derive(Clone, Copy, Debug)]
-pub struct Effort {
+pub(crate) struct Effort {
     /// The runs behind each reported point.
     pub samples: u64,
     /// Whether every probe runs to its end.

@@ -8,39 +8,24 @@ use super::totals::Totals;
 use crate::outcome::line::Line;
 use crate::text::printable;
 
-/// How GitHub shows an annotation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Level {
-    /// A failure.
-    Error,
-    /// Something that does not fail the step.
-    Warning,
-}
-
 /// An annotation for each signature: the worst outcome first, and within an outcome the most frequent.
-pub fn of(summary: &Totals) -> Vec<String> {
+pub(crate) fn of(summary: &Totals) -> Vec<String> {
     let failures = summary.worst_first();
-    failures.iter().map(|(done, count)| annotation(Level::Error, &done.file, &done.screen(*count))).collect()
+    failures.iter().map(|(done, count)| annotation(&done.file, &done.screen(*count))).collect()
 }
 
 /// One line of GitHub's log that attaches `screen` to the scenario's `file`.
-pub fn annotation(level: Level, file: &str, screen: &FailureScreen<'_>) -> String {
+fn annotation(file: &str, screen: &FailureScreen<'_>) -> String {
     let title = format!("{} in {} with seed {}", screen.report.outcome, screen.scenario, screen.seed);
     let mut lines = screen.lines();
     // The replay command moves from the last line to the one below the heading.
     lines[1..].rotate_right(1);
-    let level = if level == Level::Error { "error" } else { "warning" };
     let file = &crate::text::in_repository(file);
     let line = match screen.report.failed_line().map(Line::of) {
         Some(Line::Own(line @ 1..) | Line::Wait { rule: line }) => format!(",line={line}"),
         _ => String::new(),
     };
-    format!("::{level} file={}{line},title={}::{}", property(file), property(&title), message(&lines.join("\n")))
-}
-
-/// The error annotation of a failed seed of `scenario`.
-pub fn github(scenario: &str, file: &str, screen: &FailureScreen<'_>) -> String {
-    annotation(Level::Error, file, &FailureScreen { scenario, ..screen.clone() })
+    format!("::error file={}{line},title={}::{}", property(file), property(&title), message(&lines.join("\n")))
 }
 
 /// A warning at some lines of a source file.

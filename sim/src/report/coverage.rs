@@ -39,7 +39,7 @@ const LISTED_PAIRS: usize = 20;
 /// What the runs of a sweep have covered. Its size does not depend on their number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Coverage {
+pub(crate) struct Coverage {
     /// The number of injections, by kind of fault and state of a victim.
     faults: BTreeMap<String, BTreeMap<String, u64>>,
     /// The number of runs with each paired feature.
@@ -51,7 +51,7 @@ pub struct Coverage {
 }
 
 /// The features of a run that are paired, sorted.
-pub fn paired(report: &Report) -> Vec<&str> {
+pub(crate) fn paired(report: &Report) -> Vec<&str> {
     let is_paired = |feature: &&str| match feature.split_once(':') {
         Some(("event", name)) => EVENTS.contains(&name),
         Some((family, _)) => FAMILIES.contains(&family),
@@ -61,14 +61,14 @@ pub fn paired(report: &Report) -> Vec<&str> {
 }
 
 /// The kind of each fault that hit a node, with each state of its victims.
-pub fn hits(report: &Report) -> impl Iterator<Item = (&str, &str)> {
+pub(crate) fn hits(report: &Report) -> impl Iterator<Item = (&str, &str)> {
     let faults = report.faults.iter().filter(|fault| fault.hit && fault.disrupts);
     faults.flat_map(|fault| fault.victim_states.iter().map(move |state| (fault.verb.as_str(), state.as_str())))
 }
 
 impl Coverage {
     /// Adds a run.
-    pub fn add(&mut self, report: &Report) {
+    pub(crate) fn add(&mut self, report: &Report) {
         for (kind, state) in hits(report) {
             *self.faults.entry(kind.to_string()).or_default().entry(state.to_string()).or_default() += 1;
         }
@@ -86,7 +86,7 @@ impl Coverage {
     }
 
     /// Adds the coverage of another shard.
-    pub fn merge(&mut self, other: Coverage) {
+    pub(crate) fn merge(&mut self, other: Coverage) {
         for (kind, states) in other.faults {
             let own = self.faults.entry(kind).or_default();
             states.into_iter().for_each(|(state, count)| *own.entry(state).or_default() += count);
@@ -97,13 +97,13 @@ impl Coverage {
     }
 
     /// Whether no run had a fault or a feature.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.faults.is_empty() && self.features.is_empty()
     }
 
     /// The pairs of features that each occurred, but never in one run. Pairs of frequent features are first: chance explains
     /// them least.
-    pub fn never_met(&self) -> Vec<[&str; 2]> {
+    pub(crate) fn never_met(&self) -> Vec<[&str; 2]> {
         let features: Vec<(&String, &u64)> = self.features.iter().collect();
         let mut pairs = Vec::new();
         for (at, (one, runs)) in features.iter().copied().enumerate() {
@@ -118,7 +118,7 @@ impl Coverage {
     }
 
     /// The lines of `--verbose`.
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if !self.faults.is_empty() {
             lines.push("faults by state of the victim:".to_string());
@@ -162,7 +162,7 @@ impl Coverage {
     }
 
     /// The field `coverage` of the summary line and of the page.
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         json!({
             "states": VictimState::ALL.map(VictimState::name),
             "faults": self.faults,

@@ -10,7 +10,7 @@ use crate::text::{counted, printable};
 const SEARCH: Duration = Duration::from_secs(2);
 
 /// Whether the texts are the same.
-pub fn is_same(old: &str, new: &str) -> bool {
+pub(crate) fn is_same(old: &str, new: &str) -> bool {
     lines(old) == lines(new)
 }
 
@@ -18,7 +18,7 @@ pub fn is_same(old: &str, new: &str) -> bool {
 ///
 /// Each group opens with its line number and its section: the last line above it that is not indented.
 /// The padding of a table's rows counts only if nothing else differs.
-pub fn diff(old: &str, new: &str, context: usize) -> Vec<String> {
+pub(crate) fn diff(old: &str, new: &str, context: usize) -> Vec<String> {
     let (old, new) = (lines(old), lines(new));
     let keys = [unpadded(&old), unpadded(&new)];
     let [old_keys, new_keys] = keys.each_ref().map(|keys| Vec::from_iter(keys.iter().map(String::as_str)));
@@ -97,7 +97,7 @@ pub(crate) fn coloured(diff: &[String]) -> Vec<String> {
 }
 
 /// The first `most` lines of a diff, then a line that counts the rest.
-pub fn bounded(mut diff: Vec<String>, most: usize) -> Vec<String> {
+pub(crate) fn bounded(mut diff: Vec<String>, most: usize) -> Vec<String> {
     if diff.len() > most {
         let rest = diff.split_off(most).len() as u64;
         diff.push(format!(".. and {} of the diff", counted(rest, "more line")));

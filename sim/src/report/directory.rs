@@ -17,14 +17,14 @@ use crate::text::{candidates, printable_line, seconds};
 
 /// The directory of one run.
 #[derive(Clone, Debug)]
-pub struct RunDirectory {
+pub(crate) struct RunDirectory {
     /// Where it is.
     pub path: PathBuf,
 }
 
 /// What a sweep was: `run.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct RunFile {
+pub(crate) struct RunFile {
     /// Version of this form.
     pub v: u32,
     /// The command that repeats it.
@@ -97,13 +97,13 @@ struct Stamped<'a, T> {
 }
 
 /// The compiler that built this program, as `rustc --version` prints it.
-pub const COMPILER: &str = env!("SIM_COMPILER");
+pub(crate) const COMPILER: &str = env!("SIM_COMPILER");
 /// The target triple of this program.
 pub const TARGET: &str = env!("SIM_TARGET");
 
 impl Repro {
     /// How the program that ran the seed differs from this one, whose build is `build`. Empty if they are the same.
-    pub fn other_build(&self, build: &str) -> Vec<String> {
+    pub(crate) fn other_build(&self, build: &str) -> Vec<String> {
         let build = if program::is_same(&self.build, build) { self.build.as_str() } else { build };
         let facts =
             [("build", &self.build, build), ("compiler", &self.compiler, COMPILER), ("target", &self.target, TARGET)];
@@ -135,32 +135,26 @@ impl Repro {
 }
 
 /// Names of the files of a kept seed.
-pub const REPRO: &str = "repro.json";
+pub(crate) const REPRO: &str = "repro.json";
 /// See [`REPRO`].
-pub const PLAN: &str = "plan.toml";
+pub(crate) const PLAN: &str = "plan.toml";
 /// See [`REPRO`].
-pub const EVENTS: &str = "events";
+pub(crate) const EVENTS: &str = "events";
 /// The files of each node, if they are kept.
-pub const DISKS: &str = "disks";
+pub(crate) const DISKS: &str = "disks";
 /// See [`REPRO`].
-pub const LOG: &str = "log.txt";
+pub(crate) const LOG: &str = "log.txt";
 /// See [`REPRO`].
-pub const STORY: &str = "story.txt";
-/// See [`REPRO`]; what is reviewed of the result.
-pub const RESULT: &str = Kind::Result.kept_as();
-/// See [`REPRO`]; what is reviewed of the story.
-pub const REVIEWED_STORY: &str = Kind::Story.kept_as();
-/// See [`REPRO`]; the fill snapshot, if the run has one.
-pub const FILL: &str = Kind::Fill.kept_as();
+pub(crate) const STORY: &str = "story.txt";
 /// What a directory has that is one of a run.
-pub const RUN: &str = "run.json";
+pub(crate) const RUN: &str = "run.json";
 /// The folder of a sweep with the large data files of its kept seeds.
 pub(crate) const LARGE_INPUTS: &str = "large-inputs";
 const SUM: &str = "summary.json";
 
 impl RunDirectory {
     /// `out`, or the next free number below `target/sim` of the project.
-    pub fn create(root: &Path, out: Option<&Path>) -> Result<RunDirectory, String> {
+    pub(crate) fn create(root: &Path, out: Option<&Path>) -> Result<RunDirectory, String> {
         let failed = |path: &Path, err: std::io::Error| format!("{} cannot be created: {err}", path.display());
         if let Some(out) = out {
             fs::create_dir_all(out).map_err(|err| failed(out, err))?;
@@ -183,7 +177,7 @@ impl RunDirectory {
     }
 
     /// Takes out what an earlier run has left there: its seeds are none of this one's.
-    pub fn clear(&self) -> Result<(), String> {
+    pub(crate) fn clear(&self) -> Result<(), String> {
         let large = Some(self.path.join(LARGE_INPUTS)).filter(|large| large.is_dir() && self.path.join(RUN).is_file());
         for path in seed_directories(&self.path)?.iter().chain(&large).filter(|path| **path != self.path) {
             fs::remove_dir_all(path).map_err(|err| format!("{} cannot be removed: {err}", path.display()))?;
@@ -192,7 +186,7 @@ impl RunDirectory {
     }
 
     /// Says what the run is, or was.
-    pub fn write_run(&self, run: &RunFile) -> Result<(), String> {
+    pub(crate) fn write_run(&self, run: &RunFile) -> Result<(), String> {
         write_json(&self.path.join(RUN), &Stamped { seedbed: Program::this(), file: run })
     }
 
@@ -202,17 +196,17 @@ impl RunDirectory {
     }
 
     /// Where a seed's files go, if any are kept.
-    pub fn place(&self, scenario: &str, seed: u64) -> PathBuf {
+    pub(crate) fn place(&self, scenario: &str, seed: u64) -> PathBuf {
         self.path.join(format!("{scenario}@{seed}"))
     }
 
     /// Where a seed's files go; it is made, and is empty.
-    pub fn seed(&self, scenario: &str, seed: u64) -> Result<PathBuf, String> {
+    pub(crate) fn seed(&self, scenario: &str, seed: u64) -> Result<PathBuf, String> {
         self.variant(scenario, seed, None)
     }
 
     /// As [`RunDirectory::seed`], for one of several plans of that seed.
-    pub fn variant(&self, scenario: &str, seed: u64, variant: Option<&str>) -> Result<PathBuf, String> {
+    pub(crate) fn variant(&self, scenario: &str, seed: u64, variant: Option<&str>) -> Result<PathBuf, String> {
         let path = match variant {
             Some(variant) => self.path.join(format!("{scenario}@{seed}-{variant}")),
             None => self.place(scenario, seed),
@@ -226,7 +220,7 @@ impl RunDirectory {
 }
 
 /// What the sweep in `directory` was; none if it is none.
-pub fn read_run(directory: &Path) -> Option<RunFile> {
+pub(crate) fn read_run(directory: &Path) -> Option<RunFile> {
     serde_json::from_str(&fs::read_to_string(directory.join(RUN)).ok()?).ok()
 }
 
@@ -287,7 +281,7 @@ pub fn read_repro(directory: &Path) -> Result<Repro, String> {
 }
 
 /// The directories of kept seeds at `path`: itself, or those in it, sorted.
-pub fn seed_directories(path: &Path) -> Result<Vec<PathBuf>, String> {
+pub(crate) fn seed_directories(path: &Path) -> Result<Vec<PathBuf>, String> {
     if path.join(REPRO).is_file() {
         return Ok(vec![path.to_path_buf()]);
     }
@@ -313,7 +307,7 @@ pub fn only_seed(path: &Path) -> Result<PathBuf, String> {
 }
 
 /// Writes a file of text.
-pub fn write(path: &Path, text: &str) -> Result<(), String> {
+pub(crate) fn write(path: &Path, text: &str) -> Result<(), String> {
     fs::write(path, text).map_err(|err| format!("{} cannot be written: {err}", path.display()))
 }
 

@@ -19,7 +19,7 @@ pub(super) fn shown(lines: &[StoryLine], room: usize) -> Vec<&StoryLine> {
 }
 
 /// A line with the names of the nodes, then at most `room` events. Each begins in its node's column.
-pub fn columns(lines: &[StoryLine], room: usize) -> Vec<String> {
+pub(crate) fn columns(lines: &[StoryLine], room: usize) -> Vec<String> {
     let shown = shown(lines, room);
     if shown.is_empty() {
         return Vec::new();

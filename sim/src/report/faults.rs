@@ -14,7 +14,7 @@ const WIDTH: usize = 146;
 
 /// A line that counts the injected faults, then a line for each. Where `room` is too short for all, the first line counts each
 /// kind, and the faults just before the failure or the stall are listed.
-pub fn lines(report: &Report, room: usize) -> Vec<String> {
+pub(crate) fn lines(report: &Report, room: usize) -> Vec<String> {
     let injected: Vec<&InjectedFault> = report.faults.iter().filter(|fault| fault.hit).collect();
     if injected.is_empty() {
         return vec![without_a_list(report)];
@@ -41,7 +41,7 @@ pub fn lines(report: &Report, room: usize) -> Vec<String> {
 }
 
 /// A fault with the region or node that a rule's `it` stood for.
-pub fn describe(fault: &InjectedFault, report: &Report) -> String {
+pub(crate) fn describe(fault: &InjectedFault, report: &Report) -> String {
     let mut fault = InjectedFault { what: report.wording.plain(&fault.what), ..fault.clone() };
     if let Some(region) = &fault.region {
         for role in ["leader", "follower", "followers", "replica"] {

@@ -14,7 +14,7 @@ use super::timeline::{TIMELINE, in_a_page};
 use super::totals::Done;
 
 /// The page of a run directory.
-pub const INDEX: &str = "index.html";
+pub(crate) const INDEX: &str = "index.html";
 const PAGE: &str = include_str!("index.html");
 /// What stands in the page where the sweep goes.
 const HERE: &str = "{{sweep}}";

@@ -68,12 +68,12 @@ pub(crate) enum Why {
 
 impl Ledger {
     /// Lists a demand that only some seeds have, before any of them runs.
-    pub fn list(&mut self, key: Key) {
+    pub(crate) fn list(&mut self, key: Key) {
         self.0.entry(key).or_default().sum.need = Need::SomeRun;
     }
 
     /// Adds the account of one run.
-    pub fn add<'a>(
+    pub(crate) fn add<'a>(
         &mut self,
         scenario: Option<&str>,
         cell: Option<&str>,
@@ -103,11 +103,11 @@ impl Ledger {
     }
 
     /// Adds a shard.
-    pub fn merge(&mut self, other: Ledger) {
+    pub(crate) fn merge(&mut self, other: Ledger) {
         other.0.into_iter().for_each(|(key, totals)| self.0.entry(key).or_default().merge(totals));
     }
 
-    pub fn zeros(&self) -> Vec<Zero<'_>> {
+    pub(crate) fn zeros(&self) -> Vec<Zero<'_>> {
         let mut zeros: Vec<Zero<'_>> = Vec::new();
         for (key, totals @ Sum { sum, runs, .. }) in &self.0 {
             let Some(scenario) = &key.scenario else { continue };
@@ -143,7 +143,7 @@ impl Ledger {
     }
 
     /// A line for each demand of a written scenario that was checked less than it could be.
-    pub fn notes(&self, is_varied: bool) -> Vec<String> {
+    pub(crate) fn notes(&self, is_varied: bool) -> Vec<String> {
         // These two only add up the other parts of their oracle, for a search.
         let sums = [REGIONS, REGIONS_BESIDE_FAULTS].map(Demand::oracle);
         let written = self.0.iter().filter(|(key, _)| key.scenario.is_some() && !sums.contains(&key.demand));
@@ -152,7 +152,7 @@ impl Ledger {
     }
 
     /// For each check of a search that was skipped: the share of runs for each reason.
-    pub fn shares(&self) -> Vec<String> {
+    pub(crate) fn shares(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (key, totals) in
             self.0.iter().filter(|(key, totals)| key.scenario.is_none() && !totals.runs_skipped.is_empty())
@@ -180,7 +180,7 @@ impl Ledger {
     }
 
     /// The rows that the runs of a search have lost with an excuse. A written scenario has a note instead.
-    pub fn given_up(&self) -> Option<String> {
+    pub(crate) fn given_up(&self) -> Option<String> {
         let rows = self.of_search(ledger::NAME)?.skipped.get(&Skip::GivenUp)?;
         Some(format!("warning: remedies and recoveries gave up {} unasked", counted(*rows, "acknowledged row")))
     }
@@ -191,23 +191,23 @@ impl Ledger {
     }
 
     /// A line for each demand.
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         self.0.iter().map(line).collect()
     }
 
     /// A line for each demand that a scenario's file makes.
-    pub fn written_lines(&self) -> Vec<String> {
+    pub(crate) fn written_lines(&self) -> Vec<String> {
         let is_written = |key: &Key| key.scenario.is_some() && !matches!(key.demand.kind, Kind::Oracle | Kind::Cell);
         self.0.iter().filter(|(key, _)| is_written(key)).map(line).collect()
     }
 
     /// A line for each demand of one scenario, or of the search.
-    pub fn lines_of(&self, scenario: Option<&str>) -> Vec<String> {
+    pub(crate) fn lines_of(&self, scenario: Option<&str>) -> Vec<String> {
         self.0.iter().filter(|(key, _)| key.scenario.as_deref() == scenario).map(line).collect()
     }
 
     /// An object for each demand.
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let object = |(Key { scenario, cell, demand }, totals): (&Key, &Sum)| {
             let sum = totals.entry();
             let shortfall = sum.effects.shown().find(|effect| effect.falls_short());

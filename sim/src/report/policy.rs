@@ -11,14 +11,14 @@ use crate::outcome::{Outcome, help};
 use crate::text::{counted, in_repository};
 
 /// A scenario that is vacuous at every seed fails from this many seeds on.
-pub const ALL_VACUOUS_MIN: u64 = 5;
+pub(crate) const ALL_VACUOUS_MIN: u64 = 5;
 
 /// The missing files that one message names. A matrix may lack hundreds.
 const NAMED_FILES: usize = 5;
 
 /// What fails a sweep, where that differs from the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Policy {
+pub(crate) struct Policy {
     /// A vacuous seed that is not pinned is only a warning.
     pub allow_vacuous: bool,
     /// A missing snapshot is a failure.
@@ -27,7 +27,7 @@ pub struct Policy {
 
 /// A warning or an error about one scenario.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Finding {
+pub(crate) struct Finding {
     /// The scenario's name.
     pub scenario: String,
     /// The scenario's file.
@@ -42,7 +42,7 @@ pub struct Finding {
 
 impl Policy {
     /// The findings about the scenario `name`.
-    pub fn findings(self, name: &str, one: &OfScenario) -> Vec<Finding> {
+    pub(crate) fn findings(self, name: &str, one: &OfScenario) -> Vec<Finding> {
         let finding = |is_error, outcome, message| Finding {
             scenario: name.to_string(),
             file: one.file.clone(),
@@ -68,26 +68,26 @@ impl Policy {
     }
 
     /// The scenario's outcome: the worst that counts.
-    pub fn outcome(self, one: &OfScenario) -> Outcome {
+    pub(crate) fn outcome(self, one: &OfScenario) -> Outcome {
         let counts = |outcome: &Outcome| *outcome != Outcome::Vacuous || !self.allows_vacuous(one);
         let missing = (self.deny_unreviewed && !one.unreviewed.is_empty()).then_some(Outcome::Snapshot);
         Outcome::worst(one.outcomes.keys().chain(one.examples.keys()).copied().filter(counts).chain(missing))
     }
 
     /// Whether the scenario's vacuous seeds are only a warning.
-    pub fn allows_vacuous(self, one: &OfScenario) -> bool {
+    pub(crate) fn allows_vacuous(self, one: &OfScenario) -> bool {
         self.allow_vacuous && !one.is_too_vacuous()
     }
 
     /// The flags that ask for this policy.
-    pub fn arguments(self) -> Vec<&'static str> {
+    pub(crate) fn arguments(self) -> Vec<&'static str> {
         let flags = [(self.deny_unreviewed, ["--deny", "unreviewed"]), (self.allow_vacuous, ["--allow", "vacuous"])];
         flags.into_iter().filter(|(is_set, _)| *is_set).flat_map(|(_, words)| words).collect()
     }
 }
 
 /// The sentence that names the missing snapshot files of a scenario.
-pub fn unreviewed(scenario: &str, files: &BTreeSet<String>) -> String {
+pub(crate) fn unreviewed(scenario: &str, files: &BTreeSet<String>) -> String {
     let mut names: Vec<String> = files.iter().take(NAMED_FILES).cloned().collect();
     names.extend((files.len() > NAMED_FILES).then(|| format!("and {} more", files.len() - NAMED_FILES)));
     format!("{scenario} lacks {}: {}", counted(files.len() as u64, "reviewed snapshot"), names.join(", "))
@@ -106,17 +106,17 @@ impl OfScenario {
 
 impl Finding {
     /// `error` or `warning`
-    pub fn level(&self) -> &'static str {
+    pub(crate) fn level(&self) -> &'static str {
         if self.is_error { "error" } else { "warning" }
     }
 
     /// Its line on the screen.
-    pub fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         format!("{}: {}", self.level(), self.message)
     }
 
     /// Its annotation in GitHub's log.
-    pub fn github(&self) -> String {
+    pub(crate) fn github(&self) -> String {
         let data = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
         let property = |text: &str| data(text).replace(':', "%3A").replace(',', "%2C");
         let title = property(&format!("{} in {}", self.outcome, self.scenario));

@@ -11,7 +11,7 @@ use crate::text::counted;
 const PLAIN_EVERY: Duration = Duration::from_secs(10);
 
 /// The progress of a sweep.
-pub struct Progress {
+pub(crate) struct Progress {
     bar: Option<ProgressBar>,
     started: Instant,
     last: Instant,
@@ -20,7 +20,7 @@ pub struct Progress {
 
 impl Progress {
     /// Of `total` seeds, if that is known; silent if `quiet`.
-    pub fn new(total: Option<u64>, quiet: bool) -> Progress {
+    pub(crate) fn new(total: Option<u64>, quiet: bool) -> Progress {
         let now = Instant::now();
         let bar = (!quiet && std::io::stderr().is_terminal()).then(|| {
             let bar = match total {
@@ -37,7 +37,7 @@ impl Progress {
     }
 
     /// `done` seeds are over, `failed` of them not well.
-    pub fn tick(&mut self, done: u64, failed: u64) {
+    pub(crate) fn tick(&mut self, done: u64, failed: u64) {
         if let Some(bar) = &self.bar {
             bar.set_position(done);
             bar.set_message(if failed > 0 { format!("{failed} failed") } else { String::new() });
@@ -60,7 +60,7 @@ impl Progress {
     }
 
     /// Calls `print` while the bar is hidden.
-    pub fn suspend(&self, print: impl FnOnce()) {
+    pub(crate) fn suspend(&self, print: impl FnOnce()) {
         match &self.bar {
             Some(bar) => bar.suspend(print),
             None => print(),
@@ -68,7 +68,7 @@ impl Progress {
     }
 
     /// Takes the bar off the screen.
-    pub fn finish(&self) {
+    pub(crate) fn finish(&self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
         }

@@ -21,7 +21,7 @@ pub(crate) struct Reach {
 }
 
 impl Reach {
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let list =
             |lines: &[Line]| Value::from_iter(lines.iter().map(|(file, line)| json!({"file": file, "line": line})));
         json!({
@@ -33,7 +33,7 @@ impl Reach {
         })
     }
 
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let changed = match self.reached.len() + self.unreached.len() + self.unmeasured.len() {
             0 => return Vec::new(),
             count => counted(count as u64, "changed line"),
@@ -49,7 +49,7 @@ impl Reach {
         lines
     }
 
-    pub fn annotations(&self) -> Vec<String> {
+    pub(crate) fn annotations(&self) -> Vec<String> {
         let ranges = ranges(&self.unreached);
         let mut warnings = Vec::new();
         for (number, (file, first, last)) in (1..=WARNINGS_MAX).zip(&ranges) {

@@ -12,7 +12,7 @@ use crate::text::{command, printable, seconds};
 const STALL_MS: u64 = 1_100;
 
 /// A failure screen has at most this many lines.
-pub const SCREEN_LINES: usize = 40;
+pub(crate) const SCREEN_LINES: usize = 40;
 const SCREEN_WIDTH: usize = 118;
 /// The column in which the text of a labelled line begins.
 const INDENT: usize = 14;
@@ -23,7 +23,7 @@ const DRAWN_LINES: usize = 4;
 
 /// A failed seed, as the last thing on the screen.
 #[derive(Clone, Debug)]
-pub struct FailureScreen<'a> {
+pub(crate) struct FailureScreen<'a> {
     /// Name of the scenario.
     pub scenario: &'a str,
     /// The seed.
@@ -42,7 +42,7 @@ pub struct FailureScreen<'a> {
 
 impl FailureScreen<'_> {
     /// At most [`SCREEN_LINES`] lines. The last one is the replay command.
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let mut failure = self.report.failure.clone().unwrap_or_default();
         // No event explains why something did not happen.
         if self.report.outcome == Outcome::Vacuous {

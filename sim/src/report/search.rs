@@ -9,7 +9,7 @@ use crate::text::counted;
 /// How far an exploration got at one depth.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Explored {
+pub(crate) struct Explored {
     /// The distinct points. At depth 2, those of the recoveries that have run so far.
     pub points_found: u64,
     /// Those of them that got at least one fault.
@@ -29,7 +29,7 @@ pub struct Explored {
 /// What a hunt got from one source of runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Hunted {
+pub(crate) struct Hunted {
     /// The runs that ended.
     pub runs: u64,
     /// Those that failed.
@@ -46,7 +46,7 @@ pub struct Hunted {
 
 impl Explored {
     /// Adds another shard.
-    pub fn merge(&mut self, other: Explored) {
+    pub(crate) fn merge(&mut self, other: Explored) {
         self.points_found += other.points_found;
         self.points_tried += other.points_tried;
         self.points_pruned += other.points_pruned;
@@ -59,7 +59,7 @@ impl Explored {
 
 impl Hunted {
     /// Adds another shard.
-    pub fn merge(&mut self, other: Hunted) {
+    pub(crate) fn merge(&mut self, other: Hunted) {
         self.runs += other.runs;
         self.failed += other.failed;
         self.vacuous += other.vacuous;
@@ -70,7 +70,7 @@ impl Hunted {
 }
 
 /// A line for each depth of an exploration and for each source of a hunt.
-pub fn lines(explored: &[Explored], hunted: &BTreeMap<String, Hunted>) -> Vec<String> {
+pub(crate) fn lines(explored: &[Explored], hunted: &BTreeMap<String, Hunted>) -> Vec<String> {
     let some = |counts: &[(u64, &str)]| -> String {
         counts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!(", {count} {what}")).collect()
     };

@@ -43,11 +43,11 @@ pub(crate) struct Listed {
 }
 
 impl Runs {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.runs == 0
     }
 
-    pub fn add(&mut self, done: &Done) {
+    pub(crate) fn add(&mut self, done: &Done) {
         let listed = Listed {
             scenario: done.scenario.clone(),
             file: done.file.clone(),
@@ -59,7 +59,7 @@ impl Runs {
         self.merge(Runs { runs: 1, listed: vec![listed] });
     }
 
-    pub fn merge(&mut self, other: Runs) {
+    pub(crate) fn merge(&mut self, other: Runs) {
         self.runs += other.runs;
         self.listed.extend(other.listed);
         self.listed.sort_by_key(|run| (Reverse(run.overruns.first().map(Overrun::severity)), run.seed));
@@ -67,7 +67,7 @@ impl Runs {
     }
 
     /// The findings about slow runs, in a sweep of `all` runs.
-    pub fn as_slow(&self, all: u64, is_denied: bool) -> Vec<Finding> {
+    pub(crate) fn as_slow(&self, all: u64, is_denied: bool) -> Vec<Finding> {
         let (slow, most) = (self.runs, slow_runs_max(all));
         let share = format!("{slow} of {} missed a bound", counted(all, "run"));
         let error = match () {
@@ -82,7 +82,7 @@ impl Runs {
     }
 
     /// The findings about runs that were cut off, in a sweep in which `ended` others have ended.
-    pub fn as_cut_off(&self, ended: u64) -> Vec<Finding> {
+    pub(crate) fn as_cut_off(&self, ended: u64) -> Vec<Finding> {
         let error = (ended == 0 || self.runs >= CUT_OFF_MIN && self.runs > ended)
             .then(|| format!("{} of {} runs were cut off; raise --wall", self.runs, self.runs + ended));
         self.findings(Outcome::Harness, error, |run| {

@@ -29,10 +29,10 @@ use crate::scenario::trigger::Trigger;
 use crate::text::{near, printable_line, quoted};
 
 /// The end of a pending file's name.
-pub const PENDING: &str = ".snap.new";
+pub(crate) const PENDING: &str = ".snap.new";
 
 /// The value of `info` in the header of a fill snapshot. [`Kind::format`] has that of each kind.
-pub const FORMAT: &str = "format 2";
+pub(crate) const FORMAT: &str = "format 2";
 /// Results of this format keep the query's order, and list more rows.
 const RESULT_FORMAT: &str = "format 3";
 
@@ -127,7 +127,7 @@ impl Kind {
     }
 
     /// The name of the file with that text in a run directory.
-    pub const fn kept_as(self) -> &'static str {
+    pub(crate) const fn kept_as(self) -> &'static str {
         match self {
             Kind::Fill => "fill.txt",
             Kind::Result => "result.txt",
@@ -258,12 +258,12 @@ pub(crate) fn demanded(snapshots: &Path, scenario: &Scenario, seed: u64) -> Vec<
 }
 
 /// The pending file of a reviewed file.
-pub fn pending(file: &Path) -> PathBuf {
+pub(crate) fn pending(file: &Path) -> PathBuf {
     file.with_extension("snap.new")
 }
 
 /// Whether the pending file of this name belongs to the scenario.
-pub fn is_pending_of(file_name: &str, scenario: &str) -> bool {
+pub(crate) fn is_pending_of(file_name: &str, scenario: &str) -> bool {
     file_name.strip_suffix(PENDING).is_some_and(|stem| is_of(stem, scenario))
 }
 
@@ -373,7 +373,7 @@ impl Stored {
     }
 
     /// Makes this the reviewed `file`, and removes the pending one. An empty fill or cost snapshot removes both.
-    pub fn accept(&self, file: &Path) -> Result<(), String> {
+    pub(crate) fn accept(&self, file: &Path) -> Result<(), String> {
         match self.text.trim().is_empty()
             && [".fill.snap", ".cost.snap"].iter().any(|end| file.to_string_lossy().ends_with(end))
         {
@@ -385,7 +385,7 @@ impl Stored {
 }
 
 /// Removes a file, if it exists.
-pub fn remove(file: &Path) -> Result<(), String> {
+pub(crate) fn remove(file: &Path) -> Result<(), String> {
     match fs::remove_file(file) {
         Err(err) if file.symlink_metadata().is_ok() => Err(format!("{} cannot be removed: {err}", near(file))),
         _ => Ok(()),

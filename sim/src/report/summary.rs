@@ -94,14 +94,14 @@ impl From<Totals> for Summary {
 }
 
 impl Summary {
-    pub fn new(totals: Totals, entries: Vec<Entry>, today: &str, denies_known: bool) -> Summary {
+    pub(crate) fn new(totals: Totals, entries: Vec<Entry>, today: &str, denies_known: bool) -> Summary {
         let (expired, current): (Vec<_>, Vec<_>) = entries.into_iter().partition(|entry| entry.until.as_str() < today);
         let known = current.into_iter().map(|entry| Known { entry, runs: Totals::default(), was_met: false }).collect();
         Summary { known, expired, denies_known, ..totals.into() }
     }
 
     /// Adds a run.
-    pub fn add(&mut self, mut done: Done) {
+    pub(crate) fn add(&mut self, mut done: Done) {
         if done.report.is_cut_off {
             return self.cut_off.add(&done);
         }
@@ -133,7 +133,7 @@ impl Summary {
     }
 
     /// Adds a failure that belongs to no seed of the sweep.
-    pub fn add_failure(&mut self, mut done: Done) {
+    pub(crate) fn add_failure(&mut self, mut done: Done) {
         self.part_for(&mut done).add_failure(done);
     }
 
@@ -152,7 +152,7 @@ impl Summary {
     }
 
     /// The warnings and errors of the slow runs, of the policy, and of each demand that no run has checked.
-    pub fn findings(&self) -> Vec<Finding> {
+    pub(crate) fn findings(&self) -> Vec<Finding> {
         let mut findings = self.slow.as_slow(self.seeds(), self.denies_slow);
         findings.extend(self.cut_off.as_cut_off(self.seeds()));
         findings.extend(self.without_runs());
@@ -195,7 +195,7 @@ impl Summary {
     }
 
     /// The errors of `--deny unused`. The file takes the place of the scenario that it lacks.
-    pub fn denied_files(&self) -> Vec<Finding> {
+    pub(crate) fn denied_files(&self) -> Vec<Finding> {
         let error = |(file, message): (&String, &String)| Finding {
             scenario: file.clone(),
             file: file.clone(),
@@ -207,7 +207,7 @@ impl Summary {
     }
 
     /// A line for each skip that fails nothing, and that the user can end.
-    pub fn notes(&self) -> Vec<String> {
+    pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes = self.ledger.notes(self.is_varied);
         if !self.is_shard && self.unchecked != Unchecked::Deny {
             let unselected = self.ledger.zeros().into_iter().filter(|zero| zero.why == Why::NotSelected);
@@ -217,19 +217,19 @@ impl Summary {
     }
 
     /// The shares of the runs that skipped checks in a search, and of those that resumed a fill.
-    pub fn shares(&self) -> Vec<String> {
+    pub(crate) fn shares(&self) -> Vec<String> {
         let mut lines = self.ledger.shares();
         lines.extend(self.resumed.map(|resumed| resumed.line(self.seeds())));
         lines
     }
 
     /// The part of [`Summary::shares`] that every summary has: the lost rows, and the runs that resumed a fill.
-    pub fn brief_shares(&self) -> Vec<String> {
+    pub(crate) fn brief_shares(&self) -> Vec<String> {
         self.ledger.given_up().into_iter().chain(self.resumed.map(|resumed| resumed.line(self.seeds()))).collect()
     }
 
     /// Adds a shard. Its failures stay new or known, as they were when it ran.
-    pub fn merge(&mut self, other: Summary) {
+    pub(crate) fn merge(&mut self, other: Summary) {
         self.totals.merge(other.totals);
         self.ledger.merge(other.ledger);
         if let Some(resumed) = other.resumed {
@@ -257,47 +257,47 @@ impl Summary {
     }
 
     /// The totals of the new failures, and those of each known one.
-    pub fn parts_mut(&mut self) -> impl Iterator<Item = &mut Totals> {
+    pub(crate) fn parts_mut(&mut self) -> impl Iterator<Item = &mut Totals> {
         [&mut self.totals].into_iter().chain(self.known.iter_mut().map(|known| &mut known.runs))
     }
 
-    pub fn has_entries(&self) -> bool {
+    pub(crate) fn has_entries(&self) -> bool {
         !self.known.is_empty() || !self.expired.is_empty()
     }
 
-    pub fn is_known(&self, done: &Done) -> bool {
+    pub(crate) fn is_known(&self, done: &Done) -> bool {
         known::cover(&self.entries(), &done.scenario, &done.report)
     }
 
     /// The entries whose failures do not fail the sweep.
-    pub fn excused(&self) -> Vec<Entry> {
+    pub(crate) fn excused(&self) -> Vec<Entry> {
         if self.denies_known { Vec::new() } else { self.entries() }
     }
 
     /// The number of all runs.
-    pub fn seeds(&self) -> u64 {
+    pub(crate) fn seeds(&self) -> u64 {
         self.totals.seeds + self.known.iter().map(|known| known.runs.seeds).sum::<u64>()
     }
 
     /// The totals of all runs, as if no failure were known.
-    pub fn all(&self) -> Totals {
+    pub(crate) fn all(&self) -> Totals {
         let mut all = self.totals.clone();
         self.known.iter().for_each(|known| all.merge(known.runs.clone()));
         all
     }
 
     /// The totals of the runs that decide the exit code.
-    pub fn decisive(&self) -> Totals {
+    pub(crate) fn decisive(&self) -> Totals {
         if self.denies_known { self.all() } else { self.totals.clone() }
     }
 
     /// Each known failure that occurred: its entry, its first run, and the number of its runs.
-    pub fn met(&self) -> impl Iterator<Item = (&Entry, &(Done, u64))> {
+    pub(crate) fn met(&self) -> impl Iterator<Item = (&Entry, &(Done, u64))> {
         self.known.iter().flat_map(|known| known.runs.failures.values().map(|failure| (&known.entry, failure)))
     }
 
     /// `1 new failure, 2 known`, counted by signature. None if no known failure occurred.
-    pub fn headline(&self) -> Option<String> {
+    pub(crate) fn headline(&self) -> Option<String> {
         let new = counted(self.totals.failures.len() as u64, "new failure");
         let known = self.met().count();
         let denied = if self.denies_known { " and denied" } else { "" };
@@ -305,7 +305,7 @@ impl Summary {
     }
 
     /// The headline, then the new signatures, then the known ones.
-    pub fn overview(&self) -> Vec<String> {
+    pub(crate) fn overview(&self) -> Vec<String> {
         let Some(headline) = self.headline() else { return Vec::new() };
         let line = |(done, count): &(Done, u64)| format!("{} ({})", done.report.signature, counted(*count, "run"));
         let mut lines = vec![headline];
@@ -319,7 +319,7 @@ impl Summary {
     }
 
     /// A warning or an error for each known failure of each scenario.
-    pub fn known_findings(&self) -> Vec<Finding> {
+    pub(crate) fn known_findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
         for Known { entry: Entry { signature, reason, until, .. }, runs, .. } in &self.known {
             for (scenario, totals) in &runs.scenarios {
@@ -338,7 +338,7 @@ impl Summary {
     }
 
     /// A warning for each expired entry, each that a sweep of all scenarios has not met, and each unused snapshot.
-    pub fn stale_entries(&self) -> Vec<String> {
+    pub(crate) fn stale_entries(&self) -> Vec<String> {
         let line = |Entry { signature, until, .. }: &Entry| {
             format!("{FILE}: the last day of \"{signature}\" was {until}; remove or extend the entry")
         };
@@ -357,13 +357,13 @@ impl Summary {
         lines
     }
 
-    pub fn worst(&self) -> Outcome {
+    pub(crate) fn worst(&self) -> Outcome {
         let errors = self.findings().into_iter().filter(|finding| finding.is_error);
         Outcome::worst(errors.map(|finding| finding.outcome).chain([self.decisive().worst()]))
     }
 
     /// The line of `--format json`.
-    pub fn json(&self, build: &str, command: &str) -> Result<String, serde_json::Error> {
+    pub(crate) fn json(&self, build: &str, command: &str) -> Result<String, serde_json::Error> {
         let new: Vec<&String> = self.totals.worst_first().into_iter().map(|(done, _)| &done.report.signature).collect();
         let known = |Known { entry, runs, .. }: &Known| json!({ "signature": entry.signature, "reason": entry.reason, "until": entry.until, "runs": runs.seeds });
         let known: Vec<Value> = self.known.iter().map(known).collect();

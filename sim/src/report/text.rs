@@ -2,15 +2,13 @@
 
 use std::fmt::Write;
 
-#[doc(hidden)]
-pub use super::annotations::github;
-pub use super::events::columns;
-pub use super::screen::{FailureScreen, SCREEN_LINES};
+pub(crate) use super::events::columns;
+pub(crate) use super::screen::FailureScreen;
 use super::verdict::Tally;
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::report::ResultRows;
-pub use crate::text::{counted, region_name, seconds, with_region_names};
+pub(crate) use crate::text::{counted, seconds};
 
 /// The most rows that a result lists. A longer one has its first [`SAMPLE_ROWS`] rows and a digest of all.
 pub(super) const RESULT_ROWS: usize = 2_000;
@@ -19,7 +17,7 @@ const FORMER_RESULT_ROWS: usize = 40;
 const SAMPLE_ROWS: usize = 10;
 
 /// The rows of the `result` queries, as snapshots of the formats 1 and 2 list them.
-pub fn result_text(result: &[ResultRows]) -> String {
+pub(crate) fn result_text(result: &[ResultRows]) -> String {
     tables(result, FORMER_RESULT_ROWS)
 }
 
@@ -62,29 +60,12 @@ pub(super) fn tables(result: &[ResultRows], rows_max: usize) -> String {
 }
 
 /// The story, as it is reviewed.
-pub fn story_text(story: &[String]) -> String {
+pub(crate) fn story_text(story: &[String]) -> String {
     story.iter().fold(String::new(), |text, line| text + line + "\n")
 }
 
-/// The first line in which two texts differ, if they do; blank ends do not count.
-pub fn first_difference(reviewed: &str, found: &str) -> Option<Vec<String>> {
-    let (mut reviewed, mut found) = (reviewed.trim_end().lines(), found.trim_end().lines());
-    let mut number = 0;
-    loop {
-        number += 1;
-        match (reviewed.next(), found.next()) {
-            (None, None) => return None,
-            (a, b) if a.map(str::trim_end) == b.map(str::trim_end) => {}
-            (a, b) => {
-                let line = |sign: char, text: Option<&str>| format!("{sign} {}", text.unwrap_or("(ends)").trim());
-                return Some(vec![format!("line {number}"), line('-', a), line('+', b)]);
-            }
-        }
-    }
-}
-
 /// `1 passed, 4 failed (safety)`
-pub fn outcomes<'a>(counts: impl IntoIterator<Item = (&'a Outcome, &'a u64)>) -> String {
+pub(crate) fn outcomes<'a>(counts: impl IntoIterator<Item = (&'a Outcome, &'a u64)>) -> String {
     Tally::of(counts, 0).to_string()
 }
 
@@ -93,6 +74,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use crate::text::with_region_names;
 
     #[test]
     fn regions_have_the_names_of_their_tables() {
@@ -110,6 +92,6 @@ mod tests {
         assert_eq!(text, "SELECT\n  a    b\n  ---  -\n  000  x\n  001  x\n");
         let (long, other) = (result_text(&[of(41)]), result_text(&[of(42)]));
         assert_eq!(long.lines().count(), 14);
-        assert!(long.contains(".. 41 rows, digest ") && first_difference(&long, &other).is_some());
+        assert!(long.contains(".. 41 rows, digest ") && long != other);
     }
 }

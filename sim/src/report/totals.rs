@@ -21,7 +21,7 @@ use crate::scenario::Scenario;
 
 /// One seed that is over.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Done {
+pub(crate) struct Done {
     /// Name of the scenario.
     pub scenario: String,
     /// Its file, as people read it.
@@ -41,7 +41,7 @@ pub struct Done {
 /// The sum so far. What several machines have summed up is added by [`Totals::merge`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Totals {
+pub(crate) struct Totals {
     /// Seeds that are over.
     pub seeds: u64,
     /// Seeds by outcome.
@@ -93,7 +93,7 @@ pub struct Totals {
 /// What the seeds of one scenario came to.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct OfScenario {
+pub(crate) struct OfScenario {
     /// Its file, as people read it; empty until a seed ran.
     pub file: String,
     /// Seeds by outcome.
@@ -112,7 +112,7 @@ pub struct OfScenario {
 
 /// A seed that failed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Example {
+pub(crate) struct Example {
     /// The seed.
     pub seed: u64,
     /// What kind of failure.
@@ -123,7 +123,7 @@ pub struct Example {
 
 /// The exemption of an oracle from a scenario, over all its seeds.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Exemption {
+pub(crate) struct Exemption {
     /// Why, as the scenario says it.
     pub reason: String,
     /// Seeds that came to an end.
@@ -133,10 +133,10 @@ pub struct Exemption {
 }
 
 /// Different signatures that a summary keeps an example of.
-pub const SIGNATURES: usize = 100;
+pub(crate) const SIGNATURES: usize = 100;
 
 /// Scenarios that a brief summary lists one by one.
-pub const LISTED_SCENARIOS: usize = 12;
+pub(crate) const LISTED_SCENARIOS: usize = 12;
 /// Exemptions that a brief summary lists one by one.
 const LISTED_EXEMPTIONS: usize = 4;
 
@@ -204,7 +204,7 @@ struct SummaryLine<'a> {
 
 impl Done {
     /// The screen of a failure, of which there were `alike`.
-    pub fn screen(&self, alike: u64) -> FailureScreen<'_> {
+    pub(crate) fn screen(&self, alike: u64) -> FailureScreen<'_> {
         FailureScreen {
             scenario: &self.scenario,
             seed: self.seed,
@@ -217,7 +217,7 @@ impl Done {
     }
 
     /// The line of `--format json`.
-    pub fn json(&self) -> Result<String, serde_json::Error> {
+    pub(crate) fn json(&self) -> Result<String, serde_json::Error> {
         let report = &self.report;
         let failure = (report.outcome != Outcome::Pass).then(|| FailureFields {
             signature: &report.signature,
@@ -248,7 +248,7 @@ impl Done {
 
 impl Totals {
     /// Nothing yet, of a sweep over `scenarios`.
-    pub fn of(scenarios: &[Scenario]) -> Totals {
+    pub(crate) fn of(scenarios: &[Scenario]) -> Totals {
         let named = |(name, _): &(String, Scenario)| (name.clone(), BTreeMap::new());
         let cells = |scenario: &Scenario| (scenario.name.clone(), scenario.cells.iter().map(named).collect());
         let cells = scenarios.iter().filter(|scenario| !scenario.cells.is_empty()).map(cells).collect();
@@ -258,7 +258,7 @@ impl Totals {
     }
 
     /// Adds a seed.
-    pub fn add(&mut self, done: Done) {
+    pub(crate) fn add(&mut self, done: Done) {
         let report = &done.report;
         self.seeds += 1;
         *self.outcomes.entry(report.outcome).or_default() += 1;
@@ -298,7 +298,7 @@ impl Totals {
     }
 
     /// Adds what another machine has summed up.
-    pub fn merge(&mut self, other: Totals) {
+    pub(crate) fn merge(&mut self, other: Totals) {
         self.seeds += other.seeds;
         add(&mut self.outcomes, &other.outcomes);
         for (scenario, part) in other.scenarios {
@@ -334,7 +334,7 @@ impl Totals {
     }
 
     /// Sets the policy, after the last seed was added.
-    pub fn apply(&mut self, policy: Policy) {
+    pub(crate) fn apply(&mut self, policy: Policy) {
         self.policy = policy;
         let is_allowed = |(_, (done, _)): &(_, (Done, u64))| {
             let totals = self.scenarios.get(&done.scenario);
@@ -344,7 +344,7 @@ impl Totals {
     }
 
     /// The warnings and errors of the policy.
-    pub fn findings(&self) -> Vec<Finding> {
+    pub(crate) fn findings(&self) -> Vec<Finding> {
         self.scenarios.iter().flat_map(|(name, one)| self.policy.findings(name, one)).collect()
     }
 
@@ -374,12 +374,12 @@ impl Totals {
     }
 
     /// Seeds that did not pass.
-    pub fn failed(&self) -> u64 {
+    pub(crate) fn failed(&self) -> u64 {
         self.seeds - self.outcomes.get(&Outcome::Pass).copied().unwrap_or(0)
     }
 
     /// The outcome that names the exit code.
-    pub fn worst(&self) -> Outcome {
+    pub(crate) fn worst(&self) -> Outcome {
         let gap = (!self.gaps.is_empty()).then_some(Outcome::Harness);
         let of_seeds =
             self.outcomes.keys().copied().filter(|outcome| *outcome != Outcome::Vacuous || !self.policy.allow_vacuous);
@@ -425,13 +425,13 @@ impl Totals {
     }
 
     /// A line for each scenario that ran.
-    pub fn by_scenario(&self) -> Vec<String> {
+    pub(crate) fn by_scenario(&self) -> Vec<String> {
         let ran = self.scenarios.iter().filter(|(_, one)| one.seeds() > 0);
         ran.map(|(name, one)| one.line(name, self.policy)).collect()
     }
 
     /// [`Totals::by_scenario`] for one screen: of more than [`LISTED_SCENARIOS`], only those with a seed that did not pass.
-    pub fn by_scenario_briefly(&self) -> Vec<String> {
+    pub(crate) fn by_scenario_briefly(&self) -> Vec<String> {
         let all = self.by_scenario();
         if all.len() <= LISTED_SCENARIOS {
             return all;
@@ -440,16 +440,6 @@ impl Totals {
         let mut lines: Vec<String> = failed.map(|(name, one)| one.line(name, self.policy)).collect();
         lines.push(format!("  {} of {} scenarios passed at every seed", all.len() - lines.len(), all.len()));
         lines
-    }
-
-    /// The lines for people, but for the failures. `wall_ms` is how long the sweep took.
-    pub fn lines(&self, wall_ms: u64) -> Vec<String> {
-        [vec![self.total(wall_ms)], self.details()].concat()
-    }
-
-    /// [`Totals::lines`] for one screen: without the speed, and the lists of oracles, effects, marks and cells.
-    pub fn brief_lines(&self, wall_ms: u64) -> Vec<String> {
-        [vec![self.total(wall_ms)], self.brief_details()].concat()
     }
 
     /// The lines of `--verbose`.
@@ -479,10 +469,6 @@ impl Totals {
 
     fn unit(&self) -> &'static str {
         if self.explored.is_empty() && self.hunted.is_empty() { "seed" } else { "run" }
-    }
-
-    fn total(&self, wall_ms: u64) -> String {
-        format!("{} in {}: {}", self.extent(), super::text::seconds(wall_ms), super::text::outcomes(&self.outcomes))
     }
 
     fn speed(&self) -> Vec<String> {
@@ -610,12 +596,12 @@ impl OfScenario {
     }
 
     /// How many seeds ran.
-    pub fn seeds(&self) -> u64 {
+    pub(crate) fn seeds(&self) -> u64 {
         self.outcomes.values().sum()
     }
 
     /// How many of them did not pass.
-    pub fn failed(&self) -> u64 {
+    pub(crate) fn failed(&self) -> u64 {
         self.seeds() - self.outcomes.get(&Outcome::Pass).copied().unwrap_or(0)
     }
 }
@@ -662,7 +648,7 @@ pub(super) mod pairs {
 
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    pub fn serialize<K, V, S>(map: &BTreeMap<K, V>, serializer: S) -> Result<S::Ok, S::Error>
+    pub(crate) fn serialize<K, V, S>(map: &BTreeMap<K, V>, serializer: S) -> Result<S::Ok, S::Error>
     where
         K: Serialize,
         V: Serialize,
@@ -671,7 +657,7 @@ pub(super) mod pairs {
         serializer.collect_seq(map)
     }
 
-    pub fn deserialize<'de, K, V, D>(deserializer: D) -> Result<BTreeMap<K, V>, D::Error>
+    pub(crate) fn deserialize<'de, K, V, D>(deserializer: D) -> Result<BTreeMap<K, V>, D::Error>
     where
         K: Deserialize<'de> + Ord,
         V: Deserialize<'de>,
@@ -759,7 +745,7 @@ pub(super) mod tests {
         let mut summary = Totals { cells: BTreeMap::from([("x".into(), cells(30))]), ..Totals::default() };
         let mut add = |seed: u64, outcome| {
             summary.add(Done { cell: Some(format!("cell {:02}", seed % 30)), ..done(seed, outcome, "s") });
-            summary.lines(1).into_iter().filter(|line| line.contains("cell")).collect::<Vec<_>>()
+            summary.details().into_iter().filter(|line| line.contains("cell")).collect::<Vec<_>>()
         };
         assert_eq!(add(1, Outcome::Pass), ["cells of x: 1 of 30 ran, seeds of each: 0 to 1"]);
         let mut lines = add(2, Outcome::Vacuous);
@@ -774,7 +760,7 @@ pub(super) mod tests {
         for seed in [0, 30, 60] {
             few.add(Done { cell: Some("cell 00".into()), ..done(seed, Outcome::Pass, "") });
         }
-        let lines: Vec<String> = few.lines(1).into_iter().filter(|line| line.starts_with("  cell")).collect();
+        let lines: Vec<String> = few.details().into_iter().filter(|line| line.starts_with("  cell")).collect();
         assert_eq!(lines, ["  cell 00: 3 passed", "  cell 01: never ran"]);
     }
 
@@ -786,7 +772,7 @@ pub(super) mod tests {
             done.report.marks =
                 ["an election", "a resumed fill"].map(|mark| (mark.into(), u64::from(mark == reached))).into();
             summary.add(done);
-            summary.lines(1).into_iter().filter(|line| line.starts_with("never reached")).collect::<Vec<_>>()
+            summary.details().into_iter().filter(|line| line.starts_with("never reached")).collect::<Vec<_>>()
         };
         assert_eq!(add("x", "an election"), [""; 0], "one scenario need not come to all");
         assert_eq!(add("y", "an election"), ["never reached: a resumed fill"]);
@@ -803,7 +789,7 @@ pub(super) mod tests {
             done.report.exempted.insert("raft".into(), exempted(0, "who knows"));
             summary.add(done);
         }
-        let lines = summary.lines(1);
+        let lines = summary.details();
         assert!(
             lines.contains(&"exempted: liveness in 1 of 3 seeds of x (the storm has no end)".to_string()),
             "{lines:?}"
@@ -851,7 +837,7 @@ pub(super) mod tests {
         let gap = Totals { gaps: vec!["part 3/3 of cargo sim run".into()], ..Totals::default() };
         assert_eq!(gap.worst(), Outcome::Harness);
         merged.merge(gap);
-        assert_eq!(merged.lines(1).last().unwrap(), "missing: part 3/3 of cargo sim run");
+        assert_eq!(merged.details().last().unwrap(), "missing: part 3/3 of cargo sim run");
     }
 
     #[test]

@@ -57,7 +57,7 @@ impl fmt::Display for Tally {
 
 impl Summary {
     /// `1 passed, 4 failed (safety)`. A sweep can also fail as a whole, although its seeds pass.
-    pub fn verdict(&self, was_interrupted: bool) -> String {
+    pub(crate) fn verdict(&self, was_interrupted: bool) -> String {
         let decisive = self.decisive();
         let allowed = decisive.scenarios.values().map(|one| one.allowed(decisive.policy)).sum();
         let tally = Tally {

@@ -25,7 +25,7 @@ const MOST_SKIPPED: u64 = 4096;
 
 /// The branches of one run. Clones share their state.
 #[derive(Clone)]
-pub struct Branches(Arc<Shared>);
+pub(crate) struct Branches(Arc<Shared>);
 
 struct Shared {
     needs_points: bool,
@@ -72,12 +72,12 @@ impl Branches {
     }
 
     /// Whether the run must report its points to [`Branches::pass_point`].
-    pub fn needs_points(&self) -> bool {
+    pub(crate) fn needs_points(&self) -> bool {
         self.0.needs_points
     }
 
     /// Counts a point and takes its branches. Returns the faults to inject there, with the numbers of their branches.
-    pub fn pass_point(
+    pub(crate) fn pass_point(
         &self,
         node: NodeId,
         what: fmt::Arguments<'_>,
@@ -109,17 +109,17 @@ impl Branches {
     }
 
     /// Whether the plan names the `nth` injection of `source` as muted.
-    pub fn mutes(&self, source: &Source, nth: u64) -> bool {
+    pub(crate) fn mutes(&self, source: &Source, nth: u64) -> bool {
         self.state().mutes.iter().any(|mute| mute.covers(source, nth))
     }
 
     /// Whether a branch has muted the faults that `source` asks for from now on. It never mutes those of branches.
-    pub fn has_muted(&self, source: &Source) -> bool {
+    pub(crate) fn has_muted(&self, source: &Source) -> bool {
         self.state().mutes_later && !matches!(source, Source::Branch(_))
     }
 
     /// The points so far, if the plan lists them.
-    pub fn points(&self) -> Vec<Point> {
+    pub(crate) fn points(&self) -> Vec<Point> {
         self.state().points.clone()
     }
 
@@ -138,7 +138,7 @@ impl Branches {
     }
 
     /// Reports which branches the run has taken.
-    pub fn account(&self, events: u64, account: &mut Account) {
+    pub(crate) fn account(&self, events: u64, account: &mut Account) {
         let state = self.state();
         for (number, branch) in state.numbered() {
             // A fork gets its branches after the run has begun.
@@ -158,17 +158,17 @@ impl Branches {
     }
 
     /// Whether a taken branch has a fault that stays on a disk or a link.
-    pub fn has_lasting_fault(&self) -> bool {
+    pub(crate) fn has_lasting_fault(&self) -> bool {
         self.has_taken(|fault| matches!(fault.properties().awaits, Some(End::Heal | End::Calm)))
     }
 
     /// Whether a taken branch has sent a statement.
-    pub fn has_sent_statement(&self) -> bool {
+    pub(crate) fn has_sent_statement(&self) -> bool {
         self.has_taken(|fault| matches!(fault, Fault::Sql(_)))
     }
 
     /// Whether the fault of this branch may damage only what replicas can repair.
-    pub fn is_repairable(&self, number: usize) -> bool {
+    pub(crate) fn is_repairable(&self, number: usize) -> bool {
         self.state().branches[number - 1].repairable
     }
 

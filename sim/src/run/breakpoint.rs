@@ -48,7 +48,7 @@ pub(super) struct Armed {
 
 impl Armed {
     /// Arms the job's breakpoint. Call it outside the runtime, because madsim refuses to start threads.
-    pub fn new(breakpoint: Option<Breakpoint>, trace: &Trace) -> Armed {
+    pub(crate) fn new(breakpoint: Option<Breakpoint>, trace: &Trace) -> Armed {
         let Some(breakpoint) = breakpoint else { return Armed::default() };
         if breakpoint.traps {
             let traced = trace.clone();
@@ -61,7 +61,7 @@ impl Armed {
     }
 
     /// Names the cluster that the queries read.
-    pub fn watch(&self, cluster: &Cluster) {
+    pub(crate) fn watch(&self, cluster: &Cluster) {
         if let Some(slot) = &self.cluster {
             slot.get_or_init(|| cluster.clone());
         }

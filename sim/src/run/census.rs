@@ -70,7 +70,7 @@ struct Client<'a> {
 
 impl Census {
     /// The sources of the fills that the rules of `cell` watch. None: the engine has panicked, or hangs.
-    pub fn of(&mut self, cell: &Scenario) -> Option<Vec<Source>> {
+    pub(crate) fn of(&mut self, cell: &Scenario) -> Option<Vec<Source>> {
         let plan = plan_of(cell);
         if let Some((_, sources)) = self.0.iter().find(|(counted, _)| *counted == plan) {
             return sources.clone();

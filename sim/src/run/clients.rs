@@ -51,7 +51,7 @@ const TOLD: usize = 200;
 
 /// All clients of a run. Clones share their state.
 #[derive(Clone)]
-pub struct Clients {
+pub(crate) struct Clients {
     cluster: Cluster,
     hub: Hub,
     directory: PathBuf,
@@ -90,7 +90,7 @@ struct Asked<'a> {
 
 impl Clients {
     /// Clients of `cluster`, whose data files are in `directory`.
-    pub fn new(cluster: Cluster, hub: Hub, directory: PathBuf, plan: &Plan) -> Clients {
+    pub(crate) fn new(cluster: Cluster, hub: Hub, directory: PathBuf, plan: &Plan) -> Clients {
         let written_scenario =
             crate::fuzz::Generator::named(&plan.scenario).is_none().then(|| format!("{}.toml", plan.scenario));
         let shared = Shared { sessions: Sessions::new(plan.cluster.clients.clone()), ..Shared::default() };
@@ -98,17 +98,17 @@ impl Clients {
     }
 
     /// The session of the client of that name.
-    pub fn session(&self, name: &str) -> Session {
+    pub(crate) fn session(&self, name: &str) -> Session {
         self.shared().sessions.current(&self.cluster, name)
     }
 
     /// The deadline that the scenario gives the statements of the client of that name.
-    pub fn deadline(&self, name: &str) -> Option<Duration> {
+    pub(crate) fn deadline(&self, name: &str) -> Option<Duration> {
         self.shared().sessions.deadline(name)
     }
 
     /// The hub that receives their answers.
-    pub fn hub(&self) -> &Hub {
+    pub(crate) fn hub(&self) -> &Hub {
         &self.hub
     }
 
@@ -118,7 +118,7 @@ impl Clients {
     }
 
     /// The options that the nodes began with.
-    pub fn options(&self) -> Options {
+    pub(crate) fn options(&self) -> Options {
         self.cluster.options().clone()
     }
 
@@ -128,13 +128,13 @@ impl Clients {
     }
 
     /// Statements that were answered.
-    pub fn answered(&self) -> u64 {
+    pub(crate) fn answered(&self) -> u64 {
         self.shared().answered
     }
 
     /// A checksum of each answer, by client and in order. It covers the row count, the unordered rows or the error
     /// code, and no timing.
-    pub fn history(&self) -> BTreeMap<String, Vec<u32>> {
+    pub(crate) fn history(&self) -> BTreeMap<String, Vec<u32>> {
         self.shared().history.clone()
     }
 
@@ -213,7 +213,7 @@ impl Clients {
 
     /// Runs `sql` in the session of `client`. Retries it if it changed nothing because an injected read error hit a
     /// region's only replica.
-    pub async fn execute(&self, client: &str, sql: &str, within: Duration) -> Result<Output> {
+    pub(crate) async fn execute(&self, client: &str, sql: &str, within: Duration) -> Result<Output> {
         let asked = self.awaited(self.asks(client, sql), Sent::Sql(sql.to_string()), None, None);
         super::script::sent(client, sql);
         let (session, followed) = (self.session(client), self.hub.statement(client, None, sql));
@@ -289,7 +289,7 @@ impl Clients {
     }
 
     /// Tells the hub which tables there are now.
-    pub async fn learn(&self) -> Result<()> {
+    pub(crate) async fn learn(&self) -> Result<()> {
         self.hub.answer_to(Sent::Catalog, self.read_catalog()).await
     }
 
@@ -315,7 +315,7 @@ impl Clients {
     }
 
     /// The newest table of that name, once clients can use it.
-    pub fn table(&self, name: &str) -> Option<TableDef> {
+    pub(crate) fn table(&self, name: &str) -> Option<TableDef> {
         let state = self.hub.state();
         if !state.is_published(name) {
             return None;
@@ -334,7 +334,7 @@ impl Clients {
     }
 
     /// Runs `sql` in the session that `client` has at `node`.
-    pub async fn execute_at(&self, client: &str, node: NodeId, sql: &str, within: Duration) -> Result<Output> {
+    pub(crate) async fn execute_at(&self, client: &str, node: NodeId, sql: &str, within: Duration) -> Result<Output> {
         let place = (client.to_string(), node);
         let session = self.shared().at_nodes.get(&place).copied().unwrap_or_default();
         let request = Request::Sql { session, sql: sql.to_string() };
@@ -366,12 +366,12 @@ impl Clients {
     }
 
     /// Whether the scenario gives `client` a `protocol`.
-    pub fn uses_postgres(&self, client: &str) -> bool {
+    pub(crate) fn uses_postgres(&self, client: &str) -> bool {
         self.shared().sessions.settings(client).is_some_and(|settings| settings.protocol.is_some())
     }
 
     /// Runs `sql` through the PostgreSQL port of `node`; by default of the node that `client` is beside, or else of the first.
-    pub async fn execute_by_postgres(
+    pub(crate) async fn execute_by_postgres(
         &self,
         client: &str,
         node: Option<NodeId>,
@@ -419,7 +419,7 @@ impl Clients {
     }
 
     /// Inserts `batch` into `table` without SQL, or ingests it as `file`. Reports the answer to the oracle.
-    pub async fn insert(
+    pub(crate) async fn insert(
         &self,
         client: &str,
         table: &TableDef,
@@ -470,7 +470,7 @@ impl Clients {
     }
 
     /// Reports the answer to a write of `row` under `key`. A delete has no row.
-    pub fn told(&self, table: &TableDef, key: &Key, row: Option<&Row>, answer: &Result<()>) {
+    pub(crate) fn told(&self, table: &TableDef, key: &Key, row: Option<&Row>, answer: &Result<()>) {
         self.hub.check(|state| {
             let region = place(&state.model, table, key);
             if answer.is_ok() {
@@ -482,13 +482,13 @@ impl Clients {
     }
 
     /// The oldest sequence that a read of `key` may see, if it begins now with this `staleness`.
-    pub fn floor(&self, table: &TableDef, key: &Key, staleness: Duration) -> Sequence {
+    pub(crate) fn floor(&self, table: &TableDef, key: &Key, staleness: Duration) -> Sequence {
         let state = self.hub.state();
         state.oracles.clients.floor(place(&state.model, table, key), key, now().saturating_sub(staleness))
     }
 
     /// A read of `key` found `found`.
-    pub fn saw(&self, table: &TableDef, key: &Key, floor: Sequence, found: &[(Key, Row)]) {
+    pub(crate) fn saw(&self, table: &TableDef, key: &Key, floor: Sequence, found: &[(Key, Row)]) {
         self.hub.check(|state| {
             let region = place(&state.model, table, key);
             state.oracles.clients.read(&state.model, now(), region, key, floor, found)
@@ -498,7 +498,7 @@ impl Clients {
     /// Reads each whole table and view at the end, and compares it with the ledger and the model.
     ///
     /// One that cannot be read does not end the checks of the others. The error is that of the first such read.
-    pub async fn compare_all(&self) -> Result<()> {
+    pub(crate) async fn compare_all(&self) -> Result<()> {
         // Of several tables of one name only the newest can be there.
         let tables: BTreeMap<String, TableDef> = {
             let state = self.hub.state();
@@ -703,13 +703,13 @@ fn jobs(rows: &RecordBatch) -> Vec<Job> {
 }
 
 /// Each row with its key.
-pub fn keyed(table: &TableDef, rows: &RecordBatch) -> Vec<(Key, Row)> {
+pub(crate) fn keyed(table: &TableDef, rows: &RecordBatch) -> Vec<(Key, Row)> {
     let keys = encode_keys(rows, &table.schema.key());
     keys.into_iter().enumerate().map(|(number, key)| (key, row_at(&table.schema, rows, number))).collect()
 }
 
 /// Converts `batch` to the table's columns and types. Missing columns are NULL. A cell that does not fit is an error.
-pub fn as_rows(table: &TableDef, batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
+pub(crate) fn as_rows(table: &TableDef, batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     let schema = table.schema.to_arrow();
     let columns = schema.fields().iter().map(|field| match batch.column_by_name(field.name()) {
         Some(column) => cast_with_options(column, field.data_type(), &STRICT),
@@ -722,7 +722,7 @@ const STRICT: CastOptions<'static> =
     CastOptions { safe: false, format_options: arrow::util::display::FormatOptions::new() };
 
 /// The cells of rows as text, sorted by row.
-pub fn as_text(batches: &[RecordBatch]) -> Result<Vec<Vec<String>>, ArrowError> {
+pub(crate) fn as_text(batches: &[RecordBatch]) -> Result<Vec<Vec<String>>, ArrowError> {
     let mut rows = Vec::new();
     for batch in batches {
         let options = FormatOptions::default().with_null("NULL");

@@ -52,10 +52,10 @@ use crate::scenario::environment::Environment;
 use crate::trace::Trace;
 
 /// The host that clients live on: no node of the cluster has this number.
-pub const CLIENTS: NodeId = NodeId(1_000);
+pub(crate) const CLIENTS: NodeId = NodeId(1_000);
 
 /// Whether it is [`CLIENTS`], or the host of the clients beside a node.
-pub fn is_client(host: NodeId) -> bool {
+pub(crate) fn is_client(host: NodeId) -> bool {
     host >= CLIENTS
 }
 
@@ -150,7 +150,7 @@ struct State {
 impl Cluster {
     /// Panics if an oracle has failed, or if a node has given up files that were intact.
     pub fn assert_no_violation(&self) {
-        let mut state = self.0.hub.state();
+        let state = self.0.hub.state();
         assert_eq!(state.failure(), None);
         assert_eq!(state.oracles.images.judge_given_up(|_| false), Ok(()));
     }
@@ -264,7 +264,7 @@ impl Cluster {
     }
 
     /// Forms the meta group, once for each cluster. A silent node may be lost for good, so the next one is asked.
-    pub async fn bootstrap(&self) -> Result<()> {
+    pub(crate) async fn bootstrap(&self) -> Result<()> {
         let members = Node::meta_members(&self.founding_config(NodeId(1)));
         let request = Request::InitGroup { region: RegionId::META, members };
         let named = self.first_leader(RegionId::META, "").filter(|node| self.members().contains(node));
@@ -317,12 +317,12 @@ impl Cluster {
     }
 
     /// Writes the files of each node below `folder` of the real file system.
-    pub fn dump_disks(&self, folder: &Path) -> io::Result<()> {
+    pub(crate) fn dump_disks(&self, folder: &Path) -> io::Result<()> {
         self.0.nodes.iter().try_for_each(|(node, machine)| machine.disk.dump(&folder.join(node.to_string())))
     }
 
     /// Whether a read of the node's disk has ever failed. Such a failure damages no file.
-    pub fn has_failed_to_read(&self, node: NodeId) -> bool {
+    pub(crate) fn has_failed_to_read(&self, node: NodeId) -> bool {
         self.disk(node).effects().reads_failed > 0
     }
 
@@ -337,19 +337,19 @@ impl Cluster {
     }
 
     /// Another frontend, with its own connections and an empty cache. It is on the side of `node` in every partition.
-    pub fn new_frontend(&self, node: Option<NodeId>) -> Frontend {
+    pub(crate) fn new_frontend(&self, node: Option<NodeId>) -> Frontend {
         let Shared { name, tap, client_nets, addresses, client_options, listener, .. } = &*self.0;
         let net = tap.on(client_nets[&node.map_or(CLIENTS, beside)].clone());
         connect(name, net, addresses, client_options, Events::heard_by(CLIENTS, listener.clone())).1
     }
 
     /// The network of a client on the side of the node `side`, and the address of the PostgreSQL port of `node`.
-    pub fn postgres_port(&self, side: Option<NodeId>, node: NodeId) -> (Arc<dyn Net>, String) {
+    pub(crate) fn postgres_port(&self, side: Option<NodeId>, node: NodeId) -> (Arc<dyn Net>, String) {
         (self.0.client_nets[&side.map_or(CLIENTS, beside)].clone(), postgres_address(node))
     }
 
     /// `hosts`, and the hosts of the clients beside them.
-    pub fn with_their_clients(&self, hosts: &[NodeId]) -> Vec<NodeId> {
+    pub(crate) fn with_their_clients(&self, hosts: &[NodeId]) -> Vec<NodeId> {
         let is_missing = |host: &NodeId| self.0.client_nets.contains_key(host) && !hosts.contains(host);
         hosts.iter().copied().chain(hosts.iter().map(|host| beside(*host)).filter(is_missing)).collect()
     }
@@ -360,12 +360,12 @@ impl Cluster {
     }
 
     /// The tap on all connections of nodes and clients.
-    pub fn tap(&self) -> &Tap {
+    pub(crate) fn tap(&self) -> &Tap {
         &self.0.tap
     }
 
     /// The network of [`CLIENTS`], for requests that the tap must not see.
-    pub fn untapped_net(&self) -> &dyn Net {
+    pub(crate) fn untapped_net(&self) -> &dyn Net {
         self.0.client_nets[&CLIENTS].as_ref()
     }
 
@@ -375,7 +375,7 @@ impl Cluster {
     }
 
     /// Sends a request to a node directly, bypassing the network.
-    pub async fn ask(&self, node: NodeId, request: Request, within: Duration) -> Result<Response> {
+    pub(crate) async fn ask(&self, node: NodeId, request: Request, within: Duration) -> Result<Response> {
         if let Some((_, direct)) = &self.0.real {
             return direct.call(node, request, within).await;
         }
@@ -398,12 +398,12 @@ impl Cluster {
     }
 
     /// Whether the node's process runs (it may be paused).
-    pub fn is_up(&self, node: NodeId) -> bool {
+    pub(crate) fn is_up(&self, node: NodeId) -> bool {
         self.machine(node).state().up
     }
 
     /// Whether the node is suspended.
-    pub fn is_paused(&self, node: NodeId) -> bool {
+    pub(crate) fn is_paused(&self, node: NodeId) -> bool {
         !self.machine(node).state().still.is_empty()
     }
 
@@ -496,7 +496,7 @@ impl Cluster {
 
     /// Stops all writes and sends of the process at once. A task cannot kill its own machine, so [`Cluster::kill`]
     /// follows later.
-    pub fn halt(&self, node: NodeId, power: bool) {
+    pub(crate) fn halt(&self, node: NodeId, power: bool) {
         self.real().inspect(|real| real.kill(node));
         if power {
             self.0.net.power_loss(node);
@@ -546,7 +546,7 @@ impl Cluster {
     }
 
     /// Suspends the process, unless it is down or already suspended for this reason.
-    pub fn pause(&self, node: NodeId, why: Still) -> bool {
+    pub(crate) fn pause(&self, node: NodeId, why: Still) -> bool {
         let machine = self.machine(node);
         let mut state = machine.state();
         let goes_on = state.still.is_empty();
@@ -574,7 +574,7 @@ impl Cluster {
     }
 
     /// How often a node started with other options than the time before.
-    pub fn reconfigured(&self) -> u64 {
+    pub(crate) fn reconfigured(&self) -> u64 {
         self.0.nodes.values().map(|machine| machine.state().reconfigured).sum()
     }
 

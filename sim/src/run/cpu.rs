@@ -48,23 +48,23 @@ impl Core {
 }
 
 impl Cpus {
-    pub fn new(usual: Duration, exposure: Exposure) -> Cpus {
+    pub(crate) fn new(usual: Duration, exposure: Exposure) -> Cpus {
         Cpus { usual, exposure, cores: Mutex::default(), lifted: watch::Sender::new(()) }
     }
 
-    pub fn slow_down(&self, node: NodeId, per_row: Duration, lasts: Option<Duration>) {
+    pub(crate) fn slow_down(&self, node: NodeId, per_row: Duration, lasts: Option<Duration>) {
         /// Longer than any run.
         const YEAR: Duration = Duration::from_secs(365 * 86_400);
         self.cores().entry(node).or_default().faults.push((per_row, now() + lasts.unwrap_or(YEAR)));
     }
 
     /// Whether the node needs more than `time` for the work that it has queued.
-    pub fn is_busy(&self, node: NodeId, time: Duration) -> bool {
+    pub(crate) fn is_busy(&self, node: NodeId, time: Duration) -> bool {
         self.cores().get(&node).is_some_and(|core| core.free_at > now() + time)
     }
 
     /// Lifts all faults. The environment stays.
-    pub fn calm(&self) {
+    pub(crate) fn calm(&self) {
         for core in self.cores().values_mut().filter(|core| !core.faults.is_empty()) {
             (core.faults, core.free_at) = (Vec::new(), Duration::ZERO);
             self.lifted.send_replace(());

@@ -19,22 +19,22 @@ pub(super) struct Deadline<'a> {
 
 impl<'a> Deadline<'a> {
     /// A demand that must be met within `bound` from now.
-    pub fn new(hub: &'a Hub, what: &'a str, bound: Duration) -> Deadline<'a> {
+    pub(crate) fn new(hub: &'a Hub, what: &'a str, bound: Duration) -> Deadline<'a> {
         Deadline { hub, what, since: now(), bound, is_missed: false }
     }
 
     /// Gives the demand more `time`, because an option puts its work off.
-    pub fn postpone(&mut self, time: Duration) {
+    pub(crate) fn postpone(&mut self, time: Duration) {
         self.since += time;
     }
 
     /// Call it while the demand is unmet. Returns whether the wait has failed.
-    pub fn is_over(&mut self) -> bool {
+    pub(crate) fn is_over(&mut self) -> bool {
         now() > self.since + self.bound && !self.extend()
     }
 
     /// Call it after a request whose timeout was the bound. Returns whether to send the request again.
-    pub fn repeats(&mut self, has_timed_out: bool) -> bool {
+    pub(crate) fn repeats(&mut self, has_timed_out: bool) -> bool {
         // A timeout may come a little early. An error long before it has missed no bound.
         if has_timed_out && now() >= self.since + self.bound / 2 {
             return self.extend();
@@ -44,18 +44,18 @@ impl<'a> Deadline<'a> {
     }
 
     /// Records the final figure of a demand that was met in overtime.
-    pub fn met(&self) {
+    pub(crate) fn met(&self) {
         if self.is_missed {
             self.hub.tolerates(self.overrun());
         }
     }
 
-    pub fn is_missed(&self) -> bool {
+    pub(crate) fn is_missed(&self) -> bool {
         self.is_missed
     }
 
     /// The timeout of the next request: the `usual` one, or the rest of the overtime.
-    pub fn timeout(&self, usual: Duration) -> Duration {
+    pub(crate) fn timeout(&self, usual: Duration) -> Duration {
         if !self.is_missed {
             return usual;
         }

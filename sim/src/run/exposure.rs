@@ -62,30 +62,30 @@ impl Window {
 }
 
 impl Exposure {
-    pub fn open(&self, window: Window) {
+    pub(crate) fn open(&self, window: Window) {
         self.state().waiting.push(window);
     }
 
     /// Ends the chosen windows at `end` or earlier, unless their change stays.
-    pub fn close(&self, end: Duration, is_chosen: impl Fn(&Window) -> bool) {
+    pub(crate) fn close(&self, end: Duration, is_chosen: impl Fn(&Window) -> bool) {
         for window in self.state().waiting.iter_mut().filter(|window| is_chosen(window)) {
             window.until = window.until.map(|until| until.min(end));
         }
     }
 
     /// Reports work. `spot` is called only while a fault waits for that kind of work.
-    pub fn report(&self, work: Meets, spot: impl Fn() -> Spot) {
+    pub(crate) fn report(&self, work: Meets, spot: impl Fn() -> Spot) {
         let State { waiting, met } = &mut *self.state();
         let is_met = |window: &mut Window| window.meets == work && window.is_open_at(now()) && window.spot == spot();
         met.extend(waiting.extract_if(.., is_met).map(|window| window.payee));
     }
 
-    pub fn waits_for(&self, work: Meets) -> bool {
+    pub(crate) fn waits_for(&self, work: Meets) -> bool {
         self.state().waiting.iter().any(|window| window.meets == work)
     }
 
     /// The injections on this account that have met work.
-    pub fn met(&self, label: &str) -> BTreeSet<Option<usize>> {
+    pub(crate) fn met(&self, label: &str) -> BTreeSet<Option<usize>> {
         let state = self.state();
         let has_met_timer = |window: &&Window| window.timer.is_some_and(|due| due <= now() && window.is_open_at(due));
         let met = state.waiting.iter().filter(has_met_timer).map(|window| &window.payee).chain(&state.met);
@@ -93,7 +93,7 @@ impl Exposure {
     }
 
     /// The node's clock, which reports each read.
-    pub fn clock(&self, node: NodeId, clock: SimClock) -> Arc<dyn Clock> {
+    pub(crate) fn clock(&self, node: NodeId, clock: SimClock) -> Arc<dyn Clock> {
         Arc::new(ReportingClock { node, clock, exposure: self.clone() })
     }
 

@@ -45,9 +45,8 @@ use tokio::sync::{mpsc, watch};
 use self::history::History;
 use self::losses::Losses;
 use self::oracles::Oracles;
-pub use self::rules::It;
 use self::rules::Rules;
-pub(crate) use self::rules::{Firing, FiringHandler};
+pub(crate) use self::rules::{Firing, FiringHandler, It};
 use self::verdict::Verdict;
 use super::invariant::Invariants;
 use crate::draw::Draws;
@@ -74,7 +73,7 @@ use crate::trace::Trace;
 
 /// The receiver of a run's events. Clones share their state.
 #[derive(Clone)]
-pub struct Hub(Arc<Shared>);
+pub(crate) struct Hub(Arc<Shared>);
 
 struct Shared {
     trace: Trace,
@@ -91,7 +90,7 @@ struct Shared {
 }
 
 /// What is known of the cluster from its events.
-pub struct State {
+pub(crate) struct State {
     /// What has happened, and what every region must hold.
     pub model: Model,
     /// What checks the run against the model.
@@ -215,27 +214,27 @@ impl Hub {
     }
 
     /// Locks the hub's state.
-    pub fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The fingerprint's trace.
-    pub fn trace(&self) -> &Trace {
+    pub(crate) fn trace(&self) -> &Trace {
         &self.0.trace
     }
 
     /// A receiver that wakes at every event.
-    pub fn pulse(&self) -> watch::Receiver<u64> {
+    pub(crate) fn pulse(&self) -> watch::Receiver<u64> {
         self.0.pulse.subscribe()
     }
 
     /// Records an event of the harness, such as a fault or a client's answer.
-    pub fn note(&self, kind: &'static str, text: &str) {
+    pub(crate) fn note(&self, kind: &'static str, text: &str) {
         self.note_as(kind, text, text);
     }
 
     /// As [`Hub::note`]. The fingerprint has the `recorded` text, and people read `text`.
-    pub fn note_as(&self, kind: &'static str, recorded: &str, text: &str) {
+    pub(crate) fn note_as(&self, kind: &'static str, recorded: &str, text: &str) {
         let at = now();
         self.0.trace.event(at, 0, kind, recorded.as_bytes(), format_args!("{text}"));
         if kind == "fault" {
@@ -246,18 +245,18 @@ impl Hub {
     }
 
     /// The run's random draws and recorded decisions.
-    pub fn draws(&self) -> &Draws {
+    pub(crate) fn draws(&self) -> &Draws {
         &self.0.draws
     }
 
     /// Records a decision that the plan could not make in advance.
-    pub fn decide(&self, name: &str, value: &str) {
+    pub(crate) fn decide(&self, name: &str, value: &str) {
         self.0.draws.decide(name, value);
         self.note("decided", &format!("{name} = {value}"));
     }
 
     /// An oracle found something: the run has failed, unless the oracle is exempt. The first failure counts.
-    pub fn fail(&self, violation: Violation) {
+    pub(crate) fn fail(&self, violation: Violation) {
         self.state().fail(now(), violation);
         self.0.pulse.send_modify(|count| *count += 1);
     }
@@ -273,7 +272,7 @@ impl Hub {
     }
 
     /// Whether a rule waits for a durable step. Otherwise disks need not report them.
-    pub fn waits_for_durable_steps(&self) -> bool {
+    pub(crate) fn waits_for_durable_steps(&self) -> bool {
         self.state().rules.armed.iter().any(|armed| matches!(armed.rule.on, Trigger::Durable(_)))
     }
 
@@ -284,7 +283,7 @@ impl Hub {
     }
 
     /// Whether a rule waits for a sending.
-    pub fn waits_for_sendings(&self) -> bool {
+    pub(crate) fn waits_for_sendings(&self) -> bool {
         self.state().rules.armed.iter().any(|armed| matches!(armed.rule.on, Trigger::Sending(_)))
     }
 
@@ -315,22 +314,22 @@ impl Hub {
     }
 
     /// Records that a node's disk was wiped.
-    pub fn wiped(&self, node: NodeId) {
+    pub(crate) fn wiped(&self, node: NodeId) {
         self.notify(Notice::DiskWiped(node));
     }
 
     /// The files or the log of one replica are gone.
-    pub fn replica_wiped(&self, node: NodeId, replica: ReplicaId) {
+    pub(crate) fn replica_wiped(&self, node: NodeId, replica: ReplicaId) {
         self.notify(Notice::ReplicaWiped(node, replica));
     }
 
     /// A fault has cut the entries after `last` off the replica's log.
-    pub fn log_end_lost(&self, node: NodeId, replica: ReplicaId, last: LogId) {
+    pub(crate) fn log_end_lost(&self, node: NodeId, replica: ReplicaId, last: LogId) {
         self.notify(Notice::LogEndLost(node, replica, last));
     }
 
     /// Records a crash of `node`, or with `power` a power loss.
-    pub fn lost(&self, node: NodeId, power: bool) {
+    pub(crate) fn lost(&self, node: NodeId, power: bool) {
         self.notify(Notice::Fault);
         self.receive(Input::Crash { node, power });
     }
@@ -338,23 +337,23 @@ impl Hub {
 
 impl State {
     /// Situations that were reached.
-    pub fn marks(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn marks(&self) -> BTreeMap<String, u64> {
         self.progress.marks.counts().into_iter().chain(self.oracles.statements.counts()).collect()
     }
 
     /// Whether the run began with empty disks, so that the model has every row.
-    pub fn knows_history(&self) -> bool {
+    pub(crate) fn knows_history(&self) -> bool {
         !self.model.lacks_history
     }
 
     /// Rows committed.
-    pub fn rows(&self) -> u64 {
+    pub(crate) fn rows(&self) -> u64 {
         self.model.committed_rows()
     }
 }
 
 /// Virtual time since the run began.
-pub fn now() -> Duration {
+pub(crate) fn now() -> Duration {
     madsim::time::TimeHandle::try_current().map_or(Duration::ZERO, |time| time.elapsed())
 }
 

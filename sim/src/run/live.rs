@@ -15,7 +15,7 @@ type Overruns = Box<dyn Fn() -> Vec<Overrun> + Send>;
 type Known = Box<dyn Fn() -> Report + Send>;
 
 /// The worker's link to a run in progress.
-pub struct Live {
+pub(crate) struct Live {
     /// Where recorded events go; none: they are not recorded.
     record: Option<Mutex<Box<dyn Write + Send>>>,
     known: Mutex<Option<Known>>,
@@ -26,7 +26,7 @@ pub struct Live {
 
 impl Live {
     /// Records events to `record`, if there is one.
-    pub fn new(record: Option<Box<dyn Write + Send>>) -> Live {
+    pub(crate) fn new(record: Option<Box<dyn Write + Send>>) -> Live {
         let record = record.map(Mutex::new);
         Live { record, known: Mutex::new(None), overruns: Mutex::new(None), trunk: None, invariants: Mutex::default() }
     }
@@ -51,13 +51,13 @@ impl Live {
     }
 
     /// Whether events are recorded. If not, callers can skip formatting them.
-    pub fn records(&self) -> bool {
+    pub(crate) fn records(&self) -> bool {
         self.record.is_some()
     }
 
     /// Records an event as one line: virtual seconds, node, kind, half of the payload's digest, and text. Two runs
     /// diverge at the first line that differs.
-    pub fn event(&self, seen: &Seen<'_>) {
+    pub(crate) fn event(&self, seen: &Seen<'_>) {
         let Some(record) = &self.record else { return };
         let Seen { at, node, kind, payload, text } = seen;
         let (seconds, nanos) = (at.as_secs(), at.subsec_nanos());
@@ -69,7 +69,7 @@ impl Live {
     }
 
     /// Stops recording after the current line, so that another message can use the same stream.
-    pub fn hush(&self) {
+    pub(crate) fn hush(&self) {
         if let Some(record) = &self.record {
             *record.lock().unwrap_or_else(PoisonError::into_inner) = Box::new(std::io::sink());
         }
@@ -77,12 +77,12 @@ impl Live {
 
     /// Registers the source of the partial report. Call it once, early. `known` must not wait for a lock that a
     /// simulated task can hold.
-    pub fn on_panic(&self, known: impl Fn() -> Report + Send + 'static) {
+    pub(crate) fn on_panic(&self, known: impl Fn() -> Report + Send + 'static) {
         *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(known));
     }
 
     /// The partial report of a run that panicked.
-    pub fn known(&self) -> Option<Report> {
+    pub(crate) fn known(&self) -> Option<Report> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|known| known())
     }
 

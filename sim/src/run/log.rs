@@ -19,7 +19,7 @@ use tracing_subscriber::registry::LookupSpan;
 use super::hub::now;
 
 /// Sends the lines that pass `filter`, such as `engine::raft=trace`, to standard error.
-pub fn to_stderr(filter: &str) -> Result<(), String> {
+pub(crate) fn to_stderr(filter: &str) -> Result<(), String> {
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(parse(filter)?)
         .with_writer(io::stderr)
@@ -30,12 +30,12 @@ pub fn to_stderr(filter: &str) -> Result<(), String> {
 }
 
 /// Parses a filter. madsim's spans always pass it, because they name the nodes.
-pub fn parse(text: &str) -> Result<EnvFilter, String> {
+pub(crate) fn parse(text: &str) -> Result<EnvFilter, String> {
     EnvFilter::builder().parse(format!("madsim=error,{text}")).map_err(|err| format!("no filter: {text}: {err}"))
 }
 
 /// The node that logged `line`. None: it is not a log line.
-pub fn node_of(line: &str) -> Option<&str> {
+pub(crate) fn node_of(line: &str) -> Option<&str> {
     let (time, rest) = line.trim_start().split_once(' ')?;
     let is_time = time.contains('.') && time.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     let (node, _) = rest.split_once(' ')?;

@@ -9,7 +9,7 @@ use crate::outcome::report::Report;
 /// A message of a worker.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Message {
+pub(crate) enum Message {
     /// A recorded event.
     Event(String),
     /// The final report.
@@ -22,7 +22,7 @@ pub enum Message {
 
 impl Message {
     /// Writes it as one line.
-    pub fn write(&self, to: &mut dyn Write) -> io::Result<()> {
+    pub(crate) fn write(&self, to: &mut dyn Write) -> io::Result<()> {
         let mut line = serde_json::to_vec(self)?;
         line.push(b'\n');
         to.write_all(&line)?;

@@ -37,17 +37,17 @@ struct Open {
 }
 
 impl Meter {
-    pub fn new(cluster: &Cluster) -> Meter {
+    pub(crate) fn new(cluster: &Cluster) -> Meter {
         Meter { nodes: cluster.ids(), counts: Mutex::default() }
     }
 
-    pub fn begin_phase(&self, name: &str, cluster: &Cluster) {
+    pub(crate) fn begin_phase(&self, name: &str, cluster: &Cluster) {
         self.end_phase(cluster);
         let phase = Phase { name: name.to_string(), costs: Cost::ALL.map(|(cost, _)| (cost, 0)).into() };
         self.counts().open = Some(Open { phase, before: totals(cluster), latencies: Vec::new() });
     }
 
-    pub fn end_phase(&self, cluster: &Cluster) {
+    pub(crate) fn end_phase(&self, cluster: &Cluster) {
         let Some(Open { mut phase, before, mut latencies }) = self.counts().open.take() else { return };
         for ((cost, after), (_, before)) in totals(cluster).into_iter().zip(before) {
             phase.costs.insert(cost, after - before);
@@ -60,11 +60,11 @@ impl Meter {
         self.counts().ended.push(phase);
     }
 
-    pub fn phases(&self) -> Vec<Phase> {
+    pub(crate) fn phases(&self) -> Vec<Phase> {
         self.counts().ended.clone()
     }
 
-    pub fn receive(&self, input: Input<'_>) {
+    pub(crate) fn receive(&self, input: Input<'_>) {
         match input {
             Input::Event(_, Event::Applied { .. }) => self.change(Cost::LogEntries, |count| count + 1),
             Input::Event(_, Event::BecameLeader { .. }) => self.change(Cost::Elections, |count| count + 1),
@@ -76,7 +76,7 @@ impl Meter {
     }
 
     /// Only frames between nodes count.
-    pub fn on_frame(&self, frame: &Frame) {
+    pub(crate) fn on_frame(&self, frame: &Frame) {
         if !frame.sent && self.nodes.contains(&frame.from) && self.nodes.contains(&frame.to) {
             self.change(Cost::Requests, |count| count + u64::from(!frame.answer));
             self.change(Cost::BytesSent, |count| count + frame.len as u64);
@@ -84,12 +84,12 @@ impl Meter {
     }
 
     /// A broker has stored a sink's batch.
-    pub fn on_messages(&self, all: u64, repeated: u64) {
+    pub(crate) fn on_messages(&self, all: u64, repeated: u64) {
         self.change(Cost::Messages, |count| count + all);
         self.change(Cost::RepeatedMessages, |count| count + repeated);
     }
 
-    pub fn on_write(&self, latency: Duration) {
+    pub(crate) fn on_write(&self, latency: Duration) {
         if let Some(open) = &mut self.counts().open {
             open.latencies.push(latency);
         }

@@ -21,7 +21,7 @@ pub(crate) mod breakpoint;
 mod calm;
 pub(crate) mod census;
 mod clients;
-pub mod cluster;
+pub(crate) mod cluster;
 mod cpu;
 mod deadline;
 mod ending;
@@ -29,21 +29,21 @@ mod exposure;
 mod first_leaders;
 pub(crate) mod fork;
 pub(crate) mod handover;
-pub mod hub;
+pub(crate) mod hub;
 mod inject;
 pub(crate) mod invariant;
-pub mod kafka;
-pub mod leak;
+pub(crate) mod kafka;
+pub(crate) mod leak;
 mod leeway;
-pub mod live;
-pub mod log;
-pub mod message;
+pub(crate) mod live;
+pub(crate) mod log;
+pub(crate) mod message;
 mod meter;
-pub mod probes;
+pub(crate) mod probes;
 pub(crate) mod real;
 mod refusal;
 mod scans;
-pub mod script;
+pub(crate) mod script;
 mod scrub;
 mod self_test;
 mod simulate;
@@ -62,9 +62,8 @@ use crate::plan::Plan;
 use crate::scenario::period::Period;
 use live::Live;
 
-pub use crate::record::marks;
 pub(crate) use seedbed_world::sweep::escapes;
-pub use seedbed_world::sweep::escapes::Escape;
+pub(crate) use seedbed_world::sweep::escapes::Escape;
 pub use self_test::SelfTest;
 
 /// The inputs of a run.
@@ -85,16 +84,16 @@ pub struct Setup {
 #[serde(default)]
 pub struct Requests {
     /// Report the blocks that the run reaches, and list the points that follow these blocks.
-    pub blocks: Option<Bits>,
-    pub breakpoint: Option<breakpoint::Breakpoint>,
+    pub(crate) blocks: Option<Bits>,
+    pub(crate) breakpoint: Option<breakpoint::Breakpoint>,
     /// Report the system calls that leave the simulation.
-    pub escapes: bool,
+    pub(crate) escapes: bool,
     /// Write the history beside the disks, for a later release.
-    pub handover: bool,
+    pub(crate) handover: bool,
     /// Measure the phases. The oracles then read no node before the calm.
-    pub measures: bool,
+    pub(crate) measures: bool,
     /// Run on real processes.
-    pub servers: Option<real::Servers>,
+    pub(crate) servers: Option<real::Servers>,
 }
 
 /// Runs `setup` on the caller's thread, which must be fresh.

@@ -30,7 +30,7 @@ use crate::outcome::account::Skip;
 use crate::run::cluster::Cluster;
 
 /// Convergence waits for the rebuild of lost replicas only if `node_dead_ms` is at most this.
-pub const REPLACED_WITHIN_MS: u64 = 60_000;
+pub(crate) const REPLACED_WITHIN_MS: u64 = 60_000;
 
 /// Up to this many older versions are all read. Beyond that, only the oldest and one in between are.
 const FEW: u64 = 8;
@@ -46,7 +46,7 @@ const LOOK: Duration = Duration::from_secs(5);
 
 /// Opens what a power loss could leave of the node's disk now, and compares it with the node's promises. One image keeps nothing that
 /// is unsynced. If something is, a second image keeps a drawn part of it.
-pub async fn look_at_disk(cluster: &Cluster, hub: &Hub, node: NodeId) {
+pub(crate) async fn look_at_disk(cluster: &Cluster, hub: &Hub, node: NodeId) {
     if cluster.real().is_some() {
         return;
     }
@@ -66,7 +66,7 @@ pub async fn look_at_disk(cluster: &Cluster, hub: &Hub, node: NodeId) {
 }
 
 /// The status of the replica of `region` on `node`. None: it cannot answer now.
-pub async fn status(cluster: &Cluster, node: NodeId, region: RegionId) -> Option<ReplicaStatus> {
+pub(crate) async fn status(cluster: &Cluster, node: NodeId, region: RegionId) -> Option<ReplicaStatus> {
     let request = Request::Status { region: Some(region) };
     match cluster.ask(node, request, LOOK).await {
         Ok(Response::Status(mut statuses)) => statuses.pop(),
@@ -88,12 +88,6 @@ pub(super) async fn is_readable(
     // A view that is not ready refuses the read, whatever its files are like.
     let page = cluster.ask(node, Request::Scan { region, scan }, within).await;
     status.damaged.is_none() && matches!(page, Ok(_) | Err(Error::Invalid { .. }))
-}
-
-/// Compares full scans of a replica with the model, at its newest sequence and at each pinned one. Once it has dropped
-/// versions, other readable sequences are compared too. A replica that cannot answer now is skipped.
-pub async fn compare(cluster: &Cluster, hub: &Hub, node: NodeId, region: RegionId) {
-    compare_versions(cluster, hub, node, region, Versions::All).await;
 }
 
 /// How many of a replica's older versions a comparison reads.
@@ -453,7 +447,7 @@ async fn compare_at(
 }
 
 /// At calm: checks that views equal their queries, and that `regions` have no stray legs.
-pub async fn look_at_views(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) {
+pub(crate) async fn look_at_views(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) {
     if !hub.check(State::judge_whole_views) {
         return;
     }
@@ -474,7 +468,7 @@ pub async fn look_at_views(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) {
 }
 
 /// At calm: each region of a source reports the offsets that its entries stored.
-pub async fn look_at_sources(cluster: &Cluster, hub: &Hub) {
+pub(crate) async fn look_at_sources(cluster: &Cluster, hub: &Hub) {
     let regions = hub.state().source_regions();
     for region in regions {
         let Some(leader) = leader_for(hub, SOURCES, region) else { continue };
@@ -487,7 +481,7 @@ pub async fn look_at_sources(cluster: &Cluster, hub: &Hub) {
 }
 
 /// At calm: no region keeps versions for a pin that is gone.
-pub async fn look_at_pins(cluster: &Cluster, hub: &Hub, region: RegionId) {
+pub(crate) async fn look_at_pins(cluster: &Cluster, hub: &Hub, region: RegionId) {
     let newest = || hub.state().model.region(region).and_then(|model| model.last());
     let Some(leader) = leader_for(hub, SCANS, region) else { return };
     let before = newest();
@@ -508,7 +502,7 @@ pub async fn look_at_pins(cluster: &Cluster, hub: &Hub, region: RegionId) {
 
 /// Describes a leftover: a replica that has left its region but was not dropped, the files of a dropped one, or a node
 /// without a store.
-pub async fn stray(cluster: &Cluster, hub: &Hub) -> Option<String> {
+pub(crate) async fn stray(cluster: &Cluster, hub: &Hub) -> Option<String> {
     for node in cluster.ids() {
         if cluster.is_wiped(node) || !cluster.members().contains(&node) {
             if cluster.is_up(node) {
@@ -549,7 +543,7 @@ fn is_replaced(cluster: &Cluster, region: RegionId, members: &BTreeMap<ReplicaId
 ///
 /// Converged replicas run, can read their files, and agree on the leader and the last applied entry. Their members are
 /// exactly the catalog's replicas, and all of them vote.
-pub async fn apart(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) -> Option<String> {
+pub(crate) async fn apart(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) -> Option<String> {
     for region in regions {
         let replicas = hub.state().replicas_of(*region);
         let members: BTreeMap<ReplicaId, NodeId> = replicas.iter().map(|(node, replica)| (*replica, *node)).collect();

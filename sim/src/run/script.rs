@@ -14,17 +14,17 @@ use super::clients::quoted;
 use super::hub::now;
 
 /// The log filter that turns the script on.
-pub const FILTER: &str = "sim::script=trace";
+pub(crate) const FILTER: &str = "sim::script=trace";
 
 /// What comes before an entry in a line of the log.
 const MARK: &str = "script entry ";
 
 /// A batch with more rows than this is recorded without its text.
-pub const BATCH_ROWS: usize = 100;
+pub(crate) const BATCH_ROWS: usize = 100;
 
 /// What a run did, in order. Times are microseconds of virtual time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Script {
+pub(crate) struct Script {
     /// By line: when the step first began.
     pub begun: BTreeMap<u32, u64>,
     /// By line: when the step last ended. A step that is still running is missing.
@@ -37,7 +37,7 @@ pub struct Script {
 
 /// A statement that a client sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sent {
+pub(crate) struct Sent {
     /// When it was sent.
     pub at_us: u64,
     /// The client's name.
@@ -59,7 +59,7 @@ enum Entry {
 
 impl Script {
     /// The script in `log`. Other lines are ignored.
-    pub fn read(log: &str) -> Script {
+    pub(crate) fn read(log: &str) -> Script {
         let mut script = Script::default();
         let entries = log.lines().filter_map(|line| serde_json::from_str(line.split_once(MARK)?.1).ok());
         for (at_us, entry) in entries {

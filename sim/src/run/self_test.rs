@@ -58,7 +58,7 @@ pub enum SelfTest {
 
 /// A self-test that is prepared to run.
 #[derive(Clone, Copy, Debug)]
-pub struct Trial {
+pub(crate) struct Trial {
     test: SelfTest,
     before: Option<Before>,
 }
@@ -95,7 +95,7 @@ impl SelfTest {
 
 impl Trial {
     /// Prepares `test`. Call it just before the simulation starts.
-    pub fn of(test: SelfTest) -> Trial {
+    pub(crate) fn of(test: SelfTest) -> Trial {
         let before = if let SelfTest::Leak(leak) = test { Some(leak.before()) } else { None };
         Trial { test, before }
     }

@@ -65,7 +65,7 @@ const BUDGET_POLL: Duration = Duration::from_secs(1);
 const DISK_PROBES: u64 = 3;
 
 /// Runs the setup's plan. A `trial` makes the run misbehave on purpose. The caller's thread must be fresh.
-pub fn run(setup: Setup, requests: Requests, live: &Arc<Live>, trial: Option<Trial>) -> Report {
+pub(crate) fn run(setup: Setup, requests: Requests, live: &Arc<Live>, trial: Option<Trial>) -> Report {
     let plan = &setup.plan;
     let (real, pace) = requests.servers.map(Real::start_pacing).unzip();
     // madsim asks the kernel for zero random bytes here.

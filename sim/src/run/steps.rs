@@ -44,7 +44,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(1_800);
 
 /// The tasks that run beside the steps. The first one that fails ends the run.
 #[derive(Clone)]
-pub struct Beside {
+pub(crate) struct Beside {
     failures: mpsc::UnboundedSender<Failed>,
     /// True once the first steps have created and loaded the tables.
     is_set_up: watch::Sender<bool>,
@@ -54,7 +54,7 @@ pub struct Beside {
 
 impl Beside {
     /// The receiver gets each task's failure.
-    pub fn new() -> (Beside, mpsc::UnboundedReceiver<Failed>) {
+    pub(crate) fn new() -> (Beside, mpsc::UnboundedReceiver<Failed>) {
         let (failures, failed) = mpsc::unbounded_channel();
         (Beside { failures, is_set_up: watch::Sender::new(false), is_over: Arc::default() }, failed)
     }
@@ -78,7 +78,7 @@ impl Beside {
     }
 
     /// Starts `task`.
-    pub fn spawn(
+    pub(crate) fn spawn(
         &self,
         task: impl Future<Output = Result<(), Failed>> + Send + 'static,
     ) -> JoinHandle<Result<(), Failed>> {
@@ -95,7 +95,7 @@ impl Beside {
 }
 
 /// Runs the steps.
-pub struct Steps {
+pub(crate) struct Steps {
     cluster: Cluster,
     hub: Hub,
     clients: Clients,
@@ -136,7 +136,7 @@ impl Steps {
     }
 
     /// Runs the steps, then waits for the background steps that no step has joined.
-    pub async fn run(&mut self, steps: &[Step]) -> Result<(), Failed> {
+    pub(crate) async fn run(&mut self, steps: &[Step]) -> Result<(), Failed> {
         self.checker = of_checks(steps);
         let (setup, rest) = steps.split_at(setup_len(steps));
         let set_up = self.in_order(setup).await;
@@ -622,7 +622,7 @@ async fn run_load(clients: Clients, hub: Hub, line: Line, load: Load) -> Result<
 }
 
 /// A query that must return nothing.
-pub async fn check(clients: &Clients, sql: &str) -> Result<(), Failed> {
+pub(crate) async fn check(clients: &Clients, sql: &str) -> Result<(), Failed> {
     check_as(clients, CHECK, sql).await
 }
 

@@ -27,7 +27,7 @@ pub(crate) const UNKNOWN_OUTCOME: &str = "unknown_outcome";
 pub(crate) const PARTIAL: &str = "partial";
 
 /// Rows as a scenario writes them.
-pub type Rows = Vec<Vec<Literal>>;
+pub(crate) type Rows = Vec<Vec<Literal>>;
 
 /// One written value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,7 +83,7 @@ pub(super) fn check_types(expected: &Rows, schema: &Schema) -> Result<(), String
 }
 
 /// How the rows that `sql` returned differ from the expected ones, as a diff. Their order counts as far as ORDER BY fixes it.
-pub fn difference(expected: &Rows, sql: &str, schema: &Schema, batches: &[RecordBatch]) -> Option<String> {
+pub(crate) fn difference(expected: &Rows, sql: &str, schema: &Schema, batches: &[RecordBatch]) -> Option<String> {
     let of_row = |row: &Vec<Literal>| -> Vec<String> {
         let of_value = |(at, literal): (usize, &Literal)| {
             let typed = schema.fields().get(at).and_then(|field| written(literal, field.data_type()));

@@ -13,7 +13,7 @@ use super::{Action, Step, Workload};
 use crate::statement::{Kind, kind};
 
 /// The client of the steps that name none.
-pub const STEPS: &str = "steps";
+pub(crate) const STEPS: &str = "steps";
 
 /// The client of the queries that must return no row.
 pub(crate) const CHECK: &str = "check";
@@ -30,7 +30,7 @@ pub(crate) fn of_checks(steps: &[Step]) -> &'static str {
 }
 
 /// The settings by the name of a step's client or of a workload.
-pub type Clients = BTreeMap<String, Client>;
+pub(crate) type Clients = BTreeMap<String, Client>;
 
 /// A client with its own frontend, connections and route cache.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -62,7 +62,7 @@ pub enum Protocol {
 
 impl Protocol {
     /// The names in a scenario file.
-    pub const WORDS: [&str; 2] = ["postgres", "postgres_extended"];
+    pub(crate) const WORDS: [&str; 2] = ["postgres", "postgres_extended"];
 }
 
 impl FromStr for Protocol {
@@ -88,7 +88,7 @@ impl Client {
 }
 
 /// The settings of the client called `name`: its own, or those of its workload.
-pub fn settings<'a>(clients: &'a Clients, name: &str) -> Option<&'a Client> {
+pub(crate) fn settings<'a>(clients: &'a Clients, name: &str) -> Option<&'a Client> {
     clients.get(name).or_else(|| clients.get(member(name)?.0))
 }
 

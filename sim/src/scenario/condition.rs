@@ -39,7 +39,6 @@ pub enum Test {
 
 /// How a number is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum Comparison {
     Equal,
     Less,
@@ -59,7 +58,7 @@ impl Condition {
     }
 
     /// Adds that `field` must pass the test `text`: for a number `3` or `>= 3`, else the value itself.
-    pub fn require(&mut self, field: &str, text: &str) -> Result<(), String> {
+    pub(crate) fn require(&mut self, field: &str, text: &str) -> Result<(), String> {
         let kind = engine::event::SCHEMA.iter().find(|(name, _)| *name == self.event);
         let fields = kind.map_or(&[][..], |(_, fields)| *fields);
         let Some((_, kind)) = fields.iter().find(|(name, _)| *name == field) else {
@@ -113,11 +112,6 @@ impl Condition {
                 None => false,
             })
     }
-
-    /// Whether it speaks of the region of a rule's event.
-    pub fn needs_event(&self) -> bool {
-        self.fields.iter().any(|(_, test)| *test == Test::Region(Regions::One(Region::It)))
-    }
 }
 
 impl Test {
@@ -151,7 +145,7 @@ impl Regions {
     }
 
     /// Whether the region that events show as `shown` (`7/0`, `meta`) is among these.
-    pub fn contain(&self, shown: &str, table: &dyn Fn(u32) -> Option<String>, it: Option<RegionId>) -> bool {
+    pub(crate) fn contain(&self, shown: &str, table: &dyn Fn(u32) -> Option<String>, it: Option<RegionId>) -> bool {
         let parts = shown.split_once('/').and_then(|(id, number)| {
             Some((table(id.trim_start_matches('t').parse().ok()?)?, number.parse::<u32>().ok()?))
         });

@@ -75,7 +75,7 @@ words! {
 
 impl FileKind {
     /// The steps that there are for such a file.
-    pub fn steps(self) -> &'static [StepKind] {
+    pub(crate) fn steps(self) -> &'static [StepKind] {
         use StepKind::{Fsync, Remove, Rename};
         match self {
             FileKind::ManifestDelta | FileKind::ManifestCheckpoint | FileKind::Sst => &[Fsync, Rename, Remove],
@@ -131,7 +131,7 @@ impl FileKind {
     }
 
     /// Whether each is one replica's, and so of one region.
-    pub fn is_of_a_replica(self) -> bool {
+    pub(crate) fn is_of_a_replica(self) -> bool {
         use FileKind::{
             DroppedList, Format, Identity, Incarnation, LogFolder, LogSegment, ReplicasFolder, StoreFolder,
         };
@@ -144,7 +144,7 @@ impl FileKind {
 
 /// A durable step that happens now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub(crate) struct Seen {
     /// Of what.
     pub file: FileKind,
     /// Which.
@@ -157,7 +157,7 @@ pub struct Seen {
 
 impl Seen {
     /// What the operation of a disk is to those who speak of durable steps; most are none.
-    pub fn of(site: &Site<'_>) -> Option<Seen> {
+    pub(crate) fn of(site: &Site<'_>) -> Option<Seen> {
         let step = match site.op {
             Op::Sync | Op::SyncDir => StepKind::Fsync,
             Op::Rename => StepKind::Rename,
@@ -177,7 +177,7 @@ impl Seen {
 
 /// Durable steps of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Durable {
+pub(crate) struct Durable {
     /// Before or after.
     pub when: When,
     /// Which step.
@@ -192,7 +192,7 @@ pub struct Durable {
 
 impl Durable {
     /// Whether `seen`, on `node` and of a replica of `region`, is one of these.
-    pub fn matches(
+    pub(crate) fn matches(
         &self,
         node: NodeId,
         seen: &Seen,
@@ -208,7 +208,7 @@ impl Durable {
     }
 
     /// That there is such a step, and that its file can be told by region if it is to be.
-    pub fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         let Durable { file, step, .. } = self;
         if !file.steps().contains(step) {
             let steps: Vec<String> = file.steps().iter().map(ToString::to_string).collect();

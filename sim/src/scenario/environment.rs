@@ -55,12 +55,12 @@ impl fmt::Display for Hardship {
 }
 
 impl Environment {
-    pub fn is_usual(&self) -> bool {
+    pub(crate) fn is_usual(&self) -> bool {
         *self == Environment::default()
     }
 
     /// The keys that ask for an effect.
-    pub fn keys(&self) -> impl Iterator<Item = Hardship> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = Hardship> {
         let keys = [
             (Hardship::RoundTrip, !self.round_trip_time().is_zero()),
             (Hardship::Loss, self.loss_percent > Some(0)),
@@ -71,7 +71,7 @@ impl Environment {
     }
 
     /// The link between two nodes. None: it is the usual one.
-    pub fn link(&self, from: NodeId, to: NodeId) -> Option<Profile> {
+    pub(crate) fn link(&self, from: NodeId, to: NodeId) -> Option<Profile> {
         let site = |node: NodeId| self.sites.map_or(node.0, |sites| node.0 % sites);
         if site(from) == site(to) || self.round_trip.is_none() && self.loss_percent.is_none() {
             return None;
@@ -86,11 +86,11 @@ impl Environment {
         })
     }
 
-    pub fn round_trip_time(&self) -> Duration {
+    pub(crate) fn round_trip_time(&self) -> Duration {
         self.round_trip.unwrap_or_default().duration()
     }
 
-    pub fn fsync_time(&self) -> Duration {
+    pub(crate) fn fsync_time(&self) -> Duration {
         self.fsync.unwrap_or_default().duration()
     }
 
@@ -99,17 +99,17 @@ impl Environment {
         engine::options::Options::shortest_node_dead_ms(self.fsync.unwrap_or_default().ms)
     }
 
-    pub fn row_time(&self) -> Duration {
+    pub(crate) fn row_time(&self) -> Duration {
         self.cpu_per_row.unwrap_or_default().duration()
     }
 
     /// What the bounds on progress allow for the rows of one commit.
-    pub fn apply_time(&self) -> Duration {
+    pub(crate) fn apply_time(&self) -> Duration {
         self.row_time().saturating_mul(100)
     }
 
     /// Checks an environment that a plan has.
-    pub fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         if self.sites.is_some_and(|sites| sites < 2) {
             return Err("environment: expected at least 2 `sites`".to_string());
         }

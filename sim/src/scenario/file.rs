@@ -13,15 +13,16 @@ use super::{Scenario, decode, matrix};
 use crate::outcome::Outcome;
 
 /// The size of a scenario file at most. The TOML parser needs up to a hundred times as much memory.
-pub const SCENARIO_BYTES_MAX: usize = 4 << 20;
+pub(crate) const SCENARIO_BYTES_MAX: usize = 4 << 20;
 /// The size of a plan at most, and of all cells of a matrix together.
-pub const PLAN_BYTES_MAX: usize = 16 << 20;
+pub(crate) const PLAN_BYTES_MAX: usize = 16 << 20;
 /// Each brace, and each dot in a key, makes the TOML parser allocate a table of over a kilobyte.
 const BRACES_AND_DOTS_MAX: usize = 500_000;
 
 /// How far the SQL of a file is checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Check {
+    /// Each statement is only parsed.
     Syntax,
     /// As in [`Scenario::dry_run`].
     DryRun,
@@ -30,6 +31,7 @@ pub enum Check {
 /// Which cells of a matrix are decoded. A large matrix takes longer to decode than a seed takes to run.
 #[derive(Clone, Copy)]
 pub enum Cells<'a> {
+    /// Every cell.
     All,
     /// Those that these seeds run, and the first, which gives the scenario its own keys. The others have only names.
     OfSeeds(&'a [u64]),

@@ -11,7 +11,7 @@ use super::{Action, Scenario};
 /// A project's folder of scenarios.
 pub(crate) const SCENARIOS: &str = "scenarios";
 /// The subfolder for shrunk failures.
-pub const REGRESSIONS: &str = "regressions";
+pub(crate) const REGRESSIONS: &str = "regressions";
 /// The file of a [`DataIndex`], beside the copy of a scenario in a run directory.
 pub(crate) const DATA_INDEX: &str = "kept-data.json";
 

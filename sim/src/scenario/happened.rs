@@ -9,7 +9,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use engine::event::Event;
-use engine::types::{NodeId, RegionId, ReplicaId};
+use engine::types::{NodeId, RegionId};
 
 use self::limit::Limit;
 use super::condition::Condition;
@@ -138,7 +138,7 @@ const EACH: &str = "each region of ";
 
 impl Happened {
     /// Whether it allows that an event of one of these kinds happens.
-    pub fn is_about(&self, kinds: &[&str]) -> bool {
+    pub(crate) fn is_about(&self, kinds: &[&str]) -> bool {
         self.at_most != Some(0)
             && matches!(&self.claim, Claim::Event(condition) if kinds.contains(&condition.event.as_str()))
     }
@@ -150,7 +150,7 @@ impl Happened {
     }
 
     /// Whether it claims that a fill was resumed. That counts once for each new attempt that still had rows to store.
-    pub fn is_about_resumed_fills(&self) -> bool {
+    pub(crate) fn is_about_resumed_fills(&self) -> bool {
         self.text.starts_with(RESUMED)
     }
 
@@ -294,13 +294,11 @@ as_text!(Happened);
 
 /// Counts what the sentences of a scenario need, but for the effects of faults, which others count.
 #[derive(Clone, Debug)]
-pub struct Tally {
+pub(crate) struct Tally {
     /// Each sentence with its count by region (as events show it), `""` for what has none.
     counts: Vec<(Happened, BTreeMap<String, u64>)>,
     /// Events by kind: what was seen instead, when a sentence stays unproved.
     seen: BTreeMap<&'static str, u64>,
-    /// Who won last, by region.
-    leaders: BTreeMap<String, ReplicaId>,
     /// The harness is at work, and the scenario is not.
     is_probing: bool,
     /// A sentence for each resume that is beyond a claimed bound.
@@ -311,11 +309,10 @@ pub struct Tally {
 
 impl Tally {
     /// Nothing counted yet.
-    pub fn new(happened: &[Happened]) -> Tally {
+    pub(crate) fn new(happened: &[Happened]) -> Tally {
         Tally {
             counts: happened.iter().map(|sentence| (sentence.clone(), BTreeMap::new())).collect(),
             seen: BTreeMap::new(),
-            leaders: BTreeMap::new(),
             is_probing: false,
             broken: Vec::new(),
             has_shared_resume: false,
@@ -347,19 +344,7 @@ impl Tally {
         }
     }
 
-    /// An event of `node`. `table` gives the name of a table by its id.
-    pub fn event(&mut self, node: NodeId, event: &Event, table: &dyn Fn(u32) -> Option<String>) {
-        // The first one is no change, nor is one that wins again.
-        let is_another = match event {
-            Event::BecameLeader { region, replica, .. } => {
-                self.leaders.insert(region.to_string(), *replica).is_some_and(|before| before != *replica)
-            }
-            _ => false,
-        };
-        self.count(node, event, is_another, table);
-    }
-
-    /// Counts any event. `is_another` says that it elects another leader.
+    /// Counts an event. `is_another` says that it elects another leader.
     pub(crate) fn count(
         &mut self,
         node: NodeId,
@@ -387,7 +372,7 @@ impl Tally {
     }
 
     /// The fill of a view or an index from `region` has resumed on `node`.
-    pub fn fill_resumed(&mut self, node: NodeId, region: RegionId, table: &dyn Fn(u32) -> Option<String>) {
+    pub(crate) fn fill_resumed(&mut self, node: NodeId, region: RegionId, table: &dyn Fn(u32) -> Option<String>) {
         let (replica, view) = Default::default();
         let event = Event::FillResumed { region, replica, view, leg: 0, round: 0, is_live: false };
         for (sentence, counts) in self.counts.iter_mut().filter(|(sentence, _)| sentence.is_about_resumed_fills()) {
@@ -398,7 +383,7 @@ impl Tally {
     }
 
     /// A node was lost that was `role` to `region` (as events show it) and had `rows` unacknowledged.
-    pub fn lost(&mut self, role: Role, region: &str, rows: u64, table: &dyn Fn(u32) -> Option<String>) {
+    pub(crate) fn lost(&mut self, role: Role, region: &str, rows: u64, table: &dyn Fn(u32) -> Option<String>) {
         for (sentence, counts) in &mut self.counts {
             if let Claim::Lost(wanted, regions) = &sentence.claim
                 && *wanted == role
@@ -408,12 +393,6 @@ impl Tally {
                 *counts.entry(region.to_string()).or_default() += 1;
             }
         }
-    }
-
-    /// The sentences that stay unproved, with what was seen. `regions_of` gives the number of regions of a table; `effects`
-    /// are those of the faults.
-    pub fn unproved(&self, regions_of: &dyn Fn(&str) -> u32, effects: &BTreeMap<Effect, u64>) -> Vec<String> {
-        self.counts.iter().filter_map(|(sentence, _)| self.shortfall(sentence, regions_of, effects)).collect()
     }
 
     /// What was seen in place of `claim`, if it stays unproved.
@@ -434,11 +413,6 @@ impl Tally {
         let total = total(sentence, counts, effects);
         (total < sentence.at_least)
             .then(|| format!("\"{sentence}\": {total} of {} times{}", sentence.at_least, self.instead(sentence)))
-    }
-
-    /// The sentences that happened more often than they allow, with their counts.
-    pub fn exceeded(&self, effects: &BTreeMap<Effect, u64>) -> Vec<String> {
-        self.counts.iter().flat_map(|(sentence, _)| self.excess(sentence, effects)).collect()
     }
 
     /// The ways in which the run is beyond the bounds of `claim`.
@@ -500,7 +474,7 @@ impl Happened {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::types::{RegionId, TableId};
+    use engine::types::{RegionId, ReplicaId, TableId};
 
     fn tables(id: u32) -> Option<String> {
         (id == 7).then(|| "flights".to_string())
@@ -550,6 +524,19 @@ mod tests {
         }
     }
 
+    impl Tally {
+        /// The sentences that stay unproved, with what was seen. `regions_of` gives the number of regions of a table; `effects`
+        /// are those of the faults.
+        fn unproved(&self, regions_of: &dyn Fn(&str) -> u32, effects: &BTreeMap<Effect, u64>) -> Vec<String> {
+            self.counts.iter().filter_map(|(sentence, _)| self.shortfall(sentence, regions_of, effects)).collect()
+        }
+
+        /// The sentences that happened more often than they allow, with their counts.
+        fn exceeded(&self, effects: &BTreeMap<Effect, u64>) -> Vec<String> {
+            self.counts.iter().flat_map(|(sentence, _)| self.excess(sentence, effects)).collect()
+        }
+    }
+
     #[test]
     fn a_sentence_is_proved_by_what_it_speaks_of_and_by_nothing_else() {
         let sentences = ["unsynced bytes were lost", "rows were unacknowledged when the leader of flights/* was lost"];
@@ -576,11 +563,11 @@ mod tests {
         let mut tally = tally(&sentences);
         let within = BTreeMap::from([(Effect::Crashes, 2), (Effect::PowerLosses, 1)]);
         assert_eq!(tally.unproved(&|_| 2, &BTreeMap::new()).len(), 1);
-        for (number, replica) in [(0, 1), (0, 2), (1, 4), (1, 5)] {
-            tally.event(NodeId(1), &elected(number, replica, 1), &tables);
+        for (number, replica, is_another) in [(0, 1, false), (0, 2, true), (1, 4, false), (1, 5, true)] {
+            tally.count(NodeId(1), &elected(number, replica, 1), is_another, &tables);
         }
         assert!(tally.exceeded(&within).is_empty() && tally.unproved(&|_| 2, &within).is_empty());
-        tally.event(NodeId(1), &elected(0, 1, 2), &tables);
+        tally.count(NodeId(1), &elected(0, 1, 2), true, &tables);
         let beyond = BTreeMap::from([(Effect::Crashes, 3), (Effect::PowerLosses, 3), (Effect::DiskFull, 1)]);
         assert_eq!(tally.exceeded(&beyond).len(), 4);
         assert!("a process crashed at least 3 and at most 2 times".parse::<Happened>().is_err());
@@ -596,7 +583,7 @@ mod tests {
     fn what_is_claimed_of_each_region_must_happen_in_each() {
         let mut tally = tally(&["the leader of each region of flights changed"]);
         for (number, replica, term) in [(0, 1, 1), (1, 4, 1), (0, 2, 2), (1, 4, 3)] {
-            tally.event(NodeId(1), &elected(number, replica, term), &tables);
+            tally.count(NodeId(1), &elected(number, replica, term), replica == 2, &tables);
         }
         let unproved = tally.unproved(&|_| 2, &BTreeMap::new());
         assert_eq!(
@@ -605,7 +592,7 @@ mod tests {
                 "\"the leader of each region of flights changed\": in 1 of 2 regions (BecameLeader was seen 4 times in all)"
             ]
         );
-        tally.event(NodeId(1), &elected(1, 5, 4), &tables);
+        tally.count(NodeId(1), &elected(1, 5, 4), true, &tables);
         assert!(tally.unproved(&|_| 2, &BTreeMap::new()).is_empty());
     }
 }

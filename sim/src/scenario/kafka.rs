@@ -11,13 +11,13 @@ use super::period::{Period, as_text};
 use super::position::one_of;
 
 /// The name of the simulated cluster in the nodes' configuration.
-pub const BROKER: &str = "kafka";
+pub(crate) const BROKER: &str = "kafka";
 
 /// The most brokers of a scenario.
-pub const BROKERS_MAX: u32 = 9;
+pub(crate) const BROKERS_MAX: u32 = 9;
 
 /// The most partitions that a topic starts with.
-pub const PARTITIONS_MAX: u32 = 1_000;
+pub(crate) const PARTITIONS_MAX: u32 = 1_000;
 
 /// `[cluster.kafka]`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,7 +150,7 @@ impl BrokerEffect {
     }
 
     /// The keys that apply to it.
-    pub fn keys(self) -> &'static [&'static str] {
+    pub(crate) fn keys(self) -> &'static [&'static str] {
         match self {
             BrokerEffect::MoveLeaders => &["topic", "for"],
             BrokerEffect::LoseAnswers | BrokerEffect::CutAnswers => &["times"],

@@ -3,48 +3,48 @@
 //! A scenario is a TOML file in `scenarios/`. [`read`] makes plain data of it or says at which line and column it is
 //! wrong. Random choices are not made here but in [`crate::plan`]; nothing here knows how a verb is carried out.
 
-pub mod answer;
+pub(crate) mod answer;
 pub(crate) mod batch_size;
 pub(crate) mod build;
-pub mod clients;
-pub mod condition;
-pub mod data;
+pub(crate) mod clients;
+pub(crate) mod condition;
+pub(crate) mod data;
 mod decode;
 mod dry_run;
-pub mod durable;
-pub mod ending;
+pub(crate) mod durable;
+pub(crate) mod ending;
 pub(crate) mod environment;
-pub mod fault;
+pub(crate) mod fault;
 pub(crate) mod file;
 pub(crate) mod folders;
 
-pub mod happened;
+pub(crate) mod happened;
 pub(crate) mod implied;
-pub mod kafka;
+pub(crate) mod kafka;
 mod keys;
 mod language;
 mod matrix;
 mod model;
 pub(crate) mod order;
 pub(crate) mod overlap;
-pub mod period;
+pub(crate) mod period;
 pub(crate) mod pin;
-pub mod position;
-pub mod progress;
+pub(crate) mod position;
+pub(crate) mod progress;
 mod raw;
 pub(crate) mod rule_sql;
-pub mod schema;
+pub(crate) mod schema;
 pub(crate) mod script;
 mod sql_text;
-pub mod sql_type;
+pub(crate) mod sql_type;
 pub(crate) mod steps;
 mod storage_size;
 mod synonyms;
-pub mod target;
+pub(crate) mod target;
 pub(crate) mod trigger;
 pub(crate) mod volume;
 pub(crate) mod warnings;
-pub mod write;
+pub(crate) mod write;
 
 use std::collections::BTreeMap;
 
@@ -61,11 +61,11 @@ use progress::FillDetail;
 use sql_type::SqlType;
 use target::{Regions, Target};
 
-pub use file::{PLAN_BYTES_MAX, SCENARIO_BYTES_MAX};
-pub(crate) use file::{read_text, within_limit};
+pub(crate) use file::{PLAN_BYTES_MAX, SCENARIO_BYTES_MAX, read_text, within_limit};
 #[cfg(test)]
 pub(crate) use language::WORKLOADS;
-pub use model::{Action, Cluster, DrawnRule, FirstLeaders, Rule, Scenario, Step, Storm, Workload, WorkloadKind};
+pub use model::{Action, Scenario};
+pub(crate) use model::{Cluster, DrawnRule, FirstLeaders, Rule, Step, Storm, Workload, WorkloadKind};
 
 /// The stores of a stopped cluster, in an [archive](crate::archive).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -234,7 +234,6 @@ pub enum Each {
 /// Proportions of the statements of a workload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-#[expect(missing_docs, reason = "the names say it")]
 pub struct Mix {
     pub insert: u32,
     pub update: u32,

@@ -54,13 +54,13 @@ pub struct Scenario {
     /// It only keeps the place of a cell that was [not decoded](super::file::Cells).
     pub is_skipped: bool,
     /// The options that the simulator picked, for the scenario or for its cells.
-    pub picked: BTreeSet<batch_size::Picked>,
+    pub(crate) picked: BTreeSet<batch_size::Picked>,
     /// The counted rows that its batch size was picked for.
-    pub sources: Vec<batch_size::Source>,
+    pub(crate) sources: Vec<batch_size::Source>,
     /// The name and the line of each workload.
     pub workload_lines: Vec<(String, u32)>,
     /// The lines of the steps that a counter repeats. Reports sum their rounds.
-    pub counted_lines: BTreeSet<Line>,
+    pub(crate) counted_lines: BTreeSet<Line>,
     /// The names of the options that the file sets.
     pub stated_options: BTreeSet<String>,
     /// The SQL files that it includes, as it names them.
@@ -73,7 +73,7 @@ impl Scenario {
     pub(super) const USUAL_NODES: u32 = 3;
 
     /// A line for each choice of options.
-    pub fn picked_options(&self) -> Vec<String> {
+    pub(crate) fn picked_options(&self) -> Vec<String> {
         self.picked.iter().map(|picked| format!("{}: {picked}", self.name)).collect()
     }
 
@@ -86,12 +86,12 @@ impl Scenario {
     }
 
     /// Whether it has a `measure` step, and so a cost snapshot.
-    pub fn is_measured(&self) -> bool {
+    pub(crate) fn is_measured(&self) -> bool {
         self.steps.iter().any(|step| matches!(step.action, Action::Measure(_)))
     }
 
     /// One seed for each decoded cell, or one seed if there is no matrix.
-    pub fn seeds_of_cells(&self) -> std::vec::IntoIter<u64> {
+    pub(crate) fn seeds_of_cells(&self) -> std::vec::IntoIter<u64> {
         let is_skipped = |seed: u64| self.cells.get(seed as usize).is_some_and(|(_, cell)| cell.is_skipped);
         Vec::from_iter((0..self.cells.len().max(1) as u64).filter(|seed| !is_skipped(*seed))).into_iter()
     }
@@ -104,7 +104,7 @@ impl Scenario {
     }
 
     /// The name of a seed's cell. That cell need not be decoded.
-    pub fn cell_name(&self, seed: u64) -> Option<&str> {
+    pub(crate) fn cell_name(&self, seed: u64) -> Option<&str> {
         self.cell(seed).map(|(name, _)| name.as_str())
     }
 
@@ -135,13 +135,13 @@ pub struct Cluster {
     pub kafka: Option<kafka::Kafka>,
     /// What their links and disks are like for the whole run.
     #[serde(default, skip_serializing_if = "environment::Environment::is_usual")]
-    pub environment: environment::Environment,
+    pub(crate) environment: environment::Environment,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub first_leaders: FirstLeaders,
 }
 
 /// The nodes that win the first elections of regions. More specific entries sort first.
-pub type FirstLeaders = BTreeMap<Regions, Target>;
+pub(crate) type FirstLeaders = BTreeMap<Regions, Target>;
 
 /// One step, with the line of the file that it stands on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -149,7 +149,7 @@ pub type FirstLeaders = BTreeMap<Regions, Target>;
 pub struct Step {
     /// Where it is written.
     #[serde(deserialize_with = "Line::read")]
-    pub line: Line,
+    pub(crate) line: Line,
     /// What is done.
     #[serde(rename = "do")]
     pub action: Action,
@@ -219,7 +219,7 @@ pub struct Rule {
     /// Line of the scenario, for reports.
     pub line: u32,
     /// Which events count.
-    pub on: Trigger,
+    pub(crate) on: Trigger,
     /// It strikes at the n-th of them.
     pub nth: u64,
     /// It strikes so often at most, at consecutive events.

@@ -63,7 +63,7 @@ struct Script<'a> {
 }
 
 impl Order {
-    pub fn of(steps: &[Step], rules: &[&Rule]) -> Order {
+    pub(crate) fn of(steps: &[Step], rules: &[&Rule]) -> Order {
         let mut order = Order::default();
         if rules.iter().filter(|rule| matches!(rule.on, Trigger::Fill(_))).count() > 1 {
             let script = Script::new(steps, rules);
@@ -74,7 +74,7 @@ impl Order {
     }
 
     /// The rules that act before this one.
-    pub fn before(&self, rule: usize) -> &[usize] {
+    pub(crate) fn before(&self, rule: usize) -> &[usize] {
         &self.sequence[..self.sequence.iter().position(|other| *other == rule).unwrap_or(0)]
     }
 

@@ -24,12 +24,12 @@ pub struct Offset {
 
 impl Period {
     /// `ms` milliseconds.
-    pub const fn ms(ms: u64) -> Period {
+    pub(crate) const fn ms(ms: u64) -> Period {
         Period { ms }
     }
 
     /// For timers.
-    pub fn duration(self) -> Duration {
+    pub(crate) fn duration(self) -> Duration {
         Duration::from_millis(self.ms)
     }
 }

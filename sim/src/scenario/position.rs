@@ -35,7 +35,7 @@ pub struct Problems(pub Vec<Problem>);
 
 impl Problem {
     /// Something wrong with a whole file.
-    pub fn of_file(path: &str, message: String) -> Problem {
+    pub(crate) fn of_file(path: &str, message: String) -> Problem {
         Problem { path: path.to_string(), line: 1, column: 1, message }
     }
 }

@@ -10,7 +10,7 @@ use crate::text::nearest;
 
 /// What a rule with `fill` and `progress` waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FillPlace {
+pub(crate) struct FillPlace {
     /// The name of a view or an index.
     pub fill: String,
     /// How far its fill must be, in one source region.
@@ -21,7 +21,7 @@ pub struct FillPlace {
 
 /// How much of one source region is durably stored in a view or an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
+pub(crate) enum Progress {
     /// The first batch that reaches this share of the round's rows. At 0 the round has begun and nothing is stored.
     Percent {
         /// From 0 to 100.
@@ -54,7 +54,7 @@ pub enum FillDetail {
 
 impl FillDetail {
     /// The values of `fills` in `[expect]`.
-    pub const WORDS: &[&str] = &["exact", "bounds"];
+    pub(crate) const WORDS: &[&str] = &["exact", "bounds"];
 }
 
 impl FromStr for FillDetail {
@@ -71,7 +71,7 @@ impl FromStr for FillDetail {
 
 impl Progress {
     /// The round that it is in; none for the last one, whichever that is.
-    pub fn round(self) -> Option<u64> {
+    pub(crate) fn round(self) -> Option<u64> {
         match self {
             Progress::Percent { round, .. } | Progress::Rows { round, .. } | Progress::EndOfRound(round) => Some(round),
             Progress::GoingLive => None,

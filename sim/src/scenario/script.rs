@@ -141,7 +141,7 @@ impl Template {
     }
 
     /// The statement with each parameter replaced by its value.
-    pub fn with(&self, value_of: impl Fn(&str) -> String) -> String {
+    pub(crate) fn with(&self, value_of: impl Fn(&str) -> String) -> String {
         let mut sql = self.text.clone();
         for hole in self.holes.iter().rev() {
             let value = value_of(self.name(hole));

@@ -67,7 +67,7 @@ impl Target {
     }
 
     /// Whether it says something only inside a rule: it speaks of the rule's event.
-    pub fn needs_event(&self) -> bool {
+    pub(crate) fn needs_event(&self) -> bool {
         match self {
             Target::It => true,
             Target::Leader(region)

@@ -72,7 +72,7 @@ pub(crate) struct Sending {
 
 impl Sending {
     /// Whether `frame` is one of these, before or after it was sent.
-    pub fn matches(&self, frame: &Frame, subkind: Option<Subkind>) -> bool {
+    pub(crate) fn matches(&self, frame: &Frame, subkind: Option<Subkind>) -> bool {
         self.kind.covers(frame.kind, subkind)
             && (self.side == Side::Answer, self.when == When::After) == (frame.answer, frame.sent)
             && self.node.is_none_or(|node| NodeId(u64::from(node)) == frame.from)

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 const VERBS: [&str; 4] = ["PAUSE", "RESUME", "CANCEL", "ALTER"];
 
 /// `sql` with `JOB OF name` replaced by `JOB id`. Any other statement is returned as it is.
-pub fn with_id(sql: &str, id_of: impl FnOnce(&str) -> u64) -> Cow<'_, str> {
+pub(crate) fn with_id(sql: &str, id_of: impl FnOnce(&str) -> u64) -> Cow<'_, str> {
     let mut words = super::without_comment(sql).split_whitespace();
     let (Some(verb), Some(job), Some(of), Some(name)) = (words.next(), words.next(), words.next(), words.next()) else {
         return Cow::Borrowed(sql);

@@ -1,7 +1,7 @@
 //! The kinds of statements. A new statement of the engine does not compile until it has one.
 
 use engine::catalog::ClusterChange;
-use engine::sql::{AdminVerb, JobVerb, Recovery, SinkVerb, Statement, WaitFor};
+use engine::sql::{AdminVerb, JobVerb, SinkVerb, Statement, WaitFor};
 use engine::types::SourceControl;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub(crate) enum Kind {
 use Kind::*;
 
 impl Kind {
-    pub fn of(statement: &Statement) -> Kind {
+    pub(crate) fn of(statement: &Statement) -> Kind {
         match statement {
             Statement::Query(_) => Query,
             Statement::Explain(_) | Statement::Describe { .. } => Explain,
@@ -110,40 +110,40 @@ impl Kind {
             },
             Statement::MoveReplica { .. } => AdminMove,
             Statement::ChangeCluster(ClusterChange::SetReplicas { .. }) => SetReplicas,
-            Statement::Recover(Recovery { starts_empty: false, .. }) => AdminRecover,
-            Statement::ChangeCluster(_) | Statement::Recover(_) => AdminReshape,
+            Statement::Recover(_) => AdminRecover,
+            Statement::ChangeCluster(_) => AdminReshape,
         }
     }
 
-    pub fn is_write(self) -> bool {
+    pub(crate) fn is_write(self) -> bool {
         matches!(self, Insert | Update | Delete)
     }
 
-    pub fn is_wait(self) -> bool {
+    pub(crate) fn is_wait(self) -> bool {
         matches!(self, WaitForFill | WaitForSource | WaitForSink | WaitForCluster)
     }
 
     /// Whether it can return only when a fill has ended.
-    pub fn waits_for_fills(self) -> bool {
+    pub(crate) fn waits_for_fills(self) -> bool {
         matches!(self, WaitForFill | WaitForSink | Flush)
     }
 
-    pub fn is_create(self) -> bool {
+    pub(crate) fn is_create(self) -> bool {
         matches!(self, CreateTable | CreateView | CreateIndex | CreateSink)
     }
 
     /// CREATE, DROP or ALTER.
-    pub fn is_definition(self) -> bool {
+    pub(crate) fn is_definition(self) -> bool {
         let is_drop = matches!(self, DropTable | DropSource | DropView | DropIndex | DropSink);
         self.is_create() || is_drop || matches!(self, AlterTable | AlterSource | SetReplicas | SetRateLimit | User)
     }
 
     /// The engine compares two things of its own.
-    pub fn is_check(self) -> bool {
+    pub(crate) fn is_check(self) -> bool {
         matches!(self, AdminCheck | AdminChecksum)
     }
 
-    pub fn is_admin(self) -> bool {
+    pub(crate) fn is_admin(self) -> bool {
         let is_placement = matches!(self, AdminTransfer | AdminMove | AdminRecover | AdminReshape);
         self.is_check() || is_placement || matches!(self, AdminFlush | AdminCompact | AdminPin | AdminClose)
     }

@@ -113,7 +113,7 @@ fn offsets(sql: &str, is_wanted: fn(&Token) -> bool) -> impl Iterator<Item = usi
 }
 
 impl Facts {
-    pub fn of(statement: &Statement) -> Facts {
+    pub(crate) fn of(statement: &Statement) -> Facts {
         let mut facts = Facts {
             kind: Kind::of(statement),
             reads: statement.relations(),
@@ -156,30 +156,30 @@ impl Facts {
     }
 
     /// Whether it calls a function of time or chance.
-    pub fn is_volatile(&self) -> bool {
+    pub(crate) fn is_volatile(&self) -> bool {
         self.volatile_call().is_some()
     }
 
-    pub fn volatile_call(&self) -> Option<&String> {
+    pub(crate) fn volatile_call(&self) -> Option<&String> {
         self.clauses.calls.iter().find(|name| VOLATILE.contains(*name))
     }
 
-    pub fn reads_system_table(&self) -> bool {
+    pub(crate) fn reads_system_table(&self) -> bool {
         self.reads.iter().any(|name| name.starts_with("sys."))
     }
 
     /// Whether its answer depends on the state of nodes, leaders or jobs.
-    pub fn reads_cluster(&self) -> bool {
+    pub(crate) fn reads_cluster(&self) -> bool {
         self.reads_system_table() || self.kind == Kind::Show || self.kind.is_admin() && !self.kind.is_check()
     }
 
     /// Whether fewer rows in its table certainly give no new row in its result.
-    pub fn is_monotone(&self) -> bool {
+    pub(crate) fn is_monotone(&self) -> bool {
         let Clauses { calls, selects, has_limit, relates_rows, .. } = &self.clauses;
         *selects <= 1 && !has_limit && !relates_rows && calls.is_disjoint(&AGGREGATES)
     }
 
-    pub fn has_unordered_limit(&self) -> bool {
+    pub(crate) fn has_unordered_limit(&self) -> bool {
         self.clauses.has_limit && !self.clauses.has_order
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct Rows {
 
 impl Rows {
     /// The columns of `batches` that `schema` has, by name.
-    pub fn of_batches(batches: &[RecordBatch], schema: &Schema) -> Option<Rows> {
+    pub(crate) fn of_batches(batches: &[RecordBatch], schema: &Schema) -> Option<Rows> {
         let Some(first) = batches.first() else { return Some(Rows::default()) };
         let batch = concat_batches(&first.schema(), batches).ok()?;
         let cells =
@@ -31,7 +31,7 @@ impl Rows {
     }
 
     /// None: the rows depend on a table, on time or on chance.
-    pub fn of_insert(mut insert: Insert, schema: &Schema, planner: &Planner) -> Option<Rows> {
+    pub(crate) fn of_insert(mut insert: Insert, schema: &Schema, planner: &Planner) -> Option<Rows> {
         let given: Vec<&Column> = match &insert.columns {
             None => schema.visible_columns().take(listed_width(&insert.source).unwrap_or(usize::MAX)).collect(),
             Some(names) => names.iter().map(|name| Some(schema.column(name)?.1)).collect::<Option<_>>()?,
@@ -64,7 +64,7 @@ impl Rows {
     }
 
     /// None: the column is unknown, or had another type.
-    pub fn column(&self, column: &Column) -> Option<&ArrayRef> {
+    pub(crate) fn column(&self, column: &Column) -> Option<&ArrayRef> {
         let (_, cells) = self.columns.iter().find(|(id, _)| *id == column.id)?;
         (*cells.data_type() == column.column_type.to_arrow()).then_some(cells)
     }
@@ -123,7 +123,7 @@ pub(crate) enum Term {
 }
 
 impl Term {
-    pub fn of(expr: &Expr, schema: &Schema) -> Term {
+    pub(crate) fn of(expr: &Expr, schema: &Schema) -> Term {
         let term = |expr: &Expr| Box::new(Term::of(expr, schema));
         match expr {
             Expr::Nested(inner) => *term(inner),
@@ -153,7 +153,7 @@ impl Term {
     }
 
     /// Whether the condition holds of a row with these cells. None: they do not decide it.
-    pub fn holds(&self, cell: &dyn Fn(ColumnId) -> Option<Value>) -> Option<bool> {
+    pub(crate) fn holds(&self, cell: &dyn Fn(ColumnId) -> Option<Value>) -> Option<bool> {
         use BinaryOperator::*;
         let compare = |left: &Term, right: &Term| match (left.value(cell)?, right.value(cell)?) {
             (Value::Int(left), Value::Int(right)) => Some(left.cmp(&right)),
@@ -185,7 +185,7 @@ impl Term {
     }
 
     /// The value in a row with these cells. All integers are signed.
-    pub fn value(&self, cell: &dyn Fn(ColumnId) -> Option<Value>) -> Option<Value> {
+    pub(crate) fn value(&self, cell: &dyn Fn(ColumnId) -> Option<Value>) -> Option<Value> {
         match self {
             Term::Constant(value) => Some(value.clone()),
             Term::Column(column) => match cell(*column)? {
@@ -201,14 +201,14 @@ impl Term {
     }
 
     /// The constant as a cell of `column`, if that needs no cast.
-    pub fn constant(&self, column: &Column) -> Option<Value> {
+    pub(crate) fn constant(&self, column: &Column) -> Option<Value> {
         let Term::Constant(value) = self else { return None };
         let unsigned = if let Value::Int(number) = value { (*number).try_into().ok().map(Value::UInt) } else { None };
         [value.clone()].into_iter().chain(unsigned).find(|value| value.fits(column.column_type))
     }
 
     /// The value that the condition demands of `column`.
-    pub fn demands(&self, column: &Column) -> Option<Value> {
+    pub(crate) fn demands(&self, column: &Column) -> Option<Value> {
         match self {
             Term::Binary(left, BinaryOperator::And, right) => left.demands(column).or_else(|| right.demands(column)),
             Term::Binary(left, BinaryOperator::Eq, right) if matches!(**left, Term::Column(id) if id == column.id) => {

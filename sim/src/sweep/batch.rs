@@ -26,15 +26,15 @@ use crate::scenario::period::Period;
 use crate::text::{command, quoted};
 
 /// The failures of one signature that get a run directory. Later ones are only counted.
-pub const KEPT: u64 = 10;
+pub(crate) const KEPT: u64 = 10;
 
 /// The log filter of a recorded failure. It omits the events, which have their own file, and raft's debug lines,
 /// which take about 100 MB.
-pub const TRACE: &str = "debug,openraft=info,engine::event=off";
+pub(crate) const TRACE: &str = "debug,openraft=info,engine::event=off";
 
 /// The files that a run writes in addition to its report.
 #[derive(Clone, Debug, Default)]
-pub struct Recording<'a> {
+pub(crate) struct Recording<'a> {
     /// The folder for the events and the log.
     pub directory: Option<&'a Path>,
     /// Filter of the log.
@@ -47,7 +47,7 @@ pub struct Recording<'a> {
 
 /// Whether a sweep compares its seeds with the reviewed snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Snapshots {
+pub(crate) enum Snapshots {
     /// A seed that differs fails.
     Compare,
     /// The caller is about to replace them.
@@ -56,7 +56,7 @@ pub enum Snapshots {
 
 /// The seeds that run a self-test instead of their scenario, written as `panic@3,hang@*`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SelfTests(Vec<(SelfTest, Option<u64>)>);
+pub(crate) struct SelfTests(Vec<(SelfTest, Option<u64>)>);
 
 impl Sweep<'_> {
     /// The case of a seed of the sweep's scenario with this index.
@@ -118,7 +118,7 @@ impl Sweep<'_> {
     }
 
     /// The same sweep with another limit on the real time of a run.
-    pub fn with_wall(&self, wall: Duration) -> Sweep<'_> {
+    pub(crate) fn with_wall(&self, wall: Duration) -> Sweep<'_> {
         Sweep {
             workers: Workers { wall, ..self.workers.clone() },
             scenarios: Cow::Borrowed(&self.scenarios),
@@ -130,14 +130,26 @@ impl Sweep<'_> {
     }
 
     /// Runs one seed. The report is not checked against the expected outcome or the snapshots.
-    pub fn report(&self, scenario: &Scenario, seed: u64, recording: &Recording<'_>, stop: &AtomicBool) -> Report {
+    pub(crate) fn report(
+        &self,
+        scenario: &Scenario,
+        seed: u64,
+        recording: &Recording<'_>,
+        stop: &AtomicBool,
+    ) -> Report {
         let plan = Plan::resolve_as(scenario, seed, self.profile);
         self.run_plan(plan, &scenario.directory, recording, stop)
     }
 
     /// Runs a plan. The report is not checked against the expected outcome or the snapshots.
-    pub fn run_plan(&self, plan: Plan, directory: &Path, recording: &Recording<'_>, stop: &AtomicBool) -> Report {
-        self.run_requested(plan, directory, recording, &Requests::default(), stop).into()
+    pub(crate) fn run_plan(
+        &self,
+        plan: Plan,
+        directory: &Path,
+        recording: &Recording<'_>,
+        stop: &AtomicBool,
+    ) -> Report {
+        self.run_requested(plan, directory, recording, &Requests::default(), stop)
     }
 
     /// The plan as a worker gets it, or the self-test that replaces it.
@@ -182,13 +194,13 @@ impl Sweep<'_> {
     }
 
     /// The command that runs a seed again.
-    pub fn replay(&self, scenario: &Scenario, seed: u64) -> String {
+    pub(crate) fn replay(&self, scenario: &Scenario, seed: u64) -> String {
         let name = if self.generated { scenario.name.clone() } else { self.project.selector(scenario) };
         command(&["replay", &name, "--seed", &seed.to_string()]) + &argument(self.profile) + &self.self_tests.argument()
     }
 
     /// The path of the scenario's file, for display.
-    pub fn source(&self, scenario: &Scenario) -> String {
+    pub(crate) fn source(&self, scenario: &Scenario) -> String {
         self.project.shown(&scenario.file())
     }
 
@@ -229,12 +241,12 @@ impl Sweep<'_> {
 }
 
 /// The `--profile` argument; empty for the default.
-pub fn argument(profile: Profile) -> String {
+pub(crate) fn argument(profile: Profile) -> String {
     if profile == Profile::Default { String::new() } else { format!(" --profile {profile}") }
 }
 
 /// Compares two runs of one seed. Returns the first report, as nondeterminism if they differ.
-pub fn compared(first: Report, second: &Report) -> Report {
+pub(crate) fn compared(first: Report, second: &Report) -> Report {
     let is = |outcome: Outcome| [&first, second].iter().any(|report| report.outcome == outcome);
     // A killed run has no fingerprint. A snapshot file may have changed between the runs.
     let is_other = first.signature != second.signature && !is(Outcome::Snapshot);
@@ -257,7 +269,7 @@ pub fn compared(first: Report, second: &Report) -> Report {
 }
 
 /// Names the two checkpoints between which the runs diverge.
-pub fn where_they_part(first: &Report, second: &Report) -> String {
+pub(crate) fn where_they_part(first: &Report, second: &Report) -> String {
     let (same, same_ms) = last_in_common(first, second);
     let next = first.checkpoints.iter().find(|point| point.events > same);
     let after = format!("they part after event {same} ({})", seconds(same_ms));
@@ -275,7 +287,7 @@ fn last_in_common(first: &Report, second: &Report) -> (u64, u64) {
 
 impl SelfTests {
     /// The `--self-test` argument; empty if there is no self-test.
-    pub fn argument(&self) -> String {
+    pub(crate) fn argument(&self) -> String {
         if self.0.is_empty() { String::new() } else { format!(" --self-test {}", quoted(&self.to_string())) }
     }
 

@@ -28,7 +28,7 @@ const ALL_SCANS: &str = "all-scans";
 
 /// Decides which failures get a run directory.
 #[derive(Debug)]
-pub struct Keeper {
+pub(crate) struct Keeper {
     recorded: u64,
     written: u64,
     started: SystemTime,
@@ -38,7 +38,7 @@ pub struct Keeper {
 
 impl Keeper {
     /// Of each signature, the first `written` failures get a run directory. The first `recorded` run again for their events and logs.
-    pub fn new(recorded: u64, written: u64) -> Keeper {
+    pub(crate) fn new(recorded: u64, written: u64) -> Keeper {
         Keeper { recorded, written, started: SystemTime::now(), counts: Mutex::default() }
     }
 
@@ -56,7 +56,7 @@ impl Keeper {
 
 impl Sweep<'_> {
     /// The case of a written scenario.
-    pub fn case<'s>(&self, scenario: &'s Scenario, seed: u64, snapshots: Snapshots) -> Case<'s> {
+    pub(crate) fn case<'s>(&self, scenario: &'s Scenario, seed: u64, snapshots: Snapshots) -> Case<'s> {
         let plan = Plan::resolve_as(scenario, seed, self.profile);
         Case { scenario: Cow::Borrowed(scenario), generator: None, plan, variant: None, snapshots }
     }
@@ -68,7 +68,7 @@ impl Sweep<'_> {
     }
 
     /// The case that `generator` gives for `seed`.
-    pub fn generate<'s>(&self, generator: Generator, seed: u64) -> Result<Case<'s>, String> {
+    pub(crate) fn generate<'s>(&self, generator: Generator, seed: u64) -> Result<Case<'s>, String> {
         let scenario = generator.generate(seed, &self.directory.place(generator.name(), seed))?;
         let plan = Plan::resolve_as(&scenario, seed, self.profile);
         let (scenario, generator) = (Cow::Owned(scenario), Some(generator));
@@ -156,7 +156,7 @@ impl Sweep<'_> {
     }
 
     /// The command that repeats a case. A variant without a run directory can only be found by exploring again.
-    pub fn command(&self, case: &Case<'_>, directory: Option<&Path>) -> String {
+    pub(crate) fn command(&self, case: &Case<'_>, directory: Option<&Path>) -> String {
         if let Some(host) = self.host {
             return host.replay(case.plan.seed);
         }

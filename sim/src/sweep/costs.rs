@@ -81,7 +81,11 @@ impl Sweep<'_> {
 
 impl CostSnapshot {
     /// None if the scenario has neither phases nor a reviewed file.
-    pub fn of(project: &Project, scenario: &Scenario, measured: Measured) -> Result<Option<CostSnapshot>, String> {
+    pub(crate) fn of(
+        project: &Project,
+        scenario: &Scenario,
+        measured: Measured,
+    ) -> Result<Option<CostSnapshot>, String> {
         let file = cost_file(&project.snapshots(), scenario);
         let reviewed = Stored::read(&file)?;
         if measured.is_empty() && reviewed.is_none() {
@@ -96,7 +100,7 @@ impl CostSnapshot {
     }
 
     /// The failure, if there is a reviewed file and it differs.
-    pub fn difference(&self, scenario: &Scenario) -> Option<(u64, Report)> {
+    pub(crate) fn difference(&self, scenario: &Scenario) -> Option<(u64, Report)> {
         let reviewed = self.reviewed.as_ref().filter(|reviewed| !is_same(&reviewed.text, &self.new.text))?;
         let (first, last) = SEEDS.into_inner();
         let what = format!("the mean costs of the seeds {first} to {last} differ from their reviewed snapshot");

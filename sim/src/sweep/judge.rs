@@ -15,7 +15,7 @@ use crate::scenario::fault::Profile;
 use crate::text::near;
 
 /// The most lines of one snapshot's diff in a report.
-pub const EVIDENCE_LINES: usize = 200;
+pub(crate) const EVIDENCE_LINES: usize = 200;
 
 /// Checks a report against the expected outcome and the snapshots. Under the unbounded profile, a run need not reach its end.
 pub(crate) fn judge_seed(report: Report, scenario: &Scenario, seed: u64, profile: Profile) -> Report {

@@ -9,7 +9,7 @@ use crate::run::log::node_of;
 
 /// The open log files. Write errors are ignored, so that a full disk does not hide the run's failure.
 #[derive(Debug)]
-pub struct LogFiles {
+pub(crate) struct LogFiles {
     path: PathBuf,
     all: File,
     nodes: BTreeMap<String, File>,
@@ -20,20 +20,20 @@ pub struct LogFiles {
 }
 
 /// The path of a node's log, beside the whole `log`.
-pub fn node_file(log: &Path, node: &str) -> PathBuf {
+pub(crate) fn node_file(log: &Path, node: &str) -> PathBuf {
     log.with_file_name(format!("{node}.log"))
 }
 
 impl LogFiles {
     /// An empty log at `path`.
-    pub fn create(path: &Path) -> Result<LogFiles, String> {
+    pub(crate) fn create(path: &Path) -> Result<LogFiles, String> {
         let all = File::create(path).map_err(|err| format!("{} cannot be written: {err}", path.display()))?;
         let (path, nodes) = (path.to_path_buf(), BTreeMap::new());
         Ok(LogFiles { path, all, nodes, line: Vec::new(), last: None })
     }
 
     /// Appends output of the worker. It may end within a line.
-    pub fn write(&mut self, bytes: &[u8]) {
+    pub(crate) fn write(&mut self, bytes: &[u8]) {
         let _ = self.all.write_all(bytes);
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.line.extend_from_slice(piece);

@@ -11,27 +11,29 @@
 //! | Keep a failure | [`case`], `inputs`, `failed` |
 //! | Maintain the snapshot files | [`update`], `orphans` |
 
-pub mod batch;
-pub mod case;
+pub(crate) mod batch;
+pub(crate) mod case;
 pub(crate) mod costs;
 pub(crate) mod failed;
 pub(crate) mod forks;
 pub(crate) mod inputs;
-pub mod judge;
+pub(crate) mod judge;
 mod lines;
-pub mod log;
+pub(crate) mod log;
 pub(crate) mod mode;
 mod model;
 pub(crate) mod orphans;
-pub mod process;
-pub mod project;
+pub(crate) mod process;
+pub(crate) mod project;
 pub(crate) mod real;
 mod reviewed;
 pub(crate) mod slow;
-pub mod update;
+pub(crate) mod update;
 pub(crate) mod upgrade;
 pub(crate) mod vary;
-pub mod worker;
+pub(crate) mod worker;
 
-pub use model::{Case, Job, Sweep, Work};
-pub use seedbed_world::sweep::{pool, seeds};
+pub(crate) use model::{Case, Sweep};
+pub use model::{Job, Work};
+pub use seedbed_world::sweep::pool;
+pub(crate) use seedbed_world::sweep::seeds;

@@ -17,7 +17,7 @@ use crate::scenario::fault::Profile;
 
 /// The settings that all seeds of a sweep share.
 #[derive(Clone, Debug)]
-pub struct Sweep<'a> {
+pub(crate) struct Sweep<'a> {
     /// The project.
     pub project: &'a Project,
     /// The scenarios.
@@ -48,7 +48,7 @@ pub struct Sweep<'a> {
 
 /// A plan, and where it came from.
 #[derive(Clone, Debug)]
-pub struct Case<'a> {
+pub(crate) struct Case<'a> {
     /// The scenario.
     pub scenario: Cow<'a, Scenario>,
     /// The generator of the scenario, if it has no file.

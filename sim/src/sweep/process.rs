@@ -54,7 +54,7 @@ pub struct Keep<'a> {
 /// The time that a worker has to report its progress after the limit.
 const GRACE: Duration = Duration::from_secs(5);
 /// The signature of a seed whose worker could not be started, or whose output could not be saved.
-pub const NO_WORKER: &str = "harness: no worker";
+pub(crate) const NO_WORKER: &str = "harness: no worker";
 /// The variable that tells a program built with `-C instrument-coverage` where to write its counters.
 const PROFILE_FILE: &str = "LLVM_PROFILE_FILE";
 /// The variables for a worker's allocator.
@@ -95,6 +95,7 @@ impl Workers {
         Workers { program, wall, aslr: false, environment: Vec::new(), directory: PathBuf::from("/") }
     }
 
+    /// Runs one job to its end, or until `stop` is set. A crash of the worker gives a report too.
     pub fn run(&self, job: &Job, requests: &Requests, keep: &Keep<'_>, stop: &AtomicBool) -> Report {
         self.run_hosted(None, job, requests, keep, stop)
     }
@@ -283,7 +284,7 @@ pub(super) fn run_until(
 }
 
 /// The CPU time of the child processes that have ended.
-pub fn cpu_ms_of_children() -> u64 {
+pub(crate) fn cpu_ms_of_children() -> u64 {
     getrusage(UsageWho::RUSAGE_CHILDREN).map_or(0, |usage| cpu_ms(&usage))
 }
 
@@ -293,12 +294,12 @@ pub(crate) fn total_cpu_ms() -> u64 {
 }
 
 /// User and system time.
-pub fn cpu_ms(usage: &Usage) -> u64 {
+pub(crate) fn cpu_ms(usage: &Usage) -> u64 {
     u64::try_from((usage.user_time() + usage.system_time()).num_milliseconds()).unwrap_or(0)
 }
 
 /// Whether this machine lets address randomisation be switched off: containers often do not.
-pub fn aslr_can_be_switched() -> bool {
+pub(crate) fn aslr_can_be_switched() -> bool {
     set_aslr(false).is_ok()
 }
 

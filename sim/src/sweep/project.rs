@@ -9,7 +9,6 @@ use crate::report::directory::{REPRO, read_repro, seed_directories};
 use crate::report::program;
 use crate::scenario::Scenario;
 use crate::scenario::file::{Cells, Check, is_other_toml};
-pub use crate::scenario::folders::REGRESSIONS;
 use crate::scenario::folders::{SCENARIOS, is_flat};
 use crate::scenario::position::{Problems, beside, one_of};
 use crate::text::near;
@@ -34,7 +33,7 @@ impl Project {
     /// The project that has this scenario file in `scenarios/` or below it.
     ///
     /// Snapshots are found by name. So a file in a subfolder has no project if another scenario has its name.
-    pub fn of_file(file: &Path) -> Option<Project> {
+    pub(crate) fn of_file(file: &Path) -> Option<Project> {
         let file = absolute(file);
         let owner = |file: &Path| {
             let project = Project::find(file.parent()?).ok()?;
@@ -52,7 +51,7 @@ impl Project {
     }
 
     /// The project that a run directory, or a file of a kept seed, came from. It must still have the scenario.
-    pub fn of_run(path: &Path) -> Option<Project> {
+    pub(crate) fn of_run(path: &Path) -> Option<Project> {
         let path = absolute(path);
         let seed = if path.is_dir() { seed_directories(&path).ok()?.pop()? } else { path.parent()?.to_path_buf() };
         let repro = read_repro(&seed).ok()?;
@@ -208,7 +207,7 @@ impl Project {
     }
 
     /// A path relative to the project, if it is in it.
-    pub fn relative(&self, path: &Path) -> String {
+    pub(crate) fn relative(&self, path: &Path) -> String {
         path.strip_prefix(&self.root).unwrap_or(path).display().to_string()
     }
 
@@ -218,7 +217,7 @@ impl Project {
     }
 
     /// Whether a command in the working directory finds this project.
-    pub fn is_current(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         std::env::current_dir()
             .is_ok_and(|here| Project::find(&here).is_ok_and(|found| is_same(&self.root, &found.root)))
     }
@@ -276,12 +275,12 @@ impl Scenario {
 }
 
 /// Whether an argument is written as a path, and not as a name.
-pub fn is_path(argument: &str) -> bool {
+pub(crate) fn is_path(argument: &str) -> bool {
     argument.contains('/') || Path::new(argument).extension().is_some()
 }
 
 /// The path from the root and without `..`. Symbolic links stay, except before a `..`.
-pub fn absolute(path: &Path) -> PathBuf {
+pub(crate) fn absolute(path: &Path) -> PathBuf {
     let whole = path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
     let mut resolved = PathBuf::new();
     for component in whole.components() {

@@ -17,7 +17,7 @@ use crate::scenario::Scenario;
 
 /// The snapshots that the seeds of one scenario produced.
 #[derive(Debug)]
-pub struct Produced<'a> {
+pub(crate) struct Produced<'a> {
     /// The scenario.
     pub(crate) scenario: &'a Scenario,
     /// Its own project. A scenario outside `scenarios/` has none, and so no snapshot files.
@@ -34,7 +34,7 @@ pub struct Produced<'a> {
 
 /// Where a new or changed snapshot goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Destination {
+pub(crate) enum Destination {
     /// To the reviewed file.
     Reviewed,
     /// To a pending file beside it.
@@ -43,7 +43,7 @@ pub enum Destination {
 
 /// Two seeds produced different texts for one file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Disagreement {
+pub(crate) struct Disagreement {
     kind: Kind,
     what: String,
     evidence: Vec<String>,
@@ -51,7 +51,7 @@ pub struct Disagreement {
 
 /// A snapshot that is new, or differs from its reviewed file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
+pub(crate) struct Change {
     /// The run's snapshot.
     pub snapshot: Snapshot,
     /// The content of the reviewed file, if there is one.
@@ -94,7 +94,7 @@ impl<'a> Produced<'a> {
     }
 
     /// The snapshot files that the scenario needs and that do not exist.
-    pub fn missing(&self) -> BTreeSet<PathBuf> {
+    pub(crate) fn missing(&self) -> BTreeSet<PathBuf> {
         let fills = self.first.iter().filter(|(_, (_, one))| one.kind == Kind::Fill && !one.text.is_empty());
         let needed = snapshot::required_files(&self.folder(), self.scenario)
             .into_iter()
@@ -103,7 +103,7 @@ impl<'a> Produced<'a> {
     }
 
     /// The snapshots that are new or differ from their files.
-    pub fn changes(&self) -> Result<Vec<Change>, String> {
+    pub(crate) fn changes(&self) -> Result<Vec<Change>, String> {
         let mut changes = Vec::new();
         for (_, snapshot) in self.first.values().filter(|_| self.project.is_some()) {
             let reviewed = Stored::read(&snapshot.file)?;
@@ -116,7 +116,7 @@ impl<'a> Produced<'a> {
     }
 
     /// Why nothing may be written for the scenario, whose seeds added up to `totals`.
-    pub fn obstacle(&self, totals: &OfScenario, policy: Policy) -> Option<String> {
+    pub(crate) fn obstacle(&self, totals: &OfScenario, policy: Policy) -> Option<String> {
         let is_allowed = |outcome: Outcome| match outcome {
             Outcome::Snapshot => true,
             Outcome::Vacuous => policy.allows_vacuous(totals),
@@ -128,18 +128,18 @@ impl<'a> Produced<'a> {
     }
 
     /// Whether two seeds produced different texts for one file.
-    pub fn seeds_disagree(&self) -> bool {
+    pub(crate) fn seeds_disagree(&self) -> bool {
         self.disagreement.is_some()
     }
 
     /// Removes the pending files that earlier runs left for the snapshots of this sweep.
-    pub fn remove_pending(&self) -> Result<(), String> {
+    pub(crate) fn remove_pending(&self) -> Result<(), String> {
         let mut files = self.covered.iter().filter(|_| self.project.is_some());
         files.try_for_each(|file| snapshot::remove(&snapshot::pending(file)))
     }
 
     /// Writes one of its [changes](Produced::changes).
-    pub fn write(&self, change: &Change, destination: Destination) -> Result<(), String> {
+    pub(crate) fn write(&self, change: &Change, destination: Destination) -> Result<(), String> {
         let Some(project) = &self.project else { return Ok(()) };
         let Change { snapshot, reviewed } = change;
         let stored = snapshot.stored(reviewed.clone(), &project.relative(&self.scenario.file()));
@@ -156,7 +156,7 @@ impl<'a> Produced<'a> {
 
 impl Disagreement {
     /// The report of the later seed, as a failure.
-    pub fn fail(self, scenario: &str, report: Report) -> Report {
+    pub(crate) fn fail(self, scenario: &str, report: Report) -> Report {
         let signature = format!("snapshot: seeds disagree on the {} of {scenario}", self.kind);
         let what = format!("{}, and its snapshot must hold for every seed", self.what);
         let mut report = report.turned(Outcome::Snapshot, signature, what);

@@ -27,7 +27,7 @@ use crate::run::invariant::{self, Invariants};
 use crate::run::live::Live;
 use crate::run::message::Message;
 use crate::run::{Requests, escapes, log, simulate_plan, simulate_self_test};
-pub use crate::text::without_numbers;
+pub(crate) use crate::text::without_numbers;
 
 /// The only argument of a worker.
 pub const ARGUMENT: &str = "worker";
@@ -36,7 +36,7 @@ pub const ARGUMENT: &str = "worker";
 pub(super) const GREETING: &str = "\u{1e}seedbed worker";
 
 /// The signature of a run that exceeded its limit of real time.
-pub const WALL_LIMIT: &str = "harness: wall limit";
+pub(crate) const WALL_LIMIT: &str = "harness: wall limit";
 
 /// The stack of the simulation's thread. Its size is fixed, so that an overflow repeats on every machine.
 const STACK_BYTES: usize = 32 << 20;

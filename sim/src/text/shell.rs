@@ -10,7 +10,7 @@ const UNDER_CARGO: &str = "cargo sim";
 static PROGRAM: OnceLock<String> = OnceLock::new();
 
 /// The program as it was called: `cargo sim` under Cargo, else the first word of its command line, quoted.
-pub fn program() -> &'static str {
+pub(crate) fn program() -> &'static str {
     PROGRAM.get_or_init(|| {
         if is_under_cargo() {
             return UNDER_CARGO.to_string();
@@ -31,7 +31,7 @@ fn is_under_cargo() -> bool {
 }
 
 /// What calls this program from another folder, where a relative path or Cargo's alias may not work.
-pub fn called_from(folder: &Path) -> String {
+pub(crate) fn called_from(folder: &Path) -> String {
     let called = std::env::args_os().next().unwrap_or_default();
     let is_on_path = program() != UNDER_CARGO && !called.as_encoded_bytes().contains(&b'/');
     let here = std::env::current_dir().unwrap_or_default();
@@ -43,17 +43,17 @@ pub fn called_from(folder: &Path) -> String {
 }
 
 /// The command that calls this program with `arguments`, ready for a shell.
-pub fn command(arguments: &[impl AsRef<str>]) -> String {
+pub(crate) fn command(arguments: &[impl AsRef<str>]) -> String {
     arguments.iter().fold(program().to_string(), |command, word| format!("{command} {}", quoted(word.as_ref())))
 }
 
 /// A command from a run directory, with the program named as it was called now.
-pub fn recalled(stored: &str) -> String {
+pub(crate) fn recalled(stored: &str) -> String {
     format!("{} {}", program(), without_program(stored))
 }
 
 /// The arguments of a command that [`command`] made, still quoted.
-pub fn without_program(command: &str) -> &str {
+pub(crate) fn without_program(command: &str) -> &str {
     if let Some(rest) = command.strip_prefix(UNDER_CARGO).and_then(|rest| rest.strip_prefix(' ')) {
         return rest;
     }
@@ -63,7 +63,7 @@ pub fn without_program(command: &str) -> &str {
 }
 
 /// One word for a shell. It has quotes only if it needs them.
-pub fn quoted(word: &str) -> String {
+pub(crate) fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "+-./:@_,".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_string();
@@ -82,7 +82,7 @@ pub fn quoted(word: &str) -> String {
 }
 
 /// A path that works from the working directory: relative if it is below it.
-pub fn near(path: &Path) -> String {
+pub(crate) fn near(path: &Path) -> String {
     let here = std::env::current_dir().unwrap_or_default();
     match path.strip_prefix(&here).unwrap_or(path).display().to_string() {
         path if path.is_empty() => ".".to_string(),
@@ -108,12 +108,12 @@ pub(crate) fn in_repository(shown: &str) -> String {
 /// The text with each control character as an escape such as `\u001b`. Line feeds and tabs stay.
 ///
 /// JSON has the same escapes, so a line of JSON keeps its value.
-pub fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     escaped(text, |c| is_control(c) && !matches!(c, '\n' | '\t'))
 }
 
 /// [`printable`] for a name or a title, which must stay on one line.
-pub fn printable_line(text: &str) -> String {
+pub(crate) fn printable_line(text: &str) -> String {
     escaped(text, is_control)
 }
 

@@ -102,11 +102,11 @@ fn a_muted_fault_changes_nothing_before_it() {
     for fault in usual.report.faults.iter().filter(|fault| fault.disrupts) {
         let muted = usual.with(&project, &format!("[[mute]]\nsource = \"{}\"", fault.source), 0);
         let common = usual.common(&muted);
-        assert!((fault.events_before..fault.events_after).contains(&common), "{fault}: {common}");
-        assert!(muted.fault(&fault.source).muted, "{fault}");
+        assert!((fault.events_before..fault.events_after).contains(&common), "{fault:?}: {common}");
+        assert!(muted.fault(&fault.source).muted, "{fault:?}");
         let faults =
             |run: &Replayed| ["power_losses", "pauses", "crashes"].map(|name| run.effect(name)).iter().sum::<u64>();
-        assert_eq!((faults(&usual), faults(&muted)), (3, 2), "{fault}");
+        assert_eq!((faults(&usual), faults(&muted)), (3, 2), "{fault:?}");
     }
 }
 

@@ -28,7 +28,7 @@ pub(in crate::frontend) struct Survey<'a> {
 
 impl Survey<'_> {
     /// Asks each region after its feeders have been drained. The legs that read the roots get the `goal`.
-    pub async fn run(&self, goal: Goal, deadline: Deadline) -> Result<Answers> {
+    pub(crate) async fn run(&self, goal: Goal, deadline: Deadline) -> Result<Answers> {
         let mut answers = self.ask_level(&self.roots, goal, deadline).await?;
         for level in &self.levels {
             let views = Vec::from_iter(level.iter().map(|status| &status.view));
@@ -43,7 +43,7 @@ impl Survey<'_> {
     }
 
     /// The views of the survey that read `feeder`.
-    pub fn readers(&self, feeder: TableId) -> BTreeSet<TableId> {
+    pub(crate) fn readers(&self, feeder: TableId) -> BTreeSet<TableId> {
         self.levels.iter().flatten().filter(|status| status.view.reads(feeder)).map(|status| status.view.id).collect()
     }
 

@@ -73,7 +73,7 @@ pub(super) struct Mapping {
 
 impl Mapping {
     /// For a file with columns of these `names`. An error does not name the file.
-    pub fn new(
+    pub(crate) fn new(
         names: &[&str],
         folders: &[Folder],
         range: Option<RangeIndex>,
@@ -122,13 +122,13 @@ impl Mapping {
     }
 
     /// The table's columns that get values: those of the file, then those of folders, then that of a range index.
-    pub fn columns(&self) -> impl Iterator<Item = &Column> {
+    pub(crate) fn columns(&self) -> impl Iterator<Item = &Column> {
         let read = self.read.iter().map(|(_, column)| column);
         read.chain(self.constant.iter().map(|(column, _)| column)).chain(self.counted.iter().map(|(column, _)| column))
     }
 
     /// The checksum of a file whose own values have `checksum`.
-    pub fn whole_checksum(&self, checksum: u32) -> u32 {
+    pub(crate) fn whole_checksum(&self, checksum: u32) -> u32 {
         let mut hasher = Hasher::new_with_initial(checksum);
         for (column, cell) in &self.constant {
             let key = encode_key(&[Value::of_cell(cell, 0)], &[column.column_type]);

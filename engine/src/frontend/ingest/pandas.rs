@@ -20,7 +20,7 @@ pub(super) struct RangeIndex {
 
 impl RangeIndex {
     /// The one in the metadata of a file, if there is any.
-    pub fn of(file: &FileMetaData) -> Option<RangeIndex> {
+    pub(crate) fn of(file: &FileMetaData) -> Option<RangeIndex> {
         let entry = file.key_value_metadata()?.iter().find(|entry| entry.key == "pandas")?;
         RangeIndex::parse(entry.value.as_ref()?)
     }
@@ -32,13 +32,13 @@ impl RangeIndex {
     }
 
     /// The number of its values.
-    pub fn rows(&self) -> u64 {
+    pub(crate) fn rows(&self) -> u64 {
         let is_ahead = self.step != 0 && (self.stop > self.start) == (self.step > 0);
         if is_ahead { self.stop.abs_diff(self.start).div_ceil(self.step.unsigned_abs()) } else { 0 }
     }
 
     /// The values of `count` rows, from the row `first` on.
-    pub fn cells(&self, first: u64, count: usize) -> ArrayRef {
+    pub(crate) fn cells(&self, first: u64, count: usize) -> ArrayRef {
         // The product may wrap where the sum fits.
         let value = |row: u64| self.start.wrapping_add(self.step.wrapping_mul(row as i64));
         Arc::new(Int64Array::from_iter_values((first..first + count as u64).map(value)))

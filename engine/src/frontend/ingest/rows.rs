@@ -60,7 +60,7 @@ pub(super) struct Batches<'a, R> {
 
 impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
     /// Reads the footer.
-    pub fn open(file: &'a ParquetFile<R>, table: &'a TableDef, skips_unknown: bool) -> Result<Source<'a, R>> {
+    pub(crate) fn open(file: &'a ParquetFile<R>, table: &'a TableDef, skips_unknown: bool) -> Result<Source<'a, R>> {
         let footer = with_views(guarded(&file.name, || footer(&file.content))?);
         let names: Vec<&str> = footer.schema().fields().iter().map(|field| field.name().as_str()).collect();
         let range = RangeIndex::of(footer.metadata().file_metadata());
@@ -87,17 +87,17 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
     }
 
     /// The file's names of the columns that are read.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.mapping.read.iter().map(|(at, _)| self.footer.schema().field(*at).name().as_str())
     }
 
     /// The number of rows, according to the footer.
-    pub fn rows(&self) -> u64 {
+    pub(crate) fn rows(&self) -> u64 {
         self.footer.metadata().row_groups().iter().map(rows_of).fold(0, u64::saturating_add)
     }
 
     /// The rows from number `first` on.
-    pub fn read(&self, first: u64) -> Result<Batches<'_, R>> {
+    pub(crate) fn read(&self, first: u64) -> Result<Batches<'_, R>> {
         let groups = self.footer.metadata().row_groups();
         let (mut group, mut offset) = (0, first);
         while groups.get(group).is_some_and(|group| rows_of(group) <= offset) {
@@ -117,7 +117,7 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
     }
 
     /// The error for a file that is damaged or is no Parquet file.
-    pub fn unreadable(&self, cause: &dyn Display) -> Error {
+    pub(crate) fn unreadable(&self, cause: &dyn Display) -> Error {
         unreadable(&self.file.name, cause)
     }
 

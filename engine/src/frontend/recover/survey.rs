@@ -23,7 +23,7 @@ pub(super) struct Survey {
 
 impl Survey {
     /// Of a node in `without`, only the open replicas count.
-    pub fn new(inventories: BTreeMap<NodeId, Inventory>, without: &BTreeSet<NodeId>) -> Survey {
+    pub(crate) fn new(inventories: BTreeMap<NodeId, Inventory>, without: &BTreeSet<NodeId>) -> Survey {
         let mut survey = Survey {
             stores: BTreeMap::new(),
             open: BTreeMap::new(),
@@ -49,28 +49,28 @@ impl Survey {
     }
 
     /// The intact replica with the newest log. If all are damaged, the newest of those.
-    pub fn best(&self, region: RegionId) -> Option<&OpenReplica> {
+    pub(crate) fn best(&self, region: RegionId) -> Option<&OpenReplica> {
         self.with_entries(region).max_by_key(|one| (one.status.damaged.is_none(), one.last))
     }
 
     /// Whether the voters in the newest log can still elect a leader.
-    pub fn has_majority(&self, region: RegionId) -> bool {
+    pub(crate) fn has_majority(&self, region: RegionId) -> bool {
         let is_majority = |voters: &BTreeSet<ReplicaId>| self.is_majority(region, voters.iter());
         self.newest(region).is_some_and(|newest| newest.status.voters.iter().all(is_majority))
     }
 
-    pub fn replicas_of(&self, table: TableId) -> impl Iterator<Item = &ReplicaStatus> {
+    pub(crate) fn replicas_of(&self, table: TableId) -> impl Iterator<Item = &ReplicaStatus> {
         self.open.values().flatten().map(|one| &one.status).filter(move |status| status.region.table() == table)
     }
 
     /// Whether the replica was placed after the survey, on a node that has answered.
-    pub fn is_new(&self, replica: ReplicaId, node: NodeId) -> bool {
+    pub(crate) fn is_new(&self, replica: ReplicaId, node: NodeId) -> bool {
         let is_known = [&self.idle, &self.opening, &self.traces.lost].iter().any(|known| known.contains(&replica));
         self.stores.get(&node).is_some_and(|first| *first <= replica) && !is_known
     }
 
     /// The fate of each region without a majority.
-    pub fn losses(&self, tables: &[TableDef]) -> BTreeMap<RegionId, Fate> {
+    pub(crate) fn losses(&self, tables: &[TableDef]) -> BTreeMap<RegionId, Fate> {
         let defs = regions_of(tables);
         let mut regions = BTreeSet::from_iter(defs.keys().copied());
         let is_meta_lost = !self.has_majority(RegionId::META);
@@ -80,7 +80,7 @@ impl Survey {
     }
 
     /// Whether a replica that cannot open or read now may have rows that the recovery would lose.
-    pub fn awaits_opening(&self, tables: &[TableDef]) -> bool {
+    pub(crate) fn awaits_opening(&self, tables: &[TableDef]) -> bool {
         // It may belong to a table that the catalog has lost.
         if !self.has_majority(RegionId::META) && !self.opening.is_empty() {
             return true;
@@ -97,7 +97,7 @@ impl Survey {
     }
 
     /// The open replicas among which a region without a majority has to choose. A closed replica is a rival too.
-    pub fn rivals(&self, tables: &[TableDef]) -> Vec<&ReplicaStatus> {
+    pub(crate) fn rivals(&self, tables: &[TableDef]) -> Vec<&ReplicaStatus> {
         let has_choice = |region: &RegionId| {
             self.with_entries(*region).count() > 1 || self.closed.iter().any(|(_, closed)| closed == region)
         };
@@ -106,7 +106,7 @@ impl Survey {
     }
 
     /// A closed replica that may win against a damaged survivor with more rows. Only opening it would show its rows.
-    pub fn closed_rival(&self, tables: &[TableDef]) -> Option<(NodeId, RegionId)> {
+    pub(crate) fn closed_rival(&self, tables: &[TableDef]) -> Option<(NodeId, RegionId)> {
         let losses = self.losses(tables);
         self.closed.iter().copied().find(|(_, region)| {
             losses.contains_key(region) && self.best(*region).is_some_and(|best| best.status.damaged.is_some())
@@ -114,12 +114,12 @@ impl Survey {
     }
 
     /// The last entry of the region's survivor. It names the recovery.
-    pub fn last_entry(&self, region: RegionId) -> LogId {
+    pub(crate) fn last_entry(&self, region: RegionId) -> LogId {
         self.best(region).and_then(|best| best.last).unwrap_or_default()
     }
 
     /// The closed replicas of the regions that may have lost their majority.
-    pub fn worth_opening(&self, tables: &[TableDef]) -> Vec<(NodeId, RegionId)> {
+    pub(crate) fn worth_opening(&self, tables: &[TableDef]) -> Vec<(NodeId, RegionId)> {
         let is_meta_intact = self.has_majority(RegionId::META);
         let defs = regions_of(tables);
         let is_in_doubt = |region: &RegionId| match defs.get(region) {
@@ -130,7 +130,7 @@ impl Survey {
     }
 
     /// `tables` is the catalog. If meta has lost its majority, it may lack the newest changes.
-    pub fn findings(&self, tables: &[TableDef], starts_empty: bool) -> Findings {
+    pub(crate) fn findings(&self, tables: &[TableDef], starts_empty: bool) -> Findings {
         let defs = regions_of(tables);
         let mut findings = Findings {
             stores: self.stores.clone(),
@@ -184,7 +184,7 @@ impl Survey {
     }
 
     /// `def` is the region in a catalog that has lost nothing.
-    pub fn fate(&self, region: RegionId, def: Option<&RegionDef>) -> Fate {
+    pub(crate) fn fate(&self, region: RegionId, def: Option<&RegionDef>) -> Fate {
         // A replica that has left its group may still be open, while all members are closed.
         // A region whose members may still open is not given up either.
         let may_open = |id: &&ReplicaId| self.idle.contains(id) || self.opening.contains(id);

@@ -154,7 +154,7 @@ pub(super) struct Next {
 }
 
 impl Traits {
-    pub fn of(request: &Request) -> Traits {
+    pub(crate) fn of(request: &Request) -> Traits {
         Traits {
             has_effect: has_effect(request),
             is_write: matches!(request, Request::Write { .. }),
@@ -168,7 +168,7 @@ impl Traits {
 
 impl Retry {
     /// Starts at `leader`, or else at the first of `nodes`. `left` is the request's whole time. None: there is no node.
-    pub fn new(
+    pub(crate) fn new(
         group: RegionId,
         request: Traits,
         nodes: Vec<NodeId>,
@@ -204,17 +204,17 @@ impl Retry {
     }
 
     /// The node of the next attempt.
-    pub fn node(&self) -> NodeId {
+    pub(crate) fn node(&self) -> NodeId {
         self.node
     }
 
     /// Whether an earlier attempt may have been applied.
-    pub fn is_uncertain(&self) -> bool {
+    pub(crate) fn is_uncertain(&self) -> bool {
         self.is_uncertain
     }
 
     /// Whether to ask meta where the replicas are: each node has failed several times, or once after a long wait.
-    pub fn begin_refresh(&mut self, unreached: Option<&Unreached>) -> bool {
+    pub(crate) fn begin_refresh(&mut self, unreached: Option<&Unreached>) -> bool {
         let nodes = &self.turns.nodes;
         let is_unreached = unreached
             .is_some_and(|so_far| so_far.attempts > IN_VAIN && nodes.iter().all(|node| so_far.nodes.contains(node)));
@@ -228,7 +228,7 @@ impl Retry {
     }
 
     /// Takes meta's answer. A node that has lost its replica is not asked next, and a new node is asked before the old ones.
-    pub fn reroute(&mut self, places: Vec<NodeId>) {
+    pub(crate) fn reroute(&mut self, places: Vec<NodeId>) {
         let old = std::mem::replace(&mut self.turns.nodes, places);
         if !old.contains(&self.node) {
             return;
@@ -245,7 +245,7 @@ impl Retry {
     ///
     /// The request continues if a replica has moved to a new node, which may have room. It also continues if one of the
     /// refusals came from a node outside `places`: a full node refuses a write even if it has no replica.
-    pub fn reroute_around_full_disks(&mut self, places: Option<Vec<NodeId>>) -> Option<Vec<NodeId>> {
+    pub(crate) fn reroute_around_full_disks(&mut self, places: Option<Vec<NodeId>>) -> Option<Vec<NodeId>> {
         let nodes = &mut self.turns.nodes;
         let places = places.unwrap_or_else(|| nodes.clone());
         if self.is_meta || places.iter().all(|node| nodes.contains(node)) && self.disks.are_among(&places) {
@@ -257,7 +257,7 @@ impl Retry {
     }
 
     /// The next attempt. `health` is that of its node. The request is `age` old, and has `left` to its deadline.
-    pub fn plan(&self, health: Health, age: Duration, left: Duration) -> Attempt {
+    pub(crate) fn plan(&self, health: Health, age: Duration, left: Duration) -> Attempt {
         // Leave time for another node.
         let share = (left / 2).max(self.timeout_min).min(left);
         let within = self.timeout.min(share).max(Duration::from_millis(1));
@@ -278,7 +278,7 @@ impl Retry {
     }
 
     /// The rule for a failure. Unless that is [`Rule::GiveUp`], [`Retry::advance`] follows.
-    pub fn classify(&mut self, failure: &Failure) -> Rule {
+    pub(crate) fn classify(&mut self, failure: &Failure) -> Rule {
         let Failure { attempt, error, .. } = *failure;
         if self.request.added_bytes.is_some()
             && let Some(step) = self.disks.record(attempt.node, error, self.turns.nodes.len())
@@ -302,7 +302,7 @@ impl Retry {
     }
 
     /// Applies `rule`, and returns whom to ask next and when.
-    pub fn advance(&mut self, rule: &Rule, failure: &Failure) -> Next {
+    pub(crate) fn advance(&mut self, rule: &Rule, failure: &Failure) -> Next {
         let count = self.turns.nodes.len();
         assert_eq!(failure.attempt.node, self.node, "the failure is not that of the current attempt");
 
@@ -372,7 +372,7 @@ impl Retry {
 
 impl Attempt {
     /// Whether the node gets no message at all.
-    pub fn is_skipped(&self) -> bool {
+    pub(crate) fn is_skipped(&self) -> bool {
         matches!(self.caution, Some(Caution::HandedOver | Caution::Electing))
     }
 }

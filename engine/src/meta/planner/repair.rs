@@ -14,7 +14,7 @@ use crate::types::{NodeId, RegionId, ReplicaId};
 
 /// A replica to rebuild.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Repair {
+pub(crate) struct Repair {
     /// Its region.
     pub region: RegionId,
     /// Its node, which is dead, or whose replica is lost or has failed.
@@ -64,7 +64,7 @@ impl Planner<'_> {
     }
 
     /// The number of replicas of tables on a node, and how many of them no other node can take.
-    pub fn left_behind(&self, node: NodeId) -> (u64, u64) {
+    pub(crate) fn left_behind(&self, node: NodeId) -> (u64, u64) {
         let regions: Vec<_> = self.regions_on(node).filter(|def| def.id != RegionId::META).collect();
         let has_no_place = |def: &&&RegionDef| !self.state.is_changing(def.id) && self.target(def, None).is_err();
         (regions.len() as u64, regions.iter().filter(has_no_place).count() as u64)

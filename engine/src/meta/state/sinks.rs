@@ -46,7 +46,7 @@ pub(crate) struct Renewal {
 
 impl MetaState {
     /// Whether meta's leader will refill this failed view by itself, because a feeder has changed.
-    pub fn will_follow(&self, view: &TableDef) -> bool {
+    pub(crate) fn will_follow(&self, view: &TableDef) -> bool {
         let Some(sinks) = self.sinks.as_ref().filter(|_| self.has_failed(view.id) && !view.is_hidden()) else {
             return false;
         };

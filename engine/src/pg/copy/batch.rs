@@ -29,7 +29,7 @@ pub(super) struct Batch {
 
 impl Batch {
     /// For the columns `names` of `table`, or for all of them.
-    pub fn new(table: &TableDef, names: Option<Vec<String>>, format: &Format) -> Outcome<Batch> {
+    pub(crate) fn new(table: &TableDef, names: Option<Vec<String>>, format: &Format) -> Outcome<Batch> {
         let all: Vec<String> = shown_columns(&table.schema).map(|column| column.name.clone()).collect();
         let names = names.unwrap_or_else(|| all.clone());
         let type_of = |name: &String| {
@@ -53,23 +53,23 @@ impl Batch {
         })
     }
 
-    pub fn table(&self) -> &str {
+    pub(crate) fn table(&self) -> &str {
         &self.table
     }
 
-    pub fn width(&self) -> usize {
+    pub(crate) fn width(&self) -> usize {
         self.names.len()
     }
 
-    pub fn rows(&self) -> usize {
+    pub(crate) fn rows(&self) -> usize {
         self.records.len()
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub fn push(&mut self, record: Record) -> Outcome<()> {
+    pub(crate) fn push(&mut self, record: Record) -> Outcome<()> {
         let (found, width) = (record.fields.len(), self.width());
         if width > 1 && matches!(&record.fields[..], [only] if only.text.trim().is_empty()) {
             return Ok(());
@@ -109,7 +109,7 @@ impl Batch {
     }
 
     /// Empties the batch, and returns its rows with the line of each.
-    pub fn take(&mut self) -> Outcome<Option<(RecordBatch, Vec<u64>)>> {
+    pub(crate) fn take(&mut self) -> Outcome<Option<(RecordBatch, Vec<u64>)>> {
         if self.records.is_empty() {
             return Ok(None);
         }

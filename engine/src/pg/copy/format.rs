@@ -51,7 +51,7 @@ impl Default for Columns {
 
 impl Columns {
     /// Whether the option applies to each of `names`.
-    pub fn among(&self, names: &[String]) -> Outcome<Vec<bool>> {
+    pub(crate) fn among(&self, names: &[String]) -> Outcome<Vec<bool>> {
         let Columns::Named(named) = self else { return Ok(vec![true; names.len()]) };
         if let Some(name) = named.iter().find(|name| !names.contains(name)) {
             let message = format!("an option of COPY names the column {name:?}, which is not copied");

@@ -60,7 +60,7 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub fn new(format: Format, most_bytes: usize) -> Reader {
+    pub(crate) fn new(format: Format, most_bytes: usize) -> Reader {
         Reader {
             decoder: format.encoding.new_decoder(),
             format,
@@ -77,7 +77,7 @@ impl Reader {
     }
 
     /// The records that `bytes` complete. `is_last`: the input ends with them.
-    pub fn feed(&mut self, bytes: &[u8], is_last: bool) -> Outcome<Vec<Record>> {
+    pub(crate) fn feed(&mut self, bytes: &[u8], is_last: bool) -> Outcome<Vec<Record>> {
         let capacity = self.decoder.max_utf8_buffer_length_without_replacement(bytes.len());
         let mut text = String::with_capacity(capacity.expect("a piece is small"));
         let (decoded, _) = self.decoder.decode_to_string_without_replacement(bytes, &mut text, is_last);

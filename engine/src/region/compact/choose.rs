@@ -36,7 +36,7 @@ pub(super) struct Goal {
 
 impl Goal {
     /// Also frees all garbage up to the sequence `upto`.
-    pub fn freeing_all(self, upto: Sequence) -> Goal {
+    pub(crate) fn freeing_all(self, upto: Sequence) -> Goal {
         Goal { strategy: Strategy { dead_percent: 0, ..self.strategy }, asked_at: Some(upto) }
     }
 }
@@ -52,7 +52,7 @@ pub(super) struct Chosen {
 }
 
 impl Chosen {
-    pub fn tree(&self) -> &Version {
+    pub(crate) fn tree(&self) -> &Version {
         self.version.tree(self.index).expect("the task was chosen in this version")
     }
 }
@@ -85,13 +85,13 @@ struct Premise {
 
 impl Surveys {
     /// Leaves a file out of the later tasks.
-    pub fn record_damage(&mut self, index: Option<IndexId>, file: FileId) {
+    pub(crate) fn record_damage(&mut self, index: Option<IndexId>, file: FileId) {
         if let Some(findings) = self.0.get_mut(&index) {
             findings.damaged.insert(file);
         }
     }
 
-    pub fn forget_damage(&mut self) {
+    pub(crate) fn forget_damage(&mut self) {
         self.0.values_mut().for_each(|findings| findings.damaged.clear());
     }
 }
@@ -102,7 +102,7 @@ impl Findings {
         Findings { premise, survey: Survey::default(), widths, damaged, weighs_from: Instant::now() + WEIGH_PAUSE }
     }
 
-    pub fn record_survey(&mut self, survey: Survey, took: Duration) {
+    pub(crate) fn record_survey(&mut self, survey: Survey, took: Duration) {
         self.survey = survey.after(&self.survey);
         self.weighs_from = Instant::now() + WEIGH_PAUSE.max(took * WEIGH_PAUSE_FACTOR);
     }

@@ -15,13 +15,13 @@ pub(in crate::region) struct Ends {
 
 impl Ends {
     /// For a region whose newest row is `last`. No earlier end is known.
-    pub fn new(last: Sequence, rows: u64) -> Ends {
+    pub(crate) fn new(last: Sequence, rows: u64) -> Ends {
         Ends { ends: VecDeque::from([last]), rows }
     }
 
     /// Records the end of an entry. An entry without rows has the same end as the previous one. While no view reads the
     /// region, only the last end is kept.
-    pub fn note(&mut self, end: Sequence, is_read: bool) {
+    pub(crate) fn note(&mut self, end: Sequence, is_read: bool) {
         if !is_read {
             self.ends.clear();
         }
@@ -36,7 +36,7 @@ impl Ends {
 
     /// The end of a window that starts at `since`: the last end within `rows` rows, but at least the next end. None:
     /// there is no later end, or `since` is older than all known ends.
-    pub fn behind(&self, since: Sequence, rows: u64) -> Option<Sequence> {
+    pub(crate) fn behind(&self, since: Sequence, rows: u64) -> Option<Sequence> {
         let known = self.ends.partition_point(|end| *end <= since);
         let near = self.ends.partition_point(|end| end.0 <= since.0.saturating_add(rows));
         if known == 0 { None } else { self.ends.get(near.max(known + 1) - 1).copied() }

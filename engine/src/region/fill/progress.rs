@@ -62,7 +62,7 @@ pub(super) const ATTEMPTS: u32 = 24;
 ///
 /// Each attempt needs its own epoch. A batch of the previous attempt may still be in flight, and it must not be applied
 /// after this attempt has read the destinations' positions.
-pub fn next_epoch(last: u64, term: u64) -> Option<u64> {
+pub(crate) fn next_epoch(last: u64, term: u64) -> Option<u64> {
     match (last >> ATTEMPTS).cmp(&term) {
         Ordering::Less => Some(term << ATTEMPTS),
         Ordering::Equal => Some(last + 1),

@@ -59,14 +59,14 @@ impl Region {
     }
 
     /// Whether any view reads this region.
-    pub fn has_legs(&self) -> bool {
+    pub(crate) fn has_legs(&self) -> bool {
         !self.state.lock().expect("no panic holds the lock").side.legs.is_empty()
     }
 
     /// The part of `reached` that the log does not have yet: for each leg an epoch and a sequence, as in
     /// [`Command::Advance`](crate::region::command::Command::Advance). With `again`, it also has the legs whose logged
     /// progress is the region's newest sequence. Logging those again renews their timestamp.
-    pub fn unlogged(
+    pub(crate) fn unlogged(
         &self,
         reached: &BTreeMap<LegId, (u64, Sequence)>,
         again: bool,
@@ -82,7 +82,7 @@ impl Region {
     /// The end of a live leg's next window after `since`. The window has at most `rows` rows, but never splits a write.
     /// If the view is far behind ([`Options::fill_reach`](crate::options::Options::fill_reach)), it reaches to the
     /// newest sequence.
-    pub fn next_end(&self, since: Sequence, rows: u64) -> Sequence {
+    pub(crate) fn next_end(&self, since: Sequence, rows: u64) -> Sequence {
         let state = self.state.lock().expect("no panic holds the lock");
         state.ends.behind(since, rows).unwrap_or(state.side.sequence)
     }
@@ -94,7 +94,7 @@ impl Region {
     }
 
     /// The progress of each leg.
-    pub fn leg_status(&self) -> Vec<LegStatus> {
+    pub(crate) fn leg_status(&self) -> Vec<LegStatus> {
         let state = self.state.lock().expect("no panic holds the lock");
         let rows =
             state.version.ssts.values().map(|sst| sst.meta().rows).sum::<u64>() + state.version.memtable_rows() as u64;
@@ -122,7 +122,7 @@ impl Region {
 
     /// Reads a page of the changes from `since` to `upto`, in key order after `after`, up to about `limit`. Without
     /// `since` it reads all rows. `with_keys` adds keys and sequences; reading all rows is much faster without them.
-    pub async fn leg_page(
+    pub(crate) async fn leg_page(
         &self,
         columns: Vec<String>,
         since: Option<Sequence>,

@@ -22,39 +22,39 @@ pub(super) struct Tally {
 
 impl Tally {
     /// `stored` is none if the node may have forgotten a roster.
-    pub fn new(node: NodeId, nodes: Vec<NodeId>, has_joined: bool, stored: Option<Roster>) -> Tally {
+    pub(crate) fn new(node: NodeId, nodes: Vec<NodeId>, has_joined: bool, stored: Option<Roster>) -> Tally {
         let is_void = stored.is_none();
         let roster = stored.unwrap_or_default();
         let own = Vouch { version: roster.version(), has_joined, is_void };
         Tally { node, nodes, roster, own, by_meta: None, by_peers: BTreeMap::new() }
     }
 
-    pub fn roster(&self) -> &Roster {
+    pub(crate) fn roster(&self) -> &Roster {
         &self.roster
     }
 
-    pub fn vouch(&self) -> Vouch {
+    pub(crate) fn vouch(&self) -> Vouch {
         self.own
     }
 
     /// Whether this replica of the node must not serve any more.
-    pub fn has_ended(&self, region: RegionId, replica: ReplicaId) -> bool {
+    pub(crate) fn has_ended(&self, region: RegionId, replica: ReplicaId) -> bool {
         let roster = &self.roster;
         roster.has_dropped(region.table()) || roster.outcasts.contains(&replica) || roster.removed.contains(&self.node)
     }
 
     /// The node is about to ask meta for a rejoin.
-    pub fn record_join(&mut self) {
+    pub(crate) fn record_join(&mut self) {
         self.own.has_joined = true;
     }
 
     /// From now on, the node vouches only for peers that know `roster`.
-    pub fn promise(&mut self, roster: Roster) {
+    pub(crate) fn promise(&mut self, roster: Roster) {
         self.own.version = self.own.version.max(roster.version());
         self.learn(roster);
     }
 
-    pub fn record_answer(&mut self, peer: NodeId, asked: Moment, answer: RosterAnswer) {
+    pub(crate) fn record_answer(&mut self, peer: NodeId, asked: Moment, answer: RosterAnswer) {
         if answer.is_current {
             self.by_meta = Some(asked);
         }
@@ -67,7 +67,7 @@ impl Tally {
     }
 
     /// Returns false if the peer has a newer roster. Its vouch does not count then.
-    pub fn record_vouch(&mut self, peer: NodeId, asked: Moment, vouch: Vouch) -> bool {
+    pub(crate) fn record_vouch(&mut self, peer: NodeId, asked: Moment, vouch: Vouch) -> bool {
         let is_known = vouch.version <= self.roster.version();
         let is_newest = self.by_peers.get(&peer).is_none_or(|(last, _)| last.timer <= asked.timer);
         if is_known && is_newest && !vouch.is_void {
@@ -77,7 +77,7 @@ impl Tally {
     }
 
     /// The time since the roster was last confirmed.
-    pub fn age(&self, now: Moment) -> Duration {
+    pub(crate) fn age(&self, now: Moment) -> Duration {
         let nodes = self.nodes.iter().filter(|node| !self.roster.removed.contains(node));
         let vouch_of = |node: &NodeId| match *node == self.node {
             true => (!self.own.is_void).then_some((Duration::ZERO, self.own.has_joined)),

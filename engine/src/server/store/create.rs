@@ -19,7 +19,7 @@ use crate::types::{RegionId, ReplicaId};
 
 impl Store {
     /// Creates a replica. Succeeds if it exists, and fails if it was dropped.
-    pub async fn create_replica(
+    pub(crate) async fn create_replica(
         self: &Arc<Self>,
         region: RegionId,
         replica: ReplicaId,
@@ -90,7 +90,7 @@ impl Store {
 
     /// Drops a replica: stores its tombstone, stops it, discards its log, and removes its files. Succeeds if it does
     /// not exist.
-    pub async fn drop_replica(self: &Arc<Self>, region: RegionId, replica: ReplicaId) -> Result<()> {
+    pub(crate) async fn drop_replica(self: &Arc<Self>, region: RegionId, replica: ReplicaId) -> Result<()> {
         let store = self.clone();
         to_its_end(async move { store.unmake_replica(region, replica, None).await }).await
     }

@@ -64,7 +64,7 @@ impl Lifecycle {
         }
     }
 
-    pub fn open(&self) -> Option<&Arc<Replica>> {
+    pub(crate) fn open(&self) -> Option<&Arc<Replica>> {
         match self {
             Lifecycle::Open(replica) => Some(replica),
             _ => None,
@@ -84,42 +84,42 @@ pub(super) struct Replicas {
 
 impl Replicas {
     /// The state before any replica is opened.
-    pub fn new(dropped: BTreeSet<ReplicaId>) -> Replicas {
+    pub(crate) fn new(dropped: BTreeSet<ReplicaId>) -> Replicas {
         let mut replicas = Replicas::default();
         dropped.into_iter().for_each(|id| drop(replicas.mark_dropped(id)));
         replicas
     }
 
-    pub fn get(&self, id: ReplicaId) -> Option<&Lifecycle> {
+    pub(crate) fn get(&self, id: ReplicaId) -> Option<&Lifecycle> {
         self.states.get(&id)
     }
 
-    pub fn is_dropped(&self, id: ReplicaId) -> bool {
+    pub(crate) fn is_dropped(&self, id: ReplicaId) -> bool {
         matches!(self.get(id), Some(Lifecycle::Dropped))
     }
 
     /// The open and recovering replicas of `region`, oldest first.
-    pub fn of_region(&self, region: RegionId) -> impl Iterator<Item = &Lifecycle> {
+    pub(crate) fn of_region(&self, region: RegionId) -> impl Iterator<Item = &Lifecycle> {
         self.serving.range((region, ReplicaId(0))..=(region, ReplicaId(u64::MAX))).map(|(_, id)| &self.states[id])
     }
 
     /// The ids of [`Replicas::of_region`].
-    pub fn ids_of_region(&self, region: RegionId) -> Vec<ReplicaId> {
+    pub(crate) fn ids_of_region(&self, region: RegionId) -> Vec<ReplicaId> {
         self.serving.range((region, ReplicaId(0))..=(region, ReplicaId(u64::MAX))).map(|(_, id)| *id).collect()
     }
 
     /// The open replicas, in the order of their ids.
-    pub fn open(&self) -> Vec<Arc<Replica>> {
+    pub(crate) fn open(&self) -> Vec<Arc<Replica>> {
         let ids: BTreeSet<&ReplicaId> = self.serving.iter().map(|(_, id)| id).collect();
         ids.into_iter().filter_map(|id| self.states[id].open()).cloned().collect()
     }
 
     /// The replicas that a request may open, with their regions.
-    pub fn closed(&self) -> BTreeMap<ReplicaId, RegionId> {
+    pub(crate) fn closed(&self) -> BTreeMap<ReplicaId, RegionId> {
         self.states.iter().filter_map(|(id, state)| Some((*id, state.closed()?))).collect()
     }
 
-    pub fn recovering(&self) -> BTreeSet<ReplicaId> {
+    pub(crate) fn recovering(&self) -> BTreeSet<ReplicaId> {
         self.states
             .iter()
             .filter(|(_, state)| matches!(state, Lifecycle::Recovering { .. }))
@@ -127,20 +127,20 @@ impl Replicas {
             .collect()
     }
 
-    pub fn dropped(&self) -> BTreeSet<ReplicaId> {
+    pub(crate) fn dropped(&self) -> BTreeSet<ReplicaId> {
         self.states.iter().filter(|(_, state)| matches!(state, Lifecycle::Dropped)).map(|(id, _)| *id).collect()
     }
 
-    pub fn watch_lost(&self) -> watch::Receiver<BTreeSet<ReplicaId>> {
+    pub(crate) fn watch_lost(&self) -> watch::Receiver<BTreeSet<ReplicaId>> {
         self.lost.subscribe()
     }
 
-    pub fn mark_open(&mut self, replica: Arc<Replica>) {
+    pub(crate) fn mark_open(&mut self, replica: Arc<Replica>) {
         self.set(replica.group.replica(), Some(Lifecycle::Open(replica)));
     }
 
     /// Returns false, and changes nothing, if the replica is not open.
-    pub fn mark_closed(&mut self, id: ReplicaId) -> bool {
+    pub(crate) fn mark_closed(&mut self, id: ReplicaId) -> bool {
         let Some(Lifecycle::Open(replica)) = self.get(id) else { return false };
         self.set(id, Some(Lifecycle::Closed(replica.group.region())));
         true
@@ -148,7 +148,12 @@ impl Replicas {
 
     /// Keeps the known region and damage of a replica that is recovering already, unless new ones are given. Returns the damage that
     /// was known.
-    pub fn mark_recovering(&mut self, id: ReplicaId, region: Option<RegionId>, damage: Option<Error>) -> Option<Error> {
+    pub(crate) fn mark_recovering(
+        &mut self,
+        id: ReplicaId,
+        region: Option<RegionId>,
+        damage: Option<Error>,
+    ) -> Option<Error> {
         let (known_region, known_damage) = match self.get(id) {
             Some(Lifecycle::Recovering { region, damage }) => (*region, damage.clone()),
             _ => (None, None),
@@ -159,25 +164,25 @@ impl Replicas {
     }
 
     /// The supervisor has finished with the replica. Forgets it, unless it has reached another state.
-    pub fn end_recovery(&mut self, id: ReplicaId) {
+    pub(crate) fn end_recovery(&mut self, id: ReplicaId) {
         if let Some(Lifecycle::Recovering { .. }) = self.get(id) {
             self.set(id, None);
         }
     }
 
     /// Returns whether the loss is new.
-    pub fn mark_lost(&mut self, id: ReplicaId) -> bool {
+    pub(crate) fn mark_lost(&mut self, id: ReplicaId) -> bool {
         let closed = self.get(id).and_then(Lifecycle::closed);
         !matches!(self.set(id, Some(Lifecycle::Lost { closed })), Some(Lifecycle::Lost { .. } | Lifecycle::Dropped))
     }
 
     /// Returns the replica if it was open. The caller closes it.
-    pub fn mark_dropped(&mut self, id: ReplicaId) -> Option<Arc<Replica>> {
+    pub(crate) fn mark_dropped(&mut self, id: ReplicaId) -> Option<Arc<Replica>> {
         self.set(id, Some(Lifecycle::Dropped))?.open().cloned()
     }
 
     /// Forgets the open replicas and returns them. The caller closes them.
-    pub fn take_open(&mut self) -> Vec<Arc<Replica>> {
+    pub(crate) fn take_open(&mut self) -> Vec<Arc<Replica>> {
         let open = self.open();
         open.iter().for_each(|replica| drop(self.set(replica.group.replica(), None)));
         open

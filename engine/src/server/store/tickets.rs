@@ -57,7 +57,7 @@ impl Tickets {
 
 impl Store {
     /// Issues a ticket. Fails if the region `leader_of` is not led here.
-    pub fn ticket(&self, leader_of: Option<RegionId>) -> Result<Ticket> {
+    pub(crate) fn ticket(&self, leader_of: Option<RegionId>) -> Result<Ticket> {
         let Some(region) = leader_of else { return Ok(self.tickets.issue()) };
         let raft = self.of_region(region)?.group.standing();
         if !raft.is_leader {
@@ -67,7 +67,7 @@ impl Store {
     }
 
     /// Carries out `request`, unless its ticket is outdated.
-    pub async fn in_order(self: &Arc<Self>, ticket: Ticket, request: Request) -> Result<Response> {
+    pub(crate) async fn in_order(self: &Arc<Self>, ticket: Ticket, request: Request) -> Result<Response> {
         match request {
             Request::Open { regions } => return self.open_in_order(ticket, regions).await.map(Response::Opened),
             Request::Close { region, flush } => self.close_in_order(ticket, region, flush).await?,

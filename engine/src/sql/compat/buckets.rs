@@ -154,7 +154,7 @@ pub(in crate::sql) enum Stride {
 
 impl Stride {
     /// None unless `interval` is positive, and has either months or shorter units.
-    pub fn of(interval: &ScalarValue) -> Option<Stride> {
+    pub(crate) fn of(interval: &ScalarValue) -> Option<Stride> {
         let (months, days, nanoseconds) = match interval {
             ScalarValue::IntervalMonthDayNano(Some(of)) => (of.months, of.days, of.nanoseconds),
             ScalarValue::IntervalDayTime(Some(of)) => (0, of.days, i64::from(of.milliseconds) * 1_000_000),
@@ -185,7 +185,7 @@ impl Bins {
     }
 
     /// The start of the bucket that holds `time`. None: the calendar does not reach that far.
-    pub fn start(&self, time: i128) -> Option<i128> {
+    pub(crate) fn start(&self, time: i128) -> Option<i128> {
         let months = match self.stride {
             Stride::Nanoseconds(length) => return Some(time - (time - self.origin).rem_euclid(length)),
             Stride::Months(months) => months,

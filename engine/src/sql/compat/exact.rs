@@ -397,8 +397,10 @@ impl Sides<'_> {
         {
             return same(left, op, right);
         }
-        use Operator::{Eq, Gt, GtEq, IsDistinctFrom, IsNotDistinctFrom, Lt, LtEq, NotEq};
-        use Operator::{RegexIMatch, RegexMatch, RegexNotIMatch, RegexNotMatch};
+        use Operator::{
+            Eq, Gt, GtEq, IsDistinctFrom, IsNotDistinctFrom, Lt, LtEq, NotEq, RegexIMatch, RegexMatch, RegexNotIMatch,
+            RegexNotMatch,
+        };
         if matches!(op, RegexMatch | RegexIMatch | RegexNotMatch | RegexNotIMatch)
             && let Some(pattern) = pattern(&right)
         {

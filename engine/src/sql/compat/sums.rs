@@ -29,7 +29,7 @@ pub(super) struct Widening {
 
 impl Widening {
     /// None: `function` cannot wrap when it computes `result`.
-    pub fn of(function: &AggregateUDF, result: &Field) -> Option<Widening> {
+    pub(crate) fn of(function: &AggregateUDF, result: &Field) -> Option<Widening> {
         let wide = match (function.name(), result.data_type()) {
             ("sum", DataType::Int64 | DataType::UInt64) | ("sum" | "avg", DataType::Duration(_)) => {
                 DataType::Decimal128(38, 0)
@@ -41,22 +41,22 @@ impl Widening {
         Some(Widening { wide: [Arc::new(result.clone().with_data_type(wide))], result: result.data_type().clone() })
     }
 
-    pub fn state_fields(self, function: &AggregateUDF, args: StateFieldsArgs) -> Result<Vec<FieldRef>> {
+    pub(crate) fn state_fields(self, function: &AggregateUDF, args: StateFieldsArgs) -> Result<Vec<FieldRef>> {
         function.state_fields(StateFieldsArgs { input_fields: &self.wide, return_field: self.wide[0].clone(), ..args })
     }
 
-    pub fn accumulator(self, function: &AggregateUDF, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
+    pub(crate) fn accumulator(self, function: &AggregateUDF, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
         Ok(Box::new(Sum { inner: function.accumulator(self.args(args))?, types: self, copies: None }))
     }
 
-    pub fn sliding(self, function: &AggregateUDF, mut args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
+    pub(crate) fn sliding(self, function: &AggregateUDF, mut args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
         // DataFusion has DISTINCT over a sliding frame only for a BIGINT.
         let copies = (args.is_distinct && self.result == DataType::Int64).then(BTreeMap::new);
         args.is_distinct &= copies.is_none();
         Ok(Box::new(Sum { inner: function.create_sliding_accumulator(self.args(args))?, types: self, copies }))
     }
 
-    pub fn groups(self, function: &AggregateUDF, args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
+    pub(crate) fn groups(self, function: &AggregateUDF, args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
         Ok(Box::new(Sums { inner: function.create_groups_accumulator(self.args(args))?, types: self }))
     }
 

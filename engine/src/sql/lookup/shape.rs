@@ -48,7 +48,7 @@ pub(crate) struct Arguments {
 
 impl Shape {
     /// The shape of what `resolved` computes at the time `now`. None: it is too large, or depends on more than the row.
-    pub fn of(
+    pub(crate) fn of(
         lookup: &Lookup,
         resolved: &Resolved,
         schema: &Schema,
@@ -91,7 +91,7 @@ impl Shape {
     }
 
     /// The query that computes the shape over `table`, which has the columns of [`Shape::input`].
-    pub fn query(&self, table: &str) -> ast::Query {
+    pub(crate) fn query(&self, table: &str) -> ast::Query {
         let and =
             |left, right| Expr::BinaryOp { left: Box::new(left), op: BinaryOperator::And, right: Box::new(right) };
         let mut items = self.items.clone();

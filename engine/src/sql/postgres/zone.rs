@@ -35,7 +35,7 @@ pub(in crate::sql) fn is_utc(name: &str) -> bool {
 pub(super) struct Zone(Tz);
 
 impl Zone {
-    pub fn named(name: &str) -> Result<Zone> {
+    pub(crate) fn named(name: &str) -> Result<Zone> {
         let parsed = if is_utc(name) { UTC } else { name }.parse();
         parsed.map(Zone).map_err(|_| {
             let message =
@@ -44,12 +44,12 @@ impl Zone {
         })
     }
 
-    pub fn local(&self, instant: i128) -> Option<i128> {
+    pub(crate) fn local(&self, instant: i128) -> Option<i128> {
         Some(instant + nanoseconds(self.0.offset_from_utc_datetime(&calendar(instant)?)))
     }
 
     /// A local time that occurs twice is the later instant. One that is skipped has the offset before the change.
-    pub fn instant(&self, local: i128) -> Option<i128> {
+    pub(crate) fn instant(&self, local: i128) -> Option<i128> {
         let offset = match self.0.offset_from_local_datetime(&calendar(local)?) {
             LocalResult::Single(offset) | LocalResult::Ambiguous(_, offset) => offset,
             LocalResult::None => self.0.offset_from_utc_datetime(&calendar(local - 86_400 * SECOND)?),

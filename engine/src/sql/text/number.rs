@@ -16,7 +16,7 @@ pub(crate) struct Number {
 
 impl Number {
     /// Reads `12`, `-1.50`, `.5` or `1.25E+3`.
-    pub fn parse(text: &str) -> Option<Number> {
+    pub(crate) fn parse(text: &str) -> Option<Number> {
         let text = text.trim();
         let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
         let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
@@ -34,7 +34,7 @@ impl Number {
     }
 
     /// The number without an exponent, cut off after at most `places` decimals. None: it is too large for any DECIMAL.
-    pub fn plain(&self, places: i64) -> Option<String> {
+    pub(crate) fn plain(&self, places: i64) -> Option<String> {
         if self.whole_digits() > DIGITS {
             return None;
         }
@@ -55,7 +55,7 @@ impl Number {
     }
 
     /// The text, precision and scale of the smallest DECIMAL that has all written digits. None: there is none.
-    pub fn decimal(&self) -> Option<(String, u8, i8)> {
+    pub(crate) fn decimal(&self) -> Option<(String, u8, i8)> {
         let scale = self.scale.max(0);
         let precision = (self.whole_digits() + scale).max(1);
         if precision > DIGITS {
@@ -65,29 +65,29 @@ impl Number {
     }
 
     /// The number without its fraction.
-    pub fn truncated(&self) -> Option<i128> {
+    pub(crate) fn truncated(&self) -> Option<i128> {
         self.plain(0)?.parse().ok()
     }
 
     /// The nearest integer. A half goes away from zero.
-    pub fn rounded(&self) -> Option<i128> {
+    pub(crate) fn rounded(&self) -> Option<i128> {
         let tenths = Number { scale: self.scale - 1, ..self.clone() }.truncated()?;
         Some((tenths + 5 * tenths.signum()) / 10)
     }
 
     /// The number, unless it has a fraction.
-    pub fn whole(&self) -> Option<i128> {
+    pub(crate) fn whole(&self) -> Option<i128> {
         self.truncated().filter(|_| self.places() == 0)
     }
 
     /// How many decimals it has, without trailing zeros.
-    pub fn places(&self) -> i64 {
+    pub(crate) fn places(&self) -> i64 {
         let zeros = (self.digits.len() - self.significant().len()) as i64;
         if self.digits.is_empty() { 0 } else { (self.scale - zeros).max(0) }
     }
 
     /// Whether the nearest DOUBLE prints with the same digits.
-    pub fn survives_double(&self) -> bool {
+    pub(crate) fn survives_double(&self) -> bool {
         let again = || Number::parse(&format!("{:e}", self.to_string().parse::<f64>().ok()?));
         self.significant().len() <= f64::DIGITS as usize
             || again().is_some_and(|again| again.significant() == self.significant())

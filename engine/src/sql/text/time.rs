@@ -19,7 +19,7 @@ pub(crate) struct DateTime<'a> {
 
 impl DateTime<'_> {
     /// Reads `2024-01-31`, `2024-01-31 +01`, `2024-01-31 10:00`, `2024-01-31T10:00:00.5-03:30` and the like.
-    pub fn parse(text: &str) -> Option<DateTime<'_>> {
+    pub(crate) fn parse(text: &str) -> Option<DateTime<'_>> {
         let text = text.trim();
         let length = text.bytes().take(10).take_while(|byte| byte.is_ascii_digit() || *byte == b'-').count();
         let (day, rest) = text.split_at(length);
@@ -40,7 +40,7 @@ impl DateTime<'_> {
     }
 
     /// The date and the time, without the zone.
-    pub fn local(&self) -> String {
+    pub(crate) fn local(&self) -> String {
         match self.time.len() {
             0 => self.date.to_string(),
             5 => format!("{} {}:00", self.date, self.time),
@@ -49,7 +49,7 @@ impl DateTime<'_> {
     }
 
     /// How many decimals its seconds have.
-    pub fn places(&self) -> usize {
+    pub(crate) fn places(&self) -> usize {
         self.time.split_once('.').map_or(0, |(_, decimals)| decimals.len())
     }
 

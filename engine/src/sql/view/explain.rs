@@ -17,7 +17,7 @@ use crate::types::{ColumnType, Schema};
 
 /// The operators of a view whose rows have this schema and are partitioned so, one a line, each above what it reads. What stands
 /// below `Route` is done where the feeders are, the rest at the regions of the view.
-pub fn explain(view: &ViewDef, schema: &Schema, partition: &PartitionRule) -> Result<String> {
+pub(crate) fn explain(view: &ViewDef, schema: &Schema, partition: &PartitionRule) -> Result<String> {
     let whole = CreateTable {
         name: String::new(),
         schema: schema.clone(),

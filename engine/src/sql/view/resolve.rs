@@ -291,7 +291,7 @@ fn stacked<'a>(
 
 /// What REFILL creates in the place of the view `table`: the same query and options, with the current plan version. The types of
 /// its columns and the layout of its rows may differ.
-pub fn redefine(table: &TableDef) -> Result<catalog::CreateTable> {
+pub(crate) fn redefine(table: &TableDef) -> Result<catalog::CreateTable> {
     let Some(view) = table.view.as_deref() else {
         return Err(Error::invalid(Invalid::UnknownTable, format!("there is no materialized view {:?}", table.name)));
     };

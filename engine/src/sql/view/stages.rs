@@ -85,7 +85,7 @@ pub(super) struct Select {
 
 impl Relation {
     /// The selects that compute its rows.
-    pub fn selects(&mut self) -> Vec<&mut Select> {
+    pub(crate) fn selects(&mut self) -> Vec<&mut Select> {
         match self {
             Relation::Rows(legs) => legs.iter_mut().map(|leg| &mut leg.select).collect(),
             Relation::Stage(stage) => vec![&mut stage.select],
@@ -95,7 +95,7 @@ impl Relation {
 
 impl Select {
     /// Gives `fields` the types of `schema`.
-    pub fn over(fields: Vec<Field>, schema: &DFSchema) -> Result<Select> {
+    pub(crate) fn over(fields: Vec<Field>, schema: &DFSchema) -> Result<Select> {
         let outputs = fields.iter().map(|field| column(field.name())).collect();
         let mut select = Select { input: unqualified(fields.into())?, filters: Vec::new(), outputs };
         select.cast_to(schema.fields().iter().map(|field| field.data_type().clone()))?;
@@ -103,7 +103,7 @@ impl Select {
     }
 
     /// Reads the columns of `schema` from stored rows. Messages show the names of the input, so they stay close to the query's.
-    pub fn of_stored(schema: &DFSchema) -> Result<Select> {
+    pub(crate) fn of_stored(schema: &DFSchema) -> Result<Select> {
         let mut names = BTreeSet::new();
         let mut fields = Vec::new();
         for (column, field) in schema.columns().iter().zip(schema.fields()) {
@@ -118,14 +118,14 @@ impl Select {
         Select::over(fields, schema)
     }
 
-    pub fn cast_to(&mut self, types: impl Iterator<Item = DataType>) -> Result<()> {
+    pub(crate) fn cast_to(&mut self, types: impl Iterator<Item = DataType>) -> Result<()> {
         let outputs = take(&mut self.outputs).into_iter().zip(types);
         self.outputs = outputs.map(|(output, to)| cast(output, &self.input, &to)).collect::<Result<_>>()?;
         Ok(())
     }
 
     /// Removes the unused columns from the input, except those at `kept`. Returns the former positions of the others.
-    pub fn prune(&mut self, kept: &[usize]) -> Result<Vec<usize>> {
+    pub(crate) fn prune(&mut self, kept: &[usize]) -> Result<Vec<usize>> {
         let columns = self.filters.iter().chain(&self.outputs).flat_map(Expr::column_refs);
         let names: BTreeSet<&str> = columns.map(|column| column.name()).collect();
         let fields = self.input.fields();

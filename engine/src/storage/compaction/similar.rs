@@ -58,12 +58,12 @@ pub(super) struct Scale {
 }
 
 impl Rule {
-    pub fn of_runs(most: usize, inputs: usize) -> Rule {
+    pub(crate) fn of_runs(most: usize, inputs: usize) -> Rule {
         Rule::new(most, RUN_GROWTH, inputs)
     }
 
     /// `enough` similar files are merged.
-    pub fn of_files(enough: usize, inputs: usize) -> Rule {
+    pub(crate) fn of_files(enough: usize, inputs: usize) -> Rule {
         Rule::new(enough.saturating_sub(1), FILE_GROWTH, inputs)
     }
 
@@ -73,18 +73,18 @@ impl Rule {
     }
 
     /// Makes the limit hold for parts of any size.
-    pub fn of_any_size(self) -> Rule {
+    pub(crate) fn of_any_size(self) -> Rule {
         Rule { growth: 1, ..self }
     }
 
     /// The parts to merge. `parts` must ascend by weight. The merge also takes the parts that are smaller than the
     /// similar ones, because they cost little.
-    pub fn among_sorted(self, parts: &[Part]) -> Option<Range<usize>> {
+    pub(crate) fn among_sorted(self, parts: &[Part]) -> Option<Range<usize>> {
         self.starting_at(0, parts, u64::MAX)
     }
 
     /// The first neighbours to merge. Together they have at most `bytes_max`.
-    pub fn among_adjacent(self, parts: &[Part], bytes_max: u64) -> Option<Range<usize>> {
+    pub(crate) fn among_adjacent(self, parts: &[Part], bytes_max: u64) -> Option<Range<usize>> {
         (0..parts.len().saturating_sub(self.most)).find_map(|first| self.starting_at(first, parts, bytes_max))
     }
 
@@ -142,7 +142,7 @@ impl Sum {
 }
 
 impl Scale {
-    pub fn of(files: &[&FileMeta]) -> Scale {
+    pub(crate) fn of(files: &[&FileMeta]) -> Scale {
         let all: Size = files.iter().map(|file| Size::of(file)).sum();
         Scale { version_bytes: (all.bytes / all.versions.max(1)).max(1) }
     }
@@ -150,7 +150,7 @@ impl Scale {
     /// The part that `files` form. Its weight is its bytes, plus its number of versions times the tree's average
     /// version size. Bytes alone would miss the growth of rows that compress well. Versions alone would miss the cost
     /// of wide rows.
-    pub fn part(self, files: &[&FileMeta]) -> Part {
+    pub(crate) fn part(self, files: &[&FileMeta]) -> Part {
         let size: Size = files.iter().map(|file| Size::of(file)).sum();
         Part {
             weight: size.bytes.saturating_add(size.versions.saturating_mul(self.version_bytes)),

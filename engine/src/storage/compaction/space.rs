@@ -79,7 +79,7 @@ enum Assume {
 
 impl Tree<'_> {
     /// The next task, or `None` if the tree is at rest. A task that may lack room comes after all others.
-    pub fn next(&self, strategy: &Strategy) -> Option<Task> {
+    pub(crate) fn next(&self, strategy: &Strategy) -> Option<Task> {
         assert!(self.oldest >= self.survey.horizon, "the marks would drop versions that a read needs");
         let all = self.files.iter().chain(&self.damaged);
         let gone = Vec::from_iter(all.filter(|file| self.is_all_garbage(file)).map(|file| file.id));

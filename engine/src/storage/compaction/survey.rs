@@ -79,7 +79,7 @@ pub(super) struct Times {
 
 impl Survey {
     /// Surveys the intact files of one tree. `widths` has those whose versions differ in width.
-    pub async fn take(
+    pub(crate) async fn take(
         ssts: &[Arc<Sst>],
         damaged: &[&FileMeta],
         widths: &BTreeMap<FileId, Widths>,
@@ -97,12 +97,12 @@ impl Survey {
     }
 
     /// Carries `freed_bytes` over from the `previous` survey, unless a flush has added newer versions since.
-    pub fn after(self, previous: &Survey) -> Survey {
+    pub(crate) fn after(self, previous: &Survey) -> Survey {
         Survey { freed_bytes: if self.newest <= previous.newest { previous.freed_bytes } else { 0 }, ..self }
     }
 
     /// Reads the widths of a file's versions, and gives its marked versions their own bytes.
-    pub async fn weigh(&mut self, sst: &Sst) -> Result<Widths> {
+    pub(crate) async fn weigh(&mut self, sst: &Sst) -> Result<Widths> {
         let marks = self.files.get_mut(&sst.meta().id);
         let (kept, folded) = marks.as_ref().map(|marks| (marks.kept.clone(), marks.folded.clone())).unwrap_or_default();
         let mut weighing = Weighing::new(kept, folded);
@@ -117,12 +117,12 @@ impl Survey {
     }
 
     /// For each version of `file`: whether it stays. `None`: all do.
-    pub fn kept(&self, file: FileId) -> Option<BooleanBuffer> {
+    pub(crate) fn kept(&self, file: FileId) -> Option<BooleanBuffer> {
         self.files.get(&file)?.kept.clone()
     }
 
     /// Notes that the marked versions of `file` are gone. The tombstones that they held are still there.
-    pub fn swept(&mut self, file: FileId) {
+    pub(crate) fn swept(&mut self, file: FileId) {
         if let Some(marks) = self.files.get_mut(&file) {
             self.freed_bytes = self.freed_bytes.saturating_add(marks.dead.bytes);
             *marks = Marks { held: marks.held, foldable: marks.foldable, ..Marks::default() };
@@ -130,12 +130,12 @@ impl Survey {
     }
 
     /// The versions in the surveyed files.
-    pub fn versions(&self) -> u64 {
+    pub(crate) fn versions(&self) -> u64 {
         self.size.versions
     }
 
     /// What a full merge would free, of the versions that were surveyed and not swept since.
-    pub fn garbage(&self) -> Size {
+    pub(crate) fn garbage(&self) -> Size {
         self.files.values().map(|marks| marks.dead + marks.held + marks.foldable).sum()
     }
 }
@@ -173,7 +173,12 @@ struct Row {
 }
 
 impl<'a> Marker<'a> {
-    pub fn new(files: &'a [&'a FileMeta], damaged: &[&FileMeta], rules: &'a Rules, horizon: Sequence) -> Marker<'a> {
+    pub(crate) fn new(
+        files: &'a [&'a FileMeta],
+        damaged: &[&FileMeta],
+        rules: &'a Rules,
+        horizon: Sequence,
+    ) -> Marker<'a> {
         let hidden = rules.ranges.upto(horizon);
         let damaged = Retention { horizon, hidden, left: damaged.iter().map(|file| Left::of(file)).collect() };
         let bits = || BooleanBufferBuilder::new(0);
@@ -183,7 +188,7 @@ impl<'a> Marker<'a> {
     }
 
     /// The files to read, by their positions. No two groups share a row. The other files have no dead version.
-    pub fn groups(&self) -> Vec<Vec<usize>> {
+    pub(crate) fn groups(&self) -> Vec<Vec<usize>> {
         let has_time = self.rules.schema.time_index().is_some();
         let is_clean =
             |file: &FileMeta| dead_at_most(file, self.rules) == 0 && !self.hidden.may_hide_of(file, has_time);
@@ -193,7 +198,7 @@ impl<'a> Marker<'a> {
     }
 
     /// Marks the next version of the file at position `file`.
-    pub fn see(&mut self, file: usize, key: &Key, sequence: Sequence, op: Op) {
+    pub(crate) fn see(&mut self, file: usize, key: &Key, sequence: Sequence, op: Op) {
         let time = self.rules.schema.time_index().and_then(|_| key.time());
         if self.hidden.hides(sequence, time) {
             return self.tallies[file].kept.append(false);
@@ -252,7 +257,7 @@ impl<'a> Marker<'a> {
         }
     }
 
-    pub fn finish(self, widths: &BTreeMap<FileId, Widths>) -> Survey {
+    pub(crate) fn finish(self, widths: &BTreeMap<FileId, Widths>) -> Survey {
         let marks = |(file, mut tally): (&&FileMeta, Tally)| {
             let kept = tally.kept.finish();
             assert!(kept.is_empty() || kept.len() as u64 == file.rows, "a survey has read only a part of {}", file.id);
@@ -311,7 +316,7 @@ impl Times {
     }
 
     /// An upper bound of the versions that `hidden` hides.
-    pub fn hidden_by(&self, hidden: &Hidden) -> u64 {
+    pub(crate) fn hidden_by(&self, hidden: &Hidden) -> u64 {
         let may_be_hidden =
             |(bucket, _): &(&i64, &u64)| hidden.hides(self.first_sequence, Some(**bucket << self.shift));
         self.counts.iter().take_while(may_be_hidden).map(|(_, count)| count).sum()

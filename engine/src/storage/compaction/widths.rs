@@ -31,7 +31,7 @@ pub(super) struct Weighing {
 
 impl Widths {
     /// The worst case that the file's footer allows. `None`: all versions have the same width.
-    pub fn of(sst: &Sst) -> Option<Widths> {
+    pub(crate) fn of(sst: &Sst) -> Option<Widths> {
         let uneven_bytes = sst.uneven_bytes();
         (uneven_bytes > 0).then(|| Widths::at_worst(sst.meta(), uneven_bytes))
     }
@@ -59,11 +59,11 @@ pub(super) fn widest(mut classes: Vec<Size>, versions: u64) -> Size {
 }
 
 impl Weighing {
-    pub fn new(kept: Option<BooleanBuffer>, folded: Option<BooleanBuffer>) -> Weighing {
+    pub(crate) fn new(kept: Option<BooleanBuffer>, folded: Option<BooleanBuffer>) -> Weighing {
         Weighing { kept, folded, ..Weighing::default() }
     }
 
-    pub fn see(&mut self, bytes: f64) {
+    pub(crate) fn see(&mut self, bytes: f64) {
         let class = self.classes.entry((bytes as u64).saturating_add(1).ilog2()).or_default();
         *class = (class.0 + 1, class.1 + bytes);
 
@@ -76,7 +76,7 @@ impl Weighing {
         self.seen += 1;
     }
 
-    pub fn widths(&self) -> Widths {
+    pub(crate) fn widths(&self) -> Widths {
         let classes = self.classes.values().map(|(versions, bytes)| Size { versions: *versions, bytes: *bytes as u64 });
         Widths { classes: classes.collect(), is_measured: true }
     }

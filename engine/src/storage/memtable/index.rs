@@ -70,55 +70,55 @@ pub(super) fn start_of(key: &[u8]) -> [u64; 2] {
 }
 
 impl InternalKey {
-    pub fn new(key: Key, sequence: Sequence) -> InternalKey {
+    pub(crate) fn new(key: Key, sequence: Sequence) -> InternalKey {
         InternalKey { start: start_of(&key.0), key, sequence: Reverse(sequence) }
     }
 
     /// The place before all versions of a key.
-    pub fn newest(key: Key) -> InternalKey {
+    pub(crate) fn newest(key: Key) -> InternalKey {
         InternalKey::new(key, Sequence(u64::MAX))
     }
 
-    pub fn order(&self) -> Order<'_> {
+    pub(crate) fn order(&self) -> Order<'_> {
         (&self.key.0, self.sequence)
     }
 }
 
 impl Entry<'_> {
     /// It shares its bytes with the other keys of its write.
-    pub fn owned_key(&self) -> Key {
+    pub(crate) fn owned_key(&self) -> Key {
         match self.home {
             Home::Tree(key, _) => key.clone(),
             Home::Run(runs, place) => runs.key(place),
         }
     }
 
-    pub fn slot(&self) -> Slot {
+    pub(crate) fn slot(&self) -> Slot {
         match self.home {
             Home::Tree(_, slot) => *slot,
             Home::Run(runs, place) => runs.slot(place),
         }
     }
 
-    pub fn order(&self) -> Order<'_> {
+    pub(crate) fn order(&self) -> Order<'_> {
         (self.key, Reverse(self.sequence))
     }
 }
 
 impl Index {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.tree.len() + self.runs.len()
     }
 
     /// The least and the greatest key.
-    pub fn bounds(&self) -> Option<(Key, Key)> {
+    pub(crate) fn bounds(&self) -> Option<(Key, Key)> {
         let of_tree = self.tree.keys().next().into_iter().chain(self.tree.keys().next_back());
         let ends = || self.runs.ends().chain(of_tree.clone().map(|end| end.key.clone()));
         ends().min().zip(ends().max())
     }
 
     /// The versions from `first` on. Those after the key `last` are incomplete.
-    pub fn read(&self, first: &InternalKey, last: Option<&Key>) -> Cursor<'_> {
+    pub(crate) fn read(&self, first: &InternalKey, last: Option<&Key>) -> Cursor<'_> {
         let in_runs = self.runs.within(first.order(), last).collect();
         Cursor { index: self, in_tree: self.tree.range(first..).peekable(), in_runs }
     }
@@ -126,7 +126,7 @@ impl Index {
 
 impl<'a> Cursor<'a> {
     /// Skips the versions before `to`.
-    pub fn seek(&mut self, to: &InternalKey) {
+    pub(crate) fn seek(&mut self, to: &InternalKey) {
         if self.in_tree.peek().is_some_and(|(next, _)| *next < to) {
             self.in_tree = self.index.tree.range(to..).peekable();
         }
@@ -136,7 +136,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Takes the next version, if it `is_wanted`.
-    pub fn next_if(&mut self, is_wanted: impl FnOnce(&Entry<'a>) -> bool) -> Option<Entry<'a>> {
+    pub(crate) fn next_if(&mut self, is_wanted: impl FnOnce(&Entry<'a>) -> bool) -> Option<Entry<'a>> {
         let runs = &self.index.runs;
         let of_tree = |&(version, slot): &(&'a InternalKey, &'a Slot)| Entry {
             key: &version.key.0,

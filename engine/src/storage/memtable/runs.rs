@@ -53,7 +53,7 @@ struct Head<'a> {
 }
 
 impl Bulk {
-    pub fn new(batch: u32, keys: FlatKeys, ops: &[Op], sequences: Sequences) -> Bulk {
+    pub(crate) fn new(batch: u32, keys: FlatKeys, ops: &[Op], sequences: Sequences) -> Bulk {
         assert!(!ops.is_empty(), "a run is never empty");
         Bulk { batch, keys, ops: ops.to_vec(), sequences, rows: None }
     }
@@ -95,7 +95,7 @@ impl Bulk {
 
 impl Runs {
     /// Adds a write, and returns its memory without its batch.
-    pub fn add(&mut self, mut bulk: Bulk) -> usize {
+    pub(crate) fn add(&mut self, mut bulk: Bulk) -> usize {
         let mut order = bulk.sorted();
         // A merge of scattered writes would miss the processor's cache at each key.
         if order.windows(2).filter(|pair| pair[1] != pair[0] + 1).count() * STRETCH_ROWS > order.len() {
@@ -109,43 +109,43 @@ impl Runs {
         bytes
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.runs.iter().map(Vec::len).sum()
     }
 
-    pub fn order(&self, place: Place) -> Order<'_> {
+    pub(crate) fn order(&self, place: Place) -> Order<'_> {
         self.writes[place.write as usize].order(place.at)
     }
 
-    pub fn key(&self, place: Place) -> Key {
+    pub(crate) fn key(&self, place: Place) -> Key {
         self.writes[place.write as usize].keys.key(place.at as usize)
     }
 
-    pub fn slot(&self, place: Place) -> Slot {
+    pub(crate) fn slot(&self, place: Place) -> Slot {
         let write = &self.writes[place.write as usize];
         let row = write.rows.as_ref().map_or(place.at, |rows| rows[place.at as usize]);
         Slot { op: write.ops[place.at as usize], batch: write.batch, row }
     }
 
     /// The first and the last key of each run.
-    pub fn ends(&self) -> impl Iterator<Item = Key> {
+    pub(crate) fn ends(&self) -> impl Iterator<Item = Key> {
         self.runs.iter().flat_map(|run| [run[0], run[run.len() - 1]]).map(|place| self.key(place))
     }
 
     /// The rest of each run from `first` on, unless it starts after the key `last`.
-    pub fn within(&self, first: Order<'_>, last: Option<&Key>) -> impl Iterator<Item = &[Place]> {
+    pub(crate) fn within(&self, first: Order<'_>, last: Option<&Key>) -> impl Iterator<Item = &[Place]> {
         let rests = self.runs.iter().map(move |run| &run[run.partition_point(|place| self.order(*place) < first)..]);
         let is_within = move |next: &Place| last.is_none_or(|last| self.order(*next).0 <= &last.0[..]);
         rests.filter(move |rest| rest.first().is_some_and(is_within))
     }
 
     /// Whether a read from `first` to `last` should [merge](Runs::merge) the runs before.
-    pub fn are_scattered(&self, first: Order<'_>, last: Option<&Key>) -> bool {
+    pub(crate) fn are_scattered(&self, first: Order<'_>, last: Option<&Key>) -> bool {
         self.runs.len() > RUNS_MAX && self.within(first, last).nth(RUNS_MAX).is_some()
     }
 
     /// Counts the places of `run` that precede `bound`, by exponential search.
-    pub fn count_before(&self, run: &[Place], bound: Order<'_>) -> usize {
+    pub(crate) fn count_before(&self, run: &[Place], bound: Order<'_>) -> usize {
         let is_before = |place: &Place| self.order(*place) < bound;
         let mut end = 1;
         while run.get(end - 1).is_some_and(is_before) {
@@ -155,7 +155,7 @@ impl Runs {
     }
 
     /// Merges the smallest runs. A larger one joins them unless it outweighs them, so a place is seldom moved.
-    pub fn merge(&mut self) {
+    pub(crate) fn merge(&mut self) {
         self.runs.sort_by_key(|run| Reverse(run.len()));
         let rows_from = |at: usize| self.runs.iter().skip(at).map(Vec::len).sum::<usize>();
         let stays = |at: &usize| self.runs.get(*at).is_some_and(|run| run.len() > 2 * rows_from(at + 1));

@@ -34,7 +34,7 @@ struct Chunk {
 }
 
 impl Sectors {
-    pub fn new(checksums: &[u8], end: u64) -> Sectors {
+    pub(crate) fn new(checksums: &[u8], end: u64) -> Sectors {
         Sectors { checksums: checksums.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect(), end }
     }
 

@@ -19,9 +19,8 @@ mod writer;
 
 pub use cache::BlockCache;
 pub(crate) use overlap::replay;
-pub(crate) use reader::SstScan;
-pub(crate) use reader::verify_at;
 pub use reader::{Sst, verify};
+pub(crate) use reader::{SstScan, verify_at};
 pub(crate) use stretch::{Block, Stretch};
 pub use writer::write;
 
@@ -80,7 +79,7 @@ impl FileMeta {
 }
 
 /// The key of [`Index`] in the metadata of the file; the value is its postcard form in hexadecimal digits.
-pub const INDEX_KEY: &str = "seedbed.index";
+pub(crate) const INDEX_KEY: &str = "seedbed.index";
 
 /// The key of the CRC-32 of each sector before the footer: little-endian, in hexadecimal digits.
 const SECTORS_KEY: &str = "seedbed.sectors";

@@ -41,7 +41,7 @@ struct Run<'a> {
 
 impl Course {
     /// The course of a run. Without its `chronicle`, the leaders and keys are unknown.
-    pub fn of(report: &Report, chronicle: Option<&Chronicle>, event_times: &[u64]) -> Course {
+    pub(crate) fn of(report: &Report, chronicle: Option<&Chronicle>, event_times: &[u64]) -> Course {
         let mut faults = Vec::from_iter(report.faults.iter().filter(|fault| fault.hit));
         faults.sort_by_key(|fault| fault.events_before);
         let run = Run { report, faults, event_times };
@@ -72,7 +72,7 @@ impl Course {
     }
 
     /// Each heading, with its facts if they differ: `-` for this run, `+` for the other.
-    pub fn compare(&self, other: &Course) -> Vec<String> {
+    pub(crate) fn compare(&self, other: &Course) -> Vec<String> {
         let mut lines = Vec::new();
         for key in self.0.keys().chain(other.0.keys()).collect::<BTreeSet<_>>() {
             let facts = [self, other].map(|course| course.0.get(key).map_or(&[][..], Vec::as_slice));

@@ -31,7 +31,7 @@ pub(super) struct Debugger {
 
 impl Debugger {
     /// Replaces this process with the debugger, which then owns the terminal and Ctrl-C.
-    pub fn exec(&self, runner: &Runner<'_>, event: u64, kept: &Path) -> Result<Infallible, Failure> {
+    pub(crate) fn exec(&self, runner: &Runner<'_>, event: u64, kept: &Path) -> Result<Infallible, Failure> {
         let job = runner.job(&Recording::default());
         let breakpoint = Some(Breakpoint { event, traps: true, ..Breakpoint::default() });
         let requests = Requests { breakpoint, ..Requests::default() };

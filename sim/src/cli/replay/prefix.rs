@@ -36,7 +36,7 @@ pub(super) struct Reference {
 
 impl Reference {
     /// The recording in a run directory, if it has one.
-    pub fn kept(directory: &Path, report: &Report) -> Option<Reference> {
+    pub(crate) fn kept(directory: &Path, report: &Report) -> Option<Reference> {
         let reference = Reference::new(tempfile::tempdir().ok()?, report);
         std::fs::copy(directory.join(EVENTS), reference.file()).ok().map(|_| reference)
     }
@@ -47,17 +47,17 @@ impl Reference {
     }
 
     /// The last event up to `until`.
-    pub fn find(&self, until: &Until) -> Result<Found, Failure> {
+    pub(crate) fn find(&self, until: &Until) -> Result<Found, Failure> {
         until.find(&self.file(), self.events).map_err(|err| Failure::usage(format!("--until \"{until}\": {err}")))
     }
 
     /// Whether the run goes on after `event`.
-    pub fn continues_after(&self, event: &Found) -> bool {
+    pub(crate) fn continues_after(&self, event: &Found) -> bool {
         event.number < self.events
     }
 
     /// Turns the report into nondeterminism unless the events in `kept` are a prefix of these.
-    pub fn check(&self, kept: &Path, report: Report) -> Result<Report, Failure> {
+    pub(crate) fn check(&self, kept: &Path, report: Report) -> Result<Report, Failure> {
         let difference = first_event(&self.file(), &kept.join(EVENTS)).map_err(Failure::harness)?;
         let compared = report.events.min(self.events);
         // A worker that aborted has no count, so all lines that both runs have are compared.
@@ -81,7 +81,7 @@ impl Reference {
 
 impl Runner<'_> {
     /// Records the plan as far as `until` needs it. None if the user interrupts that.
-    pub fn record(&self, until: &Until) -> Result<Option<Reference>, Failure> {
+    pub(crate) fn record(&self, until: &Until) -> Result<Option<Reference>, Failure> {
         let scratch = tempfile::tempdir().map_err(Failure::harness)?;
         let recording = Recording { directory: Some(scratch.path()), until: until.time(), ..Recording::default() };
         let report = self.sweep.run_plan(self.plan.clone(), self.data, &recording, self.stop);
@@ -92,12 +92,16 @@ impl Runner<'_> {
     }
 
     /// The job of a worker that runs the plan.
-    pub fn job(&self, recording: &Recording<'_>) -> Job {
+    pub(crate) fn job(&self, recording: &Recording<'_>) -> Job {
         self.sweep.job(self.sweep.work_of(self.plan.clone(), self.data, recording), recording)
     }
 
     /// Runs the plan with a breakpoint. There are no answers if the run did not reach it.
-    pub fn run(&self, recording: &Recording<'_>, breakpoint: Breakpoint) -> Result<(Report, Vec<Answer>), Failure> {
+    pub(crate) fn run(
+        &self,
+        recording: &Recording<'_>,
+        breakpoint: Breakpoint,
+    ) -> Result<(Report, Vec<Answer>), Failure> {
         let answers = tempfile::NamedTempFile::new().map_err(Failure::harness)?;
         let breakpoint = Breakpoint { answers: answers.path().to_path_buf(), ..breakpoint };
         let job = self.job(recording);

@@ -38,7 +38,7 @@ pub(super) struct Found {
 
 impl Until {
     /// The time, if the moment is given as one.
-    pub fn time(&self) -> Option<Period> {
+    pub(crate) fn time(&self) -> Option<Period> {
         match self.place {
             Place::Time(time) => Some(time),
             Place::Event { .. } => None,
@@ -46,7 +46,7 @@ impl Until {
     }
 
     /// The last event up to this moment, among the first `events` lines of the file.
-    pub fn find(&self, file: &Path, events: u64) -> Result<Found, String> {
+    pub(crate) fn find(&self, file: &Path, events: u64) -> Result<Found, String> {
         let failed = |err: std::io::Error| format!("{} cannot be read: {err}", file.display());
         let mut previous = Found::default();
         let mut found = Found::default();

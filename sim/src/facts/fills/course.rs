@@ -84,28 +84,28 @@ pub(crate) struct Sequel {
 
 impl Course {
     /// The rows of all rounds so far.
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.start_of(self.rounds.len())
     }
 
     /// The number of rounds that have ended.
-    pub fn ended(&self) -> u64 {
+    pub(crate) fn ended(&self) -> u64 {
         self.ends.len() as u64
     }
 
     /// The position at which the round of this index begins.
-    pub fn start_of(&self, round: usize) -> u64 {
+    pub(crate) fn start_of(&self, round: usize) -> u64 {
         self.rounds.iter().take(round).map(|round| round.rows.len() as u64).sum()
     }
 
     /// The end of the round that has the row after `position`. None: no round has it.
-    pub fn end_of_round_after(&self, position: u64) -> Option<u64> {
+    pub(crate) fn end_of_round_after(&self, position: u64) -> Option<u64> {
         (1..=self.rounds.len()).map(|round| self.start_of(round)).find(|end| *end > position)
     }
 
     /// Converts the engine's position to a position in the stream. Any position after the last round maps to the
     /// stream's end.
-    pub fn position(&self, position: &FillPosition) -> u64 {
+    pub(crate) fn position(&self, position: &FillPosition) -> u64 {
         let Some(upto) = position.upto() else { return 0 };
         let Some(round) = self.rounds.iter().rposition(|round| round.upto == upto) else { return self.len() };
         match &position.within {
@@ -115,7 +115,7 @@ impl Course {
     }
 
     /// Converts a position in the stream to the engine's position.
-    pub fn place(&self, position: u64) -> FillPosition {
+    pub(crate) fn place(&self, position: u64) -> FillPosition {
         let Some((round, row, _)) = position.checked_sub(1).and_then(|before| self.row_after(before)) else {
             return FillPosition::default();
         };
@@ -129,7 +129,7 @@ impl Course {
     }
 
     /// The round, counted from 1, and the row within it, counted from 1, that follow `position`; and that row's key.
-    pub fn row_after(&self, position: u64) -> Option<(usize, u64, &Key)> {
+    pub(crate) fn row_after(&self, position: u64) -> Option<(usize, u64, &Key)> {
         let round = (0..self.rounds.len()).find(|round| position < self.start_of(round + 1))?;
         let row = position - self.start_of(round);
         Some((round + 1, row + 1, &self.rounds[round].rows[row as usize].0))
@@ -141,7 +141,7 @@ impl Course {
     /// The position is the end of the first batch that reaches that row, whichever destination stores its share first.
     /// A destination without such a batch and with none `in_flight` is not waited for, because it had no share of the
     /// rows.
-    pub fn reached(&self, round: u64, wanted: u64, in_flight: impl Fn(RegionId) -> bool) -> Option<u64> {
+    pub(crate) fn reached(&self, round: u64, wanted: u64, in_flight: impl Fn(RegionId) -> bool) -> Option<u64> {
         let rows = self.rows_of(round).filter(|rows| *rows > 0 && wanted <= *rows)?;
         let start = self.start_of(round as usize - 1);
         if wanted == 0 {
@@ -163,19 +163,19 @@ impl Course {
     }
 
     /// The position that every destination has stored.
-    pub fn stored(&self) -> u64 {
+    pub(crate) fn stored(&self) -> u64 {
         let last = |region: &RegionId| self.batches.iter().rfind(|batch| batch.destination == *region);
         self.destinations.iter().map(|region| last(region).map_or(0, |batch| batch.to)).min().unwrap_or(0)
     }
 
     /// The rows of a round, counted from 1. None: it has not begun.
-    pub fn rows_of(&self, round: u64) -> Option<u64> {
+    pub(crate) fn rows_of(&self, round: u64) -> Option<u64> {
         Some(self.rounds.get(usize::try_from(round).ok()?.checked_sub(1)?)?.rows.len() as u64)
     }
 
     /// How the fill went on after an interruption at `position`, among the batches from the index `first` on.
     /// None if no rows were left to send.
-    pub fn sequel(&self, position: u64, first: usize) -> Option<Sequel> {
+    pub(crate) fn sequel(&self, position: u64, first: usize) -> Option<Sequel> {
         let (before, after) = self.batches.split_at(first);
         let stored = |region: RegionId| {
             before.iter().filter(|batch| batch.destination == region).map(|batch| batch.to).max().unwrap_or(0)
@@ -189,7 +189,7 @@ impl Course {
     }
 
     /// Rows that a destination skipped, and rows that it stored twice: the most of any destination.
-    pub fn skipped_and_repeated(&self) -> (u64, u64) {
+    pub(crate) fn skipped_and_repeated(&self) -> (u64, u64) {
         let mut of_destination: BTreeMap<RegionId, (u64, u64, u64)> = BTreeMap::new();
         for batch in &self.batches {
             let (stored, skipped, repeated) = of_destination.entry(batch.destination).or_default();
@@ -203,7 +203,7 @@ impl Course {
 
 impl Round {
     /// Number of the round's rows at or before `place`, in the order of sending.
-    pub fn rows_until(&self, place: &Position) -> u64 {
+    pub(crate) fn rows_until(&self, place: &Position) -> u64 {
         self.rows.partition_point(|(key, sequence)| is_before(key, *sequence, place)) as u64
     }
 }

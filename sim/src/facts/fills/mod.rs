@@ -233,7 +233,7 @@ impl Fills {
     }
 
     /// A rule has fired at `position`.
-    pub fn interrupt(&mut self, at: Duration, id: FillId, cause: Cause, position: u64) {
+    pub(crate) fn interrupt(&mut self, at: Duration, id: FillId, cause: Cause, position: u64) {
         let Fill { course, interruptions, leader_term, .. } = self.get_mut(id);
         assert!(position <= course.len(), "a rule fires at row {position} of {}", course.len());
         let place = interruptions.partition_point(|other| other.cause.order <= cause.order);
@@ -253,70 +253,70 @@ impl Fills {
     }
 
     /// The newest fill from `source` in which the rule has fired.
-    pub fn interrupted_by(&self, rule: &str, source: RegionId) -> Option<FillId> {
+    pub(crate) fn interrupted_by(&self, rule: &str, source: RegionId) -> Option<FillId> {
         let mut fills = self.all.iter().filter(|(id, fill)| id.source == source && fill.interruption(rule).is_some());
         fills.next_back().map(|(id, _)| *id)
     }
 
     /// The rule's fault is injected.
-    pub fn hit(&mut self, id: FillId, rule: &str, hit: Hit) {
+    pub(crate) fn hit(&mut self, id: FillId, rule: &str, hit: Hit) {
         if let Some(interruption) = self.get_mut(id).interruptions.iter_mut().find(|one| one.cause.rule == rule) {
             interruption.hit = hit;
         }
     }
 
     /// The fill was ready before the rule's fault took effect.
-    pub fn ended_before(&mut self, id: FillId, rule: &str) {
+    pub(crate) fn ended_before(&mut self, id: FillId, rule: &str) {
         let interruptions = self.get_mut(id).interruptions.iter_mut();
         interruptions.filter(|one| one.cause.rule == rule).for_each(|one| one.is_too_late = true);
     }
 
-    pub fn get(&self, id: FillId) -> &Fill {
+    pub(crate) fn get(&self, id: FillId) -> &Fill {
         &self.all[&id]
     }
 
     /// None: the fill has not begun.
-    pub fn find(&self, id: FillId) -> Option<&Fill> {
+    pub(crate) fn find(&self, id: FillId) -> Option<&Fill> {
         self.all.get(&id)
     }
 
-    pub fn get_mut(&mut self, id: FillId) -> &mut Fill {
+    pub(crate) fn get_mut(&mut self, id: FillId) -> &mut Fill {
         self.all.get_mut(&id).expect("a fill is never forgotten")
     }
 
     /// Those of views, then those of indexes.
-    pub fn iter(&self) -> impl Iterator<Item = (FillId, &Fill)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (FillId, &Fill)> {
         self.all.iter().map(|(id, fill)| (*id, fill))
     }
 
-    pub fn ids(&self) -> Vec<FillId> {
+    pub(crate) fn ids(&self) -> Vec<FillId> {
         self.all.keys().copied().collect()
     }
 
     /// All fills of the same view or index, also `id` itself.
-    pub fn siblings(&self, id: FillId) -> impl Iterator<Item = (FillId, &Fill)> {
+    pub(crate) fn siblings(&self, id: FillId) -> impl Iterator<Item = (FillId, &Fill)> {
         let object = self.get(id).object;
         self.iter().filter(move |(_, fill)| fill.object == object)
     }
 
-    pub fn link(&self, source: RegionId, destination: RegionId) -> Option<&Link> {
+    pub(crate) fn link(&self, source: RegionId, destination: RegionId) -> Option<&Link> {
         self.links.get(&(source, destination))
     }
 
     /// The source, and the regions that store the fill's batches.
-    pub fn regions(&self, id: FillId) -> Vec<RegionId> {
+    pub(crate) fn regions(&self, id: FillId) -> Vec<RegionId> {
         let others = self.get(id).course.destinations.iter().copied().filter(|region| *region != id.source);
         [id.source].into_iter().chain(others).collect()
     }
 
     /// Whether the source has sent a batch that its view has not stored.
-    pub fn has_batch_in_flight(&self, id: FillId) -> bool {
+    pub(crate) fn has_batch_in_flight(&self, id: FillId) -> bool {
         let mut links = self.get(id).course.destinations.iter().filter_map(|region| self.link(id.source, *region));
         links.any(|link| link.in_flight > 0)
     }
 
     /// Whether the source's latest leader runs, and has taken over the fill.
-    pub fn is_led(&self, id: FillId, leaders: &Leaders) -> bool {
+    pub(crate) fn is_led(&self, id: FillId, leaders: &Leaders) -> bool {
         let Fill { course, fenced, has_died, .. } = self.get(id);
         let Some(leader) = leaders.of(id.source) else { return true };
         let is_fenced = |region: &RegionId| fenced.get(region) == Some(&course.attempt.epoch);
@@ -387,12 +387,12 @@ impl Fills {
 
 impl Fill {
     /// Where the rule has fired in this fill.
-    pub fn interruption(&self, rule: &str) -> Option<&Interruption> {
+    pub(crate) fn interruption(&self, rule: &str) -> Option<&Interruption> {
         self.interruptions.iter().find(|one| one.cause.rule == rule)
     }
 
     /// Records a period in which only a breakpoint kept the fill from making progress.
-    pub fn delay(&mut self, during: Range<Duration>) {
+    pub(crate) fn delay(&mut self, during: Range<Duration>) {
         match self.delays.last_mut() {
             Some(last) if last.end >= during.start => last.end = last.end.max(during.end),
             _ => self.delays.push(during),

@@ -124,7 +124,7 @@ impl Interruption {
 
 impl Resume {
     /// Whether the fill had to resume after this rule.
-    pub fn follows(&self, rule: &str) -> bool {
+    pub(crate) fn follows(&self, rule: &str) -> bool {
         !self.was_undisturbed && [self].into_iter().chain(&self.shared).any(|one| one.rule.as_deref() == Some(rule))
     }
 }
@@ -133,7 +133,7 @@ impl Fills {
     /// The resumes of a fill, in the order of time. There is one for each fault of a `progress` rule after which rows
     /// were left to store. There is also one for each new attempt, and each new leader of a destination, that no such
     /// fault explains.
-    pub fn resumes(&self, id: FillId) -> Vec<Resume> {
+    pub(crate) fn resumes(&self, id: FillId) -> Vec<Resume> {
         let fill = self.get(id);
         let batches = &fill.course.batches;
 
@@ -246,7 +246,7 @@ impl Fills {
 
 impl Fill {
     /// Where the fill went on after the interruption. None: no rows were left to send.
-    pub fn sequel(&self, interruption: &Interruption) -> Option<Sequel> {
+    pub(crate) fn sequel(&self, interruption: &Interruption) -> Option<Sequel> {
         let Interruption { cause, position, attempt, .. } = interruption;
         self.course.sequel(*position, self.first_batch_after(interruption)).or_else(|| {
             // A dead leader's batches in flight may have had all remaining rows. Its successor then only ends the round.

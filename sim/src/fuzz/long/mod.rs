@@ -108,7 +108,6 @@ mod tests {
     use std::path::Path;
 
     use super::options;
-    use crate::fuzz::text;
     use crate::plan::Plan;
     use crate::scenario::default_options;
 
@@ -150,8 +149,16 @@ mod tests {
 
     #[test]
     fn a_seed_is_one_text() {
-        assert_eq!(text(7), text(7));
-        let others = (0..50).filter(|seed| text(*seed).lines().skip(5).eq(text(7).lines().skip(5))).count();
+        assert_eq!(crate::fuzz::Generator::Long.file_text(7), crate::fuzz::Generator::Long.file_text(7));
+        let others = (0..50)
+            .filter(|seed| {
+                crate::fuzz::Generator::Long
+                    .file_text(*seed)
+                    .lines()
+                    .skip(5)
+                    .eq(crate::fuzz::Generator::Long.file_text(7).lines().skip(5))
+            })
+            .count();
         assert_eq!(others, 1);
     }
 

@@ -141,7 +141,7 @@ fn table(dice: &Dice, name: &str, (least, most): (u64, u64)) -> Table {
 }
 
 impl Table {
-    pub fn create(&self) -> String {
+    pub(crate) fn create(&self) -> String {
         let mut parts: Vec<String> =
             self.columns.iter().map(|(name, of_type, _)| format!("{name} {of_type}")).collect();
         if self.increments.is_some() {
@@ -156,7 +156,7 @@ impl Table {
     }
 
     /// Writes the rows of `first..=last`, each with a `v` that is moved by `shift`.
-    pub fn insert(&self, first: u64, last: u64, shift: u64) -> String {
+    pub(crate) fn insert(&self, first: u64, last: u64, shift: u64) -> String {
         let names: Vec<&str> = self.columns.iter().map(|(name, ..)| *name).collect();
         let values = self.columns.iter().map(|(name, _, value)| match *name {
             "v" => format!("(value * 7 + {shift}) % 1000"),
@@ -166,17 +166,17 @@ impl Table {
         format!("INSERT INTO {} ({names}) SELECT {values} FROM generate_series({first}, {last})", self.name)
     }
 
-    pub fn has(&self, column: &str) -> bool {
+    pub(crate) fn has(&self, column: &str) -> bool {
         self.columns.iter().any(|(name, ..)| *name == column)
     }
 
     /// Names of the columns that are no part of the key.
-    pub fn fields(&self) -> Vec<&'static str> {
+    pub(crate) fn fields(&self) -> Vec<&'static str> {
         self.columns.iter().map(|(name, ..)| *name).filter(|name| !["h", "k", "at"].contains(name)).collect()
     }
 
     /// At the end: each increment counts once.
-    pub fn sum_of_increments(&self) -> Option<String> {
+    pub(crate) fn sum_of_increments(&self) -> Option<String> {
         let count = self.increments?;
         Some(format!("SELECT sum(c) AS increments FROM {} HAVING sum(c) <> {count}", self.name))
     }

@@ -117,22 +117,22 @@ pub(super) fn draw_indexes(dice: &Dice, tables: &[Table]) -> Vec<Index> {
 }
 
 impl View {
-    pub fn wait(&self) -> String {
+    pub(crate) fn wait(&self) -> String {
         format!("WAIT FOR MATERIALIZED VIEW {} TIMEOUT '400s'", self.name)
     }
 }
 
 impl Index {
-    pub fn create(&self) -> String {
+    pub(crate) fn create(&self) -> String {
         format!("CREATE INDEX IF NOT EXISTS {} ON {} ({})", self.name, self.table, self.columns.join(", "))
     }
 
-    pub fn wait(&self) -> String {
+    pub(crate) fn wait(&self) -> String {
         format!("WAIT FOR INDEX {} ON {} TIMEOUT '400s'", self.name, self.table)
     }
 
     /// Queries without rows if what is found by the index is what a scan finds: nothing finds `v + 0` but a scan.
-    pub fn agrees(&self) -> [String; 2] {
+    pub(crate) fn agrees(&self) -> [String; 2] {
         let of = |v: &str| format!("SELECT k, v FROM {} WHERE {v} BETWEEN 100 AND 160", self.table);
         [format!("{} EXCEPT {}", of("v"), of("v + 0")), format!("{} EXCEPT {}", of("v + 0"), of("v"))]
     }

@@ -88,10 +88,10 @@ use crate::scenario::{Action, Scenario};
 use walk::Walk;
 
 /// The name of every short scenario, as reports and `sim replay` use it.
-pub const NAME: &str = "swarm";
+pub(crate) const NAME: &str = "swarm";
 
 /// The file that keeps the scenario of a seed in its run directory.
-pub const FILE: &str = "swarm.toml";
+pub(crate) const FILE: &str = "swarm.toml";
 
 /// A scenario that tries to fill a cell of the table of overlaps, as a file. `None`: no draw of this seed allows the cell.
 pub(crate) fn aimed(seed: u64, row: Row, column: &'static str) -> Option<String> {
@@ -153,7 +153,7 @@ fn finish(walk: Walk) -> Scenario {
 }
 
 /// What the scenario of `seed` contains, each as `family:name`, like `action:truncate` or `fault:power_loss`.
-pub fn features(seed: u64) -> BTreeSet<String> {
+pub(crate) fn features(seed: u64) -> BTreeSet<String> {
     let mut walk = Walk::of(seed);
     let (nodes, options) = (walk.nodes, options::changes(&options::usual(), &walk.settings.first));
     walk.note("nodes", &nodes.to_string());

@@ -9,12 +9,13 @@ use super::walk::Walk;
 use super::*;
 use crate::fuzz::Generator;
 use crate::plan::Plan;
+use crate::scenario::Action;
 use crate::scenario::clients::Protocol;
 use crate::scenario::fault::storm::StormKind;
 use crate::scenario::fault::{DiskEffect, Fault, MessageEffect};
 use crate::scenario::kafka::BrokerEffect;
 use crate::scenario::overlap::{self, Operation};
-use crate::scenario::{Action, job};
+use crate::statement::job;
 
 /// Enough seeds for the rarest feature. They are only generated, not run.
 const MANY: u64 = 6_000;
@@ -102,6 +103,7 @@ fn most_runs_have_a_backdrop_and_some_have_none() {
 
 #[test]
 fn a_seed_is_one_text() {
+    let text = |seed| Generator::Short.file_text(seed);
     assert_eq!(text(7), text(7));
     assert_eq!((0..50).filter(|seed| text(*seed).lines().skip(4).eq(text(7).lines().skip(4))).count(), 1);
 }

@@ -4,7 +4,7 @@
 //! that starts in that line. Edges tell the branches within a line apart. Another compiler may number them differently.
 
 mod dwarf;
-pub mod source;
+pub(crate) mod source;
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::bits::Bits;
 
 /// The lines and edges of each block.
 #[derive(Debug, Default)]
-pub struct CodeMap {
+pub(crate) struct CodeMap {
     /// The name of each line.
     lines: Vec<String>,
     /// The blocks that have code of each line. A block that starts in the line also has a number, which names its edge.
@@ -26,7 +26,7 @@ pub struct CodeMap {
 
 impl CodeMap {
     /// Reads the map of a `program` that was built from the sources in `checkout`.
-    pub fn read(program: &Path, checkout: &Path) -> Result<CodeMap, String> {
+    pub(crate) fn read(program: &Path, checkout: &Path) -> Result<CodeMap, String> {
         let tables = dwarf::read(program).map_err(|err| format!("{}: {err}", program.display()))?;
         let mut map = CodeMap { of_block: vec![Vec::new(); tables.blocks.len()], ..CodeMap::default() };
 
@@ -79,7 +79,7 @@ impl CodeMap {
     }
 
     /// The names of a block's lines, and of its edge.
-    pub fn names(&self, block: usize) -> Vec<String> {
+    pub(crate) fn names(&self, block: usize) -> Vec<String> {
         let mut names = Vec::new();
         for &line in self.of_block.get(block).into_iter().flatten() {
             let blocks = &self.blocks[line];
@@ -91,7 +91,7 @@ impl CodeMap {
     }
 
     /// The blocks of a line or an edge. None: this build has no code of that name.
-    pub fn blocks(&self, name: &str) -> Option<Bits> {
+    pub(crate) fn blocks(&self, name: &str) -> Option<Bits> {
         let (line, edge) = split_edge(name);
         let line = self.lines.iter().position(|known| known == line)?;
         let mut found: Option<Bits> = None;
@@ -103,6 +103,6 @@ impl CodeMap {
 }
 
 /// The line of a name, and the number if it is an edge.
-pub fn split_edge(name: &str) -> (&str, Option<u32>) {
+pub(crate) fn split_edge(name: &str) -> (&str, Option<u32>) {
     name.rsplit_once('+').map_or((name, None), |(line, edge)| (line, edge.parse().ok()))
 }

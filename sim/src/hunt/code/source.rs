@@ -6,13 +6,13 @@ use std::collections::HashMap;
 use std::ops::Range;
 
 /// The engine's sources in a checkout.
-pub const ENGINE: &str = "engine/src/";
+pub(crate) const ENGINE: &str = "engine/src/";
 
 /// The start of the names of openraft's lines. Its generic code is compiled into the engine, so it has counters.
-pub const OPENRAFT: &str = "openraft/";
+pub(crate) const OPENRAFT: &str = "openraft/";
 
 /// The name of a source file of the engine or of openraft. None: the file belongs to another crate.
-pub fn name_of_file(path: &str) -> Option<String> {
+pub(crate) fn name_of_file(path: &str) -> Option<String> {
     let (folder, below) = path.rsplit_once("/src/")?;
     let folder = folder.rsplit('/').next()?;
     // A registry appends the version to the name.
@@ -25,7 +25,7 @@ pub fn name_of_file(path: &str) -> Option<String> {
 
 /// A file of the engine without its unit tests. Lines are counted from 0.
 #[derive(Debug)]
-pub struct SourceFile {
+pub(crate) struct SourceFile {
     /// Below [`ENGINE`].
     pub path: String,
     /// Without their indentation.
@@ -35,14 +35,14 @@ pub struct SourceFile {
 }
 
 #[derive(Debug)]
-pub struct Function {
+pub(crate) struct Function {
     /// `FILE FUNCTION`.
     pub name: String,
     pub lines: Range<usize>,
 }
 
 impl SourceFile {
-    pub fn new(path: &str, text: &str) -> SourceFile {
+    pub(crate) fn new(path: &str, text: &str) -> SourceFile {
         let mut file = SourceFile { path: path.to_string(), lines: Vec::new(), functions: Vec::new() };
         let mut open: Option<(&str, usize, usize)> = None;
         for (at, line) in text.lines().take_while(|line| !line.ends_with("mod tests {")).enumerate() {
@@ -57,12 +57,12 @@ impl SourceFile {
         file
     }
 
-    pub fn function_at(&self, line: usize) -> Option<&Function> {
+    pub(crate) fn function_at(&self, line: usize) -> Option<&Function> {
         self.functions.iter().find(|function| function.lines.contains(&line))
     }
 
     /// The name of each line that is code in a function.
-    pub fn names(&self) -> Vec<Option<String>> {
+    pub(crate) fn names(&self) -> Vec<Option<String>> {
         let mut names = vec![None; self.lines.len()];
         let mut repeats: HashMap<(&str, &str), u32> = HashMap::new();
         for function in &self.functions {
@@ -78,18 +78,18 @@ impl SourceFile {
 
 impl Function {
     /// The name of a line that follows so many `earlier` ones with the same text.
-    pub fn name_of(&self, line: &str, earlier: u32) -> String {
+    pub(crate) fn name_of(&self, line: &str, earlier: u32) -> String {
         format!("{} {:05x}", self.name, (crc32fast::hash(line.as_bytes()) ^ earlier) & 0xf_ffff)
     }
 }
 
 /// Whether a line without indentation is more than a comment, an attribute or brackets.
-pub fn is_code(line: &str) -> bool {
+pub(crate) fn is_code(line: &str) -> bool {
     !line.starts_with("//") && !line.starts_with('#') && line.bytes().any(|byte| byte.is_ascii_alphanumeric())
 }
 
 /// The name that a line declares with this keyword, such as `fn `.
-pub fn declared<'a>(line: &'a str, keyword: &str) -> Option<&'a str> {
+pub(crate) fn declared<'a>(line: &'a str, keyword: &str) -> Option<&'a str> {
     let (_, rest) = line.split_once(keyword).filter(|_| is_code(line))?;
     rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().filter(|name| !name.is_empty())
 }

@@ -42,7 +42,7 @@ const WITHIN_MS: u64 = 20_000;
 /// It holds its statements as text, so a stored one outlives a change of the draws.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Company {
+pub(crate) struct Company {
     /// The scenario's view or index.
     fill: String,
     /// A table that it reads.
@@ -59,7 +59,7 @@ pub struct Company {
 
 impl Company {
     /// The company of one of the plan's fills. Its tables have about so many `rows`. None: no fill allows one.
-    pub fn draw(plan: &Plan, rows: u64, draws: &Draws) -> Option<Company> {
+    pub(crate) fn draw(plan: &Plan, rows: u64, draws: &Draws) -> Option<Company> {
         if rows > ROWS_MAX || !admits_company(plan) {
             return None;
         }
@@ -109,7 +109,7 @@ impl Company {
     }
 
     /// Adds the company to the plan. An error means that a stored one no longer fits the scenario.
-    pub fn join(&self, plan: &mut Plan) -> Result<(), String> {
+    pub(crate) fn join(&self, plan: &mut Plan) -> Result<(), String> {
         let start = start_of(plan, &self.fill).filter(|_| admits_company(plan));
         let start = start.ok_or_else(|| format!("the scenario has no fill of {} that takes a company", self.fill))?;
 

@@ -34,7 +34,7 @@ struct Column {
 }
 
 impl Table {
-    pub fn new(table: &CreateTable) -> Table {
+    pub(crate) fn new(table: &CreateTable) -> Table {
         let option = |wanted: &str| table.options.iter().find(|(name, _)| name == wanted).map(|(_, value)| value);
         let is_its_mode = |mode: &MergeMode| option("merge_mode") == Some(&mode.to_string());
         let mode = [MergeMode::LastNonNull, MergeMode::Append].into_iter().find(is_its_mode);
@@ -52,21 +52,21 @@ impl Table {
         }
     }
 
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
-    pub fn flush(&self) -> String {
+    pub(crate) fn flush(&self) -> String {
         format!("ADMIN FLUSH TABLE {}", self.quoted())
     }
 
-    pub fn compact(&self) -> String {
+    pub(crate) fn compact(&self) -> String {
         format!("{}; ADMIN COMPACT TABLE {}", self.flush(), self.quoted())
     }
 
     /// Statements that leave older versions and files behind. The columns keep their names and their order. They may
     /// change only if the table `has_no_reader`.
-    pub fn past(&self, has_no_reader: bool, draws: &Draws) -> Vec<String> {
+    pub(crate) fn past(&self, has_no_reader: bool, draws: &Draws) -> Vec<String> {
         let mut past = Vec::from_iter(draws.chance("flushed", 0.5).then(|| self.flush()));
         past.push(self.write(&draws.split("first write")));
         if has_no_reader && draws.chance("altered", 0.5) {
@@ -80,7 +80,7 @@ impl Table {
     }
 
     /// A statement that inserts, replaces, changes or deletes some rows.
-    pub fn write(&self, draws: &Draws) -> String {
+    pub(crate) fn write(&self, draws: &Draws) -> String {
         let table = self.quoted();
         let field = draws.pick("field", &self.fields()).copied();
         match (draws.range("write", 0..5), field) {
@@ -95,7 +95,7 @@ impl Table {
     }
 
     /// The statements that create an index, and wait for it.
-    pub fn index(&self, draws: &Draws) -> [String; 2] {
+    pub(crate) fn index(&self, draws: &Draws) -> [String; 2] {
         let mut columns = Vec::from_iter(&self.columns);
         draws.shuffle("order", &mut columns);
         if draws.chance("fields first", 0.8) {
@@ -109,7 +109,7 @@ impl Table {
     }
 
     /// The statements that create a view, and wait for it.
-    pub fn view(&self, draws: &Draws) -> [String; 2] {
+    pub(crate) fn view(&self, draws: &Draws) -> [String; 2] {
         let table = self.quoted();
         let one = &self.column("one", draws).name;
         let other = self.column("other", draws);

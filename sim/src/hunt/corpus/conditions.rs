@@ -13,7 +13,7 @@ pub(super) struct Combinations(BTreeMap<usize, Bits>);
 
 impl Combinations {
     /// The weight of the combinations that a run would add.
-    pub fn gain(&self, features: &Features, reached: &Bits) -> f32 {
+    pub(crate) fn gain(&self, features: &Features, reached: &Bits) -> f32 {
         let mut gain = 0.0;
         for (condition, weight) in features.conditions.iter().filter(|(condition, _)| reached.contains(*condition)) {
             let lines = reached.count_except(&features.lines, self.0.get(condition).unwrap_or(&Bits::default()));
@@ -22,7 +22,7 @@ impl Combinations {
         gain
     }
 
-    pub fn add(&mut self, features: &Features, reached: &Bits) {
+    pub(crate) fn add(&mut self, features: &Features, reached: &Bits) {
         for (condition, _) in features.conditions.iter().filter(|(condition, _)| reached.contains(*condition)) {
             self.0.entry(*condition).or_default().insert_all(reached);
         }

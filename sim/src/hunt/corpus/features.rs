@@ -33,10 +33,10 @@ const OBSERVED: &[&str] = &[
 const SHALLOW: &[&str] = &["error", "event", "frontend/describe", "frontend/system", "metrics", "pg/", "sql/", "tls/"];
 
 /// The weight of a line. Lighter features are too many to keep a second run for each.
-pub const LINE: f32 = 1.0;
+pub(crate) const LINE: f32 = 1.0;
 
 #[derive(Debug, Default)]
-pub struct Features {
+pub(crate) struct Features {
     pub names: Vec<Arc<str>>,
     pub weights: Vec<f32>,
     /// The features of the family [`CONDITION`], each with the weight of a line under it.
@@ -50,7 +50,7 @@ pub struct Features {
 
 impl Features {
     /// The number of a feature. A new name gets the next one.
-    pub fn number(&mut self, name: &str) -> usize {
+    pub(crate) fn number(&mut self, name: &str) -> usize {
         *self.numbers.entry(name.into()).or_insert_with_key(|shared| {
             let number = self.names.len();
             self.conditions.extend(name.strip_prefix(CONDITION).map(|condition| (number, weight_under(condition))));
@@ -64,17 +64,17 @@ impl Features {
         })
     }
 
-    pub fn find(&self, name: &str) -> Option<usize> {
+    pub(crate) fn find(&self, name: &str) -> Option<usize> {
         self.numbers.get(name).copied()
     }
 
-    pub fn of_mark(&self, mark: Mark) -> Option<usize> {
+    pub(crate) fn of_mark(&self, mark: Mark) -> Option<usize> {
         let (_, name) = Mark::ALL.iter().find(|(known, _)| *known == mark)?;
         self.find(&format!("mark:{name}"))
     }
 
     /// The features that need no instrumentation.
-    pub fn of_report(&mut self, report: &Report) -> Bits {
+    pub(crate) fn of_report(&mut self, report: &Report) -> Bits {
         let is_observed = |name: &str| OBSERVED.iter().any(|family| name.starts_with(family));
         let mut names: Vec<String> = report.features.iter().filter(|name| is_observed(name)).cloned().collect();
         names.extend(report.marks.iter().filter(|(_, count)| **count > 0).map(|(mark, _)| format!("mark:{mark}")));

@@ -2,7 +2,7 @@
 
 mod conditions;
 mod features;
-pub mod store;
+pub(crate) mod store;
 
 use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ const WITNESSES: u8 = 4;
 const DISCOUNT: f32 = 0.4;
 
 #[derive(Debug)]
-pub struct Entry {
+pub(crate) struct Entry {
     pub recipe: Arc<Recipe>,
     pub cpu_ms: u64,
     pub reached: Bits,
@@ -35,7 +35,7 @@ pub struct Entry {
 }
 
 #[derive(Debug, Default)]
-pub struct Corpus {
+pub(crate) struct Corpus {
     pub features: Features,
     entries: Vec<Entry>,
     /// By feature.
@@ -53,7 +53,7 @@ struct Holders {
 
 /// What a run would add to the corpus.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Gain {
+pub(crate) struct Gain {
     /// The features that no entry reaches.
     pub new: u64,
     /// Whether it has such a feature, reaches a line under a new condition, or reaches a rare one more cheaply.
@@ -63,28 +63,28 @@ pub struct Gain {
 }
 
 impl Entry {
-    pub fn cost(&self) -> f32 {
+    pub(crate) fn cost(&self) -> f32 {
         self.cpu_ms.saturating_add(OVERHEAD_MS) as f32
     }
 }
 
 impl Corpus {
-    pub fn entries(&self) -> &[Entry] {
+    pub(crate) fn entries(&self) -> &[Entry] {
         &self.entries
     }
 
     /// The number of entries that reach a feature.
-    pub fn holders(&self, feature: usize) -> u32 {
+    pub(crate) fn holders(&self, feature: usize) -> u32 {
         self.holders.get(feature).map_or(0, |holders| holders.count)
     }
 
     /// The size of an entry's largest write, batch or file, rounded down to a power of two. 0: a few dozen rows at most.
-    pub fn rows(&self, entry: usize) -> u64 {
+    pub(crate) fn rows(&self, entry: usize) -> u64 {
         let reached = self.features.sizes.iter().filter(|(feature, _)| self.entries[entry].reached.contains(*feature));
         reached.map(|(_, rows)| *rows).max().unwrap_or(0)
     }
 
-    pub fn gain(&self, reached: &Bits, cpu_ms: u64) -> Gain {
+    pub(crate) fn gain(&self, reached: &Bits, cpu_ms: u64) -> Gain {
         let is_worth_keeping = self.combinations.gain(&self.features, reached) > 0.0;
         let mut gain = Gain { is_worth_keeping, ..Gain::default() };
         reached.each(|feature| match self.holders(feature) {
@@ -99,13 +99,13 @@ impl Corpus {
         gain
     }
 
-    pub fn add(&mut self, entry: Entry) {
+    pub(crate) fn add(&mut self, entry: Entry) {
         self.entries.push(entry);
         self.count(self.entries.len() - 1);
     }
 
     /// Replaces the stored cost and coverage of an entry by those in this build.
-    pub fn update(&mut self, at: usize, reached: Bits, cpu_ms: u64) {
+    pub(crate) fn update(&mut self, at: usize, reached: Bits, cpu_ms: u64) {
         let before = std::mem::replace(&mut self.entries[at].reached, reached);
         self.entries[at].cpu_ms = cpu_ms;
         before.each(|feature| self.holders[feature].count -= 1);
@@ -119,13 +119,13 @@ impl Corpus {
     }
 
     /// Takes an entry out of the ranking.
-    pub fn discard(&mut self, at: usize) {
+    pub(crate) fn discard(&mut self, at: usize) {
         self.update(at, Bits::default(), self.entries[at].cpu_ms);
         self.discarded.insert(at);
     }
 
     /// The number, cost and coverage of some entries.
-    pub fn describe(&self, entries: &[&Entry]) -> String {
+    pub(crate) fn describe(&self, entries: &[&Entry]) -> String {
         let names = self.features.names.iter().enumerate();
         let reached =
             Vec::from_iter(names.filter(|(feature, _)| entries.iter().any(|it| it.reached.contains(*feature))));
@@ -137,7 +137,7 @@ impl Corpus {
     }
 
     /// For each entry, the weight of the features that it reaches most cheaply. Rare ones count more.
-    pub fn worths(&self) -> Vec<f32> {
+    pub(crate) fn worths(&self) -> Vec<f32> {
         let mut worths = vec![0.0; self.entries.len()];
         for (holders, weight) in self.holders.iter().zip(&self.features.weights) {
             if (1..=4 * RARE).contains(&holders.count) {
@@ -150,7 +150,7 @@ impl Corpus {
     /// The entries to keep. Each is the one that adds most to those before it, for its cost.
     ///
     /// One run of each written scenario stays in any case, because it tells `--diff` what that scenario reaches.
-    pub fn ranked(&self) -> Vec<&Entry> {
+    pub(crate) fn ranked(&self) -> Vec<&Entry> {
         let mut weights = self.features.weights.clone();
         let mut witnesses = vec![0_u8; weights.len()];
         let mut combinations = Combinations::default();
@@ -212,14 +212,14 @@ impl Corpus {
 pub(super) mod tests {
     use super::*;
 
-    pub fn reached(corpus: &mut Corpus, names: &[&str]) -> Bits {
+    pub(crate) fn reached(corpus: &mut Corpus, names: &[&str]) -> Bits {
         let mut reached = Bits::default();
         names.iter().for_each(|name| reached.insert(corpus.features.number(name)));
         reached
     }
 
     /// A corpus of entries with these costs and features. The seed of each is its cost.
-    pub fn corpus(entries: &[(u64, &[&str])]) -> Corpus {
+    pub(crate) fn corpus(entries: &[(u64, &[&str])]) -> Corpus {
         let mut corpus = Corpus::default();
         for &(cpu_ms, names) in entries {
             let recipe = Arc::new(Recipe::generated("swarm", "# Goal.\n", cpu_ms));

@@ -28,7 +28,7 @@ const REPLAYED_MS: u64 = 80_000;
 
 /// The files that a corpus was read from.
 #[derive(Debug, Default)]
-pub struct Store {
+pub(crate) struct Store {
     /// Each with whether it was intact.
     files: Vec<(PathBuf, bool)>,
     pub warnings: Vec<String>,
@@ -36,13 +36,13 @@ pub struct Store {
 
 impl Store {
     /// Reads the shipped corpus and the files below `folders`. It skips the runs of written scenarios that do not exist.
-    pub fn open(folders: &[PathBuf], exists: &dyn Fn(&str) -> bool) -> Result<(Store, Corpus), String> {
+    pub(crate) fn open(folders: &[PathBuf], exists: &dyn Fn(&str) -> bool) -> Result<(Store, Corpus), String> {
         Store::open_with(folders, exists, true)
     }
 
     /// As [`Store::open`], but the files replace the shipped corpus. A hunt has saved the shipped entries that are worth
     /// keeping. The others would return with the coverage of an earlier build, whose removed lines look rare.
-    pub fn open_for_renewal(folders: &[PathBuf]) -> Result<(Store, Corpus), String> {
+    pub(crate) fn open_for_renewal(folders: &[PathBuf]) -> Result<(Store, Corpus), String> {
         Store::open_with(folders, &|_| true, false)
     }
 
@@ -87,7 +87,7 @@ impl Store {
     /// Writes `entries` as one file in `folder`. It replaces the files that were read from there.
     ///
     /// The file is named after its content, so the folders of several hunts can be copied over each other.
-    pub fn save(&self, folder: &Path, corpus: &Corpus, entries: &[&Entry]) -> Result<PathBuf, String> {
+    pub(crate) fn save(&self, folder: &Path, corpus: &Corpus, entries: &[&Entry]) -> Result<PathBuf, String> {
         let text = encode(corpus, entries);
         let saved = folder.join(format!("{:016x}.corpus", Hash128::of(text.as_bytes()) as u64));
         write(&saved, text.as_bytes())?;
@@ -127,7 +127,7 @@ impl Store {
 }
 
 /// Writes the best of the `ranked` entries as a corpus to ship, and leaves only those in the list.
-pub fn distil(path: &Path, corpus: &Corpus, ranked: &mut Vec<&Entry>) -> Result<(), String> {
+pub(crate) fn distil(path: &Path, corpus: &Corpus, ranked: &mut Vec<&Entry>) -> Result<(), String> {
     let mut best = ranked.len();
     loop {
         let bytes =

@@ -13,18 +13,18 @@ use super::code::split_edge;
 use crate::sweep::project::{Project, files_below};
 
 /// The closeness of a changed line.
-pub const CHANGED: f32 = 1.0;
+pub(crate) const CHANGED: f32 = 1.0;
 /// That of the next line. It falls with the distance.
 const BESIDE: f32 = 0.4;
 /// That of any line of a changed function.
-pub const IN_FUNCTION: f32 = 0.02;
+pub(crate) const IN_FUNCTION: f32 = 0.02;
 /// That of any line of a changed file. It matters when no run reaches the function, or a type has changed.
 const IN_FILE: f32 = 0.001;
 
 const PATCH_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Debug, Default)]
-pub struct Change {
+pub(crate) struct Change {
     /// All changed files, also those outside of the engine.
     pub files: Vec<String>,
     /// The changed lines in functions of the engine, by file and number. Each has its name.
@@ -36,7 +36,7 @@ pub struct Change {
 
 impl Change {
     /// Reads a patch file, or compares the working tree with a git revision. `checkout` has the engine's sources.
-    pub fn read(argument: &str, project: &Project, checkout: &Path) -> Result<Change, String> {
+    pub(crate) fn read(argument: &str, project: &Project, checkout: &Path) -> Result<Change, String> {
         let path = Path::new(argument);
         let patch = if path.exists() && !path.is_dir() { of_file(path)? } else { of_git(argument, project)? };
 
@@ -67,12 +67,12 @@ impl Change {
         Ok(change)
     }
 
-    pub fn touches_engine(&self) -> bool {
+    pub(crate) fn touches_engine(&self) -> bool {
         !self.closeness.is_empty()
     }
 
     /// How close a feature is to the change, from 0 to [`CHANGED`].
-    pub fn closeness(&self, feature: &str) -> f32 {
+    pub(crate) fn closeness(&self, feature: &str) -> f32 {
         let mut name = split_edge(feature).0;
         loop {
             match (self.closeness.get(name), name.rsplit_once(' ')) {
@@ -169,7 +169,7 @@ pub(super) mod tests {
     const BEFORE: &str = "fn f() {\n    far();\n    near();\n    old();\n}\nfn g() {}\n";
 
     /// A change of line 4, and the names of the lines before that change.
-    pub fn change() -> (Change, Vec<String>) {
+    pub(crate) fn change() -> (Change, Vec<String>) {
         let patch = patch::parse("+++ f\n@@ -4 +4 @@\n-    old();\n+    new();\n").unwrap();
         let mut change = Change::default();
         change.add_file("f.rs", &BEFORE.replace("old", "new"), &patch["f"]);

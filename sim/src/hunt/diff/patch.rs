@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 /// The hunks by the path of their file.
-pub type Patch = BTreeMap<String, Vec<Hunk>>;
+pub(crate) type Patch = BTreeMap<String, Vec<Hunk>>;
 
 #[derive(Debug)]
-pub struct Hunk {
+pub(crate) struct Hunk {
     /// Its first line in the new file, from 0.
     pub start: usize,
     /// `+`, `-` or a space, and the text without its indentation.
@@ -15,7 +15,7 @@ pub struct Hunk {
 
 /// A changed line.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Edit<'a> {
+pub(crate) struct Edit<'a> {
     /// Where it is or would be, from 0.
     pub line: usize,
     pub text: &'a str,
@@ -24,7 +24,7 @@ pub struct Edit<'a> {
 }
 
 /// Text around the diffs, such as a commit message, is ignored. So are colours.
-pub fn parse(text: &str) -> Result<Patch, String> {
+pub(crate) fn parse(text: &str) -> Result<Patch, String> {
     let text = console::strip_ansi_codes(text);
     let mut patch = Patch::new();
     let mut old_name = "";
@@ -89,7 +89,7 @@ fn ranges(header: &str) -> Option<((u32, u32), (u32, u32))> {
 
 impl Hunk {
     /// Its edits in `file`, and whether it is applied there. If neither side is found, the header's numbers count.
-    pub fn locate(&self, file: &[&str]) -> (Vec<Edit<'_>>, bool) {
+    pub(crate) fn locate(&self, file: &[&str]) -> (Vec<Edit<'_>>, bool) {
         let find = |absent: char| {
             let side = self.lines.iter().filter(|(sign, _)| *sign != absent);
             let side: Vec<&str> = side.map(|(_, text)| text.as_str()).collect();

@@ -81,13 +81,13 @@ impl Oracle for Rereads {
 
 impl Rereads {
     /// A node starts with these options.
-    pub fn allow(&mut self, options: &Options) {
+    pub(crate) fn allow(&mut self, options: &Options) {
         let ahead = options.fill_window.max(1).saturating_add(options.fill_silent_pages).saturating_add(1);
         self.pages_ahead = self.pages_ahead.max(ahead);
         self.combine_entries = Some(options.fill_combine_entries.min(self.combine_entries.unwrap_or(u64::MAX)));
     }
 
-    pub fn check(
+    pub(crate) fn check(
         &mut self,
         model: &Model,
         fills: &FillOracle,

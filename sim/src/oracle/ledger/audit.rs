@@ -57,7 +57,7 @@ struct Findings<'a> {
 
 impl Ledger {
     /// `prove` gets the key and the start of each write that is lost. It returns how that counts, or None without a proof.
-    pub fn audit(
+    pub(crate) fn audit(
         &mut self,
         reading: &Reading,
         mut prove: impl FnMut(&[Value], Tick) -> Option<Result<(), Skip>>,

@@ -19,14 +19,14 @@ pub(super) struct Ballots {
 }
 
 impl Ballots {
-    pub fn record(&mut self, vote: Vote, durable: Option<LogId>) {
+    pub(crate) fn record(&mut self, vote: Vote, durable: Option<LogId>) {
         self.cast.entry(vote.term).or_insert((vote.voted_for, durable));
         if let Some(open) = self.unreported.pop_if(|terms| *terms.end() == u64::MAX) {
             self.unreported.push(*open.start()..=vote.term);
         }
     }
 
-    pub fn on_crash(&mut self, last: Option<Vote>) {
+    pub(crate) fn on_crash(&mut self, last: Option<Vote>) {
         self.unreported.pop_if(|terms| *terms.end() == u64::MAX);
         self.unreported.push(last.map_or(0, |vote| vote.term)..=u64::MAX);
     }

@@ -13,13 +13,13 @@ use crate::oracle::evidence::{Diff, Differing};
 use crate::oracle::views::is_about;
 
 /// A result with more rows is not compared.
-pub const MOST: usize = 10_000;
+pub(crate) const MOST: usize = 10_000;
 
 /// The cells of a row.
-pub type Cells = Vec<Value>;
+pub(crate) type Cells = Vec<Value>;
 
 /// The rows that the engine returned or wrote.
-pub struct Found<'a> {
+pub(crate) struct Found<'a> {
     /// The names of the columns.
     pub names: Vec<String>,
     /// The rows.
@@ -43,7 +43,7 @@ pub(super) struct Window {
 
 /// The results that a query allows.
 #[derive(Debug)]
-pub struct Expected {
+pub(crate) struct Expected {
     /// The rows before LIMIT, in order. Those of one group have equal sort keys and may come in any order.
     groups: Vec<Vec<Cells>>,
     skip: usize,
@@ -53,7 +53,7 @@ pub struct Expected {
 
 impl Expected {
     /// These rows in any order.
-    pub fn unordered(rows: Vec<Cells>) -> Expected {
+    pub(crate) fn unordered(rows: Vec<Cells>) -> Expected {
         Expected { count: rows.len(), groups: vec![rows], skip: 0 }
     }
 
@@ -81,7 +81,7 @@ impl Expected {
     }
 
     /// Whether `found` is one of the results.
-    pub fn admits(&self, found: &Found) -> bool {
+    pub(crate) fn admits(&self, found: &Found) -> bool {
         if found.rows.len() > self.count || found.is_complete && found.rows.len() < self.count {
             return false;
         }
@@ -97,7 +97,7 @@ impl Expected {
     }
 
     /// How `found` differs, as evidence.
-    pub fn difference(&self, found: &Found) -> Vec<String> {
+    pub(crate) fn difference(&self, found: &Found) -> Vec<String> {
         let (unexpected, missing) = strangers(self.parts().flat_map(|(group, _)| group), &found.rows);
         if unexpected.is_empty() && found.rows.len() == self.count {
             return vec![
@@ -148,7 +148,7 @@ pub(super) fn are_about(one: &Cells, other: &Cells) -> bool {
 }
 
 /// The `count` rows of `columns`. A cell of a type that no table stores becomes its text.
-pub fn of(columns: &[ArrayRef], count: usize) -> Option<Vec<Cells>> {
+pub(crate) fn of(columns: &[ArrayRef], count: usize) -> Option<Vec<Cells>> {
     let mut rows = vec![Cells::new(); count];
     let options = FormatOptions::default().with_null("NULL");
     for column in columns {
@@ -165,12 +165,12 @@ pub fn of(columns: &[ArrayRef], count: usize) -> Option<Vec<Cells>> {
 }
 
 /// The cell of `row` in `column`, as it is compared.
-pub fn cell(row: &Row, column: &Column) -> Value {
+pub(crate) fn cell(row: &Row, column: &Column) -> Value {
     row.get(&column.id).cloned().map_or(Value::Null, normalized)
 }
 
 /// `value` with one zero and one NaN.
-pub fn normalized(value: Value) -> Value {
+pub(crate) fn normalized(value: Value) -> Value {
     match value {
         Value::Float(number) if number.is_nan() => Value::Float(f64::NAN),
         // The pattern also matches -0.0.
@@ -180,13 +180,13 @@ pub fn normalized(value: Value) -> Value {
 }
 
 /// The columns of a table that a query sees. All are nullable, so that no plan relies on NOT NULL.
-pub fn shown(schema: &Schema) -> SchemaRef {
+pub(crate) fn shown(schema: &Schema) -> SchemaRef {
     let field = |column: &Column| Field::new(&column.name, column.column_type.to_arrow(), true);
     Arc::new(ArrowSchema::new(shown_columns(schema).map(field).collect::<Vec<_>>()))
 }
 
 /// `rows` of a table as a query sees them. Unused columns are NULL.
-pub fn batch(schema: &Schema, is_used: impl Fn(&Column) -> bool, rows: &[Row]) -> RecordBatch {
+pub(crate) fn batch(schema: &Schema, is_used: impl Fn(&Column) -> bool, rows: &[Row]) -> RecordBatch {
     let used = shown_columns(schema).filter(|column| is_used(column));
     let mut used: Vec<_> = used.map(|column| (column.id, Vec::with_capacity(rows.len()))).collect();
     // Row by row: each row is an allocation of its own, and a pass for each column misses the cache each time.
@@ -206,6 +206,6 @@ pub fn batch(schema: &Schema, is_used: impl Fn(&Column) -> bool, rows: &[Row]) -
 }
 
 /// The columns that SELECT shows.
-pub fn shown_columns(schema: &Schema) -> impl Iterator<Item = &Column> {
+pub(crate) fn shown_columns(schema: &Schema) -> impl Iterator<Item = &Column> {
     schema.columns().iter().filter(|column| !is_hidden(&column.name))
 }

@@ -17,12 +17,12 @@ pub(super) struct Expected {
 }
 
 impl Sink {
-    pub fn feeder(&self) -> &LegDef {
+    pub(crate) fn feeder(&self) -> &LegDef {
         &self.table.view.as_ref().expect("a sink is a view").legs[0]
     }
 
     /// Whether its feeder can have only one row for each key.
-    pub fn has_unique_key(&self) -> bool {
+    pub(crate) fn has_unique_key(&self) -> bool {
         let schema = &self.feeder().schema;
         let mut names = schema.key().into_iter().map(|at| &schema.columns()[at].name);
         schema.options().merge_mode != MergeMode::Append
@@ -30,7 +30,7 @@ impl Sink {
     }
 
     /// A key that had several rows and still has them, although a reader expects every row.
-    pub fn hidden_rows(&self, model: &Model, then: &Expected) -> Option<String> {
+    pub(crate) fn hidden_rows(&self, model: &Model, then: &Expected) -> Option<String> {
         let (key, rows) = then.rows.iter().find(|(_, rows)| self.owes_every_row && rows.len() > 1)?;
         let now = self.expected(model, self.sequence(), &BTreeMap::new())?;
         (now.rows.get(key) == Some(rows))
@@ -38,7 +38,12 @@ impl Sink {
     }
 
     /// The rows at `cut`, or the newest ones of a region that it lacks. None: an ALTER has converted them since.
-    pub fn expected(&self, model: &Model, sequence: Sequence, cut: &BTreeMap<RegionId, Sequence>) -> Option<Expected> {
+    pub(crate) fn expected(
+        &self,
+        model: &Model,
+        sequence: Sequence,
+        cut: &BTreeMap<RegionId, Sequence>,
+    ) -> Option<Expected> {
         let LegDef { feeder, schema, .. } = self.feeder();
         let id = |name: &str| schema.column(name).map(|(_, column)| column.id);
         let (part, key) = (id(columns::PART), Vec::from_iter(self.def.key.iter().filter_map(|name| id(name))));

@@ -95,7 +95,7 @@ struct Sent {
 }
 
 impl Sink {
-    pub fn new(table: TableDef, def: SinkDef, line: TableId, born: Duration) -> Sink {
+    pub(crate) fn new(table: TableDef, def: SinkDef, line: TableId, born: Duration) -> Sink {
         Sink {
             table,
             def,
@@ -126,35 +126,35 @@ impl Sink {
         }
     }
 
-    pub fn sequence(&self) -> Sequence {
+    pub(crate) fn sequence(&self) -> Sequence {
         self.sequence
     }
 
-    pub fn record_cut(&mut self, at: Duration, sequence: Sequence, all: &[(RegionId, Sequence)]) {
+    pub(crate) fn record_cut(&mut self, at: Duration, sequence: Sequence, all: &[(RegionId, Sequence)]) {
         let feeder = all.iter().filter(|(region, _)| region.table() == self.feeder().feeder).copied().collect();
         self.cuts.insert(sequence, (at, feeder));
     }
 
     /// The partition has only these offsets. The sink may not know that it has sent a marked key.
-    pub fn truncate(&mut self, partition: u32, start: u64, end: u64) {
+    pub(crate) fn truncate(&mut self, partition: u32, start: u64, end: u64) {
         for (sent, is_marked) in self.keys.values_mut().filter_map(|key| Some((key.last.as_mut()?, key.is_marked))) {
             sent.is_gone |= sent.partition == partition && (sent.offset >= end || is_marked && sent.offset < start);
         }
     }
 
     /// Whether the partition has a row that the sink could send again.
-    pub fn can_fence(&self, partition: u32) -> bool {
+    pub(crate) fn can_fence(&self, partition: u32) -> bool {
         let mut settled = self.keys.values().filter(|key| !key.is_marked).filter_map(|key| key.last.as_ref());
         settled.any(|sent| sent.partition == partition && sent.row.is_some() && !sent.is_gone)
     }
 
     /// Whether an entry of its region has ever written this key.
-    pub fn has_had_key(&self, key: &[u8]) -> bool {
+    pub(crate) fn has_had_key(&self, key: &[u8]) -> bool {
         self.decode_key(key).is_some_and(|key| self.keys.contains_key(&key))
     }
 
     /// Follows the entry that has taken the region to `sequence`.
-    pub fn check_entry(&mut self, region: &RegionModel, sequence: Sequence) -> Result<(), Violation> {
+    pub(crate) fn check_entry(&mut self, region: &RegionModel, sequence: Sequence) -> Result<(), Violation> {
         if self.is_lost || sequence <= self.sequence {
             return Ok(());
         }
@@ -186,7 +186,7 @@ impl Sink {
     }
 
     /// Checks one message of a batch, and returns its cells. `is_unfenced`: it is late, and no newer batch fences it.
-    pub fn check_message(
+    pub(crate) fn check_message(
         &mut self,
         arrival: &Arrival,
         message: &Message,
@@ -216,7 +216,7 @@ impl Sink {
     }
 
     /// Whether the key has `row` at a cut in the epoch of `stamp`.
-    pub fn may_send(&self, key: &Key, row: &Row, stamp: Stamp) -> bool {
+    pub(crate) fn may_send(&self, key: &Key, row: &Row, stamp: Stamp) -> bool {
         if self.keys.contains_key(key) {
             self.cuts_with(key, row, &self.epoch_of(stamp)).next().is_some()
         } else {
@@ -225,23 +225,23 @@ impl Sink {
     }
 
     /// Whether the key has got `row` after `sequence`.
-    pub fn has_got(&self, key: &Key, row: &Row, sequence: Sequence) -> bool {
+    pub(crate) fn has_got(&self, key: &Key, row: &Row, sequence: Sequence) -> bool {
         self.keys
             .get(key)
             .is_some_and(|history| history.rows.range(Sequence(sequence.0 + 1)..).any(|(_, later)| later == row))
     }
 
     /// The first cut that was taken at `time` or later. It has every write from before then.
-    pub fn cut_since(&self, time: Duration) -> Option<(Sequence, &BTreeMap<RegionId, Sequence>)> {
+    pub(crate) fn cut_since(&self, time: Duration) -> Option<(Sequence, &BTreeMap<RegionId, Sequence>)> {
         self.cuts.iter().find(|(_, (at, _))| *at >= time).map(|(cut, (_, feeder))| (*cut, feeder))
     }
 
-    pub fn first_marked(&self) -> Option<String> {
+    pub(crate) fn first_marked(&self) -> Option<String> {
         self.keys.iter().find(|(_, history)| history.is_marked).map(|(key, _)| self.key_text(key))
     }
 
     /// Checks that a sink that can send does so, although its rows keep changing. It may rest for `interval`.
-    pub fn check_advance(&mut self, now: Duration, interval: Duration) -> Result<(), Violation> {
+    pub(crate) fn check_advance(&mut self, now: Duration, interval: Duration) -> Result<(), Violation> {
         let Some(key) = self.first_marked() else {
             self.silence = None;
             return Ok(());
@@ -300,7 +300,7 @@ impl Sink {
     }
 
     /// None: the message does not fit the sink's columns.
-    pub fn decode(&self, key: &[u8], value: Option<&[u8]>) -> Option<(Key, Row)> {
+    pub(crate) fn decode(&self, key: &[u8], value: Option<&[u8]>) -> Option<(Key, Row)> {
         let row = match value {
             Some(json) => Some(cells(json, self.table.schema.visible_columns())?),
             None => None,
@@ -308,12 +308,12 @@ impl Sink {
         Some((self.decode_key(key)?, row))
     }
 
-    pub fn decode_key(&self, key: &[u8]) -> Option<Key> {
+    pub(crate) fn decode_key(&self, key: &[u8]) -> Option<Key> {
         cells(key, self.key_columns())
     }
 
     /// As [`Sink::decode_key`], also for the key of an earlier fill.
-    pub fn read_key(&self, key: &[u8]) -> Option<Key> {
+    pub(crate) fn read_key(&self, key: &[u8]) -> Option<Key> {
         as_read(key, self.key_columns())
     }
 
@@ -321,7 +321,7 @@ impl Sink {
         self.def.key.iter().filter_map(|name| Some(self.table.schema.column(name)?.1))
     }
 
-    pub fn key_text(&self, key: &Key) -> String {
+    pub(crate) fn key_text(&self, key: &Key) -> String {
         format!("key {} of sink {}", text(&Some(key.clone())), self.table.name)
     }
 

@@ -11,12 +11,12 @@ pub(super) struct Spread {
 }
 
 impl Spread {
-    pub fn new() -> Spread {
+    pub(crate) fn new() -> Spread {
         Spread { counts: (1..=PARTITIONS_MAX).collect() }
     }
 
     /// Records a key. Returns false if no count explains both its partition and those of the earlier keys.
-    pub fn admit(&mut self, key: &[u8], partition: u32) -> bool {
+    pub(crate) fn admit(&mut self, key: &[u8], partition: u32) -> bool {
         let hash = murmur2(key) & 0x7fff_ffff;
         self.counts.retain(|count| hash % count == partition);
         !self.counts.is_empty()

@@ -85,7 +85,7 @@ pub(super) enum Excuses {
 
 impl Topic {
     /// A producer of the scenario has appended these messages.
-    pub fn record_foreign(&mut self, at: Duration, partition: u32, messages: Vec<Message>, is_hidden: bool) {
+    pub(crate) fn record_foreign(&mut self, at: Duration, partition: u32, messages: Vec<Message>, is_hidden: bool) {
         self.writers.insert(None);
         for Message { offset, key, value, .. } in messages {
             let Some(key) = key else { continue };
@@ -98,7 +98,7 @@ impl Topic {
     }
 
     /// The partition now has only the offsets from `start` to `end`.
-    pub fn record_bounds(&mut self, at: Duration, partition: u32, start: u64, end: u64, is_hidden: bool) {
+    pub(crate) fn record_bounds(&mut self, at: Duration, partition: u32, start: u64, end: u64, is_hidden: bool) {
         for (_, slot) in self.slots.iter_mut().filter(|((number, _), _)| *number == partition) {
             if slot.messages.extract_if(.., |stored| stored.offset >= end).count() > 0 {
                 slot.shaken_at = Some(at);
@@ -113,29 +113,29 @@ impl Topic {
         }
     }
 
-    pub fn record_truncation(&mut self, at: Duration, partition: u32, is_hidden: bool) {
+    pub(crate) fn record_truncation(&mut self, at: Duration, partition: u32, is_hidden: bool) {
         let last = self.truncated_at.entry(partition).or_default();
         *last = if is_hidden { Duration::MAX } else { at.max(*last) };
     }
 
     /// Whether the partition can lack a batch of `sink`, or the numbers of its batches.
-    pub fn explains_loss(&self, sink: &Sink, partition: u32) -> bool {
+    pub(crate) fn explains_loss(&self, sink: &Sink, partition: u32) -> bool {
         self.truncated_at.get(&partition).copied().max(self.expired_at) >= Some(sink.born) || self.ids > sink.topic_ids
     }
 
     /// The number of keys of the sink's line that retention can have removed from the partition.
-    pub fn expired_keys(&self, sink: &Sink, partition: u32) -> u64 {
+    pub(crate) fn expired_keys(&self, sink: &Sink, partition: u32) -> u64 {
         let slots = self.slots.iter().filter(|((number, _), _)| *number == partition);
         slots.filter(|(_, slot)| slot.has_expired && slot.is_sent_by(sink.line)).count() as u64
     }
 
-    pub fn record_forgetting(&mut self, at: Duration) {
+    pub(crate) fn record_forgetting(&mut self, at: Duration) {
         self.forgot_at = Some(at);
         self.expired_at = Some(at);
     }
 
     /// Checks a batch of `sink`, and records it if it is stored. `newest_fill` is the last one of the sink's line.
-    pub fn check_batch(
+    pub(crate) fn check_batch(
         &mut self,
         at: Duration,
         sink: &mut Sink,
@@ -226,7 +226,7 @@ impl Topic {
     }
 
     /// Compares what a new reader gets with the feeder's rows. Returns the number of excused keys.
-    pub fn compare(&self, sink: &Sink, expected: &Expected, excuses: Excuses) -> Result<u64, String> {
+    pub(crate) fn compare(&self, sink: &Sink, expected: &Expected, excuses: Excuses) -> Result<u64, String> {
         let sender = Sender { line: sink.line, fill: sink.table.id };
         let (mut found, mut deleted, mut excused) = (BTreeMap::new(), Vec::new(), BTreeSet::new());
         for ((partition, bytes), slot) in &self.slots {

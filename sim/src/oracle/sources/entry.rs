@@ -53,7 +53,7 @@ struct Caused {
 }
 
 impl Entry<'_> {
-    pub fn learn(&mut self, id: u128, partitions: u32) {
+    pub(crate) fn learn(&mut self, id: u128, partitions: u32) {
         self.source.first_partitions.get_or_insert(partitions);
         if self.source.id == 0 {
             self.source.id = id;
@@ -61,7 +61,7 @@ impl Entry<'_> {
     }
 
     /// Checks the first offset of a partition, unless the region has one.
-    pub fn begin(&mut self, partition: u32, new: Position) -> Result<(), Violation> {
+    pub(crate) fn begin(&mut self, partition: u32, new: Position) -> Result<(), Violation> {
         if self.position(partition).is_some() {
             return Ok(());
         }
@@ -87,7 +87,7 @@ impl Entry<'_> {
         Ok(())
     }
 
-    pub fn seek(&mut self, &Seek { partition, restarts, to, epoch, .. }: &Seek) -> Result<(), Violation> {
+    pub(crate) fn seek(&mut self, &Seek { partition, restarts, to, epoch, .. }: &Seek) -> Result<(), Violation> {
         let epoch = epoch.map(|epoch| epoch.number);
         let Some(old) = self.position(partition) else {
             return self.begin(partition, Position { restarts, epoch, ..Position::at(to) });
@@ -108,7 +108,7 @@ impl Entry<'_> {
         Ok(())
     }
 
-    pub fn deliver(&mut self, spans: &[Span], epochs: &BTreeMap<u32, Epoch>) -> Result<(), Violation> {
+    pub(crate) fn deliver(&mut self, spans: &[Span], epochs: &BTreeMap<u32, Epoch>) -> Result<(), Violation> {
         let table = self.table_with(self.schema());
         if table.schema.source().is_some_and(|source| source.is_paused) {
             return Err(violation("a paused source stores messages", Vec::new()));
@@ -275,7 +275,10 @@ impl Entry<'_> {
         Caused { rows, causes, unknown }
     }
 
-    pub fn stop(&mut self, &Stopped { resumes, partition, offset, ref reason }: &Stopped) -> Result<(), Violation> {
+    pub(crate) fn stop(
+        &mut self,
+        &Stopped { resumes, partition, offset, ref reason }: &Stopped,
+    ) -> Result<(), Violation> {
         self.source.stopped = Some(resumes);
         self.source.stop_reason.clone_from(reason);
         // The reader may have had an earlier definition.

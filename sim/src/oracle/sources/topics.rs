@@ -38,19 +38,19 @@ pub(super) struct Partition {
 
 impl Topic {
     /// The newest first.
-    pub fn versions(&self) -> impl Iterator<Item = &Version> {
+    pub(crate) fn versions(&self) -> impl Iterator<Item = &Version> {
         std::iter::once(&self.now).chain(self.earlier.iter().rev())
     }
 }
 
 impl Partition {
     /// The epoch in which `offset` was written.
-    pub fn epoch_at(&self, offset: u64) -> u32 {
+    pub(crate) fn epoch_at(&self, offset: u64) -> u32 {
         self.elections.iter().rposition(|end| *end <= offset).map_or(0, |before| before as u32 + 1)
     }
 
     /// How much of the log of epoch `old`, up to `next`, is left in epoch `new`. All of it if an epoch is unknown.
-    pub fn shared(&self, old: Option<u32>, new: Option<u32>, next: u64) -> u64 {
+    pub(crate) fn shared(&self, old: Option<u32>, new: Option<u32>, next: u64) -> u64 {
         let Some((old, new)) = old.zip(new) else { return next };
         self.elections.iter().take(new as usize).skip(old as usize).copied().fold(next, u64::min)
     }
@@ -58,19 +58,19 @@ impl Partition {
 
 impl SourceOracle {
     /// The topic has one more partition.
-    pub fn partition_added(&mut self, topic: &str) {
+    pub(crate) fn partition_added(&mut self, topic: &str) {
         self.topics.entry(topic.to_string()).or_default().now.partitions.push(Partition::default());
     }
 
     /// The partition got these committed messages, and now ends at `end`.
-    pub fn produced(&mut self, topic: &str, partition: u32, messages: Vec<Message>, end: u64) {
+    pub(crate) fn produced(&mut self, topic: &str, partition: u32, messages: Vec<Message>, end: u64) {
         let partition = self.partition(topic, partition);
         partition.messages.extend(messages.into_iter().map(|message| (message.offset, message)));
         partition.end = end;
     }
 
     /// The broker has deleted the messages before `start`.
-    pub fn expired(&mut self, topic: &str, partition: u32, start: u64) {
+    pub(crate) fn expired(&mut self, topic: &str, partition: u32, start: u64) {
         self.partition(topic, partition).start = start;
     }
 

@@ -22,23 +22,23 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    pub fn new(now: Duration) -> Clock {
+    pub(crate) fn new(now: Duration) -> Clock {
         Clock { since: now, has_crept: false, idle: Duration::ZERO, counted_until: now, allowance: Duration::ZERO }
     }
 
     /// Counts the time up to `now`, except that before `excused_until`.
-    pub fn run(&mut self, now: Duration, excused_until: Duration, allowance: Duration) {
+    pub(crate) fn run(&mut self, now: Duration, excused_until: Duration, allowance: Duration) {
         self.idle += now.saturating_sub(self.counted_until.max(excused_until));
         self.allowance = self.allowance.max(allowance);
         self.hold(now);
     }
 
     /// No time before `until` will count, even if its excuse is gone by then.
-    pub fn hold(&mut self, until: Duration) {
+    pub(crate) fn hold(&mut self, until: Duration) {
         self.counted_until = self.counted_until.max(until);
     }
 
-    pub fn step(&mut self, now: Duration) {
+    pub(crate) fn step(&mut self, now: Duration) {
         self.idle = self.stalled();
         self.allowance = Duration::ZERO;
         self.has_crept = !self.idle.is_zero();
@@ -49,12 +49,12 @@ impl Clock {
     }
 
     /// The time that neither an excuse nor the work itself explains.
-    pub fn stalled(&self) -> Duration {
+    pub(crate) fn stalled(&self) -> Duration {
         self.idle.saturating_sub(self.allowance)
     }
 
     /// Takes over the stall of an earlier attempt at the same work.
-    pub fn inherit(&mut self, earlier: &Clock) {
+    pub(crate) fn inherit(&mut self, earlier: &Clock) {
         (self.since, self.idle) = (earlier.since, earlier.stalled());
     }
 }

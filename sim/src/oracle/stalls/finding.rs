@@ -44,16 +44,16 @@ pub(super) enum End {
 
 impl Finding {
     /// The oracle that reports it, and its part in the account of checks.
-    pub fn owner(&self) -> (&'static str, &'static str) {
+    pub(crate) fn owner(&self) -> (&'static str, &'static str) {
         (if self.work.is_of_a_fill() { FillOracle::NAME } else { LIVENESS }, part_of(self.work))
     }
 
-    pub fn overrun(&self) -> Overrun {
+    pub(crate) fn overrun(&self) -> Overrun {
         Overrun::of_time(&format!("the idle time of {}", self.subject()), self.stalled, self.bound)
     }
 
     /// Its first line says which work has stood still.
-    pub fn violation(&self) -> Violation {
+    pub(crate) fn violation(&self) -> Violation {
         let [since, until, stalled, bound] = [self.since, self.until, self.stalled, self.bound].map(in_seconds);
         let election = match self.election {
             Some((region, Election { node, term, at, .. })) => {

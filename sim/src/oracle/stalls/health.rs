@@ -94,7 +94,7 @@ pub(super) struct Health {
 }
 
 impl Part {
-    pub fn link(a: NodeId, b: NodeId) -> Part {
+    pub(crate) fn link(a: NodeId, b: NodeId) -> Part {
         Part::Link(a.min(b), a.max(b))
     }
 }
@@ -156,7 +156,7 @@ pub(super) fn latest(excuses: impl IntoIterator<Item = Option<Excuse>>) -> Optio
 
 impl Health {
     /// The part is not well from `now` to `until`.
-    pub fn touch(&mut self, part: Part, cause: Cause, now: Duration, until: Duration) {
+    pub(crate) fn touch(&mut self, part: Part, cause: Cause, now: Duration, until: Duration) {
         let spell = match self.spells.get(&part) {
             Some(last) if now <= self.excuse_of(part, *last).end => {
                 let cause = if last.cause.stretches_timeouts() { last.cause } else { cause };
@@ -168,7 +168,7 @@ impl Health {
     }
 
     /// Exactly these parts have a fault now. Those of the last survey may have had theirs until a moment ago.
-    pub fn record_survey(&mut self, now: Duration, ailing: BTreeMap<Part, Cause>) {
+    pub(crate) fn record_survey(&mut self, now: Duration, ailing: BTreeMap<Part, Cause>) {
         let before = std::mem::replace(&mut self.ailing, ailing.clone());
         for (part, cause) in before {
             self.spells.entry(part).and_modify(|spell| spell.until = spell.until.max(now));
@@ -177,7 +177,7 @@ impl Health {
         ailing.into_iter().for_each(|(part, cause)| self.touch(part, cause, now, now));
     }
 
-    pub fn follow(&mut self, model: &Model, now: Duration, node: NodeId, event: &Event) {
+    pub(crate) fn follow(&mut self, model: &Model, now: Duration, node: NodeId, event: &Event) {
         match *event {
             Event::NodeStarted { .. } => self.open.retain(|_, (host, _)| *host != node),
             Event::ReplicaOpened { replica, .. } => {
@@ -208,30 +208,30 @@ impl Health {
     }
 
     /// An excuse that holds at this moment.
-    pub fn present(&self, part: Part, cause: Cause, now: Duration) -> Excuse {
+    pub(crate) fn present(&self, part: Part, cause: Cause, now: Duration) -> Excuse {
         self.excuse_of(part, Spell { cause, since: now, until: now })
     }
 
-    pub fn of_part(&self, part: Part, now: Duration) -> Option<Excuse> {
+    pub(crate) fn of_part(&self, part: Part, now: Duration) -> Option<Excuse> {
         let spell = *self.spells.get(&part)?;
         let until = if self.ailing.contains_key(&part) { spell.until.max(now) } else { spell.until };
         Some(self.excuse_of(part, Spell { until, ..spell }))
     }
 
     /// The excuses of all nodes and links that have ever had a fault.
-    pub fn of_machines(&self, now: Duration) -> impl Iterator<Item = Excuse> {
+    pub(crate) fn of_machines(&self, now: Duration) -> impl Iterator<Item = Excuse> {
         let parts = self.spells.range(Part::Node(NodeId(0))..Part::Brokers).map(|(part, _)| *part);
         parts.filter_map(move |part| self.of_part(part, now))
     }
 
     /// The excuses of all readers that a breakpoint has ever held.
-    pub fn of_readers(&self, now: Duration) -> impl Iterator<Item = Option<Excuse>> {
+    pub(crate) fn of_readers(&self, now: Duration) -> impl Iterator<Item = Option<Excuse>> {
         let parts = self.spells.range(Part::Reader(TableId(0), RegionId::META)..).map(|(part, _)| *part);
         parts.map(move |part| self.of_part(part, now))
     }
 
     /// The region's leader, if it has one, and the latest reason for which the region may not have served.
-    pub fn of_region(&self, model: &Model, region: RegionId, now: Duration) -> (Option<NodeId>, Option<Excuse>) {
+    pub(crate) fn of_region(&self, model: &Model, region: RegionId, now: Duration) -> (Option<NodeId>, Option<Excuse>) {
         let part = Part::Region(region);
         let leaderless = (None, Some(self.present(part, Cause::Election, now)));
         let Some(leader) = model.leaders.of(region).filter(|leader| leader.died.is_none()) else { return leaderless };
@@ -286,14 +286,14 @@ impl Health {
     }
 
     /// Why the replica may not have run, apart from its node.
-    pub fn of_replica(&self, model: &Model, replica: ReplicaId, now: Duration) -> Option<Excuse> {
+    pub(crate) fn of_replica(&self, model: &Model, replica: ReplicaId, now: Duration) -> Option<Excuse> {
         let part = Part::Replica(replica);
         let runs = self.open.contains_key(&replica) && !model.replicas.get(replica).is_broken;
         if runs { self.of_part(part, now) } else { Some(self.present(part, Cause::Opening, now)) }
     }
 
     /// Why `to` may not have answered `from`.
-    pub fn of_peer(&self, from: NodeId, to: NodeId, now: Duration) -> Option<Excuse> {
+    pub(crate) fn of_peer(&self, from: NodeId, to: NodeId, now: Duration) -> Option<Excuse> {
         latest([self.of_part(Part::Node(to), now), self.of_part(Part::link(from, to), now)])
     }
 

@@ -97,25 +97,25 @@ impl Watch {
 
 impl Stalls {
     /// A node starts with these options.
-    pub fn allow(&mut self, options: &Options) {
+    pub(crate) fn allow(&mut self, options: &Options) {
         self.health.timers.allow(options);
     }
 
     /// A fault affects `part` from `now` on, for the time `lasts`.
-    pub fn touch(&mut self, part: Part, cause: Cause, now: Duration, lasts: Duration) {
+    pub(crate) fn touch(&mut self, part: Part, cause: Cause, now: Duration, lasts: Duration) {
         self.health.touch(part, cause, now, now + lasts);
     }
 
     /// A connection of `link` returns neither answers nor an error from `now` on, for the time `lasts`. The fault ends
     /// earlier if Raft must have given the connection up by the end of the usual backoff.
-    pub fn silence(&mut self, link: Part, now: Duration, lasts: Duration) {
+    pub(crate) fn silence(&mut self, link: Part, now: Duration, lasts: Duration) {
         let timers = &self.health.timers;
         let lasts = lasts.min(timers.silence.saturating_sub(timers.retry));
         self.touch(link, Cause::Network, now, lasts);
     }
 
     /// Lets the time since the last sample count for all work that is owed.
-    pub fn sample(&mut self, scene: Scene<'_>, survey: Survey) {
+    pub(crate) fn sample(&mut self, scene: Scene<'_>, survey: Survey) {
         let now = scene.now;
         if self.is_off(scene).is_some() {
             return;
@@ -141,7 +141,7 @@ impl Stalls {
     }
 
     /// Follows an input that the scene has received.
-    pub fn follow(&mut self, scene: Scene<'_>, input: Input<'_>) {
+    pub(crate) fn follow(&mut self, scene: Scene<'_>, input: Input<'_>) {
         let now = scene.now;
         if let Input::Event(node, event) = input {
             self.health.follow(scene.model, now, node, event);
@@ -172,7 +172,7 @@ impl Stalls {
     }
 
     /// The client on `host` sends a statement, to the node `gateway` or through its own frontend.
-    pub fn begin_statement(
+    pub(crate) fn begin_statement(
         &mut self,
         scene: Scene<'_>,
         client: &str,
@@ -194,11 +194,11 @@ impl Stalls {
     }
 
     /// A port has refused the client of the statement, and other clients may hold all its connections.
-    pub fn crowd_out(&mut self, waiting: &Waiting, now: Duration) {
+    pub(crate) fn crowd_out(&mut self, waiting: &Waiting, now: Duration) {
         self.statements.crowd_out(waiting.number(), now);
     }
 
-    pub fn end_statement(&mut self, scene: Scene<'_>, waiting: Waiting, has_succeeded: bool) {
+    pub(crate) fn end_statement(&mut self, scene: Scene<'_>, waiting: Waiting, has_succeeded: bool) {
         let work = Work::Statement(waiting.number());
         self.count_step(scene, work);
         self.end_if_overdue(scene, work, if has_succeeded { End::Resumed(None) } else { End::Refusal });
@@ -216,7 +216,7 @@ impl Stalls {
     }
 
     /// The run stops to poll its steps, so their statements can get no answer.
-    pub fn abandon_statements(&mut self, scene: Scene<'_>) {
+    pub(crate) fn abandon_statements(&mut self, scene: Scene<'_>) {
         for number in Vec::from_iter(self.statements.awaited_since(Duration::MAX)) {
             self.end_if_overdue(scene, Work::Statement(number), End::Run);
             self.statements.end(number, scene.now, false);
@@ -225,7 +225,7 @@ impl Stalls {
     }
 
     /// The run ends, and so does each stall.
-    pub fn close(&mut self, scene: Scene<'_>) {
+    pub(crate) fn close(&mut self, scene: Scene<'_>) {
         let owed = BTreeSet::from_iter(self.tracker.owed(scene));
         for work in Vec::from_iter(self.watches.keys().copied()) {
             let is_owed = owed.contains(&work) || matches!(work, Work::Statement(_));
@@ -234,7 +234,7 @@ impl Stalls {
     }
 
     /// The stalls that have ended since the last call.
-    pub fn take_findings(&mut self) -> Vec<Finding> {
+    pub(crate) fn take_findings(&mut self) -> Vec<Finding> {
         std::mem::take(&mut self.findings)
     }
 

@@ -39,7 +39,7 @@ pub(super) struct Needs {
 
 impl Needs {
     /// The reason for a wait that ends last.
-    pub fn excuse(&self, scene: Scene<'_>, health: &Health) -> Option<Excuse> {
+    pub(crate) fn excuse(&self, scene: Scene<'_>, health: &Health) -> Option<Excuse> {
         let now = scene.now;
         let mut excuses = vec![health.of_part(Part::Cluster, now)];
         excuses.extend(self.waits.map(|cause| Some(health.present(Part::Cluster, cause, now))));

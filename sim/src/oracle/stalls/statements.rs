@@ -72,20 +72,20 @@ impl Waiting {
 }
 
 impl Statement {
-    pub fn new(client: &str, what: Sent, sent: Duration, host: NodeId, gateway: Option<NodeId>) -> Statement {
+    pub(crate) fn new(client: &str, what: Sent, sent: Duration, host: NodeId, gateway: Option<NodeId>) -> Statement {
         let (client, class, waiting) = (client.to_string(), OnceLock::new(), Weak::new());
         Statement { client, what, sent, host, gateway, earlier: Vec::new(), crowded_out: None, class, waiting }
     }
 
     /// Whether its success shows that the stall of `failed`, which is of the same class, is over.
-    pub fn repeats(&self, failed: &Statement) -> bool {
+    pub(crate) fn repeats(&self, failed: &Statement) -> bool {
         match (&self.what, &failed.what) {
             (Sent::Probe(region, _), Sent::Probe(other, _)) => region == other,
             _ => true,
         }
     }
 
-    pub fn class(&self) -> &Class {
+    pub(crate) fn class(&self) -> &Class {
         self.class.get_or_init(|| match &self.what {
             Sent::Rows(table) => Class::Rows { tables: vec![table.clone()], is_write: true },
             Sent::Probe(_, table) => Class::Rows { tables: vec![table.clone()], is_write: false },
@@ -102,7 +102,7 @@ impl Statement {
 }
 
 impl Statements {
-    pub fn begin(&mut self, mut statement: Statement) -> Waiting {
+    pub(crate) fn begin(&mut self, mut statement: Statement) -> Waiting {
         self.begun += 1;
         let waiting = Waiting(Arc::new(self.begun));
         statement.waiting = Arc::downgrade(&waiting.0);
@@ -113,7 +113,7 @@ impl Statements {
         waiting
     }
 
-    pub fn end(&mut self, number: u64, now: Duration, has_succeeded: bool) -> Option<Statement> {
+    pub(crate) fn end(&mut self, number: u64, now: Duration, has_succeeded: bool) -> Option<Statement> {
         let statement = self.open.remove(&number)?;
         if let Some(gateway) = statement.gateway.filter(|_| has_succeeded) {
             self.answered.insert((statement.host, gateway), statement.sent);
@@ -125,28 +125,28 @@ impl Statements {
         Some(statement)
     }
 
-    pub fn crowd_out(&mut self, number: u64, now: Duration) {
+    pub(crate) fn crowd_out(&mut self, number: u64, now: Duration) {
         if let Some(statement) = self.open.get_mut(&number) {
             statement.crowded_out = Some(now);
         }
     }
 
-    pub fn get(&self, number: u64) -> Option<&Statement> {
+    pub(crate) fn get(&self, number: u64) -> Option<&Statement> {
         self.open.get(&number)
     }
 
     /// The statements that were sent before `time`, and that their clients still wait for.
-    pub fn awaited_since(&self, time: Duration) -> impl Iterator<Item = u64> {
+    pub(crate) fn awaited_since(&self, time: Duration) -> impl Iterator<Item = u64> {
         let old = self.open.iter().filter(move |(_, one)| one.sent < time && one.waiting.strong_count() > 0);
         old.map(|(number, _)| *number)
     }
 
-    pub fn last_answered(&self, host: NodeId, gateway: NodeId) -> Duration {
+    pub(crate) fn last_answered(&self, host: NodeId, gateway: NodeId) -> Duration {
         self.answered.get(&(host, gateway)).copied().unwrap_or_default()
     }
 
     /// Whether an `ADMIN CHECK` may keep views where they are. One that has failed may do so for its `lease`.
-    pub fn may_freeze_views(&self, now: Duration, lease: Duration) -> bool {
+    pub(crate) fn may_freeze_views(&self, now: Duration, lease: Duration) -> bool {
         self.checks.iter().any(|check| check.strong_count() > 0) || self.failed_check.is_some_and(|at| now < at + lease)
     }
 }

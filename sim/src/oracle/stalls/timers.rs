@@ -42,7 +42,7 @@ pub(super) struct Timers {
 
 impl Timers {
     /// A node starts with these options.
-    pub fn allow(&mut self, options: &Options) {
+    pub(crate) fn allow(&mut self, options: &Options) {
         /// Longer than any run. Sums of such times do not overflow.
         const YEAR_MS: u64 = 365 * 86_400_000;
         let time = |ms: u64| Duration::from_millis(ms.min(YEAR_MS));
@@ -66,12 +66,12 @@ impl Timers {
     }
 
     /// The longest time for which work may stand still without a reason.
-    pub fn bound(&self) -> Duration {
+    pub(crate) fn bound(&self) -> Duration {
         2 * self.retry
     }
 
     /// A ready view that is further behind than this keeps its readers waiting.
-    pub fn usual_lag(&self) -> Duration {
+    pub(crate) fn usual_lag(&self) -> Duration {
         self.advance + Duration::from_secs(1)
     }
 }

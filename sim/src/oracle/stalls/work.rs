@@ -68,19 +68,19 @@ pub(super) struct Tracker {
 
 impl Work {
     /// Whether it is a part of the fill of a view or an index.
-    pub fn is_of_a_fill(self) -> bool {
+    pub(crate) fn is_of_a_fill(self) -> bool {
         matches!(self, Work::Backlog(_) | Work::Round(..) | Work::Indexes(_) | Work::Ready(..))
     }
 
     /// The view that a leg sends its batches to.
-    pub fn destination(self) -> Option<TableId> {
+    pub(crate) fn destination(self) -> Option<TableId> {
         if let Work::Round(leg, _) | Work::Follow(leg, _) = self { Some(leg.view) } else { None }
     }
 }
 
 impl Tracker {
     /// All work that is owed now, except statements.
-    pub fn owed(&self, scene: Scene<'_>) -> Vec<Work> {
+    pub(crate) fn owed(&self, scene: Scene<'_>) -> Vec<Work> {
         let mut owed = Vec::new();
         for (table, view) in scene.meta.views() {
             let has_failed = matches!(view.state, ViewState::Failed(_)) || self.failed.contains(&table.id);
@@ -129,7 +129,7 @@ impl Tracker {
     }
 
     /// Follows an input that the scene has received. Returns the work that it advances.
-    pub fn follow(&mut self, scene: Scene<'_>, input: Input<'_>) -> Vec<Work> {
+    pub(crate) fn follow(&mut self, scene: Scene<'_>, input: Input<'_>) -> Vec<Work> {
         match input {
             Input::FillPage(_, page) => match page.reader {
                 PageReader::Leg { leg, .. } if scene.fills.is_live(leg, page.region) == Some(false) => {

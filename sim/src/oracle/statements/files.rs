@@ -21,7 +21,7 @@ use crate::outcome::account::Skip;
 
 /// See the module.
 #[derive(Default)]
-pub struct Files {
+pub(crate) struct Files {
     /// By table and file name, in the order of their writes.
     parts: BTreeMap<(TableId, String), Vec<Part>>,
     regions: BTreeMap<RegionId, Memory>,
@@ -99,7 +99,7 @@ impl Files {
 
     /// A client was told that the file `name` is ingested with `total` rows. It began at `since`, and the name of its
     /// table may have meant any of `tables`.
-    pub fn check_complete(&self, tables: &[TableId], name: &str, total: u64, since: Duration) -> Checked {
+    pub(crate) fn check_complete(&self, tables: &[TableId], name: &str, total: u64, since: Duration) -> Checked {
         let parts = tables.iter().filter_map(|table| self.parts.get(&(*table, name.to_string()))).flatten();
         let is_kept = |part: &&Part| part.removed.is_none_or(|(at, _)| at >= since);
         let kept: u64 = parts.clone().filter(is_kept).map(Part::rows).sum();

@@ -38,12 +38,12 @@ pub(super) struct Causes {
 }
 
 impl Causes {
-    pub fn has_recovered(&self) -> bool {
+    pub(crate) fn has_recovered(&self) -> bool {
         !self.recovered.is_empty()
     }
 
     /// A sink may stop when its feeder is gone, or when `command` changes the type of a column there.
-    pub fn note_outdated(&mut self, command: &meta::Command, meta: &MetaState) {
+    pub(crate) fn note_outdated(&mut self, command: &meta::Command, meta: &MetaState) {
         let is_widened = |feeder| {
             let meta::Command::StartAlter { of, alterations, .. } = command else { return false };
             of.0 == feeder && alterations.iter().any(|one| matches!(one, Alteration::SetType { .. }))

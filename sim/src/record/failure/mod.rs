@@ -14,7 +14,7 @@ use crate::facts::Model;
 use crate::oracle::evidence::{fields_text, key_text, list, position_text, schema_of, source_text};
 use crate::oracle::{ClientOracle, FillOracle, LIVENESS};
 use crate::outcome::Outcome;
-use crate::outcome::report::{Failure, Report, StoryLine};
+use crate::outcome::report::{Failure, Report};
 use crate::record::logbook::{Entry, Focus, Logbook, Selection, What, region_of_event, select};
 use crate::text::with_region_names;
 
@@ -42,17 +42,9 @@ pub(crate) struct Explainer<'a> {
 }
 
 impl Explainer<'_> {
-    /// The latest events of the whole cluster.
-    pub fn around(&self) -> Vec<StoryLine> {
-        let focus = &Focus::default();
-        let all = Selection { focus, moment: Duration::MAX, with_log_events: false, notes: Vec::new() };
-        let named = |line: StoryLine| StoryLine { text: with_region_names(self.model.names(), &line.text), ..line };
-        select(self.logbook, self.model, all).into_iter().map(named).collect()
-    }
-
     /// Adds the events and the stall to the report's failure, and names its regions by their tables. `positions` are
     /// those at the failure, if the run went on after it.
-    pub fn explain(&self, report: &mut Report, positions: Option<Vec<Positions>>) {
+    pub(crate) fn explain(&self, report: &mut Report, positions: Option<Vec<Positions>>) {
         let Some(failure) = &mut report.failure else { return };
         // The failure's time is cut to milliseconds. A missed claim is found at the end of the run.
         let end = Duration::from_millis(failure.at_ms.unwrap_or(report.virtual_ms) + 1);
@@ -118,7 +110,7 @@ impl Explainer<'_> {
     }
 
     /// Each view, with the current positions of its regions as evidence.
-    pub fn all_positions(&self) -> Vec<Positions> {
+    pub(crate) fn all_positions(&self) -> Vec<Positions> {
         self.meta.views().map(|(view, _)| (view.clone(), self.positions(view))).collect()
     }
 

@@ -53,7 +53,7 @@ enum Others {
 }
 
 impl<'a> Writer<'a> {
-    pub fn new(record: &'a Record<'a>, outline: &Outline<'a>, ending: Ending, words: Words) -> Writer<'a> {
+    pub(crate) fn new(record: &'a Record<'a>, outline: &Outline<'a>, ending: Ending, words: Words) -> Writer<'a> {
         let tables = record.model.with_feeders(Vec::from_iter(record.table()));
         let feeders = BTreeSet::from_iter(tables.iter().map(|table| table.name.as_str()));
         // The ids of rows without a key come from their session, and decide their regions.
@@ -77,7 +77,7 @@ impl<'a> Writer<'a> {
     }
 
     /// `title` is `view revenue`. Returns a sentence for each rule that came too late.
-    pub fn write(&self, title: &str, lines: &mut Vec<String>) -> Vec<(String, String)> {
+    pub(crate) fn write(&self, title: &str, lines: &mut Vec<String>) -> Vec<(String, String)> {
         let mut too_late = Vec::new();
         let record = self.record;
         let mut all = record.fired();
@@ -108,12 +108,12 @@ impl<'a> Writer<'a> {
         too_late
     }
 
-    pub fn unrelated_rules(&self) -> &[&'a str] {
+    pub(crate) fn unrelated_rules(&self) -> &[&'a str] {
         &self.unrelated
     }
 
     /// The rules after which the lines say that the fill resumed.
-    pub fn claimed_resumes(&self) -> Vec<Fired<'a>> {
+    pub(crate) fn claimed_resumes(&self) -> Vec<Fired<'a>> {
         let is_omitted = |fired: &Fired<'_>| fired.impact == Impact::Uncertain && self.may_be_cut_short();
         let mut fired = self.record.fired();
         fired.retain(|fired| !is_omitted(fired) && self.without_rows(fired).is_none());

@@ -25,12 +25,12 @@ pub(crate) struct Misses {
 
 impl Misses {
     /// A step has waited for a view, an index or a sink.
-    pub fn note_wait(&mut self, model: &Model) {
+    pub(crate) fn note_wait(&mut self, model: &Model) {
         self.awaited.extend(model.fills.iter().filter(|(_, fill)| fill.course.is_live).map(|(id, _)| id));
     }
 
     /// A fault has hit. `is_filling` says whether the catalog has an unfinished fill.
-    pub fn note_fault(&mut self, model: &Model, is_filling: bool, is_step: bool) {
+    pub(crate) fn note_fault(&mut self, model: &Model, is_filling: bool, is_step: bool) {
         let with_rows = Vec::from_iter(model.fills.iter().filter(|(_, fill)| fill.course.len() > 0));
         // A fault step before the first fill counts too, because its fault may be meant to last through that fill.
         self.has_met |= is_filling || is_step && with_rows.is_empty();
@@ -40,7 +40,7 @@ impl Misses {
     }
 
     /// Adds the run's result to its account. The summary has a line if no seed has met a fill.
-    pub fn report(&self, has_resumed: bool, account: &mut Account) {
+    pub(crate) fn report(&self, has_resumed: bool, account: &mut Account) {
         if self.missed.is_empty() {
             return;
         }

@@ -49,7 +49,7 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    pub fn new(plan: &Plan) -> Journal {
+    pub(crate) fn new(plan: &Plan) -> Journal {
         let writers =
             plan.rules.iter().filter_map(|rule| Some((rule.name.clone(), outline::first_written(plan, rule)?)));
         Journal {
@@ -61,17 +61,17 @@ impl Journal {
         }
     }
 
-    pub fn has_writers(&self) -> bool {
+    pub(crate) fn has_writers(&self) -> bool {
         !self.writers.is_empty()
     }
 
     /// Whether the rule changes rows, itself or through a workload.
-    pub fn is_writer(&self, rule: &str) -> bool {
+    pub(crate) fn is_writer(&self, rule: &str) -> bool {
         self.writers.contains_key(rule)
     }
 
     /// What the rule does if it fires in this fill. It is number `order` of its scenario.
-    pub fn cause(&self, model: &Model, id: FillId, order: usize, rule: &Rule) -> Cause {
+    pub(crate) fn cause(&self, model: &Model, id: FillId, order: usize, rule: &Rule) -> Cause {
         let impact = impact(model, id, rule);
         Cause {
             rule: rule.name.clone(),
@@ -89,21 +89,21 @@ impl Journal {
     }
 
     /// A statement of the rule has returned.
-    pub fn answered(&mut self, rule: &str, sql: &str, output: &Output) {
+    pub(crate) fn answered(&mut self, rule: &str, sql: &str, output: &Output) {
         if let Some(table) = parse_on_storage(sql).and_then(|statement| Facts::of(&statement).writes) {
             *self.has_changed.entry((rule.to_string(), table)).or_default() |= !matches!(output, Output::Affected(0));
         }
     }
 
     /// A client of the workload begins an operation.
-    pub fn note_operation(&mut self, at: Duration, workload: &str) {
+    pub(crate) fn note_operation(&mut self, at: Duration, workload: &str) {
         if !self.begun.contains_key(workload) {
             self.begun.insert(workload.to_string(), at);
         }
     }
 
     /// The rule's fault has found no target, so it has interrupted no fill from `source`.
-    pub fn missed(&mut self, model: &mut Model, source: RegionId, rule: &str) {
+    pub(crate) fn missed(&mut self, model: &mut Model, source: RegionId, rule: &str) {
         for id in model.fills.ids().into_iter().filter(|id| id.source == source) {
             let missed = model.fills.get_mut(id).interruptions.extract_if(.., |one| one.cause.rule == rule);
             self.missed.extend(missed.map(|one| (id, one.cause.rule)));

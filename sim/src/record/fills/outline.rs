@@ -78,7 +78,7 @@ pub(super) struct Fixed<'a> {
 }
 
 impl<'a> Outline<'a> {
-    pub fn of(plan: &'a Plan, read: Read) -> Outline<'a> {
+    pub(crate) fn of(plan: &'a Plan, read: Read) -> Outline<'a> {
         let mut steps = Vec::new();
         follow(&plan.steps, read, &mut steps);
         let free = plan.workloads.iter().filter(|workload| !plan.rules.iter().any(|rule| rule.starts(&workload.name)));
@@ -90,13 +90,13 @@ impl<'a> Outline<'a> {
     }
 
     /// Whether a step creates the view or index.
-    pub fn creates(&self, name: &str) -> bool {
+    pub(crate) fn creates(&self, name: &str) -> bool {
         self.steps.iter().any(|item| matches!(item, Item::Fill(fill) if fill == name))
     }
 
     /// `feeders` has the source of the fill `name`, and all that feeds that source. `has_begun` tells whether the first
     /// round has certainly begun when a rule fires.
-    pub fn fixed(&self, name: &str, feeders: &BTreeSet<&str>, has_begun: &dyn Fn(&str) -> bool) -> Fixed<'a> {
+    pub(crate) fn fixed(&self, name: &str, feeders: &BTreeSet<&str>, has_begun: &dyn Fn(&str) -> bool) -> Fixed<'a> {
         let mut fixed = Fixed {
             rounds: if self.creates(name) { Rounds::All } else { Rounds::None },
             is_resized: self.rules.iter().flat_map(|(_, items)| items).any(Item::resizes),
@@ -160,7 +160,7 @@ impl<'a> Outline<'a> {
     }
 
     /// The rules that only write other tables than `tables`, or move the leader of one.
-    pub fn rules_beside(&self, tables: &BTreeSet<&str>) -> Vec<&'a str> {
+    pub(crate) fn rules_beside(&self, tables: &BTreeSet<&str>) -> Vec<&'a str> {
         let writes_beside =
             |item: &Item<'_>| matches!(item, Item::Write(write) if !tables.contains(write.table.as_str()));
         let is_beside = |(rule, items): &&(&Rule, Vec<Item<'_>>)| match &rule.fault {

@@ -37,37 +37,37 @@ pub(super) struct Fired<'a> {
 
 impl Fired<'_> {
     /// Whether the source's leader sends nothing after the rule has fired.
-    pub fn kills_at_once(&self) -> bool {
+    pub(crate) fn kills_at_once(&self) -> bool {
         self.at.cause.kills_at_once
     }
 
-    pub fn successor(&self, resume: Sequel) -> &'static str {
+    pub(crate) fn successor(&self, resume: Sequel) -> &'static str {
         if resume.attempt.node == self.at.attempt.node { "resumed by the same node" } else { "resumed by another node" }
     }
 }
 
 impl<'a> Record<'a> {
-    pub fn table(&self) -> Option<&'a TableDef> {
+    pub(crate) fn table(&self) -> Option<&'a TableDef> {
         self.model.table(self.id.source.table())
     }
 
     /// All fills of this view or index.
-    pub fn sources(&self) -> impl Iterator<Item = (FillId, &Fill)> {
+    pub(crate) fn sources(&self) -> impl Iterator<Item = (FillId, &Fill)> {
         self.model.fills.siblings(self.id)
     }
 
     /// The scans of the source region by this view.
-    pub fn scans(&self) -> u64 {
+    pub(crate) fn scans(&self) -> u64 {
         self.sources().filter(|(other, _)| other.source == self.id.source).count() as u64
     }
 
     /// Whether all destinations store a page before the source sends another.
-    pub fn is_in_step(&self) -> bool {
+    pub(crate) fn is_in_step(&self) -> bool {
         self.fill.window == 1 && self.scans() == 1
     }
 
     /// In the order of the scenario.
-    pub fn fired(&self) -> Vec<Fired<'a>> {
+    pub(crate) fn fired(&self) -> Vec<Fired<'a>> {
         let fired = |rule: &'a Rule| {
             let Trigger::Fill(place) = &rule.on else { return None };
             let at = self.fill.interruption(&rule.name)?;
@@ -77,31 +77,31 @@ impl<'a> Record<'a> {
     }
 
     /// Whether the fault makes a leader of the fill give way, although its `impact` on the source is uncertain.
-    pub fn fails_over(&self, fired: &Fired<'_>) -> bool {
+    pub(crate) fn fails_over(&self, fired: &Fired<'_>) -> bool {
         let source = named(self.model, self.id.source);
         let stalls = || impact::stalls_source(&fired.rule.fault, &source, &self.model.fills.options);
         fired.impact == Impact::Uncertain && (fired.at.cause.hits_view || stalls())
     }
 
     /// Whether the rule fired in this fill and in no other.
-    pub fn is_only_place_of(&self, rule: &str) -> bool {
+    pub(crate) fn is_only_place_of(&self, rule: &str) -> bool {
         self.model.fills.iter().all(|(id, fill)| fill.interruption(rule).is_some() == (id == self.id))
     }
 
     /// Whether the rule waited until all sources of this view or index had begun.
-    pub fn follows_all_starts(&self, rule: &str) -> bool {
+    pub(crate) fn follows_all_starts(&self, rule: &str) -> bool {
         self.sources().any(|(_, fill)| fill.interruption(rule).is_some_and(|one| one.cause.writes.is_some()))
     }
 
     /// The positions of the round that `progress` is in.
-    pub fn round(&self, progress: Progress) -> Range<u64> {
+    pub(crate) fn round(&self, progress: Progress) -> Range<u64> {
         let course = &self.fill.course;
         let round = progress.round().map_or(course.rounds.len(), |round| round as usize);
         course.start_of(round.saturating_sub(1))..course.start_of(round)
     }
 
     /// Whether the first batch that spans more than a page of the first round has rows from before its last page.
-    pub fn has_oversized_batch(&self) -> bool {
+    pub(crate) fn has_oversized_batch(&self) -> bool {
         let Fill { course, batch_rows, .. } = self.fill;
         let long =
             course.batches.iter().find(|batch| batch.to <= course.start_of(1) && batch.to - batch.from > *batch_rows);
@@ -109,13 +109,13 @@ impl<'a> Record<'a> {
         long.is_some_and(|batch| is_index || has_earlier_rows(self.model, self.id, batch, usize::MAX))
     }
 
-    pub fn skipped_and_repeated(&self) -> (u64, u64) {
+    pub(crate) fn skipped_and_repeated(&self) -> (u64, u64) {
         let (skipped, twice) = self.fill.course.skipped_and_repeated();
         (skipped + self.fill.omitted, twice)
     }
 
     /// The most batches that one interruption, or none, made an attempt send to one destination in vain.
-    pub fn lost(&self) -> u64 {
+    pub(crate) fn lost(&self) -> u64 {
         let destinations = self.fill.course.destinations.iter();
         let links = destinations.filter_map(|region| self.model.fills.link(self.id.source, *region));
         links
@@ -136,7 +136,7 @@ impl<'a> Record<'a> {
     }
 
     /// `orders/0`, `orders/0 (scan 2)`
-    pub fn source(&self) -> String {
+    pub(crate) fn source(&self) -> String {
         let region = region(self.model, self.id.source);
         match self.id.subject {
             Subject::View(leg) if self.scans() > 1 => format!("{region} (scan {})", leg.leg + 1),
@@ -145,7 +145,7 @@ impl<'a> Record<'a> {
     }
 
     /// `in round 1`
-    pub fn when(&self, progress: Progress) -> String {
+    pub(crate) fn when(&self, progress: Progress) -> String {
         match (progress, self.id.subject) {
             (Progress::Percent { round, .. } | Progress::Rows { round, .. }, _) => format!("in round {round}"),
             (_, Subject::Index(_)) => "at the end".to_string(),
@@ -155,7 +155,7 @@ impl<'a> Record<'a> {
     }
 
     /// `208 rows stored, up to key (1187)`
-    pub fn stored(&self, round: &Range<u64>, position: u64) -> String {
+    pub(crate) fn stored(&self, round: &Range<u64>, position: u64) -> String {
         let rows = counted(position - round.start, "row");
         match self.key_before(position) {
             _ if position == round.end => format!("all {rows} stored"),
@@ -166,7 +166,7 @@ impl<'a> Record<'a> {
     }
 
     /// `at least 50% of its rows stored`
-    pub fn share(&self, fired: &Fired<'_>) -> String {
+    pub(crate) fn share(&self, fired: &Fired<'_>) -> String {
         let round = self.round(fired.progress);
         let stored = fired.at.position - round.start;
         let all = round.end - round.start;
@@ -180,12 +180,12 @@ impl<'a> Record<'a> {
         }
     }
 
-    pub fn key_before(&self, position: u64) -> Option<String> {
+    pub(crate) fn key_before(&self, position: u64) -> Option<String> {
         key_text(self.table()?, self.fill.course.row_after(position.checked_sub(1)?)?.2)
     }
 
     /// `row 209 of round 1`: the row after `position`.
-    pub fn row(&self, position: u64) -> String {
+    pub(crate) fn row(&self, position: u64) -> String {
         match self.fill.course.row_after(position) {
             Some((round, row, _)) => format!("row {row} of round {round}"),
             None => "the end".to_string(),
@@ -193,7 +193,7 @@ impl<'a> Record<'a> {
     }
 
     /// The range of `in_flight` rows after `position` if the resume is in it, and otherwise the row of the resume.
-    pub fn row_within(&self, resume: Sequel, position: u64, in_flight: u64) -> String {
+    pub(crate) fn row_within(&self, resume: Sequel, position: u64, in_flight: u64) -> String {
         match in_flight == 0 || resume.at > position.saturating_add(in_flight) {
             true => self.row(resume.at),
             false => format!("the stored position: {}, or at most {in_flight} rows later", self.row(position)),
@@ -201,7 +201,7 @@ impl<'a> Record<'a> {
     }
 
     /// `, 2s later: power loss of the source's leader`. `words` names a fault that has no words of its own here.
-    pub fn cause(&self, rule: &Rule, words: fn(&Fault) -> String) -> String {
+    pub(crate) fn cause(&self, rule: &Rule, words: fn(&Fault) -> String) -> String {
         let delay = rule.after.map(|after| format!(", {after} later")).unwrap_or_default();
         format!("{delay}: {}", self.fault(&rule.fault, words))
     }
@@ -233,7 +233,7 @@ impl<'a> Record<'a> {
     }
 
     /// `at most 32`
-    pub fn sent_again(&self) -> String {
+    pub(crate) fn sent_again(&self) -> String {
         let window = self.fill.window.saturating_mul(self.scans());
         match self.lost() {
             lost if self.fill.is_combined => format!("at most {} of these batches", window.max(lost)),
@@ -242,7 +242,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    pub fn totals(&self, sent_again: &str) -> String {
+    pub(crate) fn totals(&self, sent_again: &str) -> String {
         let (skipped, twice) = self.skipped_and_repeated();
         format!("  rows skipped {skipped}, applied twice {twice}, sent again {sent_again} per interruption")
     }

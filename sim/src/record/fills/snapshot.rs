@@ -81,7 +81,13 @@ pub(crate) fn has_snapshot(plan: &Plan) -> bool {
 
 impl Snapshot {
     /// Finds the rules that missed their fill, and removes their interruptions.
-    pub fn find_late_rules(&mut self, model: &mut Model, journal: &mut Journal, plan: &Plan, faults: &[InjectedFault]) {
+    pub(crate) fn find_late_rules(
+        &mut self,
+        model: &mut Model,
+        journal: &mut Journal,
+        plan: &Plan,
+        faults: &[InjectedFault],
+    ) {
         let mut note = |rule: &Rule, why: Option<String>| self.too_late.extend(why.map(|why| (rule.name.clone(), why)));
         plan.rules.iter().for_each(|rule| note(rule, met_only_the_end(model, rule)));
         plan.rules.iter().for_each(|rule| note(rule, journal.forget_uninjected(model, rule, faults)));
@@ -89,7 +95,7 @@ impl Snapshot {
     }
 
     /// Lists the resumes, and counts them for the marks and the claims.
-    pub fn count_resumes(&mut self, model: &Model, tally: &mut Tally) {
+    pub(crate) fn count_resumes(&mut self, model: &Model, tally: &mut Tally) {
         for (id, fill) in model.fills.iter() {
             for resume in model.fills.resumes(id) {
                 if !resume.was_undisturbed {
@@ -105,7 +111,7 @@ impl Snapshot {
     }
 
     /// Writes the lines. `account` gets the demands that they make.
-    pub fn write(
+    pub(crate) fn write(
         &mut self,
         model: &mut Model,
         journal: &Journal,

@@ -41,7 +41,7 @@ impl Journal {
     }
 
     /// Whether the workload has begun, and has written if it writes a table that the fill depends on.
-    pub fn has_had_effect(&self, model: &Model, id: FillId, workload: &str) -> bool {
+    pub(crate) fn has_had_effect(&self, model: &Model, id: FillId, workload: &str) -> bool {
         let Some(begun) = self.begun.get(workload) else { return false };
         let tables = self.tables_written_by(model, id, workload);
         tables.is_empty() || has_write(model, &tables, *begun..=Duration::MAX)

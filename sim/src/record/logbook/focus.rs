@@ -17,7 +17,7 @@ const NAMED_REGIONS: usize = 5;
 
 /// The parts of the cluster that a failure concerns. An empty focus concerns everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Focus {
+pub(crate) struct Focus {
     /// The regions.
     pub regions: BTreeSet<RegionId>,
     /// The views, by id and name.
@@ -47,7 +47,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 
 impl Focus {
     /// The focus of `text`. Names of tables count only if the text has no id of a table's region or replica, because a name may be any word.
-    pub fn of(text: &str, model: &Model) -> Focus {
+    pub(crate) fn of(text: &str, model: &Model) -> Focus {
         let mut focus = Focus::default();
         let number = |word: &str, prefix: &str| word.strip_prefix(prefix)?.split('/').next()?.parse::<u64>().ok();
         for word in words(text) {
@@ -79,7 +79,7 @@ impl Focus {
     }
 
     /// Whether the entry belongs on the failure's screen.
-    pub fn concerns(&self, model: &Model, entry: &Entry) -> bool {
+    pub(crate) fn concerns(&self, model: &Model, entry: &Entry) -> bool {
         let event = match &entry.what {
             // The answer to a step's statement says more than the end of the step.
             What::Note(kind, _) => return *kind != "step",
@@ -115,7 +115,7 @@ impl Focus {
     }
 
     /// For the heading of the events: `t5/0, t6/1`, `n3`. Empty if the focus is.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let has_region = |view: TableId| self.regions.iter().any(|region| region.table() == view);
         let mut parts: Vec<String> = self.regions.iter().take(NAMED_REGIONS).map(RegionId::to_string).collect();
         if self.regions.len() > NAMED_REGIONS {
@@ -130,7 +130,7 @@ impl Focus {
 }
 
 /// Whether `text` has `name` as a whole word or phrase, in any letter case.
-pub fn mentions(text: &str, name: &str) -> bool {
+pub(crate) fn mentions(text: &str, name: &str) -> bool {
     let (text, name): (Vec<&str>, Vec<&str>) = (words(text).collect(), words(name).collect());
     let is_name = |part: &[&str]| part.iter().zip(&name).all(|(word, of_name)| word.eq_ignore_ascii_case(of_name));
     !name.is_empty() && text.windows(name.len()).any(is_name)

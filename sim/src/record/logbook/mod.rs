@@ -7,7 +7,7 @@ mod focus;
 mod messages;
 mod names;
 mod select;
-pub mod wording;
+pub(crate) mod wording;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,10 +15,10 @@ use std::time::Duration;
 use engine::event::Event;
 use engine::types::{RegionId, ReplicaId};
 
-pub use focus::{Focus, mentions};
+pub(crate) use focus::{Focus, mentions};
 pub(crate) use messages::{region_of, trace_network};
 pub(crate) use names::{Names, with_region_ids};
-pub use select::{Selection, select};
+pub(crate) use select::{Selection, select};
 
 use crate::facts::{Input, Model};
 
@@ -31,7 +31,7 @@ const STATEMENT_CHARS: usize = 200;
 
 /// The events and statements that a failure can show.
 #[derive(Debug, Default)]
-pub struct Logbook {
+pub(crate) struct Logbook {
     /// Empty unless the run is recorded.
     pub(crate) names: Names,
     entries: Vec<Entry>,
@@ -48,7 +48,7 @@ pub struct Logbook {
 
 /// One event, or several of the same kind.
 #[derive(Clone, Debug)]
-pub struct Entry {
+pub(crate) struct Entry {
     /// When the first one happened.
     pub first: Duration,
     /// When the last one happened.
@@ -65,7 +65,7 @@ pub struct Entry {
 
 /// What an [`Entry`] records.
 #[derive(Clone, Debug)]
-pub enum What {
+pub(crate) enum What {
     /// An event of the engine.
     Event(Event),
     /// Something that the harness did or saw, with its kind.
@@ -74,7 +74,7 @@ pub enum What {
 
 impl What {
     /// None for a note.
-    pub fn event(&self) -> Option<&Event> {
+    pub(crate) fn event(&self) -> Option<&Event> {
         match self {
             What::Event(event) => Some(event),
             What::Note(..) => None,
@@ -84,7 +84,7 @@ impl What {
 
 /// A statement of a client.
 #[derive(Clone, Debug)]
-pub struct Statement {
+pub(crate) struct Statement {
     /// Who sent it.
     pub client: String,
     /// Its beginning.
@@ -97,7 +97,7 @@ pub struct Statement {
 
 impl Logbook {
     /// Records an input that `model` has received.
-    pub fn receive(&mut self, at: Duration, input: Input<'_>, model: &Model) {
+    pub(crate) fn receive(&mut self, at: Duration, input: Input<'_>, model: &Model) {
         let node = input.node();
         match input {
             _ if self.is_closed => {}
@@ -113,7 +113,7 @@ impl Logbook {
     }
 
     /// The text of an event in the `events` file. `model` has not received it yet.
-    pub fn text_of(&self, event: &Event, model: &Model) -> String {
+    pub(crate) fn text_of(&self, event: &Event, model: &Model) -> String {
         self.names.learn(event, model);
         let version = version_of_view(model, event).filter(|version| *version > 1);
         let fields = wording::fields(event, model) + &version.map(|it| format!(" version={it}")).unwrap_or_default();
@@ -148,14 +148,14 @@ impl Logbook {
     }
 
     /// Records something that the harness did or saw. Faults and their targets are left to the report's list of faults.
-    pub fn note(&mut self, at: Duration, node: u64, kind: &'static str, text: &str) {
+    pub(crate) fn note(&mut self, at: Duration, node: u64, kind: &'static str, text: &str) {
         if !self.is_closed && !matches!(kind, "fault" | "decided") {
             self.push(Entry::new(at, node, What::Note(kind, text.to_string())));
         }
     }
 
     /// Records that `client` sent its statement `number`.
-    pub fn sent(&mut self, at: Duration, number: u64, client: &str, text: &str) {
+    pub(crate) fn sent(&mut self, at: Duration, number: u64, client: &str, text: &str) {
         self.statements.retain(|_, statement| statement.failed.is_none() || statement.client != client);
         let end = text.char_indices().nth(STATEMENT_CHARS).map_or(text.len(), |(end, _)| end);
         let text = format!("{}{}", &text[..end], if end < text.len() { " .." } else { "" });
@@ -163,7 +163,7 @@ impl Logbook {
     }
 
     /// Records that the statement `number` returned.
-    pub fn returned(&mut self, at: Duration, number: u64, is_error: bool) {
+    pub(crate) fn returned(&mut self, at: Duration, number: u64, is_error: bool) {
         match self.statements.get_mut(&number) {
             Some(statement) if is_error => statement.failed = Some(at),
             _ => drop(self.statements.remove(&number)),
@@ -171,22 +171,22 @@ impl Logbook {
     }
 
     /// Stops recording.
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.is_closed = true;
     }
 
     /// All entries but those about single log entries, oldest first.
-    pub fn entries(&self) -> &[Entry] {
+    pub(crate) fn entries(&self) -> &[Entry] {
         &self.entries
     }
 
     /// The last event of each frequent kind. The latest ones about single log entries and manifest edits follow, oldest first.
-    pub fn log_events(&self) -> impl DoubleEndedIterator<Item = &Entry> {
+    pub(crate) fn log_events(&self) -> impl DoubleEndedIterator<Item = &Entry> {
         self.latest.values().chain(&self.log_events)
     }
 
     /// The statements that are open at `at`, or have failed within the millisecond before it. The oldest is first.
-    pub fn open_statements(&self, at: Duration) -> impl Iterator<Item = &Statement> {
+    pub(crate) fn open_statements(&self, at: Duration) -> impl Iterator<Item = &Statement> {
         let is_open = move |failed: Duration| failed + Duration::from_millis(1) >= at;
         self.statements.values().filter(move |statement| statement.failed.is_none_or(is_open))
     }
@@ -223,7 +223,7 @@ type Kind = (u64, &'static str, Option<RegionId>, u64, String);
 
 impl Entry {
     /// A single event.
-    pub fn new(at: Duration, node: u64, what: What) -> Entry {
+    pub(crate) fn new(at: Duration, node: u64, what: What) -> Entry {
         Entry { first: at, last: at, count: 1, node, what, opening: None }
     }
 
@@ -295,7 +295,7 @@ fn version_of_view(model: &Model, event: &Event) -> Option<usize> {
 }
 
 /// The region of an event, also if the event names only a replica.
-pub fn region_of_event(model: &Model, event: &Event) -> Option<RegionId> {
+pub(crate) fn region_of_event(model: &Model, event: &Event) -> Option<RegionId> {
     event.region().or_else(|| model.replicas.get(replica_only(event)?).region)
 }
 
@@ -317,7 +317,7 @@ fn replica_only(event: &Event) -> Option<ReplicaId> {
 }
 
 /// The view that an event of a source region is about.
-pub fn view_of(event: &Event) -> Option<&str> {
+pub(crate) fn view_of(event: &Event) -> Option<&str> {
     match event {
         Event::RoundStarted { view, .. }
         | Event::LegLive { view, .. }

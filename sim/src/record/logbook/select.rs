@@ -20,7 +20,7 @@ const FREQUENT: usize = 8;
 
 /// Which events to select.
 #[derive(Debug)]
-pub struct Selection<'a> {
+pub(crate) struct Selection<'a> {
     /// What the failure concerns.
     pub focus: &'a Focus,
     /// The moment that matters: the failure, or the last progress before a stall.
@@ -43,7 +43,7 @@ enum Reach {
 }
 
 /// The lines of a failure, oldest first.
-pub fn select(logbook: &Logbook, model: &Model, selection: Selection<'_>) -> Vec<StoryLine> {
+pub(crate) fn select(logbook: &Logbook, model: &Model, selection: Selection<'_>) -> Vec<StoryLine> {
     let Selection { focus, moment, with_log_events, notes } = selection;
     let all = logbook.entries().iter().chain(logbook.log_events().filter(|_| with_log_events));
     let concerned = all.chain(&notes).filter(|entry| focus.concerns(model, entry));

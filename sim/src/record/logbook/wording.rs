@@ -10,7 +10,7 @@ use crate::facts::Model;
 use crate::oracle::evidence::{epoch_text, key_text, position_text, schema_of, source_text, vote_text};
 
 /// All fields of an event as `name=value`, for the `events` file.
-pub fn fields(event: &Event, model: &Model) -> String {
+pub(crate) fn fields(event: &Event, model: &Model) -> String {
     match event {
         Event::BatchAbsorbed { region, replica, feeder, rows, position } => {
             let position = position_of(position, *feeder, model);
@@ -35,7 +35,7 @@ pub fn fields(event: &Event, model: &Model) -> String {
 }
 
 /// The fields of an event for the screen: its region and replica first and without their names, and no durations.
-pub fn brief(event: &Event, model: &Model) -> String {
+pub(crate) fn brief(event: &Event, model: &Model) -> String {
     match event {
         Event::BatchSent { region, destination, .. } | Event::BatchAcknowledged { region, destination, .. } => {
             return format!("{region} -> {destination}");

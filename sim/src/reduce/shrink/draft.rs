@@ -14,7 +14,12 @@ use crate::scenario::{Action, DrawnRule, Scenario, Statement, Step, Unknown, Wor
 use crate::sweep::vary::resolve_like;
 
 /// The scenario, and whether it runs exactly as the seed's plan did.
-pub fn draft(kept: &Kept, source: Option<&Scenario>, goal: &Goal, seen: &Seen) -> Result<(Scenario, bool), String> {
+pub(crate) fn draft(
+    kept: &Kept,
+    source: Option<&Scenario>,
+    goal: &Goal,
+    seen: &Seen,
+) -> Result<(Scenario, bool), String> {
     let plan = &kept.plan;
     let mut draft = Scenario { name: plan.scenario.clone(), directory: kept.data.clone(), ..Scenario::blank(1) };
     (draft.goal, draft.title) = ("A draft.".to_string(), "a draft".to_string());

@@ -23,11 +23,11 @@ use crate::scenario::{self, Action, Exempt, Scenario};
 use crate::text::printable_line;
 
 /// The result is run with the seeds from 1 to this.
-pub const SCHEDULES: u64 = 20;
+pub(crate) const SCHEDULES: u64 = 20;
 
 /// A scenario file that was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shrunk {
+pub(crate) struct Shrunk {
     /// The size of the seed's plan.
     pub before: Size,
     /// The size of the file.
@@ -48,7 +48,7 @@ pub struct Shrunk {
 
 /// How the runs with the seeds from 1 on ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub(crate) struct Tally {
     /// The runs that were made. Fewer than 20 if the time was over.
     pub runs: u64,
     /// Those that had the failure.
@@ -58,7 +58,13 @@ pub struct Tally {
 }
 
 /// Writes `best` to `file`, which must not exist, and runs that file. The other schedules get `time`.
-pub fn write(lab: &Lab<'_>, best: Found, mut halt: Option<Halt>, time: Duration, file: &Path) -> Result<Shrunk, Error> {
+pub(crate) fn write(
+    lab: &Lab<'_>,
+    best: Found,
+    mut halt: Option<Halt>,
+    time: Duration,
+    file: &Path,
+) -> Result<Shrunk, Error> {
     let Found { mut scenario, mut seed, .. } = best;
     let goal = Goal { profile: needed_profile(&scenario, lab.goal.profile), ..lab.goal.clone() };
     let mut notes = kept_for_the_expectation(&goal, &scenario);

@@ -18,7 +18,7 @@ use crate::text::without_numbers;
 
 /// A failure, and what the scenario must keep for it to mean the same.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Goal {
+pub(crate) struct Goal {
     /// How the run ends.
     pub outcome: Outcome,
     /// The signature. That of a failed step has the step's line and the scenario's name, and so changes with the file.
@@ -39,7 +39,7 @@ pub struct Goal {
 
 /// What a failed expectation depends on.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Grounds {
+pub(crate) struct Grounds {
     /// The tables and views whose rows decide it.
     pub relations: BTreeSet<String>,
     /// With fewer inserted rows a correct engine still meets it.
@@ -50,7 +50,7 @@ pub struct Grounds {
 
 impl Goal {
     /// The failure of `report`.
-    pub fn of(report: &Report, profile: Profile) -> Goal {
+    pub(crate) fn of(report: &Report, profile: Profile) -> Goal {
         let what = report.failure.as_ref().map_or("", |failure| failure.what.as_str());
         let line = report.failed_line();
         let cause = match &report.cause {
@@ -70,7 +70,7 @@ impl Goal {
     }
 
     /// Whether the run failed in this way.
-    pub fn is_met(&self, report: &Report) -> bool {
+    pub(crate) fn is_met(&self, report: &Report) -> bool {
         let found = Goal::of(report, self.profile);
         match self.line {
             Some(_) => (found.outcome, found.line, &found.cause) == (self.outcome, self.line, &self.cause),
@@ -80,17 +80,17 @@ impl Goal {
     }
 
     /// The claim of `happened` whose bound was exceeded, if that is the failure.
-    pub fn claim(&self) -> Option<&str> {
+    pub(crate) fn claim(&self) -> Option<&str> {
         self.is_of_a_claim.then_some(self.cause.as_str())
     }
 
     /// Whether a mistake in the scenario could cause it too.
-    pub fn is_expectation(&self) -> bool {
+    pub(crate) fn is_expectation(&self) -> bool {
         self.line.is_some() || self.outcome == Outcome::Liveness || self.is_of_a_check || self.claim().is_some()
     }
 
     /// Whether `after`, an edit of `before`, passes on a correct engine if `before` does.
-    pub fn allows(&self, before: &Scenario, after: &Scenario) -> bool {
+    pub(crate) fn allows(&self, before: &Scenario, after: &Scenario) -> bool {
         let steps = all_steps(&after.steps);
         let stays = |step: &&Step| steps.iter().any(|kept| kept.id() == step.id() && is_same(step, kept));
         let grounds = self.grounds(before);
@@ -110,13 +110,13 @@ impl Goal {
     }
 
     /// Whether the cluster may lose nodes and replicas: no fault relies on the other replicas.
-    pub fn may_thin(scenario: &Scenario) -> bool {
+    pub(crate) fn may_thin(scenario: &Scenario) -> bool {
         let relies = |fault: &&Fault| fault.properties().needs_replicas() || fault.properties().awaits.is_some();
         scenario.storms.is_empty() && scenario.cluster.store.is_none() && !faults(scenario).iter().any(relies)
     }
 
     /// What the expectation depends on. Nothing if there is none, or if the control run checks it.
-    pub fn grounds(&self, scenario: &Scenario) -> Grounds {
+    pub(crate) fn grounds(&self, scenario: &Scenario) -> Grounds {
         if self.has_control || !self.is_expectation() {
             return Grounds::default();
         }
@@ -231,7 +231,7 @@ impl Grounds {
 }
 
 /// The statement without what it expects of its answer.
-pub fn without_claims(one: &Statement) -> Statement {
+pub(crate) fn without_claims(one: &Statement) -> Statement {
     let Statement { client, node, within, unknown, start, .. } = one.clone();
     Statement { client, node, within, unknown, start, ..statement(&one.sql) }
 }

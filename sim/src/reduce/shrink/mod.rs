@@ -21,8 +21,8 @@ mod tests;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-pub use finish::{Shrunk, Tally};
-pub use parts::Size;
+pub(crate) use finish::{Shrunk, Tally};
+pub(crate) use parts::Size;
 
 use self::goal::Goal;
 use self::search::{Attempt, Found, Search, Seen, Test};
@@ -44,7 +44,7 @@ const SEARCH_PERCENT: u32 = 85;
 
 /// Why no scenario was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Error {
+pub(crate) enum Error {
     /// The failure does not happen again. The text says what happened instead.
     NotRepeated(String),
     /// The runs were stopped before the failure had happened again, or a file could not be written.

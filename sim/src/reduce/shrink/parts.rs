@@ -20,7 +20,7 @@ use crate::text::counted;
 
 /// How large a scenario is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Size {
+pub(crate) struct Size {
     /// Fault steps, rules (once for each of their `times`) and the faults of storms. The end of a fault is not counted.
     pub faults: u64,
     /// Statements, checks, batches of loads and operations of workloads.
@@ -83,14 +83,14 @@ impl fmt::Display for Size {
 }
 
 /// The first line that no step, rule or `holds` query has. All lines after it are free too.
-pub fn free_line(scenario: &Scenario) -> u32 {
+pub(crate) fn free_line(scenario: &Scenario) -> u32 {
     let steps = all_steps(&scenario.steps).into_iter().map(|step| step.id());
     let rules = scenario.rules.iter().map(|drawn| drawn.rule.line);
     steps.chain(rules).chain(scenario.expect.holds.iter().map(|held| held.line)).max().unwrap_or(0) + 1
 }
 
 /// The faults of all steps and rules.
-pub fn faults(scenario: &Scenario) -> Vec<&Fault> {
+pub(crate) fn faults(scenario: &Scenario) -> Vec<&Fault> {
     let steps = all_steps(&scenario.steps).into_iter().filter_map(fault_of);
     steps.chain(scenario.rules.iter().map(|drawn| &drawn.rule.fault)).collect()
 }
@@ -124,7 +124,7 @@ fn needed_ends(steps: &[Step], open: &[(usize, &Fault)]) -> BTreeSet<u32> {
 }
 
 /// The lines of the steps and rules that end a fault of the scenario.
-pub fn ends(scenario: &Scenario) -> BTreeSet<u32> {
+pub(crate) fn ends(scenario: &Scenario) -> BTreeSet<u32> {
     let open = open_faults(&scenario.steps, scenario.rules.iter().map(|drawn| &drawn.rule.fault));
     let mut ends = needed_ends(&scenario.steps, &open);
     let rules = scenario.rules.iter().map(|drawn| &drawn.rule);
@@ -134,7 +134,7 @@ pub fn ends(scenario: &Scenario) -> BTreeSet<u32> {
 }
 
 /// The name of the table, view, index, pin or column that a step creates.
-pub fn made_by(step: &Step) -> Option<String> {
+pub(crate) fn made_by(step: &Step) -> Option<String> {
     let Action::Sql(Statement { sql, error: None, .. }) = &step.action else { return None };
     if kind(sql)?.is_write() {
         return None;
@@ -143,7 +143,7 @@ pub fn made_by(step: &Step) -> Option<String> {
 }
 
 /// The words in all texts of a part, in lower case. The names that it needs are among them.
-pub fn words(part: &impl Serialize) -> BTreeSet<String> {
+pub(crate) fn words(part: &impl Serialize) -> BTreeSet<String> {
     let mut words = BTreeSet::new();
     each_text(&mut serde_json::to_value(part).unwrap_or_default(), &mut |text| {
         let all = text.split(|c: char| !c.is_alphanumeric() && c != '_');
@@ -153,7 +153,7 @@ pub fn words(part: &impl Serialize) -> BTreeSet<String> {
 }
 
 /// The tables and views that a workload needs are among these words.
-pub fn workload_words(workload: &Workload) -> BTreeSet<String> {
+pub(crate) fn workload_words(workload: &Workload) -> BTreeSet<String> {
     match &workload.kind {
         WorkloadKind::Nexmark => ["person", "auction", "bid"].map(String::from).into(),
         kind => words(kind),
@@ -161,7 +161,7 @@ pub fn workload_words(workload: &Workload) -> BTreeSet<String> {
 }
 
 /// Renames nodes (`n2`) or regions (`flights/1`) in all faults, waits, rules and clients.
-pub fn rename(scenario: &mut Scenario, new: &impl Fn(&str) -> Option<String>) {
+pub(crate) fn rename(scenario: &mut Scenario, new: &impl Fn(&str) -> Option<String>) {
     each_step(&mut scenario.steps, &mut |step| match &mut step.action {
         Action::Fault(fault) => reword(fault, new),
         Action::Wait(wait) => reword(wait, new),
@@ -197,7 +197,7 @@ fn each_text(value: &mut Value, change: &mut impl FnMut(&mut String)) {
 }
 
 /// Removes from `after`, an edit of `before`, what cannot stay without the parts that the edit removed.
-pub fn remove_orphans(before: &Scenario, after: &mut Scenario) {
+pub(crate) fn remove_orphans(before: &Scenario, after: &mut Scenario) {
     let made = |scenario: &Scenario| -> BTreeSet<String> {
         all_steps(&scenario.steps).into_iter().filter_map(made_by).collect()
     };

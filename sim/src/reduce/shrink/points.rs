@@ -8,7 +8,7 @@ use crate::scenario::trigger::Trigger;
 use crate::scenario::{DrawnRule, Scenario};
 
 /// Moves the timed rules that stand for the branches of `plan` to their points. `report` is of a run that listed its points.
-pub fn tie_to_points(scenario: &mut Scenario, plan: &Plan, report: &Report) {
+pub(crate) fn tie_to_points(scenario: &mut Scenario, plan: &Plan, report: &Report) {
     for injected in &report.faults {
         let Source::Branch(number) = injected.source else { continue };
         let Some(At::Point(at)) = plan.branches.get(number - 1).map(|branch| branch.at) else { continue };

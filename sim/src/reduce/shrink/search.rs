@@ -31,7 +31,7 @@ const SLACK_MS: u64 = 10_000;
 
 /// What a failing run showed.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Seen {
+pub(crate) struct Seen {
     /// The virtual time of the failure.
     pub at_ms: u64,
     /// The steps and statements up to it.
@@ -42,7 +42,7 @@ pub struct Seen {
 
 /// A scenario that has the failure.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub(crate) struct Found {
     /// The scenario.
     pub scenario: Scenario,
     /// The seed at which it fails.
@@ -53,7 +53,7 @@ pub struct Found {
 
 /// One run to be made.
 #[derive(Clone, Copy, Debug)]
-pub struct Attempt<'a> {
+pub(crate) struct Attempt<'a> {
     /// What is run.
     pub scenario: &'a Scenario,
     /// The schedule.
@@ -63,7 +63,7 @@ pub struct Attempt<'a> {
 }
 
 /// Runs candidates.
-pub trait Test {
+pub(crate) trait Test {
     /// The position of the first attempt that has the failure, and what it showed.
     fn first(&self, attempts: &[Attempt<'_>]) -> Result<Option<(usize, Seen)>, Halt>;
 
@@ -77,7 +77,7 @@ pub trait Test {
 }
 
 /// The state of a search.
-pub struct Search<'a> {
+pub(crate) struct Search<'a> {
     /// The smallest scenario so far.
     pub best: Found,
     goal: &'a Goal,
@@ -95,7 +95,7 @@ pub struct Search<'a> {
 
 impl<'a> Search<'a> {
     /// A search that starts from `best`.
-    pub fn new(best: Found, goal: &'a Goal, test: &'a dyn Test) -> Search<'a> {
+    pub(crate) fn new(best: Found, goal: &'a Goal, test: &'a dyn Test) -> Search<'a> {
         let visited = write::to_toml(&best.scenario).iter().map(|text| Hash128::of(text.as_bytes())).collect();
         let seeds = (1..=4 * SAMPLES as u64).collect();
         Search {
@@ -111,7 +111,7 @@ impl<'a> Search<'a> {
     }
 
     /// Runs rounds of all passes, each with smaller bites, until one changes nothing. After a halt `best` is valid.
-    pub fn run(&mut self) -> Result<(), Halt> {
+    pub(crate) fn run(&mut self) -> Result<(), Halt> {
         let mut insists = false;
         for round in 0.. {
             let before = self.visited.len();

@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 
 /// A statement, or an item of a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sql(Vec<Node>);
+pub(crate) struct Sql(Vec<Node>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Node {
@@ -28,7 +28,7 @@ enum Part {
 
 impl Sql {
     /// None if the text has no tokens of SQL, or parentheses that do not match.
-    pub fn parse(text: &str) -> Option<Sql> {
+    pub(crate) fn parse(text: &str) -> Option<Sql> {
         let tokens = Tokenizer::new(&GenericDialect {}, text).with_unescape(false).tokenize().ok()?;
         let (mut nodes, mut outer, mut spaced) = (Vec::new(), Vec::new(), false);
         for token in tokens {
@@ -51,12 +51,12 @@ impl Sql {
     }
 
     /// Whether it begins with these words.
-    pub fn starts_with(&self, words: &[&str]) -> bool {
+    pub(crate) fn starts_with(&self, words: &[&str]) -> bool {
         words.iter().enumerate().all(|(at, word)| self.word(at).as_deref() == Some(*word))
     }
 
     /// The token at this position, in lower case and without double quotes.
-    pub fn word(&self, at: usize) -> Option<String> {
+    pub(crate) fn word(&self, at: usize) -> Option<String> {
         match &self.0.get(at)?.part {
             Part::Token(token) => Some(token.trim_matches('"').to_lowercase()),
             Part::List(_) => None,
@@ -64,18 +64,18 @@ impl Sql {
     }
 
     /// The position of the first `word` outside of parentheses.
-    pub fn find(&self, word: &str) -> Option<usize> {
+    pub(crate) fn find(&self, word: &str) -> Option<usize> {
         (0..self.0.len()).find(|at| self.word(*at).as_deref() == Some(word))
     }
 
     /// The names of the options in `WITH (..)` of a CREATE.
-    pub fn options(&self) -> Vec<String> {
+    pub(crate) fn options(&self) -> Vec<String> {
         let options = self.with().and_then(|at| self.list(at + 1));
         options.into_iter().flatten().filter_map(|option| option.word(0)).collect()
     }
 
     /// Removes these options from `WITH (..)`.
-    pub fn remove_options(&mut self, names: &[String]) {
+    pub(crate) fn remove_options(&mut self, names: &[String]) {
         let Some(at) = self.with() else { return };
         let Some(options) = self.list_mut(at + 1) else { return };
         options.retain(|option| option.word(0).is_none_or(|name| !names.contains(&name)));
@@ -85,7 +85,7 @@ impl Sql {
     }
 
     /// Replaces the number of each option in `WITH (..)` by what `change` makes of its name and number.
-    pub fn change_options(&mut self, change: impl Fn(&str, u64) -> u64) {
+    pub(crate) fn change_options(&mut self, change: impl Fn(&str, u64) -> u64) {
         let Some(options) = self.with().and_then(|at| self.list_mut(at + 1)) else { return };
         for option in options {
             if let (Some(name), Some(number)) = (option.word(0), option.number(2)) {
@@ -95,19 +95,19 @@ impl Sql {
     }
 
     /// Removes `PARTITION ON COLUMNS (..) (..)`.
-    pub fn remove_partition(&mut self) {
+    pub(crate) fn remove_partition(&mut self) {
         if let Some(at) = self.find("partition").filter(|at| self.list(at + 4).is_some()) {
             self.0.drain(at..at + 5);
         }
     }
 
     /// The rows after VALUES, or the expressions after the first SELECT.
-    pub fn items(&self) -> Vec<String> {
+    pub(crate) fn items(&self) -> Vec<String> {
         self.item_range().map_or_else(Vec::new, |range| split(&self.0[range]).iter().map(Sql::to_string).collect())
     }
 
     /// Removes these of the [items](Sql::items), unless none would be left. Of equal items each entry removes one.
-    pub fn remove_items(&mut self, gone: &[String]) {
+    pub(crate) fn remove_items(&mut self, gone: &[String]) {
         self.edit_items(|items| {
             for text in gone {
                 if let Some(at) = items.iter().rposition(|item| item.to_string() == *text) {
@@ -118,7 +118,7 @@ impl Sql {
     }
 
     /// Removes the first WHERE with its condition.
-    pub fn remove_condition(&mut self) {
+    pub(crate) fn remove_condition(&mut self) {
         let Some(from) = self.find("where") else { return };
         let ends = |at: &usize| self.word(*at).is_some_and(|word| ["group", "union", "order"].contains(&word.as_str()));
         let to = (from..self.0.len()).find(ends).unwrap_or(self.0.len());
@@ -126,7 +126,7 @@ impl Sql {
     }
 
     /// Replaces the length of each `generate_series(a, b)` by what `change` makes of it.
-    pub fn change_series(&mut self, change: impl Fn(u64) -> u64) {
+    pub(crate) fn change_series(&mut self, change: impl Fn(u64) -> u64) {
         let bounds = self.find("generate_series").and_then(|at| self.list_mut(at + 1));
         if let Some([from, to]) = bounds.map(Vec::as_mut_slice)
             && let (Some(first), Some(last), 1, 1) = (from.number(0), to.number(0), from.0.len(), to.0.len())
@@ -137,13 +137,13 @@ impl Sql {
     }
 
     /// The columns of a CREATE TABLE.
-    pub fn columns(&self) -> Vec<String> {
+    pub(crate) fn columns(&self) -> Vec<String> {
         let definitions = self.first_list().and_then(|at| self.list(at)).into_iter().flatten();
         definitions.filter(|item| !item.is_key()).filter_map(|item| item.word(0)).collect()
     }
 
     /// Removes columns from a CREATE TABLE, and from its keys.
-    pub fn remove_columns(&mut self, gone: &[String]) {
+    pub(crate) fn remove_columns(&mut self, gone: &[String]) {
         let Some(definitions) = self.first_list().and_then(|at| self.list_mut(at)) else { return };
         let stays = |item: &Sql| item.word(0).is_none_or(|name| !gone.contains(&name));
         definitions.retain_mut(|item| match item.is_key() {
@@ -156,7 +156,7 @@ impl Sql {
     }
 
     /// Removes columns from an INSERT into a table that has `columns`.
-    pub fn remove_inserted(&mut self, columns: &[String], gone: &[String]) {
+    pub(crate) fn remove_inserted(&mut self, columns: &[String], gone: &[String]) {
         let named = self.list(3).map(|names| names.iter().map(|name| name.word(0).unwrap_or_default()).collect());
         let names: Vec<String> = named.unwrap_or_else(|| columns.to_vec());
         let thin = |items: &mut Vec<Sql>| {
@@ -226,7 +226,7 @@ impl Sql {
 }
 
 /// Edits the statement `text`. If the edit changes nothing, the text keeps its layout.
-pub fn edit(text: &mut String, change: impl FnOnce(&mut Sql)) {
+pub(crate) fn edit(text: &mut String, change: impl FnOnce(&mut Sql)) {
     let Some(mut sql) = Sql::parse(text) else { return };
     let before = sql.to_string();
     change(&mut sql);

@@ -9,7 +9,7 @@ use crate::text::{counted, seconds};
 
 /// What made a failure inevitable.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Answer {
+pub(crate) struct Answer {
     /// The version of this form.
     pub v: u32,
     /// Always `why`.
@@ -53,7 +53,7 @@ pub struct Answer {
 
 /// The runs that branch from one event, reseeded and with all later faults muted.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub struct Measured {
+pub(crate) struct Measured {
     /// The line of the file `events`. 0 is the start.
     pub event: u64,
     /// Its virtual time.
@@ -72,7 +72,7 @@ pub struct Measured {
 
 /// The part of the run in which the probability of the failure rose most.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Window {
+pub(crate) struct Window {
     /// The virtual time of its start.
     pub from_us: u64,
     /// The virtual time of its end.
@@ -89,7 +89,7 @@ pub struct Window {
 
 /// A recorded event.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Line {
+pub(crate) struct Line {
     /// Its line in the file `events`.
     pub event: u64,
     /// Its virtual time.
@@ -102,7 +102,7 @@ pub struct Line {
 
 /// A fault before the cause.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Earlier {
+pub(crate) struct Earlier {
     /// The fault.
     pub fault: InjectedFault,
     /// Whether the failure needs it.
@@ -116,7 +116,7 @@ pub struct Earlier {
 /// Whether a failure needs a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Need {
+pub(crate) enum Need {
     /// Runs with it fail, and none without it.
     Needed,
     /// A run failed without it.
@@ -129,7 +129,7 @@ pub enum Need {
 
 /// Runs, and how many of them failed with the same signature.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Count {
+pub(crate) struct Count {
     /// The number of runs.
     pub runs: u64,
     /// Those that failed.
@@ -138,7 +138,7 @@ pub struct Count {
 
 /// A plan in the run directory that repeats one of the runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Evidence {
+pub(crate) struct Evidence {
     /// Its file name.
     pub file: &'static str,
     /// What it shows.
@@ -156,7 +156,7 @@ impl Measured {
 
 impl Answer {
     /// The text for a terminal.
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = vec![format!("{} with seed {}: {}", self.scenario, self.seed, self.signature)];
         lines.extend([String::new(), self.verdict.clone()]);
         for section in [self.curve_lines(), self.window_lines(), self.fault_lines()] {

@@ -18,7 +18,7 @@ const TRUSTED: u64 = 3;
 
 /// One run that follows the failed run up to `event`, and has all later faults muted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Probe {
+pub(crate) struct Probe {
     pub event: u64,
     /// `None` keeps the seed's draws, and so stays as near to the failed run as possible.
     pub salt: Option<u64>,
@@ -28,7 +28,7 @@ pub struct Probe {
 
 /// How a probe ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Ending {
+pub(crate) enum Ending {
     /// It came to its end without a failure.
     Passed,
     /// It was stopped, and had not failed.
@@ -41,7 +41,7 @@ pub enum Ending {
 
 /// The reseeded runs from one point.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub(crate) struct Tally {
     pub runs: u64,
     pub failed: u64,
     pub other: u64,
@@ -49,7 +49,7 @@ pub struct Tally {
 
 /// The search for the window and the fault of one failed run.
 #[derive(Debug)]
-pub struct Search {
+pub(crate) struct Search {
     /// The number of the run's last event.
     end: u64,
     /// For each fault, in order: the events before it, and the events when it was complete.
@@ -63,7 +63,7 @@ pub struct Search {
 
 impl Tally {
     /// The 95 % Wilson interval of the probability to fail.
-    pub fn interval(self) -> (f64, f64) {
+    pub(crate) fn interval(self) -> (f64, f64) {
         const Z: f64 = 1.96;
         if self.runs == 0 {
             return (0.0, 1.0);
@@ -81,12 +81,12 @@ impl Tally {
 
 impl Search {
     /// A search in a run of `end` events. With `cuts_short`, probes are stopped early until that proves to hide failures.
-    pub fn new(end: u64, faults: Vec<Range<u64>>, samples: u64, cuts_short: bool) -> Search {
+    pub(crate) fn new(end: u64, faults: Vec<Range<u64>>, samples: u64, cuts_short: bool) -> Search {
         Search { end, faults, samples, cuts_short, last_salt: 0, probes: Vec::new() }
     }
 
     /// Up to `width` probes to run next, and what they are for. `None`: the search is complete.
-    pub fn next(&mut self, width: u64) -> Option<(Vec<Probe>, &'static str)> {
+    pub(crate) fn next(&mut self, width: u64) -> Option<(Vec<Probe>, &'static str)> {
         let curve = self.curve();
         let tally = |event: u64| curve.get(&event).copied().unwrap_or_default();
         let half = self.samples.div_ceil(2);
@@ -132,7 +132,7 @@ impl Search {
     }
 
     /// Takes the ending of a probe.
-    pub fn record(&mut self, probe: Probe, ending: Ending) {
+    pub(crate) fn record(&mut self, probe: Probe, ending: Ending) {
         let cut_short = (Probe { is_cut_short: true, ..probe }, Ending::Stopped);
         let is_rerun = !probe.is_cut_short && self.probes.contains(&cut_short);
         self.probes.retain(|known| *known != cut_short);
@@ -145,17 +145,17 @@ impl Search {
     }
 
     /// The lower bound of the bisection. Few of the next probes branch before this event.
-    pub fn floor(&self) -> u64 {
+    pub(crate) fn floor(&self) -> u64 {
         self.bracket().0.unwrap_or(0)
     }
 
     /// Whether probes are still stopped early.
-    pub fn cuts_short(&self) -> bool {
+    pub(crate) fn cuts_short(&self) -> bool {
         self.cuts_short
     }
 
     /// The reseeded runs by the event that they branch from.
-    pub fn curve(&self) -> BTreeMap<u64, Tally> {
+    pub(crate) fn curve(&self) -> BTreeMap<u64, Tally> {
         let mut curve = BTreeMap::<u64, Tally>::new();
         for (probe, ending) in self.probes.iter().filter(|(probe, _)| probe.salt.is_some()) {
             let tally = curve.entry(probe.event).or_default();
@@ -168,7 +168,7 @@ impl Search {
 
     /// The event before the window, if it does not begin with the run, and its last event. `None`: runs avoid the failure
     /// even after the last event.
-    pub fn window(&self) -> Option<(Option<u64>, u64)> {
+    pub(crate) fn window(&self) -> Option<(Option<u64>, u64)> {
         let to = self.bracket().1?;
         let is_unlikely = |tally: &Tally| {
             // A point that lacks runs may still turn out to be unlikely.
@@ -179,24 +179,24 @@ impl Search {
     }
 
     /// The index of the last fault that was in every failing run. `None`: a run failed without any fault.
-    pub fn cause(&self) -> Option<usize> {
+    pub(crate) fn cause(&self) -> Option<usize> {
         let possible = self.earliest_failing().map_or(u64::MAX, |probe| probe.event);
         self.faults.iter().rposition(|fault| fault.start < possible)
     }
 
     /// The failing probe that follows the failed run least far.
-    pub fn earliest_failing(&self) -> Option<Probe> {
+    pub(crate) fn earliest_failing(&self) -> Option<Probe> {
         let failing = self.probes.iter().filter(|(_, ending)| *ending == Ending::Failed);
         failing.map(|(probe, _)| *probe).min_by_key(|probe| probe.event)
     }
 
     /// A reseeded probe from `event` that did not fail in the same way. One that passed is preferred.
-    pub fn avoiding(&self, event: u64) -> Option<(Probe, Ending)> {
+    pub(crate) fn avoiding(&self, event: u64) -> Option<(Probe, Ending)> {
         self.reseeded_at(event).filter(|(_, ending)| *ending != Ending::Failed).min_by_key(|(_, ending)| *ending)
     }
 
     /// A reseeded probe from `event` that failed.
-    pub fn failing(&self, event: u64) -> Option<Probe> {
+    pub(crate) fn failing(&self, event: u64) -> Option<Probe> {
         self.reseeded_at(event).find(|(_, ending)| *ending == Ending::Failed).map(|(probe, _)| probe)
     }
 

@@ -22,7 +22,7 @@ pub(super) struct Times {
 }
 
 impl Times {
-    pub fn read(events: &Path) -> Result<Times, String> {
+    pub(crate) fn read(events: &Path) -> Result<Times, String> {
         let mut times = Times { at_us: vec![0], is_calm: false };
         recorded::each(events, |event| {
             times.at_us.push(event.at);
@@ -32,11 +32,11 @@ impl Times {
     }
 
     /// The number of the last event.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.at_us.len() as u64 - 1
     }
 
-    pub fn of(&self, event: u64) -> u64 {
+    pub(crate) fn of(&self, event: u64) -> u64 {
         self.at_us[event.min(self.end()) as usize]
     }
 }

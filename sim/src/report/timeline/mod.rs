@@ -28,13 +28,13 @@ use crate::outcome::injected::InjectedFault;
 use crate::outcome::report::Report;
 
 /// The page, beside the recorded events.
-pub const TIMELINE: &str = "timeline.html";
+pub(crate) const TIMELINE: &str = "timeline.html";
 /// The trace for Perfetto.
-pub const TRACE: &str = "trace.json";
+pub(crate) const TRACE: &str = "trace.json";
 
 /// What is drawn of a run.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Timeline {
+pub(crate) struct Timeline {
     /// Events that were recorded.
     pub events: u64,
     /// Virtual time of the last of them, in microseconds as all times here.
@@ -47,7 +47,7 @@ pub struct Timeline {
 
 /// All events of one name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Kind {
+pub(crate) struct Kind {
     /// The name.
     pub name: String,
     /// How many there were.
@@ -58,7 +58,7 @@ pub struct Kind {
 
 /// Tracks that belong together: those of a node, all regions.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Group {
+pub(crate) struct Group {
     /// `run`, `clients`, `regions`, `views`, `n1`.
     pub name: String,
     /// From top to bottom.
@@ -67,7 +67,7 @@ pub struct Group {
 
 /// What happened to one thing, in order of time.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Track {
+pub(crate) struct Track {
     /// What it is about: `flights/0`.
     pub name: String,
     /// What lasted.
@@ -82,7 +82,7 @@ pub struct Track {
 
 /// The rows that a fill has stored, over time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Curve {
+pub(crate) struct Curve {
     /// Each time at which the number changed, with the number.
     pub points: Vec<(u64, u64)>,
     /// The rows that the source had when the fill began.
@@ -97,7 +97,7 @@ pub struct Curve {
 
 /// A fill was interrupted or resumed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Turn {
+pub(crate) struct Turn {
     /// When.
     pub at: u64,
     /// The rows that were stored then.
@@ -112,7 +112,7 @@ pub struct Turn {
 
 /// Something that lasted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Bar {
+pub(crate) struct Bar {
     /// When it began.
     pub from: u64,
     /// When it ended, or the run did.
@@ -131,7 +131,7 @@ pub struct Bar {
 
 /// What a bar is, as far as the picture tells it by colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tone {
+pub(crate) enum Tone {
     /// Work, a statement.
     Plain,
     /// A fault is on, or it ended badly.
@@ -146,7 +146,7 @@ pub enum Tone {
 
 /// Something that happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mark {
+pub(crate) struct Mark {
     /// When.
     pub at: u64,
     /// Index of its kind.
@@ -156,7 +156,7 @@ pub struct Mark {
 }
 
 /// Into so many slices a run is cut to count what is not shown one by one.
-pub const SLICES: u64 = 1_000;
+pub(crate) const SLICES: u64 = 1_000;
 
 /// Draws the run whose events were recorded in `directory`; without recorded events there is nothing to draw.
 pub fn draw(directory: &Path, repro: &Repro) -> Result<(), String> {
@@ -190,7 +190,7 @@ fn name_faults(timeline: &mut Timeline, report: &Report) {
 }
 
 /// JSON that may stand inside a `<script>` of a page: nothing in it can end the element or begin a comment.
-pub fn in_a_page(json: &str) -> String {
+pub(crate) fn in_a_page(json: &str) -> String {
     // Outside of strings JSON has none of them.
     json.replace('<', "\\u003c").replace('\u{2028}', "\\u2028").replace('\u{2029}', "\\u2029")
 }

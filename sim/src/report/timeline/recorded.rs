@@ -13,7 +13,7 @@ use crate::record::logbook::with_region_ids;
 
 /// One event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Recorded<'a> {
+pub(crate) struct Recorded<'a> {
     /// Virtual time in microseconds.
     pub at: u64,
     /// The node; 0: the harness.
@@ -26,7 +26,7 @@ pub struct Recorded<'a> {
 
 impl<'a> Recorded<'a> {
     /// The event of a line; none for one that is cut off.
-    pub fn parse(line: &'a str) -> Option<Recorded<'a>> {
+    pub(crate) fn parse(line: &'a str) -> Option<Recorded<'a>> {
         let mut words = line.splitn(5, ' ');
         let (seconds, rest) = words.next()?.split_once('.')?;
         let at = seconds.parse::<u64>().ok()?.checked_mul(1_000_000)?.checked_add(rest.get(..6)?.parse().ok()?)?;
@@ -37,12 +37,12 @@ impl<'a> Recorded<'a> {
     }
 
     /// The value of `name=..`: up to the next space.
-    pub fn field(&self, name: &str) -> Option<&'a str> {
+    pub(crate) fn field(&self, name: &str) -> Option<&'a str> {
         self.text.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
     }
 
     /// The region and the log index of an `Applied` event.
-    pub fn applied(&self) -> Option<(&'a str, u64)> {
+    pub(crate) fn applied(&self) -> Option<(&'a str, u64)> {
         if self.kind != "Applied" {
             return None;
         }
@@ -50,7 +50,7 @@ impl<'a> Recorded<'a> {
     }
 
     /// The name of the view in an event of a fill. It may contain spaces.
-    pub fn view(&self) -> Option<&'a str> {
+    pub(crate) fn view(&self) -> Option<&'a str> {
         let (_, rest) = self.text.split_once(" view=")?;
         let ends = [" leg=", " destination="].into_iter().filter_map(|next| rest.find(next));
         ends.min().map(|end| &rest[..end])
@@ -59,7 +59,7 @@ impl<'a> Recorded<'a> {
 
 /// What is known of all events before any is drawn.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Census {
+pub(crate) struct Census {
     /// Events by kind.
     pub kinds: BTreeMap<String, u64>,
     /// The region of each replica.
@@ -72,7 +72,7 @@ pub struct Census {
 
 impl Census {
     /// Counts `event`.
-    pub fn add(&mut self, event: &Recorded<'_>) {
+    pub(crate) fn add(&mut self, event: &Recorded<'_>) {
         match self.kinds.get_mut(event.kind) {
             Some(count) => *count += 1,
             None => drop(self.kinds.insert(event.kind.to_string(), 1)),
@@ -91,7 +91,7 @@ impl Census {
 
 /// Calls `hear` with every event of the file, with its regions by id.
 /// A last line that is cut off, because its worker was killed, is left out.
-pub fn each(path: &Path, mut hear: impl FnMut(&Recorded<'_>)) -> Result<(), String> {
+pub(crate) fn each(path: &Path, mut hear: impl FnMut(&Recorded<'_>)) -> Result<(), String> {
     let failed = |err: std::io::Error| format!("{} cannot be read: {err}", path.display());
     let mut file = BufReader::new(File::open(path).map_err(failed)?);
     let (mut line, mut last) = (String::new(), 0);

@@ -86,7 +86,7 @@ struct Drawing<'a> {
 }
 
 /// Draws the events in the file. `tables` has the names of tables by their ids.
-pub fn read(events: &Path, tables: &BTreeMap<u32, String>) -> Result<Timeline, String> {
+pub(crate) fn read(events: &Path, tables: &BTreeMap<u32, String>) -> Result<Timeline, String> {
     let mut census = Census::default();
     each(events, |event| census.add(event))?;
     let mut drawing = Drawing::new(&census, tables);

@@ -56,7 +56,7 @@ impl Sender<'_> {
 
 impl Clients {
     /// Ingests `batches` as the file `name`, in pieces of `piece_rows` rows. Returns the number of rows.
-    pub async fn ingest_in_pieces(
+    pub(crate) async fn ingest_in_pieces(
         &self,
         client: &str,
         (table, name): (&TableDef, &str),

@@ -87,7 +87,7 @@ impl Cluster {
     }
 
     /// Starts a wiped node on a new disk, with which it joins again. False: it does not wait for a disk.
-    pub fn replace_disk(&self, node: NodeId) -> bool {
+    pub(crate) fn replace_disk(&self, node: NodeId) -> bool {
         self.start_joining(node, Store::Lost { returns: true })
     }
 
@@ -110,7 +110,7 @@ impl Cluster {
     }
 
     /// Whether the node's store is lost, and it has no other one.
-    pub fn is_wiped(&self, node: NodeId) -> bool {
+    pub(crate) fn is_wiped(&self, node: NodeId) -> bool {
         matches!(self.machine(node).state().store, Store::Lost { .. })
     }
 

@@ -40,20 +40,20 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub fn new(finale: &Finale) -> Watch {
+    pub(crate) fn new(finale: &Finale) -> Watch {
         let world = finale.survey();
         Watch { owed: owed(&world), world, since: now(), restarts: 0, pause: Duration::from_millis(50) }
     }
 
     /// Waits a little, and surveys again.
-    pub async fn next(&mut self, finale: &Finale) {
+    pub(crate) async fn next(&mut self, finale: &Finale) {
         madsim::time::sleep(self.pause).await;
         self.pause = (self.pause * 2).min(Duration::from_secs(1));
         finale.injector.restart_stopped();
         self.refresh(finale);
     }
 
-    pub fn refresh(&mut self, finale: &Finale) {
+    pub(crate) fn refresh(&mut self, finale: &Finale) {
         let world = finale.survey();
         if !have_same_conditions(&world, &self.world) && self.restarts < RESTARTS_MAX {
             self.since = now();
@@ -63,12 +63,12 @@ impl Watch {
         self.world = world;
     }
 
-    pub fn has_waited(&self, time: Duration) -> bool {
+    pub(crate) fn has_waited(&self, time: Duration) -> bool {
         now() > self.since + time
     }
 
     /// As [`Deadline::is_over`](crate::run::deadline::Deadline::is_over), for a bound that starts again with each change.
-    pub fn is_overdue(&self, hub: &Hub, what: &str, bound: Duration) -> bool {
+    pub(crate) fn is_overdue(&self, hub: &Hub, what: &str, bound: Duration) -> bool {
         self.has_waited(bound) && !hub.tolerates(Overrun::of_time(what, now() - self.since, bound))
     }
 

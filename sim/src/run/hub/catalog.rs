@@ -15,14 +15,14 @@ use crate::run::handover::Heard;
 
 impl Hub {
     /// Registers a table with its regions and replicas.
-    pub fn learn(&self, table: &TableDef) {
+    pub(crate) fn learn(&self, table: &TableDef) {
         let state = &mut *self.state();
         state.history.record(|| Some(Heard::Learned { table: table.id.0 }));
         learn(&mut state.model, &state.meta, table);
     }
 
     /// The run starts from stores whose catalog, as of the entry `last`, is `meta`.
-    pub fn start_from(&self, last: LogId, meta: MetaState) {
+    pub(crate) fn start_from(&self, last: LogId, meta: MetaState) {
         let state = &mut *self.state();
         let made = meta.procedures().filter_map(|procedure| procedure.subject.table());
         let tables: Vec<TableDef> = meta.tables().chain(made).cloned().collect();

@@ -25,7 +25,7 @@ impl Hub {
 
 impl State {
     /// `sql` with the id of the job that it names. Without such a job the id is 0, which the engine refuses.
-    pub fn with_job_id(&self, sql: &str) -> String {
+    pub(crate) fn with_job_id(&self, sql: &str) -> String {
         with_id(sql, |name| self.relations().job_of(name).unwrap_or(0)).into_owned()
     }
 }

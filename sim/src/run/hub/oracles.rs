@@ -35,7 +35,7 @@ use crate::plan::Plan;
 const UP_TO_DATE: Duration = Duration::from_secs(5);
 
 /// All oracles of a run.
-pub struct Oracles {
+pub(crate) struct Oracles {
     /// Checks what disks hold.
     pub images: DiskImageOracle,
     pub(in crate::run) raft: RaftOracle,
@@ -188,7 +188,7 @@ impl State {
     }
 
     /// The number of checks that each oracle made.
-    pub fn evaluations(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn evaluations(&self) -> BTreeMap<String, u64> {
         self.oracles.named().map(|oracle| (oracle.name().to_string(), oracle.evaluations())).collect()
     }
 
@@ -196,7 +196,7 @@ impl State {
     ///
     /// With `lasting`, a view or an index that was dropped does not count: it may have come and gone between two probes.
     /// Neither do rows that were deleted.
-    pub fn idle_oracles(&self, lasting: bool) -> Vec<String> {
+    pub(crate) fn idle_oracles(&self, lasting: bool) -> Vec<String> {
         let has_index = self.meta.tables().any(|table| !table.schema.indexes().is_empty());
         let indexes = has_index || (self.oracles.indexes.is_due() && !lasting);
         let views = self.oracles.views.is_due() && (!lasting || self.meta.views().next().is_some());
@@ -219,17 +219,17 @@ impl State {
     }
 
     /// The run checks whether the replicas have converged.
-    pub fn asks_for_convergence(&mut self) {
+    pub(crate) fn asks_for_convergence(&mut self) {
         self.oracles.liveness.convergence_checked();
     }
 
     /// Whether all faults are over.
-    pub fn is_calm(&self) -> bool {
+    pub(crate) fn is_calm(&self) -> bool {
         self.oracles.liveness.evaluations() > 0
     }
 
     /// Why a running view is behind its feeders, if one is. Rows may keep expiring, so the goal is fixed after a while.
-    pub fn behind(&mut self) -> Option<String> {
+    pub(crate) fn behind(&mut self) -> Option<String> {
         self.laggard(&BTreeSet::new()).map(|(_, why)| why)
     }
 
@@ -299,7 +299,7 @@ impl State {
     }
 
     /// At calm: compares each ready view that has caught up with its query.
-    pub fn judge_whole_views(&mut self) -> Result<(), Violation> {
+    pub(crate) fn judge_whole_views(&mut self) -> Result<(), Violation> {
         for (table, view) in self.views() {
             if view.state == ViewState::Ready && self.oracles.fills.has_caught_up(&self.model, &table) {
                 self.oracles.views.judge_whole(&self.model, &table)?;
@@ -312,7 +312,7 @@ impl State {
     }
 
     /// At calm: `region` has the legs that the catalog says, as its log and its leader know them.
-    pub fn judge_residue(&mut self, region: RegionId, leader: &[LegStatus]) -> Result<(), Violation> {
+    pub(crate) fn judge_residue(&mut self, region: RegionId, leader: &[LegStatus]) -> Result<(), Violation> {
         let views = self.meta.views().filter(|(_, view)| !matches!(view.state, ViewState::Failed(_)));
         self.oracles.fills.judge_residue(&self.model, views.map(|(table, _)| table), region, leader)?;
         // A procedure that waits for a lost node may not have reached the region.

@@ -167,22 +167,22 @@ impl Pendings {
         }
     }
 
-    pub fn all(&self) -> &[Pending] {
+    pub(crate) fn all(&self) -> &[Pending] {
         &self.all
     }
 
     /// The rules that one fill waits for, oldest first.
-    pub fn of_fill(&self, id: FillId) -> impl Iterator<Item = &Pending> {
+    pub(crate) fn of_fill(&self, id: FillId) -> impl Iterator<Item = &Pending> {
         self.all.iter().filter(move |pending| pending.id == id && !pending.awaits_only_returns())
     }
 
     /// The rule, if it is pending in a fill from `source`.
-    pub fn get_mut(&mut self, rule: &str, source: Option<RegionId>) -> Option<&mut Pending> {
+    pub(crate) fn get_mut(&mut self, rule: &str, source: Option<RegionId>) -> Option<&mut Pending> {
         self.all.iter_mut().find(|pending| pending.rule == rule && Some(pending.id.source) == source)
     }
 
     /// The rules that wait for their turn: the same event has fired an earlier rule of their fill, which is still pending.
-    pub fn queued(&self) -> impl Iterator<Item = &Pending> {
+    pub(crate) fn queued(&self) -> impl Iterator<Item = &Pending> {
         let is_together = |one: &Pending, other: &Pending| one.id == other.id && one.times.start == other.times.start;
         let queued = self
             .all
@@ -193,7 +193,7 @@ impl Pendings {
     }
 
     /// No rule awaits this any more.
-    pub fn fulfil_all(&mut self, awaited: &Awaited) {
+    pub(crate) fn fulfil_all(&mut self, awaited: &Awaited) {
         self.all.iter_mut().for_each(|pending| pending.awaited.retain(|other| other != awaited));
     }
 
@@ -204,7 +204,7 @@ impl Pendings {
     }
 
     /// From now on the fill does not wait for the rule.
-    pub fn excuse(&mut self, id: FillId, rule: &str) {
+    pub(crate) fn excuse(&mut self, id: FillId, rule: &str) {
         self.excused.insert((id, rule.to_string()));
         if let Some(pending) = self.get_mut(rule, Some(id.source)) {
             pending.awaited.clear();
@@ -226,13 +226,13 @@ impl Pendings {
     }
 
     /// Whether the end of a round waits for further faults of the rule's storm.
-    pub fn waits_for_storm(&self, rule: &str, now: Duration) -> bool {
+    pub(crate) fn waits_for_storm(&self, rule: &str, now: Duration) -> bool {
         let Some(storm) = self.storms.get(rule).filter(|_| self.control == Control::Hold) else { return false };
         let is_open = storm.left > 0 || now < storm.injected + AFTER_A_STORM;
         is_open && self.paces.iter().any(|pace| pace.rule == rule && now < pace.times.start + self.bound)
     }
 
-    pub fn count_storm_fault(&mut self, rule: &str, now: Duration) {
+    pub(crate) fn count_storm_fault(&mut self, rule: &str, now: Duration) {
         if let Some(storm) = self.storms.get_mut(rule) {
             (storm.left, storm.injected) = (storm.left.saturating_sub(1), now);
         }
@@ -241,18 +241,18 @@ impl Pendings {
 
 impl Pending {
     /// Whether the rule has taken effect, and only its victims are not back yet.
-    pub fn awaits_only_returns(&self) -> bool {
+    pub(crate) fn awaits_only_returns(&self) -> bool {
         !self.awaited.is_empty() && self.awaited.iter().all(|awaited| matches!(awaited, Awaited::Return(_)))
     }
 
     /// Adds a time that the rule itself asks for to its bound.
-    pub fn prolong(&mut self, time: Duration) {
+    pub(crate) fn prolong(&mut self, time: Duration) {
         self.times.end = self.times.end.saturating_add(time);
     }
 }
 
 impl Stopwatch {
-    pub fn add(&mut self, period: Range<Duration>) {
+    pub(crate) fn add(&mut self, period: Range<Duration>) {
         self.total += period.end.saturating_sub(period.start.max(self.until));
         self.until = self.until.max(period.end);
     }

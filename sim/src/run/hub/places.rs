@@ -14,32 +14,32 @@ use crate::scenario::target::{Region, Regions};
 
 impl State {
     /// The leader of a region, as far as elections told.
-    pub fn leader(&self, region: RegionId) -> Option<NodeId> {
+    pub(crate) fn leader(&self, region: RegionId) -> Option<NodeId> {
         self.model.leader(region)
     }
 
     /// Where a replica lives.
-    pub fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
+    pub(crate) fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
         self.model.replicas.node_of(replica)
     }
 
     /// The replicas of a region and their nodes, by node.
-    pub fn replicas_of(&self, region: RegionId) -> Vec<(NodeId, ReplicaId)> {
+    pub(crate) fn replicas_of(&self, region: RegionId) -> Vec<(NodeId, ReplicaId)> {
         self.model.replicas.of_region(region)
     }
 
     /// The region of a replica that is in the catalog.
-    pub fn region_of(&self, replica: ReplicaId) -> Option<RegionId> {
+    pub(crate) fn region_of(&self, replica: ReplicaId) -> Option<RegionId> {
         self.model.replicas.places().get(&replica).map(|(region, _)| *region)
     }
 
     /// The regions that have a replica on the node.
-    pub fn regions_on(&self, node: NodeId) -> Vec<RegionId> {
+    pub(crate) fn regions_on(&self, node: NodeId) -> Vec<RegionId> {
         self.model.replicas.places().values().filter(|(_, place)| *place == node).map(|(region, _)| *region).collect()
     }
 
     /// Whether a replica on the node needs a snapshot: the log of its leader begins behind what it has.
-    pub fn is_left_behind(&self, node: NodeId) -> bool {
+    pub(crate) fn is_left_behind(&self, node: NodeId) -> bool {
         let here = self.model.replicas.places().iter().filter(|(_, (_, place))| *place == node);
         let leader = |region: &RegionId| self.model.leaders.of(*region).map(|leader| leader.election.replica);
         here.filter_map(|(replica, (region, _))| Some((*replica, leader(region)?)))
@@ -48,7 +48,7 @@ impl State {
 
     /// A procedure of meta that has not ended, and where it is. One that only waits for replicas to be made or dropped
     /// on nodes that are `lost` for good may wait for ever, and so may a change of the cluster.
-    pub fn unfinished(&self, lost: &BTreeSet<NodeId>) -> Option<String> {
+    pub(crate) fn unfinished(&self, lost: &BTreeSet<NodeId>) -> Option<String> {
         let waits = |procedure: &&Procedure| {
             let asked = procedure.next(0, 0);
             let in_vain = |action: &Action| matches!(action.target, Target::Replica(_)) && lost.contains(&action.node);
@@ -64,12 +64,12 @@ impl State {
     }
 
     /// Whether clients wait for rows that this node has proposed.
-    pub fn has_writes_pending(&self, node: NodeId) -> bool {
+    pub(crate) fn has_writes_pending(&self, node: NodeId) -> bool {
         self.model.led_by(node).into_iter().any(|region| self.model.unanswered(region) > 0)
     }
 
     /// The region that a scenario calls so; none: there is no such table (yet).
-    pub fn region(&self, name: &Region, it: It) -> Option<RegionId> {
+    pub(crate) fn region(&self, name: &Region, it: It) -> Option<RegionId> {
         match name {
             Region::Meta => Some(RegionId::META),
             Region::It => it.region,
@@ -84,14 +84,14 @@ impl State {
     }
 
     /// The regions that a scenario calls so.
-    pub fn regions(&self, names: &Regions) -> Vec<RegionId> {
+    pub(crate) fn regions(&self, names: &Regions) -> Vec<RegionId> {
         let table = |id: u32| self.model.name(id);
         let known: BTreeSet<RegionId> = self.model.replicas.places().values().map(|(region, _)| *region).collect();
         known.into_iter().filter(|region| names.contain(&region.to_string(), &table, None)).collect()
     }
 
     /// As [`State::regions`], where `it` may be one.
-    pub fn regions_in_rule(&self, names: &Regions, it: It) -> Vec<RegionId> {
+    pub(crate) fn regions_in_rule(&self, names: &Regions, it: It) -> Vec<RegionId> {
         match names {
             Regions::One(region) => Vec::from_iter(self.region(region, it)),
             several => self.regions(several),
@@ -99,23 +99,23 @@ impl State {
     }
 
     /// Whether meta knows that the replica is lost, whatever its disk has.
-    pub fn is_lost(&self, node: NodeId, replica: ReplicaId) -> bool {
+    pub(crate) fn is_lost(&self, node: NodeId, replica: ReplicaId) -> bool {
         self.meta.is_lost((&replica, &node))
     }
 
     /// The regions that are to be whole: those of the catalog, and its own. One that is being dropped may wait for that
     /// for ever, see [`State::unfinished`].
-    pub fn standing(&self) -> Vec<RegionId> {
+    pub(crate) fn standing(&self) -> Vec<RegionId> {
         self.meta.regions().map(|region| region.id).collect()
     }
 
     /// Whether clients can use the table: its making has ended.
-    pub fn is_published(&self, table: &str) -> bool {
+    pub(crate) fn is_published(&self, table: &str) -> bool {
         self.meta.table(table).is_some()
     }
 
     /// The views that there are, and how far they are.
-    pub fn views(&self) -> Vec<(TableDef, View)> {
+    pub(crate) fn views(&self) -> Vec<(TableDef, View)> {
         self.meta.views().map(|(table, view)| (table.clone(), view.clone())).collect()
     }
 
@@ -130,7 +130,7 @@ impl State {
     }
 
     /// Names of the views that may be read.
-    pub fn ready_views(&self) -> Vec<String> {
+    pub(crate) fn ready_views(&self) -> Vec<String> {
         let ready = self
             .meta
             .views()
@@ -140,17 +140,17 @@ impl State {
     }
 
     /// Why the table, view or index of this name cannot be used yet. None if it is ready.
-    pub fn unready(&self, name: &str) -> Option<String> {
+    pub(crate) fn unready(&self, name: &str) -> Option<String> {
         self.relations().unready(name)
     }
 
     /// Names of all tables that there were, by id.
-    pub fn table_names(&self) -> &BTreeMap<u32, String> {
+    pub(crate) fn table_names(&self) -> &BTreeMap<u32, String> {
         self.model.names()
     }
 
     /// Name of the table of a region.
-    pub fn table_name(&self, id: u32) -> Option<String> {
+    pub(crate) fn table_name(&self, id: u32) -> Option<String> {
         self.model.name(id)
     }
 }

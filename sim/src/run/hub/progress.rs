@@ -75,7 +75,7 @@ pub(in crate::run) enum Phase {
 }
 
 impl Aim {
-    pub fn new(plan: &Plan) -> Aim {
+    pub(crate) fn new(plan: &Plan) -> Aim {
         Aim { replaced: replaced_views(plan) }
     }
 
@@ -87,7 +87,7 @@ impl Aim {
         (!has_fired && self.watches(model, id, rule)).then_some(place)
     }
 
-    pub fn watches(&self, model: &Model, id: FillId, rule: &Rule) -> bool {
+    pub(crate) fn watches(&self, model: &Model, id: FillId, rule: &Rule) -> bool {
         let Trigger::Fill(place) = &rule.on else { return false };
         let fill = model.fills.get(id);
         if fill.name != place.fill {

@@ -22,7 +22,7 @@ use crate::oracle::{self, Notice, Oracle, Promise};
 
 impl Hub {
     /// A process starts on `node` with `disk`. It must use the returned network in place of `net`.
-    pub fn watch(&self, node: NodeId, disk: &SimDisk, net: Arc<dyn Net>) -> Arc<dyn Net> {
+    pub(crate) fn watch(&self, node: NodeId, disk: &SimDisk, net: Arc<dyn Net>) -> Arc<dyn Net> {
         self.notify(Notice::Started(node, disk));
         Arc::new(Watched { inner: net, node, hub: self.clone() })
     }

@@ -7,14 +7,14 @@ use super::State;
 use crate::oracle::IndexOracle;
 use crate::outcome::chronicle::Chronicle;
 use crate::outcome::curve::FillCurve;
-use crate::outcome::report::{Report, StoryLine};
+use crate::outcome::report::Report;
 use crate::record::chronicle::chronicle;
 use crate::record::curves::curves;
 use crate::record::failure::Explainer;
 
 impl State {
     /// The progress of each fill. Empty unless the run is recorded.
-    pub fn curves(&self) -> Vec<FillCurve> {
+    pub(crate) fn curves(&self) -> Vec<FillCurve> {
         self.curves_until(Duration::MAX)
     }
 
@@ -28,13 +28,8 @@ impl State {
         self.is_recorded.then(|| chronicle(&self.model))
     }
 
-    /// The latest events of the whole cluster.
-    pub fn around(&self) -> Vec<StoryLine> {
-        self.explainer().around()
-    }
-
     /// Adds the events and the stall to the report's failure, and names its regions by their tables.
-    pub fn explain(&self, report: &mut Report) {
+    pub(crate) fn explain(&self, report: &mut Report) {
         if let Some(failure) = report.failure.as_mut().filter(|failure| failure.oracle != IndexOracle::NAME) {
             failure.evidence.extend(self.oracles.indexes.wrong_entries());
         }

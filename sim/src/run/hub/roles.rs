@@ -14,7 +14,7 @@ const BACKFILL: &str = "create_index";
 
 impl State {
     /// The states of the node that follow from what it leads.
-    pub fn roles(&self, node: NodeId) -> Vec<VictimState> {
+    pub(crate) fn roles(&self, node: NodeId) -> Vec<VictimState> {
         let mut led = self.model.led_by(node);
         // The last leader of a dropped region is still known.
         led.retain(|region| !self.replicas_of(*region).is_empty());
@@ -35,7 +35,7 @@ impl State {
     }
 
     /// Whether a view or an index is being created or filled.
-    pub fn is_filling(&self) -> bool {
+    pub(crate) fn is_filling(&self) -> bool {
         let fills = |procedure: &Procedure| {
             let is_of_view = procedure.subject.table().is_some_and(|table| table.view.is_some());
             let kind = procedure.kind();
@@ -48,7 +48,7 @@ impl State {
     ///
     /// That is the point's `own` region if it has one. Otherwise it is those that take part in a fill, or all outside
     /// of fills.
-    pub fn movable_regions(&self, own: Option<RegionId>) -> Vec<String> {
+    pub(crate) fn movable_regions(&self, own: Option<RegionId>) -> Vec<String> {
         let is_filling = self.is_filling();
         let is_meant = |region: RegionId| match own {
             Some(own) => region == own,

@@ -44,7 +44,7 @@ pub(crate) struct Firing {
 
 /// What the event of a rule was about.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct It {
+pub(crate) struct It {
     /// Where it happened.
     pub node: Option<NodeId>,
     /// In which region.
@@ -175,7 +175,7 @@ impl Hub {
 
 impl State {
     /// Starts to count the events of `condition`. Returns the counter's number.
-    pub fn count(&mut self, condition: &Condition) -> usize {
+    pub(crate) fn count(&mut self, condition: &Condition) -> usize {
         if let Some(at) = self.rules.waits.iter().position(|(known, _)| known == condition) {
             return at;
         }
@@ -184,12 +184,12 @@ impl State {
     }
 
     /// How often the condition of the counter was met.
-    pub fn counted(&self, counter: usize) -> u64 {
+    pub(crate) fn counted(&self, counter: usize) -> u64 {
         self.rules.waits[counter].1
     }
 
     /// How often the named rule has fired.
-    pub fn struck(&self, rule: &str) -> u64 {
+    pub(crate) fn struck(&self, rule: &str) -> u64 {
         self.rules.armed.iter().filter(|armed| armed.rule.name == rule).map(|armed| armed.struck).sum()
     }
 
@@ -207,11 +207,6 @@ impl State {
                 *met = met.saturating_sub(1);
             }
         }
-    }
-
-    /// Rules that never fired, with what was seen.
-    pub fn idle_rules(&self) -> Vec<String> {
-        self.rules.unfired(&self.model).into_iter().map(|(_, why)| why).collect()
     }
 }
 

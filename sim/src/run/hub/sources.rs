@@ -9,12 +9,12 @@ use crate::oracle::SourceOracle;
 
 impl State {
     /// Why a running source is behind its topic. None: none is.
-    pub fn source_lag(&self) -> Option<String> {
+    pub(crate) fn source_lag(&self) -> Option<String> {
         self.relations().source_tables().find_map(|table| self.oracles.sources.lag(table))
     }
 
     /// The regions of all sources whose history is known.
-    pub fn source_regions(&self) -> Vec<RegionId> {
+    pub(crate) fn source_regions(&self) -> Vec<RegionId> {
         self.relations().source_tables().flat_map(|table| &table.regions).map(|region| region.id).collect()
     }
 }

@@ -16,7 +16,7 @@ use crate::oracle::statements::{Scene, Ticket};
 use crate::statement::{Kind, kind};
 
 /// A statement that a client has begun. Without an answer its outcome is unknown.
-pub struct Followed {
+pub(crate) struct Followed {
     hub: Hub,
     /// None: the run started from stores, so no model exists.
     ticket: Option<Ticket>,
@@ -26,7 +26,7 @@ pub struct Followed {
 
 impl Hub {
     /// `client` begins `sql`, in a session of its own or in one of `node`.
-    pub fn statement(&self, client: &str, node: Option<NodeId>, sql: &str) -> Followed {
+    pub(crate) fn statement(&self, client: &str, node: Option<NodeId>, sql: &str) -> Followed {
         let cluster_wait = (kind(sql) == Some(Kind::WaitForCluster)).then(|| self.begin_cluster_wait(node));
         let state = &mut *self.state();
         let pending = state.begin_in_ledger(sql);
@@ -39,7 +39,7 @@ impl Hub {
     }
 
     /// `client` begins to insert `rows` rows into `table` below the parser. A file may have been ingested before.
-    pub fn load(&self, client: &str, table: &str, rows: u64, is_file: bool) -> Followed {
+    pub(crate) fn load(&self, client: &str, table: &str, rows: u64, is_file: bool) -> Followed {
         let mut state = self.state();
         let ticket =
             state.knows_history().then(|| state.oracles.statements.begin_load(now(), client, table, rows, is_file));
@@ -49,11 +49,6 @@ impl Hub {
     /// The nodes get this `view_reads` at their next start.
     pub(in crate::run) fn note_view_reads(&self, mode: ViewReads) {
         self.state().oracles.statements.consistency.record_option(mode);
-    }
-
-    /// A client was told that `table` has all `rows` rows of the file `name`.
-    pub fn ingested(&self, table: TableId, name: &str, rows: u64) {
-        self.ingested_since(Duration::ZERO, table, name, rows);
     }
 
     /// The same for an ingest that began at `since`. Rows that were removed before then do not count.
@@ -78,7 +73,7 @@ impl Followed {
     ///
     /// Statements of one session may overlap, so a name belongs to the statement that was being polled when the name
     /// was taken.
-    pub async fn run<T>(&self, session: &Session, work: impl Future<Output = T>) -> T {
+    pub(crate) async fn run<T>(&self, session: &Session, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         poll_fn(|cx| {
             let before = session.last_statement().map_or(0, |(_, number)| number);
@@ -94,7 +89,7 @@ impl Followed {
     }
 
     /// The client has its answer.
-    pub fn answered(self, answer: Result<&Output, &Error>) {
+    pub(crate) fn answered(self, answer: Result<&Output, &Error>) {
         if let (Some(wait), Ok(_)) = (&self.cluster_wait, answer) {
             self.hub.confirm_cluster_wait(wait);
         }

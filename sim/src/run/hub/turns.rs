@@ -34,7 +34,7 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    pub fn new(plan: &Plan) -> Turns {
+    pub(crate) fn new(plan: &Plan) -> Turns {
         let order = Order::of(&plan.steps, &Vec::from_iter(&plan.rules));
         Turns { order, deferred: BTreeSet::new(), taken: Vec::new(), passed_over: BTreeSet::new() }
     }

@@ -97,7 +97,7 @@ impl State {
     }
 
     /// Records a violation if its oracle is exempt. Returns whether it is.
-    pub fn excuse(&mut self, violation: &Violation) -> bool {
+    pub(crate) fn excuse(&mut self, violation: &Violation) -> bool {
         let Some(exempted) = self.verdict.exempted.get_mut(violation.oracle) else {
             let waiver = self.verdict.is_waived(violation.oracle).then_some(Skip::OtherMode);
             if waiver.is_some() {
@@ -120,12 +120,12 @@ impl State {
     }
 
     /// Whether the scenario or its profile exempts this oracle, or the run lacks its history.
-    pub fn is_exempt(&self, oracle: &str) -> bool {
+    pub(crate) fn is_exempt(&self, oracle: &str) -> bool {
         self.verdict.exempted.contains_key(oracle) || self.verdict.is_waived(oracle) || self.lacks_history_for(oracle)
     }
 
     /// What the exemptions have excused so far.
-    pub fn exempted(&self) -> BTreeMap<String, Exempted> {
+    pub(crate) fn exempted(&self) -> BTreeMap<String, Exempted> {
         let evaluations = self.evaluations();
         let idle = |oracle: &String| evaluations.get(oracle).is_none_or(|count| *count == 0);
         let with_idle =
@@ -134,7 +134,7 @@ impl State {
     }
 
     /// Whether damage may be more than replicas can repair.
-    pub fn is_beyond_repair(&self) -> bool {
+    pub(crate) fn is_beyond_repair(&self) -> bool {
         self.verdict.beyond_repair
     }
 }

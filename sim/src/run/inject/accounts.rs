@@ -107,7 +107,7 @@ impl Injector {
     }
 
     /// The effects of all faults so far.
-    pub fn effects(&self) -> BTreeMap<Did, u64> {
+    pub(crate) fn effects(&self) -> BTreeMap<Did, u64> {
         let mut effects = self.shared().effects.clone();
         let (net, held) = (self.cluster.net().effects(), effects.get(&Did::FramesLate).copied().unwrap_or(0));
         let disks: Vec<_> = self.cluster.ids().into_iter().map(|node| self.cluster.disk(node).effects()).collect();
@@ -132,7 +132,7 @@ impl Injector {
 
     /// A sentence for each declared fault that had no effect and was not muted. `met` has the labels of the rules that fired.
     /// One effect is enough for a whole storm, because its victims are drawn and may be down or have nothing to spare.
-    pub fn idle(&self, planned: &[PlannedFault], met: &[String]) -> Vec<(String, String)> {
+    pub(crate) fn idle(&self, planned: &[PlannedFault], met: &[String]) -> Vec<(String, String)> {
         let placed: Vec<u64> = self.shared().obstacles.keys().copied().collect();
         placed.into_iter().for_each(|number| self.lift(number));
         let shared = self.shared();

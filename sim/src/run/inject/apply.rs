@@ -341,7 +341,7 @@ impl Injector {
     }
 
     /// Waits for the answers to the statements that rules have sent so far.
-    pub async fn answered(&self) -> Result<(), Failed> {
+    pub(crate) async fn answered(&self) -> Result<(), Failed> {
         let statements = std::mem::take(&mut self.shared().statements);
         for statement in statements {
             statement.await.expect("the task is never aborted, and a panic ends the run")?;

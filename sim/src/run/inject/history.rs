@@ -19,7 +19,7 @@ use crate::scenario::overlap;
 
 /// The injections of one run, in order. Clones share them.
 #[derive(Clone, Default)]
-pub struct History(Arc<Mutex<State>>);
+pub(crate) struct History(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
@@ -46,24 +46,24 @@ struct LastEvent {
 
 impl History {
     /// All injections so far.
-    pub fn faults(&self) -> Vec<InjectedFault> {
+    pub(crate) fn faults(&self) -> Vec<InjectedFault> {
         self.state().faults.clone()
     }
 
     /// Notes the plain words of the faults and rules of `plan`. Other faults get theirs when they are injected.
-    pub fn word(&self, plan: &Plan) {
+    pub(crate) fn word(&self, plan: &Plan) {
         let wording = &mut self.state().wording;
         plan.all_faults().for_each(|fault| wording.add(fault.to_string(), fault.plain()));
         plan.rules.iter().for_each(|rule| wording.add_rule(&rule.name));
     }
 
     /// The plain words of the plan, and of all injections so far.
-    pub fn wording(&self) -> Wording {
+    pub(crate) fn wording(&self) -> Wording {
         self.state().wording.clone()
     }
 
     /// The kinds of events, commands, procedures, faults, overlaps and magnitudes so far, as `family:name`.
-    pub fn features(&self) -> BTreeSet<String> {
+    pub(crate) fn features(&self) -> BTreeSet<String> {
         let state = self.state();
         let faults = state.faults.iter().filter(|fault| fault.hit && fault.disrupts);
         (faults.map(|fault| format!("fault:{}", fault.verb)))

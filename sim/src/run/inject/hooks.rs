@@ -30,7 +30,7 @@ use crate::scenario::fault::properties::Meets;
 use crate::scenario::fault::{Death, Fault};
 
 /// Receives the engine's events, and passes them to the history, the hub and the branches, in this order.
-pub struct Listener {
+pub(crate) struct Listener {
     pub(super) hub: Hub,
     pub(super) history: History,
     /// Set once the cluster runs.
@@ -81,7 +81,7 @@ pub(super) struct Aim {
 
 impl Listener {
     /// A listener for a cluster that has no injector yet.
-    pub fn new(hub: Hub, history: History) -> Listener {
+    pub(crate) fn new(hub: Hub, history: History) -> Listener {
         Listener { hub, history, injector: OnceLock::new() }
     }
 

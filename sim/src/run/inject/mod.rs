@@ -65,8 +65,8 @@ use accounts::{Account, Miss};
 use disks::Reach;
 pub(super) use endings::Outage;
 pub(super) use ends::WAIT_FOR_IT;
-pub use history::History;
-pub use hooks::Listener;
+pub(crate) use history::History;
+pub(crate) use hooks::Listener;
 use hooks::{Aim, Deferred};
 use links::{Cut, Placed};
 pub(super) use majority::Lag;
@@ -74,7 +74,7 @@ pub(super) use roles::Seek;
 
 /// The fault injector of one run. Clones share the faults that are in effect.
 #[derive(Clone)]
-pub struct Injector {
+pub(crate) struct Injector {
     cluster: Cluster,
     clients: Clients,
     hub: Hub,
@@ -155,7 +155,7 @@ enum Injected {
 }
 
 /// The name of the account of a rule's faults.
-pub fn rule_label(rule: &str) -> String {
+pub(crate) fn rule_label(rule: &str) -> String {
     format!("the rule \"{rule}\"")
 }
 
@@ -191,7 +191,7 @@ impl Injection {
 
 impl Injector {
     /// Starts to inject faults into `cluster`, whose nodes report to `listener`.
-    pub fn new(cluster: Cluster, clients: Clients, listener: &Listener, branches: Branches) -> Injector {
+    pub(crate) fn new(cluster: Cluster, clients: Clients, listener: &Listener, branches: Branches) -> Injector {
         let (deferred, pending) = mpsc::unbounded_channel();
         let (hub, history) = (listener.hub.clone(), listener.history.clone());
         hub.state().rules.pending.control = if cluster.real().is_some() { Control::Order } else { Control::Hold };
@@ -204,7 +204,7 @@ impl Injector {
     }
 
     /// From now on, checks copies of the disks before some of their fsyncs. `percent` is the scenario's `image_percent`.
-    pub fn sample_disks(&self, percent: u64) {
+    pub(crate) fn sample_disks(&self, percent: u64) {
         self.shared().sampler = Some(images::Sampler::new(percent, self.hub.draws().seed()));
         self.cluster.ids().into_iter().for_each(|node| self.watch(node));
     }
@@ -295,7 +295,7 @@ impl Injector {
     }
 
     /// Whether a muted fault was aimed at the node. A step that waits for the node to go down would wait in vain.
-    pub fn has_spared(&self, node: NodeId) -> bool {
+    pub(crate) fn has_spared(&self, node: NodeId) -> bool {
         self.history.has_spared(node)
     }
 
@@ -315,7 +315,7 @@ impl Injector {
     }
 
     /// Lifts all faults and starts every node. No fault is injected after this.
-    pub fn calm(&self) {
+    pub(crate) fn calm(&self) {
         self.calm_except(&[]);
     }
 

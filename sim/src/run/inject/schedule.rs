@@ -17,7 +17,7 @@ const TURN_POLL: Duration = Duration::from_millis(2);
 
 impl Injector {
     /// Injects the fault of the step on `line`. Returns the line for the story.
-    pub async fn inject_step(&self, line: u32, fault: &Fault) -> String {
+    pub(crate) async fn inject_step(&self, line: u32, fault: &Fault) -> String {
         match self.inject(&Injection::of_step(line, fault)).await {
             Injected::Hit => fault.to_string(),
             Injected::NoTarget => format!("{fault}: no target"),
@@ -26,7 +26,7 @@ impl Injector {
     }
 
     /// Injects the fault of each rule that fires, in a task of its own.
-    pub async fn serve_rules(self, mut fired: mpsc::UnboundedReceiver<Firing>) {
+    pub(crate) async fn serve_rules(self, mut fired: mpsc::UnboundedReceiver<Firing>) {
         while let Some(fired) = fired.recv().await {
             madsim::task::spawn(self.clone().inject_fired(fired));
         }
@@ -95,7 +95,7 @@ impl Injector {
 
     /// Injects a storm's fault at its time, or at the first moment after it at which it can have an effect: its victim runs,
     /// and has writes pending if the plan asks for that.
-    pub async fn inject_planned(self, planned: PlannedFault) {
+    pub(crate) async fn inject_planned(self, planned: PlannedFault) {
         let _pending = self.delay_calm();
         madsim::time::sleep(planned.at.duration()).await;
         // A transfer needs a leader, so it waits for the election.

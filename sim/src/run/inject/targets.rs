@@ -10,7 +10,7 @@ use crate::scenario::target::{Region, Regions, Target};
 
 impl Injector {
     /// The nodes that `target` means now. They become victims of the current injection.
-    pub fn nodes(&self, name: &str, target: &Target, it: It) -> Vec<NodeId> {
+    pub(crate) fn nodes(&self, name: &str, target: &Target, it: It) -> Vec<NodeId> {
         let nodes = self.resolve(name, target, it);
         self.add_victims(&nodes);
         let needs_a_runner = matches!(self.seek, Seek::Able | Seek::Sparing);

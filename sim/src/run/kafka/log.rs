@@ -67,26 +67,26 @@ struct Span {
 }
 
 impl Log {
-    pub fn new() -> Log {
+    pub(crate) fn new() -> Log {
         Log { epochs: vec![(0, 0)], ..Log::default() }
     }
 
     /// The high watermark.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.batches.last().map_or(0, Batch::end)
     }
 
     /// The last stable offset.
-    pub fn stable(&self) -> u64 {
+    pub(crate) fn stable(&self) -> u64 {
         self.transactions.iter().find(|span| span.marker.is_none()).map_or(self.end(), |open| open.first)
     }
 
-    pub fn epoch(&self) -> i32 {
+    pub(crate) fn epoch(&self) -> i32 {
         self.epochs.last().map_or(0, |(epoch, _)| *epoch)
     }
 
     /// Appends batches of `batch_len` messages, and the marker of their transaction. Returns the messages if they are committed.
-    pub fn append(
+    pub(crate) fn append(
         &mut self,
         messages: &[&Message],
         batch_len: usize,
@@ -115,12 +115,12 @@ impl Log {
     }
 
     /// Appends a batch that a client has sent.
-    pub fn append_batch(&mut self, stamp: Stamp, messages: Vec<engine::kafka::Message>) {
+    pub(crate) fn append_batch(&mut self, stamp: Stamp, messages: Vec<engine::kafka::Message>) {
         self.push(Batch { messages, stamp: Some(stamp), ..Batch::default() });
     }
 
     /// The messages of the batches from `offset` on, whether they are committed or not.
-    pub fn messages_from(&self, offset: u64) -> Vec<engine::kafka::Message> {
+    pub(crate) fn messages_from(&self, offset: u64) -> Vec<engine::kafka::Message> {
         let batches = &self.batches[self.batches.partition_point(|batch| batch.end() <= offset)..];
         batches.iter().filter(|batch| !batch.is_marker).flat_map(Batch::kept).cloned().collect()
     }
@@ -128,7 +128,7 @@ impl Log {
     /// Gives the batches after `offset` to the open transactions that `draw` picks, by an offset and their number.
     ///
     /// All open transactions end alike, so this changes neither an offset nor a result.
-    pub fn interleave_after(&mut self, offset: u64, draw: impl Fn(u64, u64) -> u64) {
+    pub(crate) fn interleave_after(&mut self, offset: u64, draw: impl Fn(u64, u64) -> u64) {
         let open = Vec::from_iter(self.transactions.iter().filter(|span| span.marker.is_none()));
         for batch in self.batches.iter_mut().rev().take_while(|batch| batch.first() > offset) {
             batch.producer = Some(open[draw(batch.first(), open.len() as u64) as usize].producer);
@@ -137,21 +137,21 @@ impl Log {
     }
 
     /// Starts a new segment after the batch that holds `offset`.
-    pub fn roll_after(&mut self, offset: u64) {
+    pub(crate) fn roll_after(&mut self, offset: u64) {
         if let Some(batch) = self.batches.iter_mut().rfind(|batch| batch.first() <= offset) {
             batch.ends_segment = true;
         }
     }
 
     /// Ends all open transactions. Returns the messages that this commits.
-    pub fn close_all(&mut self, state: Transaction) -> Vec<engine::kafka::Message> {
+    pub(crate) fn close_all(&mut self, state: Transaction) -> Vec<engine::kafka::Message> {
         (0..self.transactions.len()).flat_map(|at| self.close(at, state)).collect()
     }
 
     /// Starts the next leader epoch, in a log that lacks the last `lost` batches.
     ///
     /// A transaction and its marker count as one batch. What retention or compaction has passed is on every replica.
-    pub fn elect(&mut self, lost: usize) {
+    pub(crate) fn elect(&mut self, lost: usize) {
         let splits = |at: u64| {
             self.transactions.iter().any(|span| span.first < at && (at < span.end || span.marker >= Some(at)))
         };
@@ -167,7 +167,7 @@ impl Log {
     }
 
     /// The answer to OffsetForLeaderEpoch: the latest epoch that is not after `asked`, and its end.
-    pub fn epoch_end(&self, asked: i32) -> Option<(i32, u64)> {
+    pub(crate) fn epoch_end(&self, asked: i32) -> Option<(i32, u64)> {
         if asked < 0 {
             return None;
         }
@@ -182,7 +182,7 @@ impl Log {
     }
 
     /// Removes each committed message whose key has a later one. Returns their offsets.
-    pub fn compact(&mut self) -> BTreeSet<u64> {
+    pub(crate) fn compact(&mut self) -> BTreeSet<u64> {
         self.cleaned = self.stable();
         let aborted = self.transactions.iter().filter(|span| span.state == Transaction::Abort);
         let aborted: BTreeSet<u64> = aborted.flat_map(|span| span.first..span.end).collect();
@@ -203,7 +203,7 @@ impl Log {
     }
 
     /// The log from the batch that holds `offset` up to `upto`, cut after `limit` bytes. With `is_first`, that batch is whole whatever its size.
-    pub fn read(&self, offset: u64, upto: u64, limit: usize, is_first: bool) -> Bytes {
+    pub(crate) fn read(&self, offset: u64, upto: u64, limit: usize, is_first: bool) -> Bytes {
         let batches = &self.batches[self.batches.partition_point(|batch| batch.end() <= offset)..];
         let batches = &batches[..batches.partition_point(|batch| batch.end() <= upto)];
         let limit = batches.first().filter(|_| is_first).map_or(limit, |batch| limit.max(batch.bytes.len()));
@@ -218,7 +218,7 @@ impl Log {
     }
 
     /// The producer and the first offset of the aborted transactions that end at `offset` or later.
-    pub fn aborted(&self, offset: u64) -> impl Iterator<Item = (i64, u64)> {
+    pub(crate) fn aborted(&self, offset: u64) -> impl Iterator<Item = (i64, u64)> {
         let is_listed = move |span: &&Span| span.state == Transaction::Abort && span.marker >= Some(offset);
         self.transactions.iter().filter(is_listed).map(|span| (span.producer, span.first))
     }

@@ -22,7 +22,7 @@ struct Stored {
 
 impl Producers {
     /// Returns the offset of a batch with `count` messages: `end` if it is new, or else that of its first copy.
-    pub fn admit(&mut self, stamp: Stamp, count: i32, end: u64) -> Result<u64, ResponseError> {
+    pub(crate) fn admit(&mut self, stamp: Stamp, count: i32, end: u64) -> Result<u64, ResponseError> {
         let stored = self.0.entry(stamp.producer).or_default();
         // An unknown producer may start anywhere, because retention may have deleted its batches.
         if let Some(last) = stored.last() {
@@ -43,7 +43,7 @@ impl Producers {
     }
 
     /// Forgets the batches from the offset `end` on. Returns whether there was one.
-    pub fn truncate(&mut self, end: u64) -> bool {
+    pub(crate) fn truncate(&mut self, end: u64) -> bool {
         self.0.values_mut().flat_map(|stored| stored.extract_if(.., |one| one.offset >= end)).count() > 0
     }
 }

@@ -47,7 +47,12 @@ const PATIENCE: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(50);
 
 /// Runs all clients of `workload` to their end. `before` counts the clients of the earlier workloads.
-pub async fn run(clients: Clients, workload: PlannedWorkload, before: u64, beside: &Beside) -> Result<(), Failed> {
+pub(crate) async fn run(
+    clients: Clients,
+    workload: PlannedWorkload,
+    before: u64,
+    beside: &Beside,
+) -> Result<(), Failed> {
     if workload.kind.script().is_some() {
         beside.until_set_up().await;
     }

@@ -22,12 +22,12 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    pub fn new(percent: u64, clients: u64, ops: u64) -> Pace {
+    pub(crate) fn new(percent: u64, clients: u64, ops: u64) -> Pace {
         Pace { percent, measured: (ops / 4).max(1), clients, begun: 0, since: Duration::ZERO, took: Duration::ZERO }
     }
 
     /// When the next operation of a client that is ready `now` is due.
-    pub fn next(&mut self, now: Duration) -> Duration {
+    pub(crate) fn next(&mut self, now: Duration) -> Duration {
         self.begun += 1;
         let answered = self.begun.saturating_sub(self.clients);
         if answered == 0 {
@@ -42,7 +42,7 @@ impl Pace {
     }
 
     /// Operations a second, if the last turn has ended the measuring.
-    pub fn plateau(&self) -> Option<f64> {
+    pub(crate) fn plateau(&self) -> Option<f64> {
         (self.begun == self.clients + self.measured).then(|| self.measured as f64 / self.took.as_secs_f64())
     }
 }

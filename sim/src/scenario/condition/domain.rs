@@ -40,7 +40,7 @@ pub(in crate::scenario) enum TableRole {
 
 impl TableRole {
     /// None: the field can have any region.
-    pub fn of(event: &str, field: &str) -> Option<TableRole> {
+    pub(crate) fn of(event: &str, field: &str) -> Option<TableRole> {
         Some(match event {
             _ if field == "feeder" => TableRole::Feeder,
             _ if field == "destination" => TableRole::View,
@@ -58,7 +58,7 @@ impl TableRole {
         })
     }
 
-    pub fn noun(self) -> &'static str {
+    pub(crate) fn noun(self) -> &'static str {
         match self {
             TableRole::Feeder => "a table or view that a fill reads",
             TableRole::Indexed => "a table with an index",

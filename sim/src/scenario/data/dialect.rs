@@ -37,7 +37,7 @@ pub struct Dialect {
 
 impl Dialect {
     /// Whether the step sets none of the keys.
-    pub fn is_detected(&self) -> bool {
+    pub(crate) fn is_detected(&self) -> bool {
         *self == Dialect::default()
     }
 }
@@ -57,7 +57,7 @@ pub enum Format {
 
 impl Format {
     /// The values of the key `format`.
-    pub const WORDS: &[&str] = &["parquet", "csv", "tsv", "jsonl"];
+    pub(crate) const WORDS: &[&str] = &["parquet", "csv", "tsv", "jsonl"];
 
     /// The format of the file at `path` that begins with `start`. `given` is the step's key.
     pub(super) fn of(path: &Path, start: &[u8], given: Option<Format>) -> Result<Format, String> {

@@ -38,16 +38,16 @@ use crate::hash::Hash128;
 use crate::outcome::effect::Effect;
 use crate::text::counted;
 pub(super) use cells::value_of;
-pub use dialect::{Charset, DateFormat, DecimalMark, Delimiter, Dialect, Format};
+pub(crate) use dialect::{Charset, DateFormat, DecimalMark, Delimiter, Dialect, Format};
 
 /// The size of a CSV, TSV or JSON file at most.
-pub const TEXT_BYTES_MAX: u64 = 64 << 20;
+pub(crate) const TEXT_BYTES_MAX: u64 = 64 << 20;
 /// The values of a CSV, TSV or JSON file at most: rows times columns.
-pub const TEXT_VALUES_MAX: usize = 5_000_000;
+pub(crate) const TEXT_VALUES_MAX: usize = 5_000_000;
 /// The size of a Parquet file at most.
-pub const PARQUET_BYTES_MAX: u64 = 1 << 30;
+pub(crate) const PARQUET_BYTES_MAX: u64 = 1 << 30;
 /// The values that a step loads from a Parquet file at most.
-pub const PARQUET_VALUES_MAX: u64 = 100_000_000;
+pub(crate) const PARQUET_VALUES_MAX: u64 = 100_000_000;
 
 /// What is wrong with a data file. The caller adds the file's name.
 #[derive(Debug)]
@@ -77,7 +77,7 @@ impl Mistake {
 ///
 /// # Errors
 /// The message names the file and the cause, and the line and the column of a wrong value.
-pub fn read(directory: &Path, load: &Load, table: &TableDef) -> Result<Vec<RecordBatch>, String> {
+pub(crate) fn read(directory: &Path, load: &Load, table: &TableDef) -> Result<Vec<RecordBatch>, String> {
     self::load(directory, load, table).map(|(batches, _)| batches)
 }
 

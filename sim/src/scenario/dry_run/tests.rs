@@ -1,7 +1,5 @@
 use std::path::Path;
 
-use crate::scenario::dry_run;
-
 const TABLES: &str = "{ sql = 'CREATE TABLE t (k INT PRIMARY KEY, v INT, s STRING)' },
 { sql = 'CREATE MATERIALIZED VIEW m AS SELECT v, count(*) AS n FROM t GROUP BY v' },";
 

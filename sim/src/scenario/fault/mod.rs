@@ -20,13 +20,12 @@ use super::period::as_text;
 use super::position::one_of;
 use super::raw::Key;
 
-pub use disk::{DiskEffect, DiskFault, DiskOp, FileClass};
-pub use hold::{Activity, Hold};
+pub(crate) use disk::{DiskEffect, DiskFault, DiskOp, FileClass};
+pub(crate) use hold::{Activity, Hold};
 pub use model::Fault;
 pub(super) use network::check_ends;
-pub use network::{Cutoff, Direction, MessageEffect, Side, SlowLink};
-pub(crate) use process::check_spare;
-pub use process::{Death, Stay};
+pub(crate) use network::{Cutoff, Direction, MessageEffect, Side, SlowLink};
+pub(crate) use process::{Death, Stay, check_spare};
 
 /// The verbs of all faults. Serde's names of a variant and its fields are the verb and its keys.
 pub(super) fn verbs() -> impl Iterator<Item = Key> {
@@ -51,13 +50,15 @@ macro_rules! words {
     ($($(#[$doc:meta])* $type:ident ($what:literal) { $($(#[$word_doc:meta])* $name:ident = $text:literal),* $(,)? })*) => {$(
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        #[allow(unreachable_pub, reason = "some kinds of words are fields of public types")]
         pub enum $type { $($(#[$word_doc])* $name),* }
 
         impl $type {
             /// The words.
-            pub const WORDS: &'static [&'static str] = &[$($text),*];
+            pub(crate) const WORDS: &'static [&'static str] = &[$($text),*];
             /// The values, in the order of the words.
-            pub const ALL: &'static [$type] = &[$($type::$name),*];
+            #[allow(dead_code, reason = "nothing draws some kinds of words")]
+            pub(crate) const ALL: &'static [$type] = &[$($type::$name),*];
         }
 
         impl fmt::Display for $type {

@@ -313,18 +313,18 @@ impl Fault {
     }
 
     /// Whether it only ends other faults. A `restart` may also kill.
-    pub fn is_an_end(&self) -> bool {
+    pub(crate) fn is_an_end(&self) -> bool {
         matches!(self.properties().role, Role::Ends(end) if end != End::Restart)
     }
 
     /// Whether it only kills nodes. It can then take effect within an event.
-    pub fn is_a_death(&self) -> bool {
+    pub(crate) fn is_a_death(&self) -> bool {
         let properties = self.properties();
         matches!(properties.outage, Outage::Down(_)) && properties.destroys != Loss::Durable
     }
 
     /// Whether it means something only inside a rule.
-    pub fn needs_event(&self) -> bool {
+    pub(crate) fn needs_event(&self) -> bool {
         let region_is_it = matches!(self.properties().outage, Outage::Handover(Regions::One(Region::It), _));
         region_is_it || self.targets().into_iter().any(Target::needs_event)
     }

@@ -51,7 +51,7 @@ pub struct SlowLink {
 /// A fault of messages from any sender.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct MessageFault {
+pub struct MessageFault {
     /// What happens to them.
     pub effect: MessageEffect,
     /// The kinds of request. Empty means all.
@@ -70,7 +70,7 @@ pub(crate) struct MessageFault {
 
 impl MessageFault {
     /// The kind under which it counts such a request. None: it spares the request.
-    pub fn kind_of(&self, class: Kind, subkind: Option<Subkind>) -> Option<FrameKind> {
+    pub(crate) fn kind_of(&self, class: Kind, subkind: Option<Subkind>) -> Option<FrameKind> {
         match self.kinds[..] {
             _ if !self.effect.applies_to(class) => None,
             [] => Some(FrameKind::Class(class)),
@@ -115,17 +115,17 @@ words! {
 
 impl MessageEffect {
     /// Whether a correct engine survives it. No sender resends a `sql` request, because that has no request id.
-    pub fn applies_to(self, kind: Kind) -> bool {
+    pub(crate) fn applies_to(self, kind: Kind) -> bool {
         (self, kind) != (MessageEffect::Repeat, Kind::Sql)
     }
 
     /// Whether the request is held for a time.
-    pub fn needs_delay(self) -> bool {
+    pub(crate) fn needs_delay(self) -> bool {
         matches!(self, MessageEffect::Late | MessageEffect::Repeat)
     }
 
     /// What it does, for reports.
-    pub fn result(self) -> &'static str {
+    pub(crate) fn result(self) -> &'static str {
         match self {
             MessageEffect::Lose => "request lost",
             MessageEffect::LoseAnswer => "answer lost",
@@ -137,7 +137,7 @@ impl MessageEffect {
 
 /// The kind of a frame, by the name that the engine gives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FrameKind {
+pub enum FrameKind {
     /// The kind in a frame's header. It includes its subkinds.
     Class(Kind),
     Subkind(Subkind),
@@ -165,19 +165,19 @@ impl FrameKind {
         FrameKind::all().map(FrameKind::name).collect()
     }
 
-    pub fn all() -> impl Iterator<Item = FrameKind> {
+    pub(crate) fn all() -> impl Iterator<Item = FrameKind> {
         let classes = Kind::ALL.iter().map(|(kind, _)| FrameKind::Class(*kind));
         classes.chain(Subkind::ALL.iter().copied().map(FrameKind::Subkind))
     }
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             FrameKind::Class(kind) => kind.name(),
             FrameKind::Subkind(kind) => kind.name(),
         }
     }
 
-    pub fn covers(self, class: Kind, subkind: Option<Subkind>) -> bool {
+    pub(crate) fn covers(self, class: Kind, subkind: Option<Subkind>) -> bool {
         self == FrameKind::Class(class) || Some(self) == subkind.map(FrameKind::Subkind)
     }
 }

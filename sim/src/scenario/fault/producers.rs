@@ -13,7 +13,7 @@ use crate::scenario::raw::Key;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ProducerFault {
+pub struct ProducerFault {
     pub effect: ProducerEffect,
     pub bytes: Option<u64>,
     #[serde(rename = "for")]
@@ -37,7 +37,7 @@ words! {
 
 impl ProducerFault {
     /// Checks that the keys fit the effect.
-    pub fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         use ProducerEffect::*;
         match (self.effect, self.bytes, self.lasts) {
             (Limit, None, _) => Err("expected `bytes`: the size of the largest batch".to_string()),

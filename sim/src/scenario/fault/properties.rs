@@ -235,12 +235,12 @@ impl DiskFault {
 
 impl DiskEffect {
     /// Whether it kills the node.
-    pub fn is_deadly(&self) -> bool {
+    pub(crate) fn is_deadly(&self) -> bool {
         self.properties().1.is_some()
     }
 
     /// The only operation that it applies to, if there is one.
-    pub fn only_with(&self) -> Option<DiskOp> {
+    pub(crate) fn only_with(&self) -> Option<DiskOp> {
         self.properties().2
     }
 

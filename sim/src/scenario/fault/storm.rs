@@ -114,12 +114,12 @@ words! {
 
 impl StormKind {
     /// With fewer nodes it would have no effect, or one that cannot be repaired.
-    pub fn least_nodes(self) -> u32 {
+    pub(crate) fn least_nodes(self) -> u32 {
         self.limits().0
     }
 
     /// Whether it destroys durable data for good. A storm then goes only as far as its profile allows.
-    pub fn is_damage(self) -> bool {
+    pub(crate) fn is_damage(self) -> bool {
         self.limits().1
     }
 
@@ -182,7 +182,7 @@ pub(crate) struct FaultDraw<'a> {
 
 impl FaultDraw<'_> {
     /// None: the profile has no such fault.
-    pub fn fault(self, kind: StormKind) -> Option<Fault> {
+    pub(crate) fn fault(self, kind: StormKind) -> Option<Fault> {
         let target = self.target.clone();
         let restart_after = |drawn: &Self| Some(drawn.between("restart_after", 100, 5_000));
         let lasts = Some(self.between("for", 500, 8_000));

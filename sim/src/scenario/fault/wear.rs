@@ -16,7 +16,7 @@ pub(crate) const ROOM_BYTES_MAX: u64 = 1 << 40;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Corrupt {
+pub struct Corrupt {
     pub node: Target,
     pub file: StoredFile,
     /// The place of the byte in the file. None: it is drawn.
@@ -25,7 +25,7 @@ pub(crate) struct Corrupt {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Crowd {
+pub struct Crowd {
     pub node: Target,
     /// The bytes that stay free above the node's reserve.
     pub room: u64,
@@ -39,7 +39,7 @@ pub(crate) struct Crowd {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct SlowCpu {
+pub struct SlowCpu {
     pub node: Target,
     pub per_row: Period,
     #[serde(rename = "for")]

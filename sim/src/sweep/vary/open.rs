@@ -61,7 +61,7 @@ const FEW_ROWS: u64 = 256;
 
 impl Settings {
     /// The values that the seed of `plan` draws. They replace none that the file states.
-    pub fn open(scenario: &Scenario, plan: &Plan) -> Settings {
+    pub(crate) fn open(scenario: &Scenario, plan: &Plan) -> Settings {
         let draws = Draws::new(plan.seed).split(format_args!("vary/{}", plan.scenario));
         let mut settings = Settings { options: options(scenario, plan.seed, &draws), ..Settings::default() };
         if has_open_leaders(plan) {

@@ -29,7 +29,7 @@ impl Settings {
     /// Values that also replace those in the file. A setting that masks a bug would otherwise mask it in a whole hunt.
     ///
     /// The run's largest write, batch or file has about so many `rows`.
-    pub fn draw(plan: &Plan, rows: u64, draws: &Draws) -> Settings {
+    pub(crate) fn draw(plan: &Plan, rows: u64, draws: &Draws) -> Settings {
         let mut settings = Settings::default();
         // These workloads track their rows by the mode that the scenario gave.
         let needs_mode = plan
@@ -55,12 +55,12 @@ impl Settings {
         settings
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == Settings::default()
     }
 
     /// An error means that stored settings no longer fit the scenario.
-    pub fn apply(&self, plan: &mut Plan) -> Result<(), String> {
+    pub(crate) fn apply(&self, plan: &mut Plan) -> Result<(), String> {
         let mut options = toml::Table::try_from(&plan.cluster.options).map_err(|err| err.to_string())?;
         options.extend(self.options.clone());
         plan.cluster.options = options.try_into().map_err(|err: toml::de::Error| err.to_string())?;

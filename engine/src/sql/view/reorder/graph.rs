@@ -80,7 +80,7 @@ pub(super) struct Step<'a> {
 
 impl Graph {
     /// The graph of the join `stage`, its written order, and its outputs over the columns of the inputs.
-    pub fn of(walk: &mut Walk, stage: &Stage, pairing: &Pairing) -> Result<(Graph, Tree, Vec<Expr>)> {
+    pub(crate) fn of(walk: &mut Walk, stage: &Stage, pairing: &Pairing) -> Result<(Graph, Tree, Vec<Expr>)> {
         let mut graph = Graph::default();
         let (written, outputs) = graph.add_join(walk, stage, pairing)?;
         graph.narrow_constant_keys();
@@ -92,7 +92,7 @@ impl Graph {
     }
 
     /// The join of two disjoint sets of inputs. None: it has no key, or would change the result.
-    pub fn step(&self, left: Inputs, right: Inputs) -> Option<Step<'_>> {
+    pub(crate) fn step(&self, left: Inputs, right: Inputs) -> Option<Step<'_>> {
         let both = left | right;
         let pads = is_within(right, self.padded);
         if is_within(left, self.padded) {
@@ -239,7 +239,7 @@ impl Graph {
 }
 
 impl Tree {
-    pub fn inputs(&self) -> Inputs {
+    pub(crate) fn inputs(&self) -> Inputs {
         match self {
             Tree::Input(at) => 1 << at,
             Tree::Join(sides) => sides[0].inputs() | sides[1].inputs(),
@@ -247,7 +247,7 @@ impl Tree {
     }
 
     /// The inputs of each of its joins.
-    pub fn joins(&self) -> Vec<Inputs> {
+    pub(crate) fn joins(&self) -> Vec<Inputs> {
         match self {
             Tree::Input(_) => Vec::new(),
             Tree::Join(sides) => [sides[0].joins(), sides[1].joins(), vec![self.inputs()]].concat(),
@@ -256,15 +256,15 @@ impl Tree {
 }
 
 impl Equality {
-    pub fn needs(&self) -> Inputs {
+    pub(crate) fn needs(&self) -> Inputs {
         self.terms.iter().fold(0, |all, term| all | term.needs)
     }
 
-    pub fn is_constant(&self) -> bool {
+    pub(crate) fn is_constant(&self) -> bool {
         self.terms.iter().any(|term| !term.expr.any_column_refs())
     }
 
-    pub fn has_column(&self, name: &str) -> bool {
+    pub(crate) fn has_column(&self, name: &str) -> bool {
         self.terms.iter().any(|term| term.column() == Some(name))
     }
 }

@@ -39,7 +39,12 @@ pub(super) enum Duplicates {
 
 impl Separated {
     /// `values` are over the columns of `plan`, and `outer` has the columns of the query around it.
-    pub fn new(plan: &LogicalPlan, values: Vec<Expr>, outer: &DFSchema, duplicates: Duplicates) -> Result<Separated> {
+    pub(crate) fn new(
+        plan: &LogicalPlan,
+        values: Vec<Expr>,
+        outer: &DFSchema,
+        duplicates: Duplicates,
+    ) -> Result<Separated> {
         let (plan, values) = below_projections(plan, values)?;
         match plan {
             _ if values.iter().any(Expr::contains_outer) => Err(misplaced()),
@@ -61,7 +66,7 @@ impl Separated {
         }
     }
 
-    pub fn link(&mut self, link: Link) {
+    pub(crate) fn link(&mut self, link: Link) {
         if link.op == Operator::Eq { &mut self.equalities } else { &mut self.inequalities }.push(link);
     }
 

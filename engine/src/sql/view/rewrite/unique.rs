@@ -25,22 +25,22 @@ pub(in crate::sql::view) struct Keys(BTreeMap<String, Vec<String>>);
 type Dependency = (Vec<Column>, Vec<Column>);
 
 impl Keys {
-    pub fn of(schemas: &BTreeMap<&str, &Schema>) -> Keys {
+    pub(crate) fn of(schemas: &BTreeMap<&str, &Schema>) -> Keys {
         Keys(schemas.iter().filter_map(|(name, schema)| Some((name.to_string(), row_key(schema)?))).collect())
     }
 
     /// Whether `plan` has at most one row for each outer row.
-    pub fn is_single(&self, plan: &LogicalPlan) -> bool {
+    pub(crate) fn is_single(&self, plan: &LogicalPlan) -> bool {
         self.key(plan).is_some_and(|key| key.is_empty())
     }
 
     /// The positions of the columns in which no two rows of `plan` agree.
-    pub fn positions(&self, plan: &LogicalPlan) -> Option<Vec<usize>> {
+    pub(crate) fn positions(&self, plan: &LogicalPlan) -> Option<Vec<usize>> {
         self.key(plan)?.iter().map(|column| plan.schema().maybe_index_of_column(column)).collect()
     }
 
     /// Whether `plan` ends in groups that its `given` columns do not determine. In doubt, the answer is no.
-    pub fn has_finer_groups(&self, plan: &LogicalPlan, given: &[bool]) -> bool {
+    pub(crate) fn has_finer_groups(&self, plan: &LogicalPlan, given: &[bool]) -> bool {
         let used = |outputs: &[Expr]| {
             let outputs = outputs.iter().zip(given).filter(|(_, is_given)| **is_given);
             Vec::from_iter(outputs.flat_map(|(output, _)| output.column_refs()).cloned())

@@ -20,7 +20,7 @@ const SPELLED_OUT: usize = 48;
 const PAUSE_MS: u64 = 200;
 
 /// The statements that the clients of a workload sent.
-pub fn sent_by<'a>(seen: &'a Seen, workload: &'a Workload) -> impl Iterator<Item = &'a Sent> {
+pub(crate) fn sent_by<'a>(seen: &'a Seen, workload: &'a Workload) -> impl Iterator<Item = &'a Sent> {
     seen.script.sent.iter().filter(|sent| sent.client.rsplit_once('/').is_some_and(|(name, _)| name == workload.name))
 }
 

@@ -36,7 +36,7 @@ enum Origin {
 }
 
 /// The scenario without any fault, and without the steps that wait for one.
-pub fn without_faults(scenario: &Scenario) -> Scenario {
+pub(crate) fn without_faults(scenario: &Scenario) -> Scenario {
     let mut calm = Scenario { storms: Vec::new(), ..scenario.clone() };
     calm.rules.retain(|drawn| matches!(drawn.rule.fault, Fault::Sql(_)));
     retain_steps(&mut calm.steps, &|step| !matches!(step.action, Action::Fault(_)));
@@ -63,7 +63,7 @@ pub(super) fn expand(_: &Found, goal: &Goal, _: usize) -> Vec<Edit> {
 }
 
 /// Replaces the storms of `scenario` by the faults of storms and branches that a run of `plan` injected.
-pub fn expand_storms(scenario: &mut Scenario, plan: &Plan, seen: &Seen) {
+pub(crate) fn expand_storms(scenario: &mut Scenario, plan: &Plan, seen: &Seen) {
     scenario.storms.clear();
     let start_us = seen.script.begun.values().min().copied().unwrap_or_default();
     for injected in seen.faults.iter().filter(|injected| injected.hit) {

@@ -7,8 +7,8 @@ mod faults;
 mod schema;
 mod steps;
 
-pub use clients::sent_by;
-pub use faults::{expand_storms, without_faults};
+pub(crate) use clients::sent_by;
+pub(crate) use faults::{expand_storms, without_faults};
 
 use seedbed_world::sweep::chunk_sizes;
 
@@ -17,13 +17,13 @@ use super::search::Found;
 use crate::scenario::Scenario;
 
 /// Changes a copy of the best scenario. It may look at how that one failed.
-pub type Edit = Box<dyn Fn(&mut Scenario, &Found)>;
+pub(crate) type Edit = Box<dyn Fn(&mut Scenario, &Found)>;
 
 /// The first round in which every pass runs and takes its smallest bites.
-pub const LAST_ROUND: usize = 2;
+pub(crate) const LAST_ROUND: usize = 2;
 
 /// One kind of edits.
-pub struct Pass {
+pub(crate) struct Pass {
     /// What the progress line calls it.
     pub name: &'static str,
     /// The first round that it runs in. A pass that saves little waits until runs are cheap.
@@ -44,7 +44,7 @@ const fn pass(
 }
 
 /// The passes of a round. Those that make later runs cheaper come first.
-pub const ALL: &[Pass] = &[
+pub(crate) const ALL: &[Pass] = &[
     pass("cutting what follows the failure", 0, true, steps::cut_tail),
     pass("turning storms into faults", 0, true, faults::expand),
     pass("removing workloads", 0, true, clients::remove_workloads),
