@@ -14,7 +14,6 @@ use crate::types::RegionId;
 
 /// The kind of a command in the log of a region or of meta, such as `settle`, `view attach` or `meta create table`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct CommandKind {
     /// The first word of its name: `View`, `Meta` or nothing.
     outer: &'static str,

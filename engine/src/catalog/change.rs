@@ -9,7 +9,6 @@ use crate::types::{NodeId, RegionId, ReplicaId, StoredLineage, TableId};
 
 /// A new goal for the cluster. Meta logs it, and then works toward it in the background.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ClusterChange {
     /// `ALTER TABLE name SET (replicas = count)`, or the same of a view or a source.
     SetReplicas {
@@ -27,7 +26,6 @@ pub enum ClusterChange {
     /// `ADMIN REBALANCE`
     Rebalance,
     /// Retired. Meta refuses it.
-    #[non_exhaustive]
     Recover {
         /// The nodes whose replicas are lost.
         without: BTreeSet<NodeId>,
@@ -35,7 +33,6 @@ pub enum ClusterChange {
         accepts_loss: bool,
     },
     /// One result of `ADMIN RECOVER`, in the logs of formats 7 to 9.
-    #[non_exhaustive]
     Recovered {
         /// The region.
         region: RegionId,
@@ -45,7 +42,6 @@ pub enum ClusterChange {
         schema_version: u64,
     },
     /// Retired. Meta refuses it.
-    #[non_exhaustive]
     RefillConcurrently {
         /// The view.
         name: String,
@@ -53,13 +49,11 @@ pub enum ClusterChange {
         regions: Option<u32>,
     },
     /// Retired. Meta refuses it.
-    #[non_exhaustive]
     ReplaceView {
         /// The new definition.
         view: Box<WrittenView>,
     },
     /// Creates a view that takes over its name when it is ready.
-    #[non_exhaustive]
     AddSuccessor {
         /// The view that the definition was derived from. None: the name may be that of any view, or free.
         of: Option<TableId>,
@@ -67,7 +61,6 @@ pub enum ClusterChange {
         table: Box<CreateTable>,
     },
     /// Retired. Meta refuses it.
-    #[non_exhaustive]
     RecoverWithEmptyRegions {
         /// The nodes whose replicas are lost.
         without: BTreeSet<NodeId>,
@@ -75,13 +68,11 @@ pub enum ClusterChange {
         accepts_loss: bool,
     },
     /// Makes the catalog agree with the regions, for `ADMIN RECOVER`.
-    #[non_exhaustive]
     Reconcile {
         /// What the regions have reported.
         findings: Box<Findings>,
     },
     /// As `Reconcile`, unless the findings are outdated. Meta's leader checks that, and logs a `FullRecovery`.
-    #[non_exhaustive]
     ReconcileIf {
         /// What the regions have reported.
         findings: Box<Findings>,
@@ -89,11 +80,9 @@ pub enum ClusterChange {
         placed: Vec<super::RegionDef>,
     },
     /// What meta's leader logs by itself about sinks. It refuses this from anyone else.
-    #[non_exhaustive]
     Sinks(SinkChange),
     /// The successor of `Reconcile`, from format 14 on. It also fences the older sessions, and adopts what an earlier
     /// recovery of meta has missed.
-    #[non_exhaustive]
     Recovery {
         /// What the regions have reported.
         findings: Box<Findings>,
@@ -101,7 +90,6 @@ pub enum ClusterChange {
         seen_roster: u64,
     },
     /// The successor of `Recovery` for meta itself, from format 15 on. It also ends the TRUNCATEs that may have returned.
-    #[non_exhaustive]
     MetaRecovery {
         /// What the regions have reported.
         findings: Box<Findings>,
@@ -109,13 +97,11 @@ pub enum ClusterChange {
         seen_roster: u64,
     },
     /// What meta's leader logs for a `RemoveNode` of a node that answers no ping: the operator's word that it has stopped.
-    #[non_exhaustive]
     RemoveStoppedNode {
         /// The node.
         node: NodeId,
     },
     /// `ALTER SINK name SET (accept_retention = ..)`
-    #[non_exhaustive]
     AlterSink {
         /// The sink.
         name: String,
@@ -124,7 +110,6 @@ pub enum ClusterChange {
     },
     /// The successor of `Recovery` and `MetaRecovery`, from format 18 on. It also drops a former member whose move into the
     /// region has not ended yet.
-    #[non_exhaustive]
     FullRecovery {
         /// What the regions have reported.
         findings: Box<Findings>,
@@ -135,7 +120,6 @@ pub enum ClusterChange {
 
 /// See [`ClusterChange::Sinks`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SinkChange(pub(crate) SinkStep);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -166,7 +150,6 @@ impl ClusterChange {
 
 /// The clauses of a view's statement as SQL text, in the retired [`ClusterChange::ReplaceView`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct WrittenView {
     pub(crate) name: String,
     /// The columns and the expressions of `PARTITION ON COLUMNS`.

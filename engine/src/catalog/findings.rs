@@ -9,7 +9,6 @@ use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId, Schema, TableId};
 
 /// The state of the regions after the loss of some nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Findings {
     /// The nodes that have answered, each with the lowest replica id that can run on its store.
     pub(crate) stores: BTreeMap<NodeId, ReplicaId>,

@@ -59,7 +59,7 @@ impl Events {
         self.tell(self.counter.as_deref(), event);
     }
 
-    /// Emits an event that occurs for each log entry. The metrics do not count it.
+    /// Emits an event that the metrics do not count.
     pub fn detail(&self, event: impl FnOnce() -> Event) {
         self.tell(None, event);
     }

@@ -191,7 +191,6 @@ pub enum Command {
 
 /// A step that the runner takes by itself, mostly for a [`ClusterChange`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Reshape {
     /// Begin to add, remove or move a replica.
     Replica {
@@ -207,7 +206,6 @@ pub enum Reshape {
     /// End the rebalancing.
     Balanced,
     /// End a step of the switch from a view to its successor.
-    #[non_exhaustive]
     Switch {
         /// The view that serves.
         view: TableId,
@@ -217,7 +215,6 @@ pub enum Reshape {
         is_complete: bool,
     },
     /// Record a change of a node's health.
-    #[non_exhaustive]
     Health {
         /// The node.
         node: NodeId,
@@ -225,7 +222,6 @@ pub enum Reshape {
         record: NodeRecord,
     },
     /// Record that the drop of a view goes on before its fence, or that the fence is complete.
-    #[non_exhaustive]
     FenceDrop {
         /// The drop.
         drop: ProcedureId,
@@ -233,7 +229,6 @@ pub enum Reshape {
         is_complete: bool,
     },
     /// The same for the removal of a node.
-    #[non_exhaustive]
     FenceNode {
         /// The node.
         node: NodeId,
@@ -241,7 +236,6 @@ pub enum Reshape {
         is_complete: bool,
     },
     /// Record that a node has answered, although its removal said that it had stopped.
-    #[non_exhaustive]
     Returned(NodeId),
 }
 

@@ -27,7 +27,6 @@ use crate::types::{NodeId, Purpose, RegionId, ReplicaId, Room, Timestamp};
 
 /// The last logged change of a node's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct NodeRecord {
     /// None: it is usable again.
     pub(crate) trouble: Option<Trouble>,

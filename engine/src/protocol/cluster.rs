@@ -9,7 +9,6 @@ use crate::types::{NodeId, RegionId, TableId, Timestamp};
 
 /// A node's place in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum NodeState {
     /// It can get new replicas.
     Active,
@@ -31,7 +30,6 @@ impl NodeState {
 
 /// The nodes, and the progress of the changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ClusterStatus {
     pub(crate) nodes: Vec<NodeStatus>,
     /// What the changes wait for. None: all are complete.
@@ -109,17 +107,14 @@ pub(crate) struct NodeStatus {
 
 /// Why a node has not caught up, and should get no leader yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Lag {
     /// The node is opening its store.
     Starting,
     /// It is about to stop itself.
     Draining,
     /// It follows a leader on the given node, and that node has not reported what it has applied.
-    #[non_exhaustive]
     Unanswered(NodeId),
     /// One of its replicas is behind the others.
-    #[non_exhaustive]
     Behind {
         /// The first such region.
         region: RegionId,

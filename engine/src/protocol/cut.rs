@@ -10,7 +10,6 @@ use crate::types::{Incarnation, LegId, NodeId, RegionId, Sequence, Source, Table
 
 /// One sequence for each region of some tables and views, at which each view equals its query.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Cut {
     pub(crate) sequences: BTreeMap<RegionId, Sequence>,
     /// The regions that lack rows at their sequence, each with the message for a reader.
@@ -31,7 +30,6 @@ impl Cut {
 
 /// Numbers an attempt to take a cut. A later leader of meta has greater ids.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CutId {
     pub(crate) term: u64,
     pub(crate) node: NodeId,
@@ -41,19 +39,15 @@ pub struct CutId {
 
 /// The answer of meta's leader.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum CutAnswer {
     /// The cut is not complete. Any attempt from this one on is recent enough, so the caller asks again with the id.
-    #[non_exhaustive]
     Pending(CutId),
     /// The cut, or why there is none. The error is about a table or view, never about meta.
-    #[non_exhaustive]
     Done(Result<Cut>),
 }
 
 /// Asks a region's leader for its state, and for the progress of the legs that read it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Probe {
     pub(crate) region: RegionId,
     /// The views whose legs count.
@@ -74,7 +68,6 @@ pub(crate) enum Goal {
 
 /// The answer to a [`Probe`]. It comes before the legs have reached their goal if time runs out, or if one has stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Probed {
     pub(crate) state: RegionState,
     pub(crate) legs: BTreeMap<LegId, LegProgress>,

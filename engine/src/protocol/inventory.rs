@@ -10,7 +10,6 @@ use crate::types::{LogId, RegionId, ReplicaId};
 
 /// The replicas of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Inventory {
     /// Replicas with lower ids were lost with an earlier store.
     pub(crate) first: ReplicaId,

@@ -45,7 +45,6 @@ pub enum LoadRequest {
 
 /// A Parquet file that the node decodes itself, because its rows can be larger than a frame.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct WholeFile {
     pub(crate) table: (String, TableId),
     /// All its rows.

@@ -11,7 +11,6 @@ use crate::types::{NodeId, RegionId, ReplicaId};
 
 /// The regions in which the catalog gives a node a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Assignment {
     pub(crate) regions: Vec<AssignedRegion>,
     /// The nodes that are silent or have a sick disk. It is empty if that describes half of meta's own nodes, because
@@ -31,7 +30,6 @@ pub(crate) struct AssignedRegion {
 
 /// Why a node is not ready.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Unready(pub(crate) Reason);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -455,7 +455,6 @@ impl Request {
 
 /// A place in the order of the requests that undo each other. A node issues it, and only that node accepts it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Ticket {
     /// Identifies the open store that issued it.
     pub(crate) issuer: u64,

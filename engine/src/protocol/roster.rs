@@ -14,7 +14,6 @@ pub(crate) const LEASE: Duration = Duration::from_secs(10);
 
 /// A summary of meta's state. Ids only grow, so it lists what lives, and says nothing of later ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Roster {
     pub(crate) next_table: TableId,
     /// The tables and views in the catalog, and those that are being created.
@@ -51,7 +50,6 @@ pub(crate) struct Vouch {
 
 /// A node's roster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RosterAnswer {
     pub(crate) roster: Roster,
     pub(crate) vouch: Vouch,
@@ -61,7 +59,6 @@ pub struct RosterAnswer {
 
 /// For how long a node has had no request from each of its peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Silences {
     /// It knows nothing of earlier requests.
     pub(crate) uptime: Duration,

@@ -162,7 +162,6 @@ pub(crate) enum Ship {
 
 /// PAUSE SINK or RESUME SINK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SinkControl {
     /// It applies only after exactly this many others, so a delayed copy cannot undo a later statement.
     pub(crate) after: u64,
@@ -171,7 +170,6 @@ pub struct SinkControl {
 
 /// What a sink's leader reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SinkStatus {
     pub(crate) shipping: Shipping,
     /// The error that it is retrying.

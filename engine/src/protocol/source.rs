@@ -50,7 +50,6 @@ pub enum Feed {
 ///
 /// An offset can move back here. A restart raises the table's version, so no earlier delivery can apply afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Seek {
     /// The partition.
     pub partition: u32,
@@ -64,7 +63,6 @@ pub struct Seek {
 
 /// The Kafka leader epoch in whose log a region's offset is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Epoch {
     /// The epoch.
     pub number: u32,
@@ -74,7 +72,6 @@ pub struct Epoch {
 
 /// What a region stores of a partition besides its [`PartitionOffsets`]. A store of format 3 has the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Track {
     /// Where reading will begin. None: the partition has its offset.
     pub pending: Option<StartAt>,
@@ -93,7 +90,6 @@ pub(crate) struct Progress {
 
 /// Which ends of partitions a [`Request::Progress`](super::Request::Progress) asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Ends {
     /// No ends.
     None,

@@ -6,7 +6,6 @@ use crate::types::{RegionId, ReplicaId, Timestamp};
 
 /// A row of `sys.trash`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TrashStatus {
     pub(crate) replica: ReplicaId,
     /// None: that file is damaged.

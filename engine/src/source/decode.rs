@@ -42,7 +42,6 @@ pub struct Decoded {
 
 /// The row of a change event that omits large unchanged values. The stored row has them.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Omitted {
     /// It has NULL for the omitted values.
     pub row: Decoded,

@@ -40,7 +40,6 @@ pub use version::stage_plan;
 
 /// All that one stage of a view does.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct StagePlan {
     /// Its legs, its columns, and its aggregate if it has one.
     pub plan: ViewPlan,
@@ -54,7 +53,6 @@ pub struct StagePlan {
 ///
 /// The outputs of each leg are the key, the sort keys of a top-N, and then that leg's columns of `result.input`.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct KeyedPlan {
     /// What it does with the rows of one key.
     pub operator: Operator,
@@ -68,10 +66,8 @@ pub struct KeyedPlan {
 
 /// The operator of a [`KeyedPlan`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Operator {
     /// Pairs each left row with each right row. A key with a NULL matches nothing.
-    #[non_exhaustive]
     Join {
         /// The number of legs on the left side. They come first.
         left_legs: usize,
@@ -81,7 +77,6 @@ pub enum Operator {
         keeps_left: bool,
     },
     /// Keeps the first rows. Ties are broken by the columns of the rows, ascending with NULLs first.
-    #[non_exhaustive]
     Top {
         /// The direction of each sort key.
         order: Vec<SortOptions>,

@@ -46,7 +46,6 @@ impl<'a> Input<'a> {
 
 /// A fact that the harness knows and that no [`Event`] reports.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub(crate) enum Notice<'a> {
     /// A process starts on the node, with this disk.
     Started(NodeId, &'a SimDisk),
@@ -65,12 +64,10 @@ pub(crate) enum Notice<'a> {
     /// An entry of meta was applied for the first time: its command, its outcome and the new catalog.
     MetaApplied(&'a Command, &'a Outcome, &'a MetaState),
     /// A recovery has lost committed entries. The model has forgotten them.
-    #[non_exhaustive]
     EntriesLost(&'a Rewind<'a>),
 }
 
 /// Where a region goes on after a recovery.
-#[non_exhaustive]
 pub(crate) struct Rewind<'a> {
     pub(crate) region: RegionId,
     /// The index of the first lost entry.
@@ -82,7 +79,6 @@ pub(crate) struct Rewind<'a> {
 
 /// What a replica says is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub(crate) enum Promise {
     /// It votes for no other candidate in this term.
     Vote {

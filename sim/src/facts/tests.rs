@@ -50,8 +50,8 @@ impl Run {
         self.receive(Input::Event(NodeId(node), &event));
     }
 
-    /// The variants of a later event cannot be built outside the engine.
-    fn later(&mut self, node: u64, event: serde_json::Value) {
+    /// A `#[non_exhaustive]` variant cannot be built outside the engine.
+    fn event_from_json(&mut self, node: u64, event: serde_json::Value) {
         let event: Event = serde_json::from_value(event).unwrap();
         self.receive(Input::Event(NodeId(node), &event));
     }
@@ -219,7 +219,7 @@ fn the_highest_term_leads_until_a_recovery() {
     run.elect(FEEDER, 2, 2);
     assert_eq!((run.model.leader(FEEDER), run.model.leaders.winner(FEEDER, 2)), (Some(NodeId(3)), Some(NodeId(2))));
 
-    run.later(2, serde_json::json!({ "RegionRecovered": { "region": FEEDER, "replica": 2 } }));
+    run.event_from_json(2, serde_json::json!({ "RegionRecovered": { "region": FEEDER, "replica": 2 } }));
     assert_eq!(run.model.leader(FEEDER), None);
     run.elect(FEEDER, 2, 2);
     assert_eq!(run.model.led_by(NodeId(2)), [FEEDER]);
@@ -265,7 +265,7 @@ fn a_resend_to_the_next_leader_of_the_view_is_a_resume() {
     let (from, to) = (run.position(4), run.position(6));
     let resent =
         serde_json::json!({ "source": source(), "destination": PLACE, "from": from, "to": to, "was_refused": false });
-    run.later(1, serde_json::json!({ "BatchResent": resent }));
+    run.event_from_json(1, serde_json::json!({ "BatchResent": resent }));
     run.elect(PLACE, 3, 2);
     run.store(1, 6);
     assert_eq!(run.resumes(), [(1, 5)]);

@@ -66,10 +66,6 @@ struct Account {
 }
 
 impl Source {
-    /// The sources that need no corpus.
-    #[cfg(test)]
-    pub(crate) const ALL: [Source; 4] = [Source::Swarm, Source::Scenarios, Source::Explore, Source::Fuzz];
-
     /// All sources.
     pub(crate) const EVERY: &[Source] = {
         use Source::*;
@@ -198,7 +194,8 @@ mod tests {
 
     /// The percentage of `total_ms` that each source gets. `run` gives a run's cost and worth, from its source and the time so far.
     fn percents(total_ms: u64, run: impl Fn(Source, u64) -> (u64, u64)) -> [u64; 4] {
-        let (mut scheduler, mut used, mut now) = (Scheduler::new(&Source::ALL), [0; 4], 0);
+        let sources = [Source::Swarm, Source::Scenarios, Source::Explore, Source::Fuzz];
+        let (mut scheduler, mut used, mut now) = (Scheduler::new(&sources), [0; 4], 0);
         while now < total_ms {
             let ticket = scheduler.start(&[], total_ms - now).unwrap();
             let (cpu_ms, worth) = run(ticket.source, now);

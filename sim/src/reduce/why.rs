@@ -3,7 +3,7 @@
 //! A probe repeats the failed run up to one of its events, reseeds there, and mutes all later faults. The share of probes
 //! that fail with the same signature estimates how far the failure was decided at that event.
 //!
-//! 1. [`reproduce`] runs the plan on this build and records its events.
+//! 1. [`run_again`] runs the plan on this build and records its events.
 //! 2. `search` chooses the probes, and derives the window and the cause from their endings. The probes run in
 //!    forks of the failed run. Fresh workers confirm the failures that the answer cites.
 //! 3. `earlier` tests the faults before the cause.

@@ -464,7 +464,7 @@ impl Clients {
         self.answered_with(asked, &answer, &inserted);
         followed.answered(inserted.clone().map(Output::Affected).as_ref());
         if let Some(file) = file.filter(|_| inserted.is_ok()) {
-            self.hub.ingested_since(began, table.id, file, rows);
+            self.hub.ingested(began, table.id, file, rows);
         }
         inserted
     }

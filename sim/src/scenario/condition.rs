@@ -88,17 +88,7 @@ impl Condition {
 
     /// Whether `event`, which happened on `node`, is one of these. `table` gives the name of a table by its id; the
     /// regions `it` stands for are those in `it`.
-    pub fn matches(
-        &self,
-        node: NodeId,
-        event: &Event,
-        table: &dyn Fn(u32) -> Option<String>,
-        it: Option<RegionId>,
-    ) -> bool {
-        self.matches_any(node, event, table, it)
-    }
-
-    pub(crate) fn matches_any(
+    pub(crate) fn matches(
         &self,
         node: NodeId,
         event: &Event,

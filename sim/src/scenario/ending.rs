@@ -15,7 +15,6 @@ use crate::outcome::line::Line;
 
 words! {
     /// One step of an ending.
-    #[non_exhaustive]
     Ending("an ending") {
         /// A minority stays broken at the calm, until the others have finished writes and the running fills.
         FaultsStay = "faults_stay",

@@ -359,9 +359,7 @@ impl Tally {
         let region = event.field("region").unwrap_or_default();
         for (sentence, counts) in &mut self.counts {
             let counted = match &sentence.claim {
-                Claim::Event(condition) => {
-                    condition.matches_any(node, event, table, None) && !sentence.is_about_fills()
-                }
+                Claim::Event(condition) => condition.matches(node, event, table, None) && !sentence.is_about_fills(),
                 Claim::LeaderChanged(regions) => is_another && regions.contain(&region, table, None),
                 Claim::Effect(_) | Claim::Lost(..) => false,
             };

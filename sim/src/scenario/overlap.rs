@@ -26,7 +26,6 @@ pub(crate) const FAMILY: &str = "overlap:";
 
 words! {
     /// Something that a cluster does. Steps start all but the last six, which are background work.
-    #[non_exhaustive]
     Operation("an operation") {
         Insert = "insert",
         Update = "update",

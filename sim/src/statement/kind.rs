@@ -54,7 +54,7 @@ pub(crate) enum Kind {
     AdminClose,
     AdminMove,
     AdminRecover,
-    /// REMOVE NODE, KEEP NODE, REBALANCE, or RECOVER .. WITH EMPTY REGIONS.
+    /// REMOVE NODE, KEEP NODE or REBALANCE.
     AdminReshape,
 }
 

@@ -171,8 +171,6 @@ impl Runner {
     async fn store_roster(&self, node: NodeId, roster: &Roster) -> Option<Silences> {
         match self.nodes.call(node, Request::Fence(Box::new(roster.clone())), self.call).await {
             Ok(Response::Silences(silences)) => Some(silences),
-            // Nodes that know only the first release's requests have no leases.
-            Err(Error::Invalid { code: Invalid::Request, .. }) => Some(Silences::default()),
             _ => None,
         }
     }

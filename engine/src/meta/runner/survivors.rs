@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::Runner;
 use crate::catalog::RegionDef;
-use crate::error::{Error, Invalid, Result};
+use crate::error::{Error, Result};
 use crate::meta::procedure::{Move, Procedure, ProcedureState};
 use crate::protocol::region::ReplicaStatus;
 use crate::protocol::{Request, Response};
@@ -92,8 +92,7 @@ impl Runner {
         let mut cause = Error::Busy { what: "no replica answers".into() };
         for replica in self.responding(def.replicas.clone()).into_iter().rev() {
             match self.nodes.call(def.replicas[&replica], Request::Examine(replica), self.call).await {
-                // Nodes that know only the first release's requests cannot verify.
-                Ok(_) | Err(Error::Invalid { code: Invalid::Request, .. }) => return Ok(()),
+                Ok(_) => return Ok(()),
                 Err(err) => cause = err,
             }
         }

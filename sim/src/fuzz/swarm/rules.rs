@@ -283,8 +283,8 @@ impl Walk {
         }
     }
 
-    /// May aim at the later kinds of request. They are rare among those of their class, which use up other faults.
-    pub(super) fn aim_at_later_requests(&mut self, seed: u64) {
+    /// May aim at the subkinds of request. They are rare among those of their class, which use up other faults.
+    pub(super) fn aim_at_subkinds(&mut self, seed: u64) {
         let dice = Dice::new(seed ^ (3 << 60));
         if !self.faults.classes.contains(&Class::Messages) || self.faults.only_intrude || !dice.percent(40) {
             return;

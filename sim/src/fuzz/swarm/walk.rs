@@ -155,7 +155,7 @@ impl Walk {
             walk.add_slow_cpus(seed);
             walk.add_drawn_fault(seed);
             walk.add_clean_stop(seed);
-            walk.aim_at_later_requests(seed);
+            walk.aim_at_subkinds(seed);
             return Some(walk);
         }
         None

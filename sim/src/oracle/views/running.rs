@@ -72,7 +72,6 @@ impl Running {
                 Operator::Top { order, limit, .. } => {
                     Units::Top { order, limit: limit as usize, ranked: BTreeMap::new() }
                 }
-                _ => return None,
             };
             (keyed.keys.len(), units, keyed.result.clone())
         };

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use arrow::array::{ArrayRef, RecordBatch, UInt32Array};
 use arrow::compute::{LexicographicalComparator, SortColumn, SortOptions, concat_batches, take_arrays};
 use datafusion::common::utils::normalize_float_zero;
-use datafusion::error::{DataFusionError, Result};
+use datafusion::error::Result;
 use engine::catalog::ViewDef;
 use engine::sql::{AggregatePlan, Call, Function, KeyedPlan, LegPlan, Operator, StagePlan};
 use engine::types::Value;
@@ -69,7 +69,6 @@ impl Stage {
                     join(&united(left)?, &united(right)?, keyed.keys.len(), *keeps_left)?
                 }
                 Operator::Top { order, limit, .. } => top(&united(&legs)?, keyed.keys.len(), order, *limit)?,
-                other => return Err(DataFusionError::NotImplemented(format!("{other:?}"))),
             },
         };
         let computed = result.run(&batch_of(&result.input, &columns, rows)?)?;

@@ -88,7 +88,7 @@ impl Clients {
         if let Ok(rows) = rows {
             self.hub.check(|state| state.end_in_ledger(pending, Ok(&Output::Affected(rows))));
         }
-        rows.inspect(|rows| self.hub.ingested_since(began, table.id, name, *rows))
+        rows.inspect(|rows| self.hub.ingested(began, table.id, name, *rows))
     }
 }
 

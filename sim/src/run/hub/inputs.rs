@@ -172,7 +172,7 @@ impl State {
         let has_changed = is_election && event.region().is_some_and(|region| self.model.leaders.has_changed(region));
         self.tally.count(node, event, has_changed, &table);
         for (condition, count) in &mut self.rules.waits {
-            *count += u64::from(condition.matches_any(node, event, &table, None));
+            *count += u64::from(condition.matches(node, event, &table, None));
         }
         self.rules.armed.iter_mut().filter_map(|armed| armed.hear(node, event, &table)).collect()
     }

@@ -224,7 +224,7 @@ pub(super) fn standing_of(model: &Model, it: It) -> Option<String> {
 impl Armed {
     pub(super) fn hear(&mut self, node: NodeId, event: &Event, table: TableNames) -> Option<Firing> {
         match &self.rule.on {
-            Trigger::Event(condition) if condition.matches_any(node, event, table, None) => {
+            Trigger::Event(condition) if condition.matches(node, event, table, None) => {
                 self.count(node, event.region(), table)
             }
             _ => None,

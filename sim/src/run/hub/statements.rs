@@ -52,7 +52,7 @@ impl Hub {
     }
 
     /// The same for an ingest that began at `since`. Rows that were removed before then do not count.
-    pub(in crate::run) fn ingested_since(&self, since: Duration, table: TableId, name: &str, rows: u64) {
+    pub(in crate::run) fn ingested(&self, since: Duration, table: TableId, name: &str, rows: u64) {
         if !self.state().knows_history() {
             return;
         }

@@ -30,8 +30,9 @@ pub(in crate::scenario) fn decode(bytes: &[u8], given: Option<Charset>) -> Resul
     };
 
     // ASCII text in a wider encoding decodes without an error, with NULs between its characters.
-    if let Some(nul) = text.lines().next().and_then(|first| first.find('\0')) {
-        return refuse(&text[..nul], 0);
+    let start = text.len() - text.trim_start_matches(['\r', '\n']).len();
+    if let Some(nul) = text[start..].split(['\r', '\n']).next().and_then(|first| first.find('\0')) {
+        return refuse(&text[..start + nul], 0);
     }
     match result {
         DecoderResult::Malformed(wrong, after) => {

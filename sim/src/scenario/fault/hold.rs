@@ -17,7 +17,6 @@ use crate::scenario::target::Target;
 /// Stops an activity at one of its disk operations or messages. The injection ends when the activity has stopped.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Hold {
     /// What is held.
     pub activity: Activity,
@@ -37,7 +36,6 @@ pub struct Hold {
 
 words! {
     /// Work of the engine that has several steps.
-    #[non_exhaustive]
     Activity("an activity") {
         /// A write between its frontend and its region. An UPDATE or DELETE has read its rows by then.
         Write = "write",

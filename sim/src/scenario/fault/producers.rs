@@ -22,7 +22,6 @@ pub struct ProducerFault {
 
 words! {
     /// What the brokers do to producers.
-    #[non_exhaustive]
     ProducerEffect("an effect on producers") {
         /// The next request is stored, and never answered.
         LoseAck = "lose_ack",

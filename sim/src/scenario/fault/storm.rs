@@ -23,7 +23,6 @@ use crate::text::as_text;
 
 words! {
     /// Faults that a storm can consist of.
-    #[non_exhaustive]
     StormKind("a kind of random fault") {
         /// See [`Fault::PowerLoss`].
         PowerLoss = "power_loss",

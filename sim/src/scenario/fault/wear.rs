@@ -48,7 +48,6 @@ pub struct SlowCpu {
 
 words! {
     /// The kinds of file in a store.
-    #[non_exhaustive]
     StoredFile("a kind of file") {
         /// An SST of any replica.
         Sst = "sst",
