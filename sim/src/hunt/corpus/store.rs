@@ -261,7 +261,7 @@ mod tests {
         &["disk/memory", "format/golden", "frontend/scripts", "meta/state/check", "server/scripts", "testscripts"],
         &["raft/describe", "server/inspect", "server/lease/model"],
         // Traits, and the entries of old formats.
-        &["clock", "meta/mod", "net", "meta/state/recover"],
+        &["clock", "meta/mod", "net", "meta/state/legacy"],
     ];
 
     #[test]
