@@ -29,8 +29,6 @@ use tempfile::TempDir;
 
 fn main() {
     let arguments = Arguments::from_args();
-    // A panic is a failed test and says so there; a backtrace through the harness tells nothing.
-    std::panic::set_hook(Box::new(|_| {}));
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = Project::find(here).and_then(|project| sharded(tests(&project, &arguments)?));
     let tests = match read {
@@ -38,6 +36,8 @@ fn main() {
         // A scenario that cannot be read is a test that fails, with its line and column.
         Err(message) => vec![Trial::test("scenarios_can_be_read", move || Err(message.into()))],
     };
+    // A panic is a failed test and says so there; a backtrace through the harness tells nothing.
+    std::panic::set_hook(Box::new(|_| {}));
     libtest_mimic::run(&arguments, tests).exit();
 }
 
@@ -172,9 +172,9 @@ fn seeds(project: &Project, scenario: &Scenario) -> Vec<(u64, bool)> {
     let has_fill = |seed| Kind::Fill.path(&project.snapshots(), scenario, seed).is_some_and(|file| file.is_file());
     let pinned = if scenario.seeds.is_empty() { &[1] } else { scenario.seeds.as_slice() };
     let mut seeds = Vec::from_iter(pinned.iter().map(|seed| (*seed, has_fill(*seed))));
-    let mut covered = BTreeSet::from_iter(pinned.iter().map(|seed| scenario.of_seed(*seed).1));
+    let mut covered = BTreeSet::from_iter(pinned.iter().map(|seed| scenario.cell_name(*seed)));
     for seed in 1..=scenario.cells.len() as u64 {
-        if covered.insert(scenario.of_seed(seed).1) && has_fill(seed) {
+        if covered.insert(scenario.cell_name(seed)) && has_fill(seed) {
             seeds.push((seed, true));
         }
     }

@@ -104,7 +104,7 @@ impl Scenario {
     }
 
     /// The name of a seed's cell. That cell need not be decoded.
-    pub(crate) fn cell_name(&self, seed: u64) -> Option<&str> {
+    pub fn cell_name(&self, seed: u64) -> Option<&str> {
         self.cell(seed).map(|(name, _)| name.as_str())
     }
 
