@@ -44,7 +44,7 @@ const UNITS: &[Unit] = &[
     unit("storage", &["types", "error", "format", "event", "options", "disk", "testscripts", "testing"]),
     // Table definitions and the messages between nodes: plain data.
     unit("access", &["error"]),
-    unit("catalog", &["types", "error"]),
+    unit("catalog", &["types", "error", "format"]),
     unit("protocol", &["types", "error", "metrics", "access", "catalog"]),
     // Carries messages between nodes.
     unit("rpc", &["types", "error", "event", "options", "format", "net", "protocol"]),
