@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use self::workflow::Workflow;
+use self::workflow::GithubFile;
 use super::{Ended, Failure, check, say};
 use crate::outcome::Outcome;
 use crate::report::program::remote::public_url;
@@ -39,7 +39,7 @@ pub(super) struct Init {
     /// The project's folder. It may exist, and its files stay as they are.
     #[arg(value_name = "DIR", default_value = ".")]
     folder: PathBuf,
-    /// The git URL that the workflow installs Seedbed from [default: the one that this program was built from].
+    /// The git URL that the workflows install Seedbed from [default: the one that this program was built from].
     #[arg(long, value_name = "URL")]
     git: Option<String>,
 }
@@ -49,15 +49,14 @@ impl Init {
         let root = absolute(&self.folder);
         let schema = check::schema_text()? + "\n";
         let url = self.git.as_deref().map(git_url).transpose().map_err(Failure::usage)?;
-        let mut workflow = Workflow::new(&root, url.as_deref()).map_err(Failure::usage)?;
+        let github = GithubFile::all(&root, url.as_deref()).map_err(Failure::usage)?;
         let mut files = vec![(SCHEMA, schema.as_str()), GITIGNORE];
         let in_the_way = in_the_way_of_the_example(&root);
         if in_the_way.is_none() {
             files.splice(0..0, EXAMPLE);
         }
         let mut files: Vec<_> = files.into_iter().map(|(name, content)| (root.join(name), content)).collect();
-        files.push((workflow.path.clone(), workflow.text.as_str()));
-        files.push((workflow.installer.clone(), include_str!("../../install.sh")));
+        files.extend(github.iter().map(|file| (file.path.clone(), file.text.as_str())));
 
         let folders = ["scenarios", "snapshots"].map(|folder| root.join(folder));
         for path in folders.iter().cloned().chain(files.iter().filter_map(|(path, _)| Some(path.parent()?.into()))) {
@@ -69,12 +68,12 @@ impl Init {
             fs::create_dir_all(folder).map_err(|err| unwritten(folder, err))?;
         }
 
-        let mut notes = Vec::new();
+        let mut notes: Vec<String> = Vec::new();
         for (path, content) in files {
             let is_new = create(&path, content).map_err(|err| unwritten(&path, err))?;
             say(format!("{} {}", if is_new { "created" } else { "kept   " }, near(&path)));
-            if is_new && path == workflow.path {
-                notes.append(&mut workflow.notes);
+            if is_new && let Some(file) = github.iter().find(|file| file.path == path) {
+                notes.extend_from_slice(&file.notes);
             }
         }
         notes.extend(gitignore_note(&root));

@@ -71,7 +71,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create a project: an example scenario with its data and snapshots, an editor schema and a GitHub workflow.
+    /// Create a project: an example scenario with its data and snapshots, an editor schema and GitHub workflows.
     Init(init::Init),
     /// Run scenarios, and compare them with their snapshots.
     Run(run::Run),

@@ -177,7 +177,7 @@ fn every_command_in_the_workflows_scripts_and_docs_is_accepted() {
     }
     assert!(refused.is_empty(), "{}", refused.join("\n"));
     let pages = ["README.md", "engine/docs/operations.md", "sim/docs/tutorial.md", "sim/docs/debugging.md"];
-    for name in pages.into_iter().chain([".ci/run", ".github/workflows/ci.yml", ".github/workflows/search.yml"]) {
+    for name in pages.into_iter().chain([".ci/run", ".github/workflows/nightly.yml", ".github/workflows/search.yml"]) {
         assert!(with_commands.iter().any(|found| found == name), "no command was found in {name}");
     }
 }

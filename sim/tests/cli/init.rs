@@ -15,8 +15,6 @@ fn a_new_project_passes_at_once_and_its_fill_snapshot_follows_the_fault() {
     let root = folder.path().join("my tests");
     let read = |name: &str| fs::read_to_string(root.join(name)).unwrap();
     assert_eq!(read("scenario.schema.json").trim_end(), installed(&root, &["schema"], 0).trim_end());
-    assert!(read(".github/workflows/sim.yml").contains("--deny unreviewed --allow vacuous"));
-    assert_eq!(read(".github/workflows/sim.yml").matches("--no-generated --allow slow").count(), 2);
     installed(&root, &["run", "--deny", "unreviewed", "--seeds", "1..2"], 0);
     let snapshots = || [".snap", ".fill.snap"].map(|end| read(&format!("snapshots/{NAME}{end}")));
     let written = snapshots();
@@ -30,6 +28,24 @@ fn a_new_project_passes_at_once_and_its_fill_snapshot_follows_the_fault() {
     assert!(installed(&root, &["review", "--accept"], 0).contains("1 accepted"));
     let kept = read(&format!("target/sim/2/{NAME}@1/fill.txt"));
     assert!(read(&format!("snapshots/{NAME}.fill.snap")).ends_with(&kept), "{kept}");
+}
+
+#[test]
+fn the_gate_and_the_search_are_two_workflows_with_one_installation() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = |name: &str| folder.path().join(".github/workflows").join(name);
+    assert!(!installed(folder.path(), &["init"], 0).contains("has a search too"));
+    let [gate, search] = ["sim.yml", "sim.search.yml"].map(|name| fs::read_to_string(at(name)).unwrap());
+    assert!(gate.contains("sim run --seeds 1..20") && !gate.contains("sim hunt") && !gate.contains("  schedule:"));
+    assert!(search.contains("  schedule:") && !search.contains("--seeds 1..") && !search.contains("  push:"));
+    assert_eq!(search.matches("--no-generated --allow slow").count(), 2);
+    for workflow in [&gate, &search] {
+        assert!(workflow.contains("uses: ./.github/actions/sim\n") && !workflow.contains("SEEDBED_REF"), "{workflow}");
+    }
+
+    // An earlier release wrote both into one file.
+    fs::rename(at("sim.search.yml"), at("sim.yml")).unwrap();
+    assert!(installed(folder.path(), &["init"], 0).contains("sim.yml has a search too"));
 }
 
 #[test]
@@ -76,13 +92,15 @@ fn the_files_of_a_folder_stay_as_they_are() {
 }
 
 #[test]
-fn the_workflow_pins_the_program_and_works_in_a_subfolder() {
+fn the_workflows_pin_the_program_and_work_in_a_subfolder() {
     let folder = tempfile::tempdir().unwrap();
     let top = folder.path();
     fs::create_dir(top.join(".git")).unwrap();
     installed(top, &["init", "--git", "/home/me/seedbed"], 2);
     installed(top, &["init", "db/tests", "--git", "https://me:hunter2@example.org/a/b"], 0);
-    let workflow = fs::read_to_string(top.join(".github/workflows/sim-db-tests.yml")).unwrap();
+    let files = ["workflows/sim-db-tests.yml", "workflows/sim-db-tests.search.yml", "actions/sim-db-tests/action.yml"];
+    let workflow = files.map(|name| fs::read_to_string(top.join(".github").join(name)).unwrap()).concat();
+    assert_eq!(workflow.matches("uses: ./.github/actions/sim-db-tests\n").count(), 2);
     for part in [
         "SEEDBED_GIT: \"https://example.org/a/b\"",
         "working-directory: \"./db/tests\"",

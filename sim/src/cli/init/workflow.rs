@@ -1,5 +1,6 @@
-//! The GitHub workflow of a new project. It pins the program that writes it.
+//! The GitHub workflows of a new project: the gate and the search. Their shared action pins the program that writes them.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::report::directory::COMPILER;
@@ -7,20 +8,21 @@ use crate::report::program::{INSTALLER, Program, toolchain};
 use crate::sweep::project::Project;
 use crate::text::{near, repository_of};
 
-const TEMPLATE: &str = include_str!("../../../template/workflow.yml");
+const GATE: &str = include_str!("../../../template/github/gate.yml");
+const SEARCH: &str = include_str!("../../../template/github/search.yml");
+const ACTION: &str = include_str!("../../../template/github/action.yml");
 
-pub(super) struct Workflow {
+/// A file below `.github`.
+pub(super) struct GithubFile {
     pub(super) path: PathBuf,
     pub(super) text: String,
-    /// Where it expects the install script.
-    pub(super) installer: PathBuf,
     /// What the user must know if the file is new.
     pub(super) notes: Vec<String>,
 }
 
-impl Workflow {
-    /// The workflow of the project in `root`. `url` replaces the git URL that this program was built from.
-    pub(super) fn new(root: &Path, url: Option<&str>) -> Result<Workflow, String> {
+impl GithubFile {
+    /// The files of the project in `root`. `url` replaces the git URL that this program was built from.
+    pub(super) fn all(root: &Path, url: Option<&str>) -> Result<[GithubFile; 4], String> {
         // GitHub reads workflows only at the top of a repository. A folder that git ignores is not part of one.
         let is_ignored = |top: &Path| {
             let scenarios = root.join("scenarios").display().to_string();
@@ -35,27 +37,34 @@ impl Workflow {
             "" => ("sim".to_string(), ".".to_string()),
             _ => (format!("sim-{}", below.replace(|c: char| !c.is_alphanumeric(), "-")), format!("./{below}")),
         };
-        let path = top.join(format!(".github/workflows/{name}.yml"));
+        let gate = top.join(format!(".github/workflows/{name}.yml"));
+        // No name has a dot, so this is not the gate of another folder.
+        let search = top.join(format!(".github/workflows/{name}.search.yml"));
+        let action = top.join(format!(".github/actions/{name}/action.yml"));
 
         let this = Program::this();
         let url = url.unwrap_or(&this.url);
         let mut notes = Vec::new();
         for (key, value, what) in [("SEEDBED_GIT", url, "git URL"), ("SEEDBED_REF", this.commit.as_str(), "commit")] {
             if value.is_empty() {
-                notes.push(format!("set {key} in {}: this program does not know Seedbed's {what}", near(&path)));
+                notes.push(format!("set {key} in {}: this program does not know Seedbed's {what}", near(&action)));
             }
         }
         if this.modified {
-            notes.push("the workflow installs this program's commit, without its uncommitted changes".to_string());
+            notes.push("the workflows install this program's commit, without its uncommitted changes".to_string());
         }
+
+        let has_hunt = fs::read_to_string(&gate).is_ok_and(|own| own.contains("sim hunt"));
+        let repeated =
+            has_hunt.then(|| format!("{} has a search too; remove that file, and repeat this command", near(&gate)));
 
         // JSON strings are valid YAML. A line has one marker, so the user's text is never searched for another.
         let string = |text: &str| serde_json::Value::from(text).to_string();
         let pinned = |value: &str, otherwise: &str| string(if value.is_empty() { otherwise } else { value });
         let values = [
             ("__NAME__", name),
-            ("__URL__", pinned(url, "${{ vars.SEEDBED_GIT }}")),
-            ("__COMMIT__", pinned(&this.commit, "${{ vars.SEEDBED_REF || 'HEAD' }}")),
+            ("__URL__", pinned(url, "${{ fromJSON(inputs.variables).SEEDBED_GIT }}")),
+            ("__COMMIT__", pinned(&this.commit, "${{ fromJSON(inputs.variables).SEEDBED_REF || 'HEAD' }}")),
             ("__TOOLCHAIN__", string(toolchain(COMPILER))),
             ("__FOLDER__", string(&folder)),
             ("__FOLDER_PATTERN__", glob::Pattern::escape(&folder)),
@@ -64,7 +73,13 @@ impl Workflow {
             Some((marker, value)) => line.replace(marker, value),
             None => line.to_string(),
         };
-        let text = TEMPLATE.split_inclusive('\n').map(fill).collect();
-        Ok(Workflow { path, text, installer: top.join(INSTALLER), notes })
+        let filled = |template: &str| template.split_inclusive('\n').map(&fill).collect::<String>();
+        let installer = include_str!("../../../install.sh").to_string();
+        Ok([
+            GithubFile { path: gate, text: filled(GATE), notes: Vec::new() },
+            GithubFile { path: search, text: filled(SEARCH), notes: Vec::from_iter(repeated) },
+            GithubFile { path: action, text: filled(ACTION), notes },
+            GithubFile { path: top.join(INSTALLER), text: installer, notes: Vec::new() },
+        ])
     }
 }

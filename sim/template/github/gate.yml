@@ -1,0 +1,47 @@
+# The gate has fixed seeds, so it fails only if a commit has changed something. It compares each scenario with its reviewed
+# snapshots, and runs it under each extreme of the options that its file leaves open. A varied run that is only slow passes.
+# `sim help ci` says what to do when it is red.
+name: __NAME__
+
+# Add no schedule: GitHub disables the whole file of a scheduled workflow after 60 idle days.
+on:
+  push:
+    branches: [main, master]
+  pull_request:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    working-directory: __FOLDER__
+
+jobs:
+  scenarios:
+    runs-on: ubuntu-24.04
+    # Most of this is for a build, if no release fits.
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          # Else git sends this job's token in place of SEEDBED_TOKEN.
+          persist-credentials: false
+      - uses: ./.github/actions/__NAME__
+        with:
+          token: ${{ secrets.SEEDBED_TOKEN }}
+          variables: ${{ toJSON(vars) }}
+      - name: Run the scenarios
+        run: sim run --seeds 1..20 --pinned --cells --deny unchecked --deny unused --deny unreviewed --allow vacuous --format github --junit target/report.xml
+      - name: Run them with other options and leaders
+        run: sim run --vary --seeds 1..17 --allow vacuous --allow slow --format github
+      - uses: actions/upload-artifact@v7
+        if: failure()
+        with:
+          name: failures
+          path: |
+            __FOLDER_PATTERN__/target/sim
+            __FOLDER_PATTERN__/target/report.xml
+            __FOLDER_PATTERN__/snapshots/**/*.snap.new
+          include-hidden-files: true
+          if-no-files-found: ignore

@@ -1,0 +1,85 @@
+# The search has fresh seeds, so it may find an older bug. Do not make it a required check.
+# It runs every night, and a pull request gets a hunt in its changes. Hunts use only this project's scenarios and their variations.
+# `sim help ci` says what to do when it is red.
+name: __NAME__ search
+
+on:
+  pull_request:
+  schedule:
+    - cron: "43 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  actions: read
+  contents: read
+
+defaults:
+  run:
+    working-directory: __FOLDER__
+
+jobs:
+  search:
+    runs-on: ubuntu-24.04
+    # Most of this is for a build, if no release fits.
+    timeout-minutes: 240
+    steps:
+      # A pull request is checked out as a merge commit. Its first parent is the base.
+      - uses: actions/checkout@v7
+        with:
+          fetch-depth: 2
+          # Else git sends this job's token in place of SEEDBED_TOKEN.
+          persist-credentials: false
+      - uses: ./.github/actions/__NAME__
+        with:
+          token: ${{ secrets.SEEDBED_TOKEN }}
+          variables: ${{ toJSON(vars) }}
+      - uses: actions/cache/restore@v6
+        id: corpus
+        with:
+          path: ~/corpus
+          key: corpus/__NAME__/${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: corpus/__NAME__/
+      # GitHub evicts a cache after seven idle days, or when the quota is full.
+      - name: Fall back on the last uploaded corpus
+        if: steps.corpus.outputs.cache-matched-key == ''
+        continue-on-error: true
+        env:
+          GH_TOKEN: ${{ github.token }}
+          ARTIFACT: corpus-__NAME__
+        run: |
+          echo "::warning::The cache has no corpus. Looking for the last uploaded one."
+          run=$(gh api --method GET "repos/$GITHUB_REPOSITORY/actions/artifacts" --raw-field "name=$ARTIFACT" --jq \
+            '[.artifacts[] | select(.expired | not) | .workflow_run | select(.head_repository_id == .repository_id) | .id] | max // empty')
+          [ -z "$run" ] || gh run download "$run" --name "$ARTIFACT" --dir ~/corpus
+      - name: Hunt in the changes
+        if: github.event_name == 'pull_request'
+        run: sim hunt --diff HEAD^1 --for 2m --seed git --corpus ~/corpus --no-generated --allow slow --format github
+      - name: Run fresh seeds
+        id: fresh
+        if: github.event_name != 'pull_request'
+        run: sim run --seeds 20 --allow unchecked --allow vacuous --format github
+      - name: Hunt, and grow the corpus
+        id: nightly
+        if: ${{ !cancelled() && steps.fresh.outcome != 'skipped' }}
+        run: sim hunt --for 20m --corpus ~/corpus --no-generated --allow slow --format github
+      - uses: actions/cache/save@v6
+        if: ${{ !cancelled() && steps.nightly.outcome != 'skipped' }}
+        with:
+          path: ~/corpus
+          key: ${{ steps.corpus.outputs.cache-primary-key }}
+      - uses: actions/upload-artifact@v7
+        if: ${{ !cancelled() && steps.nightly.outcome != 'skipped' }}
+        with:
+          name: corpus-__NAME__
+          path: ~/corpus
+          overwrite: true
+          if-no-files-found: ignore
+      - uses: actions/upload-artifact@v7
+        if: failure()
+        with:
+          name: failures
+          path: |
+            __FOLDER_PATTERN__/target/sim
+            __FOLDER_PATTERN__/snapshots/**/*.snap.new
+          include-hidden-files: true
+          if-no-files-found: ignore
