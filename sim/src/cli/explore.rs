@@ -149,6 +149,11 @@ impl Explore {
                     reporter.add(done, json!({ "faults": trial.lines() }))
                 });
                 reporter.summary.totals.explored = exploration.totals();
+                // `--for 0s` asks only for the estimate, and other shards may have all the runs.
+                let needs_run = self.shard.is_none() && self.time.is_none_or(|time| time.ms > 0);
+                if needs_run && reporter.summary.seeds() == 0 {
+                    reporter.summary.totals.gaps.push("any result: no run with a further fault has ended".to_string());
+                }
                 ran
             }
             _ => {

@@ -14,8 +14,8 @@ Exit codes (the worst seed counts, in the order 130, 13, 10, 12, 11, 15, 16, 14)
    12  panic           the engine panicked or aborted
    13  nondeterminism  the same seed ran differently the second time
    14  vacuous         nothing failed, but a fault had no effect or an expected event did not happen
-   15  snapshot        a snapshot differs from its reviewed file, or --deny found one missing or unused
-   16  harness         a worker was killed, a file or a shard is missing, or a step's SQL is wrong
+   15  snapshot        a snapshot differs from its reviewed file, or that file is missing or unused
+   16  harness         a worker was killed, no run ended, a file or a shard is missing, or a step's SQL is wrong
   130  interrupted     Ctrl-C stopped the command";
 
 const PLAIN_CODES: &str = "Exit codes: 0 success, 2 the command or its input is wrong, 16 a file could not be written.";
@@ -46,7 +46,7 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
     (
         "run",
         &[
-            ("run", "every scenario, at its pinned seeds and two fresh ones"),
+            ("run", "every scenario and cell, the pinned seeds and two fresh ones"),
             ("run 'fill_*' --seeds 1..20", "the scenarios that match, at 20 seeds each"),
             ("run SCENARIO --seed 7", "exactly that seed; --seeds 7 runs seven fresh ones"),
             ("run --exclude 'slow_*'", "all scenarios but those"),
@@ -54,7 +54,7 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
             ("run --failed --fail-fast", "the failures of the last sweep, until one still fails"),
             ("run --update-snapshots", "write the new and changed snapshots"),
             ("run SCENARIO --real bin/seedbed", "the same scenario on real processes"),
-            ("run --deny unreviewed --allow vacuous", "for CI"),
+            ("run --seeds 1..20 --pinned --cells", "for CI: the same with fixed seeds"),
         ],
         EXIT_CODES,
     ),

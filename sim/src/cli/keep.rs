@@ -116,7 +116,7 @@ fn pin(project: &Project, mut scenario: Scenario, seed: u64) -> Ended {
         let old = fs::read_to_string(&file).map_err(|err| refused(err.to_string()))?;
         let new = with_seed(&old, seed).map_err(refused)?;
         scenario = Scenario::parse(&new, &shown, &scenario.name, &scenario.directory).map_err(Failure::usage)?;
-        scenario = scenario.with_batches().with_reviewed_batches();
+        scenario = scenario.with_batches();
         replace(&file, &new).map_err(|err| Failure::harness(format!("{shown} cannot be written: {err}")))?;
         say(format!("pinned seed {seed} in {shown}"));
 

@@ -6,14 +6,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::{
-    ALLOW_SLOW, DENY_KNOWN, DENY_UNUSED, Detail, Ended, Failure, Format, Strictness, note, report_file, show,
-    write_junit,
-};
+use super::{Detail, Ended, Failure, Format, Strictness, note, report_file, show, write_junit};
 use crate::outcome::Outcome;
 use crate::report::directory::{RUN, RunFile, read_run, read_summary};
 use crate::report::index;
-use crate::report::policy::Policy;
 use crate::report::program::Program;
 use crate::report::summary::Summary;
 use crate::report::totals::Totals;
@@ -68,7 +64,7 @@ impl Merge {
         let mut summary = Summary::default();
         summary.totals.gaps = gaps(&parts).map_err(Failure::usage)?;
         summary.denies_known = self.strictness.denies_known();
-        summary.denies_unused = self.strictness.denies_unused();
+        summary.unused_scope = self.strictness.unused();
         summary.denies_slow = !self.strictness.allows_slow();
         summary.unchecked = self.strictness.unchecked();
         let revisions: BTreeSet<String> = parts.iter().map(|part| part.program.revision()).collect();
@@ -125,17 +121,11 @@ impl Part {
     fn read(path: PathBuf) -> Result<Part, String> {
         let file = path.join(RUN);
         let run = read_run(&path).ok_or_else(|| format!("{} is not the report of a run", file.display()))?;
-        let mut flags = Policy { allow_vacuous: true, deny_unreviewed: true }.arguments();
-        flags.extend(ALLOW_SLOW);
-        flags.extend(DENY_KNOWN);
-        flags.extend(DENY_UNUSED);
-        flags.extend(["--allow", "unchecked", "--deny", "unchecked"]);
         let words = shlex::split(&run.command).unwrap_or_default();
-        let corpus = words.windows(2).find(|pair| pair[0] == "--corpus").map(|pair| quoted(&pair[1]).to_string());
-        flags.extend(corpus.iter().flat_map(|folder| ["--corpus", folder.as_str()]));
-
-        let without = |command: String, flag: &[&str]| command.replace(&format!(" {}", flag.join(" ")), "");
-        let command = flags.chunks(2).fold(recalled(&run.command), without);
+        let flags = words.windows(2).filter(|pair| matches!(pair[0].as_str(), "--allow" | "--deny" | "--corpus"));
+        let without =
+            |command: String, pair: &[String]| command.replace(&format!(" {} {}", pair[0], quoted(&pair[1])), "");
+        let command = flags.fold(recalled(&run.command), without);
         let (whole, shard) = match command.split_once(" --shard ") {
             None => (command.clone(), Shard { part: 1, of: 1 }),
             Some((before, after)) => {

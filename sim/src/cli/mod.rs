@@ -40,8 +40,8 @@ use self::summary::{Detail, Verdict};
 use crate::outcome::Outcome;
 use crate::report::directory::{RunDirectory, RunFile};
 use crate::report::index::{self, INDEX};
-use crate::report::policy::Policy;
-use crate::report::summary::{Summary, Unchecked};
+use crate::report::policy::{Policy, Scope};
+use crate::report::summary::Summary;
 use crate::report::totals::Totals;
 use crate::report::{junit, known};
 use crate::scenario::Scenario;
@@ -168,13 +168,13 @@ struct Strictness {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Denied {
-    /// A scenario lacks a reviewed snapshot: exit code 15.
+    /// A scenario lacks a reviewed snapshot, also one that only other seeds have: exit code 15.
     Unreviewed,
     /// A failure is listed in known-failures.toml: the exit code of its outcome.
     Known,
     /// The seeds leave out a cell of a matrix or a pinned story: exit code 14.
     Unchecked,
-    /// No scenario uses a snapshot file, as after a scenario was renamed or lost: exit code 15.
+    /// A snapshot file has no scenario, also in a sweep of only some scenarios: exit code 15.
     Unused,
 }
 
@@ -184,6 +184,10 @@ enum Allowed {
     Vacuous,
     /// No seed checks a demand. With `vacuous`, this suits a smoke test of fewer than five seeds.
     Unchecked,
+    /// A run has no reviewed snapshot to be compared with.
+    Unreviewed,
+    /// No scenario uses a snapshot file, as after a scenario was renamed or lost.
+    Unused,
     /// A generated or varied run misses a bound on time or work, and meets the demand within ten times that bound more.
     /// Too many such runs still fail, and so does a bound that a scenario sets.
     Slow,
@@ -205,12 +209,21 @@ impl AllowSlow {
 }
 
 impl Strictness {
-    fn unchecked(&self) -> Unchecked {
-        match (self.deny.contains(&Denied::Unchecked), self.allow.contains(&Allowed::Unchecked)) {
-            (true, _) => Unchecked::Deny,
-            (false, true) => Unchecked::Allow,
-            (false, false) => Unchecked::OfItsSeeds,
+    /// `--deny` wins over `--allow`.
+    fn scope(&self, denied: Denied, allowed: Allowed) -> Scope {
+        match (self.deny.contains(&denied), self.allow.contains(&allowed)) {
+            (true, _) => Scope::All,
+            (false, true) => Scope::Nothing,
+            (false, false) => Scope::Selected,
         }
+    }
+
+    fn unchecked(&self) -> Scope {
+        self.scope(Denied::Unchecked, Allowed::Unchecked)
+    }
+
+    fn unused(&self) -> Scope {
+        self.scope(Denied::Unused, Allowed::Unused)
     }
 
     fn allows_slow(&self) -> bool {
@@ -221,21 +234,27 @@ impl Strictness {
         self.deny.contains(&Denied::Known)
     }
 
-    fn denies_unused(&self) -> bool {
-        self.deny.contains(&Denied::Unused)
-    }
-
     fn policy(&self) -> Policy {
         Policy {
             allow_vacuous: self.allow.contains(&Allowed::Vacuous),
-            deny_unreviewed: self.deny.contains(&Denied::Unreviewed),
+            unreviewed: self.scope(Denied::Unreviewed, Allowed::Unreviewed),
         }
     }
+
+    /// The arguments that repeat it.
+    fn arguments(&self) -> Vec<String> {
+        [repeated("--deny", &self.deny), repeated("--allow", &self.allow)].concat()
+    }
+}
+
+/// `flag` with each of the `given` values, once each and in a fixed order.
+fn repeated<T: ValueEnum + PartialEq>(flag: &str, given: &[T]) -> Vec<String> {
+    let values = T::value_variants().iter().filter(|value| given.contains(*value)).filter_map(T::to_possible_value);
+    values.flat_map(|value| [flag.to_string(), value.get_name().to_string()]).collect()
 }
 
 /// The arguments that make known failures fail.
 const DENY_KNOWN: [&str; 2] = ["--deny", "known"];
-const DENY_UNUSED: [&str; 2] = ["--deny", "unused"];
 const ALLOW_SLOW: [&str; 2] = ["--allow", "slow"];
 
 /// The summary of a sweep that has not begun, with the project's list of known failures.

@@ -19,7 +19,8 @@ use crate::outcome::Outcome;
 use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::report::directory::{LOG, PLAN, Repro, RunFile, only_seed, read_repro, write};
-use crate::report::summary::{Summary, Unchecked};
+use crate::report::policy::Scope;
+use crate::report::summary::Summary;
 use crate::report::text::{counted, seconds};
 use crate::report::totals::{Done, Totals};
 use crate::run::breakpoint::Breakpoint;
@@ -217,7 +218,7 @@ impl Replay {
         };
         // A replay is no sweep, so it ends as its seed does.
         let mut summary = Summary::from(Totals::default());
-        summary.unchecked = Unchecked::Allow;
+        summary.unchecked = Scope::Nothing;
         summary.add(done);
         self.work.close(&summary, &run, &directory, None)?;
         answered?;
@@ -295,7 +296,7 @@ impl Replay {
             seconds(report.virtual_ms),
             report.fingerprint,
         ));
-        report.resume_lines().iter().for_each(|line| say(format!("  {line}")));
+        report.receipt_lines().iter().for_each(|line| say(format!("  {line}")));
 
         say(format!("files: {files}"));
         if let Some(Found { number, line }) = moment {

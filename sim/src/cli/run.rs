@@ -14,8 +14,8 @@ use clap::Args;
 use self::again::Again;
 use super::snapshots::Collector;
 use super::{
-    ALLOW_SLOW, Allowed, DENY_KNOWN, DENY_UNUSED, Ended, Failure, Format, Strictness, Work, empty_summary, here, note,
-    project_for, report_file, say, scenarios_without, stop_on_signals, write_junit,
+    Allowed, Ended, Failure, Format, Strictness, Work, empty_summary, here, note, project_for, report_file, say,
+    scenarios_without, stop_on_signals, write_junit,
 };
 use crate::fuzz;
 use crate::outcome::Outcome;
@@ -24,7 +24,7 @@ use crate::plan::tolerance::dropped_checks;
 use crate::report::directory::RunFile;
 use crate::report::known;
 use crate::report::progress::Progress;
-use crate::report::summary::{Summary, Unchecked};
+use crate::report::summary::Summary;
 use crate::report::text::counted;
 use crate::report::totals::Done;
 use crate::scenario::Scenario;
@@ -35,7 +35,7 @@ use crate::sweep::mode::Mode;
 use crate::sweep::process::total_cpu_ms;
 use crate::sweep::project::{Project, absolute};
 use crate::sweep::seeds::{self, Seeds, Shard, Wanted};
-use crate::sweep::update::Destination;
+use crate::sweep::update::{Destination, uncompared};
 use crate::sweep::{Sweep, orphans, vary};
 use crate::text::{command, near};
 
@@ -48,7 +48,7 @@ pub(super) struct Run {
     #[arg(long, value_name = "SCENARIO")]
     pub(super) exclude: Vec<String>,
     /// Seeds of each scenario: N fresh ones, the range a..b (b included), a list like 3,7,10..12, or `git` for one derived
-    /// from the commit [default: the pinned seeds and two fresh ones].
+    /// from the commit [default: the pinned seeds, one for each cell of a matrix, and two fresh ones].
     #[arg(long, value_name = "N | a..b | a,b | git", group = "chosen")]
     pub(super) seeds: Option<Wanted>,
     /// Run exactly this seed. Repeat the flag, or give a list, for more.
@@ -113,6 +113,8 @@ struct Choice {
     option: (&'static str, String),
     /// Whether the pinned seeds are added to it.
     pinned: bool,
+    /// The same for the cells.
+    cells: bool,
     /// They end by time and not by count.
     endless: bool,
 }
@@ -125,22 +127,16 @@ impl Run {
         if let Some(server) = &self.real {
             self.mode = Mode::Real(program("--real", server)?);
         }
-        if self.strictness.policy().deny_unreviewed && !matches!(self.mode, Mode::Simulated) {
-            return Err(Failure::usage("--deny unreviewed cannot be used with --real or `upgrade`"));
-        }
         if let Some(named) = self.failed.clone() {
             return self.repeat(named);
         }
         let project =
             project_for(&self.scenarios).or_else(|none| if self.generator.is_some() { here() } else { Err(none) })?;
-        let mut scenarios = match self.generator {
+        let scenarios = match self.generator {
             // What all of them have in common.
             Some(generator) => vec![generator.generate(0, &project.root).map_err(Failure::harness)?],
             None => self.runnable(scenarios_without(&project, &self.scenarios, &self.exclude)?)?,
         };
-        if self.update_snapshots {
-            scenarios = scenarios.into_iter().map(Scenario::afresh).collect();
-        }
         let choice = self.choose(&project, &scenarios)?;
         self.sweep(project, scenarios, &choice, None)
     }
@@ -204,7 +200,7 @@ impl Run {
         self.work.profile = again.failures.first().map_or(Profile::Default, |(failed, _)| failed.profile);
         let scenarios = project.read_scenarios(&again.files()).map_err(Failure::usage)?;
         let seeds = again.failures.iter().map(|(failed, _)| Seeds::List(vec![failed.seed])).collect();
-        let choice = Choice { seeds, option: ("--failed", sweep), pinned: false, endless: false };
+        let choice = Choice { seeds, option: ("--failed", sweep), pinned: false, cells: false, endless: false };
 
         // A seed that passes in another program does not show that its failure is fixed.
         let build = project.build();
@@ -293,14 +289,18 @@ impl Run {
             if done.report.outcome == Outcome::Interrupted {
                 return;
             }
-            if is_upgrade {
-                collector.add_upgrade(&done);
-            }
             // A run that was cut off has no outcome.
             if done.report.is_cut_off {
                 return summary.add(done);
             }
             let done = collector.add(done);
+            if self.generator.is_none()
+                && let Some(scenario) = scenarios.iter().find(|scenario| scenario.name == done.scenario)
+            {
+                let files = uncompared(scenario, done.seed, &done.report);
+                let totals = summary.totals.scenarios.entry(done.scenario.clone()).or_default();
+                totals.add_uncompared(files.iter().map(|file| project.shown(file)));
+            }
             if said.is_ok() {
                 said = format.seed(&done);
             }
@@ -322,14 +322,16 @@ impl Run {
             summary.totals.gaps.push(err.clone());
         }
         summary.totals.unrun = total.map_or(0, |total| total.saturating_sub(summary.seeds() + summary.cut_off.runs));
+        if let Some(time) = self.time.filter(|_| choice.endless && summary.seeds() + summary.cut_off.runs == 0) {
+            summary.totals.gaps.push(format!("any result: no run ended within {time}. Raise --for"));
+        }
         said?;
         let run = RunFile { interrupted: stop.load(Ordering::Relaxed), ..run };
         let policy = self.strictness.policy();
         let may_write = !run.interrupted && ran.is_ok() && self.work.profile == Profile::Default && !self.vary;
         let mut files = collector.finish(&mut summary, policy, may_write);
-        files.lines = [picked, collector.remarks(self.work.verbose), files.lines].concat();
-        summary.denies_unused = self.strictness.denies_unused();
-        if self.generator.is_none() && (writes_snapshots || summary.denies_unused) {
+        files.lines = [picked, collector.remarks(&summary.resumes, self.work.verbose), files.lines].concat();
+        if self.generator.is_none() && (writes_snapshots || summary.denies_unused()) {
             summary.unused = orphans::messages(&project, &scenarios);
         }
         let has_stopped = self.fail_fast && summary.decisive().failed() > 0;
@@ -388,7 +390,7 @@ impl Run {
             // An update runs every cell of a matrix: each has its own fill snapshot, and all must agree on the result.
             let added = |one: &Scenario| {
                 let mut seeds = if self.pinned || self.seeds.is_none() { one.seeds.clone() } else { Vec::new() };
-                if self.cells || self.update_snapshots && (self.pinned || self.seeds.is_none()) {
+                if self.cells || self.seeds.is_none() || self.update_snapshots && self.pinned {
                     seeds.extend(1..=one.cells.len() as u64);
                 }
                 BTreeSet::from_iter(seeds)
@@ -412,6 +414,7 @@ impl Run {
             },
             option: ("--seeds", format!("{from}..{to}")),
             pinned: self.pinned,
+            cells: self.cells,
             endless: false,
         };
         Ok(match &self.seeds {
@@ -424,6 +427,7 @@ impl Run {
                 seeds: with_pinned(list.clone()),
                 option: ("--seed", seeds::list_text(list)),
                 pinned: self.pinned,
+                cells: self.cells,
                 endless: false,
             },
             Some(Wanted::Git) => {
@@ -437,13 +441,21 @@ impl Run {
                     seeds: all(Seeds::Range(from..=seeds::END - 1)),
                     option: ("--seeds", format!("{from}..{}", seeds::END - 1)),
                     pinned: false,
+                    cells: false,
                     endless: true,
                 }
             }
             None => {
                 let fresh = seeds::fresh(seeds::A_FEW);
                 let range = format!("{}..{}", fresh.start(), fresh.end());
-                Choice { seeds: with_pinned(fresh.collect()), option: ("--seeds", range), pinned: true, endless: false }
+                let cells = scenarios.iter().any(|one| !one.cells.is_empty());
+                Choice {
+                    seeds: with_pinned(fresh.collect()),
+                    option: ("--seeds", range),
+                    pinned: true,
+                    cells,
+                    endless: false,
+                }
             }
         })
     }
@@ -458,7 +470,7 @@ impl Run {
         words.extend(self.exclude.iter().flat_map(|name| ["--exclude".to_string(), name.clone()]));
         words.extend([choice.option.0.to_string(), choice.option.1.clone()]);
         words.extend(choice.pinned.then(|| "--pinned".to_string()));
-        words.extend(self.cells.then(|| "--cells".to_string()));
+        words.extend(choice.cells.then(|| "--cells".to_string()));
         words.extend((self.vary && self.failed.is_none()).then(|| "--vary".to_string()));
         words.extend(self.time.iter().flat_map(|time| ["--for".to_string(), time.to_string()]));
         words.extend(
@@ -467,21 +479,7 @@ impl Run {
         words.extend((self.stir_costs > 0).then(|| format!("--stir-costs={}", self.stir_costs)));
         words.extend(self.fail_fast.then(|| "--fail-fast".to_string()));
         words.extend(self.update_snapshots.then(|| "--update-snapshots".to_string()));
-        words.extend(self.strictness.policy().arguments().into_iter().map(str::to_string));
-        match self.strictness.unchecked() {
-            Unchecked::Allow => words.extend(["--allow", "unchecked"].map(String::from)),
-            Unchecked::Deny => words.extend(["--deny", "unchecked"].map(String::from)),
-            Unchecked::OfItsSeeds => {}
-        }
-        if self.strictness.allows_slow() {
-            words.extend(ALLOW_SLOW.map(String::from));
-        }
-        if self.strictness.denies_known() {
-            words.extend(DENY_KNOWN.map(String::from));
-        }
-        if self.strictness.denies_unused() {
-            words.extend(DENY_UNUSED.map(String::from));
-        }
+        words.extend(self.strictness.arguments());
         // The failures of a sweep bring their profile.
         let profile = if self.failed.is_some() { Profile::Default } else { self.work.profile };
         command(&words) + &batch::argument(profile) + &self.work.self_test.clone().unwrap_or_default().argument()

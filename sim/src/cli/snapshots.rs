@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::report::policy::{Policy, unreviewed};
+use crate::report::policy::{Policy, Scope, unreviewed};
 use crate::report::resumes::Resumes;
 use crate::report::summary::Summary;
 use crate::report::totals::{Done, OfScenario};
@@ -24,7 +24,6 @@ pub(super) struct Collector<'a> {
     project: &'a Project,
     destination: Destination,
     scenarios: BTreeMap<&'a str, Produced<'a>>,
-    resumes: Resumes,
 }
 
 /// What was done at the end of a sweep.
@@ -41,7 +40,7 @@ pub(super) struct Written {
 impl<'a> Collector<'a> {
     pub(super) fn new(project: &'a Project, scenarios: &'a [Scenario], destination: Destination) -> Collector<'a> {
         let scenarios = scenarios.iter().map(|one| (one.name.as_str(), Produced::new(one, destination))).collect();
-        Collector { project, destination, scenarios, resumes: Resumes::default() }
+        Collector { project, destination, scenarios }
     }
 
     /// The project that has the scenario's snapshots.
@@ -62,9 +61,6 @@ impl<'a> Collector<'a> {
     /// Adds a seed. In an update, a seed fails if it disagrees with an earlier one.
     pub(super) fn add(&mut self, done: Done) -> Done {
         let produced = self.scenarios.get_mut(done.scenario.as_str());
-        if produced.is_some() {
-            self.resumes.add(&done, &done.report.cause_of_other_resumes());
-        }
         match produced.and_then(|produced| produced.add(done.seed, &done.report)) {
             Some(disagreement) if self.destination == Destination::Reviewed => {
                 Done { report: disagreement.fail(&done.scenario, done.report), ..done }
@@ -73,14 +69,9 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// Adds the resumes of a seed of `sim upgrade`. A resume names its cause only if that is a `progress` rule.
-    pub(super) fn add_upgrade(&mut self, done: &Done) {
-        self.resumes.add(done, "the upgrade or another fault");
-    }
-
     /// The ranges of the resumes, and the files that are no scenarios.
-    pub(super) fn remarks(&self, verbose: bool) -> Vec<String> {
-        let mut lines = self.resumes.lines();
+    pub(super) fn remarks(&self, resumes: &Resumes, verbose: bool) -> Vec<String> {
+        let mut lines = resumes.lines();
         let most = if self.scenarios.len() > 1 { LISTED_RESUMES } else { LISTED_RESUMES_OF_ONE };
         if !verbose && lines.len() > most {
             lines = vec![format!("  fills resumed at {} places; --verbose lists their ranges", lines.len())];
@@ -112,11 +103,16 @@ impl<'a> Collector<'a> {
                 }
             };
             totals.file = self.project.shown(&produced.scenario.file());
-            totals.unreviewed = produced.missing().iter().map(|file| self.project.shown(file)).collect();
+            totals.unreviewed.extend(produced.missing().iter().map(|file| self.project.shown(file)));
+            if may_write && self.destination == Destination::Pending && produced.project.is_some() {
+                totals.add_uncompared(
+                    produced.fills().filter(|file| !file.exists()).map(|file| self.project.shown(file)),
+                );
+            }
             let is_missing = !totals.unreviewed.is_empty();
             if is_missing && produced.project.is_none() {
                 written.lines.push(format!("warning: {}", outside(produced)));
-            } else if is_missing && !policy.deny_unreviewed {
+            } else if is_missing && policy.denied_files(totals).is_none() {
                 written.lines.push(format!("warning: {}", unreviewed(name, &totals.unreviewed)));
             }
             if self.destination == Destination::Pending && count > 0 {
@@ -164,8 +160,8 @@ impl<'a> Collector<'a> {
             }
             return Ok(0);
         }
-        // A plain run adds no folder to a project.
-        if !is_update && !policy.deny_unreviewed && !own.snapshots().is_dir() {
+        // `--allow unreviewed` adds no folder to a project.
+        if !is_update && policy.unreviewed == Scope::Nothing && !own.snapshots().is_dir() {
             return Ok(0);
         }
         for change in &changes {

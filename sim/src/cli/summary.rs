@@ -54,7 +54,7 @@ impl Format {
         detail: Detail<'_>,
     ) -> Verdict {
         if self == Format::Json {
-            if !full.denies_unused {
+            if !full.denies_unused() {
                 full.unused.values().for_each(|message| note(format!("warning: {message}")));
             }
             say(json);

@@ -45,10 +45,14 @@ pub(crate) enum Stage {
 /// Sees each request at each stage. It returns true to break the connection there. It runs in a task of the sender.
 pub(crate) type Watcher = Arc<dyn Fn(&Request, Stage) -> bool + Send + Sync>;
 
+/// Sees each batch of a fill before it is sent. It returns true to take the batch, which the sender does not notice.
+pub(crate) type Interceptor = Arc<dyn Fn(&Request) -> bool + Send + Sync>;
+
 /// The watchers of a simulation. Clones are the same tap.
 #[derive(Clone, Default)]
 pub(crate) struct Tap {
     watchers: Arc<Mutex<Vec<Watcher>>>,
+    interceptor: Arc<Mutex<Option<Interceptor>>>,
     subkinds: Arc<Mutex<Subkinds>>,
 }
 
@@ -72,10 +76,20 @@ impl Tap {
         self.watchers().push(watcher);
     }
 
-    /// Drops all watchers.
+    /// Sets the interceptor of batches.
+    pub(crate) fn intercept_batches(&self, interceptor: Interceptor) {
+        *self.interceptor() = Some(interceptor);
+    }
+
+    /// Drops all watchers, and the interceptor.
     pub(crate) fn clear(&self) {
         let watchers = std::mem::take(&mut *self.watchers());
-        drop(watchers);
+        let interceptor = self.interceptor().take();
+        drop((watchers, interceptor));
+    }
+
+    fn interceptor(&self) -> MutexGuard<'_, Option<Interceptor>> {
+        self.interceptor.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The subkind of the request that `frame` is or answers. The frame hook must call this for each frame.
@@ -105,6 +119,10 @@ impl Tap {
 }
 
 impl Request {
+    pub(crate) fn decode(&self) -> Option<engine::protocol::Request> {
+        engine::rpc::peek_request(&self.frame)
+    }
+
     /// Sends it on a new connection of `net`, in the name of its first sender. Returns when the receiver answers or hangs up.
     pub(crate) async fn deliver(&self, net: &dyn Net) -> io::Result<()> {
         let mut stream = net.connect(&self.addr).await?;
@@ -162,38 +180,40 @@ struct TappedStream {
 }
 
 impl TappedStream {
-    /// Notes the frame at the start of `bytes`. The engine's client hands over whole frames.
-    fn begin_frame(&mut self, bytes: &[u8]) -> io::Result<()> {
+    /// Notes the frame at the start of `bytes`, and returns whether it is intercepted. The engine's client hands over whole
+    /// frames.
+    fn begin_frame(&mut self, bytes: &[u8]) -> io::Result<bool> {
         let Some(Peek { kind, id, len, .. }) = peek(bytes).filter(|header| header.len <= bytes.len()) else {
             self.unwritten = usize::MAX;
-            return Ok(());
+            return Ok(false);
         };
         self.unwritten = len;
         self.subkind = kind.and_then(|_| peek_subkind(&bytes[..len]));
         let frame = || Bytes::copy_from_slice(&bytes[..len]);
-        match kind {
-            None => self.hello = frame(),
-            Some(_) if self.tap.watchers().is_empty() => {}
-            Some(kind) => {
-                let request = Request {
-                    kind,
-                    subkind: self.subkind,
-                    addr: self.addr.clone(),
-                    hello: self.hello.clone(),
-                    frame: frame(),
-                };
-                self.tap.pass(&request, Stage::Unsent)?;
-                self.open.insert(id, request);
-            }
+        let Some(kind) = kind else {
+            self.hello = frame();
+            return Ok(false);
+        };
+
+        let interceptor = if kind == Kind::Absorb { self.tap.interceptor().clone() } else { None };
+        if interceptor.is_none() && self.tap.watchers().is_empty() {
+            return Ok(false);
         }
-        Ok(())
+        let request =
+            Request { kind, subkind: self.subkind, addr: self.addr.clone(), hello: self.hello.clone(), frame: frame() };
+        if interceptor.is_some_and(|takes| takes(&request)) {
+            return Ok(true);
+        }
+        self.tap.pass(&request, Stage::Unsent)?;
+        self.open.insert(id, request);
+        Ok(false)
     }
 }
 
 impl AsyncWrite for TappedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        if self.unwritten == 0 && !buf.is_empty() {
-            self.begin_frame(buf)?;
+        if self.unwritten == 0 && !buf.is_empty() && self.begin_frame(buf)? {
+            return Poll::Ready(Ok(std::mem::take(&mut self.unwritten)));
         }
 
         self.tap.subkinds().writing = self.subkind;

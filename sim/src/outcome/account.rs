@@ -413,12 +413,6 @@ impl Account {
         skipped.for_each(|(_, entry)| entry.need = Need::Optional);
     }
 
-    /// Makes the demands of this kind and name optional, at all their places.
-    pub(crate) fn waive_named(&mut self, kind: Kind, name: &str) {
-        let named = self.0.iter_mut().filter(|(demand, _)| demand.kind == kind && demand.name == name);
-        named.for_each(|(_, entry)| entry.need = Need::Optional);
-    }
-
     /// A sentence for each demand that makes the run vacuous, and the links to their edits. None if all are met.
     pub(crate) fn why_vacuous(&self, wording: &Wording) -> Option<String> {
         let unmet = Vec::from_iter(self.iter().filter(|(_, entry)| entry.need == Need::EachRun && entry.is_zero()));

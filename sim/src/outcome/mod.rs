@@ -10,6 +10,7 @@ pub(crate) mod help;
 pub(crate) mod injected;
 pub(crate) mod line;
 pub(crate) mod overrun;
+pub(crate) mod receipt;
 pub(crate) mod report;
 pub(crate) mod resumed;
 pub(crate) mod victim;

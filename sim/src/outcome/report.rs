@@ -112,18 +112,9 @@ pub struct Report {
     /// Only a recorded run has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) chronicle: Option<Chronicle>,
-    /// The fill snapshot as the files of format 1 have it, if that differs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) former_fills: Option<Vec<String>>,
-    /// The fill snapshot as commit ddec2ae wrote it, if that differs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) earlier_fills: Option<Vec<String>>,
-    /// The fill snapshot as commit 7b4d0f3d wrote it, if that differs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) previous_fills: Option<Vec<String>>,
-    /// The fill snapshot with bounds instead of exact figures for the batches of hidden stages, if that differs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) bounded_fills: Option<Vec<String>>,
+    /// What each fill stored. Only a recorded run has it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) receipt: Vec<super::receipt::Entry>,
     /// The costs of each phase, on request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) phases: Vec<Phase>,

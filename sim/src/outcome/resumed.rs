@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::injected::Source;
 use super::report::Report;
 use super::wording::is_unnamed;
-use crate::text::{by_numbers, counted, seconds};
+use crate::text::{counted, seconds};
 
 /// How a fill went on after one fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,9 +17,15 @@ pub(crate) struct Resumed {
     /// The rule's place in the scenario file, if the rule has no name. Only the summary of a sweep uses it.
     #[serde(skip)]
     pub place: Option<String>,
+    /// The fault that caused it, if no `progress` rule of this fill did. None: no fault came before it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Cause>,
     pub round: u64,
     /// The first row that was stored after the fault, counted from 1 within its round.
     pub row: u64,
+    /// If the seed draws the rule's place: the number of batches that it draws from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drawn_batches: Option<u64>,
     /// Rows that were sent more than once.
     pub rows_resent: u64,
     /// The virtual time from the interruption until that row was stored.
@@ -32,36 +38,17 @@ pub(crate) struct Resumed {
     pub shared: Vec<Resumed>,
 }
 
+/// A fault that has hit a fill without being aimed at it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Cause {
+    pub source: Source,
+    pub verb: String,
+}
+
 impl Report {
-    /// The cause of the resumes that name no rule. One fault may interrupt a fill twice, or interrupt two fills.
-    pub(crate) fn cause_of_other_resumes(&self) -> String {
-        self.cause_with(|one| one.place.as_ref())
-    }
-
-    fn cause_with(&self, place: fn(&Resumed) -> Option<&String>) -> String {
-        let resumes = Vec::from_iter(self.resumes.iter().flat_map(Resumed::by_fault));
-        let resume_of = |source: &Source| {
-            resumes.iter().find(|one| matches!(source, Source::Rule(rule) if one.rule.as_ref() == Some(rule)))
-        };
-        let faults = Vec::from_iter(self.faults.iter().filter(|fault| fault.hit && fault.disrupts));
-        let rules = Vec::from_iter(faults.iter().filter_map(|fault| resume_of(&fault.source)?.rule_words(place)));
-        match faults.len() {
-            0 => "an interruption".to_string(),
-            _ if resumes.iter().all(|one| one.rule.is_none()) => "a fault".to_string(),
-            all if rules.len() < all => "another fault".to_string(),
-            _ => {
-                let mut rules = rules;
-                rules.sort_by(|one, other| by_numbers(one, other));
-                rules.dedup();
-                format!("a fault of {}", rules.join(" or "))
-            }
-        }
-    }
-
     /// A line for each resume.
     pub(crate) fn resume_lines(&self) -> Vec<String> {
-        let cause = self.cause_with(|_| None);
-        self.resumes.iter().map(|resumed| resumed.line(&cause)).collect()
+        self.resumes.iter().map(Resumed::line).collect()
     }
 }
 
@@ -71,41 +58,49 @@ impl Resumed {
         [self].into_iter().chain(&self.shared)
     }
 
-    /// `revenue <- orders/0 after rule 1`. `cause` stands for a fault that no `progress` rule injected.
-    fn subject(&self, cause: &str) -> String {
-        self.subject_with(cause, |_| None)
+    /// The rule whose fault caused it, whether or not it was aimed at this fill.
+    pub(crate) fn rule_name(&self) -> Option<&str> {
+        match &self.cause {
+            Some(Cause { source: Source::Rule(rule), .. }) => Some(rule),
+            _ => self.rule.as_deref(),
+        }
     }
 
-    /// The same subject, but it identifies an unnamed rule by its line in the scenario file.
-    pub(crate) fn subject_by_line(&self, cause: &str) -> String {
-        self.subject_with(cause, |one| one.place.as_ref())
+    /// `revenue <- orders/0 after rule 1`. A sweep names a rule without a name by its line, and the faults of a storm together.
+    pub(crate) fn subject(&self, is_of_sweep: bool) -> String {
+        let faults = Vec::from_iter(self.by_fault().map(|one| one.fault(is_of_sweep)));
+        format!("{} after {}", self.fill, faults.join(" and "))
     }
 
-    fn subject_with(&self, cause: &str, place: fn(&Resumed) -> Option<&String>) -> String {
-        let faults = self.by_fault().map(|one| one.rule_words(place).unwrap_or_else(|| cause.to_string()));
-        format!("{} after {}", self.fill, Vec::from_iter(faults).join(" and "))
-    }
-
-    fn rule_words(&self, place: fn(&Resumed) -> Option<&String>) -> Option<String> {
-        let rule = self.rule.as_ref()?;
-        Some(match place(self) {
-            Some(place) => format!("the rule on {place}"),
-            None if is_unnamed(rule) => rule.clone(),
-            None => format!("{rule:?}"),
-        })
+    fn fault(&self, is_of_sweep: bool) -> String {
+        let Some(rule) = self.rule_name() else {
+            return match &self.cause {
+                Some(Cause { source: Source::Step(line), .. }) => {
+                    format!("the step on {}", super::line::Line::of(*line))
+                }
+                Some(_) if is_of_sweep => "a drawn fault".to_string(),
+                Some(Cause { source, verb }) => format!("{source} ({verb})"),
+                None => "an interruption".to_string(),
+            };
+        };
+        match &self.place {
+            Some(place) if is_of_sweep => format!("the rule on {place}"),
+            _ if is_unnamed(rule) => rule.to_string(),
+            _ => format!("{rule:?}"),
+        }
     }
 
     pub(crate) fn verb(&self) -> &'static str {
         if self.was_undisturbed { "went on" } else { "resumed" }
     }
 
-    pub(crate) fn line(&self, cause: &str) -> String {
+    pub(crate) fn line(&self) -> String {
         let Resumed { round, row, .. } = self;
         let verb = self.verb();
         let resent = counted(self.rows_resent, "row");
         format!(
             "{}: {verb} at row {row} of round {round}, {resent} resent, in {}",
-            self.subject(cause),
+            self.subject(false),
             seconds(self.took_ms)
         )
     }

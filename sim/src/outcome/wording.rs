@@ -60,6 +60,15 @@ pub(crate) fn is_numbered(noun: &str, name: &str) -> bool {
     name.split_once(' ').is_some_and(|(first, number)| first == noun && number.parse::<u64>().is_ok())
 }
 
+/// The words of a rule's fault, with the name of the `region` that the rule calls `it`.
+pub(crate) fn naming_it(words: &str, region: &str) -> String {
+    let named = words.split(' ').map(|word| match word.trim_end_matches([',', ':']) {
+        "it" => word.replacen("it", region, 1),
+        _ => word.to_string(),
+    });
+    Vec::from_iter(named).join(" ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

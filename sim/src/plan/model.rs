@@ -213,9 +213,13 @@ impl Plan {
         let of_storm = |storm| storm::faults(storm, scenario.cluster.nodes, profile, &draws);
         let mut faults: Vec<PlannedFault> = scenario.storms.iter().flat_map(of_storm).collect();
         faults.sort_by(|a, b| (a.at, &a.name).cmp(&(b.at, &b.name)));
-        let rules = scenario.rules.iter().map(|DrawnRule { rule, nth_most }| {
+        let rules = scenario.rules.iter().enumerate().map(|(index, DrawnRule { rule, nth_most })| {
             let nth = draws.range(format_args!("{}/nth", rule.name), rule.nth..nth_most + 1);
-            Rule { nth, ..rule.clone() }
+            let mut rule = Rule { nth, ..rule.clone() };
+            if let crate::scenario::trigger::Trigger::Fill(place) = &mut rule.on {
+                place.progress = place.progress.for_seed(seed, index);
+            }
+            rule
         });
         let mut expect = scenario.expect.clone();
         if scenario.cluster.store.is_some() {

@@ -28,12 +28,20 @@ impl Step {
 }
 
 impl Plan {
+    /// Lets the batches in flight race each rule in a fill.
+    pub(crate) fn free_the_races(&mut self) {
+        for rule in &mut self.rules {
+            rule.race = matches!(rule.on, crate::scenario::trigger::Trigger::Fill(_));
+        }
+    }
+
     /// Makes the steps patient, and removes the expected rows that depend on drawn values.
     pub(crate) fn loosen(&mut self) {
         let written = self.clone();
         relax_and_tell(self);
         self.allow_for_retention();
         self.varied = true;
+        self.free_the_races();
         self.expect.scan_percent.get_or_insert(SCAN_PERCENT);
 
         // The run reports what becomes of each claim and fault.

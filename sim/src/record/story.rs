@@ -11,8 +11,8 @@ use engine::types::{NodeId, RegionId, ReplicaId};
 /// Collects milestones while the run goes on.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Story {
-    /// The outcomes of each step, by its line in the scenario. A repeated step can have several.
-    steps: BTreeMap<u32, BTreeMap<String, u64>>,
+    /// The steps in the order in which they begin, each with its line and the count of each outcome.
+    steps: Vec<(u32, Vec<(String, u64)>)>,
     /// By name.
     faults: BTreeMap<String, FaultStory>,
     regions: BTreeMap<RegionId, Milestones>,
@@ -57,9 +57,22 @@ struct ViewStory {
 }
 
 impl Story {
+    /// `lines` are those of the steps, in the order in which they begin. A step in the background may end after later ones.
+    pub(crate) fn of(lines: impl IntoIterator<Item = u32>) -> Story {
+        Story { steps: lines.into_iter().map(|line| (line, Vec::new())).collect(), ..Story::default() }
+    }
+
     /// Records an outcome of the step on `line`.
     pub(crate) fn step(&mut self, line: u32, what: String) {
-        *self.steps.entry(line).or_default().entry(what).or_default() += 1;
+        let at = self.steps.iter().position(|(own, _)| *own == line).unwrap_or_else(|| {
+            self.steps.push((line, Vec::new()));
+            self.steps.len() - 1
+        });
+        let (_, outcomes) = &mut self.steps[at];
+        match outcomes.iter_mut().find(|(known, _)| *known == what) {
+            Some((_, count)) => *count += 1,
+            None => outcomes.push((what, 1)),
+        }
     }
 
     /// Records an injection of the fault `name`. `hit` describes the victim, in the same words in every run.
@@ -119,7 +132,7 @@ impl Story {
     /// The lines to review.
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        for (came, times) in self.steps.values().flatten() {
+        for (came, times) in self.steps.iter().flat_map(|(_, outcomes)| outcomes) {
             let times = if *times == 1 { "" } else { " (many times)" };
             lines.push(format!("step: {came}{times}"));
         }
@@ -128,14 +141,14 @@ impl Story {
             lines.extend(fault.hit.iter().map(|hit| format!("  {hit}")));
         }
         if self.answers_are_lost {
-            lines.push(format!("resent writes that were answered from the session: {}", many(self.repeated)));
+            lines.push(format!("resent writes that were recognized as duplicates: {}", many(self.repeated)));
         }
         if self.snapshots > 0 {
             lines.push(format!("snapshots installed: {}", many(self.snapshots)));
         }
         if self.snapshots > 0 || self.regions.values().any(|milestones| milestones.opened > 0) {
             let always = if self.resumed_elsewhere == 0 { "yes" } else { "no" };
-            lines.push(format!("replicas resumed one past what was in files: {always}"));
+            lines.push(format!("each replica applied its log from the entry after its files: {always}"));
         }
         for (name, view) in &self.views {
             lines.push(format!("view {name}"));
@@ -154,10 +167,10 @@ impl ViewStory {
     fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if self.is_read {
-            lines.push("its feeders were read".to_string());
+            lines.push("its fill began".to_string());
         }
         if let Some(at_position) = self.resumed {
-            lines.push(format!("resumed at the acknowledged position: {}", if at_position { "yes" } else { "no" }));
+            lines.push(format!("its fill resumed at the stored position: {}", if at_position { "yes" } else { "no" }));
         }
         if self.is_ready {
             lines.push("became ready".to_string());
@@ -173,7 +186,7 @@ impl Milestones {
     fn lines(&self) -> Vec<String> {
         let mut lines = vec![format!("flushed: {}", many(self.flushes))];
         if self.opened > 0 {
-            lines.push(format!("opened again: {}", many(self.opened)));
+            lines.push(format!("replicas reopened: {}", many(self.opened)));
         }
         lines
     }
@@ -237,15 +250,18 @@ mod tests {
         assert_eq!(
             told(&right),
             [
-                "replicas resumed one past what was in files: yes",
+                "each replica applied its log from the entry after its files: yes",
                 "region flights/2",
                 "  flushed: 0",
-                "  opened again: 1"
+                "  replicas reopened: 1"
             ]
         );
         let first = [flushed(None), applied(0)];
         for wrong in [[flushed(Some(id(9))), applied(9)], [flushed(None), applied(1)]] {
-            assert_eq!(told(&[first.clone(), wrong].concat())[0], "replicas resumed one past what was in files: no");
+            assert_eq!(
+                told(&[first.clone(), wrong].concat())[0],
+                "each replica applied its log from the entry after its files: no"
+            );
         }
     }
 
@@ -267,17 +283,17 @@ mod tests {
                 .take_while(|line| !line.contains("region"))
                 .collect()
         };
-        assert_eq!(lines(&story), ["view v", "  its feeders were read", "  became ready"]);
+        assert_eq!(lines(&story), ["view v", "  its fill began", "  became ready"]);
         story.resumed(place, true);
-        assert_eq!(lines(&story)[2], "  resumed at the acknowledged position: yes");
+        assert_eq!(lines(&story)[2], "  its fill resumed at the stored position: yes");
         story.resumed(place, false);
         story.resumed(place, true);
-        assert_eq!(lines(&story)[2], "  resumed at the acknowledged position: no");
+        assert_eq!(lines(&story)[2], "  its fill resumed at the stored position: no");
     }
 
     #[test]
     fn steps_stand_in_the_order_of_the_scenario_and_faults_by_name() {
-        let mut story = Story::default();
+        let mut story = Story::of([4, 20]);
         story.step(20, "load: 5 rows".into());
         story.step(4, "CREATE TABLE t: done".into());
         story.step(20, "load: 5 rows".into());

@@ -90,6 +90,7 @@ fn data(run: &RunFile, full: &Summary, wall_ms: u64, timelines: &Timelines) -> V
         "outcome": full.worst(),
         "gaps": summary.gaps,
         "notes": full.notes(),
+        "resumes": full.resumes.lines(),
         "seeds": summary.seeds,
         "outcomes": summary.outcomes,
         "wall_ms": wall_ms,

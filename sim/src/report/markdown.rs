@@ -13,7 +13,7 @@ const SCREENS: usize = 3;
 /// No screen is added beyond this: GitHub takes a mebibyte, and refuses what is longer as a whole.
 const ROOM: usize = 512 << 10;
 
-/// Lines of each of the three lists of a page. That of a passing sweep then has at most 40.
+/// Lines of each of the four lists of a page. That of a passing sweep then has at most 55.
 const LIST_LINES: usize = 9;
 
 /// The page of a sweep that took `wall_ms`.
@@ -48,7 +48,7 @@ pub(crate) fn page(full: &Summary, run: &RunFile, wall_ms: u64) -> String {
     let checks = if full.worst() == Outcome::Pass { full.ledger.written_lines() } else { Vec::new() };
     let time = vec![format!("{} in {}", all.extent(), seconds(wall_ms))];
     let counts = [time, full.brief_shares(), all.brief_details(), all.by_scenario_briefly()].concat();
-    for (title, lines) in [("checks", checks), ("counts", counts)] {
+    for (title, lines) in [("resumes", full.resumes.lines()), ("checks", checks), ("counts", counts)] {
         if !lines.is_empty() {
             let _ = write!(page, "\n{}", folded(title, &shortened(lines).join("\n")));
         }

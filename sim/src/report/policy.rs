@@ -1,4 +1,4 @@
-//! `--allow vacuous` and `--deny unreviewed`: the warnings and errors that they make of a sweep's summary.
+//! Vacuous seeds and missing snapshots: the warnings and errors that `--allow` and `--deny` make of them.
 //!
 //! A policy changes no seed's outcome. It applies to the totals of a scenario, so a merge of shards can apply it again.
 
@@ -16,13 +16,25 @@ pub(crate) const ALL_VACUOUS_MIN: u64 = 5;
 /// The missing files that one message names. A matrix may lack hundreds.
 const NAMED_FILES: usize = 5;
 
-/// What fails a sweep, where that differs from the default.
+/// Which omissions of one kind fail a sweep: unchecked demands, missing snapshots, or unused ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// `--allow`
+    Nothing,
+    /// Those within the scenarios and seeds that the command selects.
+    #[default]
+    Selected,
+    /// `--deny`: also those outside of them.
+    All,
+}
+
+/// What fails a sweep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Policy {
     /// A vacuous seed that is not pinned is only a warning.
     pub allow_vacuous: bool,
-    /// A missing snapshot is a failure.
-    pub deny_unreviewed: bool,
+    /// The missing snapshots that are a failure.
+    pub unreviewed: Scope,
 }
 
 /// A warning or an error about one scenario.
@@ -51,8 +63,8 @@ impl Policy {
             message,
         };
         let mut findings = Vec::new();
-        if self.deny_unreviewed && !one.unreviewed.is_empty() {
-            findings.push(finding(true, Outcome::Snapshot, unreviewed(name, &one.unreviewed)));
+        if let Some(files) = self.denied_files(one) {
+            findings.push(finding(true, Outcome::Snapshot, unreviewed(name, files)));
         }
         if let Some(example) = one.examples.get(&Outcome::Vacuous).filter(|_| self.allow_vacuous) {
             let (seeds, example) = match &one.vacuous_pinned {
@@ -70,7 +82,7 @@ impl Policy {
     /// The scenario's outcome: the worst that counts.
     pub(crate) fn outcome(self, one: &OfScenario) -> Outcome {
         let counts = |outcome: &Outcome| *outcome != Outcome::Vacuous || !self.allows_vacuous(one);
-        let missing = (self.deny_unreviewed && !one.unreviewed.is_empty()).then_some(Outcome::Snapshot);
+        let missing = self.denied_files(one).map(|_| Outcome::Snapshot);
         Outcome::worst(one.outcomes.keys().chain(one.examples.keys()).copied().filter(counts).chain(missing))
     }
 
@@ -79,10 +91,14 @@ impl Policy {
         self.allow_vacuous && !one.is_too_vacuous()
     }
 
-    /// The flags that ask for this policy.
-    pub(crate) fn arguments(self) -> Vec<&'static str> {
-        let flags = [(self.deny_unreviewed, ["--deny", "unreviewed"]), (self.allow_vacuous, ["--allow", "vacuous"])];
-        flags.into_iter().filter(|(is_set, _)| *is_set).flat_map(|(_, words)| words).collect()
+    /// The missing snapshots that fail the scenario, if any do.
+    pub(crate) fn denied_files(self, one: &OfScenario) -> Option<&BTreeSet<String>> {
+        let files = match self.unreviewed {
+            Scope::Nothing => return None,
+            Scope::Selected => &one.uncompared,
+            Scope::All => &one.unreviewed,
+        };
+        (!files.is_empty()).then_some(files)
     }
 }
 
@@ -94,6 +110,14 @@ pub(crate) fn unreviewed(scenario: &str, files: &BTreeSet<String>) -> String {
 }
 
 impl OfScenario {
+    /// Adds missing snapshots that a passing run would have been compared with.
+    pub(crate) fn add_uncompared(&mut self, files: impl IntoIterator<Item = String>) {
+        for file in files {
+            self.unreviewed.insert(file.clone());
+            self.uncompared.insert(file);
+        }
+    }
+
     pub(super) fn vacuous(&self) -> u64 {
         self.outcomes.get(&Outcome::Vacuous).copied().unwrap_or(0)
     }
@@ -135,7 +159,7 @@ mod tests {
     use crate::report::totals::Totals;
     use crate::report::totals::tests::done;
 
-    const ALLOW: Policy = Policy { allow_vacuous: true, deny_unreviewed: false };
+    const ALLOW: Policy = Policy { allow_vacuous: true, unreviewed: Scope::Selected };
 
     /// A sweep over `seeds`, of which 1 is pinned.
     fn sweep(seeds: std::ops::RangeInclusive<u64>, vacuous: &[u64]) -> Totals {

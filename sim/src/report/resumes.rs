@@ -8,52 +8,101 @@ use super::totals::Done;
 use crate::outcome::resumed::Resumed;
 use crate::text::{by_numbers, counted, seconds};
 
-/// By fill and fault, by round, and by whether the fill resumed or went on.
-#[derive(Debug, Default)]
-pub(crate) struct Resumes(BTreeMap<(String, u64, &'static str), Ranges>);
+/// By fill and fault, then by round and by whether the fill resumed or went on.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Resumes(BTreeMap<String, Vec<Ranges>>);
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Ranges {
+    round: u64,
+    verb: String,
     count: u64,
     /// The runs that had any.
     runs: u64,
     row: Range,
     rows_resent: Range,
     took_ms: Range,
+    /// If the seed draws the place: the rows of the resumes, and the number of batches that it draws from.
+    drawn: Option<(BTreeSet<u64>, u64)>,
 }
 
-#[derive(Debug, Default)]
-struct Range(Option<(u64, u64)>);
+/// The least and the greatest value.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Range(u64, u64);
 
 impl Resumes {
-    /// Adds a run. `cause` describes the interruptions that no `progress` rule injected.
-    pub(crate) fn add(&mut self, done: &Done, cause: &str) {
+    /// Adds a run.
+    pub(crate) fn add(&mut self, done: &Done) {
         let cell = done.cell.as_ref().map(|cell| format!(" ({cell})")).unwrap_or_default();
         let mut of_run = BTreeSet::new();
         for resumed in &done.report.resumes {
-            let subject = resumed.subject_by_line(cause);
-            let key = (format!("{}{cell}: {subject}", done.scenario), resumed.round, resumed.verb());
-            let ranges = self.0.entry(key.clone()).or_default();
-            ranges.count += 1;
-            ranges.runs += u64::from(of_run.insert(key));
-            ranges.row.add(resumed.row);
-            ranges.rows_resent.add(resumed.rows_resent);
-            ranges.took_ms.add(resumed.took_ms);
+            let Resumed { round, row, rows_resent, took_ms, drawn_batches, .. } = *resumed;
+            let subject = format!("{}{cell}: {}", done.scenario, resumed.subject(true));
+            let ranges = Ranges {
+                round,
+                verb: resumed.verb().to_string(),
+                count: 1,
+                runs: u64::from(of_run.insert((subject.clone(), round, resumed.verb()))),
+                row: Range(row, row),
+                rows_resent: Range(rows_resent, rows_resent),
+                took_ms: Range(took_ms, took_ms),
+                drawn: drawn_batches.map(|batches| (BTreeSet::from([row]), batches)),
+            };
+            self.insert(subject, ranges);
         }
     }
 
-    pub(crate) fn lines(&self) -> Vec<String> {
-        let line = |((subject, round, verb), ranges): (&(String, u64, &'static str), &Ranges)| {
-            let row = ranges.row.text(|row| row.to_string());
-            let resent = ranges.rows_resent.text(|rows| rows.to_string());
-            let time = ranges.took_ms.text(seconds);
-            let times = if ranges.count > ranges.runs { format!("{} times ", ranges.count) } else { String::new() };
-            let count = format!("{times}in {}", counted(ranges.runs, "run"));
-            format!("  {subject}: {verb} {count} at row {row} of round {round}, {resent} rows resent, in {time}")
+    /// Adds a shard.
+    pub(crate) fn merge(&mut self, other: Resumes) {
+        for (subject, all) in other.0 {
+            all.into_iter().for_each(|ranges| self.insert(subject.clone(), ranges));
+        }
+    }
+
+    fn insert(&mut self, subject: String, new: Ranges) {
+        let all = self.0.entry(subject).or_default();
+        let known = match all.binary_search_by_key(&(new.round, &new.verb), |one| (one.round, &one.verb)) {
+            Ok(at) => &mut all[at],
+            Err(at) => return all.insert(at, new),
         };
-        let mut all = Vec::from_iter(&self.0);
-        all.sort_by(|((one, ..), _), ((other, ..), _)| by_numbers(one, other));
-        all.into_iter().map(line).collect()
+        known.count += new.count;
+        known.runs += new.runs;
+        known.row.widen(new.row);
+        known.rows_resent.widen(new.rows_resent);
+        known.took_ms.widen(new.took_ms);
+        if let Some((new_rows, new_batches)) = new.drawn {
+            let (rows, batches) = known.drawn.get_or_insert_default();
+            rows.extend(new_rows);
+            *batches = new_batches.max(*batches);
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let mut subjects = Vec::from_iter(&self.0);
+        subjects.sort_by(|(one, _), (other, _)| by_numbers(one, other));
+        subjects.into_iter().flat_map(|(subject, all)| all.iter().map(move |ranges| ranges.line(subject))).collect()
+    }
+}
+
+impl Ranges {
+    fn line(&self, subject: &str) -> String {
+        let Ranges { round, verb, .. } = self;
+        let row = self.row.text(|row| row.to_string());
+        let resent = self.rows_resent.text(|rows| rows.to_string());
+        let time = self.took_ms.text(seconds);
+        let times = if self.count > self.runs { format!("{} times ", self.count) } else { String::new() };
+        let count = format!("{times}in {}", counted(self.runs, "run"));
+        let hit = self.drawn.as_ref().map(|(rows, batches)| {
+            format!("; the seeds hit {} of {batches} batches", (rows.len() as u64).min(*batches))
+        });
+        format!(
+            "  {subject}: {verb} {count} at row {row} of round {round}, {resent} rows resent, in {time}{}",
+            hit.unwrap_or_default()
+        )
     }
 }
 
@@ -94,13 +143,12 @@ impl ResumedRuns {
 }
 
 impl Range {
-    fn add(&mut self, value: u64) {
-        let (least, most) = self.0.unwrap_or((value, value));
-        self.0 = Some((least.min(value), most.max(value)));
+    fn widen(&mut self, other: Range) {
+        *self = Range(self.0.min(other.0), self.1.max(other.1));
     }
 
-    fn text(&self, show: fn(u64) -> String) -> String {
-        let (least, most) = self.0.unwrap_or_default();
+    fn text(self, show: fn(u64) -> String) -> String {
+        let Range(least, most) = self;
         if least == most { show(least) } else { format!("{} to {}", show(least), show(most)) }
     }
 }

@@ -31,10 +31,10 @@ use crate::text::{near, printable_line, quoted};
 /// The end of a pending file's name.
 pub(crate) const PENDING: &str = ".snap.new";
 
-/// The value of `info` in the header of a fill snapshot. [`Kind::format`] has that of each kind.
-pub(crate) const FORMAT: &str = "format 2";
-/// Results of this format keep the query's order, and list more rows.
-const RESULT_FORMAT: &str = "format 3";
+/// The value of `info` in the header of a new fill or result snapshot.
+const FORMAT: &str = "format 3";
+/// Results of this format have their rows sorted, and list fewer of them.
+const SORTED_FORMAT: &str = "format 2";
 
 /// The most characters of a cell's name in a file name.
 const CELL_NAME_MAX: usize = 60;
@@ -88,35 +88,26 @@ impl Kind {
     /// The value of `info` in the header of a new file. Stories have only one format, and no such line.
     pub fn format(self) -> Option<&'static str> {
         match self {
-            Kind::Fill => Some(FORMAT),
-            Kind::Result => Some(RESULT_FORMAT),
+            Kind::Fill | Kind::Result => Some(FORMAT),
             Kind::Story => None,
         }
     }
 
-    /// The run's text as an earlier release would have written it into the `reviewed` file, if one could have.
+    /// A result as an earlier release would have written it into the `reviewed` file.
     pub(crate) fn former_text(self, report: &Report, reviewed: &Stored) -> Option<String> {
         match self {
-            Kind::Fill if reviewed.has_format(FORMAT) => {
-                let texts = [&report.bounded_fills, &report.previous_fills, &report.earlier_fills];
-                let current = [Some(&report.fills), report.bounded_fills.as_ref()].into_iter().flatten();
-                let reworded = current.filter_map(|lines| without_possible_resumes(lines, &reviewed.text));
-                let texts = texts.into_iter().flatten().cloned().chain(reworded);
-                texts.map(|it| story_text(&it)).find(|text| is_same(&reviewed.text, text))
-            }
-            Kind::Fill => report.former_fills.as_deref().map(story_text),
-            Kind::Result if reviewed.has_format(RESULT_FORMAT) => None,
+            Kind::Result if reviewed.has_format(FORMAT) => None,
             Kind::Result => {
                 // A file without a format may have the text of format 1 or 2.
                 let unquoted = result_text(&report.result);
-                if !reviewed.has_format(FORMAT) && is_same(&reviewed.text, &unquoted) {
+                if !reviewed.has_format(SORTED_FORMAT) && is_same(&reviewed.text, &unquoted) {
                     return Some(unquoted);
                 }
                 let mut result = report.quoted_result.as_ref().unwrap_or(&report.result).clone();
                 result.iter_mut().for_each(|one| one.rows.sort());
                 Some(result_text(&result))
             }
-            Kind::Story => None,
+            Kind::Fill | Kind::Story => None,
         }
     }
 
@@ -150,16 +141,6 @@ impl Kind {
         };
         Some(place(snapshots, scenario, &format!("{}{}.snap", scenario.name, suffix?)))
     }
-}
-
-/// Commit 553b8ea3 wrote `went on` after a statement that may move a leader. Returns the lines with those words wherever
-/// the `reviewed` text has them. None: it has them nowhere.
-fn without_possible_resumes(lines: &[String], reviewed: &str) -> Option<Vec<String>> {
-    let reworded = lines.iter().zip(reviewed.trim_start().lines()).map(|(line, reviewed)| {
-        let former = line.replacen("    went on or resumed at ", "    went on at ", 1);
-        if former == reviewed.trim_end() { former } else { line.clone() }
-    });
-    Some(Vec::from_iter(reworded)).filter(|reworded| reworded.len() == lines.len() && reworded != lines)
 }
 
 /// The file of the scenario's [costs](super::costs). No single run has that snapshot, so it has no [`Kind`].
@@ -197,7 +178,7 @@ impl fmt::Display for Kind {
 
 /// The snapshots of a run. A scenario that must fail has none.
 ///
-/// If a fill snapshot was reviewed and the run has none, it is here with an empty text, so that it differs. A snapshot
+/// If a fill snapshot was reviewed and the run has none, it is here with an empty text, so that it differs. A result
 /// that agrees with a file of an earlier release has that file's text.
 pub fn to_compare(snapshots: &Path, scenario: &Scenario, seed: u64, report: &Report) -> Vec<Snapshot> {
     let mut all = to_record(snapshots, scenario, seed, report);
@@ -212,7 +193,7 @@ pub fn to_compare(snapshots: &Path, scenario: &Scenario, seed: u64, report: &Rep
     all
 }
 
-/// As [`of_run`], always in the current format.
+/// As [`to_compare`], always in the current format.
 pub(crate) fn to_record(snapshots: &Path, scenario: &Scenario, seed: u64, report: &Report) -> Vec<Snapshot> {
     if scenario.expect.outcome != Outcome::Pass {
         return Vec::new();

@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use super::known::{self, Entry, FILE};
 use super::ledger::{Ledger, Why};
-use super::policy::Finding;
+use super::policy::{Finding, Scope};
 use super::program::Program;
-use super::resumes::ResumedRuns;
+use super::resumes::{ResumedRuns, Resumes};
 use super::slow::Runs;
 use super::totals::{Done, Totals};
 use crate::oracle::REREADS;
@@ -30,6 +30,9 @@ pub(crate) struct Summary {
     pub ledger: Ledger,
     /// None until a run has had a fill.
     resumed: Option<ResumedRuns>,
+    /// Where the fills of written scenarios resumed.
+    #[serde(skip_serializing_if = "Resumes::is_empty")]
+    pub resumes: Resumes,
     /// The runs that missed a bound and then passed.
     #[serde(skip_serializing_if = "Runs::is_empty")]
     pub slow: Runs,
@@ -50,31 +53,21 @@ pub(crate) struct Summary {
     /// Other shards may check what this one has not.
     #[serde(skip)]
     pub is_shard: bool,
+    /// The demands that fail the sweep if no run checks them. `All` adds the cells and stories that need other seeds.
     #[serde(skip)]
-    pub unchecked: Unchecked,
+    pub unchecked: Scope,
     /// Whether known failures fail the sweep. It is not stored: a merge has its own.
     #[serde(skip)]
     pub denies_known: bool,
     /// The snapshot files that no scenario uses, each with its message.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unused: BTreeMap<String, String>,
+    /// Those that fail the sweep. A file without a scenario is selected only by a whole sweep of all scenarios.
     #[serde(skip)]
-    pub denies_unused: bool,
+    pub unused_scope: Scope,
     /// The revision of Seedbed that made the runs, in words.
     #[serde(skip)]
     pub seedbed: String,
-}
-
-/// Which demands fail a sweep that never checks them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Unchecked {
-    /// None.
-    Allow,
-    /// Those of the seeds that ran.
-    #[default]
-    OfItsSeeds,
-    /// Also the cells and stories that need other seeds.
-    Deny,
 }
 
 /// An entry, and the runs that failed with its signature.
@@ -107,6 +100,9 @@ impl Summary {
         }
         if done.report.is_slow() {
             self.slow.add(&done);
+        }
+        if !self.is_search || self.is_varied {
+            self.resumes.add(&done);
         }
         let mut account = std::mem::take(&mut done.report.checks);
         let resumes = &done.report.resumes;
@@ -162,8 +158,8 @@ impl Summary {
             let known = || self.known.iter().filter_map(|known| known.runs.scenarios.get(zero.scenario));
             let is_known = !self.denies_known && known().any(|totals| totals.outcomes.contains_key(&Outcome::Vacuous));
             let is_denied = match zero.why {
-                Why::Skipped => self.unchecked != Unchecked::Allow && !is_known,
-                Why::NotSelected if self.is_shard || self.unchecked != Unchecked::Deny => continue,
+                Why::Skipped => self.unchecked != Scope::Nothing && !is_known,
+                Why::NotSelected if self.is_shard || self.unchecked != Scope::All => continue,
                 Why::NotSelected => true,
                 // A known failure does not fail the sweep, so the checks behind it are named.
                 Why::Failed if known().next().is_some() => false,
@@ -172,7 +168,8 @@ impl Summary {
             let finding = Finding {
                 scenario: zero.scenario.to_string(),
                 file: self.totals.scenarios.get(zero.scenario).map(|totals| totals.file.clone()).unwrap_or_default(),
-                is_error: is_denied && !self.is_shard || zero.outcome == Outcome::Snapshot,
+                is_error: is_denied && !self.is_shard
+                    || zero.outcome == Outcome::Snapshot && self.unused_scope != Scope::Nothing,
                 outcome: zero.outcome,
                 message: zero.message,
             };
@@ -194,7 +191,16 @@ impl Summary {
         })
     }
 
-    /// The errors of `--deny unused`. The file takes the place of the scenario that it lacks.
+    /// Whether each file in `unused` fails the sweep.
+    pub(crate) fn denies_unused(&self) -> bool {
+        match self.unused_scope {
+            Scope::Nothing => false,
+            Scope::Selected => self.has_all_scenarios && !self.is_shard,
+            Scope::All => true,
+        }
+    }
+
+    /// The errors of the unused snapshots. The file takes the place of the scenario that it lacks.
     pub(crate) fn denied_files(&self) -> Vec<Finding> {
         let error = |(file, message): (&String, &String)| Finding {
             scenario: file.clone(),
@@ -203,13 +209,13 @@ impl Summary {
             outcome: Outcome::Snapshot,
             message: message.clone(),
         };
-        if self.denies_unused { self.unused.iter().map(error).collect() } else { Vec::new() }
+        if self.denies_unused() { self.unused.iter().map(error).collect() } else { Vec::new() }
     }
 
     /// A line for each skip that fails nothing, and that the user can end.
     pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes = self.ledger.notes(self.is_varied);
-        if !self.is_shard && self.unchecked != Unchecked::Deny {
+        if !self.is_shard && self.unchecked != Scope::All {
             let unselected = self.ledger.zeros().into_iter().filter(|zero| zero.why == Why::NotSelected);
             notes.extend(unselected.map(|zero| format!("  {}", zero.message)));
         }
@@ -235,6 +241,7 @@ impl Summary {
         if let Some(resumed) = other.resumed {
             self.resumed.get_or_insert_default().merge(resumed);
         }
+        self.resumes.merge(other.resumes);
         self.slow.merge(other.slow);
         self.cut_off.merge(other.cut_off);
         self.unused.extend(other.unused);
@@ -351,7 +358,7 @@ impl Summary {
                 }),
             );
         }
-        if !self.denies_unused {
+        if !self.denies_unused() {
             lines.extend(self.unused.values().cloned());
         }
         lines

@@ -108,6 +108,8 @@ pub(crate) struct OfScenario {
     pub vacuous_pinned: Option<Example>,
     /// The snapshot files that it needs and that do not exist.
     pub unreviewed: BTreeSet<String>,
+    /// Those among them that a passing run would have been compared with.
+    pub uncompared: BTreeSet<String>,
 }
 
 /// A seed that failed.
@@ -582,6 +584,7 @@ impl OfScenario {
         }
         self.note_pinned(other.vacuous_pinned);
         self.unreviewed.extend(other.unreviewed);
+        self.uncompared.extend(other.uncompared);
     }
 
     fn note_pinned(&mut self, vacuous: Option<Example>) {
@@ -625,10 +628,7 @@ fn for_screen(mut report: Report) -> Report {
         quoted_result: None,
         story: Vec::new(),
         fills: Vec::new(),
-        former_fills: None,
-        earlier_fills: None,
-        previous_fills: None,
-        bounded_fills: None,
+        receipt: Vec::new(),
         curves: Vec::new(),
         features: BTreeSet::new(),
         checks: Account::default(),

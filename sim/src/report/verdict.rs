@@ -94,7 +94,7 @@ mod tests {
             let mut summary = Totals::default();
             outcomes.iter().for_each(|outcome| summary.add(done(1, *outcome, "x")));
             summary.gaps.extend(has_gap.then(|| "a shard".to_string()));
-            summary.apply(Policy { allow_vacuous: true, deny_unreviewed: false });
+            summary.apply(Policy { allow_vacuous: true, ..Policy::default() });
             assert_eq!(Summary::from(summary).verdict(false), verdict);
         }
     }

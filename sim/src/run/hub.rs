@@ -171,7 +171,7 @@ impl Hub {
             model,
             oracles: Oracles::new(plan),
             tally: Tally::new(&plan.expect.happened),
-            story: Story::default(),
+            story: Story::of(crate::scenario::steps::all_steps(&plan.steps).into_iter().map(|step| step.id())),
             journal: Journal::new(plan),
             misses: Misses::default(),
             impairments: Impairments::default(),

@@ -644,6 +644,7 @@ impl Run {
                 fills.marks.iter().filter(|one| *one == mark).count() as u64;
         }
         report.chronicle = self.hub.state().chronicle();
+        report.receipt = self.hub.state().receipt();
         let report = match self.verdict.get().cloned() {
             // An ending changes nothing that the run had observed before it.
             Some(verdict) => Report {
@@ -652,11 +653,7 @@ impl Run {
                 resumes: verdict.resumes,
                 proposals: verdict.proposals,
                 phases: verdict.phases,
-                earlier_fills: verdict.earlier_fills,
-                previous_fills: verdict.previous_fills,
-                bounded_fills: verdict.bounded_fills,
                 misapplied_rows: verdict.misapplied_rows,
-                former_fills: verdict.former_fills,
                 quoted_result: verdict.quoted_result,
                 ..report
             },
@@ -664,11 +661,7 @@ impl Run {
                 resumes: fills.resumes,
                 proposals: self.records.branches.proposals(),
                 phases: self.hub.meter().map(meter::Meter::phases).unwrap_or_default(),
-                earlier_fills: Some(fills.earlier).filter(|earlier| *earlier != report.fills),
-                previous_fills: Some(fills.previous).filter(|previous| *previous != report.fills),
-                bounded_fills: Some(fills.bounded).filter(|bounded| *bounded != report.fills),
                 misapplied_rows: Some(fills.misapplied_rows).filter(|rows| *rows > 0),
-                former_fills: Some(fills.former).filter(|former| *former != report.fills),
                 quoted_result: Some(quoted_result).filter(|quoted| *quoted != report.result),
                 ..report
             },

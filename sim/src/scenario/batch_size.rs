@@ -54,15 +54,6 @@ pub(crate) struct Watch {
     pub silent: Range<u64>,
 }
 
-/// What a reviewed fill snapshot says about one source.
-pub(crate) struct Reviewed<'a> {
-    pub fill: &'a str,
-    pub region: &'a str,
-    /// None: the rows depend on the seed.
-    pub rows: Option<u64>,
-    pub batch_rows: u64,
-}
-
 /// A rule's place inside a round of one source.
 struct Place<'a> {
     source: &'a Source,
@@ -111,14 +102,22 @@ impl Scenario {
         !has_size && self.depends_on_batches()
     }
 
-    /// Sets the options of a single cell from its `sources`, in place of an earlier pick. It keeps the size of the
-    /// `reviewed` snapshot while that suits the scenario, because earlier releases picked other sizes.
-    pub(crate) fn pick_batches(&mut self, reviewed: &[Reviewed<'_>]) {
-        self.forget_batches();
+    /// A drawn place can be at any page, also at one whose rows the view drops. So each page must send a batch.
+    pub(crate) fn send_every_page_if_drawn(&mut self) {
+        let is_drawn =
+            |rule: &Rule| matches!(&rule.on, Trigger::Fill(at) if matches!(at.progress, Progress::Drawn { .. }));
+        if self.rules.iter().any(|one| is_drawn(&one.rule)) && !self.stated_options.contains("fill_silent_pages") {
+            self.cluster.options.fill_silent_pages = 0;
+        }
+    }
+
+    /// Sets the options of a single cell from its `sources`.
+    pub(crate) fn pick_batches(&mut self) {
         let places = self.places();
         let silent_pages = self.cluster.options.fill_silent_pages;
-        let fresh = places.iter().filter_map(|place| place.batch_rows(silent_pages)).min();
-        let Some(fill_chunk_rows) = self.reviewed_size(&places, fresh, reviewed).unwrap_or(fresh) else { return };
+        let Some(fill_chunk_rows) = places.iter().filter_map(|place| place.batch_rows(silent_pages)).min() else {
+            return;
+        };
 
         let is_open = |name: &str| !self.stated_options.contains(name);
         let has_later_round = self.rules.iter().any(|drawn| is_in_later_round(&drawn.rule));
@@ -142,46 +141,6 @@ impl Scenario {
     pub(crate) fn pick_largest_batches(&mut self) {
         self.cluster.options.fill_chunk_rows = BATCH_ROWS_MAX;
         self.picked.insert(Picked::LargestBatches);
-    }
-
-    fn forget_batches(&mut self) {
-        let usual = super::default_options();
-        for picked in self.picked.extract_if(.., |picked| matches!(picked, Picked::Batches(_))) {
-            let (Picked::Batches(batches), options) = (picked, &mut self.cluster.options) else { continue };
-            options.fill_chunk_rows = usual.fill_chunk_rows;
-            options.fill_live_rows = batches.fill_live_rows.map_or(options.fill_live_rows, |_| usual.fill_live_rows);
-            options.fill_silent_pages =
-                batches.fill_silent_pages.map_or(options.fill_silent_pages, |_| usual.fill_silent_pages);
-        }
-    }
-
-    /// The pick that gives the batches of the snapshot; the inner None is no pick. None: the scenario has changed since.
-    fn reviewed_size(&self, places: &[Place<'_>], fresh: Option<u64>, all: &[Reviewed<'_>]) -> Option<Option<u64>> {
-        let sources = Vec::from_iter(self.sources.iter().map(|source| {
-            let own = all.iter().filter(|one| one.fill == source.fill && one.region == source.region);
-            (source, Vec::from_iter(own))
-        }));
-        let has_other_rows = |(source, own): &(&Source, Vec<&Reviewed<'_>>)| {
-            !own.is_empty() && own.iter().all(|one| one.rows.is_some_and(|rows| rows != source.rows))
-        };
-        if sources.iter().any(has_other_rows) {
-            return None;
-        }
-
-        let options = &self.cluster.options;
-        let explains = |pick: &Option<u64>| {
-            let size = pick.unwrap_or(options.fill_chunk_rows);
-            sources.iter().all(|(source, own)| {
-                let has_size = |most: u64| own.iter().any(|one| one.batch_rows == size.min(most));
-                own.is_empty() || source.batch_rows_max.is_none_or(has_size)
-            })
-        };
-        let sizes = sources.iter().flat_map(|(_, own)| own).map(|one| Some(one.batch_rows));
-        let pick = [fresh, None].into_iter().chain(sizes).find(explains)?;
-
-        // No run with a rule at the last batch was ever reviewed.
-        let size = pick.unwrap_or(options.fill_chunk_rows);
-        (!is_late_everywhere(places, |place| place.round == 1 && place.is_last(size, 0))).then_some(pick)
     }
 
     /// The places of the rules in the sources that use `fill_chunk_rows`.
@@ -275,6 +234,7 @@ pub(crate) fn rows_before(progress: Progress, rows: u64) -> Option<u64> {
     match progress {
         Progress::Percent { percent: percent @ 1..100, .. } => Some(share_of(rows, percent)),
         Progress::Rows { rows, .. } => Some(rows),
+        Progress::Drawn { from, to, .. } => Some(share_of(rows, from.midpoint(to).clamp(1, 99))),
         _ => None,
     }
 }
@@ -373,7 +333,7 @@ mod tests {
             for most in [131_072, 100] {
                 for places in [&[50][..], &[20, 40], &[10, 15, 90], &[99]] {
                     let mut scenario = scenario(rows, most, places, 0..0);
-                    scenario.pick_batches(&[]);
+                    scenario.pick_batches();
                     let batch = scenario.cluster.options.fill_chunk_rows.min(most);
                     let mut batches = Vec::from_iter(places.iter().map(|place| share_of(rows, *place).div_ceil(batch)));
                     batches.push(rows.div_ceil(batch));
@@ -387,20 +347,10 @@ mod tests {
     fn silent_pages_do_not_move_a_rule_to_the_last_batch() {
         let options = |rows, place| {
             let mut scenario = scenario(rows, 131_072, &[place], rows / 10..rows);
-            scenario.pick_batches(&[]);
+            scenario.pick_batches();
             (scenario.cluster.options.fill_chunk_rows, scenario.cluster.options.fill_silent_pages)
         };
         assert_eq!(options(300, 90), (1, 16));
         assert_eq!(options(100, 96), (1, 0));
-    }
-
-    #[test]
-    fn a_reviewed_size_lasts_until_the_rows_change_or_a_rule_meets_the_last_batch() {
-        let size = |rows, place| {
-            let mut scenario = scenario(rows, 131_072, &[place], 0..0);
-            scenario.pick_batches(&[Reviewed { fill: "v", region: "t/0", rows: Some(400), batch_rows: 64 }]);
-            scenario.cluster.options.fill_chunk_rows
-        };
-        assert_eq!([size(400, 50), size(401, 50), size(400, 97)], [64, 16, 1]);
     }
 }

@@ -335,10 +335,7 @@ impl Tally {
             for resumed in resumes.iter().flat_map(Resumed::by_fault).filter(|resumed| limit.applies_to(resumed)) {
                 *counts.entry(String::new()).or_default() += 1;
                 if !limit.allows(resumed) {
-                    self.broken.push((
-                        sentence.clone(),
-                        format!("\"{sentence}\" does not hold: {}", resumed.line("an interruption")),
-                    ));
+                    self.broken.push((sentence.clone(), format!("\"{sentence}\" does not hold: {}", resumed.line())));
                 }
             }
         }

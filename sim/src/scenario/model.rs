@@ -230,11 +230,21 @@ pub struct Rule {
     /// step its disk takes nothing more.)
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub at_once: bool,
+    /// The batches beyond the rule's place in a fill race its fault. Otherwise the simulator decides their fate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub race: bool,
     /// It counts and strikes once for each of these; none: once.
     pub each: Option<Each>,
     /// What is done.
     #[serde(rename = "do")]
     pub fault: Fault,
+}
+
+impl Rule {
+    /// Whether its fill stores no row beyond the rule's place until the rule has taken effect.
+    pub(crate) fn is_exact(&self) -> bool {
+        matches!(self.on, Trigger::Fill(_)) && !self.race && self.after.is_none()
+    }
 }
 
 /// Random faults, drawn per seed before the run.

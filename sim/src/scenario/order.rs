@@ -298,7 +298,7 @@ fn stage_of(place: &FillPlace) -> Option<u64> {
 }
 
 /// Whether `one` is before `other` in a fill of any size.
-fn is_before(one: Progress, other: Progress) -> bool {
+pub(crate) fn is_before(one: Progress, other: Progress) -> bool {
     use Progress::*;
     match (one, other) {
         _ if one.round() != other.round() => one.round().unwrap_or(u64::MAX) < other.round().unwrap_or(u64::MAX),
@@ -306,7 +306,9 @@ fn is_before(one: Progress, other: Progress) -> bool {
         | (Rows { rows: own, .. }, Rows { rows: other, .. }) => own < other,
         (Percent { percent, .. }, Rows { .. }) => percent == 0,
         (Rows { rows, .. }, Percent { percent, .. }) => percent == 100 || rows == 1 && percent > 0,
-        (Percent { .. } | Rows { .. }, EndOfRound(_)) => true,
+        (Drawn { to: own, .. }, Percent { percent: other, .. } | Drawn { from: other, .. })
+        | (Percent { percent: own, .. }, Drawn { from: other, .. }) => own < other,
+        (Percent { .. } | Rows { .. } | Drawn { .. }, EndOfRound(_)) => true,
         _ => false,
     }
 }

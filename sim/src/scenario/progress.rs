@@ -1,12 +1,16 @@
 //! A place in a fill at which a rule fires: `fill = "revenue"`, `progress = "50%"`.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
 use super::target::Region;
 use crate::text::nearest;
+
+/// The number of values that a seed can draw for a place.
+const DRAWS: u64 = 1_000_000;
 
 /// What a rule with `fill` and `progress` waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +39,17 @@ pub(crate) enum Progress {
         rows: u64,
         /// Counts from 1.
         round: u64,
+    },
+    /// A batch that the seed draws, between two shares of the round. It is never the round's last one.
+    Drawn {
+        /// In percent.
+        from: u64,
+        /// In percent.
+        to: u64,
+        /// Counts from 1.
+        round: u64,
+        /// Which of those batches, below [`DRAWS`]. Only a plan has it.
+        draw: Option<u64>,
     },
     /// The end of this round is in the source's log.
     EndOfRound(u64),
@@ -73,9 +88,39 @@ impl Progress {
     /// The round that it is in; none for the last one, whichever that is.
     pub(crate) fn round(self) -> Option<u64> {
         match self {
-            Progress::Percent { round, .. } | Progress::Rows { round, .. } | Progress::EndOfRound(round) => Some(round),
+            Progress::Percent { round, .. }
+            | Progress::Rows { round, .. }
+            | Progress::Drawn { round, .. }
+            | Progress::EndOfRound(round) => Some(round),
             Progress::GoingLive => None,
         }
+    }
+
+    /// With the draw of `seed`, for the rule at `index`. Irrational steps spread consecutive seeds evenly over the
+    /// batches. Neighbouring rules have different steps, so that their distance varies too.
+    pub(crate) fn for_seed(mut self, seed: u64, index: usize) -> Progress {
+        if let Progress::Drawn { draw, .. } = &mut self {
+            let step = [618_033, 414_213, 732_051, 645_751][index % 4];
+            draw.get_or_insert((seed % DRAWS + index as u64) * step % DRAWS);
+        }
+        self
+    }
+
+    /// The numbers of the batches that a drawn place can have, in a round of `rows`. They count from 1.
+    pub(crate) fn batches(self, rows: u64, batch_rows: u64) -> Option<RangeInclusive<u64>> {
+        let Progress::Drawn { from, to, .. } = self else { return None };
+        let last = rows.div_ceil(batch_rows).saturating_sub(1).max(1);
+        let batch_at = |percent| share_of(rows, percent).div_ceil(batch_rows).clamp(1, last);
+        Some(batch_at(from)..=batch_at(to))
+    }
+
+    /// The same place without a draw, in a round of `rows`.
+    pub(crate) fn within(self, rows: u64, batch_rows: u64) -> Progress {
+        let (Progress::Drawn { round, draw, .. }, Some(batches)) = (self, self.batches(rows, batch_rows)) else {
+            return self;
+        };
+        let batch = batches.start() + draw.unwrap_or(0) * (batches.end() - batches.start() + 1) / DRAWS;
+        Progress::Rows { rows: batch.saturating_mul(batch_rows).min(rows).max(1), round }
     }
 }
 
@@ -85,13 +130,22 @@ pub(crate) fn share_of(rows: u64, percent: u64) -> u64 {
     if percent < 100 && rows > 1 { share.min(rows - 1) } else { share }
 }
 
-const EXAMPLES: &[&str] = &["50%", "128 rows", "first batch", "50% of round 2", "end of round 1", "going live"];
+const EXAMPLES: &[&str] =
+    &["50%", "128 rows", "first batch", "any", "20%..80%", "50% of round 2", "end of round 1", "going live"];
 
 impl FromStr for Progress {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Progress, String> {
         let words = text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
+        if let Some((place, number)) = words.split_once(", draw ") {
+            return match (place.parse()?, number.parse()) {
+                (Progress::Drawn { from, to, round, .. }, Ok(draw @ ..DRAWS)) => {
+                    Ok(Progress::Drawn { from, to, round, draw: Some(draw) })
+                }
+                _ => Err(format!("expected a range and a draw below {DRAWS}, found \"{text}\"")),
+            };
+        }
         let (amount, round) = match words.split_once(" of round ") {
             Some((amount, round)) => {
                 let number = round.parse().ok().filter(|round| *round > 0);
@@ -107,6 +161,21 @@ impl FromStr for Progress {
         let round = round.unwrap_or(1);
         if amount == "first batch" {
             return Ok(Progress::Rows { rows: 1, round });
+        }
+        if amount == "any" {
+            return Ok(Progress::Drawn { from: 0, to: 100, round, draw: None });
+        }
+        let ends = ["..", " to ", "-"].into_iter().find_map(|between| amount.split_once(between));
+        if let Some((from, to)) = ends.filter(|(from, _)| from.starts_with(|first: char| first.is_ascii_digit())) {
+            let share = |end: &str| end.trim().trim_end_matches('%').trim().parse::<u64>().ok();
+            return match (share(from), share(to)) {
+                (Some(from), Some(to)) if from <= to && to <= 100 && amount.ends_with('%') => {
+                    Ok(Progress::Drawn { from, to, round, draw: None })
+                }
+                _ => Err(format!(
+                    "expected a rising range of whole shares up to 100%, like \"20%..80%\", found \"{text}\""
+                )),
+            };
         }
         if let Some(percent) = amount.strip_suffix('%') {
             let percent = percent.trim().parse().ok().filter(|percent| *percent <= 100);
@@ -133,9 +202,14 @@ impl fmt::Display for Progress {
             Progress::Percent { percent, .. } => write!(f, "{percent}%")?,
             Progress::Rows { rows: 1, .. } => f.write_str("first batch")?,
             Progress::Rows { rows, .. } => write!(f, "{rows} rows")?,
+            Progress::Drawn { from: 0, to: 100, .. } => f.write_str("any")?,
+            Progress::Drawn { from, to, .. } => write!(f, "{from}%..{to}%")?,
         }
-        match self.round() {
-            Some(round) if round > 1 => write!(f, " of round {round}"),
+        if let Some(round @ 2..) = self.round() {
+            write!(f, " of round {round}")?;
+        }
+        match self {
+            Progress::Drawn { draw: Some(draw), .. } => write!(f, ", draw {draw}"),
             _ => Ok(()),
         }
     }
@@ -174,7 +248,9 @@ mod tests {
 
     #[test]
     fn a_place_is_printed_and_read_again() {
-        for progress in EXAMPLES.iter().chain(&["0%", "first batch of round 3", "7 rows of round 2"]) {
+        for progress in
+            EXAMPLES.iter().chain(&["0%", "first batch of round 3", "7 rows of round 2", "any of round 2, draw 7"])
+        {
             for region in ["", " in orders/1"] {
                 let text = format!("fill of look at this at {progress}{region}");
                 let place: FillPlace = text.parse().unwrap();
@@ -191,10 +267,25 @@ mod tests {
     }
 
     #[test]
+    fn fifty_seeds_draw_every_batch_of_the_range_but_never_the_last() {
+        let drawn = |text: &str| {
+            let progress: Progress = text.parse().unwrap();
+            let rows = |seed| match progress.for_seed(seed, 0).within(412, 16) {
+                Progress::Rows { rows, .. } => rows,
+                other => panic!("{other}"),
+            };
+            Vec::from_iter(std::collections::BTreeSet::from_iter((1..=50).map(rows)))
+        };
+        assert_eq!(drawn("any"), Vec::from_iter((1..=25).map(|batch| 16 * batch)));
+        assert_eq!(drawn("25%..50%"), Vec::from_iter((7..=13).map(|batch| 16 * batch)));
+    }
+
+    #[test]
     fn a_mistake_is_named() {
         let error = |text: &str| text.parse::<Progress>().unwrap_err();
         assert_eq!(error("150%"), "expected a whole share from \"0%\" to \"100%\", found \"150%\"");
         assert_eq!(error("end of round 0"), "expected a round from 1, found \"0\"");
+        assert!(error("going-live").ends_with("did you mean \"going live\"?"));
         assert!(error("going life").ends_with("did you mean \"going live\"?"));
     }
 }

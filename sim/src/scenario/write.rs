@@ -354,14 +354,6 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_batch_size_that_only_a_snapshot_keeps_is_read_back() {
-        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/resume/resume_late_under_a_rate_limit.toml");
-        let scenario = Scenario::read_quickly(file.as_ref(), file).unwrap();
-        assert_eq!(scenario.cluster.options.fill_chunk_rows, default_options().fill_chunk_rows);
-        assert_read_back(&scenario);
-    }
-
-    #[test]
     fn expected_answers_and_the_dialect_of_a_file_are_read_back() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("t.csv"), "k;v\n1;a\n").unwrap();

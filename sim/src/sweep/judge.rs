@@ -2,11 +2,10 @@
 
 use std::path::Path;
 
-use crate::outcome::account::{self, Need, Skip};
+use crate::outcome::account::{Need, Skip};
 use crate::outcome::report::{FailedCheck, Report};
 use crate::outcome::{Outcome, help};
 use crate::plan::Plan;
-use crate::record::fills::FAILOVER;
 use crate::report::diff::{bounded, diff, is_same};
 use crate::report::snapshot::{self, Kind, Snapshot, Stored};
 use crate::run::invariant;
@@ -63,10 +62,6 @@ pub(crate) fn judge_kinds(
             (Outcome::Vacuous, _) => Err(Skip::Vacuous),
             _ => Err(Skip::EarlierFailure),
         };
-        // The words of an earlier release claim no resume that needs such a failover.
-        if kind == Kind::Fill && reviewed.is_some_and(|one| one.text != kind.text(&report)) {
-            report.checks.waive_named(account::Kind::Snapshot, FAILOVER);
-        }
         let entry = report.checks.list(kind.demand(seed), Need::SomeRun);
         match compared {
             Ok(None) => entry.checked = 1,
@@ -101,8 +96,16 @@ fn difference(snapshot: &Snapshot, report: &Report) -> Option<Vec<String>> {
         Err(err) => return Some(vec![err]),
     };
 
+    if snapshot.kind == Kind::Fill && reviewed.is_outdated(Kind::Fill) && !reviewed.header.is_empty() {
+        let update = crate::text::command(&["run", "--update-snapshots"]);
+        return Some(vec![format!(
+            "{} has the wording of an earlier release; rewrite it with `{update}`",
+            near(&snapshot.file)
+        )]);
+    }
+
     // An earlier format has another order of rows, which would hide the row that changed.
-    let former = if snapshot.kind == Kind::Result { snapshot.kind.former_text(report, &reviewed) } else { None };
+    let former = snapshot.kind.former_text(report, &reviewed);
     let found = former.as_ref().unwrap_or(&snapshot.text);
     let mut lines = vec![format!("{} (- reviewed, + this run)", near(&snapshot.file))];
     lines.extend(bounded(diff(&reviewed.text, found, 0), EVIDENCE_LINES));

@@ -34,7 +34,7 @@ pub(super) fn locate(report: &mut Report, scenario: &Scenario) {
     scenario.counted_lines.iter().for_each(|line| account.merge_rounds(&line.to_string()));
 
     let place = |resumed: &Resumed| {
-        let rule = items.iter().find(|item| item.kind == Kind::Rule && Some(item.name) == resumed.rule.as_deref());
+        let rule = items.iter().find(|item| item.kind == Kind::Rule && Some(item.name) == resumed.rule_name());
         rule.map(|rule| rule.place.clone())
     };
     for resumed in &mut report.resumes {

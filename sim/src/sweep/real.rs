@@ -53,12 +53,16 @@ fn adapt(plan: &mut Plan) {
         .happened
         .retain(|one| !matches!(one.claim, Claim::Effect(DirectoryEntriesLost | SectorsTorn | UnsyncedBytesLost)));
     plan.expect.image_percent = None;
+    plan.free_the_races();
     retain_steps(&mut plan.steps, &|step| !matches!(step.action, Action::Ending(_)));
 }
 
 impl Sweep<'_> {
     /// A run cannot be repeated, so each one is recorded. Only a failure keeps its files.
     pub(super) fn run_real(&self, mut case: Case<'_>, program: &Path, stop: &AtomicBool) -> Result<Done, String> {
+        // A real process cannot be held, so it resumes at no exact row.
+        let is_exact = case.plan.rules.iter().any(crate::scenario::Rule::is_exact);
+        let kinds: &[Kind] = if is_exact { &[Kind::Result] } else { &[Kind::Fill, Kind::Result] };
         adapt(&mut case.plan);
         case.variant = Some("real".to_string());
         let Case { scenario, plan, variant, .. } = &case;
@@ -71,7 +75,7 @@ impl Sweep<'_> {
         let recording = Recording { directory: Some(&directory), ..Recording::default() };
         let report = self.run_requested(plan.clone(), &scenario.directory, &recording, &requests, stop);
         let is_result_right = judge_only(report.clone(), scenario, plan.seed, &[Kind::Result]).outcome == Outcome::Pass;
-        let mut report = judge_only(report, scenario, plan.seed, &[Kind::Fill, Kind::Result]);
+        let mut report = judge_only(report, scenario, plan.seed, kinds);
         let stall_ms = report.stall_ms.unwrap_or(0);
         if report.outcome == Outcome::Snapshot && is_result_right && stall_ms >= plan.cluster.options.election_min_ms {
             let what =

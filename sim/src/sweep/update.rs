@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use super::judge::EVIDENCE_LINES;
 use super::project::Project;
 use crate::outcome::Outcome;
+use crate::outcome::account::Skip;
 use crate::outcome::report::Report;
 use crate::report::diff::{bounded, diff, is_same};
 use crate::report::policy::Policy;
@@ -93,12 +94,14 @@ impl<'a> Produced<'a> {
         found
     }
 
+    /// The files of the fills that the seeds have had, also if the scenario does not ask for them.
+    pub(crate) fn fills(&self) -> impl Iterator<Item = &PathBuf> {
+        self.first.iter().filter(|(_, (_, one))| one.kind == Kind::Fill && !one.text.is_empty()).map(|(file, _)| file)
+    }
+
     /// The snapshot files that the scenario needs and that do not exist.
     pub(crate) fn missing(&self) -> BTreeSet<PathBuf> {
-        let fills = self.first.iter().filter(|(_, (_, one))| one.kind == Kind::Fill && !one.text.is_empty());
-        let needed = snapshot::required_files(&self.folder(), self.scenario)
-            .into_iter()
-            .chain(fills.map(|(file, _)| file.clone()));
+        let needed = snapshot::required_files(&self.folder(), self.scenario).into_iter().chain(self.fills().cloned());
         needed.filter(|file| self.project.is_none() || !file.exists()).collect()
     }
 
@@ -152,6 +155,20 @@ impl<'a> Produced<'a> {
     fn folder(&self) -> PathBuf {
         self.project.as_ref().map(Project::snapshots).unwrap_or_default()
     }
+}
+
+/// The missing files that a passing run would have been compared with. A scenario outside `scenarios/` can have none.
+pub(crate) fn uncompared(scenario: &Scenario, seed: u64, report: &Report) -> Vec<PathBuf> {
+    let is_missing = |kind: &Kind| {
+        let own = kind.demand(seed);
+        report.checks.iter().any(|(demand, entry)| *demand == own && entry.skipped.contains_key(&Skip::Unreviewed))
+    };
+    if report.outcome != Outcome::Pass {
+        return Vec::new();
+    }
+
+    let file = |kind: Kind| kind.path(&scenario.project()?.snapshots(), scenario, seed);
+    Kind::ALL.into_iter().filter(is_missing).filter_map(file).filter(|file| !file.exists()).collect()
 }
 
 impl Disagreement {

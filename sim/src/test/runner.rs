@@ -12,9 +12,9 @@ use super::{Run, SEEDS_MAX, Source};
 use crate::outcome::Outcome;
 use crate::outcome::report::Report;
 use crate::report::directory::{RunDirectory, write};
-use crate::report::policy::unreviewed;
+use crate::report::policy::{Scope, unreviewed};
 use crate::report::snapshot::required_files;
-use crate::report::summary::{Summary, Unchecked};
+use crate::report::summary::Summary;
 use crate::report::totals::Totals;
 use crate::run::invariant::{WRONG_RESULTS, caught};
 use crate::scenario::Scenario;
@@ -24,8 +24,9 @@ use crate::sweep::case::Keeper;
 use crate::sweep::process::Workers;
 use crate::sweep::project::{Project, absolute};
 use crate::sweep::seeds::{self, Seeds};
+use crate::sweep::update::uncompared;
 use crate::sweep::{Case, Sweep, inputs, pool};
-use crate::text::{call_program_sim, near, printable};
+use crate::text::{call_program_sim, command, near, printable};
 
 /// The limit on a worker's address space, as for `sim run`.
 const MEMORY_MB: u64 = 4096;
@@ -120,6 +121,9 @@ impl Runner<'_> {
             {
                 let report = inspected(Run { seed: case.plan.seed, report }, inspect);
                 println!("seed {}: {}, fingerprint {}", case.plan.seed, report.outcome, report.fingerprint);
+                let missing = uncompared(self.scenario, case.plan.seed, &report);
+                let totals = summary.totals.scenarios.entry(self.scenario.name.clone()).or_default();
+                totals.add_uncompared(missing.iter().map(|file| near(file)));
                 summary.add(self.sweep.done(&case, report.clone(), None));
 
                 let stops = !matches!(report.outcome, Outcome::Pass | Outcome::Vacuous);
@@ -160,11 +164,11 @@ impl Runner<'_> {
         Ok(directory)
     }
 
-    /// As in `sim run`, some seed must have checked each demand of the scenario.
+    /// As in `sim run`, some seed must have checked each demand, and no seed may lack a snapshot.
     fn check_demands(&self, mut summary: Summary) -> Result<(), String> {
         summary.is_shard = self.host.is_shard();
         if self.host.is_replay() {
-            summary.unchecked = Unchecked::Allow;
+            summary.unchecked = Scope::Nothing;
         }
         summary.notes().iter().for_each(|note| println!("{note}"));
 
@@ -187,7 +191,8 @@ fn note_omissions(scenario: &Scenario) {
     let required = required_files(&project.snapshots(), scenario);
     let missing = BTreeSet::from_iter(required.iter().filter(|file| !file.exists()).map(|file| near(file)));
     if !missing.is_empty() {
-        println!("note: {}", unreviewed(&scenario.name, &missing));
+        let update = command(&["run", &near(&scenario.file()), "--update-snapshots"]);
+        println!("note: {}; to write the missing snapshots: {update}", unreviewed(&scenario.name, &missing));
     }
 }
 

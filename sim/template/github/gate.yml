@@ -32,7 +32,7 @@ jobs:
           token: ${{ secrets.SEEDBED_TOKEN }}
           variables: ${{ toJSON(vars) }}
       - name: Run the scenarios
-        run: sim run --seeds 1..20 --pinned --cells --deny unchecked --deny unused --deny unreviewed --allow vacuous --format github --junit target/report.xml
+        run: sim run --seeds 1..20 --pinned --cells --allow vacuous --format github --junit target/report.xml
       - name: Run them with other options and leaders
         run: sim run --vary --seeds 1..17 --allow vacuous --allow slow --format github
       - uses: actions/upload-artifact@v7

@@ -85,7 +85,7 @@ fn a_fill_ends_beside_a_stopped_node_and_waits_for_a_hand_back() {
     let on = rules(&[(50, "transfer_leader = 'it', back_after = '15s'")]);
     let keys = format!("{on}\nbudget = '10s'\nexpect.happened = ['a fill was resumed exactly 2 times']");
     let told = unwrapped(&project(VIEW, &keys).sim("run x --seeds 1..1", 0));
-    assert!(told.contains("after a fault of the rule on line 3: resumed"), "{told}");
+    assert!(told.contains("after the rule on line 3: resumed 2 times"), "{told}");
 }
 
 #[test]
@@ -104,19 +104,17 @@ fn a_rule_with_nth_fires_in_a_refill() {
     let project = project(&sql, on);
     project.sim("replay x --seed 1 --out o", 0);
     let snapshot = read_to_string(project.path("o/x@1/fill.txt")).unwrap();
-    assert!(snapshot.contains("40 rows, batches of 1\n  in round 1, with 20 rows stored"), "{snapshot}");
+    assert!(snapshot.contains("40 rows, batches of 1\n  1. in round 1, with 20 rows stored"), "{snapshot}");
 }
 
 #[test]
-fn a_statement_that_moves_the_leader_may_resume_and_the_former_words_pass() {
+fn a_statement_that_moves_the_leader_may_resume() {
     let on = rules(&[(50, "sql = 'ADMIN TRANSFER LEADER OF TABLE t REGION 0 TO NODE 2'")]);
     let project = project(VIEW, &format!("{on}\ncluster.first_leaders = {{ 't/0' = 'n1' }}"));
     let told = unwrapped(&project.sim("run x --seeds 1..1 --update-snapshots", 0));
     assert!(told.contains("after the rule on line 3: resumed"), "{told}");
     let snapshot = read_to_string(project.path("snapshots/x.fill.snap")).unwrap();
     assert!(snapshot.contains("went on or resumed at"), "{snapshot}");
-    project.write("snapshots/x.fill.snap", &snapshot.replace("went on or resumed", "went on"));
-    project.sim("run x --seeds 1..1", 0);
 }
 
 #[test]

@@ -24,9 +24,10 @@ fn parts_add_up_to_the_whole_sweep_wherever_they_are_copied() {
     let (_, whole) = project.json("run --seeds 1..6 --self-test safety@2", 10);
     fs::rename(project.path("parts"), project.path("copied")).unwrap();
     let (failures, merged) = project.json("merge copied", 10);
-    for key in ["seeds", "outcomes", "marks", "oracles", "effects", "virtual_ms", "build", "command"] {
+    for key in ["seeds", "outcomes", "marks", "oracles", "effects", "virtual_ms", "build"] {
         assert_eq!(merged[key], whole[key], "{key}");
     }
+    assert_eq!(merged["command"], "cargo sim run --seeds 1..6 --self-test safety@2");
     let failed = &failures[0];
     assert_eq!((failures.len(), &failed["signature"]), (1, &Value::from("clients: a row is gone")));
     let run_dir = failed["run_dir"].as_str().unwrap();

@@ -48,16 +48,24 @@ holds = ["SELECT k FROM t WHERE k < 0"]
 /// A project with two scenarios.
 pub(super) struct Project {
     root: TempDir,
+    /// Whether its sweeps get `--allow unreviewed`.
+    is_lax: bool,
 }
 
 impl Project {
+    /// Most tests review no snapshot, so its sweeps may lack them.
     pub(super) fn new() -> Project {
         let root = tempfile::tempdir().unwrap();
         std::fs::create_dir(root.path().join("scenarios")).unwrap();
-        let project = Project { root };
+        let project = Project { root, is_lax: true };
         project.write("scenarios/one.toml", SCENARIO);
         project.write("scenarios/two.toml", STORM);
         project
+    }
+
+    /// The same project, whose commands run exactly as they are written.
+    pub(super) fn strict(self) -> Project {
+        Project { is_lax: false, ..self }
     }
 
     /// With these scenarios of the repository's folder `resume`, and their snapshots.
@@ -99,7 +107,11 @@ impl Project {
 
     pub(super) fn command(&self, arguments: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
-        command.args(arguments.split_whitespace()).current_dir(self.root.path());
+        let mut words = Vec::from_iter(arguments.split_whitespace());
+        if self.is_lax && matches!(words.first().copied(), Some("run" | "merge" | "upgrade")) {
+            words.insert(1, "--allow=unreviewed");
+        }
+        command.args(words).current_dir(self.root.path());
         // As under `cargo sim`, whichever runner starts the tests.
         command.env("CARGO", env!("CARGO")).env("CARGO_PKG_NAME", env!("CARGO_PKG_NAME"));
         command

@@ -1,7 +1,7 @@
 //! Rules at a place in a fill, and the fill snapshot of real runs.
 
+mod exact;
 mod generated;
-mod wordings;
 
 use super::command::Project;
 
@@ -100,22 +100,22 @@ fn a_second_death_at_one_place_hits_the_next_leader_there() {
 }
 
 #[test]
-fn a_write_that_missed_the_fill_is_not_claimed_and_the_old_file_still_passes() {
+fn a_write_that_missed_the_fill_is_not_claimed() {
     let project = project(SMALL_BATCHES, "\"25%\"");
-    edit(&project, "expect = {", "expect = { fills = 'bounds',");
-    let old = "view v <- t/0: written during the fill, batches of 5
-  in round 1, with at least 25% of its rows stored: crash of the source's leader
-    resumed by the next leader at the stored position
-  rows skipped 0, applied twice 0, sent again at most 5 per interruption
-view v: ready, and equal to its query";
-    project.write("snapshots/x.fill.snap", &format!("---\nsource: x\n---\n{old}"));
-    project.sim("replay x --seed 1 --out o", 0);
-    assert!(!std::fs::read_to_string(project.path("o/x@1/fill.txt")).unwrap().contains("written"));
-
-    project.write("snapshots/x.fill.snap", &old.replace("25%", "26%"));
-    project.sim("replay x --seed 1", 15);
     edit(&project, "a fill was resumed", "rows were written during a fill");
     project.sim("replay x --seed 1", 14);
+}
+
+#[test]
+fn a_snapshot_of_an_earlier_release_fails_with_the_step() {
+    let project = project(SMALL_BATCHES, "\"25%\"");
+    let old = "view v <- t/0: 40 rows, batches of 5
+  in round 1, with 10 rows stored, up to key (110): crash of the source's leader";
+    project.write("snapshots/x.fill.snap", &format!("---\nsource: scenarios/x.toml\ninfo: format 2\n---\n{old}"));
+    let output = project.sim("run x --seeds 1..1", 15);
+    assert!(output.contains("earlier release") && output.contains("run --update-snapshots"), "{output}");
+    project.sim("run x --seeds 1..1 --update-snapshots", 0);
+    project.sim("run x --seeds 2..2", 0);
 }
 
 #[test]
@@ -140,23 +140,12 @@ fn a_claim_counts_the_reads_of_the_scenario_and_not_those_of_the_harness() {
 }
 
 #[test]
-fn the_batch_size_suits_the_watched_table_and_a_reviewed_snapshot_keeps_its_own() {
+fn the_batch_size_suits_the_watched_table() {
     let project = project("", "\"50%\"");
     let lookup = "CREATE TABLE u (j BIGINT PRIMARY KEY); INSERT INTO u VALUES (0), (1), (2), (3)";
     edit(&project, "(101, 140)", &format!("(101, 220); {lookup}"));
     edit(&project, "count(*) AS n FROM t", "k, j FROM t JOIN u ON k % 4 = j");
     assert!(project.sim("check x", 0).contains("picked fill_chunk_rows = 4,"));
-
-    // Earlier releases picked 1.
-    edit(&project, "options = {  }", "options = { fill_chunk_rows = 1 }");
-    project.sim("run x --seeds 1..1 --update-snapshots", 0);
-    edit(&project, "fill_chunk_rows = 1", "");
-    assert!(project.sim("run x --seeds 1..1", 0).contains("picked fill_chunk_rows = 1,"));
-    edit(&project, "a fill was resumed", "fills resumed within 20s");
-    assert!(project.sim("run x --seeds 1..1 --update-snapshots", 0).contains("picked fill_chunk_rows = 1,"));
-    edit(&project, "fills resumed within 20s", "a fill was resumed");
-    project.sim("run x --seeds 1..1 --update-snapshots", 0);
-    assert!(project.sim("run x --seeds 1..1", 0).contains("picked fill_chunk_rows = 4,"));
 
     edit(&project, "(101, 220)", "(101, 900)");
     edit(&project, "FROM t JOIN u", "FROM u JOIN t");

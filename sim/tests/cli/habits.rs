@@ -29,7 +29,7 @@ fn the_named_seeds_run_without_the_excluded_scenarios() {
     ] {
         let (runs, summary) = project.json(&format!("run --exclude t* {flags} --jobs 1"), 0);
         assert_eq!(Vec::from_iter(runs.iter().map(|run| run["seed"].as_u64().unwrap())), seeds);
-        assert_eq!(summary["command"], format!("cargo sim run --exclude 't*' {repeated}"));
+        assert_eq!(summary["command"], format!("cargo sim run --exclude 't*' {repeated} --allow unreviewed"));
     }
     for (command, cause) in [
         ("run --seed 1 --seeds 2", "cannot be used with"),
@@ -43,16 +43,16 @@ fn the_named_seeds_run_without_the_excluded_scenarios() {
 }
 
 #[test]
-fn the_snapshot_of_a_lost_scenario_is_annotated_and_can_be_denied() {
+fn the_snapshot_of_a_lost_scenario_fails_unless_it_is_allowed() {
     let project = project(&[TABLE], &[ALONE]);
     project.write("snapshots/lost.snap", "");
     for command in ["run --seed 1 --out part", "merge part"] {
-        let output = project.sim(&format!("{command} --deny unused --junit report.xml"), 15);
+        let output = project.sim(&format!("{command} --junit report.xml"), 15);
         assert!(output.ends_with(": 1 passed; the sweep failed (snapshot)\n"), "{output}");
         assert!(read(&project, "report.xml").contains("failures=\"1\""));
     }
     assert!(project.sim("show part", 0).contains("1 passed; the sweep failed (snapshot)"));
-    let output = project.sim("merge part --format github", 0);
+    let output = project.sim("merge part --allow unused --format github", 0);
     assert!(output.contains("::warning::the snapshot snapshots/lost.snap has no scenario"), "{output}");
 }
 

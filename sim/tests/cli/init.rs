@@ -15,7 +15,7 @@ fn a_new_project_passes_at_once_and_its_fill_snapshot_follows_the_fault() {
     let root = folder.path().join("my tests");
     let read = |name: &str| fs::read_to_string(root.join(name)).unwrap();
     assert_eq!(read("scenario.schema.json").trim_end(), installed(&root, &["schema"], 0).trim_end());
-    installed(&root, &["run", "--deny", "unreviewed", "--seeds", "1..2"], 0);
+    installed(&root, &["run", "--seeds", "1..2"], 0);
     let snapshots = || [".snap", ".fill.snap"].map(|end| read(&format!("snapshots/{NAME}{end}")));
     let written = snapshots();
     installed(&root, &["run", "--update-snapshots", "--seeds", "3..3", "--out", "updated"], 0);

@@ -10,7 +10,7 @@ use super::command::{Project, all};
 #[test]
 fn a_lower_limit_of_memory_is_one_warning_and_the_seeds_run_within_it() {
     let project = Project::new();
-    let script = "ulimit -v 4000000 && exec \"$0\" run one --seeds 1..3";
+    let script = "ulimit -v 4000000 && exec \"$0\" run one --seeds 1..3 --allow unreviewed";
     let mut shell = std::process::Command::new("sh");
     let output = shell.args(["-c", script, env!("CARGO_BIN_EXE_sim")]).current_dir(project.path("")).output().unwrap();
     let told = all(&output);

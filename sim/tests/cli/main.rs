@@ -10,6 +10,7 @@ mod browser;
 mod builds;
 mod ci;
 mod command;
+mod defaults;
 mod doctor;
 mod documented;
 mod effects;

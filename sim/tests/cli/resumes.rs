@@ -152,23 +152,19 @@ fn fill_snapshot(project: &Project) -> String {
 }
 
 #[test]
-fn a_resume_is_called_one_whichever_leader_failed_and_the_old_words_still_pass() {
-    for (action, new, old) in [
-        ("crash = 'leader of v/0'", "    resumed at", "    went on at"),
-        ("transfer_leader = 'v/0'", "    resumed at", "    went on at"),
-        ("pause = 'leader of it', do.for = '7s'", "    resumed at", "    went on at"),
-        ("isolate = 'leader of it', do.for = '1s'", "went on or resumed at", "went on at"),
+fn a_resume_is_called_one_whichever_leader_failed() {
+    for (action, words) in [
+        ("crash = 'leader of v/0'", "    resumed at"),
+        ("transfer_leader = 'v/0'", "    resumed at"),
+        ("pause = 'leader of it', do.for = '7s'", "    resumed at"),
+        ("isolate = 'leader of it', do.for = '1s'", "went on or resumed at"),
     ] {
         let project = halfway(action, "");
         let (_, summary) = project.json("run x --seeds 1..1 --update-snapshots", 0);
-        assert_eq!(summary["resumed"]["half_done"], u64::from(new.ends_with("  resumed at")), "{action}");
+        assert_eq!(summary["resumed"]["half_done"], u64::from(words.ends_with("  resumed at")), "{action}");
 
         let snapshot = fill_snapshot(&project);
-        assert!(snapshot.contains(new), "{snapshot}");
-        project.write("snapshots/x.fill.snap", &snapshot.replace(new, old));
-        project.sim("run x --seeds 1..1", 0);
-        project.sim("run x --seeds 1..1 --update-snapshots", 0);
-        assert_eq!(fill_snapshot(&project), snapshot);
+        assert!(snapshot.contains(words), "{snapshot}");
     }
 }
 

@@ -117,6 +117,12 @@ fn asking_for_a_missing_snapshot_fails_its_seed() {
 }
 
 #[test]
+#[should_panic(expected = "error: unreviewed lacks 1 reviewed snapshot")]
+fn a_file_without_its_snapshot_fails() {
+    Simulation::file("tests/cli/rust/scenarios/unreviewed.toml").run(|_| {});
+}
+
+#[test]
 #[should_panic(expected = "scenario:2:1")]
 fn a_mistake_in_the_text_names_its_place() {
     Simulation::text("# A mistake.\nsqll = 1").run(|_| {});

@@ -35,7 +35,12 @@ fn assert_has(project: &Project, list: &str, text: &str) {
 #[test]
 fn the_files_of_8e8143ae_open() {
     let project = unpacked(&["sim-8e8143ae.tar.gz"]);
-    installed(&project.path("shop"), &["run", "resume", "--seed", "1", "--deny", "unreviewed"], 0);
+    // The fill snapshot needs the upgrade step, and the result snapshot needs none.
+    let (shop, result) = (project.path("shop"), read(&project, "shop/snapshots/resume.snap"));
+    assert!(installed(&shop, &["run", "resume", "--seed", "1"], 15).contains("--update-snapshots"));
+    installed(&shop, &["run", "resume", "--seed", "1", "--update-snapshots"], 0);
+    project.write("shop/snapshots/resume.snap", &result);
+    installed(&shop, &["run", "resume", "--seed", "1"], 0);
 
     assert_has(&project, "show.txt", &project.sim("show failed", 0));
     assert_has(&project, "show-shard.txt", &project.sim("show shard-2", 0));

@@ -44,10 +44,8 @@ fn a_column_named_uuid_is_compared_with_the_reference() {
 }
 
 #[test]
-fn a_column_named_uuid_has_an_exact_snapshot_and_its_earlier_one_passes() {
+fn a_column_named_uuid_has_an_exact_snapshot() {
     let project = with("fill_snapshot_with_a_column_named_uuid");
-    project.write("snapshots/x.fill.snap", include_str!("truth/uuid-of-ddec2ae.txt"));
-    project.sim("run x --seeds 1..1", 0);
     project.sim("run x --seeds 1..1 --update-snapshots", 0);
     assert!(read(&project, "snapshots/x.fill.snap").contains("with 6 rows stored, up to key (6)"));
 }
@@ -68,13 +66,13 @@ fn a_comment_hides_neither_a_fill_nor_a_wait() {
 }
 
 #[test]
-fn a_late_write_holds_its_fill_and_an_early_one_has_a_bound() {
+fn a_late_write_holds_its_fill_and_an_early_one_has_its_row() {
     let project = with("late_write");
     project.sim("replay x --seed 1", 0);
     edit(&project, "scenarios/x.toml", "90%", "20%");
     edit(&project, "scenarios/x.toml", "chunk_rows = 8", "chunk_rows = 1");
     project.sim("replay x --seed 1 --out out", 0);
-    assert!(read(&project, "out/x@1/fill.txt").contains("with at least 16 rows stored"));
+    assert!(read(&project, "out/x@1/fill.txt").contains("with 16 rows stored"));
 }
 
 #[test]

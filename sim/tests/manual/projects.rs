@@ -64,7 +64,7 @@ impl Project {
     fn run(&mut self, path: &str, outcome: Outcome) {
         // The schedule of another build may let one seed miss a failure.
         let flags = if outcome == Outcome::Pass { ["1..1", "--update-snapshots"] } else { ["1..5", "--fail-fast"] };
-        let arguments = [&["run", path, "--jobs", "1", "--seeds"][..], &flags].concat();
+        let arguments = [&["run", path, "--jobs", "1", "--allow", "unreviewed", "--seeds"][..], &flags].concat();
         let output = self.sim(&arguments, outcome);
         self.outputs.insert(path.to_string(), output);
     }

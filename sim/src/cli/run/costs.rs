@@ -8,6 +8,7 @@ use super::{Failure, Format, Outcome, Run, Summary, Sweep, say};
 use crate::cli::snapshots::Written;
 use crate::outcome::account::{Demand, Entry, Kind, Need, Skip};
 use crate::outcome::wording::Wording;
+use crate::report::policy::Scope;
 use crate::report::snapshot::{pending, remove};
 use crate::sweep::costs::CostSnapshot;
 use crate::sweep::project::Project;
@@ -89,6 +90,7 @@ impl Run {
             return Ok(());
         };
 
+        let is_lax = self.strictness.policy().unreviewed == Scope::Nothing;
         let shown = sweep.project.shown(&snapshot.file);
         match (snapshot.difference(scenario), &snapshot.reviewed) {
             (None, Some(_)) => {
@@ -106,12 +108,14 @@ impl Run {
             }
             (None, None) => {
                 entry.skip(Skip::Unreviewed, 1);
-                files.lines.push(format!("warning: {shown} is not reviewed, so the costs were not compared"));
-                summary.totals.scenarios.entry(scenario.name.clone()).or_default().unreviewed.extend([shown]);
+                if is_lax {
+                    files.lines.push(format!("warning: {shown} is not reviewed, so the costs were not compared"));
+                }
+                summary.totals.scenarios.entry(scenario.name.clone()).or_default().add_uncompared([shown]);
             }
         }
-        // A plain run adds no folder to a project.
-        if project.snapshots().is_dir() || self.strictness.policy().deny_unreviewed {
+        // `--allow unreviewed` adds no folder to a project.
+        if !is_lax || project.snapshots().is_dir() {
             match snapshot.new.write(&pending(&snapshot.file)) {
                 Ok(()) => files.next.push(format!(
                     "to accept or reject the costs: {}",

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::{Mode, Profile, Project, Run, Scenario, Summary, Unchecked, costs};
+use super::{Mode, Profile, Project, Run, Scenario, Summary, costs};
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::wording::Wording;
 use crate::report::ledger::{Key, Ledger};
+use crate::report::policy::Scope;
 use crate::report::snapshot;
 use crate::scenario::fault::storm::StormKind;
 use crate::sweep::orphans;
@@ -15,7 +16,12 @@ use crate::text::command;
 impl Run {
     pub(super) fn list_demands(&self, scenarios: &[Scenario], summary: &mut Summary) {
         // The seeds that failed are only a part of their sweep.
-        summary.unchecked = if self.failed.is_some() { Unchecked::Allow } else { self.strictness.unchecked() };
+        summary.unchecked = if self.failed.is_some() { Scope::Nothing } else { self.strictness.unchecked() };
+        summary.unused_scope = match self.strictness.unused() {
+            // An update compares nothing, and removing a file takes a review.
+            Scope::Selected if self.update_snapshots => Scope::Nothing,
+            scope => scope,
+        };
         summary.is_shard = self.shard.is_some_and(|shard| shard.of > 1);
         summary.is_search = self.generator.is_some();
         summary.is_varied = self.vary;

@@ -103,6 +103,8 @@ pub(crate) struct Fill {
     pub ready: Option<Duration>,
     /// The pages that the simulator held at a breakpoint, oldest first.
     pub holds: Vec<Hold>,
+    /// By rule: the batches beyond its place that the simulator took off the network.
+    pub intercepted: BTreeMap<String, Intercepted>,
     /// The periods in which only a breakpoint kept the fill from making progress.
     delays: Vec<Range<Duration>>,
     takeovers: Vec<Takeover>,
@@ -163,6 +165,14 @@ pub(crate) struct Hold {
     pub what: String,
     /// The page is still held, and `during` ends about now.
     pub is_open: bool,
+}
+
+/// Batches that were in flight at a rule's fault.
+#[derive(Clone, Copy)]
+pub(crate) struct Intercepted {
+    pub batches: u64,
+    /// They were delivered after the next fence. Otherwise they were lost.
+    pub is_late: bool,
 }
 
 /// A region of a view has got a leader again.

@@ -13,7 +13,7 @@ use super::{EPOCH_ATTEMPTS, Fill, FillId, Fills, Resent, Scene, Subject, round};
 use crate::facts::log::Entry;
 
 impl FillId {
-    fn of_view(destination: RegionId, source: Source) -> FillId {
+    pub(crate) fn of_view(destination: RegionId, source: Source) -> FillId {
         FillId { subject: Subject::View(LegId { view: destination.table(), leg: source.leg }), source: source.feeder }
     }
 }

@@ -1,15 +1,16 @@
 //! The lines of one fill in a snapshot.
 //!
-//! A snapshot is one file for all seeds. So the plan decides whether a fact is exact, a bound, or left out. The facts
-//! come from the run. A bound is printed only if the recorded value lies within it; otherwise the value is printed.
+//! A snapshot is one file for all seeds. So the plan decides whether a fact is exact, a bound, or left out, and the lines
+//! say why it is not exact. The facts come from the run, so a wrong fill gives other lines.
 
 use std::collections::BTreeSet;
 
 use super::impact::disrupts;
 use super::outline::{Fixed, Outline, Rounds};
 use super::record::{Fired, Record};
+use super::script::Script;
 use super::snapshot::{Ending, region, rounds};
-use super::{reads_stage, touch};
+use super::{place_in, reads_stage, touch};
 use crate::facts::fills::Subject;
 use crate::facts::fills::course::Sequel;
 use crate::facts::fills::resumes::Impact;
@@ -18,42 +19,20 @@ use crate::scenario::fault::Fault;
 use crate::scenario::progress::{FillDetail, Progress, share_of};
 use crate::text::counted;
 
+const WRITES_RACE: &str = "writes race the fill";
+
 pub(super) struct Writer<'a> {
     record: &'a Record<'a>,
     fixed: Fixed<'a>,
     ending: Ending,
-    words: Words,
+    /// Why the rows of a round may differ between seeds.
+    why_rows_vary: &'static str,
     /// The rules that only write or move tables which this view or index does not depend on.
     unrelated: Vec<&'a str>,
 }
 
-/// The wordings of format 2, oldest first. A reviewed file may have any of them.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Words {
-    /// Those of commit ddec2ae. They place a rule's write where it was sent, although the fill goes on until it is applied.
-    Earlier,
-    /// Those of commit 7b4d0f3d. They call only a takeover of the source a resume, and quote faults as they are recorded.
-    Previous,
-    Current,
-    /// The current wording, but with bounds instead of exact figures for the batches of a hidden stage. A page of such
-    /// a stage may end early, depending on the stage's files.
-    Bounded,
-}
-
-/// The other faults that may come before a rule's fault.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Others {
-    None,
-    /// The source's leader died at earlier places, too early for its batches in flight to reach this one.
-    Distant,
-    /// Nodes may die at any moment. A dead leader leaves at most one window of batches.
-    Deaths,
-    /// A deposed leader may still be sending.
-    Any,
-}
-
 impl<'a> Writer<'a> {
-    pub(crate) fn new(record: &'a Record<'a>, outline: &Outline<'a>, ending: Ending, words: Words) -> Writer<'a> {
+    pub(crate) fn new(record: &'a Record<'a>, outline: &Outline<'a>, ending: Ending) -> Writer<'a> {
         let tables = record.model.with_feeders(Vec::from_iter(record.table()));
         let feeders = BTreeSet::from_iter(tables.iter().map(|table| table.name.as_str()));
         // The ids of rows without a key come from their session, and decide their regions.
@@ -61,23 +40,24 @@ impl<'a> Writer<'a> {
 
         let has_begun = |rule: &str| record.is_only_place_of(rule) || record.follows_all_starts(rule);
         let mut fixed = outline.fixed(&record.fill.name, &feeders, &has_begun);
-        fixed.rounds = match record.plan.expect.fills {
-            Some(FillDetail::Exact) => Rounds::All,
-            Some(FillDetail::Bounds) => Rounds::None,
-            None if has_drawn_keys => Rounds::None,
+        let (rounds, why_rows_vary) = match record.plan.expect.fills {
+            Some(FillDetail::Exact) => (Rounds::All, ""),
+            Some(FillDetail::Bounds) => (Rounds::None, "the scenario asks for bounds"),
+            None if has_drawn_keys => (Rounds::None, "the seed decides the regions of rows without a key"),
             // A stage is read only after its own fill, and writes race with that.
-            None if fixed.rounds < Rounds::All && reads_stage(record.model, record.id) => Rounds::None,
-            None => fixed.rounds,
+            None if fixed.rounds < Rounds::All && reads_stage(record.model, record.id) => (Rounds::None, WRITES_RACE),
+            None => (fixed.rounds, WRITES_RACE),
         };
+        fixed.rounds = rounds;
         let related = touch::related_tables(record.model, record.id);
         let mut unrelated = outline
             .rules_beside(&related.into_iter().flat_map(|table| [table.name.as_str(), table.public_name()]).collect());
         unrelated.retain(|rule| record.fill.interruption(rule).is_some());
-        Writer { record, fixed, ending, words, unrelated }
+        Writer { record, fixed, ending, why_rows_vary, unrelated }
     }
 
     /// `title` is `view revenue`. Returns a sentence for each rule that came too late.
-    pub(crate) fn write(&self, title: &str, lines: &mut Vec<String>) -> Vec<(String, String)> {
+    pub(crate) fn write(&self, title: &str, script: &Script, lines: &mut Vec<String>) -> Vec<(String, String)> {
         let mut too_late = Vec::new();
         let record = self.record;
         let mut all = record.fired();
@@ -92,14 +72,18 @@ impl<'a> Writer<'a> {
         let colon = if facts.is_empty() { "" } else { ": " };
         lines.push(format!("{title} <- {}{colon}{}", record.source(), facts.join(", ")));
 
-        all.sort_by_key(|fired| (fired.progress.round().unwrap_or(u64::MAX), self.wanted(fired)));
+        let number = |fired: &Fired<'_>| script.number(fired.rule, record.id);
+        all.sort_by_key(number);
         for fired in &all {
-            lines.push(format!("  {}{}", self.place(fired), self.cause(fired.rule)));
+            lines.push(format!("  {}. {}{}", number(fired), self.place(fired), record.cause(fired.rule)));
             let sequel = self.sequel(fired).unwrap_or_else(|why| {
                 too_late.push((fired.rule.name.clone(), why));
                 Some("not resumed".to_string())
             });
-            lines.extend(sequel.map(|sequel| format!("    {sequel}")));
+            lines.extend(sequel.map(|sequel| format!("     {sequel}")));
+        }
+        if script.is_drawn(record.id) {
+            lines.push("  the seed decides the order of these faults".to_string());
         }
 
         let again = if self.fixed.is_resized { self.batches_sent_again() } else { record.sent_again() };
@@ -122,10 +106,6 @@ impl<'a> Writer<'a> {
             Impact::Ends | Impact::Moves => self.record.fill.sequel(fired.at).is_some(),
         });
         fired
-    }
-
-    fn cause(&self, rule: &Rule) -> String {
-        self.record.cause(rule, if self.words < Words::Current { Fault::to_string } else { Fault::plain })
     }
 
     /// Says so if a write was meant for the middle of a round, and came after its last row because all remaining
@@ -181,95 +161,77 @@ impl<'a> Writer<'a> {
         let end = fill.course.start_of(1);
         let are_full =
             fill.course.batches.iter().all(|batch| batch.to >= end || batch.to.is_multiple_of(fill.batch_rows));
-        let is_bounded = self.words == Words::Bounded && reads_stage(self.record.model, self.record.id);
-        are_full && !meets_writes && !self.fixed.is_resized && !is_bounded
+        are_full && !meets_writes && !self.fixed.is_resized
     }
 
     /// The position that the rule asks for, if the rows before it are the same in every run.
     fn wanted(&self, fired: &Fired<'_>) -> Option<u64> {
         let needed = if fired.progress.round() == Some(1) { Rounds::First } else { Rounds::All };
         let round = self.record.round(fired.progress);
-        (self.fixed.rounds >= needed).then(|| match fired.progress {
+        (self.fixed.rounds >= needed).then(|| match place_in(self.record.fill, fired.progress) {
             Progress::Percent { percent, .. } => round.start + share_of(round.end - round.start, percent),
             Progress::Rows { rows, .. } => round.start + rows,
-            Progress::EndOfRound(_) | Progress::GoingLive => round.end,
+            Progress::EndOfRound(_) | Progress::GoingLive | Progress::Drawn { .. } => round.end,
         })
     }
 
-    /// Whether the same batch reaches the rule's progress in every run.
-    fn has_fixed_batch(&self, fired: &Fired<'_>) -> bool {
+    /// Why another batch may reach the rule's place at another seed.
+    fn why_batch_varies(&self, fired: &Fired<'_>) -> Option<&'static str> {
         // Time and free memory decide how many pages are combined.
-        let is_undisturbed = || self.others(fired) == Others::None && self.record.model.fills.iter().count() == 1;
-        self.wanted(fired).is_some() && self.has_full_pages() && (!self.record.fill.is_combined || is_undisturbed())
+        let is_undisturbed = || self.is_only_fault(fired.rule) && self.record.model.fills.iter().count() == 1;
+        match () {
+            () if self.wanted(fired).is_none() => Some(self.why_rows_vary),
+            () if self.fixed.is_resized => Some("the scenario changes the size of batches"),
+            () if self.record.fill.is_combined && !is_undisturbed() => {
+                Some("faults change how many pages a batch combines")
+            }
+            () if !self.has_full_pages() && self.fixed.rounds < Rounds::All => Some(self.why_rows_vary),
+            () if !self.has_full_pages() => Some("the files of the feeder end some batches early"),
+            () => None,
+        }
+    }
+
+    /// Why batches beyond the rule's place may be stored before its fault.
+    fn why_batches_race(&self, fired: &Fired<'_>) -> Option<&'static str> {
+        match fired.rule {
+            Rule { after: Some(_), .. } => Some("the fill goes on until the fault"),
+            Rule { race: true, .. } => Some("the batches in flight race the fault"),
+            _ if !self.record.plan.faults.is_empty() => Some("a storm also hits the fill"),
+            _ => None,
+        }
+    }
+
+    fn is_only_fault(&self, rule: &Rule) -> bool {
+        let plan = self.record.plan;
+        let others = plan.rules.iter().filter(|other| other.name != rule.name).map(|other| &other.fault);
+        let fires_once = self.record.is_only_place_of(&rule.name);
+        fires_once && plan.faults.is_empty() && !others.chain(self.fixed.faults.iter().copied()).any(disrupts)
     }
 
     /// The position that is stored in every run when the rule fires.
     fn least(&self, fired: &Fired<'_>) -> Option<u64> {
         let position = fired.at.position;
-        if self.has_fixed_batch(fired) { Some(position) } else { Some(self.wanted(fired)?.min(position)) }
-    }
-
-    /// The rows that may be in flight beyond a stored batch.
-    fn in_flight(&self) -> u64 {
-        (self.record.fill.window - 1).saturating_mul(self.record.fill.batch_rows)
-    }
-
-    fn others(&self, fired: &Fired<'_>) -> Others {
-        let record = self.record;
-        let anytime = |fault: &Fault| match disrupts(fault) {
-            false => Others::None,
-            true if fault.is_a_death() || matches!(fault, Fault::Restart(_)) => Others::Deaths,
-            true => Others::Any,
-        };
-        let here = record.fired();
-        let of_rule = |rule: &Rule| {
-            let other = here.iter().find(|other| other.rule.name == rule.name && record.is_only_place_of(&rule.name));
-            let Some(other) = other else { return anytime(&rule.fault) };
-            let is_comparable = self.has_full_pages() && self.wanted(other).and(self.wanted(fired)).is_some();
-            let is_in_later_round =
-                other.progress.round().unwrap_or(u64::MAX) > fired.progress.round().unwrap_or(u64::MAX);
-            match fired.at.position.checked_sub(other.at.position) {
-                _ if rule.name == fired.rule.name || is_in_later_round => Others::None,
-                _ if !is_comparable || record.fill.is_combined => anytime(&rule.fault),
-                None => Others::None,
-                Some(distance) if other.kills_at_once() && distance > self.in_flight() => Others::Distant,
-                Some(_) => anytime(&rule.fault),
-            }
-        };
-        let storm = if record.plan.faults.is_empty() { Others::None } else { Others::Any };
-        let steps = self.fixed.faults.iter().map(|fault| anytime(fault));
-        record.plan.rules.iter().map(of_rule).chain(steps).fold(storm, Others::max)
-    }
-
-    /// Whether the rule fires before any further batch is stored, in every run.
-    fn is_punctual(&self, fired: &Fired<'_>) -> bool {
-        let record = self.record;
-        let others = self.others(fired);
-        let is_at_start = matches!(fired.progress, Progress::Percent { percent: 0, .. });
-        let has_none_in_flight = is_at_start || record.fill.window == 1;
-        let is_in_step = is_at_start || record.is_in_step() && others <= Others::Distant;
-        let waits_for_other_sources = record.follows_all_starts(&fired.rule.name) && record.sources().count() > 1;
-        let is_applied_later = self.words > Words::Earlier && fired.at.cause.writes.is_some();
-        if is_applied_later || waits_for_other_sources || record.fill.course.destinations.len() > 1 && !is_in_step {
-            return false;
-        }
-        match fired.impact {
-            // A death that finds its node down is tried again later.
-            Impact::Uncertain => !fired.rule.fault.is_a_death() || others == Others::None,
-            Impact::Ends | Impact::Moves => others <= Others::Distant || others == Others::Deaths && has_none_in_flight,
+        match fired.progress {
+            Progress::Drawn { .. } => None,
+            _ if self.why_batch_varies(fired).is_none() => Some(position),
+            _ => Some(self.wanted(fired)?.min(position)),
         }
     }
 
     /// `in round 1, with 208 rows stored, up to key (1187)`
     fn place(&self, fired: &Fired<'_>) -> String {
         let record = self.record;
-        let round = record.round(fired.progress);
-        let is_punctual = self.is_punctual(fired);
+        let (round, when) = (record.round(fired.progress), record.when(fired.progress));
+        let is_held = self.why_batches_race(fired).is_none();
         let stored = fired.at.stored.min(round.end);
         let amount = match (self.least(fired), fired.progress) {
-            (_, Progress::Percent { percent: 0, .. }) if is_punctual => record.stored(&round, stored),
+            (_, Progress::Drawn { from: 0, to: 100, .. }) => return format!("{when}, after any batch but the last"),
+            (_, Progress::Drawn { from, to, .. }) => {
+                return format!("{when}, after any batch from {from}% to {to}% of its rows");
+            }
+            (_, Progress::Percent { percent: 0, .. }) if is_held => record.stored(&round, stored),
             (_, Progress::Percent { percent: 0, round }) => return format!("after the start of round {round}"),
-            (Some(_), _) if is_punctual && self.has_fixed_batch(fired) => record.stored(&round, stored),
+            (Some(_), _) if is_held && self.why_batch_varies(fired).is_none() => record.stored(&round, stored),
             (Some(least), _) if least == round.end => record.stored(&round, least),
             (Some(least), _) => {
                 let key = record.key_before(least).map(|key| format!(", up to key {key} or further"));
@@ -277,13 +239,12 @@ impl<'a> Writer<'a> {
             }
             (None, _) => record.share(fired),
         };
-        format!("{}, with {amount}", record.when(fired.progress))
+        format!("{when}, with {amount}")
     }
 
     /// `resumed by another node at row 209 of round 1`. The error says that the fault came too late.
     fn sequel(&self, fired: &Fired<'_>) -> Result<Option<String>, String> {
         let record = self.record;
-        let course = &record.fill.course;
         let resume = record.fill.sequel(fired.at);
         if let Some(resume) = resume.filter(|resume| !resume.is_seamless) {
             let who = self.who(fired, resume);
@@ -296,15 +257,12 @@ impl<'a> Writer<'a> {
         if let Some(sequel) = self.without_rows(fired) {
             return Ok(Some(sequel));
         }
-        if fired.impact == Impact::Uncertain {
-            return Ok(Some(format!("{} at {}", self.verb_if_uncertain(fired), self.stored_position(fired))));
-        }
         Ok(Some(match resume {
-            Some(resume) => {
-                let place = self.bounded(fired, resume).unwrap_or_else(|| self.stored_position(fired));
-                format!("{} at {place}", self.who(fired, resume))
+            Some(resume) => format!("{} at {}", self.who(fired, resume), self.row(fired, resume.at)),
+            None if fired.impact == Impact::Uncertain => {
+                format!("{} at {}", self.verb_if_uncertain(fired), self.row(fired, fired.at.position))
             }
-            None if fired.at.position >= course.len() => "no rows were left to send".to_string(),
+            None if fired.at.position >= record.fill.course.len() => "no rows were left to send".to_string(),
             None => {
                 return Err(format!(
                     "rule \"{}\" did not interrupt the fill of {} from {}: no other leader took over while rows were \
@@ -315,6 +273,32 @@ impl<'a> Writer<'a> {
                 ));
             }
         }))
+    }
+
+    /// The row after the position `at`, where the fill went on. If seeds differ in it, the words say why.
+    fn row(&self, fired: &Fired<'_>, at: u64) -> String {
+        const NEXT: &str = "the row after the last stored one";
+        let (record, race) = (self.record, self.why_batches_race(fired));
+        let is_at_start = matches!(fired.progress, Progress::Percent { percent: 0, round: 1 });
+        let why = race.or_else(|| self.why_batch_varies(fired).filter(|_| !is_at_start));
+        match (why, self.least(fired)) {
+            _ if race.is_none() && at != fired.at.position => record.row(at),
+            _ if matches!(fired.progress, Progress::Drawn { .. }) => NEXT.to_string(),
+            (None, _) => record.row(at),
+            (Some(why), Some(least)) => format!("{} or later, because {why}", record.row(least)),
+            (Some(why), None) => format!("{NEXT}, which varies because {why}"),
+        }
+    }
+
+    /// What the fill does after a fault that the source's leader may survive.
+    fn verb_if_uncertain(&self, fired: &Fired<'_>) -> &'static str {
+        if self.record.fails_over(fired) {
+            "resumed"
+        } else if fired.at.cause.disrupts || fired.at.cause.may_move_a_leader {
+            "went on or resumed"
+        } else {
+            "went on"
+        }
     }
 
     /// What follows a fault at the end of a round.
@@ -333,42 +317,10 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// What the fill does after a fault that the source's leader may survive.
-    fn verb_if_uncertain(&self, fired: &Fired<'_>) -> &'static str {
-        match self.words {
-            Words::Current | Words::Bounded if self.record.fails_over(fired) => "resumed",
-            Words::Current | Words::Bounded if fired.at.cause.disrupts || fired.at.cause.may_move_a_leader => {
-                "went on or resumed"
-            }
-            _ => "went on",
-        }
-    }
-
-    fn stored_position(&self, fired: &Fired<'_>) -> String {
-        let or_later = self.least(fired).map(|least| format!(": {} or later", self.record.row(least)));
-        format!("the stored position{}", or_later.unwrap_or_default())
-    }
-
-    /// The row of a resume, if it has an upper bound. A leader that dies at once leaves only its batches in flight.
-    fn bounded(&self, fired: &Fired<'_>, resume: Sequel) -> Option<String> {
-        let record = self.record;
-        let position = fired.at.position;
-        let round = record.round(fired.progress);
-        let in_flight = if position == round.start { 0 } else { self.in_flight().min(round.end - position) };
-        let others = self.others(fired);
-        let is_bounded = match record.fill.course.destinations.len() > 1 || record.fill.is_combined {
-            true => in_flight == 0 && others <= Others::Distant && record.scans() == 1,
-            false => others <= Others::Deaths,
-        };
-        (is_bounded && fired.kills_at_once() && self.has_fixed_batch(fired))
-            .then(|| record.row_within(resume, position, in_flight))
-    }
-
     fn who(&self, fired: &Fired<'_>, resume: Sequel) -> &'static str {
         let record = self.record;
         // A later fault may kill the successor before it stores a row.
-        let faults = record.plan.rules.iter().filter(|rule| disrupts(&rule.fault)).count();
-        let is_alone = faults == 1 && self.others(fired) == Others::None;
+        let is_alone = self.is_only_fault(fired.rule);
         // Two replicas elect a leader only when both are back, and then either may win.
         let has_two = record.table().is_some_and(|table| table.regions.iter().any(|region| region.replicas.len() == 2));
         match fired.impact {

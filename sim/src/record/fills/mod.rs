@@ -4,14 +4,16 @@
 //! * `misses`: whether any fault has met an unfinished fill.
 //! * `touch`: whether a rule has touched its fill.
 //! * `record`: the [facts](crate::facts::fills) of one fill, as phrases.
-//! * `snapshot`, `lines`, `former`: the text.
+//! * `snapshot`, `script`, `lines`: the text.
+//! * `receipt`: what one seed did.
 
-mod former;
 mod impact;
 mod lines;
 mod misses;
 mod outline;
+mod receipt;
 mod record;
+mod script;
 mod snapshot;
 mod touch;
 
@@ -23,14 +25,16 @@ use engine::types::RegionId;
 
 pub(crate) use self::misses::{AIM_AT_THE_FILL, Misses};
 pub(crate) use self::outline::replaced_views;
-pub(crate) use self::snapshot::{Ending, FAILOVER, Snapshot, has_snapshot};
+pub(crate) use self::receipt::receipt;
+pub(crate) use self::snapshot::{Ending, Snapshot, has_snapshot};
 use crate::facts::Model;
 use crate::facts::fills::resumes::{Cause, Impact};
-use crate::facts::fills::{FillId, Subject};
+use crate::facts::fills::{Fill, FillId, Subject};
 use crate::plan::Plan;
 use crate::scenario::Rule;
 use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::Outage;
+use crate::scenario::progress::Progress;
 use crate::scenario::target::Region;
 use crate::statement::{Facts, parse_on_storage};
 
@@ -109,6 +113,12 @@ impl Journal {
             self.missed.extend(missed.map(|one| (id, one.cause.rule)));
         }
     }
+}
+
+/// `progress` in this fill. A drawn place is given in rows, once its round has begun.
+pub(crate) fn place_in(fill: &Fill, progress: Progress) -> Progress {
+    let rows = progress.round().and_then(|round| fill.course.rows_of(round));
+    rows.map_or(progress, |rows| progress.within(rows, fill.batch_rows))
 }
 
 /// What the rule's fault does to the leader of the fill's source.

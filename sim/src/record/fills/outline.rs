@@ -35,9 +35,13 @@ pub(super) enum Item<'a> {
     Join(&'a str),
     /// Waits until the rule has fired.
     Fired(&'a str),
-    /// Creates a table whose rows arrive or expire by themselves.
-    Volatile(String),
-    /// Gives a table a TTL.
+    /// Creates a table whose rows come from a topic.
+    Source(String),
+    /// Waits until that table has all messages of its topic.
+    Drained(String),
+    /// Adds messages to a topic.
+    Produce,
+    /// Creates a table with a TTL, or gives it one.
     Expire(String),
     /// Waits until views have all earlier writes.
     Flush,
@@ -78,7 +82,11 @@ pub(super) struct Fixed<'a> {
 }
 
 impl<'a> Outline<'a> {
-    pub(crate) fn of(plan: &'a Plan, read: Read) -> Outline<'a> {
+    pub(crate) fn of(plan: &'a Plan) -> Outline<'a> {
+        Outline::read(plan, of_statement)
+    }
+
+    fn read(plan: &'a Plan, read: Read) -> Outline<'a> {
         let mut steps = Vec::new();
         follow(&plan.steps, read, &mut steps);
         let free = plan.workloads.iter().filter(|workload| !plan.rules.iter().any(|rule| rule.starts(&workload.name)));
@@ -106,6 +114,8 @@ impl<'a> Outline<'a> {
         // Tables that may change at any time from now on.
         let mut racing: BTreeSet<&str> = self.workloads.iter().filter_map(Item::table).collect();
         racing.extend(self.written_in(None));
+        // The sources, and those that may lack messages of their topics.
+        let (mut sources, mut arriving) = (BTreeSet::<&str>::new(), BTreeSet::<&str>::new());
         let mut started: BTreeMap<&str, &str> = BTreeMap::new();
         let mut faults = Vec::new();
         // While the fill runs: the rounds that a write leaves as they are.
@@ -134,23 +144,34 @@ impl<'a> Outline<'a> {
                 }
                 Item::Fired(rule) if has_begun(rule) => unaffected = unaffected.and(Some(Rounds::First)),
                 Item::Write(Write { table, start, may_fail, inputs, is_volatile }) => {
-                    if *may_fail || *is_volatile || inputs.iter().any(|input| racing.contains(input.as_str())) {
+                    arriving.extend(sources.get(table.as_str()));
+                    let is_changing =
+                        |input: &String| racing.contains(input.as_str()) || arriving.contains(input.as_str());
+                    if *may_fail || *is_volatile || inputs.iter().any(is_changing) {
                         racing.insert(table.as_str());
                     }
                     started.extend(start.as_deref().map(|start| (start, table.as_str())));
                     feeder_lags |= has_view_as_feeder && feeders.contains(table.as_str());
                 }
                 Item::Join(start) => _ = started.remove(*start),
-                Item::Volatile(table) | Item::Expire(table) => _ = racing.insert(table.as_str()),
+                Item::Expire(table) => _ = racing.insert(table.as_str()),
+                Item::Source(table) => {
+                    sources.insert(table);
+                    arriving.insert(table);
+                }
+                Item::Drained(table) if !started.values().any(|written| written == table) => {
+                    _ = arriving.remove(table.as_str())
+                }
+                Item::Produce => arriving.extend(&sources),
                 Item::Flush => feeder_lags = false,
                 Item::Fault(fault) => faults.push(*fault),
-                Item::Wait { .. } | Item::Fired(_) | Item::Throttle => {}
+                Item::Wait { .. } | Item::Fired(_) | Item::Drained(_) | Item::Throttle => {}
             }
 
             let Some(unaffected) = unaffected else { continue };
             fixed.faults.append(&mut faults);
             fixed.is_resized |= item.resizes();
-            let mut changing = racing.iter().chain(started.values()).copied().chain(item.table());
+            let mut changing = racing.iter().chain(&arriving).chain(started.values()).copied().chain(item.table());
             if changing.any(|table| feeders.contains(table)) {
                 fixed.rounds = fixed.rounds.min(unaffected);
             }
@@ -187,7 +208,7 @@ impl Item<'_> {
     /// The table whose rows it changes.
     fn table(&self) -> Option<&str> {
         match self {
-            Item::Write(Write { table, .. }) | Item::Volatile(table) | Item::Expire(table) => Some(table.as_str()),
+            Item::Write(Write { table, .. }) | Item::Source(table) | Item::Expire(table) => Some(table.as_str()),
             _ => None,
         }
     }
@@ -225,6 +246,7 @@ fn follow<'a>(steps: &'a [Step], read: Read, items: &mut Vec<Item<'a>>) {
                 may_fail: load.unknown == Unknown::Ignore,
                 ..Write::default()
             })),
+            Action::Produce(_) => items.push(Item::Produce),
             Action::Join(name) => items.push(Item::Join(name)),
             Action::Wait(wait) => match &wait.until {
                 Until::Ready(name) => items.push(Item::Wait { name: name.clone(), may_fail: false }),
@@ -265,7 +287,7 @@ fn of_workload<'a>(kind: &WorkloadKind) -> Vec<Item<'a>> {
 /// The views that a step gives a successor.
 pub(crate) fn replaced_views(plan: &Plan) -> BTreeSet<String> {
     let fills = |read: Read| {
-        let steps = Outline::of(plan, read).steps.into_iter();
+        let steps = Outline::read(plan, read).steps.into_iter();
         Vec::from_iter(steps.filter_map(|item| if let Item::Fill(name) = item { Some(name) } else { None }))
     };
     let replacing = fills(|sql, _, _| parse(sql)?.replaced_view().cloned().map(Item::Fill));
@@ -289,9 +311,11 @@ pub(super) fn of_statement(sql: &str, start: Option<String>, may_fail: bool) -> 
         Statement::WaitFor { what: WaitFor::View(name) | WaitFor::Index { name, .. }, .. } => {
             start.is_none().then_some(Item::Wait { name, may_fail })
         }
-        Statement::CreateTable(table) => {
-            (table.source.is_some() || facts.sets_ttl).then_some(Item::Volatile(table.name))
+        Statement::WaitFor { what: WaitFor::Source(name), .. } => {
+            (start.is_none() && !may_fail).then_some(Item::Drained(name))
         }
+        Statement::CreateTable(table) if facts.sets_ttl => Some(Item::Expire(table.name)),
+        Statement::CreateTable(table) => table.source.is_some().then_some(Item::Source(table.name)),
         _ => Some(Item::Write(Write {
             is_volatile: facts.is_volatile(),
             table: facts.writes?,
@@ -325,7 +349,7 @@ mod tests {
         );
         let scenario = crate::scenario::Scenario::parse(&text, "x.toml", "x", std::path::Path::new("."));
         let plan = Plan::resolve(&scenario.unwrap_or_else(|err| panic!("{err}")), 1);
-        Outline::of(&plan, of_statement).fixed("v", &BTreeSet::from(["t"]), &|_| true).rounds
+        Outline::of(&plan).fixed("v", &BTreeSet::from(["t"]), &|_| true).rounds
     }
 
     #[test]

@@ -36,11 +36,6 @@ pub(super) struct Fired<'a> {
 }
 
 impl Fired<'_> {
-    /// Whether the source's leader sends nothing after the rule has fired.
-    pub(crate) fn kills_at_once(&self) -> bool {
-        self.at.cause.kills_at_once
-    }
-
     pub(crate) fn successor(&self, resume: Sequel) -> &'static str {
         if resume.attempt.node == self.at.attempt.node { "resumed by the same node" } else { "resumed by another node" }
     }
@@ -59,11 +54,6 @@ impl<'a> Record<'a> {
     /// The scans of the source region by this view.
     pub(crate) fn scans(&self) -> u64 {
         self.sources().filter(|(other, _)| other.source == self.id.source).count() as u64
-    }
-
-    /// Whether all destinations store a page before the source sends another.
-    pub(crate) fn is_in_step(&self) -> bool {
-        self.fill.window == 1 && self.scans() == 1
     }
 
     /// In the order of the scenario.
@@ -147,7 +137,9 @@ impl<'a> Record<'a> {
     /// `in round 1`
     pub(crate) fn when(&self, progress: Progress) -> String {
         match (progress, self.id.subject) {
-            (Progress::Percent { round, .. } | Progress::Rows { round, .. }, _) => format!("in round {round}"),
+            (Progress::Percent { round, .. } | Progress::Rows { round, .. } | Progress::Drawn { round, .. }, _) => {
+                format!("in round {round}")
+            }
             (_, Subject::Index(_)) => "at the end".to_string(),
             (Progress::EndOfRound(round), _) => format!("at the end of round {round}"),
             (Progress::GoingLive, _) => "while going live".to_string(),
@@ -192,29 +184,23 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The range of `in_flight` rows after `position` if the resume is in it, and otherwise the row of the resume.
-    pub(crate) fn row_within(&self, resume: Sequel, position: u64, in_flight: u64) -> String {
-        match in_flight == 0 || resume.at > position.saturating_add(in_flight) {
-            true => self.row(resume.at),
-            false => format!("the stored position: {}, or at most {in_flight} rows later", self.row(position)),
-        }
-    }
-
-    /// `, 2s later: power loss of the source's leader`. `words` names a fault that has no words of its own here.
-    pub(crate) fn cause(&self, rule: &Rule, words: fn(&Fault) -> String) -> String {
+    /// `, 2s later: power loss of the leader of orders/0`
+    pub(crate) fn cause(&self, rule: &Rule) -> String {
         let delay = rule.after.map(|after| format!(", {after} later")).unwrap_or_default();
-        format!("{delay}: {}", self.fault(&rule.fault, words))
+        format!("{delay}: {}", self.fault(&rule.fault))
     }
 
-    fn fault(&self, fault: &Fault, words: fn(&Fault) -> String) -> String {
+    fn fault(&self, fault: &Fault) -> String {
         let source = named(self.model, self.id.source);
+        let name = |own: &Region| match own {
+            Region::It => region(self.model, self.id.source),
+            other => printable_line(&other.to_string()),
+        };
         let whom = |target: &Target| match target {
-            target if impact::is_leader_of(target, &source) => "the source's leader".to_string(),
-            Target::Follower(region) | Target::RandomFollower(region) if impact::is_source(region, &source) => {
-                "a follower of the source".to_string()
-            }
+            Target::It => format!("the leader of {}", name(&source)),
             Target::Leader(Region::Meta) => "meta's leader".to_string(),
-            Target::Leader(region) => format!("the leader of {region}"),
+            Target::Leader(region) => format!("the leader of {}", name(region)),
+            Target::Follower(region) | Target::RandomFollower(region) => format!("a follower of {}", name(region)),
             Target::EveryNode => "all nodes".to_string(),
             other => other.to_string(),
         };
@@ -223,12 +209,12 @@ impl<'a> Record<'a> {
             return format!("{noun} {}", whom(target));
         }
         match fault {
-            Fault::TransferLeader { region: Regions::One(region), .. } if impact::is_source(region, &source) => {
-                "leader transfer of the source".to_string()
+            Fault::TransferLeader { region: Regions::One(region), .. } => {
+                format!("leader transfer of {}", name(region))
             }
             Fault::TransferLeader { region, .. } => format!("leader transfer of {region}"),
             Fault::Sql(sql) => printable_line(&sql.split_whitespace().collect::<Vec<_>>().join(" ")),
-            other => words(other),
+            other => crate::outcome::wording::naming_it(&other.plain(), &name(&Region::It)),
         }
     }
 

@@ -6,13 +6,15 @@ use engine::catalog::TableDef;
 use engine::sql::{Function, stage_plan};
 use engine::types::{RegionId, Source};
 
-use super::lines::{Words, Writer};
-use super::outline::{Outline, of_statement};
+use super::Journal;
+use super::lines::Writer;
+use super::outline::Outline;
+use super::receipt::cause_of;
 use super::record::{Fired, Record};
-use super::{Journal, former};
+use super::script::Script;
 use crate::facts::Model;
 use crate::facts::fills::course::{Batch, Course, Round};
-use crate::facts::fills::resumes::{Impact, Resume};
+use crate::facts::fills::resumes::Resume;
 use crate::facts::fills::{Fill, FillId, Object, Subject};
 use crate::oracle::rows_routed_to;
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
@@ -26,22 +28,11 @@ use crate::scenario::trigger::Trigger;
 use crate::scenario::{Rule, WorkloadKind};
 use crate::text::{counted, printable_line};
 
-/// The name of the demand for a resume that only the current words claim.
-pub(crate) const FAILOVER: &str = "resume after a failover";
-
 /// What a run reports of its fills.
 #[derive(Default)]
 pub(crate) struct Snapshot {
     /// The lines to review.
     pub lines: Vec<String>,
-    /// The same in format 1.
-    pub former: Vec<String>,
-    /// The same as commit ddec2ae wrote it.
-    pub earlier: Vec<String>,
-    /// The same as commit 7b4d0f3d wrote it.
-    pub previous: Vec<String>,
-    /// The same with bounds instead of exact figures for the batches of hidden stages.
-    pub bounded: Vec<String>,
     /// The rows that were skipped or applied twice.
     pub misapplied_rows: u64,
     pub resumes: Vec<Resumed>,
@@ -95,15 +86,15 @@ impl Snapshot {
     }
 
     /// Lists the resumes, and counts them for the marks and the claims.
-    pub(crate) fn count_resumes(&mut self, model: &Model, tally: &mut Tally) {
+    pub(crate) fn count_resumes(&mut self, model: &Model, plan: &Plan, faults: &[InjectedFault], tally: &mut Tally) {
         for (id, fill) in model.fills.iter() {
             for resume in model.fills.resumes(id) {
                 if !resume.was_undisturbed {
                     tally.fill_resumed(resume.node, id.source, &|table| model.name(table));
                     self.marks.push(if resume.round == 1 { Mark::ResumedFirstRound } else { Mark::ResumedLaterRound });
                 }
-                let name = format!("{} <- {}", printable_line(&fill.name), region(model, id.source));
-                self.resumes.push(resumed(&name, resume));
+                let cause = if resume.rule.is_none() { cause_of(fill, &resume, faults) } else { None };
+                self.resumes.push(Resumed { cause, ..resumed(&leg_name(model, id), fill, plan, resume) });
             }
         }
         let written = model.fills.iter().filter(|(_, fill)| fill.was_written).count();
@@ -126,9 +117,7 @@ impl Snapshot {
         }
 
         let model = &*model;
-        let outline = Outline::of(plan, of_statement);
-        let guessed = Outline::of(plan, former::guessed);
-        let was_exact = former::is_exact(plan, &outline);
+        let (outline, script) = (Outline::of(plan), Script::of(plan, model));
         let mut fills = Vec::from_iter(model.fills.iter());
         fills.sort_by_key(|(id, fill)| (&fill.name, fill.object, *id));
 
@@ -151,57 +140,67 @@ impl Snapshot {
 
             for &(id, fill) in of_object {
                 let record = Record { model, plan, id, fill };
-                former::write(&record, &title, was_exact, &mut self.former);
                 if is_listed && has_rows {
-                    let writer = Writer::new(&record, &outline, ending, Words::Current);
-                    self.too_late.extend(writer.write(&title, &mut self.lines));
+                    let writer = Writer::new(&record, &outline, ending);
+                    self.too_late.extend(writer.write(&title, &script, &mut self.lines));
                     demand_resumes(&record, &writer.claimed_resumes(), account);
                     demand_writes(&record, journal, account);
                     for rule in writer.unrelated_rules() {
                         let remark = format!("it concerns no table that {title} reads, so the fill snapshot omits it");
                         account.entry(&Demand::new(Kind::Rule, rule)).remark = Some(remark);
                     }
-                    Writer::new(&record, &outline, ending, Words::Previous).write(&title, &mut self.previous);
-                    Writer::new(&record, &outline, ending, Words::Bounded).write(&title, &mut self.bounded);
-                    Writer::new(&record, &guessed, ending, Words::Earlier).write(&title, &mut self.earlier);
                     let (skipped, twice) = record.skipped_and_repeated();
                     self.misapplied_rows += skipped + twice;
                 }
             }
 
             let end = ending.text(kind != "index");
-            self.former.extend([format!("{title}: {end}"), String::new()]);
             if is_listed {
                 let end = if has_rows { end } else { "not followed, because the run starts from stores" };
-                for lines in [&mut self.lines, &mut self.bounded, &mut self.previous, &mut self.earlier] {
-                    lines.extend([format!("{title}: {end}"), String::new()]);
-                }
+                self.lines.extend([format!("{title}: {end}"), String::new()]);
             }
         }
 
-        for lines in [&mut self.lines, &mut self.bounded, &mut self.former, &mut self.previous, &mut self.earlier] {
-            if lines.pop().is_none() {
-                lines.push(format!("no view or index {}was filled", if fills.is_empty() { "" } else { "of a step " }));
-            }
+        if self.lines.pop().is_none() {
+            self.lines.push(format!("no view or index {}was filled", if fills.is_empty() { "" } else { "of a step " }));
         }
     }
 }
 
-fn resumed(fill: &str, resume: Resume) -> Resumed {
+fn resumed(name: &str, fill: &Fill, plan: &Plan, resume: Resume) -> Resumed {
     let Resume { rule, round, row, rows_resent, took, was_undisturbed, shared, .. } = resume;
-    let (took_ms, shared) = (took.as_millis() as u64, shared.into_iter().map(|one| resumed(fill, one)).collect());
-    Resumed { fill: fill.to_string(), rule, place: None, round, row, rows_resent, took_ms, was_undisturbed, shared }
+    let batches = plan.rules.iter().find(|own| Some(&own.name) == rule.as_ref()).and_then(|own| {
+        let Trigger::Fill(place) = &own.on else { return None };
+        place.progress.batches(fill.course.rows_of(round)?, fill.batch_rows)
+    });
+    Resumed {
+        fill: name.to_string(),
+        rule,
+        place: None,
+        cause: None,
+        round,
+        row,
+        drawn_batches: batches.map(|batches| batches.end() - batches.start() + 1),
+        rows_resent,
+        took_ms: took.as_millis() as u64,
+        was_undisturbed,
+        shared: shared.into_iter().map(|one| resumed(name, fill, plan, one)).collect(),
+    }
+}
+
+/// `revenue <- orders/0`
+pub(super) fn leg_name(model: &Model, id: FillId) -> String {
+    format!("{} <- {}", printable_line(&model.fills.get(id).name), region(model, id.source))
 }
 
 /// The snapshot says that the fill resumed after these rules.
 fn demand_resumes(record: &Record<'_>, claimed: &[Fired<'_>], account: &mut Account) {
     let resumes = record.model.fills.resumes(record.id);
     for fired in claimed {
-        let name = if fired.impact == Impact::Uncertain { FAILOVER } else { "resume" };
         let why = "the fill did not resume, because the fault left its leader in place, or no batch after it. Choose a \
                    longer fault, an earlier `progress` or a smaller `fill_chunk_rows`";
         let has_resumed = resumes.iter().any(|resume| resume.follows(&fired.rule.name));
-        demand_of_sweep(record, fired, name, (!has_resumed).then_some(why), account);
+        demand_of_sweep(record, fired, "resume", (!has_resumed).then_some(why), account);
     }
 }
 
@@ -261,6 +260,7 @@ fn met_only_the_end(model: &Model, rule: &Rule) -> Option<String> {
         _ if *position < fill.course.len() => false,
         Progress::Percent { percent, .. } => percent < 100,
         Progress::Rows { rows, round } => fill.course.start_of(round as usize - 1) + rows < *position,
+        Progress::Drawn { .. } => true,
         Progress::EndOfRound(_) | Progress::GoingLive => false,
     };
     let fired: Vec<_> = fired.collect();

@@ -28,7 +28,7 @@ impl State {
             snapshot.find_late_rules(&mut self.model, &mut self.journal, plan, faults);
             snapshot.write(&mut self.model, &self.journal, plan, &endings, &mut self.account);
         }
-        snapshot.count_resumes(&self.model, &mut self.tally);
+        snapshot.count_resumes(&self.model, plan, faults, &mut self.tally);
         snapshot
     }
 }

@@ -211,7 +211,7 @@ impl Pendings {
         }
     }
 
-    pub(super) fn is_excused(&self, id: FillId, rule: &str) -> bool {
+    pub(crate) fn is_excused(&self, id: FillId, rule: &str) -> bool {
         self.excused.iter().any(|(fill, name)| *fill == id && name == rule)
     }
 

@@ -4,8 +4,11 @@
 //! A rule's *place* is the position in the fill that its `progress` names. A *page* is a range of rows that the leader
 //! of the source has read and will send as batches.
 //!
-//! A *stop* is the place of a rule, or the end of a round. A page that reaches a stop is held while an earlier rule is
-//! [pending](super::pending), or is about to fire. All other pages are sent at once, so batches still race each fault.
+//! A page beyond the place of an [exact](Rule::is_exact) rule is blocked until the rule has taken effect. So the fill goes
+//! on at that place at every seed. `inject::in_flight` decides what becomes of such a page.
+//!
+//! The batches race any other rule. A *stop* is the place of a rule, or the end of a round. A page that reaches a stop is
+//! blocked while an earlier rule is [pending](super::pending), or is about to fire. All other pages are sent at once.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,7 +17,7 @@ use std::time::Duration;
 use engine::event::{FillPage, PageReader};
 use engine::types::{NodeId, Position, RegionId};
 
-use super::pending::{Awaited, Control};
+use super::pending::{Awaited, Control, Pending};
 use super::rules::{Armed, Firing, It, Rules, standing_of};
 use super::turns::is_of_its_table;
 use super::{Hub, State, now};
@@ -23,7 +26,7 @@ use crate::facts::fills::course::Course;
 use crate::facts::fills::resumes::Impact;
 use crate::facts::fills::{EPOCH_ATTEMPTS, Fill, FillId, Moved, Subject};
 use crate::plan::Plan;
-use crate::record::fills::{Journal, impact, reads_stage, replaced_views};
+use crate::record::fills::{Journal, impact, place_in, reads_stage, replaced_views};
 use crate::scenario::Rule;
 use crate::scenario::fault::properties::Outage;
 use crate::scenario::progress::{FillPlace, Progress, share_of};
@@ -64,6 +67,8 @@ pub(in crate::run) struct Blocker {
 pub(in crate::run) enum Phase {
     /// The earlier pages reach the rule's place, so the rule will fire when they are stored.
     Unfired,
+    /// The same, but only the exact place of the rule blocks the page. It reaches no stop, and no rule is pending.
+    Place,
     /// The rule's fault has removed a leader that the fill needs. So the fill would stall even without the hold.
     Outage,
     /// The rule has fired, and awaits something else.
@@ -79,12 +84,12 @@ impl Aim {
         Aim { replaced: replaced_views(plan) }
     }
 
-    /// The rule's place, if it watches this fill and has not fired in it.
-    pub(super) fn place<'a>(&self, model: &Model, id: FillId, armed: &'a Armed) -> Option<&'a FillPlace> {
+    /// The rule's place, if it watches this fill and has not fired in it. A drawn place is given in rows.
+    pub(super) fn place(&self, model: &Model, id: FillId, armed: &Armed) -> Option<Progress> {
         let rule = &armed.rule;
-        let Trigger::Fill(place) = &rule.on else { return None };
+        let Trigger::Fill(FillPlace { progress, .. }) = &rule.on else { return None };
         let has_fired = armed.has_met(It { node: None, region: rule.each.as_ref().map(|_| id.source) });
-        (!has_fired && self.watches(model, id, rule)).then_some(place)
+        (!has_fired && self.watches(model, id, rule)).then(|| place_in(model.fills.get(id), *progress))
     }
 
     pub(crate) fn watches(&self, model: &Model, id: FillId, rule: &Rule) -> bool {
@@ -166,6 +171,10 @@ impl Rules {
         firings
     }
 
+    pub(in crate::run) fn has_exact(&self) -> bool {
+        self.armed.iter().any(|armed| armed.rule.is_exact())
+    }
+
     /// Whether a rule that is still to fire will pause or isolate a leader for a limited time.
     pub(in crate::run) fn will_cut_a_leader_off(&self, model: &Model) -> bool {
         self.armed.iter().filter(|armed| self.has_turn_left(model, armed)).any(|armed| {
@@ -179,8 +188,8 @@ impl Rules {
     fn reached_rules(&self, model: &Model, journal: &Journal, id: FillId) -> Vec<(usize, Reached)> {
         let mut found = Vec::new();
         for (order, armed) in self.armed.iter().enumerate() {
-            if let Some(place) = self.aim.place(model, id, armed)
-                && let Some(reached) = Reached::of(model, journal, id, &armed.rule, place.progress)
+            if let Some(progress) = self.aim.place(model, id, armed)
+                && let Some(reached) = Reached::of(model, journal, id, &armed.rule, progress)
             {
                 found.push((order, reached));
             }
@@ -230,12 +239,12 @@ impl Rules {
         let mut reaches_a_stop = end >= course.end_of_round_after(start)?;
         let mut unfired: Vec<&Rule> = Vec::new();
         for armed in self.armed.iter().filter(|armed| !self.pending.is_excused(id, &armed.rule.name)) {
-            let Some(FillPlace { progress, .. }) = self.aim.place(model, id, armed) else { continue };
-            let Some(wanted) = wanted(course, *progress) else { continue };
+            let Some(progress) = self.aim.place(model, id, armed) else { continue };
+            let Some(wanted) = wanted(course, progress) else { continue };
             if wanted > start {
                 reaches_a_stop |= wanted <= end;
             } else if model.fills.has_batch_in_flight(id)
-                || Reached::of(model, journal, id, &armed.rule, *progress).is_some()
+                || Reached::of(model, journal, id, &armed.rule, progress).is_some()
             {
                 // The earlier pages will fire this rule. If they had made no batch, it would need this page to fire.
                 unfired.push(&armed.rule);
@@ -243,14 +252,20 @@ impl Rules {
         }
 
         // Hold the page at a stop. Two rules that share a batch count as a stop too, because the second one waits.
-        if reaches_a_stop || out_of_turn.is_some() || unfired.len() > usize::from(pending.is_none()) {
+        let is_at_a_stop = reaches_a_stop || out_of_turn.is_some() || unfired.len() > usize::from(pending.is_none());
+        let is_exact = |name: &str| self.armed.iter().any(|armed| armed.rule.name == name && armed.rule.is_exact());
+        // The leader that has taken over may send rows before it hands the region back.
+        let holds = |one: &Pending| is_exact(&one.rule) && one.awaited != [Awaited::HandBack];
+        let is_beyond_a_place = unfired.iter().any(|rule| rule.is_exact()) || self.pending.of_fill(id).any(holds);
+        if is_at_a_stop || is_beyond_a_place {
             if let Some(pending) = pending {
                 let is_outage = |awaited: &Awaited| matches!(awaited, Awaited::Leader { region, .. } if model.fills.regions(id).contains(region));
                 let phase = if pending.awaited.iter().any(is_outage) { Phase::Outage } else { Phase::Pending };
                 return Some(Blocker { rule: pending.rule.clone(), phase });
             }
             if let Some(rule) = unfired.first() {
-                return Some(Blocker { rule: rule.name.clone(), phase: Phase::Unfired });
+                let phase = if is_at_a_stop || !self.pending.all().is_empty() { Phase::Unfired } else { Phase::Place };
+                return Some(Blocker { rule: rule.name.clone(), phase });
             }
         }
 
@@ -317,6 +332,14 @@ impl State {
         self.rules.blocker(&self.model, &self.journal, page, now())
     }
 
+    /// The rule, if it will fire in the fill as soon as the rows up to its place are stored. The number is that place.
+    pub(in crate::run) fn next_rule(&self, id: FillId, name: &str) -> Option<(&Rule, u64)> {
+        let (rules, model) = (&self.rules, &self.model);
+        let index = rules.armed.iter().position(|armed| armed.rule.name == name)?;
+        let place = wanted(&model.fills.get(id).course, rules.aim.place(model, id, &rules.armed[index])?)?;
+        rules.ahead_of(model, id, index).is_none().then_some((&rules.armed[index].rule, place))
+    }
+
     /// The rules that have fired in the fills that have just become ready.
     pub(in crate::run) fn rules_of_finished_fills(&mut self) -> Vec<(FillId, String)> {
         let mut fired = Vec::new();
@@ -348,6 +371,7 @@ pub(super) fn reached(course: &Course, progress: Progress, in_flight: impl Fn(Re
         Progress::Percent { percent, round } => {
             course.reached(round, share_of(course.rows_of(round)?, percent), in_flight)
         }
+        Progress::Drawn { .. } => None,
     }
 }
 
@@ -359,6 +383,7 @@ pub(super) fn wanted(course: &Course, progress: Progress) -> Option<u64> {
         Progress::Percent { percent, .. } => Some(start + share_of(rows, percent)),
         Progress::Rows { rows: wanted, .. } => (wanted <= rows).then(|| start + wanted),
         Progress::EndOfRound(_) | Progress::GoingLive => Some(start + rows),
+        Progress::Drawn { .. } => None,
     }
 }
 

@@ -28,6 +28,11 @@ impl State {
         self.is_recorded.then(|| chronicle(&self.model))
     }
 
+    /// Empty unless the run is recorded.
+    pub(in crate::run) fn receipt(&self) -> Vec<crate::outcome::receipt::Entry> {
+        if self.is_recorded { crate::record::fills::receipt(&self.model) } else { Vec::new() }
+    }
+
     /// Adds the events and the stall to the report's failure, and names its regions by their tables.
     pub(crate) fn explain(&self, report: &mut Report) {
         if let Some(failure) = report.failure.as_mut().filter(|failure| failure.oracle != IndexOracle::NAME) {

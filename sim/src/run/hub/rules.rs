@@ -217,8 +217,8 @@ pub(super) fn standing_of(model: &Model, it: It) -> Option<String> {
         Some(table) => format!("{table}/{}", region.number()),
         None => region.to_string(),
     };
-    let rows = if model.unanswered(region) > 0 { "rows were" } else { "no row was" };
-    Some(format!("{name}, when {rows} unacknowledged"))
+    let rows = if model.unanswered(region) > 0 { "with" } else { "without" };
+    Some(format!("{name}, {rows} writes in flight"))
 }
 
 impl Armed {

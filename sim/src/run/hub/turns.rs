@@ -58,8 +58,7 @@ impl Rules {
         let is_awaited = |other: &usize| !self.turns.passed_over.contains(other);
         let earlier = self.turns.order.before(index).iter().copied().filter(is_awaited);
         // Only the run can compare a place in rows with one in percent. Within one fill the places decide.
-        let position =
-            |rule: usize| wanted(&model.fills.get(id).course, self.aim.place(model, id, &self.armed[rule])?.progress);
+        let position = |rule: usize| wanted(&model.fills.get(id).course, self.aim.place(model, id, &self.armed[rule])?);
         let is_behind = |other: usize| position(other).zip(position(index)).is_some_and(|(other, own)| other > own);
         let mut earlier = earlier.filter(|other| !is_behind(*other) && self.is_to_come(model, &self.armed[*other], id));
         let own = || Some(index).filter(|own| is_awaited(own) && self.has_earlier_region(model, index, id));
@@ -73,7 +72,7 @@ impl Rules {
         let mut first = None;
         for (index, armed) in self.armed.iter().enumerate() {
             let Some(place) = self.aim.place(model, page.id, armed) else { continue };
-            let position = match place.progress {
+            let position = match place {
                 Progress::GoingLive => course.end_of_round_after(page.positions.start),
                 progress => wanted(course, progress),
             };
@@ -125,7 +124,7 @@ impl Rules {
     fn may_fire(&self, model: &Model, id: FillId, armed: &Armed) -> bool {
         let Some(place) = self.aim.place(model, id, armed) else { return false };
         let course = &model.fills.get(id).course;
-        let is_missed = course.is_live && reached(course, place.progress, |_| false).is_none();
+        let is_missed = course.is_live && reached(course, place, |_| false).is_none();
         !is_missed && !self.pending.is_excused(id, &armed.rule.name)
     }
 }

@@ -32,7 +32,7 @@ impl Injector {
     /// `node` has read a page. This runs in the reader's task.
     pub(super) fn hold_if_blocked(&self, node: NodeId, page: &FillPage<'_>) {
         let Some(page) = self.hub.state().page_of_round(page) else { return };
-        if self.blocker_of(&page).is_some() {
+        if self.blocker_of(node, &page).is_some() {
             let (release, released) = oneshot::channel();
             preempt(Box::pin(async move { _ = released.await }));
             self.defer(Deferred::Hold(HeldPage { node, page, release }));
@@ -41,7 +41,7 @@ impl Injector {
 
     /// Keeps the page until no rule blocks it.
     pub(super) async fn keep_page(self, HeldPage { node, page, release }: HeldPage) {
-        let Some(mut blocker) = self.blocker_of(&page) else { return };
+        let Some(mut blocker) = self.blocker_of(node, &page) else { return };
         let (began, what) = (now(), self.describe_hold(&page, &blocker));
         self.trace_hold(node, "breakpoint.begins", &page, &what);
         self.hub.state().logbook.note(began, node.0, "held", &what);
@@ -63,7 +63,7 @@ impl Injector {
 
             // A pending rule and a storm have their own bounds.
             let bound = self.hub.state().rules.pending.bound;
-            if blocker.phase == Phase::Unfired && now() >= blocked_since + bound {
+            if matches!(blocker.phase, Phase::Unfired | Phase::Place) && now() >= blocked_since + bound {
                 self.hub.state().rules.pending.excuse(page.id, &blocker.rule);
             }
 
@@ -80,7 +80,7 @@ impl Injector {
             }
 
             self.settle_rules();
-            match self.blocker_of(&page) {
+            match self.blocker_of(node, &page) {
                 Some(next) if !release.is_closed() && next != blocker => (blocker, blocked_since) = (next, now()),
                 Some(_) if !release.is_closed() => {}
                 _ => break,
@@ -98,8 +98,14 @@ impl Injector {
         }
     }
 
-    fn blocker_of(&self, page: &Page) -> Option<Blocker> {
-        if self.shared().calm { None } else { self.hub.state().blocker_of(page) }
+    /// None: the page of the reader on `node` may leave.
+    fn blocker_of(&self, node: NodeId, page: &Page) -> Option<Blocker> {
+        if self.shared().calm {
+            return None;
+        }
+        let blocker = self.hub.state().blocker_of(page)?;
+        let is_intercepted = blocker.phase == Phase::Place && self.intercept(node, page, &blocker.rule);
+        (!is_intercepted).then_some(blocker)
     }
 
     /// Records that the page was held from `since` until now. `is_delay`: only the hold kept the fill from making

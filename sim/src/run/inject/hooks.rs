@@ -44,6 +44,8 @@ pub(super) enum Deferred {
     Check(Box<DiskCopy>),
     Probe(NodeId, Probe),
     Hold(HeldPage),
+    /// The number of an interception of batches.
+    LateBatches(usize),
 }
 
 /// A node that a hook has stopped.
@@ -169,6 +171,7 @@ impl Injector {
         if needs_points || self.hub.waits_for_durable_steps() {
             self.cluster.ids().into_iter().for_each(|node| self.watch(node));
         }
+        self.watch_batches();
         listener.injector.get_or_init(|| self.clone());
     }
 
@@ -183,6 +186,7 @@ impl Injector {
                     self.settle_rules();
                 }
                 Deferred::Hold(page) => drop(madsim::task::spawn(self.clone().keep_page(page))),
+                Deferred::LateBatches(at) => drop(madsim::task::spawn(self.clone().deliver_late_batches(at))),
                 Deferred::Check(copy) => drop(madsim::task::spawn(self.clone().check_copy(*copy))),
                 Deferred::Probe(node, probe) => drop(madsim::task::spawn(self.clone().run_probe(node, probe))),
                 Deferred::Inject(injection) => {

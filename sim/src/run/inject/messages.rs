@@ -108,7 +108,7 @@ impl Injector {
     }
 
     /// A node that has lost its store cannot recognize an old request, so no copy outlives a wipe.
-    async fn deliver(&self, request: &Request, wipes: u64) {
+    pub(super) async fn deliver(&self, request: &Request, wipes: u64) {
         for _ in 0..ATTEMPTS {
             if self.wipes() != wipes {
                 return;
@@ -122,7 +122,7 @@ impl Injector {
     }
 
     /// The disks and logs that were wiped so far.
-    fn wipes(&self) -> u64 {
+    pub(super) fn wipes(&self) -> u64 {
         let shared = self.shared();
         [Did::DisksWiped, Did::LogsWiped].iter().filter_map(|did| shared.effects.get(did)).sum()
     }

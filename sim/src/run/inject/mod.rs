@@ -25,6 +25,7 @@ mod history;
 mod holds;
 mod hooks;
 mod images;
+mod in_flight;
 mod links;
 mod log_end;
 mod majority;
@@ -102,6 +103,7 @@ struct Shared {
     broker_obstacles: Vec<u64>,
     crowdings: BTreeMap<NodeId, Vec<wear::Crowding>>,
     cuts: Vec<Cut>,
+    in_flight: in_flight::InFlight,
     holds: Vec<holds::Holding>,
     aims: BTreeMap<NodeId, Vec<Aim>>,
     /// Set if the scenario has `image_percent`.

@@ -5,7 +5,7 @@ use crate::scenario::progress::FillPlace;
 use crate::scenario::target::Region;
 use crate::text::one_of;
 
-const KEYS: &[&str] = &["name", "fill", "progress", "region", "each", "nth", "after", "at_once", "do"];
+const KEYS: &[&str] = &["name", "fill", "progress", "region", "each", "nth", "after", "at_once", "race", "do"];
 
 impl Decoder<'_> {
     pub(super) fn fill_place(&mut self, rule: &Node) -> Option<FillPlace> {
@@ -20,6 +20,9 @@ impl Decoder<'_> {
             None => Err("expected `progress` beside `fill`, like \"50%\", 128 or \"going live\"".to_string()),
             Some(toml::Value::String(text)) => text.parse(),
             Some(toml::Value::Integer(rows)) => rows.to_string().parse(),
+            Some(toml::Value::Array(ends)) if ends.len() == 2 && ends.iter().all(toml::Value::is_str) => {
+                Vec::from_iter(ends.iter().filter_map(toml::Value::as_str)).join("..").parse()
+            }
             Some(other) => Err(format!("expected a share like \"50%\" or a number of rows like 128, found {other}")),
         };
         for key in ["times", "node"].into_iter().filter(|key| rule.has(key)) {

@@ -38,9 +38,13 @@ impl Decoder<'_> {
         }
         // A node that dies at a place in a fill must not send the next batch.
         let at_once = is_immediate && (raw.get("at_once")? || raw.has("fill"));
+        let race: bool = raw.get("race")?;
+        if race && !raw.has("fill") {
+            self.source.wrong(raw.at("race"), "expected `race` only beside `progress`: other rules hold no fill");
+        }
         let (nth, nth_most) = range?;
         let line = self.source.line(raw.span().start);
-        let rule = Rule { name, line, on: trigger?, nth, times: raw.get("times")?, after, at_once, each, fault };
+        let rule = Rule { name, line, on: trigger?, nth, times: raw.get("times")?, after, at_once, race, each, fault };
         Some(DrawnRule { rule, nth_most })
     }
 

@@ -137,15 +137,17 @@ fn rule() -> Key {
             when("when", "Whether the rule fires before or after the message is sent."),
         ]),
         text("fill", "The view or index in whose fill the rule fires. It goes with `progress`."),
-        any("progress", json!({ "type": ["string", "integer"] }), "How much of a feeder region is durably stored when \
-            the rule fires: a share (\"50%\"), a number of rows (128), \"first batch\", each optionally \"of round \
-            2\"; or \"end of round 1\", or \"going live\". The region is the one that `region` names, each one with \
+        any("progress", json!({ "type": ["string", "integer", "array"] }), "How much of a feeder region is durably stored when \
+            the rule fires: a share (\"50%\"), a number of rows (128), \"first batch\", or a batch that the seed draws (\"any\", \
+            \"20%..80%\"), each optionally \"of round 2\"; or \"end of round 1\", or \"going live\". The region is the one that `region` names, each one with \
             `each`, or else the first one that has rows."),
         any("nth", nth, "Fires at the n-th occurrence of the trigger. With [from, to], the seed draws n. \
             With `progress`, fires in the n-th fill of that name, such as that of a REFILL.").or(1),
         count("times", 1, MANY, "Fires at up to this many consecutive occurrences.").or(1),
         time("after", "Fires this long after the trigger."),
         flag("at_once", "The node that the rule kills writes and sends nothing after the event.").or(false),
+        flag("race", "With `progress`: the batches beyond the rule's place race its fault, so the fill may resume at a \
+            later row.").or(false),
         parsed("each", is::<Each>, "Counts and fires separately for each `node`, `region`, `region of TABLE` or \
             `replica`."),
         key("do", Shape::Like(|| &step::STEP), json!({ "oneOf": [{ "$ref": "#/$defs/step" }, axis] }),
