@@ -58,6 +58,8 @@ pub(crate) struct Model {
     pub(crate) fills: Fills,
     /// The log lacks the early entries, so no row is followed.
     pub(crate) lacks_history: bool,
+    /// Another release has run the first half.
+    pub(crate) is_upgraded: bool,
     rows: Rows,
     /// The names of all tables that ever existed, by id.
     names: BTreeMap<u32, String>,

@@ -20,6 +20,9 @@ pub(crate) struct Resumed {
     /// The fault that caused it, if no `progress` rule of this fill did. None: no fault came before it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Cause>,
+    /// It has neither a rule nor a cause, and follows the restart of `sim upgrade`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_after_upgrade: bool,
     pub round: u64,
     /// The first row that was stored after the fault, counted from 1 within its round.
     pub row: u64,
@@ -80,6 +83,7 @@ impl Resumed {
                 }
                 Some(_) if is_of_sweep => "a drawn fault".to_string(),
                 Some(Cause { source, verb }) => format!("{source} ({verb})"),
+                None if self.is_after_upgrade => "the upgrade".to_string(),
                 None => "an interruption".to_string(),
             };
         };

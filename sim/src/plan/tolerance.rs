@@ -294,20 +294,20 @@ happened = ["a fill was resumed exactly once", "a view failed at most 2 times"]
 
     #[test]
     fn a_stuck_fill_and_an_oracle_count_but_a_step_that_depends_on_timing_does_not() {
-        let is = |plan: &Plan, outcome, signature: &str| {
-            plan.is_inconclusive(&crate::report::stored::tests::failed(outcome, signature, ""))
+        let is = |plan: &Plan, outcome, cause: Cause| {
+            plan.is_inconclusive(&Report { cause: Some(cause), ..Report::new(outcome) })
         };
         let plan = relaxed("");
-        let at = |step: usize| format!("liveness: line {} of x", plan.steps[step].id());
-        assert!(!is(&plan, Outcome::Liveness, &at(1)));
-        assert!(is(&plan, Outcome::Liveness, &at(2)), "it reads the state of the cluster");
-        assert!(is(&plan, Outcome::Liveness, &at(4)), "the step before may have been lost");
-        assert!(!is(&plan, Outcome::Safety, &format!("safety: line {} of x", plan.expect.holds[0].line)));
+        let at = |step: usize| Cause::Step(plan.steps[step].id());
+        assert!(!is(&plan, Outcome::Liveness, at(1)));
+        assert!(is(&plan, Outcome::Liveness, at(2)), "it reads the state of the cluster");
+        assert!(is(&plan, Outcome::Liveness, at(4)), "the step before may have been lost");
+        assert!(!is(&plan, Outcome::Safety, Cause::Step(plan.expect.holds[0].line)));
 
         let timed = relaxed("[[on]]\nevent = \"BecameLeader\"\ndo = { crash = \"every node\" }\n");
-        assert!(is(&timed, Outcome::Liveness, &at(1)));
-        assert!(!is(&timed, Outcome::Liveness, "liveness: not converged # s after the faults were lifted"));
-        assert!(!is(&timed, Outcome::Safety, "raft: two leaders"));
+        assert!(is(&timed, Outcome::Liveness, at(1)));
+        assert!(!is(&timed, Outcome::Liveness, Cause::Convergence(crate::outcome::cause::Part::Replicas)));
+        assert!(!is(&timed, Outcome::Safety, Cause::Oracle("raft".into(), "two leaders".into())));
     }
 
     #[test]

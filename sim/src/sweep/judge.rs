@@ -35,6 +35,15 @@ pub(super) fn judge_only(report: Report, scenario: &Scenario, seed: u64, kinds: 
     judge_kinds(report, scenario, seed, scenario.project().map(|project| project.snapshots()).as_deref(), kinds)
 }
 
+/// For a run that resumes at other rows than its fill snapshot: compares the result, and checks the fills' totals.
+pub(super) fn judge_totals(report: Report, scenario: &Scenario, seed: u64) -> Report {
+    if report.outcome == Outcome::Pass && report.misapplied_rows.is_some() {
+        let what = format!("a fill skipped rows or applied them twice\n{}", report.fills.join("\n"));
+        return report.turned(Outcome::Snapshot, format!("snapshot: fill of {}", scenario.name), what);
+    }
+    judge_only(report, scenario, seed, &[Kind::Result])
+}
+
 /// Compares the snapshots of these `kinds` with their files in the folder `snapshots`, and accounts for all of them.
 pub(crate) fn judge_kinds(
     mut report: Report,

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::batch::Recording;
 use super::failed::Failed;
-use super::judge::judge_only;
+use super::judge::{judge_only, judge_totals};
 use super::mode::Mode;
 use super::project::absolute;
 use super::{Case, Sweep};
@@ -29,7 +29,8 @@ pub(crate) const NODES: &str = "nodes";
 
 pub(super) const CAVEAT: &str = "on real processes, `power_loss` is SIGKILL and loses no unsynced data. The oracle \
     disk_images reads no disk, the oracle leaks and endings are off, and stories are not compared. A `progress` rule cannot \
-    hold its fill, so the fill may end before a slow fault takes effect.";
+    hold its fill, so the fill may end before a slow fault takes effect. Unless each such rule races, only the \
+    totals of a fill snapshot are checked.";
 
 /// The parts of a plan that need a simulated disk, broker or node.
 pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {
@@ -62,7 +63,6 @@ impl Sweep<'_> {
     pub(super) fn run_real(&self, mut case: Case<'_>, program: &Path, stop: &AtomicBool) -> Result<Done, String> {
         // A real process cannot be held, so it resumes at no exact row.
         let is_exact = case.plan.rules.iter().any(crate::scenario::Rule::is_exact);
-        let kinds: &[Kind] = if is_exact { &[Kind::Result] } else { &[Kind::Fill, Kind::Result] };
         adapt(&mut case.plan);
         case.variant = Some("real".to_string());
         let Case { scenario, plan, variant, .. } = &case;
@@ -74,8 +74,10 @@ impl Sweep<'_> {
         let requests = Requests { servers: Some(servers.clone()), ..Requests::default() };
         let recording = Recording { directory: Some(&directory), ..Recording::default() };
         let report = self.run_requested(plan.clone(), &scenario.directory, &recording, &requests, stop);
-        let is_result_right = judge_only(report.clone(), scenario, plan.seed, &[Kind::Result]).outcome == Outcome::Pass;
-        let mut report = judge_only(report, scenario, plan.seed, kinds);
+        let by_totals = judge_totals(report.clone(), scenario, plan.seed);
+        let is_result_right = by_totals.outcome == Outcome::Pass;
+        let mut report =
+            if is_exact { by_totals } else { judge_only(report, scenario, plan.seed, &[Kind::Fill, Kind::Result]) };
         let stall_ms = report.stall_ms.unwrap_or(0);
         if report.outcome == Outcome::Snapshot && is_result_right && stall_ms >= plan.cluster.options.election_min_ms {
             let what =

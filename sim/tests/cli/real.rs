@@ -67,6 +67,9 @@ fn a_fill_survives_a_rolling_restart_of_real_processes() {
 #[ignore = "needs the real server"]
 fn another_fill_fails_and_keeps_the_stores() {
     let project = project(&["resume_on_a_single_node"]);
+    let scenario = "scenarios/resume/resume_on_a_single_node.toml";
+    let text = std::fs::read_to_string(project.path(scenario)).unwrap();
+    project.write(scenario, &text.replace("progress =", "race = true, progress ="));
     project.write("snapshots/resume/resume_on_a_single_node.fill.snap", "---\n---\nanother fill\n");
     project.sim("run resume --real server --seeds 1..1 --out found", 15);
     assert!(project.path("found/resume_on_a_single_node@1-real/nodes/n1/log").is_dir());

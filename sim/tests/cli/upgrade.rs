@@ -27,17 +27,6 @@ fn a_fill_is_handed_over_with_its_oracles() {
 }
 
 #[test]
-#[ignore = "repeat: a rare tool"]
-fn a_release_without_a_history_hands_over_its_disks() {
-    let project = project();
-    project.write("older", "#!/bin/sh\nif [ \"$2\" = --help ]; then echo --disks; else exec ./old \"$@\"; fi\n");
-    fs::set_permissions(project.path("older"), fs::Permissions::from_mode(0o755)).unwrap();
-    let (seeds, summary) = project.json("upgrade resume --from older --seeds 1..1", 0);
-    assert_eq!(summary["outcomes"]["pass"], 2);
-    assert!(seeds.iter().all(|line| line["oracles"]["raft"] == 0));
-}
-
-#[test]
 fn a_release_that_refuses_the_short_form_gets_the_long_one() {
     let project = Project::with_resumes(&["power_loss_halfway_through_a_fill"]);
     let script = format!("#!/bin/sh\ngrep -qs COPY -- \"$2\" && exit 2\nexec '{}' \"$@\"\n", env!("CARGO_BIN_EXE_sim"));

@@ -94,7 +94,12 @@ impl Snapshot {
                     self.marks.push(if resume.round == 1 { Mark::ResumedFirstRound } else { Mark::ResumedLaterRound });
                 }
                 let cause = if resume.rule.is_none() { cause_of(fill, &resume, faults) } else { None };
-                self.resumes.push(Resumed { cause, ..resumed(&leg_name(model, id), fill, plan, resume) });
+                let is_after_upgrade = model.is_upgraded && resume.rule.is_none() && cause.is_none();
+                self.resumes.push(Resumed {
+                    cause,
+                    is_after_upgrade,
+                    ..resumed(&leg_name(model, id), fill, plan, resume)
+                });
             }
         }
         let written = model.fills.iter().filter(|(_, fill)| fill.was_written).count();
@@ -178,6 +183,7 @@ fn resumed(name: &str, fill: &Fill, plan: &Plan, resume: Resume) -> Resumed {
         rule,
         place: None,
         cause: None,
+        is_after_upgrade: false,
         round,
         row,
         drawn_batches: batches.map(|batches| batches.end() - batches.start() + 1),

@@ -34,6 +34,7 @@ impl Hub {
     /// Gives the history to the model, the oracles and the rules, and moves the clock to its end.
     pub(in crate::run) fn take_over(&self, handover: Handover) {
         self.state().model.lacks_history = handover.history.is_empty();
+        self.state().model.is_upgraded = true;
         self.state().history.is_taken_over = true;
         for (at, heard) in handover.history {
             madsim::time::advance(at.saturating_sub(now()));

@@ -13,7 +13,7 @@ pub(crate) use self::old::OldSim;
 use super::batch::{Recording, Snapshots};
 use super::case::Keeper;
 use super::failed::Failed;
-use super::judge::judge_only;
+use super::judge::judge_totals;
 use super::mode::Mode;
 use super::project::absolute;
 use super::{Case, Sweep};
@@ -21,7 +21,6 @@ use crate::draw::Draws;
 use crate::outcome::report::Report;
 use crate::outcome::{Outcome, help};
 use crate::plan::Plan;
-use crate::report::snapshot::Kind;
 use crate::report::totals::Done;
 
 /// The parts of a plan that cannot be handed over to another release.
@@ -97,9 +96,5 @@ fn check(case: &Case<'_>, report: Report) -> Report {
             help::linked(&format!("a step relies on timing that the upgrade has changed: {what}"), help::OTHER_RUNS);
         return report.turned(Outcome::Vacuous, format!("vacuous: {}", case.plan.scenario), what);
     }
-    if report.outcome == Outcome::Pass && report.misapplied_rows.is_some() {
-        let what = format!("a fill skipped rows or applied them twice\n{}", report.fills.join("\n"));
-        return report.turned(Outcome::Snapshot, format!("snapshot: fill of {}", case.plan.scenario), what);
-    }
-    judge_only(report, &case.scenario, case.plan.seed, &[Kind::Result])
+    judge_totals(report, &case.scenario, case.plan.seed)
 }
