@@ -1,14 +1,16 @@
 //! Transaction commands on a server without transactions.
 //!
-//! Every statement commits by itself. The port still tracks BEGIN, because a driver sends ROLLBACK only if the server reports an open
-//! block. Otherwise its `rollback()` would succeed without undoing anything. After an error, a block refuses all
-//! statements until it ends, as in PostgreSQL: scripts rely on that to skip the statements that depend on the failed one.
+//! Every statement commits by itself, so a block refuses writes: nothing could undo them. A client may allow them with the setting
+//! `allow_writes_in_begin`. Its ROLLBACK then fails if the block has written.
+//!
+//! After an error, a block refuses all statements until it ends, as in PostgreSQL: scripts rely on that to skip the statements that
+//! depend on the failed one.
 
 use std::collections::VecDeque;
 
 use pgwire::messages::response::TransactionStatus;
 
-use super::failure::{Failure, Outcome};
+use super::failure::{Failure, OUTCOME_UNKNOWN, Outcome};
 use crate::error::Invalid;
 
 const NO_TRANSACTIONS: &str = "Seedbed has no transactions: each statement commits by itself";
@@ -19,18 +21,54 @@ const SAVEPOINTS: usize = 1_000;
 /// A transaction command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Control {
-    /// `is_read_only` is none unless the command says READ ONLY or READ WRITE.
-    Begin {
-        is_read_only: Option<bool>,
-    },
-    SetTransaction {
-        is_read_only: Option<bool>,
-    },
+    Begin(Modes),
+    SetTransaction(Modes),
     Commit,
     Rollback,
     Savepoint(String),
     Release(String),
     RollbackToSavepoint(String),
+}
+
+/// What a command asks of a transaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Modes {
+    /// None unless the command says READ ONLY or READ WRITE.
+    pub is_read_only: Option<bool>,
+    pub isolation: Option<Isolation>,
+}
+
+/// An isolation level of SQL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Isolation {
+    ReadUncommitted,
+    ReadCommitted,
+    RepeatableRead,
+    Serializable,
+}
+
+impl Isolation {
+    pub(crate) const ALL: [Isolation; 4] =
+        [Isolation::ReadUncommitted, Isolation::ReadCommitted, Isolation::RepeatableRead, Isolation::Serializable];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Isolation::ReadUncommitted => "read uncommitted",
+            Isolation::ReadCommitted => "read committed",
+            Isolation::RepeatableRead => "repeatable read",
+            Isolation::Serializable => "serializable",
+        }
+    }
+
+    /// Refuses a level that needs one snapshot for several statements.
+    pub(crate) fn check(self) -> Outcome<()> {
+        if matches!(self, Isolation::ReadUncommitted | Isolation::ReadCommitted) {
+            return Ok(());
+        }
+        let level = self.name().to_ascii_uppercase();
+        let message = format!("the isolation level {level} is not supported. {NO_TRANSACTIONS}. Use READ COMMITTED");
+        Err(Failure::invalid(Invalid::Unsupported, message))
+    }
 }
 
 /// What has happened since the last BEGIN, COMMIT or ROLLBACK.
@@ -40,6 +78,8 @@ pub(super) struct Block {
     pub is_read_only: Option<bool>,
     /// A statement has changed data, or may have.
     has_written: bool,
+    /// Such a statement ran since the last ReadyForQuery. PostgreSQL would run that request as one transaction.
+    has_request_written: bool,
     has_failed: bool,
     /// The savepoints since the last write, oldest first.
     savepoints: VecDeque<String>,
@@ -57,6 +97,7 @@ impl Block {
     /// A statement has changed data, or may have.
     pub(crate) fn note_write(&mut self) {
         self.has_written = true;
+        self.has_request_written = true;
         self.savepoints.clear();
     }
 
@@ -65,9 +106,31 @@ impl Block {
         self.is_open && self.has_written
     }
 
-    /// The client was sent an error.
-    pub(crate) fn note_error(&mut self) {
+    /// The client has the answers to all its statements.
+    pub(crate) fn end_request(&mut self) {
+        self.has_request_written = false;
+    }
+
+    /// Records a failure, and returns it as the client gets it. Outside a block, a driver would take it to undo the whole request.
+    pub(crate) fn fail(&mut self, failure: Failure) -> Failure {
         self.has_failed = self.is_open;
+        if self.is_open || !self.has_request_written || failure.state == OUTCOME_UNKNOWN {
+            return failure;
+        }
+        let message = format!("{}. The earlier writes of this request stay", failure.message);
+        Failure { state: OUTCOME_UNKNOWN, message, ..failure }
+    }
+
+    /// Refuses the write `action` inside a block.
+    pub(crate) fn check_write(&self, action: &str) -> Outcome<()> {
+        if !self.is_open {
+            return Ok(());
+        }
+        let message = format!(
+            "{action} inside BEGIN is refused, because ROLLBACK could not undo it. {NO_TRANSACTIONS}. Turn on autocommit. \
+             A tool without autocommit can SET allow_writes_in_begin = on"
+        );
+        Err(Failure::invalid(Invalid::Unsupported, message))
     }
 
     /// Fails if the block has failed.
@@ -79,15 +142,14 @@ impl Block {
     /// Returns the command tag, and a notice for the client.
     pub(crate) fn apply(&mut self, control: Control) -> Outcome<(&'static str, Option<&'static str>)> {
         let tag = match control {
-            Control::Begin { .. } if self.is_open => "BEGIN",
-            Control::Begin { is_read_only } => {
-                *self = Block { is_open: true, is_read_only, ..Block::default() };
-                "BEGIN"
+            Control::Begin(modes) => {
+                // A refused BEGIN opens its block too. Otherwise a script that goes on would commit each of its writes.
+                if !self.is_open {
+                    *self = Block { is_open: true, has_written: self.has_request_written, ..Block::default() };
+                }
+                self.set_modes(modes).map(|()| "BEGIN")?
             }
-            Control::SetTransaction { is_read_only } => {
-                self.is_read_only = is_read_only.filter(|_| self.is_open).or(self.is_read_only);
-                "SET"
-            }
+            Control::SetTransaction(modes) => self.set_modes(modes).map(|()| "SET")?,
             Control::Commit if !self.has_failed => {
                 *self = Block::default();
                 "COMMIT"
@@ -121,6 +183,14 @@ impl Block {
             }
         };
         Ok((tag, Some(NO_TRANSACTIONS)))
+    }
+
+    fn set_modes(&mut self, modes: Modes) -> Outcome<()> {
+        modes.isolation.map_or(Ok(()), Isolation::check)?;
+        if self.is_open {
+            self.is_read_only = modes.is_read_only.or(self.is_read_only);
+        }
+        Ok(())
     }
 
     fn savepoint(&self, name: &str) -> Option<usize> {

@@ -2,7 +2,7 @@
 
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::block::{Block, Control};
+use super::block::{Block, Control, Isolation, Modes};
 use super::copy::{self, Copy};
 use super::failure::{Failure, Outcome};
 use super::psql::CatalogQuery;
@@ -23,6 +23,8 @@ pub(super) enum Command {
         name: String,
         value: Option<String>,
     },
+    /// SET SESSION CHARACTERISTICS
+    SetDefaults(Modes),
     ResetAll,
     /// SHOW of one setting, or of all.
     Show(Option<String>),
@@ -124,9 +126,9 @@ fn transaction(words: &mut Words) -> Outcome<Option<Control>> {
     let noise = ["WORK", "TRANSACTION"];
     Ok(Some(if words.take_any(&["BEGIN", "START TRANSACTION"]) {
         words.take_any(&noise);
-        Control::Begin { is_read_only: modes(words) }
+        Control::Begin(modes(words))
     } else if words.take("SET TRANSACTION") {
-        Control::SetTransaction { is_read_only: modes(words) }
+        Control::SetTransaction(modes(words))
     } else if words.take_any(&["COMMIT", "END"]) {
         words.take_any(&noise);
         Control::Commit
@@ -150,36 +152,26 @@ fn savepoint(words: &mut Words) -> Outcome<String> {
     Ok(words.name()?.chars().take(63).collect())
 }
 
-/// Takes the modes of a transaction, and returns whether they say READ ONLY or READ WRITE.
-fn modes(words: &mut Words) -> Option<bool> {
-    const IGNORED: [&str; 6] = [
-        "ISOLATION LEVEL SERIALIZABLE",
-        "ISOLATION LEVEL REPEATABLE READ",
-        "ISOLATION LEVEL READ COMMITTED",
-        "ISOLATION LEVEL READ UNCOMMITTED",
-        "DEFERRABLE",
-        "NOT DEFERRABLE",
-    ];
-    let mut is_read_only = None;
+/// Takes the modes of a transaction.
+fn modes(words: &mut Words) -> Modes {
+    let mut modes = Modes::default();
     loop {
-        if words.take("READ ONLY") {
-            is_read_only = Some(true);
+        let is_next = |level: &Isolation| words.take(&format!("ISOLATION LEVEL {}", level.name()));
+        if let Some(level) = Isolation::ALL.into_iter().find(is_next) {
+            modes.isolation = Some(level);
+        } else if words.take("READ ONLY") {
+            modes.is_read_only = Some(true);
         } else if words.take("READ WRITE") {
-            is_read_only = Some(false);
-        } else if !words.take_any(&IGNORED) && !words.take_token(&Token::Comma) {
-            return is_read_only;
+            modes.is_read_only = Some(false);
+        } else if !words.take_any(&["DEFERRABLE", "NOT DEFERRABLE"]) && !words.take_token(&Token::Comma) {
+            return modes;
         }
     }
 }
 
 fn set(words: &mut Words) -> Outcome<Option<Command>> {
     if words.take("SESSION CHARACTERISTICS AS TRANSACTION") {
-        return Ok(Some(match modes(words) {
-            Some(is_on) => {
-                Command::Set { name: "default_transaction_read_only".into(), value: Some(is_on.to_string()) }
-            }
-            None => Command::Transaction(Control::SetTransaction { is_read_only: None }),
-        }));
+        return Ok(Some(Command::SetDefaults(modes(words))));
     }
     if words.take("LOCAL") {
         return Err(Failure::invalid(Invalid::Unsupported, "SET LOCAL is not supported: there are no transactions"));

@@ -46,11 +46,15 @@ impl Connection<'_> {
                 tag
             }
             Command::Set { name, value } => self.settings.set(&name, value.as_deref()).map(|()| "SET")?,
+            Command::SetDefaults(modes) => self.settings.set_defaults(modes).map(|()| "SET")?,
             Command::ResetAll => self.reset_settings().await.map(|()| "RESET")?,
             Command::Deallocate(Some(name)) => self.prepared.deallocate(&name).map(|()| "DEALLOCATE")?,
             Command::Deallocate(None) => {
                 self.prepared.deallocate_all();
                 "DEALLOCATE ALL"
+            }
+            Command::DiscardAll if self.block.is_open => {
+                return Err(Failure::new("25001", Invalid::Request, "DISCARD ALL cannot run inside BEGIN"));
             }
             Command::DiscardAll => {
                 self.prepared.deallocate_all();
@@ -81,14 +85,13 @@ impl Connection<'_> {
         self.wire.send(&CommandComplete::new(tag))
     }
 
-    /// Refuses `action` if the client has asked for a read-only connection or block.
+    /// Refuses `action` if the client has asked for a read-only connection or block, or could expect a rollback to undo it.
     pub(crate) fn check_writable(&self, action: &str) -> Outcome<()> {
-        match self.is_read_only() {
-            true => {
-                Err(Failure::new("25006", Invalid::PermissionDenied, format!("{action} in a read-only transaction")))
-            }
-            false => Ok(()),
+        if self.is_read_only() {
+            let message = format!("{action} in a read-only transaction");
+            return Err(Failure::new("25006", Invalid::PermissionDenied, message));
         }
+        if self.settings.allows_writes_in_begin() { Ok(()) } else { self.block.check_write(action) }
     }
 
     /// Runs a statement of the engine. One without rows gets its completion.

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::block::{Isolation, Modes};
 use super::failure::{Failure, Outcome};
 use crate::error::Invalid;
 use crate::types::{ViewReads, parse_duration_ms};
@@ -23,6 +24,7 @@ enum Rule {
     Only(&'static [&'static str]),
     Boolean,
     Time,
+    Isolation,
     ViewReads,
 }
 
@@ -36,8 +38,9 @@ const KNOWN: &[(&str, &str, Rule, bool)] = &[
     ("is_superuser", "off", Rule::Fixed, true),
     ("session_authorization", "", Rule::Fixed, true),
     ("max_identifier_length", "63", Rule::Fixed, false),
-    ("transaction_isolation", "read uncommitted", Rule::Fixed, false),
-    ("default_transaction_isolation", "read uncommitted", Rule::Fixed, false),
+    // As in PostgreSQL, READ UNCOMMITTED acts as READ COMMITTED.
+    ("transaction_isolation", "read committed", Rule::Isolation, false),
+    ("default_transaction_isolation", "read committed", Rule::Isolation, false),
     // SQL_ASCII asks for no conversion.
     ("client_encoding", "UTF8", Rule::Only(&["utf8", "utf-8", "unicode", "sql_ascii"]), true),
     ("DateStyle", "ISO, MDY", Rule::Only(&["iso"]), true),
@@ -53,6 +56,8 @@ const KNOWN: &[(&str, &str, Rule, bool)] = &[
     // PostgreSQL has no such setting. Some drivers fail on a timestamp with more than six decimals.
     ("nanoseconds", "off", Rule::Boolean, false),
     ("view_reads", "latest", Rule::ViewReads, false),
+    // For tools that cannot turn on autocommit.
+    ("allow_writes_in_begin", "off", Rule::Boolean, false),
     // These have no effect.
     ("extra_float_digits", "1", Rule::Any, false),
     ("search_path", "public", Rule::Any, false),
@@ -141,12 +146,26 @@ impl Settings {
             Rule::Only(_) => return Err(wrong(&format!("{default}; {value:?} is not supported"))),
             Rule::Boolean => if boolean(&lower).ok_or_else(|| wrong("on or off"))? { "on" } else { "off" }.to_string(),
             Rule::ViewReads => ViewReads::named(&lower).ok_or_else(|| wrong(ViewReads::LEGAL))?.to_string(),
+            Rule::Isolation => {
+                let level = Isolation::ALL.into_iter().find(|level| level.name() == lower);
+                level.ok_or_else(|| wrong(&format!("'{default}'")))?.check()?;
+                default.to_string()
+            }
             Rule::Time => match milliseconds(&lower).ok_or_else(|| wrong("a time like '30s', or milliseconds"))? {
                 0 => "0".to_string(),
                 ms => format!("{ms}ms"),
             },
         };
         Ok(())
+    }
+
+    /// Sets the modes of later transactions.
+    pub(crate) fn set_defaults(&mut self, modes: Modes) -> Outcome<()> {
+        modes.isolation.map_or(Ok(()), Isolation::check)?;
+        match modes.is_read_only {
+            Some(is_on) => self.set("default_transaction_read_only", Some(&is_on.to_string())),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn reset(&mut self) {
@@ -187,6 +206,10 @@ impl Settings {
 
     pub(crate) fn is_read_only(&self) -> bool {
         self.value("default_transaction_read_only") == "on"
+    }
+
+    pub(crate) fn allows_writes_in_begin(&self) -> bool {
+        self.value("allow_writes_in_begin") == "on"
     }
 
     pub(crate) fn wants_nanoseconds(&self) -> bool {

@@ -132,7 +132,7 @@ async fn a_block_runs_nothing_after_an_error() {
         assert_eq!(client.query("COMMIT").await, "C ROLLBACK");
     }
 
-    client.query("BEGIN; UPDATE t SET n = 8; SAVEPOINT s; SELECT 1 / 0").await;
+    client.query("SET allow_writes_in_begin = on; BEGIN; UPDATE t SET n = 8; SAVEPOINT s; SELECT 1 / 0").await;
     assert_eq!(client.query("ROLLBACK TO s").await, "C ROLLBACK\nZ T");
     client.query("SELECT 1 / 0").await;
     assert_starts(&client.query("COMMIT").await, "E 0A000 | [unsupported] the block has failed");

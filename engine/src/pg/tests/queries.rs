@@ -101,9 +101,10 @@ async fn a_portal_is_suspended_and_an_error_skips_to_the_sync() {
 }
 
 #[tokio::test]
-async fn a_rollback_after_a_write_is_an_error() {
+async fn a_rollback_after_an_allowed_write_is_an_error() {
     let server = Server::start().await;
     let mut client = server.client().await;
+    client.query("SET allow_writes_in_begin = on").await;
     let notice = "N 00000 | Seedbed has no transactions: each statement commits by itself";
     assert_eq!(client.query("BEGIN").await, format!("{notice}\nC BEGIN\nZ T"));
     client.query("CREATE TABLE t (k INT PRIMARY KEY)").await;
