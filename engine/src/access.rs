@@ -6,9 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::num::NonZeroU32;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ring::{hmac, pbkdf2};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Invalid, Result};
@@ -72,6 +74,14 @@ impl Verifier {
     pub fn reveal(&self) -> String {
         let [salt, stored, server] = [&self.salt, &self.stored_key, &self.server_key].map(|part| STANDARD.encode(part));
         format!("{}{}:{salt}${stored}:{server}", Verifier::PREFIX, self.iterations)
+    }
+
+    /// Whether this is the verifier of `password`. It does not normalize a password beyond ASCII, so it is not for logins.
+    pub fn is_of(&self, password: &str) -> bool {
+        let Some(iterations) = NonZeroU32::new(self.iterations) else { return false };
+        let mut salted = [0; 32];
+        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, iterations, &self.salt, password.as_bytes(), &mut salted);
+        hmac::verify(&hmac::Key::new(hmac::HMAC_SHA256, &salted), b"Server Key", &self.server_key).is_ok()
     }
 
     fn parse(text: &str) -> Option<Verifier> {
@@ -183,7 +193,7 @@ impl Users {
     }
 
     /// Whether a user was ever created, even if all have been dropped since.
-    pub(crate) fn ever_existed(&self) -> bool {
+    pub fn ever_existed(&self) -> bool {
         self.last_id > 0
     }
 
@@ -269,6 +279,7 @@ mod tests {
     fn a_verifier_is_salted_and_has_a_text_form_that_debug_hides() {
         let verifier = Verifier::of_password("sesame").unwrap();
         assert_ne!(verifier, Verifier::of_password("sesame").unwrap());
+        assert!(verifier.is_of("sesame") && !verifier.is_of("Sesame"));
         assert_eq!(Verifier::of_password(&verifier.reveal()).unwrap(), verifier);
         assert_eq!(format!("{verifier:?} {:?}", Password("sesame".into())), "Verifier { .. } Password { .. }");
         for wrong in ["", "SCRAM-SHA-256$4096:c2FsdA==$a2V5:a2V5"] {

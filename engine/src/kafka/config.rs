@@ -55,7 +55,7 @@ pub enum Mechanism {
 pub struct BrokerConfig {
     /// See [`Broker::addresses`].
     pub addresses: Vec<String>,
-    /// Whether to use TLS. Default: only if `ca` or `cert` is given.
+    /// Whether to use TLS. Default: only if `ca` or `cert` is given. SASL PLAIN without TLS needs an explicit `false`.
     pub tls: Option<bool>,
     /// The PEM file of the authorities that sign the brokers' certificates. Default: the system's.
     pub ca: Option<PathBuf>,
@@ -95,12 +95,15 @@ impl BrokerConfig {
                 Some(Connector::new(&roots, identity.as_ref())?)
             }
         };
-        Ok(Broker {
-            net,
-            addresses: self.addresses.clone(),
-            tls,
-            sasl: self.credentials(|file| read(&folder.join(file)))?,
-        })
+        let sasl = self.credentials(|file| read(&folder.join(file)))?;
+        let sends_password = sasl.as_ref().is_some_and(|login| login.mechanism == Mechanism::Plain);
+        if sends_password && tls.is_none() && self.tls.is_none() {
+            return Err(wrong(
+                "SASL PLAIN without TLS would send the password unencrypted. Set `tls = true`, or use SCRAM. \
+                 To send it anyway, set `tls = false`",
+            ));
+        }
+        Ok(Broker { net, addresses: self.addresses.clone(), tls, sasl })
     }
 
     fn credentials(&self, read: impl FnOnce(&Path) -> Result<String>) -> Result<Option<Credentials>> {
@@ -178,6 +181,13 @@ mod tests {
         assert!(!format!("{broker:?}").contains("cret"));
         let login = broker.sasl.unwrap();
         assert_eq!((login.mechanism, login.password.as_str()), (Mechanism::ScramSha512, "se cret"));
+    }
+
+    #[test]
+    fn plain_without_tls_must_be_asked_for() {
+        let keys = "addresses = ['a:1']\nsasl = 'plain'\nusername = 'u'\npassword = 'p'";
+        assert!(load(keys).unwrap_err().to_string().contains("unencrypted"));
+        assert!(load(&format!("{keys}\ntls = false")).unwrap().tls.is_none());
     }
 
     #[test]

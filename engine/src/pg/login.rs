@@ -19,6 +19,9 @@ use crate::frontend::Session;
 
 const MECHANISM: &str = "SCRAM-SHA-256";
 
+const NO_USER: &str = "the cluster has no user, so this port admits nobody. Create one with a node's configuration: \
+    seedbed sql --config FILE \"CREATE USER root PASSWORD '...' ROLE admin\"";
+
 /// Authenticates the client. None: it only came to cancel a statement. `within` is the time that the whole login has.
 pub(super) async fn log_in(shared: &Shared, wire: &mut Wire, within: Duration) -> Outcome<Option<(Session, Settings)>> {
     let Some(startup) = negotiate(shared, wire).await? else { return Ok(None) };
@@ -36,7 +39,9 @@ pub(super) async fn log_in(shared: &Shared, wire: &mut Wire, within: Duration) -
     // Half of the time, so that this error, and not the login's timeout, reports a cluster without a quorum.
     let users = shared.frontend.users(within / 2).await.map_err(|err| Failure::from(err).with_state("57P03"))?;
     let (session, role) = if !users.ever_existed() && shared.config.auth == Auth::Auto {
-        (shared.frontend.session(), Role::Admin)
+        (shared.frontend.anonymous_session(), Role::Admin)
+    } else if users.is_empty() {
+        return Err(refused(NO_USER));
     } else {
         let user = users.get(name).filter(|user| user.verifier.is_some());
         let verifier = user.and_then(|user| user.verifier.clone()).unwrap_or_else(|| decoy(shared, name));

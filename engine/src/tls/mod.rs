@@ -19,7 +19,7 @@ use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 pub use authority::{Authority, Issued};
 pub use cluster::ClusterNet;
 pub use handshake::{Accepted, Acceptor, Connector, host_of};
-pub use pem::{Identity, Roots};
+pub use pem::{Identity, Roots, check_secret};
 pub use subject::{Subject, hosts_in};
 
 #[expect(deprecated, reason = "ring has no post-quantum key exchange, but it builds without cmake")]

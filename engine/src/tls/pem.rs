@@ -1,6 +1,7 @@
 //! Reads certificates and keys from PEM files. No error or `Debug` output contains a byte of a key.
 
 use std::fmt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -109,10 +110,23 @@ pub(super) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>> {
     if text.contains("ENCRYPTED PRIVATE KEY") || text.contains("4,ENCRYPTED") {
         return Err(unusable(path, "the key is encrypted; decrypt it with `openssl pkey`"));
     }
-    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|err| match err {
+    let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|err| match err {
         pem::Error::NoItemsFound => unusable(path, "the file has no PEM section `BEGIN PRIVATE KEY`"),
         _ => unusable(path, MALFORMED),
-    })
+    })?;
+    check_secret(path, "key")?;
+    Ok(key)
+}
+
+/// Refuses a file that every user may read. `secret` says what it holds. Its group may read it.
+#[expect(clippy::disallowed_methods, reason = "secrets are not in a store")]
+pub fn check_secret(path: &Path, secret: &str) -> Result<()> {
+    let mode = std::fs::metadata(path).map_err(|err| Error::io(&err, path.display()))?.permissions().mode();
+    if mode & 0o004 != 0 {
+        let why = format!("every user of this machine can read the {secret} in this file; run `chmod 600` on it");
+        return Err(unusable(path, why));
+    }
+    Ok(())
 }
 
 /// The parser's own errors quote the file.

@@ -44,15 +44,15 @@ class Cluster:
     """`postgres` is added to each node's section [postgres], and `sections` after it.
 
     With `tls` the folder `certs` has the cluster's certificates. With `founders`, only that many nodes start, and the others
-    can join.
+    can join. Unless it is `secure`, the nodes need no TLS, and clients need no password before the first user.
     """
 
-    def __init__(self, test, program, nodes=1, postgres="", sections="", tls=False, log="warn", founders=None) -> None:
+    def __init__(self, test, program, nodes=1, postgres="", sections="", tls=False, log="warn", founders=None, secure=False) -> None:
         folder = tempfile.TemporaryDirectory()
         test.addCleanup(folder.cleanup)
         test.addCleanup(lambda: self.kill(*self.processes))
         self.program, self.folder, self.log, self.processes = program, pathlib.Path(folder.name), log, {}
-        self.nodes = range(1, nodes + 1)
+        self.nodes, self.secure = range(1, nodes + 1), secure
         ports = free_ports(2 * nodes)
         self.ports = dict(zip(self.nodes, ports[nodes:]))
         lines = [f'{node} = "127.0.0.1:{port}"\n' for node, port in zip(self.nodes, ports)]
@@ -60,6 +60,7 @@ class Cluster:
         for node in self.nodes:
             config = f'cluster = "test"\nnode = {node}\ndata = "data{node}"\n[nodes]\n{addresses}'
             config += f'[postgres]\nlisten = "127.0.0.1:{self.ports[node]}"\n{postgres}\n{sections}\n'
+            self.config(node).touch(mode=0o600)
             self.config(node).write_text(config)
             if tls:
                 self.run("certs", node=node)
@@ -90,7 +91,8 @@ class Cluster:
         for node in nodes:
             with open(self.folder / f"node{node}.log", "a") as log:
                 line = [self.program, "serve", "--config", self.config(node)]
-                self.processes[node] = subprocess.Popen(line, stdout=log, stderr=log, env={**os.environ, "RUST_LOG": self.log})
+                env = {**os.environ, "RUST_LOG": self.log, "SEEDBED_INSECURE": "0" if self.secure else "1"}
+                self.processes[node] = subprocess.Popen(line, stdout=log, stderr=log, env=env)
 
     def kill(self, *nodes: int) -> None:
         """SIGKILL, to all of them before any has ended."""

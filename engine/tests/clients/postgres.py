@@ -11,9 +11,12 @@ import datetime
 import decimal
 import io
 import itertools
+import os
 import pathlib
+import select
 import subprocess
 import sys
+import tempfile
 import threading
 import unittest
 
@@ -93,7 +96,7 @@ class Clients(unittest.TestCase):
 
     def test_psycopg_copies_the_flights_and_reads_a_view(self):
         text, delays = flights()
-        with psycopg.connect(Cluster(self, PROGRAM).dsn()) as db:
+        with psycopg.connect(Cluster(self, PROGRAM).dsn(options="-c allow_writes_in_begin=on")) as db:
             db.execute(CREATE_FLIGHTS)
             with db.cursor().copy("COPY flights FROM STDIN (FORMAT csv, HEADER)") as copy:
                 copy.write(text)
@@ -205,14 +208,90 @@ class Clients(unittest.TestCase):
                 self.assertRaisesRegex(errors.ProgramLimitExceeded, "pg_message_bytes", db.execute, "SELECT %s", ["x" * (17 << 20)])
 
 
+class Transactions(unittest.TestCase):
+    def setUp(self) -> None:
+        self.dsn = Cluster(self, PROGRAM).dsn()
+        self.db = self.enterContext(psycopg.connect(self.dsn, autocommit=True))
+        self.db.execute("CREATE TABLE t (k INT PRIMARY KEY, n INT NOT NULL); INSERT INTO t VALUES (1, 7)")
+
+    def assert_rows(self, *rows: tuple[int, int]) -> None:
+        self.assertEqual(self.db.execute("SELECT * FROM t ORDER BY k").fetchall(), list(rows))
+
+    def test_a_write_inside_begin_is_refused_before_it_runs(self) -> None:
+        writes = ["INSERT INTO t VALUES (2, 0)", "UPDATE t SET n = 0", "DELETE FROM t", "TRUNCATE t", "DROP TABLE t", "COPY t FROM STDIN"]
+        writes += ["ALTER TABLE t ADD COLUMN m INT", "CREATE TABLE u (k INT)", "CREATE USER root ROLE admin", "ADMIN FLUSH TABLE t"]
+        with psycopg.connect(self.dsn) as db:
+            for write, prepare in itertools.product(writes, [False, True]):
+                with self.subTest(write, prepare=prepare):
+                    self.assertEqual(db.execute("SELECT n FROM t").fetchall(), [(7,)])
+                    self.assertRaisesRegex(errors.FeatureNotSupported, "Turn on autocommit", db.execute, write, prepare=prepare)
+                    db.rollback()
+        self.assert_rows((1, 7))
+
+    def test_a_script_that_ignores_errors_does_not_leave_its_block(self) -> None:
+        for start in ["BEGIN ISOLATION LEVEL SERIALIZABLE", "BEGIN; DISCARD ALL", "BEGIN; SAVEPOINT s; DELETE FROM t; ROLLBACK TO s"]:
+            psql(self.dsn, f"{start}; DELETE FROM t; ROLLBACK", "--set=ON_ERROR_STOP=0")
+            self.assert_rows((1, 7))
+
+    def test_an_isolation_level_is_kept_or_refused(self) -> None:
+        self.db.execute("SET allow_writes_in_begin = on")
+        for ask in [
+            "BEGIN ISOLATION LEVEL {}",
+            "START TRANSACTION READ ONLY, ISOLATION LEVEL {}",
+            "BEGIN; SET TRANSACTION ISOLATION LEVEL {}",
+            "BEGIN; BEGIN ISOLATION LEVEL {}",
+            "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL {} READ WRITE",
+            "SET default_transaction_isolation = '{}'",
+            "SET transaction_isolation = '{}'",
+        ]:
+            for level in ["SERIALIZABLE", "repeatable read"]:
+                self.assertRaisesRegex(errors.FeatureNotSupported, "isolation level", self.db.execute, ask.format(level))
+                self.db.rollback()
+            for level in ["READ COMMITTED", "read uncommitted"]:
+                self.db.execute(ask.format(level))
+                self.db.rollback()
+        with self.assertRaisesRegex(psycopg.OperationalError, "isolation level"):
+            psycopg.connect(self.dsn, options="-c default_transaction_isolation=serializable")
+
+    def test_a_failed_request_reports_its_earlier_writes(self) -> None:
+        insert, partial = "INSERT INTO t VALUES (%s, %s)", errors.StatementCompletionUnknown
+        self.assertRaises(errors.NotNullViolation, self.db.execute, insert, [2, None])
+        self.assertRaisesRegex(partial, "earlier writes", self.db.execute, "INSERT INTO t VALUES (2, 0); SELECT 1 / 0")
+        self.assertRaisesRegex(partial, "earlier writes", self.db.cursor().executemany, insert, [(3, 0), (4, None)])
+        self.assert_rows((1, 7), (2, 0), (3, 0))
+
+
 class Access(unittest.TestCase):
+    def test_the_command_that_start_prints_works_as_pasted(self) -> None:
+        home = self.enterContext(tempfile.TemporaryDirectory())
+        line, env = [PROGRAM, "start", "it's a trial?", "--port", "0"], {**os.environ, "SEEDBED_INSECURE": "0"}
+        server = self.enterContext(subprocess.Popen(line, cwd=home, env=env, stdout=subprocess.PIPE, text=True))
+        self.addCleanup(server.terminate)
+        command = next(line for line in server.stdout if line.startswith("  psql "))
+        done = subprocess.run(command, shell=True, input="SHOW USERS", capture_output=True, text=True)
+        self.assertRegex(done.stdout, r"seedbed +\| admin", done.stderr)
+        self.assertIn("no password supplied", psql(command.split("'")[1].split("?")[0], "SELECT 1"))
+
+    def test_the_first_user_ends_each_connection_without_a_password(self) -> None:
+        cluster = Cluster(self, PROGRAM, nodes=2)
+        connect = lambda node: psycopg.connect(cluster.dsn(node), autocommit=True)
+        creator, busy, idle = [self.enterContext(until("a login", lambda: connect(at), psycopg.OperationalError)) for at in (1, 2, 2)]
+        creator.execute("CREATE USER root PASSWORD 'sesame' ROLE admin")
+        self.assertRaisesRegex(errors.InvalidAuthorizationSpecification, "needs a password", creator.execute, "SELECT 1")
+        with self.assertRaisesRegex(errors.InvalidAuthorizationSpecification, "needs a password"):
+            until("the other node ends a busy connection", lambda: not busy.execute("SHOW ALL"))
+        until("it ends an idle one", lambda: select.select([idle.pgconn.socket], [], [], 0)[0])
+        self.assertRaises(psycopg.OperationalError, idle.execute, "SELECT 1")
+        self.assertTrue(creator.closed and busy.closed and idle.closed)
+
     def test_a_wrong_password_a_wrong_certificate_and_a_forbidden_write_are_refused(self):
-        cluster = Cluster(self, PROGRAM, postgres='client_ca = "certs/ca.crt"', tls=True, log="trace")
+        cluster = Cluster(self, PROGRAM, postgres='client_ca = "certs/ca.crt"', tls=True, log="trace", secure=True)
         certs, foreign = cluster.folder / "certs", cluster.folder / "foreign"
         for folder in (certs, foreign):
             cluster.run("certs", "--user", "guest", "--out", folder)
         own = {"sslmode": "verify-full", "sslrootcert": certs / "ca.crt", "user": "guest", "password": "open-sesame"}
         own |= {"sslcert": certs / "user-guest.crt", "sslkey": certs / "user-guest.key"}
+        until("the port says what to run", lambda: "CREATE USER" in psql(cluster.dsn(**own), "SELECT 1"))
         cluster.run("sql", "CREATE USER root PASSWORD 'close-sesame' ROLE admin", "CREATE TABLE t (k INT PRIMARY KEY)")
         admin = cluster.dsn(**own | {"user": "root", "password": "close-sesame"})
         self.assertEqual(psql(admin, "CREATE USER guest PASSWORD 'open-sesame'"), "CREATE USER\n")

@@ -55,7 +55,7 @@ class Drain(unittest.TestCase):
 
     def open_block(self):
         db = self.enterContext(connect(self.cluster, 1))
-        db.execute("BEGIN; INSERT INTO t VALUES (1)")
+        db.execute("SET allow_writes_in_begin = on; BEGIN; INSERT INTO t VALUES (1)")
         return db
 
     def terminate(self):
@@ -89,9 +89,9 @@ class Drain(unittest.TestCase):
 
     def test_a_login_is_refused_before_the_password(self):
         self.start(600_000)
-        busy = self.open_block()
-        with connect(self.cluster, 1) as db:
-            db.execute("CREATE USER root PASSWORD 'sesame' ROLE admin")
+        self.cluster.run("sql", "CREATE USER root PASSWORD 'sesame' ROLE admin")
+        busy = self.enterContext(psycopg.connect(self.cluster.dsn(user="root", password="sesame"), autocommit=True))
+        busy.execute("BEGIN")
         self.terminate()
         self.assertEqual(psycopg.pq.PGconn.ping(self.cluster.dsn().encode()), psycopg.pq.Ping.REJECT)
         busy.close()

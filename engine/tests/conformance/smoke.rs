@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     fn serve(&mut self, node: usize) {
-        let child = Command::new(env!("CARGO_BIN_EXE_seedbed"))
+        let child = program()
             .args(["serve", "--config"])
             .arg(self.config(node))
             .stdout(Stdio::null())
@@ -114,8 +114,15 @@ impl Cluster {
     }
 }
 
+/// These clusters have no TLS.
+fn program() -> Command {
+    let mut program = Command::new(env!("CARGO_BIN_EXE_seedbed"));
+    program.env("SEEDBED_INSECURE", "1");
+    program
+}
+
 fn seedbed(command: &[&str], config: &Path, rest: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_seedbed")).args(command).arg(config).args(rest).output().unwrap()
+    program().args(command).arg(config).args(rest).output().unwrap()
 }
 
 fn done(output: &Output) {

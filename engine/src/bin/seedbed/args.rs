@@ -14,7 +14,7 @@ Example:
   seedbed start &
   seedbed sql 'SELECT 1'
 
-A cluster on several machines needs a configuration file for each node, and `init`, `serve` and `bootstrap`.
+A cluster on several machines needs a configuration file for each node, and `certs`, `init`, `serve` and `bootstrap`.
 RUST_LOG sets the log level, for example RUST_LOG=engine=debug.";
 
 const EXIT_CODES: &str = "\
@@ -41,7 +41,8 @@ pub struct Args {
 pub enum Command {
     /// Create or reopen a cluster on this machine, and run it until Ctrl-C or SIGTERM.
     ///
-    /// All ports are on loopback. The command prints how to connect when the cluster is ready.
+    /// All ports are on loopback. The command creates certificates, and an admin with a random password. It prints how to
+    /// connect when the cluster is ready.
     #[command(after_help = help("start trial --nodes 3"))]
     Start {
         /// The folder for the stores, configurations and certificates. A new cluster needs an empty or missing one.
@@ -54,6 +55,8 @@ pub enum Command {
         /// or the first free one from 5433]
         #[arg(long)]
         port: Option<u16>,
+        #[command(flatten)]
+        security: Security,
     },
     /// Create the store of a node of a new cluster.
     ///
@@ -76,12 +79,14 @@ pub enum Command {
     },
     /// Run a node until Ctrl-C or SIGTERM.
     ///
-    /// The first signal stops the node cleanly. A second signal ends the process at once.
+    /// The node needs the certificates of `certs`. The first signal stops it cleanly. A second signal ends the process at once.
     #[command(after_help = help("serve --config node1.toml"))]
     Serve {
         /// The node's configuration file (TOML).
         #[arg(long)]
         config: PathBuf,
+        #[command(flatten)]
+        security: Security,
         /// Stop when standard input ends. This ties a node to the `start` that runs it.
         #[arg(long, hide = true)]
         stop_at_eof: bool,
@@ -209,6 +214,15 @@ pub struct Cluster {
     pub config: PathBuf,
 }
 
+/// Whether a node may admit clients without a secret.
+#[derive(Clone, Copy, clap::Args)]
+pub struct Security {
+    /// Allow a node without TLS, and PostgreSQL clients without a password until the first user exists. Such clients are
+    /// admins.
+    #[arg(long, env = "SEEDBED_INSECURE", value_parser = switch)]
+    pub insecure: bool,
+}
+
 /// What `certs` makes.
 #[derive(clap::Args)]
 pub struct Certificates {
@@ -243,6 +257,15 @@ pub enum Format {
     /// One object on each line.
     #[value(alias = "ndjson")]
     Jsonl,
+}
+
+/// The value of a flag's environment variable. A misspelled one must not turn the flag on.
+fn switch(text: &str) -> Result<bool, &'static str> {
+    match text {
+        "1" | "true" => Ok(true),
+        "" | "0" | "false" => Ok(false),
+        _ => Err("its environment variable must be 1 or 0"),
+    }
 }
 
 /// A duration, or a bare number of seconds.

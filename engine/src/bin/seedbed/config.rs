@@ -10,7 +10,7 @@ use engine::kafka::{BrokerConfig, Brokers};
 use engine::net::{Net, OsNet};
 use engine::options::Options;
 use engine::server::NodeConfig;
-use engine::tls::{ClusterNet, Identity, Roots};
+use engine::tls::{ClusterNet, Identity, Roots, check_secret};
 use engine::types::NodeId;
 use serde::Deserialize;
 
@@ -142,8 +142,12 @@ impl Config {
 
     /// The sections `[brokers.NAME]`, with the files that they name.
     pub fn brokers(&self) -> Result<Brokers> {
+        if self.brokers.values().any(|broker| broker.password.is_some()) {
+            check_secret(&self.path, "password")?;
+        }
         let folder = beside(&self.path, Path::new(""));
-        let load = |(name, broker): (&String, &BrokerConfig)| match broker.load(Arc::new(OsNet), &folder, text::read) {
+        let read = |file: &Path| check_secret(file, "password").and_then(|()| text::read(file));
+        let load = |(name, broker): (&String, &BrokerConfig)| match broker.load(Arc::new(OsNet), &folder, read) {
             Ok(broker) => Ok((name.clone(), broker)),
             Err(err) => Err(self.wrong(format!("brokers.{name}: {err}"))),
         };

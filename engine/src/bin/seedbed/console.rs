@@ -1,8 +1,8 @@
 //! Standard output has a command's results. Standard error has everything else.
 
+use std::ffi::OsStr;
 use std::fmt::Display;
 use std::io::Write;
-use std::path::Path;
 
 use engine::error::{Error, Result};
 
@@ -25,9 +25,9 @@ pub fn warn(text: impl Display) {
     note(format!("warning: {text}"));
 }
 
-/// `path` as one word of a shell command.
-pub fn shell_word(path: &Path) -> String {
-    let text = path.to_string_lossy();
+/// `word` as one word of a shell command.
+pub fn shell_word(word: impl AsRef<OsStr>) -> String {
+    let text = word.as_ref().to_string_lossy();
     if text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
         return text.into_owned();
     }

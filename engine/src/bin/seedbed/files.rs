@@ -62,10 +62,6 @@ pub fn sync_parent(path: &Path) -> Result<()> {
     open(parent)?.sync_all().map_err(at(parent))
 }
 
-pub fn is_readable_by_all(path: &Path) -> bool {
-    fs::metadata(path).is_ok_and(|found| found.permissions().mode() & 0o004 != 0)
-}
-
 /// Names `path` in an error of the operating system.
 pub fn at(path: &Path) -> impl Fn(io::Error) -> Error {
     move |err| Error::io(&err, path.display())

@@ -8,6 +8,7 @@ use engine::pg;
 use engine::tls::{Acceptor, Identity, Roots};
 use serde::Deserialize;
 
+use crate::args::Security;
 use crate::config::{Config, beside};
 use crate::console;
 use crate::serve::is_loopback;
@@ -17,8 +18,8 @@ use crate::serve::is_loopback;
 pub struct Section {
     #[serde(default = "default_listen")]
     pub listen: String,
-    #[serde(default)]
-    auth: pg::Auth,
+    /// It counts only with `--insecure`. Otherwise each client needs a password.
+    auth: Option<pg::Auth>,
     /// The port's own certificate; default: the node's.
     cert: Option<PathBuf>,
     key: Option<PathBuf>,
@@ -31,7 +32,7 @@ fn default_listen() -> String {
 }
 
 /// None if the configuration has no such section.
-pub async fn bind(config: &Config) -> Result<Option<pg::Port>> {
+pub async fn bind(config: &Config, security: Security) -> Result<Option<pg::Port>> {
     let Some(section) = &config.postgres else { return Ok(None) };
     let path = |named| beside(&config.path, named);
     let identity = match (&section.cert, &section.key, &config.tls) {
@@ -48,7 +49,8 @@ pub async fn bind(config: &Config) -> Result<Option<pg::Port>> {
     let is_exposed = !is_loopback(&section.listen).await;
     let require_tls = tls.is_some() && (is_exposed || section.cert.is_some() || clients.is_some());
     let tls = tls.map(|acceptor| acceptor.with_alpn(b"postgresql").config());
-    let settings = pg::Config { listen: section.listen.clone(), auth: section.auth, tls, require_tls };
+    let auth = if security.insecure { section.auth.unwrap_or(pg::Auth::Auto) } else { pg::Auth::Password };
+    let settings = pg::Config { listen: section.listen.clone(), auth, tls, require_tls };
     let port = pg::Port::bind(settings, &OsNet).await?;
     if is_exposed && !require_tls {
         console::warn(format!("the PostgreSQL port {} has no TLS: statements and rows are not encrypted", port.addr()));

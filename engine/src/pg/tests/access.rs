@@ -8,10 +8,29 @@ use super::{Auth, Cluster, Options, Server, assert_starts, pause};
 const USERS: &str = "CREATE USER root PASSWORD 'r' ROLE admin; CREATE USER writer PASSWORD 'w' ROLE read_write; \
     CREATE USER reader PASSWORD 'é'; CREATE USER locked; CREATE TABLE t (k INT PRIMARY KEY)";
 
+async fn with_users() -> Server {
+    let server = Server::start().await;
+    for statement in USERS.split(';') {
+        server.cluster.session().execute(statement).await.unwrap();
+    }
+    server
+}
+
+#[tokio::test]
+async fn the_first_user_ends_each_connection_without_a_password() {
+    const ENDED: &str = "E 28000 | [permission_denied] the cluster has a user now";
+    let server = Server::start().await;
+    let (mut creator, mut idle, mut reader) = (server.client().await, server.client().await, server.client().await);
+    reader.query("BEGIN").await;
+    assert_eq!(creator.query("CREATE USER root PASSWORD 'r' ROLE admin").await, "C CREATE USER");
+    assert_starts(&creator.query("SELECT 1").await, ENDED);
+    assert_starts(&reader.query("SHOW ALL").await, ENDED);
+    assert_starts(&idle.answer().await, ENDED);
+}
+
 #[tokio::test]
 async fn the_first_user_closes_the_port_to_all_others() {
-    let server = Server::start().await;
-    server.client().await.query(USERS).await;
+    let server = with_users().await;
     for (user, password) in [("root", "w"), ("root", ""), ("seedbed", ""), ("locked", ""), ("ROOT", "r")] {
         let expected = format!("E 28P01 | [permission_denied] password authentication failed for user {user:?}");
         assert_eq!(server.log_in(user, password).await.err(), Some(expected));
@@ -27,21 +46,22 @@ async fn a_port_beyond_loopback_needs_passwords() {
         assert!(refusal.contains("auth = \"password\""), "{refusal}");
     }
     let server = Server::with("0.0.0.0:5432", Auth::Password, Cluster::options()).await.unwrap();
-    assert_starts(&server.log_in("seedbed", "").await.err().unwrap(), "E 28P01");
+    let refusal = server.log_in("seedbed", "").await.err().unwrap();
+    assert!(refusal.starts_with("E 28000") && refusal.contains("CREATE USER"), "{refusal}");
 }
 
 #[tokio::test]
 async fn the_port_stays_closed_after_the_last_user_is_dropped() {
     let server = Server::start().await;
-    let answer = server.client().await.query("CREATE USER root PASSWORD 'r' ROLE admin; DROP USER root").await;
-    assert!(answer.ends_with("C DROP USER"), "{answer}");
-    assert_starts(&server.log_in("stranger", "").await.err().unwrap(), "E 28P01");
+    for statement in ["CREATE USER root PASSWORD 'r' ROLE admin", "DROP USER root"] {
+        server.cluster.session().execute(statement).await.unwrap();
+    }
+    assert_starts(&server.log_in("stranger", "").await.err().unwrap(), "E 28000");
 }
 
 #[tokio::test]
 async fn a_role_limits_every_statement() {
-    let server = Server::start().await;
-    server.client().await.query(USERS).await;
+    let server = with_users().await;
     let (mut reader, mut writer) =
         (server.log_in("reader", "é").await.unwrap(), server.log_in("writer", "w").await.unwrap());
     for sql in
@@ -66,8 +86,7 @@ async fn a_role_limits_every_statement() {
 
 #[tokio::test]
 async fn an_open_connection_follows_changes_of_its_user_on_another_node() {
-    let server = Server::start().await;
-    server.client().await.query(USERS).await;
+    let server = with_users().await;
     let (admin, mut client) = (server.cluster.session(), server.log_in("reader", "é").await.unwrap());
     admin.execute("ALTER USER reader ROLE read_write").await.unwrap();
     assert_eq!(client.query("INSERT INTO t VALUES (1)").await, "C INSERT 0 1");

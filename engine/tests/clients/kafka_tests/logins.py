@@ -31,12 +31,13 @@ class Logins(Case):
     def test_each_login_reads_the_topic(self):
         self.broker.set_password(USER, PASSWORD)
         self.broker.set_password("a=b,c", "pässword")
+        (self.broker.folder / "password").touch(mode=0o600)
         (self.broker.folder / "password").write_text(f"{PASSWORD}\n")
         brokers = {
             "own_authority": self.keys("TLS", ca="ca.pem"),
             "system_authority": self.keys("TLS") | {"tls": True},
             "client_certificate": self.keys("MUTUAL", ca="ca.pem", cert="client.pem", key="client.key"),
-            "password_file": self.keys("SASL", password_file="password") | {"sasl": "PLAIN", "username": USER},
+            "password_file": self.keys("SASL", password_file="password") | {"sasl": "PLAIN", "username": USER, "tls": False},
             "escaped_name": self.keys("SASL") | login("SCRAM-SHA-256", "a=b,c", "pässword"),
             "plain": self.keys("BOTH", ca="ca.pem") | login("PLAIN"),
             "scram256": self.keys("BOTH", ca="ca.pem") | login("SCRAM-SHA-256"),
@@ -49,13 +50,13 @@ class Logins(Case):
     @nightly
     def test_each_mistake_is_named(self):
         mistakes = {
-            "wrong_plain": (self.keys("SASL") | login("PLAIN", password="pen"), "SaslAuthenticationFailed"),
+            "wrong_plain": (self.keys("SASL") | login("PLAIN", password="pen") | {"tls": False}, "SaslAuthenticationFailed"),
             "wrong_scram": (self.keys("SASL") | login("SCRAM-SHA-512", password="pen"), "SaslAuthenticationFailed"),
             "wrong_authority": (self.keys("TLS", ca="other.pem"), "TLS handshake failed"),
             "no_certificate": (self.keys("MUTUAL", ca="ca.pem"), "`cert`"),
             "no_login": (self.keys("BOTH", ca="ca.pem"), "`sasl`"),
             "no_tls": (self.keys("TLS"), "`tls"),
-            "needless_login": (self.keys("PLAINTEXT") | login("PLAIN"), "remove `sasl`"),
+            "needless_login": (self.keys("PLAINTEXT") | login("PLAIN") | {"tls": False}, "remove `sasl`"),
             "needless_tls": (self.keys("PLAINTEXT", ca="ca.pem"), "TLS handshake failed"),
         }
         for db, name in self.sources({name: keys for name, (keys, _) in mistakes.items()}):

@@ -8,6 +8,7 @@
 mod access;
 mod backup;
 mod damage;
+mod defaults;
 #[cfg(target_os = "linux")]
 mod full_disks;
 mod http;
@@ -55,6 +56,8 @@ impl Ran {
 struct Local {
     home: tempfile::TempDir,
     server: Option<Child>,
+    /// Its commands get `SEEDBED_INSECURE=1`.
+    is_insecure: bool,
 }
 
 impl Drop for Local {
@@ -65,7 +68,12 @@ impl Drop for Local {
 
 impl Local {
     fn new() -> Local {
-        Local { home: tempfile::tempdir().unwrap(), server: None }
+        Local { home: tempfile::tempdir().unwrap(), server: None, is_insecure: true }
+    }
+
+    /// Its commands have the defaults that a user gets.
+    fn secure() -> Local {
+        Local { home: tempfile::tempdir().unwrap(), server: None, is_insecure: false }
     }
 
     /// A running cluster in the default folder.
@@ -118,7 +126,8 @@ impl Local {
     fn command(&self, program: &str) -> Command {
         let mut command = Command::new(program);
         command.current_dir(self.home.path()).env_remove("SEEDBED_CONFIG").env_remove("SEEDBED_NULL");
-        command.env_remove("RUST_LOG");
+        command.env_remove("RUST_LOG").env_remove("SEEDBED_INSECURE");
+        command.envs(self.is_insecure.then_some(("SEEDBED_INSECURE", "1")));
         command
     }
 

@@ -53,6 +53,8 @@ impl Process {
             .args(["serve", "--driver", "--config"])
             .arg(file)
             .env("NO_COLOR", "1")
+            // The relay needs plain messages. An earlier release ignores this variable, and would refuse the flag.
+            .env("SEEDBED_INSECURE", "1")
             .stdin(OwnedFd::from(theirs.try_clone()?))
             .stdout(OwnedFd::from(theirs))
             .stderr(OpenOptions::new().create(true).append(true).open(&log)?)
