@@ -435,7 +435,10 @@ impl fmt::Display for Error {
             }
             Error::SessionExpired { session } => write!(f, "session {session} is unknown or expired; open a new one"),
             Error::TooOld { region, oldest } => {
-                write!(f, "region {region} keeps no versions before {oldest}; read at {oldest} or later")
+                write!(
+                    f,
+                    "region {region} keeps no versions before {oldest}; read at {oldest} or later, as view_reads = 'latest' does"
+                )
             }
             Error::Deadline { waiting_for } => write!(f, "the deadline passed while waiting for {waiting_for}"),
             Error::Partial { written, cause } => {

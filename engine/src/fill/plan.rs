@@ -114,6 +114,16 @@ pub(super) fn reached(leg: &Leg, destinations: &BTreeMap<RegionId, Destination>)
     destinations.values().map(|one| one.has(leg)).min().flatten()
 }
 
+/// The positions of the destinations that have exactly the changes up to `done`.
+pub(super) fn positions_at(
+    leg: &Leg,
+    destinations: &BTreeMap<RegionId, Destination>,
+    done: Sequence,
+) -> BTreeMap<RegionId, FillPosition> {
+    let exact = destinations.iter().filter(|(_, one)| one.has(leg) == Some(done) && one.open(leg).is_none());
+    exact.map(|(region, one)| (*region, one.position.clone())).collect()
+}
+
 /// Returns why the leg is stale, or none. A leg is stale if it retains too many bytes of old versions, or retains them
 /// for too long. Without this limit, a leg that makes no progress would retain them forever.
 ///

@@ -123,7 +123,7 @@ impl Session {
         let columns = table.schema.columns();
         let snapshot = match &insert.source {
             Source::Values(_) => self.frontend().snapshot(),
-            Source::Query(query) => self.snapshot_for(query, None, reads, Duration::ZERO, deadline).await?,
+            Source::Query(query) => self.snapshot_for(query, reads, Duration::ZERO, deadline).await?,
         };
         let mut given: Vec<Option<ArrayRef>> = vec![None; columns.len()];
         let rows = match &insert.source {

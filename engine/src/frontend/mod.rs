@@ -6,7 +6,7 @@
 //! 2. [`Routes::table`](route::Routes::table) finds its tables, in the cache or at meta.
 //! 3. DataFusion plans a query over [`RegionTable`](scan::RegionTable)s, and runs it on its own thread ([`running`]).
 //!    A scan skips the regions that cannot match, pushes columns and filters down, and reads each region at one sequence.
-//!    A consistent read gets those sequences first ([`cut`]). A statement by key needs no plan ([`lookup`]).
+//!    Several regions, and views, are read at one [`cut`]. A statement by key needs no plan ([`lookup`]).
 //! 4. A write casts its rows, adds defaults, and [splits](partition::split) them by region. The parts are sent
 //!    concurrently. Each has an id, so a resent part is applied once ([`OpenStatement`](session::OpenStatement)).
 //! 5. UPDATE and DELETE write a row only if it is unchanged since they read it. Otherwise they read it again ([`change`]).
@@ -73,10 +73,9 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryPool};
 use seedbed_io::compute::Threads;
-use tokio::sync::Semaphore;
 
 pub(crate) use self::admission::{Admission, Pass, interruption};
-pub(crate) use self::cut::Cutter;
+use self::cut::Cutter;
 use self::deadline::Deadline;
 pub(crate) use self::full_disks::added_bytes;
 pub use self::parquet_file::parquet_reader;
@@ -132,8 +131,7 @@ struct Shared {
     threads: Threads,
     /// The tasks that queries have given to `threads`.
     query_tasks: AtomicU64,
-    /// Limits the requests that wait for a cut. Each occupies a slot of its connection, which writes need too.
-    cut_slots: Semaphore,
+    cutter: Cutter,
     admission: Admission,
 }
 
@@ -146,13 +144,13 @@ impl Frontend {
         options: Arc<Options>,
         events: Events,
     ) -> Frontend {
+        let cutter = Cutter::new(events.clone());
         let routes = Routes::new(router, meta, options.clone(), events);
         let memory = usize::try_from(options.queries_memory_bytes).unwrap_or(usize::MAX);
         let memory = Arc::new(GreedyMemoryPool::new(memory));
         let users = UserCache::default();
         let planner = Planner::with_memory(usize::try_from(options.query_memory_bytes).unwrap_or(usize::MAX));
         let threads = running::threads();
-        let cut_slots = Semaphore::new((options.rpc_window / 4).clamp(1, u16::MAX.into()) as usize);
         let shared = Shared {
             routes,
             planner,
@@ -164,7 +162,7 @@ impl Frontend {
             users,
             threads,
             query_tasks: AtomicU64::new(0),
-            cut_slots,
+            cutter,
             admission: Admission::default(),
         };
         Frontend { shared: Arc::new(shared) }

@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::future::ready;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,11 +24,12 @@ use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, SendableRecordBatchStream,
 };
 use datafusion::sql::sqlparser::ast;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FusedFuture as _, maybe_done};
 use futures::stream::BoxStream;
-use futures::{StreamExt, TryStreamExt};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 
 use super::Frontend;
+use super::cut::Taking;
 use super::deadline::Deadline;
 use super::index::choose;
 use super::partition::prune;
@@ -40,8 +43,8 @@ use crate::sql::lookup::SEQUENCE;
 use crate::sql::{Planner, Tables, to_value, with_determined_groups};
 use crate::task::try_join_all;
 use crate::types::{
-    Column, ColumnType, Condition, IndexId, Key, NodeId, Predicate, ReadOrder, ReplicaId, Value, decode_batch,
-    decode_key, encode_keys,
+    Column, ColumnType, Condition, IndexId, Key, NodeId, Predicate, ReadOrder, ReplicaId, Sequence, Value,
+    decode_batch, decode_key, encode_keys,
 };
 
 /// The most values of a key column that a predicate lists.
@@ -59,6 +62,8 @@ pub(super) struct RegionTable {
     staleness: Duration,
     /// Read this replica in a node's trash. The table has only its region.
     trash: Option<(NodeId, ReplicaId)>,
+    /// It is read by key, without a plan.
+    is_lookup: bool,
     /// Which moment of each region is read.
     snapshot: Arc<Snapshot>,
     deadline: Deadline,
@@ -86,7 +91,17 @@ impl RegionTable {
         staleness: Duration,
         deadline: Deadline,
     ) -> RegionTable {
-        RegionTable { frontend, table, schema, keys: None, staleness, trash: None, snapshot, deadline }
+        RegionTable {
+            frontend,
+            table,
+            schema,
+            keys: None,
+            staleness,
+            trash: None,
+            is_lookup: false,
+            snapshot,
+            deadline,
+        }
     }
 
     /// `table` as UPDATE and DELETE read it: with the ids and sequences of its rows; all rows, or those with these keys.
@@ -101,7 +116,7 @@ impl RegionTable {
         fields.push(sequence_field());
         let schema = Arc::new(ArrowSchema::new(fields));
         let (keys, staleness) = (keys.map(Arc::new), Duration::ZERO);
-        RegionTable { frontend, table, schema, keys, staleness, trash: None, snapshot, deadline }
+        RegionTable { frontend, table, schema, keys, staleness, trash: None, is_lookup: false, snapshot, deadline }
     }
 
     /// The same, but it reads a replica in the trash of `node`.
@@ -191,13 +206,13 @@ impl RegionTable {
         mut predicates: Vec<Predicate>,
     ) -> Result<BoxStream<'static, Result<RecordBatch>>> {
         predicates.extend(self.key_predicates()?);
-        Ok(batches(Arc::new(self.into_scan(columns, predicates, None))).boxed())
+        Ok(batches(Arc::new(RegionTable { is_lookup: true, ..self }.into_scan(columns, predicates, None))).boxed())
     }
 
     fn into_scan(self, schema: SchemaRef, mut predicates: Vec<Predicate>, limit: Option<usize>) -> RegionScan {
         predicates.extend(shown(&self.table));
         let regions = if self.trash.is_some() { vec![0] } else { prune(&self.table, &predicates) };
-        regions.iter().for_each(|at| self.snapshot.planned(&self.table, &self.table.regions[*at]));
+        regions.iter().for_each(|at| self.snapshot.planned(&self.table, *at));
         RegionScan::new(self, schema, predicates, regions, limit)
     }
 }
@@ -205,7 +220,7 @@ impl RegionTable {
 fn finished(
     plan: DataFusionResult<Arc<dyn ExecutionPlan>>,
 ) -> BoxFuture<'static, DataFusionResult<Arc<dyn ExecutionPlan>>> {
-    Box::pin(std::future::ready(plan))
+    Box::pin(ready(plan))
 }
 
 /// `query` with the columns in GROUP BY that the keys of `tables` determine.
@@ -415,6 +430,11 @@ impl RegionScan {
 
     async fn first_page(&self, region: &RegionDef) -> Result<ScanAnswer> {
         let RegionTable { frontend, table, snapshot, deadline, .. } = &self.source;
+        if let Some(taking) = snapshot.taking(frontend, *deadline)
+            && let Some(page) = self.page_beside(taking, region).boxed().await?
+        {
+            return Ok(page);
+        }
         if let Some(cut) = snapshot.cut() {
             cut.check(region.id)?;
         }
@@ -428,18 +448,45 @@ impl RegionScan {
         let mut backoff = options.pauses();
         loop {
             let was_fixed = snapshot.upto(region.id).is_some();
-            match self.page(region, None).await {
+            match self.page(region, None, snapshot.upto(region.id)).await {
                 // The regions of a replaced view still serve the sequences that they have named.
                 Err(Error::RegionNotFound { .. }) if !was_fixed && snapshot.use_reserved(region.id) => {}
                 Err(Error::Invalid { code: Invalid::ViewFailed, .. })
                     if heals && !was_fixed && grace.pause(&mut backoff).await => {}
+                Ok(page) if self.source.staleness.is_zero() => {
+                    snapshot.note(region.id, page.sequence);
+                    return Ok(page);
+                }
                 page => return page,
             }
         }
     }
 
-    /// The page of `region` that follows `from`.
-    async fn page(&self, region: &RegionDef, from: Option<&ScanAnswer>) -> Result<ScanAnswer> {
+    /// Waits for the cut. Whenever `region` is likely to be at the cut, it reads its newest rows meanwhile. Returns that
+    /// page if the cut has the same sequence.
+    async fn page_beside(&self, taking: Taking, region: &RegionDef) -> Result<Option<ScanAnswer>> {
+        let Taking { cut, is_quiet, mut nearly } = taking;
+        let guess = || self.page(region, None, Some(ScanRequest::APPLIED)).map(Result::ok).boxed();
+        // A wrong guess costs a lookup little.
+        let is_early = cut.peek().is_none() && (is_quiet || self.source.is_lookup);
+        let mut page = maybe_done(if is_early { guess() } else { ready(None).boxed() });
+        let mut cut = pin!(cut);
+        let cut = loop {
+            tokio::select! {
+                biased;
+                cut = &mut cut => break cut?,
+                Ok(()) = nearly.changed(), if self.source.table.view.is_some() => page = maybe_done(guess()),
+                () = &mut page, if !page.is_terminated() => {}
+            }
+        };
+        cut.check(region.id)?;
+        (&mut page).await;
+        let page = Pin::new(&mut page).take_output().flatten();
+        Ok(page.filter(|page| page.sequence == cut.sequences[&region.id]))
+    }
+
+    /// The page of `region` that follows `from`, as of `upto`.
+    async fn page(&self, region: &RegionDef, from: Option<&ScanAnswer>, upto: Option<Sequence>) -> Result<ScanAnswer> {
         let named = |field: &&Arc<Field>| field.name() != SEQUENCE;
         let with_sequence = self.asked.fields().iter().any(|field| !named(&field));
         let scan = ScanRequest {
@@ -447,7 +494,7 @@ impl RegionScan {
             schema_version: self.source.table.schema.version,
             columns: self.asked.fields().iter().filter(named).map(|field| field.name().clone()).collect(),
             predicates: self.predicates.clone(),
-            upto: from.map(|page| page.sequence).or_else(|| self.source.snapshot.upto(region.id)),
+            upto,
             after: from.and_then(|page| page.next.clone()),
             order: match (from, with_sequence || self.limit.is_some()) {
                 (Some(page), _) => page.order,
@@ -471,12 +518,7 @@ impl RegionScan {
             (None, staleness) => routes.scan_anywhere(region, scan, staleness, deadline).await,
         };
         match answer? {
-            Response::Scan(page) => {
-                if self.source.staleness.is_zero() {
-                    self.source.snapshot.note(region.id, page.sequence);
-                }
-                Ok(page)
-            }
+            Response::Scan(page) => Ok(page),
             other => Err(mismatch(&other)),
         }
     }
@@ -599,7 +641,7 @@ fn batches(scan: Arc<RegionScan>) -> impl futures::Stream<Item = Result<RecordBa
     pages
         .and_then({
             let scan = scan.clone();
-            move |page| std::future::ready(scan.rows(&page))
+            move |page| ready(scan.rows(&page))
         })
         .map_ok(|batches| futures::stream::iter(batches.into_iter().map(Ok)))
         .try_flatten()
@@ -626,7 +668,9 @@ fn region_pages(
         async move {
             let page = match next {
                 Next::First(page) => page,
-                Next::After(before) => scan.page(&scan.source.table.regions[at], Some(&before)).await?,
+                Next::After(before) => {
+                    scan.page(&scan.source.table.regions[at], Some(&before), Some(before.sequence)).await?
+                }
                 Next::End => return Ok(None),
             };
             let next = behind(&page);

@@ -1,27 +1,28 @@
 //! The state that one statement reads: one sequence for each region, and one value of `now()`.
 //!
-//! A region's sequence is that of its first page. If several scans read the region, the sequence is fixed before any of
-//! them starts. Otherwise a subquery could see a write that the outer scan missed.
+//! By default, a statement that scans a view or several regions has all its sequences from a [cut](super::cut). Otherwise
+//! a region's sequence is that of its first page. If several scans read the region, the sequence is fixed before any of
+//! them starts, or a subquery could see a write that the outer scan missed.
 //!
 //! UPDATE and DELETE read conflicting rows again at the newest sequence. Their other reads [keep](Snapshot::kept) the
 //! old sequences, so that they do not see the statement's own writes.
 //!
-//! A streamed result cannot restart, and a view that is replaced meanwhile refuses new reads. So the stream
-//! [reserves](Snapshot::reserve_views) a sequence in each region of a view that it has not read yet.
+//! A streamed result cannot restart, and a view that is replaced meanwhile refuses new reads. So a stream without a
+//! cut [reserves](Snapshot::reserve_views) a sequence in each region of a view that it has not read yet.
 //!
-//! Different regions are read at different moments. A [stale read](super::scan) has its own moment for each scan.
-//! A consistent read has all its sequences from a [cut](super::cut).
+//! A [stale read](super::scan) of tables has its own moment for each scan.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use super::Frontend;
+use super::cut::{Cut, LastCut, Taking, Wanted};
 use super::deadline::Deadline;
 use super::route::Routes;
 use crate::catalog::{RegionDef, TableDef};
 use crate::error::Result;
-use crate::protocol::cut::Cut;
 use crate::task::try_join_all;
 use crate::types::{RegionId, Sequence, TableId, Timestamp};
 
@@ -30,7 +31,7 @@ use crate::types::{RegionId, Sequence, TableId, Timestamp};
 pub(super) struct Snapshot {
     now: Timestamp,
     is_kept: bool,
-    cut: Option<Arc<Cut>>,
+    cutting: Mutex<Cutting>,
     /// Rows have reached the client.
     is_streaming: AtomicBool,
     regions: Mutex<BTreeMap<RegionId, Reading>>,
@@ -38,38 +39,61 @@ pub(super) struct Snapshot {
     tables: Mutex<BTreeMap<String, TableId>>,
 }
 
+/// Whether a statement reads at a cut.
+#[derive(Clone, Debug)]
+enum Cutting {
+    Never,
+    /// It does if its scans need one.
+    Open(LastCut),
+    Begun(LastCut, Taking),
+    Given(Arc<Cut>),
+}
+
 /// How a region is read.
 #[derive(Debug, Default)]
 struct Reading {
     /// The number of scans planned so far.
     scans: usize,
-    /// The region's definition, once a scan is planned.
-    def: Option<RegionDef>,
+    /// The region's table and its position there, once a scan is planned.
+    place: Option<(Arc<TableDef>, usize)>,
     /// The sequence to read at, once it is fixed.
     upto: Option<Sequence>,
-    is_view: bool,
     /// The sequence to read at if the view is replaced before the first page. Otherwise it is not used, because it can
     /// expire while the client reads other regions.
     reserved: Option<Sequence>,
 }
 
+impl Reading {
+    fn is_view(&self) -> bool {
+        self.planned().is_some_and(|(table, _)| table.view.is_some())
+    }
+
+    fn planned(&self) -> Option<(&TableDef, &RegionDef)> {
+        self.place.as_ref().map(|(table, at)| (table.as_ref(), &table.regions[*at]))
+    }
+}
+
 impl Snapshot {
-    /// The snapshot of a statement that begins now.
+    /// The snapshot of a statement that reads each region as it is.
     pub(crate) fn new(now: Timestamp) -> Snapshot {
         Snapshot {
             now,
             is_kept: false,
-            cut: None,
+            cutting: Mutex::new(Cutting::Never),
             is_streaming: AtomicBool::new(false),
             regions: Mutex::default(),
             tables: Mutex::default(),
         }
     }
 
+    /// The snapshot of a statement that reads all regions at one moment.
+    pub(crate) fn of_one_moment(now: Timestamp, last_cut: LastCut) -> Snapshot {
+        Snapshot { cutting: Mutex::new(Cutting::Open(last_cut)), ..Snapshot::new(now) }
+    }
+
     /// The snapshot of a statement that reads at `cut`.
     pub(crate) fn at(now: Timestamp, cut: Arc<Cut>) -> Snapshot {
-        let fixed = Snapshot::as_of(now, cut.sequences.clone());
-        Snapshot { is_kept: false, cut: Some(cut), ..fixed }
+        Snapshot { cutting: Mutex::new(Cutting::Given(cut)), ..Snapshot::new(now) }
     }
 
     /// A snapshot that is fixed at these sequences.
@@ -83,7 +107,8 @@ impl Snapshot {
     pub(crate) fn kept(&self) -> Snapshot {
         let known = self.regions().iter().filter_map(|(region, reading)| Some((*region, reading.upto?))).collect();
         let tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Snapshot { tables: Mutex::new(tables), cut: self.cut.clone(), ..Snapshot::as_of(self.now, known) }
+        let cutting = Mutex::new(self.cut().map_or(Cutting::Never, Cutting::Given));
+        Snapshot { tables: Mutex::new(tables), cutting, ..Snapshot::as_of(self.now, known) }
     }
 
     /// Binds `name` to `table`. Returns false if a kept snapshot has bound it to another table.
@@ -103,14 +128,32 @@ impl Snapshot {
         self.is_kept
     }
 
-    /// The cut at which it reads, if any.
-    pub(crate) fn cut(&self) -> Option<&Cut> {
-        self.cut.as_deref()
+    /// The cut at which it reads, once that is taken.
+    pub(crate) fn cut(&self) -> Option<Arc<Cut>> {
+        match &*self.cutting() {
+            Cutting::Never | Cutting::Open(_) => None,
+            Cutting::Begun(_, taking) => taking.cut.peek()?.clone().ok(),
+            Cutting::Given(cut) => Some(cut.clone()),
+        }
+    }
+
+    /// Begins the cut, if the planned scans need one. None: they do not, or the cut was given.
+    pub(crate) fn taking(&self, frontend: &Frontend, deadline: Deadline) -> Option<Taking> {
+        let mut cutting = self.cutting();
+        if let Cutting::Open(last) = &*cutting {
+            let regions = self.regions();
+            if regions.len() > 1 || regions.values().any(Reading::is_view) {
+                let mut wanted = Wanted::default();
+                regions.values().filter_map(Reading::planned).for_each(|(table, region)| wanted.add(table, region));
+                *cutting = Cutting::Begun(last.clone(), last.begin_next(frontend, wanted, deadline));
+            }
+        }
+        if let Cutting::Begun(_, taking) = &*cutting { Some(taking.clone()) } else { None }
     }
 
     /// The staleness of its scans, in a session that allows `staleness`. A cut has used that up.
     pub(crate) fn staleness(&self, staleness: Duration) -> Duration {
-        if self.cut.is_some() { Duration::ZERO } else { staleness }
+        if self.cut().is_some() { Duration::ZERO } else { staleness }
     }
 
     /// Notes that rows go to the client, so that the statement can no longer start again.
@@ -123,18 +166,18 @@ impl Snapshot {
         !self.is_kept && !self.is_streaming.load(Ordering::Relaxed)
     }
 
-    /// A scan of a `region` of `table` was planned.
-    pub(crate) fn planned(&self, table: &TableDef, region: &RegionDef) {
+    /// A scan was planned of the region at the position `at` of `table`.
+    pub(crate) fn planned(&self, table: &Arc<TableDef>, at: usize) {
         let mut regions = self.regions();
-        let reading = regions.entry(region.id).or_default();
+        let reading = regions.entry(table.regions[at].id).or_default();
         reading.scans += 1;
-        reading.is_view = table.view.is_some();
-        reading.def.get_or_insert_with(|| region.clone());
+        reading.place.get_or_insert_with(|| (table.clone(), at));
     }
 
-    /// Fixes the moments of the regions that several scans read.
-    pub(crate) async fn settle(&self, routes: &Routes, deadline: Deadline) -> Result<()> {
-        for (region, sequence) in self.newest(|reading| reading.scans > 1, routes, deadline).await? {
+    /// Begins the cut, or else fixes the moments of the regions that several scans read.
+    pub(crate) async fn settle(&self, frontend: &Frontend, deadline: Deadline) -> Result<()> {
+        self.taking(frontend, deadline);
+        for (region, sequence) in self.newest(|reading| reading.scans > 1, frontend.routes(), deadline).await? {
             self.note(region, sequence);
         }
         Ok(())
@@ -142,7 +185,7 @@ impl Snapshot {
 
     /// Reserves a sequence in each region of a view that has not been read yet.
     pub(crate) async fn reserve_views(&self, routes: &Routes, deadline: Deadline) -> Result<()> {
-        for (region, sequence) in self.newest(|reading| reading.is_view, routes, deadline).await? {
+        for (region, sequence) in self.newest(Reading::is_view, routes, deadline).await? {
             self.regions().entry(region).or_default().reserved = Some(sequence);
         }
         Ok(())
@@ -164,16 +207,20 @@ impl Snapshot {
         routes: &Routes,
         deadline: Deadline,
     ) -> Result<Vec<(RegionId, Sequence)>> {
+        if matches!(*self.cutting(), Cutting::Begun(..) | Cutting::Given(_)) {
+            return Ok(Vec::new());
+        }
         let is_open = |reading: &&Reading| is_wanted(reading) && reading.upto.is_none();
         let open: Vec<RegionDef> =
-            self.regions().values().filter(is_open).filter_map(|reading| reading.def.clone()).collect();
+            self.regions().values().filter(is_open).filter_map(|reading| Some(reading.planned()?.1.clone())).collect();
         let moments = try_join_all(open.iter().map(|region| routes.moment(region, deadline))).await?;
         Ok(open.iter().zip(moments).map(|(region, moment)| (region.id, moment.sequence)).collect())
     }
 
     /// At which sequence the region is read; none: as it is now.
     pub(crate) fn upto(&self, region: RegionId) -> Option<Sequence> {
-        self.regions().get(&region).and_then(|reading| reading.upto)
+        let of_cut = self.cut().and_then(|cut| cut.sequences.get(&region).copied());
+        of_cut.or_else(|| self.regions().get(&region)?.upto)
     }
 
     /// The region was read at that sequence.
@@ -183,16 +230,25 @@ impl Snapshot {
 
     /// Whether the snapshot needs versions before `oldest`, which the region has dropped.
     pub(crate) fn lacks(&self, region: RegionId, oldest: Sequence) -> bool {
-        self.regions().get(&region).is_some_and(|reading| reading.scans > 0 && reading.upto < Some(oldest))
+        self.upto(region) < Some(oldest) && self.regions().get(&region).is_some_and(|reading| reading.scans > 0)
     }
 
-    /// Forgets the sequences, so that the statement can restart. Returns false if the snapshot is kept or has a cut.
+    /// Forgets the sequences, so that the statement can restart. Returns false if the snapshot is kept, or was given its cut.
     pub(crate) fn try_begin_anew(&self) -> bool {
-        let is_free = !self.is_kept && self.cut.is_none();
-        if is_free {
-            self.regions().clear();
+        let mut cutting = self.cutting();
+        match &*cutting {
+            _ if self.is_kept => return false,
+            Cutting::Given(_) => return false,
+            Cutting::Begun(last, _) => *cutting = Cutting::Open(last.clone()),
+            Cutting::Never | Cutting::Open(_) => {}
         }
-        is_free
+        self.regions().clear();
+        true
+    }
+
+    /// Lock it before `regions`.
+    fn cutting(&self) -> MutexGuard<'_, Cutting> {
+        self.cutting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn regions(&self) -> MutexGuard<'_, BTreeMap<RegionId, Reading>> {

@@ -55,7 +55,7 @@ const KNOWN: &[(&str, &str, Rule, bool)] = &[
     ("statement_timeout", "0", Rule::Time, false),
     // PostgreSQL has no such setting. Some drivers fail on a timestamp with more than six decimals.
     ("nanoseconds", "off", Rule::Boolean, false),
-    ("view_reads", "latest", Rule::ViewReads, false),
+    ("view_reads", "consistent", Rule::ViewReads, false),
     // For tools that cannot turn on autocommit.
     ("allow_writes_in_begin", "off", Rule::Boolean, false),
     // These have no effect.

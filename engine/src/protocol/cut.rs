@@ -5,45 +5,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Error, Invalid, Result};
-use crate::types::{Incarnation, LegId, NodeId, RegionId, Sequence, Source, TableId};
+use crate::types::{FillPosition, LegId, NodeId, RegionId, Sequence, Source, TableId, Timestamp};
 
-/// One sequence for each region of some tables and views, at which each view equals its query.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cut {
-    pub(crate) sequences: BTreeMap<RegionId, Sequence>,
-    /// The regions that lack rows at their sequence, each with the message for a reader.
-    pub(crate) errors: BTreeMap<RegionId, String>,
-}
-
-impl Cut {
-    /// Fails if `region` cannot be read at this cut.
-    pub(crate) fn check(&self, region: RegionId) -> Result<()> {
-        match self.errors.get(&region) {
-            Some(message) => Err(Error::invalid(Invalid::ViewFailed, message.clone())),
-            None if self.sequences.contains_key(&region) => Ok(()),
-            // Its table has taken a name after the cut.
-            None => Err(Error::RegionNotFound { region }),
-        }
-    }
-}
-
-/// Numbers an attempt to take a cut. A later leader of meta has greater ids.
+/// Names the pauses and holds of one attempt to take a cut. If two attempts get the same id, one of them starts again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CutId {
-    pub(crate) term: u64,
     pub(crate) node: NodeId,
-    pub(crate) incarnation: Incarnation,
+    pub(crate) at: Timestamp,
     pub(crate) number: u64,
-}
-
-/// The answer of meta's leader.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum CutAnswer {
-    /// The cut is not complete. Any attempt from this one on is recent enough, so the caller asks again with the id.
-    Pending(CutId),
-    /// The cut, or why there is none. The error is about a table or view, never about meta.
-    Done(Result<Cut>),
 }
 
 /// Asks a region's leader for its state, and for the progress of the legs that read it.
@@ -55,15 +24,38 @@ pub struct Probe {
     pub(crate) goal: Goal,
 }
 
-/// The sequence that the legs must reach before a [`Probe`] is answered.
+/// What a leader does before it answers a [`Probe`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Goal {
-    /// The region's newest. The legs go no further until the cut releases them, or the lease ends.
+    /// Nothing.
+    Look,
+    /// Nothing, and no majority confirms it.
+    Glance,
+    /// It applies no further entry until the same cut's `Hold`, or until the lease ends.
+    Pause { cut: CutId, lease: Duration },
+    /// The legs reach its newest sequence. They go no further until the cut releases them, or the lease ends.
     Hold { cut: CutId, lease: Duration },
-    /// The region's newest.
+    /// The legs reach its newest sequence.
     Newest,
-    /// The one in an earlier answer.
+    /// The legs reach the sequence of an earlier answer.
     Reach(Sequence),
+}
+
+impl Goal {
+    /// Whether a majority must confirm the leader, so that the answer has every acknowledged write. The `Hold` after a
+    /// `Pause` confirms both. A view's stale answer does not match the answers of its feeders.
+    pub(crate) fn is_confirmed(self) -> bool {
+        !matches!(self, Goal::Glance | Goal::Pause { .. } | Goal::Newest)
+    }
+
+    /// The sequence that the legs must reach, in a region that is at `newest`.
+    pub(crate) fn upto(self, newest: Sequence) -> Option<Sequence> {
+        match self {
+            Goal::Look | Goal::Glance | Goal::Pause { .. } => None,
+            Goal::Hold { .. } | Goal::Newest => Some(newest),
+            Goal::Reach(upto) => Some(upto),
+        }
+    }
 }
 
 /// The answer to a [`Probe`]. It comes before the legs have reached their goal if time runs out, or if one has stopped.
@@ -76,9 +68,11 @@ pub struct Probed {
 /// A region as of one entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RegionState {
+    /// The term of the entry. A recovery can give a sequence to other rows, but not in the same term.
+    pub term: u64,
     pub sequence: Sequence,
-    /// For each source of a view: its epoch, and the end of the last window that has sent this region a batch.
-    pub sources: BTreeMap<Source, (u64, Option<Sequence>)>,
+    /// For each source of a view: its epoch and its position.
+    pub sources: BTreeMap<Source, (u64, FillPosition)>,
     pub has_backlog: bool,
     /// It refuses new reads, because its view is being replaced.
     pub is_closed: bool,
@@ -90,8 +84,11 @@ pub(crate) struct RegionState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LegProgress {
     pub epoch: u64,
-    /// All regions of the view have the changes up to this sequence.
+    /// All regions of the view have the changes up to this sequence. None: the current attempt does not know yet.
     pub done: Option<Sequence>,
+    /// The position at which each region of the view has exactly those changes. It is before `done` if the later
+    /// windows had no rows for the region.
+    pub positions: BTreeMap<RegionId, FillPosition>,
     /// It is paused, and starts no further window.
     pub is_paused: bool,
     pub failed: Option<String>,

@@ -165,7 +165,8 @@ subkinds! {
     Retract = "retract": [Retract],
     ClusterHealth = "cluster_health": [ClusterHealth],
     LogEntry = "log_entry": [LogEntry],
-    Cut = "cut": [Cut],
+    // No request has this name, but stored plans can.
+    Cut = "cut": [],
     Probe = "probe": [Probe],
     Release = "release": [Release],
     Sink = "sink": [Sink, ConfirmSink, SinkFitness, Lineage],
@@ -243,10 +244,8 @@ impl Request {
                 Kind::Positions
             }
             Request::Retract { .. } => Kind::Absorb,
-            Request::ClusterHealth | Request::Assignment(_) | Request::Cut { .. } | Request::Lineage { .. } => {
-                Kind::Meta
-            }
-            Request::Probe(Probe { goal: Goal::Newest, .. }) => Kind::Positions,
+            Request::ClusterHealth | Request::Assignment(_) | Request::Lineage { .. } => Kind::Meta,
+            Request::Probe(Probe { goal: Goal::Look | Goal::Glance | Goal::Newest, .. }) => Kind::Positions,
             Request::Probe(_) | Request::Release { .. } => Kind::Legs,
             Request::LogEntry { .. } => Kind::LentPiece,
             Request::HandOver { .. } => Kind::Transfer,

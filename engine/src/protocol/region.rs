@@ -82,6 +82,11 @@ pub struct ScanRequest {
     pub stale_ms: Option<u64>,
 }
 
+impl ScanRequest {
+    /// As `upto`: whatever the asked replica has applied. The caller must find out whether that sequence is recent enough.
+    pub(crate) const APPLIED: Sequence = Sequence(u64::MAX);
+}
+
 /// One page of rows, in the order that was asked for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanAnswer {

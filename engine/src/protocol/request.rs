@@ -362,8 +362,6 @@ pub enum Request {
     PurgeFirstEntry(ReplicaId),
     /// Reads one entry of the node's log, for a peer whose copy is damaged. The answer is [`Response::LogEntry`].
     LogEntry { region: RegionId, entry: LogId },
-    /// Asks meta's leader for a cut of these tables and views. `since` is from an earlier [`CutAnswer::Pending`].
-    Cut { relations: BTreeSet<TableId>, since: Option<CutId> },
     /// One region's part of a cut. The answer is [`Response::Probed`].
     Probe(Probe),
     /// Ends the holds of a cut. The answer is `Done`.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Ticket;
 use super::cluster::Lag;
-use super::cut::{CutAnswer, Probed};
+use super::cut::Probed;
 use super::inventory::Inventory;
 use super::load::{FileProgress, LoadAnswer};
 use super::meta::MetaAnswer;
@@ -66,8 +66,6 @@ pub enum Response {
     Inventory(Box<Inventory>),
     /// The payload of a log entry.
     LogEntry(Bytes),
-    /// The state of a cut.
-    Cut(CutAnswer),
     /// One region's part of a cut.
     Probed(Probed),
     /// The state of a sink.

@@ -26,6 +26,7 @@ impl Machine for Region {
 
     async fn apply(&self, id: LogId, change: Change) -> Result<Bytes> {
         self.hold_back().await?;
+        let _applying = self.pauses.admit().await;
         match change {
             Change::Blank => Ok(self.finish(id, Bytes::new(), |_| Bytes::new())),
             Change::Membership(membership) => Ok(self.finish(id, Bytes::new(), |state| {

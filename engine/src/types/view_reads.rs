@@ -1,4 +1,4 @@
-//! The two ways in which a statement can read views.
+//! The two ways in which a statement can read views and several regions.
 
 use std::fmt;
 
@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 #[non_exhaustive]
 pub enum ViewReads {
     /// Each region is read as it is now. A view may lag, and may mix two moments of one table.
-    #[default]
     Latest,
-    /// All tables and views are read at one cut, which has every acknowledged write.
+    /// All tables and views are read at one moment, which has every acknowledged write.
+    #[default]
     Consistent,
 }
 

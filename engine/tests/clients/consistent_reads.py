@@ -1,10 +1,11 @@
-"""Consistent reads on three nodes, while pgbench writes transfers that always add up to 0.
+"""Default reads on three nodes, while pgbench writes transfers that always add up to 0.
 
 Usage: python consistent_reads.py PATH_OF_SEEDBED [Cost]
 
 `Cost` is a benchmark, and CI does not run it.
 """
 
+import concurrent.futures
 import contextlib
 import itertools
 import pathlib
@@ -28,10 +29,11 @@ INSERT INTO transfers VALUES (:id, :payer, :payee, 1);
 
 TOTAL = "SELECT total FROM total"
 AUDIT = "SELECT total, (SELECT sum(credit) FROM credits) AS credit, (SELECT sum(amount) FROM transfers) AS amount FROM total"
+READS, READERS = 10_000, 20
 
 
-def start(test, **settings):
-    cluster = Cluster(test, PROGRAM, nodes=3, **settings)
+def start(test):
+    cluster = Cluster(test, PROGRAM, nodes=3)
     with connect(cluster, 1) as db:
         db.execute(SCHEMA.read_text())
     (cluster.folder / "transfer.sql").write_text(TRANSFER)
@@ -53,9 +55,14 @@ def pgbench(cluster, node, *flags):
             process.kill()
 
 
+def read_totals(cluster: Cluster, node: int) -> list[int]:
+    with connect(cluster, node) as db:
+        return [db.execute(TOTAL).fetchone()[0] for _ in range(READS // READERS)]
+
+
 class Reads(unittest.TestCase):
     def test_no_read_is_impossible_through_the_loss_of_a_leader(self):
-        cluster = start(self, sections='[options]\nview_reads = "consistent"')
+        cluster = start(self)
         with connect(cluster, 1) as db:
             db.execute("ADMIN TRANSFER LEADER OF TABLE transfers REGION 0 TO NODE 1")
 
@@ -66,9 +73,14 @@ class Reads(unittest.TestCase):
             self.assertEqual(db.execute("SHOW view_reads").fetchone(), ("consistent",))
 
             self.audit(db, writer)
-            cluster.kill(1)
+            with concurrent.futures.ThreadPoolExecutor(READERS) as pool:
+                totals = [pool.submit(read_totals, cluster, 2 + reader % 2) for reader in range(READERS)]
+                self.audit(db, writer)
+                self.assertFalse(any(reader.done() for reader in totals), "the kill must hit the readers")
+                cluster.kill(1)
+            self.assertEqual([total for reader in totals for total in reader.result()], [0] * READS)
             self.audit(db, writer)
-            printed = cluster.run("sql", f"SET view_reads = 'consistent'; {TOTAL}", "--format=csv", node=2).stdout
+            printed = cluster.run("sql", TOTAL, "--format=csv", node=2).stdout
             self.assertEqual(printed.split()[-2:], ["total", "0"])
 
     def audit(self, db, writer):
@@ -87,27 +99,25 @@ class Cost(unittest.TestCase):
     def test_cost(self):
         cluster = start(self)
         with connect(cluster, 2) as db:
-            turns = [[self.measure(cluster, db, reader) for reader in ("none", "flush", "cut")] for _ in range(5)]
+            turns = [[self.measure(cluster, db, mode) for mode in (None, "latest", "consistent")] for _ in range(5)]
         figures = {
             "writes per second without a reader": [alone[0] for alone, _, _ in turns],
-            "share of that beside FLUSH and a read": [flush[0] / alone[0] for alone, flush, _ in turns],
-            "share of that beside a consistent reader": [cut[0] / alone[0] for alone, _, cut in turns],
-            "ms of a consistent read": [1000 * cut[1] for _, _, cut in turns],
-            "times FLUSH and a read": [cut[1] / flush[1] for _, flush, cut in turns],
+            "share of that beside a reader of the latest state": [latest[0] / alone[0] for alone, latest, _ in turns],
+            "share of that beside a reader at a cut": [cut[0] / alone[0] for alone, _, cut in turns],
+            "ms of a read at a cut": [1000 * cut[1] for _, _, cut in turns],
+            "times a read of the latest state": [cut[1] / latest[1] for _, latest, cut in turns],
         }
         for name, values in figures.items():
             print(f"{name}: {statistics.median(values):.2f} ({min(values):.2f} to {max(values):.2f})")
 
-    def measure(self, cluster, db, reader):
+    def measure(self, cluster, db, mode):
         """The writes per second beside a constant reader, and the median seconds of a read."""
-        db.execute(f"FLUSH; SET view_reads = '{'consistent' if reader == 'cut' else 'latest'}'")
-        with pgbench(cluster, 3, "--client=4", "--time=3") as writer:
+        db.execute(f"FLUSH; SET view_reads = '{mode or 'latest'}'")
+        with pgbench(cluster, 3, "--client=8", "--time=3") as writer:
             times = [time.monotonic()]
-            while reader != "none" and writer.poll() is None:
-                if reader == "flush":
-                    db.execute("FLUSH")
+            while mode and writer.poll() is None:
                 total = db.execute(TOTAL).fetchone()
-                self.assertTrue(reader == "flush" or total == (0,), total)
+                self.assertTrue(mode == "latest" or total == (0,), total)
                 times.append(time.monotonic())
             rate = float(re.search(r"tps = ([\d.]+)", writer.communicate()[0])[1])
         return rate, statistics.median([end - begin for begin, end in itertools.pairwise(times)] or [0])

@@ -123,12 +123,24 @@ pub(crate) struct Tally {
     pub(crate) checks: Checks,
     by_engine: u64,
     work: u64,
+    work_of_workloads: u64,
 }
 
 impl Tally {
     /// Fails once the budget is used up.
     pub(crate) fn has_budget(&self) -> Result<(), Skip> {
         if self.work < BUDGET { Ok(()) } else { Err(Skip::OverBudget) }
+    }
+
+    /// Runs `compare`. The statements of workloads have a budget of their own, so that they leave the other one whole.
+    pub(crate) fn charged_to(&mut self, is_of_workload: bool, compare: impl FnOnce(&mut Tally) -> Verdict) -> Verdict {
+        if !is_of_workload {
+            return compare(self);
+        }
+        let others = std::mem::replace(&mut self.work, self.work_of_workloads);
+        let verdict = compare(self);
+        self.work_of_workloads = std::mem::replace(&mut self.work, others);
+        verdict
     }
 
     /// Counts a verdict. `blame` describes its difference, if it has one.

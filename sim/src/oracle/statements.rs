@@ -17,6 +17,7 @@
 //! Does not check: statements in nodes' sessions, while several on one table may still take effect. The harness cannot
 //! see their names, and recognizes their entries only by the table.
 
+mod candidates;
 mod consistency;
 mod files;
 mod history;
@@ -202,9 +203,17 @@ impl Oracle for Statements {
         NAME
     }
 
-    fn on_event(&mut self, &Context { at, model, .. }: &Context<'_>, event: &Event) -> Result<(), Violation> {
-        if let Event::CutTaken { sequences } = event {
-            self.consistency.record_cut(at, sequences.iter().copied().collect());
+    fn on_event(&mut self, &Context { at, node, model, .. }: &Context<'_>, event: &Event) -> Result<(), Violation> {
+        match *event {
+            Event::CutTaken { ref sequences } => {
+                return self.consistency.record_cut(at, sequences.iter().copied().collect(), &self.history, model);
+            }
+            Event::Applied { region, log_id, sequence, .. }
+                if model.leaders.winner(region, log_id.term) == Some(node) =>
+            {
+                self.history.show(at, region, sequence);
+            }
+            _ => {}
         }
         let Some(entry) = model.log.new_entry(event) else { return Ok(()) };
         let (region, sequence) = (&entry.region, &entry.sequence);
@@ -498,9 +507,7 @@ impl Statements {
     ) -> Result<(), Violation> {
         let has_rows = matches!(answer, Ok(Output::Rows { .. } | Output::Affected(_))) || !record.writes.is_empty();
         let is_consistent = record.is_consistent && self.consistency.is_owed_to(&record.reader);
-        let is_view = |name: &String| scene.meta.table(name).is_some_and(|table| table.view.is_some());
-        let reads_at_cut = || is_consistent && facts(&record.text).is_some_and(|facts| facts.reads.iter().any(is_view));
-        if !has_rows || !(record.is_compared || reads_at_cut()) {
+        if !has_rows || !(record.is_compared || is_consistent && needs_a_cut(&record.text, scene.meta)) {
             return Ok(());
         }
         let Ok(statement @ (Statement::Query(_) | Statement::Insert(_) | Statement::Change(_))) = parse(&record.text)
@@ -527,7 +534,9 @@ impl Statements {
         };
         let verdict = match record.is_blurred {
             true => Err(Skip::Unattributed),
-            false => comparison.check(&statement, &record.text, answer.ok(), &mut self.tally),
+            false => self.tally.charged_to(!record.is_compared, |tally| {
+                comparison.check(&statement, &record.text, answer.ok(), tally)
+            }),
         };
 
         // The model has no system tables, and no edit of the scenario changes that.
@@ -559,6 +568,18 @@ impl Statements {
     fn record(&mut self, ticket: Ticket) -> &mut Record {
         self.records.get_mut(&ticket).expect("a statement that may have an effect is kept")
     }
+}
+
+/// Whether `sql` reads a view, or combines the rows of several regions. A workload cannot check such a result itself.
+fn needs_a_cut(sql: &str, meta: &MetaState) -> bool {
+    // Most statements of workloads are long and have no query. This spares them the parser.
+    if !sql.as_bytes().windows(6).any(|word| word.eq_ignore_ascii_case(b"select")) {
+        return false;
+    }
+    let Some(facts) = facts(sql) else { return false };
+    let tables = Vec::from_iter(facts.reads.iter().filter_map(|name| meta.table(name)));
+    let regions: usize = tables.iter().map(|table| table.regions.len()).sum();
+    tables.iter().any(|table| table.view.is_some()) || regions > 1 && facts.clauses.spans_rows()
 }
 
 fn is_system_table(name: &str) -> bool {

@@ -27,7 +27,7 @@ pub fn schema() -> Value {
     for (name, default) in json!(super::default_options()).as_object().into_iter().flatten() {
         options[name] = json!({ "type": "integer", "minimum": 0, "default": default });
     }
-    options["view_reads"] = json!({ "enum": ["latest", "consistent"], "default": "latest" });
+    options["view_reads"] = json!({ "enum": ["consistent", "latest"], "default": "consistent" });
     let rule = &mut schema["properties"]["on"]["items"]["properties"];
     for (field, _) in engine::event::SCHEMA.iter().flat_map(|(_, fields)| fields.iter()) {
         if rule.get(field).is_none() {

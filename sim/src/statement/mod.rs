@@ -112,6 +112,13 @@ fn offsets(sql: &str, is_wanted: fn(&Token) -> bool) -> impl Iterator<Item = usi
     })
 }
 
+impl Clauses {
+    /// Whether it does more than to select rows by a condition.
+    pub(crate) fn spans_rows(&self) -> bool {
+        !self.has_condition || self.selects > 1 || self.relates_rows || !self.calls.is_disjoint(&AGGREGATES)
+    }
+}
+
 impl Facts {
     pub(crate) fn of(statement: &Statement) -> Facts {
         let mut facts = Facts {

@@ -1,25 +1,34 @@
-//! Consistent reads: a statement sees its tables and views at one *cut*.
+//! A *cut* is one moment of some regions: a sequence for each. The tables had these sequences at the same time, after
+//! the cut was asked for, and each view equals its query over them. Regions keep row versions, so a cut needs no stored
+//! state.
 //!
-//! Legs move independently, so a view can mix two moments of one table. A cut names one sequence in each region, such
-//! that every view equals its query. Regions keep row versions, so a cut needs no stored state.
+//! A frontend takes its own cuts ([`cutter`]). It probes the leaders of the regions ([`survey`]), and two rules decide
+//! whether their answers form a cut ([`verify`]):
 //!
-//! A session asks meta's leader for a cut ([`reads`]). That node takes these steps ([`cutter`], [`survey`]):
+//! * Each region of a table names the same sequence in two rounds. All of them then had it between the rounds. A single
+//!   region needs one round.
+//! * Each region of a view is at the position at which it has exactly the sequences of its feeders.
 //!
-//! 1. **Hold.** The leader of each table region names its newest sequence, in a linearizable read. It limits the windows
-//!    of the views' legs to that sequence. Writes continue.
-//! 2. **Drain.** It answers when those legs have reached the sequence, and gives their progress and epochs.
-//! 3. **Verify.** The regions of the next level of views give their sequences and positions, and drain their own readers.
-//!    A pure function then decides whether each has exactly the sequences of its feeders ([`verify`]).
-//! 4. **Release.** The holds end. The statement reads as of the cut.
+//! At rest, one round satisfies both rules, because the last cut counts as the first round. Under writes, the regions
+//! must be stopped:
 //!
-//! Step 3 alone gives safety. A lapsed hold, a new leader or a second cutter costs only a retry.
+//! 1. **Pause.** The leader of each table region names its sequence, and applies no entry until the next round.
+//! 2. **Hold.** It names its sequence again, and limits the windows of the views' legs to it. Writes continue.
+//! 3. **Drain.** It answers when those legs have reached the sequence.
+//! 4. **Verify.** The regions of the next level of views give their positions, and drain their own readers.
+//! 5. **Release.** The holds end. The statement reads as of the cut.
 //!
-//! Not here: a region's side of the steps (`region::fill::cut`).
+//! The two rules alone give safety. A lapsed pause or hold, or a new leader, costs only a retry. The holds of several
+//! frontends cannot deadlock: their cuts are real moments, so the earliest one is ahead of none in any region.
+//!
+//! Not here: a region's side of the steps (`region::fill::cut`), and which statements need a cut ([`reads`]).
 
 mod cutter;
+mod queue;
 mod reads;
 pub(super) mod survey;
 pub(super) mod verify;
 
-pub(crate) use cutter::Cutter;
+pub(super) use cutter::{Cutter, Taking, Wanted};
 pub(super) use reads::LastCut;
+pub(super) use verify::Cut;

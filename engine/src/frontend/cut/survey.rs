@@ -1,18 +1,18 @@
-//! Asks the regions of some tables and views for their part of a cut, level by level.
+//! Asks the regions of some tables and views for their part of a cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::verify::Answers;
-use crate::catalog::{RegionDef, TableDef};
+use super::verify::{Answers, Marks, verify_region};
+use crate::catalog::RegionDef;
 use crate::error::{Error, Result};
 use crate::frontend::Frontend;
 use crate::frontend::deadline::Deadline;
 use crate::frontend::flush::{owner_of, refuse_stopped};
 use crate::frontend::route::mismatch;
-use crate::protocol::cut::{Goal, Probe, Probed};
+use crate::protocol::cut::{CutId, Goal, Probe, Probed};
 use crate::protocol::meta::ViewStatus;
 use crate::protocol::{Request, Response};
-use crate::task::try_join_all;
+use crate::task::{join_all, try_join_all};
 use crate::types::{RegionId, TableId};
 
 /// The regions of a cut.
@@ -20,26 +20,75 @@ pub(in crate::frontend) struct Survey<'a> {
     pub frontend: &'a Frontend,
     /// All views of the catalog, for messages.
     pub catalog: &'a [ViewStatus],
-    /// The relations whose own feeders are not part of the survey.
-    pub roots: Vec<&'a TableDef>,
+    /// The regions whose own feeders are not part of the survey.
+    pub roots: Vec<&'a RegionDef>,
     /// The views and stages. Each reads only roots and earlier levels.
     pub levels: Vec<Vec<&'a ViewStatus>>,
 }
 
 impl Survey<'_> {
-    /// Asks each region after its feeders have been drained. The legs that read the roots get the `goal`.
+    /// Asks all regions at once. The roots get the `goal`. If that drains their legs, the views that lagged are asked
+    /// again, each after its feeders.
     pub(crate) async fn run(&self, goal: Goal, deadline: Deadline) -> Result<Answers> {
-        let mut answers = self.ask_level(&self.roots, goal, deadline).await?;
-        for level in &self.levels {
-            let views = Vec::from_iter(level.iter().map(|status| &status.view));
-            let level = self.ask_level(&views, Goal::Newest, deadline).await?;
-            // A read at a fixed sequence passes the gate of a replaced view. After this error the name is looked up again.
-            if let Some((region, _)) = level.iter().find(|(_, answer)| answer.state.is_closed) {
-                return Err(Error::RegionNotFound { region: *region });
+        self.run_with(goal, &|_| true, &|| (), deadline).await
+    }
+
+    /// As [`Survey::run`]. Only a view that `is_confirmed` surely reports that it is closed, and has its route corrected
+    /// after an election. `before_last` is called when the last level has all its changes.
+    pub(super) async fn run_with(
+        &self,
+        goal: Goal,
+        is_confirmed: &(dyn Fn(TableId) -> bool + Sync),
+        before_last: &(dyn Fn() + Sync),
+        deadline: Deadline,
+    ) -> Result<Answers> {
+        let mut asked = Vec::from_iter(self.roots.iter().map(|region| self.drain(region, goal, deadline)));
+        for status in self.levels.iter().flatten() {
+            let goal = if is_confirmed(status.view.id) { Goal::Look } else { Goal::Glance };
+            asked.extend(status.view.regions.iter().map(|region| self.drain(region, goal, deadline)));
+        }
+        let mut answers = BTreeMap::from_iter(try_join_all(asked).await?);
+        if goal == Goal::Look {
+            return Ok(answers);
+        }
+
+        for (depth, level) in self.levels.iter().enumerate() {
+            let mut asked = Vec::new();
+            for region in level.iter().flat_map(|status| &status.view.regions) {
+                let Probed { state, legs } = &answers[&region.id];
+                let is_drained = legs.values().all(|leg| leg.done == Some(state.sequence));
+                if !is_drained || verify_region(&answers, region.id, &|_| true).is_err() {
+                    asked.push(self.drain(region, Goal::Newest, deadline));
+                }
             }
-            answers.extend(level);
+            if depth + 1 == self.levels.len() && !asked.is_empty() {
+                before_last();
+            }
+            answers.extend(try_join_all(asked).await?);
         }
         Ok(answers)
+    }
+
+    /// Asks only the roots.
+    pub(super) async fn mark(&self, goal: Goal, deadline: Deadline) -> Result<Marks> {
+        let asked = self.roots.iter().map(|region| self.drain(region, goal, deadline));
+        Ok(self.marks(&BTreeMap::from_iter(try_join_all(asked).await?)))
+    }
+
+    /// What the roots have named in `answers`.
+    pub(super) fn marks(&self, answers: &Answers) -> Marks {
+        let states = self.roots.iter().map(|region| (region.id, &answers[&region.id].state));
+        states.map(|(region, state)| (region, (state.term, state.sequence))).collect()
+    }
+
+    /// Ends the holds of `cut`. A hold that this does not reach ends with its lease.
+    pub(super) async fn release(&self, cut: CutId, deadline: Deadline) {
+        let mut releases = Vec::new();
+        for region in self.roots.iter().filter(|region| !self.readers(region.id.table()).is_empty()) {
+            let request = Request::Release { region: region.id, cut };
+            releases.push(async move { self.frontend.routes().region(region, &request, deadline).await });
+        }
+        join_all(releases).await;
     }
 
     /// The views of the survey that read `feeder`.
@@ -47,27 +96,19 @@ impl Survey<'_> {
         self.levels.iter().flatten().filter(|status| status.view.reads(feeder)).map(|status| status.view.id).collect()
     }
 
-    async fn ask_level(&self, level: &[&TableDef], goal: Goal, deadline: Deadline) -> Result<Answers> {
-        let mut asked = Vec::new();
-        for table in level {
-            asked.extend(table.regions.iter().map(|region| self.drain(region, goal, deadline)));
-        }
-        Ok(BTreeMap::from_iter(try_join_all(asked).await?))
-    }
-
     /// Asks one region until its legs have reached the goal.
     async fn drain(&self, region: &RegionDef, goal: Goal, deadline: Deadline) -> Result<(RegionId, Probed)> {
         let readers = self.readers(region.id.table());
         let probe = |goal| Probe { region: region.id, readers: readers.clone(), goal };
         let mut answer = self.ask(region, probe(goal), deadline).await?;
-        let upto = if let Goal::Reach(upto) = goal { upto } else { answer.state.sequence };
+        let upto = goal.upto(answer.state.sequence);
         loop {
-            // A view was dropped or has failed meanwhile. After this error the statement starts again with the new catalog.
-            if readers.iter().any(|view| answer.legs.keys().all(|leg| leg.view != *view)) {
+            // A view was replaced, dropped or has failed. After this error the statement starts again with the new catalog.
+            if answer.state.is_closed || readers.iter().any(|view| answer.legs.keys().all(|leg| leg.view != *view)) {
                 return Err(Error::RegionNotFound { region: region.id });
             }
             for (id, leg) in &answer.legs {
-                let is_paused = leg.is_paused && leg.done < Some(upto);
+                let is_paused = leg.is_paused && leg.done < upto;
                 refuse_stopped(
                     owner_of(self.catalog, id.view),
                     leg.failed.as_ref(),
@@ -75,9 +116,9 @@ impl Survey<'_> {
                     "SET view_reads = 'latest'",
                 )?;
             }
-            if answer.legs.values().all(|leg| leg.done >= Some(upto)) {
+            let Some(upto) = upto.filter(|_| answer.legs.values().any(|leg| leg.done < upto)) else {
                 return Ok((region.id, answer));
-            }
+            };
             answer.legs = self.ask(region, probe(Goal::Reach(upto)), deadline).await?.legs;
         }
     }

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::cut::Progress;
 use super::memory::FillBuffer;
 use super::progress::{ATTEMPTS, Leg, LegStep};
 use crate::catalog::{TableDef, columns};
@@ -68,15 +69,15 @@ impl Region {
     /// progress is the region's newest sequence. Logging those again renews their timestamp.
     pub(crate) fn unlogged(
         &self,
-        reached: &BTreeMap<LegId, (u64, Sequence)>,
+        reached: &BTreeMap<LegId, Progress>,
         again: bool,
     ) -> BTreeMap<LegId, (u64, Sequence)> {
         let state = self.state.lock().expect("no panic holds the lock");
-        let is_new = |(id, (epoch, done)): &(&LegId, &(u64, Sequence))| {
+        let is_new = |(id, Progress { epoch, done, .. }): &(&LegId, &Progress)| {
             let leg = state.side.legs.get(*id).filter(|leg| leg.epoch == *epoch && leg.is_live && leg.failed.is_none());
             leg.is_some_and(|leg| Some(*done) > leg.done || (again && *done == state.side.sequence))
         };
-        reached.iter().filter(is_new).map(|(id, reached)| (*id, *reached)).collect()
+        reached.iter().filter(is_new).map(|(id, reached)| (*id, (reached.epoch, reached.done))).collect()
     }
 
     /// The end of a live leg's next window after `since`. The window has at most `rows` rows, but never splits a write.

@@ -28,7 +28,7 @@ use crate::region::command::Command;
 use crate::rpc::Handler;
 use crate::server::membership::check_step;
 use crate::server::store::State;
-use crate::types::{Incarnation, NodeId, RegionId, Sequence};
+use crate::types::{Incarnation, NodeId, Sequence};
 
 // Without `#[async_trait]`: under its lifetime bounds the compiler caches no proof of `Send`, and takes 20 s for each of these futures.
 impl Handler for Shared {
@@ -272,10 +272,6 @@ impl Shared {
             Request::Inventory => Ok(Response::Inventory(Box::new(self.store()?.inventory().boxed().await?))),
             Request::LogEntry { region, entry } => {
                 self.store()?.log_entry(region, entry).boxed().await.map(Response::LogEntry)
-            }
-            Request::Cut { relations, since } => {
-                let term = self.store()?.led(RegionId::META)?.group.leadership().term;
-                Ok(Response::Cut(self.cutter.cut(term, relations, since, within / 3).boxed().await))
             }
             Request::Probe(probe) => self.store()?.probe(&probe, within / 3).boxed().await.map(Response::Probed),
             Request::Sink { region, control } => {

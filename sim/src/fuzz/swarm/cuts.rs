@@ -1,4 +1,4 @@
-//! Consistent reads. They are added to a finished walk, so they meet all of its writes, faults and changes of the catalog.
+//! Reads at a cut. They are added to a finished walk, so they meet all of its writes, faults and changes of the catalog.
 
 use engine::types::ViewReads;
 
@@ -12,8 +12,10 @@ use crate::scenario::target::{Region, Regions, Target};
 use crate::scenario::{Action, Statement};
 use crate::statement::{Kind, facts};
 
-/// The percentage of the runs with a view that read consistently.
-const PERCENT: u64 = 25;
+/// The percentage of the runs whose option is `latest`.
+const LATEST_PERCENT: u64 = 20;
+/// The percentage of the runs that get reads of their own.
+const PERCENT: u64 = 30;
 const READS_MAX: usize = 8;
 const CLIENT: &str = "consistent";
 
@@ -21,17 +23,37 @@ impl Walk {
     /// The draws have their own stream, so that they change no other part of the run.
     pub(super) fn add_consistent_reads(&mut self, seed: u64) {
         let dice = std::mem::replace(&mut self.dice, Dice::new(!seed));
+        let is_default = !self.dice.percent(LATEST_PERCENT);
+        if is_default {
+            self.allow_for_cuts();
+        } else {
+            self.scenario.cluster.options.view_reads = ViewReads::Latest;
+        }
         if self.dice.percent(PERCENT) && self.steps.iter().any(|step| created_view(step).is_some()) {
-            let is_default = self.dice.percent(50);
-            let reads = self.weave_reads(is_default);
+            let reads = self.weave_reads();
             self.set_mode(is_default);
             self.aim_at_cuts(reads);
         }
         self.dice = dice;
     }
 
+    /// Gives the statements that read a view the answers that a cut can have.
+    fn allow_for_cuts(&mut self) {
+        let mut views = Vec::new();
+        for mut step in std::mem::take(&mut self.steps) {
+            if let Action::Sql(statement) = &mut step
+                && !views.is_empty()
+                && reads_one_of(statement, &views)
+            {
+                *statement = self.at_a_cut(std::mem::take(statement));
+            }
+            views.extend(created_view(&step));
+            self.steps.push(step);
+        }
+    }
+
     /// Starts reads before some steps, and joins them before the endings. Returns their number.
-    fn weave_reads(&mut self, is_default: bool) -> u64 {
+    fn weave_reads(&mut self) -> u64 {
         let mut steps = std::mem::take(&mut self.steps);
         let endings = steps.split_off(steps.iter().take_while(|step| !matches!(step, Action::Ending(_))).count());
         let first_view = steps.iter().position(|step| created_view(step).is_some()).unwrap_or(steps.len());
@@ -41,13 +63,7 @@ impl Walk {
 
         let mut views = Vec::new();
         let mut joins = Vec::new();
-        for (at, mut step) in steps.into_iter().enumerate() {
-            if let Action::Sql(statement) = &mut step
-                && is_default
-                && reads_one_of(statement, &views)
-            {
-                *statement = self.at_a_cut(std::mem::take(statement));
-            }
+        for (at, step) in steps.into_iter().enumerate() {
             views.extend(created_view(&step));
             self.steps.push(step);
             if places.contains(&at) && !views.is_empty() {
@@ -80,9 +96,7 @@ impl Walk {
     fn set_mode(&mut self, is_default: bool) {
         self.note("view_reads", if is_default { "option" } else { "SET" });
         let mut settings = Vec::new();
-        if is_default {
-            self.scenario.cluster.options.view_reads = ViewReads::Consistent;
-        } else {
+        if !is_default {
             settings.push("SET view_reads = 'consistent'".to_string());
         }
         if self.dice.percent(15) {
@@ -96,7 +110,7 @@ impl Walk {
         if !self.faults.are_injected() || self.faults.only_intrude || !self.dice.percent(70) {
             return;
         }
-        let step = self.dice.pick(&["hold", "drain", "verify", "release"]);
+        let step = self.dice.pick(&["pause", "hold", "drain", "verify", "verify", "release"]);
         let node = self.dice.pick(&[Target::It, Target::It, Target::Leader(Region::Meta), Target::RandomNode]);
         let fault = self.rule_fault(&topics::FLUSH_VIEWS, Place { node, region: Regions::One(Region::It) }).fault;
         let trigger = named(&format!("CutStep with step = {step}"));

@@ -1,9 +1,9 @@
 //! Compares the rows that a statement returned or wrote with what its SQL means over the model.
 //!
-//! - A query reads each region in one state that the region had between the start of the statement and its answer. With
-//!   `read_staleness` the window starts earlier, and each scan may read another state. The result must be that of one
-//!   such choice.
-//! - A consistent statement that names a view reads all regions at one cut. That cut has every earlier write.
+//! - A query reads one moment that its tables had between the start of the statement and its answer. If it reads a view,
+//!   that moment is a cut.
+//! - With `view_reads = 'latest'`, each region may be read at another time. With `read_staleness` the window starts
+//!   earlier, and each scan of a table may read another state.
 //! - A query that overlaps a switch reads either the view or its successor. A later one reads the successor.
 //! - An INSERT writes the rows of its VALUES or of its query, and the defaults of the other columns. Of two VALUES with
 //!   one key, the later one is written later.
@@ -26,6 +26,7 @@ use engine::sql::{self, Change, Insert, Source, Statement, TARGET, Values};
 use engine::types::{Column, ColumnDefault, Key, RegionId, Schema, Sequence, Value};
 
 use super::Scene;
+use super::candidates::{self, Candidates, Choice};
 use super::consistency::Consistency;
 use super::history::{History, have_same_rows};
 use crate::facts::rows::{RegionModel, Row};
@@ -39,8 +40,6 @@ use crate::statement::rows::listed_width;
 const SQL_BYTES: usize = 8 << 10;
 /// A statement whose scans cover more keys is not compared.
 const KEYS: usize = 2_000;
-/// The most combinations of states that are tried. If there are more, only the oldest and the newest are.
-const STATES: usize = 32;
 
 /// A committed write of a statement: its rows have the sequences after `before`, up to `after`.
 #[derive(Clone, Copy, Debug)]
@@ -74,14 +73,6 @@ struct Version<'a> {
     replaced: Option<Row>,
     /// None: a tombstone.
     row: Option<&'a Row>,
-}
-
-/// A region that a query reads, and the states in which it may have read it.
-struct Choice {
-    /// None: all scans read the same state.
-    scan: Option<usize>,
-    region: RegionId,
-    states: Vec<Sequence>,
 }
 
 /// The number of rows of an INSERT with VALUES.
@@ -281,13 +272,7 @@ impl<'a> Comparison<'a> {
             };
             tables.insert(name, table);
         }
-        let read = Vec::from_iter(tables.values().copied());
-        let consistency = self.consistency.filter(|_| read.iter().any(|table| table.view.is_some()));
-        let cuts = consistency.map(|known| known.recent(&read, self.since, self.history, self.scene.model));
-        if cuts.as_ref().is_some_and(Vec::is_empty) {
-            return Ok(Some(Difference::of("it must read consistently, and no cut has all earlier writes")));
-        }
-        if read.iter().any(|table| self.keys(table) > KEYS) {
+        if tables.values().any(|table| self.keys(table) > KEYS) {
             return Err(Skip::TooLarge);
         }
         let schemas: BTreeMap<_, _> = tables.iter().map(|(name, table)| (name.clone(), &table.schema)).collect();
@@ -299,18 +284,22 @@ impl<'a> Comparison<'a> {
             let scan = self.is_stale.then_some(scan);
             for (region, _) in self.regions(tables[name]) {
                 if !choices.iter().any(|choice| (choice.scan, choice.region) == (scan, region)) {
-                    choices.push(Choice { scan, region, states: self.history.between(region, self.since, until) });
+                    let states = self.history.between(region, self.since, until);
+                    choices.push(Choice { scan, region, is_view: tables[name].view.is_some(), states });
                 }
             }
         }
 
-        let combinations = choices.iter().fold(1_usize, |total, choice| total.saturating_mul(choice.states.len()));
-        let total = cuts.as_ref().map_or(combinations, Vec::len);
-        let inputs = |attempt: usize| -> Vec<Vec<Row>> {
-            let chosen = match &cuts {
-                Some(cuts) => choices.iter().map(|one| ((one.scan, one.region), cuts[attempt][&one.region])).collect(),
-                None => choose(&choices, attempt),
-            };
+        let (candidates, is_complete) = match self.consistency {
+            Some(known) if choices.iter().any(|choice| choice.is_view) || !self.is_stale => {
+                let cuts = known.recent(self.since, self.history, self.scene.model);
+                candidates::at_one_moment(&choices, &cuts, self.history)
+            }
+            _ => candidates::in_any_order(&choices),
+        };
+        let inputs = |states: &[Sequence]| -> Vec<Vec<Row>> {
+            let chosen =
+                BTreeMap::from_iter(choices.iter().map(|one| (one.scan, one.region)).zip(states.iter().copied()));
             let rows_of = |(scan, name): (usize, &String)| match target {
                 Some((_, rows)) if name == TARGET => rows.to_vec(),
                 _ => {
@@ -322,10 +311,17 @@ impl<'a> Comparison<'a> {
             };
             prepared.scans().iter().enumerate().map(rows_of).collect()
         };
-        match prepared.check(if total > STATES { 2 } else { total }, &inputs, found, tally)? {
-            Some(_) if total > STATES => Err(Skip::TooLarge),
-            verdict => Ok(verdict),
-        }
+        let check = |candidates: &[Vec<Sequence>], tally: &mut Tally| {
+            prepared.check(candidates.len(), &|at| inputs(&candidates[at]), found, tally)
+        };
+        let verdict = match candidates {
+            Candidates::Of(states) => check(&states, tally)?,
+            Candidates::Uncut(tries) => match check(&tries[0], tally)?.or(check(&tries[1], tally)?) {
+                Some(_) => Some(Difference::of("it reads a view, and no cut has all earlier writes")),
+                None => None,
+            },
+        };
+        if verdict.is_some() && !is_complete { Err(Skip::TooLarge) } else { Ok(verdict) }
     }
 
     /// The table of this name, if the model can say what it held during the whole statement.
@@ -373,18 +369,6 @@ impl<'a> Comparison<'a> {
     fn first_write(&self) -> Duration {
         self.writes.first().map_or(self.scene.now, |write| write.at.saturating_sub(Duration::from_nanos(1)))
     }
-}
-
-/// The state of each choice in an attempt. Attempt 0 takes the oldest states, attempt 1 the newest, and the others all
-/// in between.
-fn choose(choices: &[Choice], attempt: usize) -> BTreeMap<(Option<usize>, RegionId), Sequence> {
-    let mut number = attempt.saturating_sub(1);
-    let mut state = |states: &[Sequence]| {
-        let at = if attempt == 1 { states.len() - 1 } else { number % states.len() };
-        number /= states.len();
-        states[at]
-    };
-    choices.iter().map(|choice| ((choice.scan, choice.region), state(&choice.states))).collect()
 }
 
 /// The query that gives the new rows of an UPDATE, or the keys of a DELETE, and the columns that it gives.

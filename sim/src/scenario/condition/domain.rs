@@ -9,8 +9,8 @@ use crate::scenario::target::Regions;
 /// Each text field with fixed values: its event, its name and the values. Every run checks this table.
 const WORDS: &[(&str, &str, &str)] = &[
     ("BufferFlush", "reason", "node region"),
-    ("CutRetried", "reason", "progress position epoch backlog"),
-    ("CutStep", "step", "hold drain verify release"),
+    ("CutRetried", "reason", "moment progress position epoch backlog"),
+    ("CutStep", "step", "pause hold drain verify release"),
     (
         "ProcedureStep",
         "kind",
