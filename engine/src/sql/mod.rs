@@ -59,7 +59,7 @@ pub(crate) use definition::{default_text, indexed_columns, shown_columns};
 pub use error::invalid;
 pub(crate) use label::is_labelled;
 pub(crate) use meter::{Meter, array_bytes};
-pub use names::{nearest, suggest};
+pub use names::{folded_name, nearest, suggest};
 pub(crate) use parameters::ParameterTypes;
 pub use parser::{parse, redact};
 pub(crate) use parser::{parse_prepared, parse_tokens, tokenize};

@@ -22,6 +22,11 @@ pub fn suggest<'a>(name: &str, known: impl IntoIterator<Item = &'a str> + Clone)
     if known.is_empty() { String::new() } else { format!("; there are: {}", known.join(", ")) }
 }
 
+/// A column's name without what does not count in a file's header: case, spaces and punctuation. `Order ID` is `order_id`.
+pub fn folded_name(name: &str) -> String {
+    name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+}
+
 /// As [`suggest`], for an option or a setting. One that is no typo is likely another system's.
 pub(crate) fn suggest_option<'a>(name: &str, known: impl IntoIterator<Item = &'a str> + Clone) -> String {
     let edit = if nearest(name, known.clone()).is_none() { "; remove it" } else { "" };

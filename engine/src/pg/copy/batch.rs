@@ -10,7 +10,7 @@ use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Reason};
 use crate::pg::failure::{Failure, Outcome};
 use crate::sql::text::parse_bytea;
-use crate::sql::{shown_columns, suggest};
+use crate::sql::{folded_name, shown_columns, suggest};
 use crate::types::ColumnType;
 
 pub(super) struct Batch {
@@ -25,6 +25,30 @@ pub(super) struct Batch {
     header: Header,
     records: Vec<Record>,
     bytes: usize,
+}
+
+/// How closely a field of a header names a column.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Likeness {
+    None,
+    ButPunctuation,
+    ButCase,
+    Exact,
+}
+
+impl Likeness {
+    fn of(field: &str, column: &str) -> Likeness {
+        let (field, folded) = (field.trim(), folded_name(column));
+        if field == column {
+            Likeness::Exact
+        } else if field.to_lowercase() == column.to_lowercase() {
+            Likeness::ButCase
+        } else if !folded.is_empty() && folded_name(field) == folded {
+            Likeness::ButPunctuation
+        } else {
+            Likeness::None
+        }
+    }
 }
 
 impl Batch {
@@ -94,8 +118,10 @@ impl Batch {
     /// Fields go by position. A header that puts one of the columns elsewhere would load it into another column.
     fn check_header(&self, record: &Record, header: Header) -> Outcome<()> {
         for (at, (field, name)) in record.fields.iter().zip(&self.names).enumerate() {
-            let is_called = |name: &String| field.text.trim().eq_ignore_ascii_case(name);
-            if !is_called(name) && (header == Header::Match || self.names.iter().any(is_called)) {
+            let own = Likeness::of(&field.text, name);
+            let names_another =
+                own < Likeness::Exact && self.names.iter().any(|other| Likeness::of(&field.text, other) > own);
+            if names_another || header == Header::Match && own < Likeness::ButCase {
                 let problem = format!(
                     "has the header {:?} in field {}, where COPY expects {name:?}; list the columns in the file's order: COPY {} (..)",
                     field.text,

@@ -194,6 +194,8 @@ async fn copy_tells_null_from_the_empty_string_and_names_a_bad_line() {
         ("k,s\n4,a\nfive,b\n", "E 22P02 | [wrong_type] line 3: 'five' is not a valid INT"),
         ("k;s\n4;a\n", "E 22P04 | [syntax] line 1 has 1 fields"),
         ("s,k\n4,5\n", "E 22P04 | [syntax] line 1 has the header \"s\" in field 1"),
+        ("k,S.\n4,5\nx,6\n", "E 22P02 | [wrong_type] line 3"),
+        ("[ S ],key\n4,5\n", "E 22P04 | [syntax] line 1 has the header \"[ S ]\" in field 1"),
         // A batch has four rows here.
         (
             "k,s\n4,\n5,\n6,\n7,\n,\n",

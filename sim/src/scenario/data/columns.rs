@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use arrow::array::ArrayRef;
 use engine::catalog::TableDef;
+use engine::sql::folded_name;
 use engine::types::{Column, ColumnDefault, Value};
 
 use super::{Dialect, Mistake, shown};
@@ -33,7 +34,7 @@ impl<'a> Names<'a> {
             if exact.insert(*name, at).is_some() {
                 return Err(Mistake::of_file(format!("`columns` reads two columns of the table from {}", shown(name))));
             }
-            folded.entry(fold(name)).or_insert(at);
+            folded.entry(folded_name(name)).or_insert(at);
         }
         folded.remove("");
         Ok(Names { table, wanted, exact, folded })
@@ -41,7 +42,7 @@ impl<'a> Names<'a> {
 
     /// The position in the table of the file's column `name`.
     pub(super) fn position(&self, name: &str) -> Option<usize> {
-        self.exact.get(name).or_else(|| self.folded.get(&fold(name))).copied()
+        self.exact.get(name).or_else(|| self.folded.get(&folded_name(name))).copied()
     }
 
     /// Whether the file spells the name as the table or `columns` does. Such a column wins over one that only resembles it.
@@ -96,10 +97,6 @@ impl<'a> Names<'a> {
 fn listed(names: &[&str]) -> String {
     let more = if names.len() > 20 { ", .." } else { "" };
     Vec::from_iter(names.iter().take(20).map(|name| shown(name))).join(", ") + more
-}
-
-fn fold(name: &str) -> String {
-    name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
 /// What `rows` rows have in a column that the file lacks: its constant default, or NULL.
