@@ -12,6 +12,7 @@ use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use super::deadline::Deadline;
 use super::file_checksum::IngestedFile;
 use super::parquet_file::parquet_reader;
+use super::parquet_values::ParquetValues;
 use super::row_id;
 use super::session::Session;
 use super::view::refuse_view;
@@ -45,19 +46,21 @@ impl Session {
     /// `partial` if some regions have their part: ingest it again. `out_of_range` if a region's part is larger than half of
     /// [`Options::rpc_frame_bytes`](crate::options::Options::rpc_frame_bytes).
     pub async fn ingest_within(&self, table: &str, file: &str, batch: RecordBatch, within: Duration) -> Result<u64> {
-        self.ingest(table, file, &batch, &batch, within).await
+        self.ingest(table, file, &batch, &batch, None, within).await
     }
 
     /// The same for the content of a Parquet file. [`ingest::Loader`](super::ingest::Loader) takes files of any size.
     pub async fn ingest_parquet(&self, table: &str, file: &str, content: Bytes, within: Duration) -> Result<u64> {
         let most = self.frontend().options().query_memory_bytes;
-        let rows = read_rows(file, parquet_reader(content.clone()), most)?;
+        let reader = parquet_reader(content.clone());
+        let values = reader.as_ref().ok().map(|reader| ParquetValues::of(reader.metadata()));
+        let rows = read_rows(file, reader, most)?;
         // A release of format 1 wrapped INT96 timestamps, and its checksum covers the wrapped values.
         let format_1_rows = match ParquetRecordBatchReaderBuilder::try_new(content) {
             Ok(wrapping) if wrapping.schema().fields() == rows.schema().fields() => rows.clone(),
             wrapping => read_rows(file, wrapping, most)?,
         };
-        self.ingest(table, file, &rows, &format_1_rows, within).await
+        self.ingest(table, file, &rows, &format_1_rows, values, within).await
     }
 
     async fn ingest(
@@ -66,6 +69,7 @@ impl Session {
         file: &str,
         rows: &RecordBatch,
         format_1_rows: &RecordBatch,
+        values: Option<ParquetValues>,
         within: Duration,
     ) -> Result<u64> {
         check_file_name(file)?;
@@ -73,6 +77,12 @@ impl Session {
         // The checksum covers only the given columns, because a default may differ between attempts.
         let file = IngestedFile::new(file, &batch, &without_dictionaries(format_1_rows)?)?;
         let deadline = Deadline::after(within);
+        let batch = match values {
+            Some(values) => {
+                values.castable_rows(&batch, &*self.frontend().routes().table_now(table, deadline).await?)?
+            }
+            None => batch,
+        };
         self.again_if_changed(deadline, || self.insert_batch(table, &batch, Some(&file), deadline)).await
     }
 

@@ -21,8 +21,9 @@ use super::pandas::RangeIndex;
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
 use crate::frontend::parquet_file::footer;
+use crate::frontend::parquet_values::ParquetValues;
 use crate::sql::to_column;
-use crate::types::{Column, ROW_BYTES, row_bytes};
+use crate::types::{ROW_BYTES, row_bytes};
 
 /// About how many bytes are decoded at a time.
 const BATCH_BYTES: usize = 4 << 20;
@@ -35,6 +36,7 @@ pub(super) struct Source<'a, R> {
     file: &'a ParquetFile<R>,
     table: &'a str,
     footer: ArrowReaderMetadata,
+    values: ParquetValues,
     pub mapping: Mapping,
 }
 
@@ -68,7 +70,8 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
             Error::Invalid { code, message, .. } => Error::invalid(code, format!("file {:?}: {message}", file.name)),
             err => err,
         })?;
-        let source = Source { file, table: &table.name, footer, mapping };
+        let values = ParquetValues::of(footer.metadata());
+        let source = Source { file, table: &table.name, footer, values, mapping };
         // Each file of a partitioned data frame has the range of the whole frame.
         if let Some((_, range)) = &source.mapping.counted
             && range.rows() != source.rows()
@@ -126,14 +129,17 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
         let (count, broken) = (decoded.num_rows(), |err: ArrowError| self.unreadable(&err));
         let given: Vec<ArrayRef> = decoded.columns().iter().map(plain).collect::<Result<_, _>>().map_err(broken)?;
         let mut columns = Vec::new();
-        for (cells, (_, column)) in given.iter().zip(&self.mapping.read) {
-            columns.push(self.cast(cells, column, first)?);
+        for (cells, (at, column)) in given.iter().zip(&self.mapping.read) {
+            let cast = |cells: &ArrayRef| {
+                to_column(&self.values.castable(*at, cells, column.column_type)?, column, self.table)
+            };
+            columns.push(self.cast(cells, first, &cast)?);
         }
         for (_, cell) in &self.mapping.constant {
             columns.push(take(cell, &UInt32Array::from(vec![0; count]), None).map_err(broken)?);
         }
         if let Some((column, range)) = &self.mapping.counted {
-            columns.push(self.cast(&range.cells(first, count), column, first)?);
+            columns.push(self.cast(&range.cells(first, count), first, &|cells| to_column(cells, column, self.table))?);
         }
         for (cells, column) in columns.iter().zip(self.mapping.columns()) {
             if !column.nullable && cells.null_count() > 0 {
@@ -152,17 +158,13 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
         Ok(Converted { given: batch(self.names(), given).map_err(broken)?, rows, sizes })
     }
 
-    /// `cells` as `column` stores them. The first is of the row `first`.
-    fn cast(&self, cells: &ArrayRef, column: &Column, first: u64) -> Result<ArrayRef> {
-        to_column(cells, column, self.table).map_err(|err| self.first_refusal(cells, column, first).unwrap_or(err))
-    }
-
-    /// The error for the first of `cells` that `column` cannot hold.
-    fn first_refusal(&self, cells: &ArrayRef, column: &Column, first: u64) -> Option<Error> {
-        (0..cells.len()).find_map(|row| match to_column(&cells.slice(row, 1), column, self.table) {
+    /// The result of `cast` for `cells`, of which the first is of the row `first`. An error names the first refused row.
+    fn cast(&self, cells: &ArrayRef, first: u64, cast: &dyn Fn(&ArrayRef) -> Result<ArrayRef>) -> Result<ArrayRef> {
+        let refusal = |row: usize| match cast(&cells.slice(row, 1)) {
             Err(Error::Invalid { code, message, .. }) => Some(self.in_row(first + row as u64, code, &message)),
             _ => None,
-        })
+        };
+        cast(cells).map_err(|err| (0..cells.len()).find_map(refusal).unwrap_or(err))
     }
 
     fn in_row(&self, row: u64, code: Invalid, what: &str) -> Error {

@@ -1,10 +1,13 @@
 //! Reads a Parquet file. Its values have types, so they are cast, not parsed.
 
 use arrow::array::{Array, ArrayRef, RecordBatch, new_null_array};
-use arrow::datatypes::SchemaRef;
+use arrow::compute::kernels::cmp::distinct;
+use arrow::compute::{CastOptions, cast_with_options};
+use arrow::datatypes::{DataType, SchemaRef};
 use engine::catalog::TableDef;
-use engine::frontend::parquet_reader;
-use engine::types::Column;
+use engine::frontend::{ParquetValues, parquet_reader};
+use engine::sql::to_column;
+use engine::types::{Column, ColumnType};
 
 use super::columns::{Names, absent};
 use super::{Loaded, Mistake, PARQUET_VALUES_MAX, cast, check_rows, shown};
@@ -23,6 +26,7 @@ pub(super) fn describe(content: Vec<u8>) -> Result<(SchemaRef, u64), Mistake> {
 pub(super) fn read(content: Vec<u8>, load: &Load, table: &TableDef) -> Result<Loaded, Mistake> {
     let reader = parquet_reader(content.into()).map_err(unreadable)?;
     let schema = reader.schema().clone();
+    let meanings = ParquetValues::of(reader.metadata());
     let found = reader.metadata().file_metadata().num_rows().unsigned_abs();
     check_rows(load.rows, found).map_err(Mistake::of_file)?;
     let rows = load.rows.unwrap_or(found);
@@ -54,7 +58,10 @@ pub(super) fn read(content: Vec<u8>, load: &Load, table: &TableDef) -> Result<Lo
     for batch in reader.with_limit(usize::try_from(rows).unwrap_or(usize::MAX)).build().map_err(unreadable)? {
         let batch = batch.map_err(unreadable)?;
         let values = |(column, source): (&Column, &Option<usize>)| match *source {
-            Some(at) => converted(batch.column(at), file[at], column, load, before),
+            Some(at) => {
+                let castable = |values: &ArrayRef, to| meanings.castable(at, values, to).map_err(message_of);
+                converted(batch.column(at), &castable, file[at], column, load, before)
+            }
             None if column.nullable => Ok(new_null_array(&column.column_type.to_arrow(), batch.num_rows())),
             None => Ok(absent(column, batch.num_rows())),
         };
@@ -66,10 +73,27 @@ pub(super) fn read(content: Vec<u8>, load: &Load, table: &TableDef) -> Result<Lo
 }
 
 /// The values of the file's column `name` as `column` holds them. `before` rows of the file precede them.
-fn converted(values: &ArrayRef, name: &str, column: &Column, load: &Load, before: usize) -> Result<ArrayRef, Mistake> {
-    let convert = |values: &ArrayRef| match load.casts.get(name) {
-        Some(through) => cast(&cast(values, through.0)?, column.column_type),
-        None => cast(values, column.column_type),
+fn converted(
+    values: &ArrayRef,
+    castable: &dyn Fn(&ArrayRef, ColumnType) -> Result<ArrayRef, String>,
+    name: &str,
+    column: &Column,
+    load: &Load,
+    before: usize,
+) -> Result<ArrayRef, Mistake> {
+    let to = column.column_type;
+    let convert = |values: &ArrayRef| {
+        if let Some(through) = load.casts.get(name) {
+            let values = cast(&castable(values, through.0)?, through.0);
+            return values.and_then(|values| cast(&values, to)).map_err(|err| err.to_string());
+        }
+        let converted = to_column(&castable(values, to)?, column, &load.table).map_err(message_of)?;
+        if has_lost_digits(values, &converted) {
+            return Err(format!(
+                "it is more precise; to drop the extra digits, set `casts = {{ {name:?} = \"{to}\" }}`"
+            ));
+        }
+        Ok(converted)
     };
     let wrong = |row: usize, cause: String| {
         Mistake::of_file(format!("row {}, column {}: {cause}", before + row + 1, shown(name)))
@@ -81,5 +105,41 @@ fn converted(values: &ArrayRef, name: &str, column: &Column, load: &Load, before
     match (0..converted.len()).find(|row| !column.nullable && converted.is_null(*row)) {
         Some(row) => Err(wrong(row, format!("the value is NULL, but {} is NOT NULL", column.name))),
         None => Ok(converted),
+    }
+}
+
+/// Whether a number or a time has changed in its conversion. A float column takes the nearest value, as it does from text.
+fn has_lost_digits(values: &ArrayRef, converted: &ArrayRef) -> bool {
+    let (from, to) = (values.data_type(), converted.data_type());
+    let is_rounded = from.is_numeric() && (to.is_numeric() || *to == DataType::Boolean) && !to.is_floating();
+    let is_cut = matches!(from, DataType::Timestamp(..)) && to.is_temporal();
+    if from == to || !(is_rounded || is_cut) {
+        return false;
+    }
+
+    let cast = |values: &ArrayRef, to: &DataType| cast_with_options(values, to, &CastOptions::default()).ok();
+    let compared = match from {
+        // A column has no zone, and holds the instant in UTC.
+        DataType::Timestamp(unit, _) if *to != DataType::Date32 => {
+            let plain = DataType::Timestamp(*unit, None);
+            cast(values, &plain).zip(cast(converted, &plain))
+        }
+        // Text gives the float that is nearest to a decimal.
+        _ if from.is_floating() && to.is_numeric() => {
+            Some(values.clone()).zip(cast(converted, &DataType::Utf8).and_then(|texts| cast(&texts, from)))
+        }
+        _ => Some(values.clone()).zip(cast(converted, from)),
+    };
+    // -0.0 is 0.
+    let unsigned = |values: &ArrayRef| datafusion::common::utils::normalize_float_zero(values);
+    compared.is_some_and(|(one, other)| {
+        distinct(&unsigned(&one), &unsigned(&other)).is_ok_and(|rows| rows.true_count() > 0)
+    })
+}
+
+fn message_of(err: engine::Error) -> String {
+    match err {
+        engine::Error::Invalid { message, .. } => message,
+        err => err.to_string(),
     }
 }

@@ -248,3 +248,19 @@ fn a_parquet_file_is_matched_and_counted_too() {
     assert_has(&load(&table("dest INT"), "d.parquet", &flights, ""), &["row 1, column \"dest\""]);
     assert_eq!(load(&table("checked INT"), "d.parquet", &flights, "rows = 1"), "EWR|<null>");
 }
+
+#[test]
+fn a_value_of_a_parquet_file_is_kept_or_refused() {
+    let load = |file: &str, column: &str, keys: &str| {
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../engine/tests/conformance/commands/parquet");
+        load(column, "d.parquet", std::fs::read(format!("{folder}/{file}.parquet")).unwrap(), keys)
+    };
+    assert_eq!(load("duckdb", "id STRING", ""), "0a1b2c3d-0000-4000-8000-00000000ffff");
+    assert_has(&load("duckdb", "span STRING", ""), &["INTERVAL"]);
+    assert_has(&load("duckdb", "end_us TIMESTAMP(6)", ""), &["infinite"]);
+    assert_has(&load("flipped_bit", "v BIGINT", ""), &["checksum"]);
+    assert_eq!(load("pyarrow", "d256 DECIMAL(2, 1)", ""), "2.5");
+    assert_has(&load("pyarrow", "d32 INT", ""), &["more precise"]);
+    assert_has(&load("pyarrow", "at TIMESTAMP(3)", ""), &["more precise"]);
+    assert_eq!(load("pyarrow", "at TIMESTAMP(3)", "casts = { at = 'TIMESTAMP(3)' }"), "2024-01-01T00:00:00.123");
+}
