@@ -220,7 +220,7 @@ impl Request {
             Request::CheckIndex { .. } => Kind::CheckIndex,
             Request::Lend { .. } => Kind::Lend,
             Request::LentPiece { .. } => Kind::LentPiece,
-            Request::Moment { .. } | Request::Ingested { .. } => Kind::Moment,
+            Request::Moment { .. } | Request::Ingested { .. } | Request::Intake { .. } => Kind::Moment,
             Request::Checksum { .. } => Kind::Checksum,
             Request::Close { .. } => Kind::Close,
             Request::Open { .. } => Kind::Open,

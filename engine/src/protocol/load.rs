@@ -41,6 +41,13 @@ pub enum LoadRequest {
     FileLimit,
     /// Writes a file as one piece. Refused as `out_of_range`, with nothing written, if its rows are too many for that.
     WriteFile(WholeFile),
+    /// Returns the files that one region of the table remembers.
+    Files {
+        /// The table's name and id.
+        table: (String, TableId),
+        /// The region's position in the table.
+        region: usize,
+    },
 }
 
 /// A Parquet file that the node decodes itself, because its rows can be larger than a frame.
@@ -80,6 +87,8 @@ pub enum LoadAnswer {
     Write,
     /// In bytes.
     FileLimit(u64),
+    /// The name and the checksum of each.
+    Files(Vec<(String, u32)>),
 }
 
 /// Consecutive rows of a file.

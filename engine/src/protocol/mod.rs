@@ -7,6 +7,7 @@
 
 pub mod cluster;
 pub mod cut;
+pub mod intake;
 pub(crate) mod inventory;
 mod kind;
 pub mod load;

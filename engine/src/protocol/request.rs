@@ -300,7 +300,7 @@ pub enum Request {
         /// The sequence of the last change to wait for.
         upto: Sequence,
     },
-    /// Changes the rows or the offsets of a region of a source. Sent to the leader. Idempotent.
+    /// Changes the rows or the offsets of a region of a source, or restores the intake of a region. Sent to the leader. Idempotent.
     Feed {
         /// The region.
         region: RegionId,
@@ -410,6 +410,8 @@ pub enum Request {
     Readiness,
     /// Asks meta's leader for the [`Response::Assignment`] of this node.
     Assignment(NodeId),
+    /// Asks a region's leader for the [`Response::Intake`] of its rows at `upto`, or of its newest rows. Linearizable.
+    Intake { region: RegionId, upto: Option<Sequence> },
 }
 
 impl Request {

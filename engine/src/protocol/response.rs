@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Ticket;
 use super::cluster::Lag;
 use super::cut::Probed;
+use super::intake::Intake;
 use super::inventory::Inventory;
 use super::load::{FileProgress, LoadAnswer};
 use super::meta::MetaAnswer;
@@ -88,6 +89,8 @@ pub enum Response {
     Readiness(Result<(), Unready>),
     /// The replicas that the catalog gives a node.
     Assignment(Box<Assignment>),
+    /// The offsets and the ingested files of a region.
+    Intake(Box<Intake>),
 }
 
 /// The result of a client's statement.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::intake::Intake;
 use super::region::WriteRequest;
 use crate::types::{SourceDef, StartAt};
 
@@ -44,6 +45,8 @@ pub enum Feed {
         /// The epoch at the end of each span, by partition.
         epochs: BTreeMap<u32, Epoch>,
     },
+    /// In a new table or source: sets the offsets of a backup, and adds its ingested files.
+    Restore(Box<Intake>),
 }
 
 /// Sets the first offset of a partition, or moves the offset once for each restart.

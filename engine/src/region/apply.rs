@@ -91,7 +91,7 @@ impl Region {
                 Verdict::Write { rows, ops, entries } => {
                     let answer = state.write(rows, &ops, entries);
                     if let Some(file) = write.file {
-                        state.side.ingested.record(file, answer, files);
+                        state.record_file(file, answer, files);
                     }
                     Ok(answer)
                 }

@@ -41,7 +41,11 @@ impl Region {
     /// The command to propose for `feed`.
     pub(crate) fn validate_feed(&self, feed: Feed) -> Result<Bytes> {
         let schema = self.version().schema().clone();
-        if schema.source().is_none() {
+        if let Feed::Restore(intake) = &feed {
+            if let Some(file) = intake.files.iter().find(|file| file.name.contains('\0')) {
+                return Err(Error::invalid(Invalid::Request, format!("{:?} is not the name of a file", file.name)));
+            }
+        } else if schema.source().is_none() {
             return Err(Error::invalid(Invalid::Request, format!("region {} does not belong to a source", self.id)));
         }
         match feed.delivery() {
@@ -72,6 +76,7 @@ impl Region {
                 state.with_progress(|progress| seeks.into_iter().for_each(|seek| progress.seek(seek)));
                 encode_outcome(&Ok(state.no_rows()))
             }),
+            Feed::Restore(intake) => self.apply_restore(id, command, *intake),
             Feed::Stop(stopped) => self.finish(id, command, |state| {
                 state.side.source.stopped = Some(stopped);
                 encode_outcome(&Ok(state.no_rows()))
@@ -103,7 +108,15 @@ impl Region {
         let outcome = self.finish(id, command, |state| {
             let answer = match verdict {
                 Some(Verdict::Decided(outcome)) => return encode_outcome(&outcome),
-                Some(Verdict::Write { rows, ops, entries }) => state.write(rows, &ops, entries),
+                Some(Verdict::Write { rows, ops, entries }) => {
+                    let answer = state.write(rows, &ops, entries);
+                    state.keep_offsets();
+                    // Only a restore names a file. Its rows come without spans.
+                    if let Some(file) = write.file {
+                        state.record_file(file, answer, 1);
+                    }
+                    answer
+                }
                 None => state.no_rows(),
             };
             state.with_progress(|progress| progress.advance(&spans, &epochs));

@@ -10,8 +10,10 @@ use serde::{Deserialize, Serialize};
 use super::Region;
 use super::command::Outcome;
 use crate::error::{Error, Invalid};
+use crate::protocol::intake::KnownFile;
 use crate::protocol::load::{FileProgress, Piece, Pieces};
 use crate::protocol::region::{FileName, WriteAnswer};
+use crate::types::Sequence;
 
 /// A region's record of its most recently ingested files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +51,7 @@ impl Ingested {
             Some(Piece { name, rows, .. }) => {
                 let before = self.find(&name, &name).map(|(key, progress)| (key.clone(), progress.pieces));
                 let first = before.and_then(|(key, pieces)| self.files.remove(&key).and(pieces));
-                format!("{name}\0{}\0{}\0{}", first.map_or(rows.start, |pieces| pieces.first), rows.start, rows.end)
+                key_of(&name, &Pieces { first: first.map_or(rows.start, |pieces| pieces.first), last: rows })
             }
         };
         self.files.insert(key, (self.count, file.checksum, answer));
@@ -58,6 +60,29 @@ impl Ingested {
             let oldest = self.files.iter().min_by_key(|(_, (number, ..))| *number).map(|(file, _)| file.clone());
             oldest.and_then(|oldest| self.files.remove(&oldest));
         }
+    }
+
+    /// Adds a file of a backup to a region that is at `sequence`, unless the region knows it.
+    pub(super) fn restore(&mut self, KnownFile { name, progress, rows }: KnownFile, sequence: Sequence) {
+        if self.find(&name, &name).is_some() {
+            return;
+        }
+        let key = progress.pieces.map(|pieces| key_of(&name, &pieces)).unwrap_or(name);
+        self.files.insert(key, (self.count, progress.checksum, WriteAnswer { rows, sequence }));
+        self.count += 1;
+    }
+
+    /// The file of that name.
+    pub(super) fn known(&self, name: &str) -> Option<KnownFile> {
+        let (key, progress) = self.find(name, name)?;
+        Some(KnownFile { name: name.to_string(), progress, rows: self.files[key].2.rows })
+    }
+
+    /// All files, the oldest first.
+    pub(super) fn all(&self) -> Vec<KnownFile> {
+        let mut keys = Vec::from_iter(self.files.iter().map(|(key, (number, ..))| (*number, key)));
+        keys.sort_unstable();
+        keys.into_iter().filter_map(|(_, key)| self.known(key.split('\0').next()?)).collect()
     }
 
     /// The key and the progress of a file's entry.
@@ -74,6 +99,11 @@ impl Ingested {
     }
 }
 
+/// The key of a file in pieces.
+fn key_of(name: &str, Pieces { first, last }: &Pieces) -> String {
+    format!("{name}\0{first}\0{}\0{}", last.start, last.end)
+}
+
 impl Region {
     /// The progress of the file `name`, which may have been ingested whole as `alias`.
     pub fn ingested(&self, name: &str, alias: &str) -> Option<FileProgress> {
@@ -87,7 +117,6 @@ mod tests {
     use std::ops::Range;
 
     use super::*;
-    use crate::types::Sequence;
 
     #[test]
     fn the_files_that_came_last_are_remembered() {

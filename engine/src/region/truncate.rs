@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::command::encode_outcome;
+use super::intake::History;
 use super::sessions::Ingested;
 use super::{Region, State};
 use crate::event::Event;
@@ -48,6 +49,7 @@ impl State {
         self.side.sequence = sequence;
         // The same files may be ingested again.
         self.side.ingested = Ingested::default();
+        self.history = History::since(sequence);
         let pinned = self.side.pinned();
         self.side.ranges.truncate(sequence, pinned);
         let old = self.version.clone();

@@ -12,6 +12,7 @@ import sys
 import unittest
 
 from kafka_tests import rig
+from kafka_tests.backups import Backups
 from kafka_tests.debezium import Debezium
 from kafka_tests.failures import Failures
 from kafka_tests.logins import Logins
@@ -23,7 +24,7 @@ from kafka_tests.sources import Sources
 
 
 def select(names):
-    classes = [Sources, Logins, Sinks, Ownership, Failures, Debezium, Pipeline] + ([Rate] if "Rate" in names else [])
+    classes = [Sources, Backups, Logins, Sinks, Ownership, Failures, Debezium, Pipeline] + ([Rate] if "Rate" in names else [])
     tests = [(case, method) for case in classes for method in unittest.defaultTestLoader.getTestCaseNames(case)]
     if not names:
         return [case(method) for case, method in tests if not hasattr(getattr(case, method), "is_nightly")]

@@ -220,6 +220,7 @@ impl Oracle for SourceOracle {
             Feed::Seek { seeks, .. } => seeks.iter().try_for_each(|seek| entry.seek(seek)),
             Feed::Rows(_) => unreachable!("it decodes as `Read`"),
             Feed::Read { delivery, epochs } => entry.deliver(&delivery.spans, epochs),
+            Feed::Restore(_) => Err(violation("a source was restored in a run without a restore", Vec::new())),
             Feed::Stop(stopped) => entry.stop(stopped),
         };
         let own = source.positions.range((id.number(), 0)..=(id.number(), u32::MAX));

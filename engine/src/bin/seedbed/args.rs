@@ -146,7 +146,7 @@ pub enum Command {
         /// The statements. Without any, and without --file, they are read from standard input.
         statements: Vec<String>,
     },
-    /// Copy the tables, definitions and users of a running cluster to a folder.
+    /// Copy the tables, sources, definitions and users of a running cluster to a folder.
     ///
     /// Writes continue meanwhile. Views and indexes are saved as definitions, and `restore` fills them again.
     #[command(after_help = help("backup --config node1.toml backups/monday"))]
@@ -179,6 +179,9 @@ pub enum Command {
         /// Do not create the backup's sources, or the indexes and views that need them.
         #[arg(long)]
         no_sources: bool,
+        /// Create the sources without their saved rows and offsets, so that they read their topics again.
+        #[arg(long, conflicts_with = "no_sources")]
+        reread_sources: bool,
         /// The folder that `backup` wrote.
         #[arg(value_name = "DIR")]
         folder: PathBuf,
@@ -200,7 +203,11 @@ pub enum Command {
         /// Skip the columns that the table lacks. By default a file that has one is refused.
         #[arg(long, visible_alias = "skip-extra-columns")]
         skip_unknown_columns: bool,
-        /// The Parquet files and folders. The path identifies a file, so a relative and an absolute path are different files.
+        /// What to do with a file that has the same rows as one that was ingested before, such as a moved file or a copy.
+        /// By default it is refused if the table would then have those rows twice.
+        #[arg(long, value_name = "ACTION")]
+        same_rows: Option<SameRows>,
+        /// The Parquet files and folders. All paths to one file count as that file.
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },
@@ -245,6 +252,14 @@ pub struct Certificates {
 }
 
 pub const CERTIFICATE_DAYS: u64 = 3_650;
+
+#[derive(Clone, Copy, ValueEnum)]
+pub enum SameRows {
+    /// It is that file: write only the rows that the table lacks.
+    Skip,
+    /// It is another file: write its rows.
+    Write,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {

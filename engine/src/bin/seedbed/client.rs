@@ -55,6 +55,10 @@ impl Client {
         &self.cluster
     }
 
+    pub fn options(&self) -> &Options {
+        &self.options
+    }
+
     pub fn own_node(&self) -> NodeId {
         self.nodes[0]
     }

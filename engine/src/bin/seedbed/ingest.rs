@@ -1,6 +1,8 @@
 //! `seedbed ingest`: loads the files that the command line names, and shows the progress.
 
 mod files;
+mod lakes;
+mod names;
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -14,6 +16,8 @@ use engine::protocol::{Request, Response};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use self::files::Found;
+use self::names::Names;
+use crate::args::SameRows;
 
 /// The part of a file's time that its check takes, roughly.
 const CHECK_SHARE: f64 = 0.2;
@@ -41,18 +45,23 @@ pub async fn run<F: Future<Output = Result<Response>> + Send>(
     table: &str,
     paths: &[PathBuf],
     skip_unknown_columns: bool,
+    same_rows: Option<SameRows>,
 ) -> Result<()> {
     let found =
         files::find(paths, &mut |path| warn(&format!("{} is skipped: it is not a Parquet file", path.display())))?;
     let remote = Remote(send);
     let loader = Loader::new(&remote, table, skip_unknown_columns).await?;
     loader.check_file_count(found.len())?;
+    // In a table that replaces rows, a copy of a file adds none.
+    let same_rows = same_rows.or((!loader.keeps_duplicates()).then_some(SameRows::Write));
+    let mut names = Names::new(loader.known_files().await?, &found, same_rows);
+
     // It is hidden unless standard error is a terminal.
     let style = ProgressStyle::with_template("{bar:30} {percent:>3}% of {total_bytes}, {eta} left  {wide_msg}");
     let bar =
         ProgressBar::new(found.iter().map(|file| file.bytes).sum()).with_style(style.expect("the template is valid"));
     let mut progress = Progress { bar, before: 0, skipped: BTreeSet::new(), rows: 0 };
-    let loaded = progress.load_all(&loader, &found).await;
+    let loaded = progress.load_all(&loader, &found, &mut names).await;
     progress.bar.finish_and_clear();
     loaded
 }
@@ -69,11 +78,12 @@ struct Progress {
 }
 
 impl Progress {
-    async fn load_all(&mut self, loader: &Loader<'_>, found: &[Found]) -> Result<()> {
+    async fn load_all(&mut self, loader: &Loader<'_>, found: &[Found], names: &mut Names) -> Result<()> {
         for file in found {
             self.rows = 0;
+            let mut rename = |checksum| names.choose(file, checksum).map(Some);
             let loaded = match file.open() {
-                Ok(opened) => loader.load(&opened, &mut |step| self.show(file, step)).await,
+                Ok(opened) => loader.load_as(&opened, &mut rename, &mut |step| self.show(file, step)).await,
                 Err(err) => Err(err),
             };
             let name = file.path.display();

@@ -9,7 +9,7 @@
 //!
 //! The client keeps no state. Each region stores which pieces it has, in the same log entry as their rows.
 //!
-//! Not here: finding files in folders, and the progress bar. Both are in the program `seedbed`.
+//! Not here: finding files in folders, naming them, and the progress bar. Those are in the program `seedbed`.
 
 mod columns;
 mod pandas;
@@ -17,6 +17,7 @@ mod resume;
 mod rows;
 mod serve;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use arrow::array::RecordBatch;
@@ -157,10 +158,37 @@ impl<'a> Loader<'a> {
         Err(Error::invalid(Invalid::OutOfRange, message))
     }
 
+    /// Whether a row that is written again is there twice.
+    pub fn keeps_duplicates(&self) -> bool {
+        self.table.schema.options().merge_mode == MergeMode::Append || self.table.schema.row_id().is_some()
+    }
+
+    /// The checksum of each file that the table remembers, by name.
+    pub async fn known_files(&self) -> Result<BTreeMap<String, u32>> {
+        let mut known = BTreeMap::new();
+        for region in 0..self.table.regions.len() {
+            match self.destination.send(LoadRequest::Files { table: self.id(), region }).await? {
+                LoadAnswer::Files(files) => known.extend(files),
+                other => return Err(mismatch(&other)),
+            }
+        }
+        Ok(known)
+    }
+
     /// Writes the rows of `file` that the table lacks. Returns the number of rows in the file. After an error, call it again to resume.
     pub async fn load<R: ChunkReader + Clone + 'static>(
         &self,
         file: &ParquetFile<R>,
+        report: &mut (dyn FnMut(Step) + Send),
+    ) -> Result<u64> {
+        self.load_as(file, &mut |_| Ok(None), report).await
+    }
+
+    /// As [`Loader::load`]. `rename` gets the file's checksum before anything is written, and may give it another name.
+    pub async fn load_as<R: ChunkReader + Clone + 'static>(
+        &self,
+        file: &ParquetFile<R>,
+        rename: &mut (dyn FnMut(u32) -> Result<Option<String>> + Send),
         report: &mut (dyn FnMut(Step) + Send),
     ) -> Result<u64> {
         check_file_name(&file.name)?;
@@ -171,12 +199,15 @@ impl<'a> Loader<'a> {
         }
         let Checked { values, ends } = self.check(&source, report)?;
         let total = ends.last().copied().unwrap_or(0);
+        let own = source.mapping.whole_checksum(values);
+        let renamed = rename(own)?.map(|name| ParquetFile { alias: name.clone(), name, ..file.clone() });
+        let file = renamed.as_ref().unwrap_or(file);
         let (name, alias) = (file.name.clone(), file.alias.clone());
         let regions = match self.destination.send(LoadRequest::Progress { table: self.id(), name, alias }).await? {
             LoadAnswer::Progress(regions) => regions,
             other => return Err(mismatch(&other)),
         };
-        let checksum = known_checksum(file, source.mapping.whole_checksum(values), values, &regions)?;
+        let checksum = known_checksum(file, own, values, &regions)?;
         let pieces = resume::pieces(&regions, &ends);
         let first = pieces.first().map_or(total, |rows| rows.start);
         if first > 0 {

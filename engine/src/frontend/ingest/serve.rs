@@ -54,6 +54,9 @@ impl Session {
                     decode_batch(&rows, &Arc::new(ArrowSchema::new(fields))).map_err(|err| wrong(&piece, err))?;
                 self.write_piece(table, piece, &rows, deadline).await
             }
+            LoadRequest::Files { table, region } => {
+                self.again_if_changed(deadline, || self.files(&table, region, deadline)).await.map(LoadAnswer::Files)
+            }
             LoadRequest::FileLimit => Ok(LoadAnswer::FileLimit(options.rpc_frame_bytes)),
             LoadRequest::WriteFile(file) => {
                 let table = self.frontend().routes().table_now(&file.table.0, deadline).await?;
@@ -95,6 +98,26 @@ impl Session {
             return Err(another_table(&table.name));
         }
         try_join_all(table.regions.iter().map(|region| self.ingested(region, name, alias, deadline))).await
+    }
+
+    /// The name and the checksum of each file that the table's region `at` remembers.
+    async fn files(
+        &self,
+        (table, id): &(String, TableId),
+        at: usize,
+        deadline: Deadline,
+    ) -> Result<Vec<(String, u32)>> {
+        let table = self.frontend().routes().table(table, deadline).await?;
+        let Some(region) = table.regions.get(at).filter(|_| table.id == *id) else {
+            return Err(another_table(&table.name));
+        };
+        let request = Request::Intake { region: region.id, upto: None };
+        match self.frontend().routes().region(region, &request, deadline).await.result? {
+            Response::Intake(intake) => {
+                Ok(intake.files.into_iter().map(|file| (file.name, file.progress.checksum)).collect())
+            }
+            other => Err(mismatch(&other)),
+        }
     }
 
     async fn ingested(

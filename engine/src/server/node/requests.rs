@@ -207,6 +207,9 @@ impl Shared {
             Request::Ingested { region, name, alias } => {
                 self.store()?.ingested(region, &name, &alias).boxed().await.map(Response::Ingested)
             }
+            Request::Intake { region, upto } => {
+                Ok(Response::Intake(Box::new(self.store()?.caught_up(region).boxed().await?.intake(upto)?)))
+            }
             Request::Feed { region, feed } => {
                 self.store()?.feed(region, feed, within).boxed().await.map(|()| Response::Done)
             }

@@ -142,8 +142,8 @@ fn a_restored_view_keeps_its_meaning_after_its_tables_have_changed() {
 #[test]
 fn a_backup_of_format_1_restores_and_a_newer_one_is_refused() {
     let local = Local::started(1);
-    local.write("manifest.json", r#"{"format": 3}"#);
-    local.run(&["restore", "."]).fails(&["[mismatch] the backup has format 3"]);
+    local.write("manifest.json", r#"{"format": 4}"#);
+    local.run(&["restore", "."]).fails(&["[mismatch] the backup has format 4"]);
     local.run(&["restore", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/conformance/commands/backup-v1")]).ok();
     check_restored(&local);
 }
@@ -176,4 +176,18 @@ fn a_backup_during_writes_has_each_region_at_one_moment() {
     local.run(&["restore", "copy"]).ok();
     let query = format!("SELECT count(*) AS n, count(DISTINCT round) AS rounds FROM t WHERE round >= {before}");
     assert_eq!(local.csv(&query), "n,rounds\n1000,1\n");
+}
+
+#[test]
+fn a_restore_creates_the_users_before_any_row() {
+    let source = Local::started(1);
+    source.csv(
+        "CREATE TABLE t (k INT PRIMARY KEY); INSERT INTO t VALUES (1); CREATE USER eve PASSWORD 'sesame' ROLE admin",
+    );
+    source.run(&["backup", "copy"]).ok();
+    source.edit("copy/manifest.json", "copy/manifest.json", "k INT", "other INT");
+
+    let target = Local::started(1);
+    target.run(&["restore", source.path("copy").to_str().unwrap()]).fails(&["table t is incomplete"]);
+    assert_eq!(target.csv("SELECT role FROM sys.users WHERE user_name = 'eve'"), "role\nadmin\n");
 }

@@ -12,6 +12,7 @@ mod defaults;
 #[cfg(target_os = "linux")]
 mod full_disks;
 mod http;
+mod ingest;
 mod limits;
 mod postgres;
 mod sql;

@@ -146,6 +146,7 @@ pub(crate) fn region_of(request: &Request) -> Option<RegionId> {
         | Request::Moment { region, .. }
         | Request::Checksum { region, .. }
         | Request::Ingested { region, .. }
+        | Request::Intake { region, .. }
         | Request::CatchUp { region, .. }
         | Request::Feed { region, .. }
         | Request::Hold { region, .. }

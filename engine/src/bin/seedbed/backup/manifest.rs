@@ -5,12 +5,13 @@ use std::path::{Component, Path};
 use engine::error::{Error, Invalid, Result};
 use serde::{Deserialize, Serialize};
 
+use super::intake::{Ingested, Topic};
 use crate::{files, text};
 
 const FILE: &str = "manifest.json";
 
-/// This program reads all formats up to this one. A backup without sinks has format 1, which older programs restore.
-pub const FORMAT: u64 = 2;
+/// This program reads all formats up to this one.
+pub const FORMAT: u64 = 3;
 
 #[derive(Serialize, Deserialize)]
 pub struct Manifest {
@@ -51,7 +52,11 @@ pub struct Placed {
 pub struct Table {
     #[serde(flatten)]
     pub definition: Definition,
+    /// One for each region, in order. A source has none before format 3.
     pub files: Vec<RowsFile>,
+    /// Whether it is a source that was paused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -61,6 +66,12 @@ pub struct RowsFile {
     pub rows: u64,
     pub bytes: u64,
     pub crc32: u32,
+    /// In a source: the offsets that belong to these rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<Topic>,
+    /// From format 3 on: the files that the region had ingested, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ingested: Vec<Ingested>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -1,15 +1,19 @@
 //! `seedbed restore`
 //!
-//! It changes nothing until it has verified every file and found every name free. Then it creates and loads the tables, and
-//! creates the users, the sources, the indexes, the views and the sinks. It never drops or replaces anything.
+//! It changes nothing until it has verified every file and found every name free. Then it creates the users, so that
+//! no row is ever open to a stranger. It loads the tables and the sources, and creates the indexes, the views and the sinks.
+//! It never drops or replaces anything.
 
 use std::path::Path;
 use std::time::Duration;
 
 use engine::error::{Error, Invalid, Result};
 use engine::frontend::Frontend;
+use engine::protocol::meta::{MetaAnswer, MetaRequest};
 use engine::sql::{self, Planner, SinkStatement, SinkVerb, Statement, quote_name};
+use seedbed_io::runtime::sleep;
 
+use super::load::Load;
 use super::manifest::{Definition, Manifest, Table};
 use super::{catalog, rows};
 use crate::client::Client;
@@ -24,6 +28,8 @@ pub struct Restore {
     pub waits: bool,
     pub has_users: bool,
     pub has_sources: bool,
+    /// Whether the sources start without their rows and offsets.
+    pub rereads_sources: bool,
 }
 
 impl Restore {
@@ -34,6 +40,9 @@ impl Restore {
         if !self.has_sources {
             leave_out_sources(&mut manifest);
         }
+        if self.rereads_sources {
+            manifest.tables.iter_mut().filter(|table| is_source(table)).for_each(|source| source.files.clear());
+        }
         client.check_reachable().await?;
         let frontend = client.frontend();
         let existing = catalog(&frontend, self.within).await?;
@@ -43,13 +52,13 @@ impl Restore {
             return Err(Error::invalid(Invalid::DuplicateTable, message));
         }
         let run = Run { settings: self, client, frontend, folder };
-        for table in manifest.tables.iter().filter(|table| !is_source(table)) {
+        manifest.users = if self.has_users { run.create_users(manifest.users).await? } else { Vec::new() };
+        for table in manifest.tables.iter().filter(|table| !reads_again(table)) {
             run.load(table).await.inspect_err(|_| {
                 let name = &table.definition.name;
                 console::note(format!("table {name} is incomplete. Drop the backup's tables before you restore again"));
             })?;
         }
-        manifest.users = if self.has_users { run.create_users(manifest.users).await? } else { Vec::new() };
         run.fill(&manifest).await?;
         let rest = if self.waits { "" } else { "; SHOW JOBS lists the fills that still run" };
         console::print(format!("restored {}{rest}\n", manifest.summary()))
@@ -80,6 +89,11 @@ fn check_statements(manifest: &Manifest) -> Result<()> {
 
 fn is_source(table: &Table) -> bool {
     matches!(sql::parse(&table.definition.statement), Ok(Statement::CreateTable(table)) if table.source.is_some())
+}
+
+/// Whether it is a source without saved rows, which reads its topic from its option `start`.
+fn reads_again(table: &Table) -> bool {
+    is_source(table) && table.files.is_empty()
 }
 
 /// Removes the sources and all that reads them. A view follows its inputs in the manifest.
@@ -114,36 +128,56 @@ impl Run<'_> {
         self.frontend.session().execute_within(statement, self.settings.within).await.map(drop)
     }
 
-    /// With its number of replicas, if the cluster has that many nodes.
-    async fn create(&self, definition: &Definition) -> Result<()> {
+    /// Its statement with its number of replicas, if the cluster has that many nodes.
+    fn statement<'d>(&self, definition: &'d Definition) -> &'d str {
         match &definition.placed {
-            Some(placed) if placed.replicas <= self.client.node_count() => {
-                return self.execute(&placed.statement).await;
-            }
+            Some(placed) if placed.replicas <= self.client.node_count() => return &placed.statement,
             Some(placed) => console::warn(format!(
                 "{} had {} replicas; this cluster has fewer nodes, so it gets the default",
                 definition.name, placed.replicas
             )),
             None => {}
         }
-        self.execute(&definition.statement).await
+        &definition.statement
     }
 
-    async fn load(&self, table: &Table) -> Result<()> {
-        self.create(&table.definition).await?;
-        let (name, session, mut loaded) = (&table.definition.name, self.frontend.session(), 0);
-        for file in &table.files {
-            let insert = async |batch| {
-                loaded += session.insert_within(name, batch, self.settings.within).await?;
-                Ok(())
-            };
-            rows::read(self.folder, file, insert).await?;
+    async fn create(&self, definition: &Definition) -> Result<()> {
+        self.execute(self.statement(definition)).await
+    }
+
+    /// Creates and loads a table or a source. A source reads nothing until it has its offsets.
+    async fn load(&self, saved: &Table) -> Result<()> {
+        let (name, within) = (&saved.definition.name, self.settings.within);
+        if is_source(saved) {
+            self.frontend.session().create_paused_source(self.statement(&saved.definition), within).await?;
+        } else {
+            self.create(&saved.definition).await?;
         }
-        console::print(format!("{name}: {}\n", count(loaded, "row")))
+
+        let MetaAnswer::Table(Some(table)) =
+            self.frontend.ask_meta(MetaRequest::Table { name: name.clone() }, within).await?
+        else {
+            return Err(Error::invalid(Invalid::UnknownTable, format!("its statement has created no table {name}")));
+        };
+        let frame_bytes = self.client.options().rpc_frame_bytes;
+        let load = Load { frontend: &self.frontend, table: &table, folder: self.folder, frame_bytes, within };
+        let rows = load.run(&saved.files).await?;
+
+        if saved.is_paused {
+            console::note(format!("source {name} is paused, as it was at the backup"));
+        } else if is_source(saved) {
+            self.execute(&format!("RESUME SOURCE {}", quote_name(name))).await?;
+        }
+        console::print(format!(
+            "{name}: {}
+",
+            count(rows, "row")
+        ))
     }
 
     /// Returns the users that it created. An existing user keeps its password and role.
     async fn create_users(&self, users: Vec<Definition>) -> Result<Vec<Definition>> {
+        let was_open = !self.frontend.users(self.settings.within).await?.ever_existed();
         let mut created = Vec::new();
         for user in users {
             match self.execute(&user.statement).await {
@@ -153,6 +187,11 @@ impl Run<'_> {
                 }
                 Err(err) => return Err(err),
             }
+        }
+
+        // A node admits clients without a password until its cache has the first user.
+        if was_open && !created.is_empty() {
+            sleep(Duration::from_millis(self.client.options().user_cache_ms)).await;
         }
         Ok(created)
     }
@@ -168,10 +207,10 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Creates the sources, indexes, views and sinks. One that fails does not stop the others.
+    /// Creates the sources without rows, and the indexes, views and sinks. One that fails does not stop the others.
     async fn fill(&self, manifest: &Manifest) -> Result<()> {
         let mut failures = Vec::new();
-        for source in manifest.tables.iter().filter(|table| is_source(table)) {
+        for source in manifest.tables.iter().filter(|table| reads_again(table)) {
             if let Err(err) = self.create_source(&source.definition).await {
                 console::note(format!("SOURCE {} was not restored: {err}", quote_name(&source.definition.name)));
                 failures.push(err);

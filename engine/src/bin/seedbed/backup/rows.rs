@@ -56,7 +56,7 @@ impl Writer {
         let file = self.parquet.into_inner().map_err(failed(&self.path))?;
         file.sync_all().map_err(files::at(&self.path))?;
         let (bytes, crc32) = checksum(&self.path)?;
-        Ok(RowsFile { name: self.name, rows: self.rows, bytes, crc32 })
+        Ok(RowsFile { name: self.name, rows: self.rows, bytes, crc32, topic: None, ingested: Vec::new() })
     }
 }
 

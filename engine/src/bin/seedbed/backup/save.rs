@@ -1,12 +1,13 @@
 //! `seedbed backup`
 //!
 //! 1. It reads the catalog, and pins every region of every table.
-//! 2. It reads each region at its pin, page by page, into a file.
-//! 3. It releases the pins, also after an error or a signal.
-//! 4. It writes the manifest.
+//! 2. It asks each region for its offsets and ingested files at its pin.
+//! 3. It reads each region at its pin, page by page, into a file.
+//! 4. It releases the pins, also after an error or a signal.
+//! 5. It writes the manifest.
 //!
 //! So a backup has every write that was acknowledged before it began. If a table is altered or dropped before it is read, the
-//! backup starts again.
+//! backup starts again. So it does if a region no longer knows the answer of step 2.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,6 +18,7 @@ use arrow::datatypes::Schema as ArrowSchema;
 use engine::catalog::{RegionDef, TableDef, columns};
 use engine::error::{Error, Invalid, Result};
 use engine::frontend::Frontend;
+use engine::protocol::intake::{BACKUP_PIN, Intake};
 use engine::protocol::region::ScanRequest;
 use engine::protocol::{Request, Response};
 use engine::sql::quote_name;
@@ -24,6 +26,7 @@ use engine::types::{RegionId, Sequence, decode_batch};
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 
+use super::intake::{Ingested, Topic};
 use super::manifest::{FORMAT, Manifest, RowsFile, Table};
 use super::rows::Writer;
 use super::{catalog, definitions};
@@ -37,9 +40,6 @@ const ATTEMPTS: usize = 3;
 /// Regions that are pinned at the same time.
 const PINNING: usize = 64;
 
-/// The start of the name of a backup's pin.
-const PIN: &str = "backup_";
-
 pub async fn save(client: &Client, folder: &Path, within: Duration) -> Result<()> {
     client.check_reachable().await?;
     let (frontend, stop) = (client.frontend(), Stop::at_signal()?);
@@ -52,7 +52,7 @@ pub async fn save(client: &Client, folder: &Path, within: Duration) -> Result<()
     let mut attempt = 1;
     let mut manifest = loop {
         let (started, catalog) = (certs::now(), catalog(&frontend, within).await?);
-        let pin = format!("{PIN}{}_{}", started.as_millis(), std::process::id());
+        let pin = format!("{BACKUP_PIN}{}_{}", started.as_millis(), std::process::id());
         let copy = Backup { client, frontend: &frontend, catalog, folder, pin, within };
         let copied = tokio::select! {
             biased;
@@ -66,6 +66,10 @@ pub async fn save(client: &Client, folder: &Path, within: Duration) -> Result<()
         match copied {
             Err(Error::SchemaChanged { .. } | Error::RegionNotFound { .. }) if attempt < ATTEMPTS => {
                 console::note("a table was altered or dropped; the backup starts again");
+                attempt += 1;
+            }
+            Err(Error::TooOld { .. }) if attempt < ATTEMPTS => {
+                console::note("a table was truncated, or a replica has restarted; the backup starts again");
                 attempt += 1;
             }
             Err(Error::SchemaChanged { .. } | Error::RegionNotFound { .. }) => {
@@ -93,33 +97,38 @@ impl Backup<'_> {
     async fn run(&self, started: Duration) -> Result<Manifest> {
         let regions = self.tables().flat_map(|table| table.regions.iter().map(move |region| self.pin(table, region)));
         let pins: BTreeMap<RegionId, Sequence> = stream::iter(regions).buffer_unordered(PINNING).try_collect().await?;
+        let regions =
+            self.tables().flat_map(|table| &table.regions).map(|region| self.intake(region, pins[&region.id]));
+        let mut intakes: BTreeMap<RegionId, Intake> =
+            stream::iter(regions).buffer_unordered(PINNING).try_collect().await?;
+
         let (mut tables, nodes) = (Vec::new(), self.client.node_count());
         for table in self.tables() {
+            let source = table.schema.source();
             let mut files = Vec::new();
-            if let Some(source) = table.schema.source() {
-                console::warn(format!(
-                    "the rows of source {} are not copied; a restore reads topic {} again",
-                    table.name, source.topic
-                ));
-                tables.push(Table { definition: definitions::relation(table, nodes), files });
-                continue;
-            }
             for region in &table.regions {
-                files.push(self.copy(table, region, pins[&region.id]).await?);
+                let mut file = self.copy(table, region, pins[&region.id]).await?;
+                let intake = intakes.remove(&region.id).expect("each region was asked");
+                match source {
+                    Some(_) => file.topic = Some(Topic::of(&intake)),
+                    None => file.ingested = intake.files.into_iter().map(Ingested::of).collect(),
+                }
+                files.push(file);
             }
             let rows: u64 = files.iter().map(|file| file.rows).sum();
             console::print(format!("{}: {}\n", table.name, count(rows, "row")))?;
-            tables.push(Table { definition: definitions::relation(table, nodes), files });
+            let is_paused = source.is_some_and(|source| source.is_paused);
+            tables.push(Table { definition: definitions::relation(table, nodes), files, is_paused });
         }
+
         let started_at = chrono::DateTime::from_timestamp(started.as_secs().try_into().unwrap_or(0), 0);
-        let sinks = definitions::sinks(&self.catalog, nodes);
         Ok(Manifest {
-            format: if sinks.is_empty() { 1 } else { FORMAT },
+            format: FORMAT,
             cluster: self.client.cluster().to_owned(),
             started_at: format!("{:?}", started_at.unwrap_or_default()),
             tables,
             views: definitions::views(&self.catalog, nodes)?,
-            sinks,
+            sinks: definitions::sinks(&self.catalog, nodes),
             indexes: self.tables().flat_map(definitions::indexes).collect(),
             users: Vec::new(),
         })
@@ -139,7 +148,7 @@ impl Backup<'_> {
             return Err(unexpected_answer());
         };
         let is_first = table.regions.first() == Some(region);
-        for other in pins.iter().filter(|pin| is_first && pin.name.starts_with(PIN) && pin.name != self.pin) {
+        for other in pins.iter().filter(|pin| is_first && pin.name.starts_with(BACKUP_PIN) && pin.name != self.pin) {
             console::warn(format!(
                 "another backup runs, or was killed. If it was killed, run {}",
                 unpin(table, &other.name)
@@ -147,6 +156,13 @@ impl Backup<'_> {
         }
         let own = pins.iter().find(|pin| pin.name == self.pin).ok_or_else(unexpected_answer)?;
         Ok((region.id, own.sequence))
+    }
+
+    async fn intake(&self, region: &RegionDef, upto: Sequence) -> Result<(RegionId, Intake)> {
+        match self.ask(region, Request::Intake { region: region.id, upto: Some(upto) }).await? {
+            Response::Intake(intake) => Ok((region.id, *intake)),
+            _ => Err(unexpected_answer()),
+        }
     }
 
     async fn copy(&self, table: &TableDef, region: &RegionDef, upto: Sequence) -> Result<RowsFile> {

@@ -2,8 +2,9 @@
 #![expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "a user's files are not in a store")]
 
 use std::collections::BTreeSet;
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::Read;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,13 +13,32 @@ use engine::error::{Error, Invalid, Result};
 use engine::frontend::ingest::{Folder, ParquetFile};
 use parquet::file::reader::{ChunkReader, Length};
 
+use super::lakes::Lakes;
+
 /// A file with one of these extensions must be a Parquet file. Any other is one if it starts as one does.
 const EXTENSIONS: [&str; 3] = ["parquet", "parq", "pq"];
+
+/// The first bytes of a Parquet file.
+const MAGIC: &[u8] = b"PAR1";
+
+/// The device and the inode of a file. All paths to it give the same.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FileId(u64, u64);
+
+impl FileId {
+    /// None for a pipe or a folder, and on a file system without inodes.
+    pub fn of(metadata: &Metadata) -> Option<FileId> {
+        (metadata.is_file() && metadata.ino() != 0).then(|| FileId(metadata.dev(), metadata.ino()))
+    }
+}
 
 /// A file to ingest.
 pub struct Found {
     /// As the command line gives it, or its folder.
     pub path: PathBuf,
+    /// Its absolute path without links. A pipe may have none, and keeps its `path`.
+    pub canonical: PathBuf,
+    pub id: Option<FileId>,
     /// Its length. 0 for a pipe.
     pub bytes: u64,
     /// How many folders lie between it and the folder that the command line names.
@@ -31,13 +51,24 @@ pub fn find(paths: &[PathBuf], skipped: &mut dyn FnMut(&Path)) -> Result<Vec<Fou
     for path in paths {
         let metadata = std::fs::metadata(path).map_err(|err| Error::io(&err, path.display()))?;
         if !metadata.is_dir() {
-            found.push(Found { path: path.clone(), bytes: metadata.len(), depth: 0 });
+            found.push(Found::new(path.clone(), &metadata, 0));
             continue;
         }
         let before = found.len();
         walk(path, 0, &mut BTreeSet::new(), &mut found, skipped)?;
         if found.len() == before {
             return Err(Error::invalid(Invalid::Request, format!("the folder {} has no Parquet file", path.display())));
+        }
+    }
+
+    let mut lakes = Lakes::default();
+    for file in found.iter().filter(|file| file.canonical.is_file()) {
+        lakes.check(&file.canonical)?;
+        // The files of a table may be links to another disk.
+        if let Some(Ok(folder)) =
+            std::path::absolute(&file.path).ok().and_then(|path| Some(path.parent()?.canonicalize()))
+        {
+            lakes.check(&folder)?;
         }
     }
     Ok(found)
@@ -55,13 +86,6 @@ fn walk(
     if !seen.insert(folder.canonicalize().map_err(failed)?) {
         return Ok(());
     }
-    if folder.join("_delta_log").is_dir() {
-        let message = format!(
-            "{} is a Delta Lake table, whose files may hold deleted rows; export it to plain Parquet files",
-            folder.display()
-        );
-        return Err(Error::invalid(Invalid::Unsupported, message));
-    }
     let entries = std::fs::read_dir(folder).map_err(failed)?.map(|entry| entry.map(|entry| entry.path()));
     let mut paths = entries.collect::<std::io::Result<Vec<_>>>().map_err(failed)?;
     paths.sort();
@@ -76,7 +100,7 @@ fn walk(
         if metadata.is_dir() {
             walk(&path, depth + 1, seen, found, skipped)?;
         } else if metadata.is_file() && is_parquet(&path).map_err(failed)? {
-            found.push(Found { path, bytes: metadata.len(), depth });
+            found.push(Found::new(path, &metadata, depth));
         } else {
             skipped(&path);
         }
@@ -90,11 +114,16 @@ fn is_parquet(path: &Path) -> std::io::Result<bool> {
     }
     let mut start = Vec::new();
     File::open(path)?.take(4).read_to_end(&mut start)?;
-    Ok(start == b"PAR1")
+    Ok(start == MAGIC)
 }
 
 impl Found {
-    /// Opens it.
+    fn new(path: PathBuf, metadata: &Metadata, depth: usize) -> Found {
+        let canonical = path.canonicalize().unwrap_or_else(|_| path.clone());
+        Found { path, canonical, id: FileId::of(metadata), bytes: metadata.len(), depth }
+    }
+
+    /// Opens it, under the name that the command line gives it.
     pub fn open(&self) -> Result<ParquetFile<Content>> {
         let failed = |err: std::io::Error| Error::io(&err, self.path.display());
         let mut file = File::open(&self.path).map_err(failed)?;
@@ -105,9 +134,16 @@ impl Found {
             file.read_to_end(&mut bytes).map_err(failed)?;
             Content::Pipe(bytes.into())
         };
-        let name: PathBuf = self.path.components().filter(|part| *part != Component::CurDir).collect();
-        let (name, alias) = (name.display().to_string(), self.path.display().to_string());
-        Ok(ParquetFile { name, alias, folders: self.folders().map_err(failed)?, content })
+        let name = self.path.display().to_string();
+        // The reader reports a Parquet file that was cut off, or is encrypted (`PARE`).
+        let start = content.get_bytes(0, MAGIC.len().min(content.len() as usize)).unwrap_or_default();
+        if !MAGIC.starts_with(&start) && !start.starts_with(b"PARE") {
+            let message = format!(
+                "{name} is not a Parquet file; to load CSV, use COPY in psql: \\copy TABLE FROM 'FILE' (FORMAT csv, HEADER)"
+            );
+            return Err(Error::invalid(Invalid::Unsupported, message));
+        }
+        Ok(ParquetFile { folders: self.folders().map_err(failed)?, ..ParquetFile::new(&name, content) })
     }
 
     /// The partition folders in its absolute path.
