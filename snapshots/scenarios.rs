@@ -230,7 +230,7 @@ type Stated = &'static [(&'static str, i64)];
 fn one_result(project: &Project, name: &str) -> Result<(), Failed> {
     let out = run_directory(project)?;
     let mut lines = sim(&project.root, &["run", name, "--seeds", "1..20", "--out", &out.path().to_string_lossy()])?;
-    for (stated, seeds) in [(&[("write_batch_rows", 16)], "1..9"), (&[("write_window", 2)], "10..17")] {
+    for (stated, seeds) in [(&[("write_batch_bytes", 512)], "1..9"), (&[("write_window", 2)], "10..17")] {
         lines.extend(sim(copy(project, name, stated)?.path(), &["run", name, "--vary", "--seeds", seeds])?);
     }
     lines.retain(|line| line["type"] == "seed");
@@ -278,8 +278,10 @@ fn copy(project: &Project, name: &str, stated: Stated) -> Result<TempDir, Failed
 const EXTREMES: usize = 17;
 
 /// One call at a time, and one write at a time.
-const NARROW: [Stated; 2] =
-    [&[("rpc_window", 1), ("rpc_frame_bytes", 65_536)], &[("write_window", 1), ("write_batch_rows", 1)]];
+const NARROW: [Stated; 2] = [
+    &[("rpc_window", 1), ("rpc_frame_bytes", 65_536)],
+    &[("write_window", 1), ("write_batch_rows", 1), ("write_batch_bytes", 256)],
+];
 
 /// No answer in this scenario may depend on an option.
 const HISTORY: &str = "one_history_under_all_options";

@@ -187,7 +187,7 @@ impl Session {
         };
         let mut written = Written::default();
         let images = Images { rows, op: Op::Put, expected: None, file: file.cloned() };
-        self.frontend().write(&open, table, images, &mut written, deadline).await?;
+        self.frontend().write(&open, table, images, None, &mut written, deadline).await?;
         Ok(written.rows)
     }
 }
@@ -451,7 +451,7 @@ mod tests {
         let session = cluster.session();
         session.execute("CREATE TABLE t (a INT PRIMARY KEY, s STRING)").await.unwrap();
         cluster.take_calls();
-        // A frame has 64 KiB here, and writes have at most 4 rows.
+        // A frame has 64 KiB here.
         let long = |len: usize| Arc::new(StringArray::from(vec!["x".repeat(len); 4])) as ArrayRef;
         let a = || Arc::new(Int64Array::from(vec![1, 2, 3, 4])) as ArrayRef;
         assert_eq!(session.insert("t", batch(vec![("a", a()), ("s", long(12_000))])).await.unwrap(), 4);

@@ -26,6 +26,7 @@ mod check;
 mod checkpoint;
 mod checksum;
 mod cluster;
+mod contention;
 mod cut;
 mod deadline;
 mod describe;

@@ -43,7 +43,7 @@ use crate::sql::lookup::SEQUENCE;
 use crate::sql::{Planner, Tables, to_value, with_determined_groups};
 use crate::task::try_join_all;
 use crate::types::{
-    Column, ColumnType, Condition, IndexId, Key, NodeId, Predicate, ReadOrder, ReplicaId, Sequence, Value,
+    Column, ColumnType, Condition, IndexId, Key, NodeId, Predicate, ReadOrder, RegionId, ReplicaId, Sequence, Value,
     decode_batch, decode_key, encode_keys,
 };
 
@@ -58,6 +58,8 @@ pub(super) struct RegionTable {
     schema: SchemaRef,
     /// Read only the rows with these keys.
     keys: Option<Arc<BTreeSet<Key>>>,
+    /// Read only this region.
+    region: Option<RegionId>,
     /// How old the rows may be. Zero reads the current rows.
     staleness: Duration,
     /// Read this replica in a node's trash. The table has only its region.
@@ -96,6 +98,7 @@ impl RegionTable {
             table,
             schema,
             keys: None,
+            region: None,
             staleness,
             trash: None,
             is_lookup: false,
@@ -116,7 +119,23 @@ impl RegionTable {
         fields.push(sequence_field());
         let schema = Arc::new(ArrowSchema::new(fields));
         let (keys, staleness) = (keys.map(Arc::new), Duration::ZERO);
-        RegionTable { frontend, table, schema, keys, staleness, trash: None, is_lookup: false, snapshot, deadline }
+        RegionTable {
+            frontend,
+            table,
+            schema,
+            keys,
+            region: None,
+            staleness,
+            trash: None,
+            is_lookup: false,
+            snapshot,
+            deadline,
+        }
+    }
+
+    /// The same, but it reads only `region`, if one is given.
+    pub(crate) fn in_region(self, region: Option<RegionId>) -> RegionTable {
+        RegionTable { region, ..self }
     }
 
     /// The same, but it reads a replica in the trash of `node`.
@@ -211,7 +230,8 @@ impl RegionTable {
 
     fn into_scan(self, schema: SchemaRef, mut predicates: Vec<Predicate>, limit: Option<usize>) -> RegionScan {
         predicates.extend(shown(&self.table));
-        let regions = if self.trash.is_some() { vec![0] } else { prune(&self.table, &predicates) };
+        let mut regions = if self.trash.is_some() { vec![0] } else { prune(&self.table, &predicates) };
+        regions.retain(|at| self.region.is_none_or(|only| only == self.table.regions[*at].id));
         regions.iter().for_each(|at| self.snapshot.planned(&self.table, *at));
         RegionScan::new(self, schema, predicates, regions, limit)
     }

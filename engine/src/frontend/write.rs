@@ -1,14 +1,20 @@
 //! Sending rows to their regions: parts of a statement, each applied once.
+//!
+//! A region's part is one entry of its log, so it is atomic. Only a part above [`Options::atomic_bytes`] is cut into
+//! pieces.
+//!
+//! [`Options::atomic_bytes`]: crate::options::Options::atomic_bytes
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use arrow::array::{ArrayRef, RecordBatch, UInt64Array, new_null_array};
-use arrow::compute::{take, take_record_batch};
+use arrow::compute::take;
 use bytes::Bytes;
 use datafusion::common::utils::normalize_float_zero;
 
 use super::Frontend;
+use super::contention::Lock;
 use super::deadline::Deadline;
 use super::file_checksum::IngestedFile;
 use super::partition::split;
@@ -22,8 +28,12 @@ use crate::protocol::{Request, Response};
 use crate::sql::to_column;
 use crate::task::join_all;
 use crate::types::{
-    Column, Key, Op, ROW_BYTES, RegionId, Sequence, Value, encode_batch, encode_keys, row_bytes, with_one_nan,
+    Column, Key, Op, ROW_BYTES, RegionId, RequestId, Sequence, Value, encode_batch, encode_keys, row_bytes,
+    with_one_nan,
 };
+
+/// What the expected sequence and the operation of a row count for, in the size of a write.
+const CONDITION_BYTES: usize = 8;
 
 /// Rows to write: whole rows of a table in the order of its columns.
 #[derive(Clone, Debug)]
@@ -45,8 +55,8 @@ pub(super) struct Written {
     pub rows: u64,
     /// Regions whose part is durable.
     pub regions: BTreeSet<RegionId>,
-    /// Rows that were not written, because another writer changed them after they were read.
-    pub conflicts: BTreeSet<Key>,
+    /// The keys of the writes that were refused, because another writer changed one of their rows after it was read.
+    pub refused: BTreeMap<RegionId, Vec<Key>>,
 }
 
 /// One write to one region, before it has an id.
@@ -63,12 +73,13 @@ struct Part<'a> {
     chunks: usize,
     /// Pieces that remain to be written.
     left: VecDeque<Chunk>,
-    conflicts: BTreeSet<Key>,
+    refused: Vec<Key>,
     failure: Option<Error>,
 }
 
 impl Frontend {
-    /// Sends `images` to the regions of `table` concurrently, and adds the outcome to `written`.
+    /// Sends `images` to the regions of `table` concurrently, and adds the outcome to `written`. They may have been
+    /// read under `lock`.
     ///
     /// # Errors
     ///
@@ -78,6 +89,7 @@ impl Frontend {
         open: &OpenStatement,
         table: &TableDef,
         images: Images,
+        lock: Option<&Lock>,
         written: &mut Written,
         deadline: Deadline,
     ) -> Result<()> {
@@ -92,12 +104,15 @@ impl Frontend {
         let mut parts = Vec::new();
         for (region, left) in shares {
             let region = &table.regions[region];
-            parts.push(Part { region, rows: 0, chunks: 0, left, conflicts: BTreeSet::new(), failure: None });
+            parts.push(Part { region, rows: 0, chunks: 0, left, refused: Vec::new(), failure: None });
+        }
+        if let Some(lock) = lock.filter(|lock| parts.iter().all(|part| part.region.id != lock.region())) {
+            Box::pin(lock.release(deadline)).await;
         }
         let mut table = Cow::Borrowed(table);
         loop {
             let now = &table;
-            let sent = parts.into_iter().map(|part| self.write_part(open, now, part, deadline));
+            let sent = parts.into_iter().map(|part| self.write_part(open, now, part, lock, deadline));
             parts = join_all(sent).await;
             let Some(version) = parts.iter().filter_map(Part::outdated).max() else { break };
             // After a concurrent ALTER, a statement that has written nothing is planned again. One that has written
@@ -123,7 +138,9 @@ impl Frontend {
         let mut in_part = false;
         for part in parts {
             written.rows += part.rows;
-            written.conflicts.extend(part.conflicts);
+            if !part.refused.is_empty() {
+                written.refused.insert(part.region.id, part.refused);
+            }
             match part.failure {
                 None if part.rows > 0 => {
                     written.regions.insert(part.region.id);
@@ -160,27 +177,30 @@ impl Frontend {
         Ok(shares)
     }
 
-    /// Cuts rows into pieces that the options and a frame allow.
+    /// Cuts rows into as few pieces as the options and a frame allow.
     fn chunks(&self, images: Images) -> Result<VecDeque<Chunk>> {
-        let rows = images.rows.num_rows();
-        if let Some(bytes) = row_bytes(&images.rows).into_iter().find(|bytes| *bytes > ROW_BYTES) {
+        let sizes = row_bytes(&images.rows);
+        if let Some(bytes) = sizes.iter().find(|bytes| **bytes > ROW_BYTES) {
             let message = format!(
                 "a row has {bytes} bytes, and the limit is {ROW_BYTES}: store long values elsewhere, or split them"
             );
             return Err(Error::invalid(Invalid::OutOfRange, message));
         }
-        let most = match images.file {
-            Some(_) => rows.max(1),
-            None => usize::try_from(self.options().write_batch_rows).unwrap_or(usize::MAX).max(1),
-        };
-        // Room for the rest of the frame: ids, ops, expected sequences.
-        let room = (self.options().rpc_frame_bytes / 2) as usize;
-        let mut todo: Vec<(usize, usize)> =
-            (0..rows).step_by(most).map(|start| (start, most.min(rows - start))).rev().collect();
+        let condition = if images.expected.is_some() { CONDITION_BYTES } else { 0 };
+        let most = if images.file.is_some() { u64::MAX } else { self.options().atomic_bytes() };
+        let mut todo = pieces(sizes.iter().map(|bytes| (bytes + condition) as u64), most);
+        todo.reverse();
+
+        // The encoding adds to half a frame of cells. Only its padding of very many columns can exceed a small frame.
+        let frame = usize::try_from(self.options().rpc_frame_bytes).unwrap_or(usize::MAX);
         let mut chunks = VecDeque::with_capacity(todo.len());
         while let Some((start, len)) = todo.pop() {
             let images = images.slice(start, len);
             let encoded = encode_batch(&images.rows);
+            let room = match len > 1 && images.file.is_none() {
+                true => (frame - frame / 8).saturating_sub(len * condition),
+                false => frame / 2,
+            };
             if encoded.len() <= room {
                 chunks.push_back(Chunk { images, encoded });
             } else if let Some(file) = &images.file {
@@ -207,18 +227,30 @@ impl Frontend {
         open: &OpenStatement,
         table: &TableDef,
         mut part: Part<'a>,
+        lock: Option<&Lock>,
         deadline: Deadline,
     ) -> Part<'a> {
+        let lock = lock.filter(|lock| lock.region() == part.region.id);
         while part.failure.is_none()
-            && let Some(mut chunk) = part.left.pop_front()
+            && let Some(chunk) = part.left.pop_front()
         {
-            match self.write_chunk(open, table, &mut chunk, &mut part, deadline).await {
-                Ok(()) => part.chunks += 1,
+            match self.send(open, table, part.region, &chunk, lock.map(Lock::id), deadline).await {
+                Ok(answer) => {
+                    part.rows += answer.rows;
+                    part.chunks += 1;
+                }
+                Err(Error::Conflict { .. }) => {
+                    part.refused.extend(encode_keys(&chunk.images.rows, &table.schema.key()));
+                }
                 Err(failure) => {
                     part.failure = Some(failure);
                     part.left.push_front(chunk);
                 }
             }
+        }
+        // Another part may be waiting for a statement that waits for this lock.
+        if let Some(lock) = lock {
+            Box::pin(lock.release(deadline)).await;
         }
         part
     }
@@ -231,46 +263,6 @@ impl Frontend {
         }
         *left = recut;
         Ok(())
-    }
-
-    /// Writes the rows of `chunk` that have no conflict. After an error, `chunk` holds the remaining rows.
-    async fn write_chunk(
-        &self,
-        open: &OpenStatement,
-        table: &TableDef,
-        chunk: &mut Chunk,
-        part: &mut Part<'_>,
-        deadline: Deadline,
-    ) -> Result<()> {
-        let region = part.region;
-        loop {
-            let rows = match self.send(open, table, region, chunk, deadline).await {
-                Ok(answer) => {
-                    part.rows += answer.rows;
-                    return Ok(());
-                }
-                Err(Error::Conflict { rows, .. }) => rows,
-                Err(err) => return Err(err),
-            };
-            // The region wrote nothing. The rows without a conflict form a new request, with a new id.
-            let changed: BTreeSet<u32> = if rows.is_empty() {
-                return Err(Error::invalid(
-                    Invalid::Mismatch,
-                    format!("region {} reported a conflict without any changed row", region.id),
-                ));
-            } else {
-                rows.into_iter().collect()
-            };
-            let keys = encode_keys(&chunk.images.rows, &table.schema.key());
-            part.conflicts.extend(changed.iter().filter_map(|row| keys.get(*row as usize).cloned()));
-            let rows = chunk.images.rows.num_rows() as u32;
-            let kept: Vec<u32> = (0..rows).filter(|row| !changed.contains(row)).collect();
-            if kept.is_empty() {
-                return Ok(());
-            }
-            let images = chunk.images.kept(kept)?;
-            *chunk = Chunk { encoded: encode_batch(&images.rows), images };
-        }
     }
 
     /// Waits until the catalog has at least this schema `version` of `table`. All its regions then have it too.
@@ -321,6 +313,7 @@ impl Frontend {
         table: &TableDef,
         region: &RegionDef,
         chunk: &Chunk,
+        lock: Option<RequestId>,
         deadline: Deadline,
     ) -> Result<WriteAnswer> {
         let Chunk { images, encoded: rows } = chunk;
@@ -345,7 +338,7 @@ impl Frontend {
                 acknowledged: open.acknowledged(),
                 file: file.clone(),
             };
-            let request = Request::Write { region: region.id, write };
+            let request = Request::Write { region: region.id, write, lock };
             let mut answer = self.routes().region(region, &request, deadline).await;
             if answer.uncertain && matches!(answer.result, Err(Error::SessionExpired { .. })) {
                 // After a recovery, the attempt without an answer has mostly gone to a lost node.
@@ -373,6 +366,23 @@ impl Frontend {
     }
 }
 
+/// The start and the length of each piece of rows with these `sizes`. A piece of several rows has at most `most` bytes.
+fn pieces(sizes: impl Iterator<Item = u64>, most: u64) -> Vec<(usize, usize)> {
+    let mut pieces: Vec<(usize, usize)> = Vec::new();
+    let mut bytes = 0;
+    for (row, size) in sizes.enumerate() {
+        bytes += size;
+        match pieces.last_mut() {
+            Some((_, len)) if bytes <= most => *len += 1,
+            _ => {
+                pieces.push((row, 1));
+                bytes = size;
+            }
+        }
+    }
+    pieces
+}
+
 /// 0.0 and -0.0 are equal, so they are one row key, and one value of a list; and there is [one NaN](with_one_nan).
 fn normalized(rows: RecordBatch) -> RecordBatch {
     let columns = rows.columns().iter().map(|column| normalize_float_zero(&with_one_nan(column))).collect();
@@ -397,11 +407,12 @@ impl Part<'_> {
 impl Written {
     /// The error of a statement that stopped at `failure`.
     pub(crate) fn failed(&self, failure: Error, in_part: bool) -> Error {
-        match failure {
-            Error::Partial { .. } => failure,
-            failure if self.regions.is_empty() && !in_part => failure,
-            failure => Error::Partial { written: self.regions.iter().copied().collect(), cause: Box::new(failure) },
-        }
+        let cause = match failure {
+            Error::Partial { cause, .. } => cause,
+            failure if self.regions.is_empty() && !in_part => return failure,
+            failure => Box::new(failure),
+        };
+        Error::Partial { written: self.regions.iter().copied().collect(), cause }
     }
 }
 
@@ -413,17 +424,6 @@ impl Images {
             expected: self.expected.as_ref().map(|expected| expected.slice(start, len)),
             file: self.file.clone(),
         }
-    }
-
-    fn kept(&self, rows: Vec<u32>) -> Result<Images> {
-        let rows = arrow::array::UInt32Array::from(rows);
-        Ok(Images {
-            rows: take_record_batch(&self.rows, &rows)
-                .map_err(|err| Error::invalid(Invalid::Evaluation, err.to_string()))?,
-            op: self.op,
-            expected: self.expected.as_ref().map(|expected| taken(expected, &rows)),
-            file: self.file.clone(),
-        })
     }
 }
 

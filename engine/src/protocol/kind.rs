@@ -176,6 +176,7 @@ subkinds! {
     Copied = "copied": [Copied],
     HandOver = "hand_over": [HandOver],
     Lag = "lag": [Lag, Readiness, Assignment],
+    Lock = "lock": [Lock, Unlock],
 }
 
 impl Request {
@@ -187,7 +188,7 @@ impl Request {
             Request::Raft { verb: RaftVerb::PreVote, .. } => Kind::PreVote,
             Request::Raft { verb: RaftVerb::Snapshot, .. } => Kind::Snapshot,
             Request::Raft { verb: RaftVerb::Transfer, .. } => Kind::RaftTransfer,
-            Request::Write { .. } => Kind::Write,
+            Request::Write { .. } | Request::Lock { .. } | Request::Unlock { .. } => Kind::Write,
             Request::Scan { .. } => Kind::Scan,
             Request::CreateReplica { .. } => Kind::CreateReplica,
             Request::InitGroup { .. } => Kind::InitGroup,

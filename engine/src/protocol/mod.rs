@@ -11,6 +11,7 @@ pub mod intake;
 pub(crate) mod inventory;
 mod kind;
 pub mod load;
+pub mod lock;
 pub mod meta;
 pub mod readiness;
 pub mod region;

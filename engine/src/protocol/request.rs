@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cut::{CutId, Probe};
 use super::load::LoadRequest;
+use super::lock::LockRequest;
 use super::meta::MetaRequest;
 use super::region::{Absorb, Gate, Moment, ScanRequest, ViewChange, WriteRequest};
 use super::roster::Roster;
@@ -35,7 +36,13 @@ pub enum Request {
         region: RegionId,
         /// The rows.
         write: WriteRequest,
+        /// The lock under which they were read.
+        lock: Option<RequestId>,
     },
+    /// Holds other writes of some rows back. Sent to the leader. The answer is `Done`, when the earlier writes are applied.
+    Lock { region: RegionId, lock: LockRequest },
+    /// Ends a lock. Sent to the leader. The answer is `Done`.
+    Unlock { region: RegionId, lock: RequestId },
     /// Reads rows. Sent to the region's leader, unless the scan allows stale data.
     Scan {
         /// The region.

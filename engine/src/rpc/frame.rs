@@ -38,7 +38,7 @@ use crate::types::NodeId;
 pub const HEADER_BYTES: usize = 28;
 
 /// The upper four bits identify the protocol, and the lower four its version.
-const VERSION: u8 = 0xd3;
+const VERSION: u8 = 0xd4;
 const ANSWER: u8 = 1;
 const HELLO: u8 = 2;
 

@@ -95,6 +95,8 @@ pub const NAMES: &[&str] = &[
 
 /// The comparison of statements and small views with the reference.
 pub(crate) const RESULTS: &str = "clients/results";
+/// The demand that a statement has one entry in each region.
+pub(crate) const WHOLE: &str = "clients/whole";
 /// The comparison of each view of a cut with its query.
 pub(crate) const CUTS: &str = "views/cuts";
 /// The statements of endings, and the work that they demand beside a sick node.
@@ -128,6 +130,7 @@ pub(crate) const ORDER: &str = "fills/order";
 /// The parts of oracles that have their own entry in the account of checks.
 pub(crate) const PARTS: &[&str] = &[
     RESULTS,
+    WHOLE,
     CUTS,
     PROGRESS,
     SERVES,

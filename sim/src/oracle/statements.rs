@@ -12,7 +12,7 @@
 //!   decides it.
 //!
 //! [`results`] compares the rows that a statement returned or wrote with the meaning of its SQL. [`refusals`] checks
-//! its error.
+//! its error. [`whole`] checks that it has one entry in each region.
 //!
 //! Does not check: statements in nodes' sessions, while several on one table may still take effect. The harness cannot
 //! see their names, and recognizes their entries only by the table.
@@ -23,6 +23,7 @@ mod files;
 mod history;
 mod refusals;
 mod results;
+mod whole;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -42,6 +43,7 @@ pub(crate) use self::consistency::LATEST_READERS;
 use self::history::History;
 use self::refusals::Refusals;
 use self::results::{Comparison, Write};
+use self::whole::Whole;
 use super::checks::Checked;
 use super::clients::NAME;
 use super::evidence::{key_text, schema_of};
@@ -101,6 +103,7 @@ pub(crate) struct Statements {
     /// The ingested files.
     pub files: files::Files,
     pub consistency: Consistency,
+    pub whole: Whole,
     history: History,
     refusals: Refusals,
     /// The counts of all comparisons with the reference, also those of views.
@@ -216,6 +219,9 @@ impl Oracle for Statements {
             _ => {}
         }
         let Some(entry) = model.log.new_entry(event) else { return Ok(()) };
+        if let Some(Command::Write { write, .. }) = entry.command() {
+            self.whole.record(model, entry, write)?;
+        }
         let (region, sequence) = (&entry.region, &entry.sequence);
         let Some(before) = self.history.advance(at, *region, *sequence) else { return Ok(()) };
         let Some(table) = model.table(region.table()).filter(|table| table.view.is_none()) else { return Ok(()) };
@@ -266,7 +272,9 @@ impl Oracle for Statements {
     }
 
     fn checks(&self, _: &MetaState, _: &Model) -> Checks {
-        self.tally.checks.clone()
+        let mut checks = self.tally.checks.clone();
+        checks.add(&self.whole.checks);
+        checks
     }
 }
 
@@ -399,6 +407,7 @@ impl Statements {
             self.refusals.rewind(at);
         }
         self.truncating.clear();
+        self.whole.rewind(rewind.region);
         self.history.rewind(at, rewind.region, rewind.sequence);
         self.files.rewind(at, rewind.region, rewind.sequence);
         for entry in rewind.lost {
@@ -522,13 +531,18 @@ impl Statements {
             }
             _ => Duration::ZERO,
         };
+        // A statement without a success has written all its rows of a region, or none.
+        let is_alone = |write: &Write| {
+            scene.meta.tables().any(|table| matches!(&table.regions[..], [only] if only.id == write.region))
+        };
+        let is_whole = !self.whole.may_have_pieces() && record.writes.first().is_some_and(is_alone);
         let comparison = Comparison {
             scene,
             history: &self.history,
             since: record.began.saturating_sub(staleness),
             is_stale: !staleness.is_zero(),
             writes: &record.writes,
-            is_complete: answer.is_ok(),
+            is_complete: answer.is_ok() || is_whole,
             version: None,
             consistency: is_consistent.then_some(&self.consistency),
         };

@@ -149,7 +149,7 @@ fn at_rate(one: &One, source: &mut Source, rows: f64) -> Vec<(Sequence, Instant)
 /// As clients do: who is told that the region has enough to do tries again.
 async fn send(node: &engine::server::Node, region: RegionId, write: WriteRequest) -> (Sequence, Instant) {
     loop {
-        let request = Request::Write { region, write: write.clone() };
+        let request = Request::Write { region, write: write.clone(), lock: None };
         match node.handle(NodeId(0), request, Duration::from_secs(30)).await {
             Ok(Response::Write(written)) => return (written.sequence, Instant::now()),
             Err(Error::Busy { .. }) => seedbed_io::runtime::sleep(Duration::from_millis(10)).await,

@@ -91,9 +91,13 @@ impl Shared {
                 Ok(Response::Raft(self.store()?.addressee(to)?.group.answer(verb, &message).await?))
             }
             Request::Beat { message } => self.store()?.answer_beat(&message).map(Response::Raft),
-            Request::Write { region, write } => {
-                self.store()?.write(region, write, within).boxed().await.map(Response::Write)
+            Request::Write { region, write, lock } => {
+                self.store()?.write(region, write, lock, within).boxed().await.map(Response::Write)
             }
+            Request::Lock { region, lock } => {
+                self.store()?.lock_rows(region, lock, within).boxed().await.map(|()| Response::Done)
+            }
+            Request::Unlock { region, lock } => self.store()?.unlock_rows(region, lock).map(|()| Response::Done),
             Request::ReadIndex { region } => self.store()?.read_index(region).boxed().await.map(Response::ReadIndex),
             Request::Scan { region, scan } => {
                 self.store()?.scan(region, scan, self.seams.clock.as_ref(), within).boxed().await.map(Response::Scan)

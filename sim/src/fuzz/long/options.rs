@@ -60,7 +60,8 @@ const RANGES: &[(&str, u64, u64)] = &[
     ("rpc_window", 8, 256),
     ("rpc_frame_bytes", 1 << 16, 1 << 26),
     // A transfer writes two rows at once.
-    ("write_batch_rows", 2, 8_192),
+    ("write_batch_bytes", 256, 1 << 25),
+    ("write_batch_rows", 1, 8_192),
     ("write_window", 1, 256),
     ("meta_flush_entries", 1, 1_000),
     // A node that only crashed is back after five seconds: some are taken for dead before.

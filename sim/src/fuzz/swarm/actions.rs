@@ -2,6 +2,7 @@
 
 use super::ages::AGE;
 use super::by_key::BY_KEY;
+use super::contention::CONTEND;
 use super::environment::DEEP_VIEW;
 use super::old_routes::OLD_ROUTES;
 use super::outages::OUTAGE;
@@ -28,6 +29,7 @@ pub(super) const ACTIONS: &[(&str, Act, u64, u64, bool)] = &[
     ("flip edges", Walk::flip_edges, 30, 2, true),
     ("take turns", Walk::take_turns, 5, 1, true),
     ("delete", Walk::delete, 50, 2, true),
+    (CONTEND, Walk::contend, 25, 2, false),
     ("insert select", Walk::insert_select, 25, 2, true),
     ("ingest", Walk::ingest, 25, 3, false),
     ("truncate", Walk::truncate, 30, 2, true),

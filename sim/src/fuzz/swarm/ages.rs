@@ -43,7 +43,7 @@ pub(super) fn set_options(settings: &mut Settings) {
         ("memtable_rows", 16),
         ("sst_row_group_rows", 8),
         ("scan_batch_rows", 8),
-        ("write_batch_rows", 8),
+        ("write_batch_bytes", 400),
     ]);
 }
 

@@ -156,7 +156,7 @@ impl Walk {
     /// In some runs, adds clients that keep writing while the steps wait for a fault to end.
     pub(super) fn add_workload(&mut self) {
         // A workload fails when the outcome of one of its statements is unknown.
-        if self.settings.forget_writes() || !self.dice.percent(15) {
+        if self.settings.forget_writes() || !self.dice.percent(25) {
             return;
         }
         let column = |id, name: &str, of, role| {
@@ -167,16 +167,24 @@ impl Walk {
         let (name, regions, replicas) = (self.name("w"), self.dice.range(1, 2), self.replicas());
         let options = format!("regions = {regions}, replicas = {replicas}");
         self.push(Statement::new(format!("CREATE TABLE {name} (k BIGINT PRIMARY KEY, n INT) WITH ({options})")));
-        let kind = self.dice.pick(&["mutate", "mutate", "increment"]);
-        let workload = if kind == "mutate" {
-            let mix = Mix { insert: 4, update: 2, delete: 2, read: 2 };
-            WorkloadKind::Mutate { table: name.clone(), mix, staleness: None }
-        } else {
-            self.push(Statement::new(format!("INSERT INTO {name} VALUES (1, 0), (2, 0)")));
-            WorkloadKind::Increment { table: name.clone(), column: "n".to_string(), rows: 1 }
+        let kind = self.dice.pick(&["mutate", "mutate", "increment", "contenders", "contenders"]);
+        let workload = match kind {
+            "mutate" => {
+                let mix = Mix { insert: 4, update: 2, delete: 2, read: 2 };
+                Some(WorkloadKind::Mutate { table: name.clone(), mix, staleness: None })
+            }
+            "increment" => {
+                self.push(Statement::new(format!("INSERT INTO {name} VALUES (1, 0), (2, 0)")));
+                Some(WorkloadKind::Increment { table: name.clone(), column: "n".to_string(), rows: 1 })
+            }
+            _ => None,
         };
-        let dice = &self.dice;
-        self.scenario.add_workload(workload, dice.range(1, 3), dice.range(12, 28), millis(dice.spread(5, 800)));
+        if let Some(workload) = workload {
+            let dice = &self.dice;
+            self.scenario.add_workload(workload, dice.range(1, 3), dice.range(12, 28), millis(dice.spread(5, 800)));
+        } else {
+            self.add_contenders(&name);
+        }
         self.note("workload", kind);
         let table = Relation { name, columns, regions, replicas, ..Relation::default() };
         self.catalog.put(Relation { is_frozen: true, has_workload: true, ..table });

@@ -26,6 +26,7 @@ const FEW_PAIRS: u64 = 300;
 const LIMITS: &[(&str, u64)] = &[
     ("sst_row_group_rows", 1),
     ("scan_batch_rows", 1),
+    ("write_batch_bytes", 40),
     ("write_batch_rows", 1),
     ("memtable_rows", 1),
     ("compaction_output_bytes", 100),

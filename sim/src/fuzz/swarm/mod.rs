@@ -24,7 +24,7 @@
 //! | `vary` | changes a stored scenario |
 //! | `catalog`, `script` | the state of the walk, and the legal answers of its statements |
 //! | `focus`, `options`, `clients`, `values` | what a run is like |
-//! | `tables`, `writes`, `by_key`, `fills`, `sources`, `admin`, `postgres`, `episodes`, `view_episodes` | the actions |
+//! | `tables`, `writes`, `by_key`, `contention`, `fills`, `sources`, `admin`, `postgres`, `episodes`, `view_episodes` | the actions |
 //! | `expressions`, `queries` | the grammar of reads and views |
 //! | `faults`, `rules`, `stutter`, `topics` | which faults are injected, and when |
 
@@ -38,6 +38,7 @@ mod catalog;
 mod clients;
 mod cluster;
 mod columns;
+mod contention;
 pub(super) mod cost;
 mod cuts;
 mod dice;

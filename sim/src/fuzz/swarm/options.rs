@@ -96,6 +96,7 @@ const RANGES: &[(&str, Group, u64, u64, u64)] = &[
     ("source_fetch_bytes", Group::Requests, 1, 400, 1 << 20),
     ("source_batch_bytes", Group::Requests, 1 << 16, 1 << 17, 1 << 26),
     ("source_poll_ms", Group::Timing, 100, 1_000, 3_000),
+    ("write_batch_bytes", Group::Requests, 1, 300, 1 << 25),
     ("write_batch_rows", Group::Requests, 1, 8, 8_192),
     ("write_window", Group::Requests, 1, 3, 256),
     // The heartbeats of a node's raft groups take some places.
@@ -199,6 +200,9 @@ impl Settings {
             if dice.percent(20) {
                 settings.fix(&[(name, dice.pick(&[1_000, 5_000, 40_000]))]);
             }
+        }
+        if dice.percent(30) {
+            settings.fix(&[("write_batch_bytes", dice.pick(&[50_000, 300_000]))]);
         }
         settings
     }

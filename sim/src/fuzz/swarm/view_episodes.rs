@@ -106,7 +106,7 @@ impl Walk {
     pub(super) fn slide(&mut self) -> bool {
         let table = self.relation(|table| table.is_writable() && table.merge != Merge::Append);
         // A block must reach the view in one piece.
-        let is_whole = |table: &Relation| table.regions == 1 && self.settings.least("write_batch_rows") >= 16;
+        let is_whole = |table: &Relation| table.regions == 1 && self.settings.least("write_batch_bytes") >= 4_096;
         let table = table.filter(|table| is_whole(table) && !self.data.has_expiry);
         let Some(table) = table.filter(|_| !self.features.contains("action:slide")) else { return false };
         let (name, number) = (self.name("v"), table.number());

@@ -155,8 +155,11 @@ impl Walk {
     /// Inserts the rows of these numbers, which need not be among those of the run.
     pub(super) fn insert_numbers(&mut self, table: &str, numbers: impl IntoIterator<Item = i64>) {
         let Some(table) = self.catalog.get(table).cloned() else { return };
-        let sql = self.insert_sql(&table, &self.rows(&table, numbers));
-        self.send_write(&table.name, Statement::new(sql));
+        self.send_write(&table.name, Statement::new(self.insert_of_numbers(&table, numbers)));
+    }
+
+    pub(super) fn insert_of_numbers(&self, table: &Relation, numbers: impl IntoIterator<Item = i64>) -> String {
+        self.insert_sql(table, &self.rows(table, numbers))
     }
 
     pub(super) fn insert_range(&mut self) -> bool {
@@ -337,10 +340,16 @@ impl Walk {
             _ => self.cell(field),
         };
         let sql = format!("UPDATE {} SET {name} = {value}{}", table.name, self.selection(&table));
-        // With last_non_null, an UPDATE to NULL is refused. It may have written other rows before it met a changed one.
-        let statement = Statement::new(sql).or_if(table.merge == Merge::LastNonNull, &["unsupported", "partial"]);
-        self.send_write(&table.name, statement);
+        self.send_write(&table.name, self.update_to_null(&table, sql));
         true
+    }
+
+    /// With `last_non_null`, an UPDATE to NULL is refused. It may have written other regions or pieces before it met a
+    /// changed row.
+    fn update_to_null(&self, table: &Relation, sql: String) -> Statement {
+        let is_refused = table.merge == Merge::LastNonNull;
+        let is_split = table.regions > 1 || self.settings.least("write_batch_bytes") < 1 << 20;
+        Statement::new(sql).or_if(is_refused, &["unsupported"]).or_if(is_refused && is_split, &["partial"])
     }
 
     pub(super) fn updates_that_cancel(&mut self) -> bool {
@@ -365,9 +374,8 @@ impl Walk {
         for field in fields.iter().take(3) {
             let (name, zero) = (field.name(), field.term.of.cast(field.term.of.ordinary()[0]));
             for function in &["coalesce", "nullif"][..self.dice.range(1, 2) as usize] {
-                let update = Statement::new(format!("UPDATE {} SET {name} = {function}({name}, {zero})", table.name));
-                let is_refused = table.merge == Merge::LastNonNull;
-                self.send_write(&table.name, update.or_if(is_refused, &["unsupported", "partial"]));
+                let sql = format!("UPDATE {} SET {name} = {function}({name}, {zero})", table.name);
+                self.send_write(&table.name, self.update_to_null(&table, sql));
             }
         }
         !fields.is_empty()

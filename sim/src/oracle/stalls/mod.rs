@@ -300,7 +300,7 @@ impl Stalls {
     /// Writes may wait for each other, and with small buffers for a flush.
     fn follow_contention(&mut self, scene: Scene<'_>, event: &Event) {
         let region = match *event {
-            Event::WriteConflict { region, .. } => region,
+            Event::WriteConflict { region, .. } | Event::RowsLocked { region, .. } => region,
             Event::WriteStalled { region, .. }
             | Event::WriteResumed { region, .. }
             | Event::WriteRejected { region, .. }

@@ -10,6 +10,9 @@ const AMPLE_BYTES: u64 = 16 << 20;
 /// With fewer slots, the requests to one sick region can fill a connection.
 const AMPLE_WINDOW: u64 = 64;
 
+/// Few rows of a scenario are larger.
+const LARGE_ROW_BYTES: u64 = 4 << 10;
+
 /// The time that a connection may need to recover from a short fault.
 const RECONNECT: Duration = Duration::from_secs(1);
 
@@ -60,7 +63,7 @@ impl Timers {
         let patience = time(options.election_max_ms).saturating_sub(time(options.heartbeat_ms) + RECONNECT);
         self.patience = self.patience.into_iter().chain([patience]).min();
         self.page_rows = self.page_rows.into_iter().chain([options.scan_batch_rows]).min();
-        self.write_rows = self.write_rows.into_iter().chain([options.write_batch_rows]).min();
+        self.write_rows = self.write_rows.into_iter().chain([options.atomic_bytes() / LARGE_ROW_BYTES]).min();
         self.is_cramped |= options.fill_buffer() < AMPLE_BYTES || options.rpc_window < AMPLE_WINDOW;
         self.has_small_buffers |= options.write_buffer_stall_bytes.min(options.region_buffer_stall_bytes) < AMPLE_BYTES;
     }

@@ -58,7 +58,7 @@ pub(super) struct Comparison<'a> {
     pub(super) since: Duration,
     pub(super) is_stale: bool,
     pub(super) writes: &'a [Write],
-    /// It was acknowledged. Otherwise it may have written only some of its rows.
+    /// It was acknowledged, or is whole. Otherwise it may have written only some of its rows.
     pub(super) is_complete: bool,
     /// Of a view and its successor: the one that is taken to have been read.
     pub(super) version: Option<&'a TableDef>,

@@ -118,6 +118,8 @@ fn kind(header: Peek) -> &'static str {
 pub(crate) fn region_of(request: &Request) -> Option<RegionId> {
     match request {
         Request::Write { region, .. }
+        | Request::Lock { region, .. }
+        | Request::Unlock { region, .. }
         | Request::Scan { region, .. }
         | Request::ReadIndex { region, .. }
         | Request::CreateReplica { region, .. }

@@ -166,6 +166,7 @@ fn reach(focus: &Focus, moment: Duration, entry: &Entry) -> Reach {
         | Event::WriteResumed { .. }
         | Event::WritesSlowed { .. }
         | Event::WriteConflict { .. }
+        | Event::RowsLocked { .. }
         | Event::ViewReady { .. } => Reach::Work,
         Event::FillPageRead { .. } | Event::CutStep { .. } | Event::ScrubFinished { failed: 0, .. } => Reach::Noise,
         Event::BatchResent { .. }

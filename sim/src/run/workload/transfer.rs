@@ -34,7 +34,7 @@ pub(super) async fn run(
     ops: u64,
 ) -> Result<(), Failed> {
     let table = client.table(table).await?;
-    fits(&table, client.clients.options().write_batch_rows)?;
+    fits(&table, client.clients.options().atomic_bytes())?;
     let staleness = staleness.map(|staleness| staleness.duration());
     if let Some(staleness) = staleness {
         client.reads_within(staleness).await?;
@@ -156,7 +156,7 @@ fn sides(table: &TableDef, name: &str, transfer: Transfer) -> Result<RecordBatch
 }
 
 /// Checks that both rows of a transfer go to one region. Only then are they atomic.
-fn fits(table: &TableDef, write_batch_rows: u64) -> Result<(), Failed> {
+fn fits(table: &TableDef, atomic_bytes: u64) -> Result<(), Failed> {
     let unfit = |what: &str| Err(unfit(format!("transfer: table {}: expected {what}", table.name)));
     for (name, column_type) in COLUMNS {
         if table.schema.column(name).is_none_or(|(_, column)| column.column_type != column_type) {
@@ -171,8 +171,8 @@ fn fits(table: &TableDef, write_batch_rows: u64) -> Result<(), Failed> {
     if table.regions.len() > 1 && columns.iter().any(|column| column != COLUMNS[0].0) {
         return unfit("PARTITION ON COLUMNS (transfer): both sides must be in one region");
     }
-    if write_batch_rows < 2 {
-        return unfit("write_batch_rows = 2 or more: both sides must be in one entry");
+    if atomic_bytes < 256 {
+        return unfit("write_batch_bytes = 256 or more: both sides must be in one entry");
     }
     Ok(())
 }
