@@ -49,7 +49,22 @@ impl Session {
             // An error that this has found may pass too.
             (survey, tables) = settle(soon()).await?;
         }
+        if let Some((region, nodes)) = survey.unheard_majority(&tables) {
+            let nodes = Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(", ");
+            let what = format!(
+                "region {region} may have its majority in replicas that are not open, on {nodes}. Restart those nodes \
+                 or repair their disks. To give the replicas up, add their nodes to WITHOUT NODES"
+            );
+            return Err(Error::Busy { what });
+        }
         if !accepts_loss {
+            if let Some((node, region)) = survey.closed_witness(&tables) {
+                let what = format!(
+                    "only the closed replica on {node} can show whether region {region} has a majority. Restart that \
+                     node, and repeat the preview"
+                );
+                return Err(Error::Busy { what });
+            }
             if let Some((node, region)) = survey.closed_rival(&tables) {
                 let what = format!(
                     "the open replicas of region {region} are damaged, so the recovery may choose the closed one on \

@@ -1,4 +1,8 @@
 //! Decides from the nodes' inventories which regions have lost their majority, and which replica of each survives. Pure.
+//!
+//! A recovery of meta takes each region's members from its newest open log. That log may be a former member's. It is
+//! current if a majority of its voters is open, because each later change would be in one of their logs. Otherwise the
+//! closed replicas are opened first, and no members are taken while *unheard* replicas may be the real majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +15,11 @@ use crate::types::{LogId, NodeId, RegionId, ReplicaId, Sequence, TableId};
 pub(super) struct Survey {
     stores: BTreeMap<NodeId, ReplicaId>,
     open: BTreeMap<RegionId, Vec<OpenReplica>>,
-    closed: BTreeSet<(NodeId, RegionId)>,
+    closed: BTreeMap<(NodeId, RegionId), BTreeSet<ReplicaId>>,
     /// The replicas that an operator has closed. They can vote again.
     idle: BTreeSet<ReplicaId>,
     /// The replicas that their nodes are trying to open. They have no vote until then.
-    opening: BTreeSet<ReplicaId>,
+    opening: BTreeMap<ReplicaId, NodeId>,
     traces: Traces,
     /// What meta knows of earlier recoveries, if it has its majority.
     pub recoveries: Recoveries,
@@ -27,9 +31,9 @@ impl Survey {
         let mut survey = Survey {
             stores: BTreeMap::new(),
             open: BTreeMap::new(),
-            closed: BTreeSet::new(),
+            closed: BTreeMap::new(),
             idle: BTreeSet::new(),
-            opening: BTreeSet::new(),
+            opening: BTreeMap::new(),
             traces: Traces::default(),
             recoveries: Recoveries::default(),
         };
@@ -40,9 +44,11 @@ impl Survey {
                 survey.open.entry(replica.status.region).or_default().push(replica);
             }
             if !without.contains(&node) {
-                survey.closed.extend(inventory.closed.values().map(|region| (node, *region)));
-                survey.idle.extend(inventory.closed.into_keys());
-                survey.opening.extend(inventory.recovering);
+                for (replica, region) in inventory.closed {
+                    survey.closed.entry((node, region)).or_default().insert(replica);
+                    survey.idle.insert(replica);
+                }
+                survey.opening.extend(inventory.recovering.into_iter().map(|replica| (replica, node)));
             }
         }
         survey
@@ -55,8 +61,7 @@ impl Survey {
 
     /// Whether the voters in the newest log can still elect a leader.
     pub(crate) fn has_majority(&self, region: RegionId) -> bool {
-        let is_majority = |voters: &BTreeSet<ReplicaId>| self.is_majority(region, voters.iter());
-        self.newest(region).is_some_and(|newest| newest.status.voters.iter().all(is_majority))
+        self.has_majority_with(region, &self.idle)
     }
 
     pub(crate) fn replicas_of(&self, table: TableId) -> impl Iterator<Item = &ReplicaStatus> {
@@ -65,7 +70,7 @@ impl Survey {
 
     /// Whether the replica was placed after the survey, on a node that has answered.
     pub(crate) fn is_new(&self, replica: ReplicaId, node: NodeId) -> bool {
-        let is_known = [&self.idle, &self.opening, &self.traces.lost].iter().any(|known| known.contains(&replica));
+        let is_known = self.may_open(&replica) || self.traces.lost.contains(&replica);
         self.stores.get(&node).is_some_and(|first| *first <= replica) && !is_known
     }
 
@@ -92,14 +97,14 @@ impl Survey {
             }
             let known = self.newest(region).map(|newest| &newest.status.members);
             let placed = defs.get(&region).map(|def| &def.replicas);
-            known.into_iter().chain(placed).flatten().any(|(replica, _)| self.opening.contains(replica))
+            known.into_iter().chain(placed).flatten().any(|(replica, _)| self.opening.contains_key(replica))
         })
     }
 
     /// The open replicas among which a region without a majority has to choose. A closed replica is a rival too.
     pub(crate) fn rivals(&self, tables: &[TableDef]) -> Vec<&ReplicaStatus> {
         let has_choice = |region: &RegionId| {
-            self.with_entries(*region).count() > 1 || self.closed.iter().any(|(_, closed)| closed == region)
+            self.with_entries(*region).count() > 1 || self.closed.keys().any(|(_, closed)| closed == region)
         };
         let regions = self.losses(tables).into_keys().filter(has_choice);
         regions.flat_map(|region| self.with_entries(region)).map(|one| &one.status).collect()
@@ -108,7 +113,7 @@ impl Survey {
     /// A closed replica that may win against a damaged survivor with more rows. Only opening it would show its rows.
     pub(crate) fn closed_rival(&self, tables: &[TableDef]) -> Option<(NodeId, RegionId)> {
         let losses = self.losses(tables);
-        self.closed.iter().copied().find(|(_, region)| {
+        self.closed.keys().copied().find(|(_, region)| {
             losses.contains_key(region) && self.best(*region).is_some_and(|best| best.status.damaged.is_some())
         })
     }
@@ -118,15 +123,60 @@ impl Survey {
         self.best(region).and_then(|best| best.last).unwrap_or_default()
     }
 
-    /// The closed replicas of the regions that may have lost their majority.
+    /// The closed replicas of the regions that may have lost their majority, or whose members are not known.
     pub(crate) fn worth_opening(&self, tables: &[TableDef]) -> Vec<(NodeId, RegionId)> {
-        let is_meta_intact = self.has_majority(RegionId::META);
         let defs = regions_of(tables);
         let is_in_doubt = |region: &RegionId| match defs.get(region) {
-            Some(def) if is_meta_intact => self.fate(*region, Some(def)) != Fate::Intact,
-            _ => !is_meta_intact && !self.has_majority(*region),
+            _ if self.follows_logs(*region) => !self.has_open_majority(*region),
+            Some(def) => self.fate(*region, Some(def)) != Fate::Intact,
+            None => false,
         };
-        self.closed.iter().copied().filter(|(_, region)| is_in_doubt(region)).collect()
+        self.closed.keys().copied().filter(|(_, region)| is_in_doubt(region)).collect()
+    }
+
+    /// A closed replica that keeps its region's majority only if an open log is current. Its own log may disprove that.
+    pub(crate) fn closed_witness(&self, tables: &[TableDef]) -> Option<(NodeId, RegionId)> {
+        self.worth_opening(tables).into_iter().find(|(_, region)| self.has_majority(*region))
+    }
+
+    /// A region whose unheard replicas may be a majority that no open log knows, and the nodes of those replicas.
+    pub(crate) fn unheard_majority(&self, tables: &[TableDef]) -> Option<(RegionId, BTreeSet<NodeId>)> {
+        let defs = regions_of(tables);
+        let mut known = BTreeSet::from_iter(defs.values().flat_map(|def| def.replicas.keys()));
+        known.extend(self.open.values().flatten().flat_map(|one| one.status.members.keys()));
+
+        let regions = BTreeSet::from_iter(defs.keys().chain(self.open.keys()).copied());
+        for region in regions {
+            if !self.follows_logs(region) || self.has_open_majority(region) {
+                continue;
+            }
+            let def = defs.get(&region);
+            let logged = self.newest(region).map(|newest| &newest.status.members);
+            let members = logged.into_iter().chain(def.map(|def| &def.replicas)).flatten();
+            let mut nodes = BTreeSet::from_iter(members.clone().filter(|one| self.may_open(one.0)).map(|one| *one.1));
+            if nodes.is_empty() {
+                continue;
+            }
+
+            // The catalog may be newer than the log.
+            let is_contradicted = def.is_some_and(|def| {
+                let unheard = def.replicas.keys().filter(|id| self.may_open(id)).count();
+                let is_decisive = 2 * unheard > def.replicas.len() || self.has_majority(region);
+                is_decisive && self.open.contains_key(&region) && !self.has_voters_of(def)
+            });
+
+            // Both may have missed a move, which gives its replica a higher id. One that cannot open has no known region.
+            let last = members.map(|(id, _)| id).max();
+            let closed = self.closed.iter().filter(|((_, of), _)| *of == region);
+            let closed = closed.flat_map(|((node, _), replicas)| replicas.iter().map(move |id| (id, node)));
+            let later = closed.chain(&self.opening).filter(|(id, _)| Some(*id) > last && !known.contains(id));
+            let count = nodes.len();
+            nodes.extend(later.map(|(_, node)| *node));
+            if is_contradicted || nodes.len() > count {
+                return Some((region, nodes));
+            }
+        }
+        None
     }
 
     /// `tables` is the catalog. If meta has lost its majority, it may lack the newest changes.
@@ -134,7 +184,7 @@ impl Survey {
         let defs = regions_of(tables);
         let mut findings = Findings {
             stores: self.stores.clone(),
-            idle: &self.idle | &self.opening,
+            idle: self.idle.iter().chain(self.opening.keys()).copied().collect(),
             starts_empty,
             ..Findings::default()
         };
@@ -187,14 +237,13 @@ impl Survey {
     pub(crate) fn fate(&self, region: RegionId, def: Option<&RegionDef>) -> Fate {
         // A replica that has left its group may still be open, while all members are closed.
         // A region whose members may still open is not given up either.
-        let may_open = |id: &&ReplicaId| self.idle.contains(id) || self.opening.contains(id);
         let is_idle = |def: &RegionDef| {
             self.with_entries(region).all(|one| !def.replicas.contains_key(&one.status.replica))
-                && 2 * def.replicas.keys().filter(may_open).count() > def.replicas.len()
+                && 2 * def.replicas.keys().filter(|id| self.may_open(id)).count() > def.replicas.len()
         };
         // A majority that is being opened may have rows that the others lack. To give it up, the operator names its nodes.
         let is_opening = |def: &RegionDef| {
-            2 * def.replicas.keys().filter(|id| self.opening.contains(id)).count() > def.replicas.len()
+            2 * def.replicas.keys().filter(|id| self.opening.contains_key(id)).count() > def.replicas.len()
         };
         match self.best(region) {
             _ if self.has_majority(region) || def.is_some_and(|def| is_idle(def) || is_opening(def)) => Fate::Intact,
@@ -219,6 +268,15 @@ impl Survey {
         found
     }
 
+    /// Whether the recovery takes the region's members from a log, because the catalog may lack them.
+    fn follows_logs(&self, region: RegionId) -> bool {
+        !self.has_majority(RegionId::META) || self.recoveries.has_missed(region.table())
+    }
+
+    fn may_open(&self, replica: &ReplicaId) -> bool {
+        self.idle.contains(replica) || self.opening.contains_key(replica)
+    }
+
     fn has_voters_of(&self, def: &RegionDef) -> bool {
         let is_same = |voters: &BTreeSet<ReplicaId>| voters.iter().eq(def.replicas.keys());
         self.newest(def.id).is_some_and(|newest| newest.status.voters.iter().all(is_same))
@@ -232,11 +290,16 @@ impl Survey {
         self.open.get(&region).into_iter().flatten().filter(|one| one.last.is_some() && !one.status.voters.is_empty())
     }
 
-    fn is_majority<'a>(&self, region: RegionId, voters: impl ExactSizeIterator<Item = &'a ReplicaId>) -> bool {
+    fn has_open_majority(&self, region: RegionId) -> bool {
+        self.has_majority_with(region, &BTreeSet::new())
+    }
+
+    /// Whether the open replicas and `others` are a majority of each set of voters in the newest log.
+    fn has_majority_with(&self, region: RegionId, others: &BTreeSet<ReplicaId>) -> bool {
         let open = self.open.get(&region).map_or(&[][..], Vec::as_slice);
-        let count = voters.len();
-        2 * voters.filter(|id| self.idle.contains(id) || open.iter().any(|one| one.status.replica == **id)).count()
-            > count
+        let counts = |id: &&ReplicaId| others.contains(id) || open.iter().any(|one| one.status.replica == **id);
+        let is_majority = |voters: &BTreeSet<ReplicaId>| 2 * voters.iter().filter(counts).count() > voters.len();
+        self.newest(region).is_some_and(|newest| newest.status.voters.iter().all(is_majority))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::stage::Cast;
+use super::stage::{Cast, Shape};
 use super::walk::Walk;
 use crate::scenario::fault::wear::{Corrupt, StoredFile};
 use crate::scenario::fault::{Death, Direction, Fault};
@@ -162,7 +162,11 @@ impl Walk {
         }
         let targets = Vec::from_iter(lost.iter().map(|node| Target::Node(*node as u32)));
 
-        let lags = self.dice.percent(50);
+        let survivors = self.dice.shuffled(Vec::from_iter((1..=self.nodes).filter(|node| !lost.contains(node))));
+        let former =
+            (survivors.len() > 1 && self.dice.percent(50)).then(|| self.strand_former_member(&survivors, &lost));
+
+        let lags = former.is_none() && self.dice.percent(50);
         if lags {
             let (from, to) = (vec![cast.target()], targets);
             self.inject(Fault::Partition { from, to, direction: Direction::Both, lasts: None });
@@ -180,6 +184,9 @@ impl Walk {
         if lags {
             self.inject(Fault::Heal);
         }
+        if let Some(node) = former {
+            self.inject(Fault::Restart(node));
+        }
         self.produce_some();
         self.sleep(self.dice.spread(1, 12_000));
 
@@ -193,6 +200,30 @@ impl Walk {
         }
     }
 
+    /// The first survivor misses that its replica of a new table moves away, and the others close theirs. So only a former
+    /// member's log is open in the recovery. Returns that node, which is down.
+    fn strand_former_member(&mut self, survivors: &[u64], lost: &[u64]) -> Target {
+        self.create_spread_table(Shape { regions: 1, replicas: 3 });
+        let table = self.spread_tables.last().expect("it was just created").clone();
+        let (former, others) = (survivors[0], &survivors[1..]);
+        let send_move = |walk: &mut Walk, from: u64, to: u64| {
+            walk.send_sql(format!("ADMIN MOVE REPLICA OF TABLE {table} REGION 0 FROM NODE {from} TO NODE {to}"));
+        };
+
+        // The walk does not know where the replicas are, so most moves are refused.
+        for to in [former, others[0]] {
+            lost.iter().for_each(|from| send_move(self, *from, to));
+        }
+        self.sleep(3_000);
+        self.inject(Fault::Crash(Death { target: Target::Node(former as u32), restart_after: None }));
+        others[1..].iter().chain(lost).for_each(|to| send_move(self, former, *to));
+        self.push(Statement::new(self.spread_write(&table)));
+        for node in others {
+            self.send_sql(format!("ADMIN CLOSE REPLICA OF TABLE {table} ON NODE {node}"));
+        }
+        Target::Node(former as u32)
+    }
+
     fn has_sink(&self) -> bool {
         self.scenario.cluster.kafka.as_ref().is_some_and(|kafka| kafka.topics.contains_key(SINK))
     }
@@ -202,7 +233,7 @@ impl Walk {
         let Some(feeder) = self.relation(|_| !self.has_sink()) else { return };
         let kafka = self.scenario.cluster.kafka.get_or_insert(Kafka { brokers: 2, topics: [].into() });
         kafka.topics.insert(SINK.to_string(), 2);
-        let topic = format!("broker = 'kafka', topic = '{SINK}', reuse_topic = true");
+        let topic = format!("broker = 'kafka', topic = '{SINK}', reuse_topic = true, accept_duplicates = true");
         let options = format!("{topic}, key = '{}', replicas = {}", feeder.number(), self.replicas());
         self.send_sql(format!("CREATE SINK {SINK} FROM {} WITH ({options})", feeder.name));
     }

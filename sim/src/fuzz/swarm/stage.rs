@@ -172,7 +172,7 @@ impl Walk {
         self.spread_tables.push(table);
     }
 
-    fn spread_write(&self, table: &str) -> String {
+    pub(super) fn spread_write(&self, table: &str) -> String {
         format!("INSERT INTO {table} SELECT value, {} FROM generate_series(1, 9)", self.dice.range(0, 999))
     }
 }
