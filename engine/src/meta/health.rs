@@ -22,8 +22,8 @@ use crate::catalog::RegionDef;
 use crate::options::Options;
 use crate::protocol::cluster::{NodeCondition, Trouble};
 use crate::rpc::Sickness;
-use crate::rpc::vitals::{DiskState, Pulse, Report};
-use crate::types::{NodeId, Purpose, RegionId, ReplicaId, Room, Timestamp};
+use crate::rpc::vitals::{DiskState, Duty, Pulse, Report};
+use crate::types::{NodeId, RegionId, ReplicaId, Room, Timestamp};
 
 /// The last logged change of a node's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -202,7 +202,7 @@ impl ClusterHealth {
         self.nodes.get(&node).map_or(Duration::ZERO, |health| health.lasted)
     }
 
-    /// Whether the node can take replicas and leaders.
+    /// Whether the node has no trouble. It may still lack the room for a duty.
     pub(crate) fn is_usable(&self, node: NodeId) -> bool {
         self.trouble(node).is_none()
     }
@@ -225,7 +225,7 @@ impl ClusterHealth {
         let is_avoided = |(node, health): &(&NodeId, &NodeHealth)| match health.trouble {
             Some(Trouble::Silent) => health.has_missed || health.lasted >= self.timeouts.avoid,
             Some(_) => true,
-            None => !self.has_room(**node, 0),
+            None => !self.can_take(**node, Duty::Replica(0)),
         };
         self.nodes.iter().filter(is_avoided).map(|(node, _)| *node).collect()
     }
@@ -236,18 +236,13 @@ impl ClusterHealth {
         asked.map(|(node, _)| *node).collect()
     }
 
-    /// Whether the node can store `bytes` more, and keep its reserve.
-    pub(crate) fn has_room(&self, node: NodeId, bytes: u64) -> bool {
-        self.room(node).is_none_or(|room| room.fits(bytes, Purpose::Growth))
+    /// Whether the node is usable, and [reports](Report::can_take) that it can take `duty`.
+    pub(crate) fn can_take(&self, node: NodeId, duty: Duty) -> bool {
+        self.is_usable(node) && self.report(node).is_none_or(|report| report.can_take(duty))
     }
 
     pub(crate) fn room(&self, node: NodeId) -> Option<Room> {
         self.report(node)?.disk.room
-    }
-
-    /// Whether the node has no room for the writes that it gets.
-    pub(crate) fn is_refusing(&self, node: NodeId) -> bool {
-        !self.has_room(node, 0) || self.report(node).is_some_and(|report| report.is_refusing)
     }
 
     /// Whether the node is usable but a poor choice among `peers`: its disk was slow lately, or it is remote.
@@ -267,7 +262,7 @@ impl ClusterHealth {
         // A node that has handed over reads nothing, and its disk seems well.
         let read_ms = |node: NodeId| self.report(node).map_or(0, |report| report.disk.read_ms);
         let reads_slower = voters.iter().any(|peer| self.is_usable(*peer) && 2 * read_ms(*peer) < read_ms(node));
-        self.is_usable(node) && !self.is_refusing(node) && !self.is_slow(node, voters) && !is_cut_off && !reads_slower
+        self.can_take(node, Duty::Leadership) && !self.is_slow(node, voters) && !is_cut_off && !reads_slower
     }
 
     /// Whether the last survey has found the replica open and undamaged.

@@ -109,6 +109,10 @@ impl Shared {
         // Each region starts with another heir, so the leaders spread. Each round tries the next one.
         let is_well = |node: NodeId| !self.router().vitals().is_sick(node);
         heirs.retain(|heir| is_well(heir.node));
+        let can_lead = |heir: &&ReplicaStatus| self.router().vitals().can_lead(heir.node);
+        if heirs.iter().any(can_lead) {
+            heirs.retain(can_lead);
+        }
         let turn = group.region().table().0 as usize + group.region().number() as usize + round;
         let Some(heir) = heirs.get(turn % heirs.len().max(1)) else { return true };
 

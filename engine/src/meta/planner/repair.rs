@@ -10,6 +10,7 @@ use crate::meta::fitness::Flaw;
 use crate::meta::health::ClusterHealth;
 use crate::meta::procedure::{Move, Procedure, ProcedureState};
 use crate::meta::state::MetaState;
+use crate::rpc::vitals::Duty;
 use crate::types::{NodeId, RegionId, ReplicaId};
 
 /// A replica to rebuild.
@@ -167,7 +168,7 @@ fn misplaced_creation(state: &MetaState, health: &ClusterHealth, procedure: &Pro
         _ => false,
     };
     let is_out = |replica: &(&ReplicaId, &NodeId)| health.is_overdue(*replica.1) || state.is_lost(*replica);
-    let usable = state.active_nodes().filter(|node| health.is_usable(*node) && health.has_room(*node, 0)).count();
+    let usable = state.active_nodes().filter(|node| health.can_take(*node, Duty::Replica(0))).count();
     let is_stuck = |def: &&RegionDef| {
         let (out, alive): (Vec<_>, Vec<_>) = def.replicas.iter().filter(|one| !is_missing(one.0)).partition(is_out);
         // The others may have voted for a replica that was lost while it formed the group.

@@ -11,6 +11,7 @@ use crate::meta::command::Reshape;
 use crate::meta::procedure::Procedure;
 use crate::meta::state::MetaState;
 use crate::protocol::Request;
+use crate::rpc::vitals::Duty;
 use crate::types::{NodeId, RegionId, ReplicaId};
 
 /// A step that can start now, or what it waits for.
@@ -51,8 +52,12 @@ impl Planner<'_> {
     pub(super) fn plans(&self) -> impl Iterator<Item = Planned> {
         let shape = self.state.shape();
         let is_due = |def: &&RegionDef| {
-            let can_wait =
-                || !shape.draining.is_empty() || self.would_stop_at_two(def, |node| !self.health.is_overdue(node));
+            // A node that has been silent for a moment may still take its replica.
+            let may_take = |node: NodeId| match self.health.responds(node) {
+                true => self.can_take(node, def.id),
+                false => !self.health.is_overdue(node),
+            };
+            let can_wait = || !shape.draining.is_empty() || self.would_stop_at_two(def, may_take);
             self.state.is_misplaced(def) && !(def.id == RegionId::META && can_wait())
         };
         let regions = self.state.regions().filter(is_due).map(|def| self.adjust(def));
@@ -80,7 +85,7 @@ impl Planner<'_> {
                 !self.state.is_active(node),
                 is_unreachable,
                 Reverse(self.failures(region, node)),
-                self.slow.contains(&node) || !self.health.has_room(node, 0),
+                self.slow.contains(&node) || !self.health.can_take(node, Duty::Replica(0)),
                 self.load.get(&node).map(|load| load.replicas),
                 *replica.0,
             )
@@ -93,7 +98,7 @@ impl Planner<'_> {
             return Ok(Reshape::Replica { region, from, to: None });
         }
 
-        if self.would_stop_at_two(def, |node| self.health.is_usable(node)) {
+        if self.would_stop_at_two(def, |node| self.can_take(node, region)) {
             return Err(Wait::Target(region));
         }
         let to = self.target(def, None)?;
