@@ -116,6 +116,13 @@ pub enum ClusterChange {
         /// The version of the newest roster that meta's survivor has seen.
         seen_roster: u64,
     },
+    /// `ALTER SINK name SET (accept_duplicates = ..)`
+    AcceptDuplicates {
+        /// The sink.
+        name: String,
+        /// Its new setting.
+        accepts: bool,
+    },
 }
 
 /// See [`ClusterChange::Sinks`].
@@ -134,6 +141,8 @@ pub(crate) enum SinkStep {
     Abandon { view: TableId, newest_feeder: TableId, reason: String },
     /// As `Lineage`. It also sets the Kafka cluster of the lineage, if that is known.
     BoundLineage { sink: TableId, was: StoredLineage, is: StoredLineage, cluster: Option<String> },
+    /// As `BoundLineage`. It also records the tenure of the newest attempt, which may inherit the id of a dropped sink.
+    TenuredLineage { sink: TableId, was: StoredLineage, is: StoredLineage, cluster: Option<String>, inherits: bool },
 }
 
 impl ClusterChange {

@@ -19,8 +19,7 @@ use crate::types::{RegionId, TableId};
 impl Session {
     pub(super) async fn replace_view(&self, view: &CreateView, deadline: Deadline) -> Result<Output> {
         let table = self.frontend().resolve_view(view, deadline).await?;
-        let replacement = Box::pin(self.check_replacement_for_sinks(view, &table.schema, deadline)).await?;
-        let table = CreateTable { schema: table.schema.with_replacement(replacement), ..table };
+        Box::pin(self.check_replacement_for_sinks(view, &table.schema, deadline)).await?;
         self.start_successor(None, table, deadline).await
     }
 

@@ -20,7 +20,7 @@ use crate::protocol::meta::{MetaRequest, ViewPhase, ViewStatus};
 use crate::protocol::sink::{Shipping, SinkControl, SinkStatus};
 use crate::protocol::{Request, Response};
 use crate::sql::{CreateSink, SinkStatement, SinkVerb, suggest};
-use crate::types::{Heritage, Refill, RegionId, Sequence, SinkDef, TableId};
+use crate::types::{Gap, Heritage, Refill, RegionId, Sequence, SinkDef, TableId};
 
 /// A sink as meta knows it.
 struct Sink {
@@ -44,6 +44,7 @@ enum Occasion {
     /// `REFILL SINK`
     Statement {
         reuse_topic: Option<bool>,
+        sweeps: bool,
     },
     NewFeeder,
 }
@@ -62,18 +63,22 @@ impl Session {
                 Err(Error::Invalid { code: Invalid::UnknownTable, .. }) if if_exists => Ok(Output::Done),
                 Err(err) => Err(err),
             },
-            SinkVerb::Alter { accept_retention } => {
+            SinkVerb::Alter { gap, accept } => {
                 // Its error suggests a name.
                 frontend.sink(name, deadline).await?;
-                let change = ClusterChange::AlterSink { name: name.clone(), accepts_retention: accept_retention };
+                let change = match gap {
+                    Gap::Retention => ClusterChange::AlterSink { name: name.clone(), accepts_retention: accept },
+                    Gap::Duplicates => ClusterChange::AcceptDuplicates { name: name.clone(), accepts: accept },
+                };
                 self.change_cluster(&change, deadline).await.inspect(|_| frontend.routes().forget(name))
             }
             SinkVerb::Pause => frontend.control_sink(name, true, deadline).await,
             SinkVerb::Resume => frontend.control_sink(name, false, deadline).await,
-            SinkVerb::Refill { reuse_topic } => {
+            SinkVerb::Refill { reuse_topic, delete_foreign_keys } => {
                 let sink = frontend.sink(name, deadline).await?;
                 frontend.check_broker(&sink.def.broker)?;
-                let table = frontend.plan_refill(&sink, Occasion::Statement { reuse_topic }, deadline).boxed().await?;
+                let occasion = Occasion::Statement { reuse_topic, sweeps: delete_foreign_keys };
+                let table = frontend.plan_refill(&sink, occasion, deadline).boxed().await?;
                 let of = sink.status.view.id;
                 let request = |request| MetaRequest::RedefineView { of, table: table.clone(), request };
                 self.change_table(request, deadline).await.inspect_err(|_| frontend.routes().forget(name))
@@ -104,17 +109,23 @@ impl Frontend {
         let shipping = status.as_ref().map(|status| status.shipping).unwrap_or_default();
         let lineage = self.lineage_until(table, shipping.attempt, deadline).await?;
 
-        let is_job_paused = sink.status.is_paused;
-        let (reuse_topic, mut refill) = match occasion {
-            Occasion::Statement { reuse_topic } => {
-                // It accepts the duplicates that the sink has.
-                let had_unique_key = sink.has_unique_key() && shipping.duplicate_rows == 0;
-                (reuse_topic, Refill { sweeps: true, is_job_paused, had_unique_key })
+        let (reuse_topic, is_requested, sweeps) = match occasion {
+            Occasion::Statement { reuse_topic, sweeps } => {
+                let reuses = reuse_topic.unwrap_or(sink.def.reuses_topic);
+                // A failed sink may get a new topic, which is not shared.
+                if sweeps && (reuses || lineage.is_shared && sink.failure(Some(&shipping)).is_none()) {
+                    let message = format!(
+                        "sink {} shares topic {:?} with other producers, so it cannot delete their keys",
+                        table.name, sink.def.topic
+                    );
+                    return Err(Error::invalid(Invalid::Option, message));
+                }
+                (reuse_topic, true, sweeps)
             }
             Occasion::NewFeeder => {
                 // It only completes a REFILL SINK that it interrupts.
-                let sweeps = sink.def.sweeps() && status.as_ref().is_some_and(SinkStatus::is_starting);
-                (None, Refill { sweeps, is_job_paused, had_unique_key: sink.has_unique_key() })
+                let completes = sink.def.is_requested_refill() && status.as_ref().is_some_and(SinkStatus::is_starting);
+                (None, completes, completes && sink.def.sweeps)
             }
         };
         let ends_reuse = sink.def.reuses_topic && reuse_topic == Some(false);
@@ -131,7 +142,6 @@ impl Frontend {
         }
         let again = again.with("reuse_topic", reuse_topic.unwrap_or(sink.def.reuses_topic));
         let (new, feeder) = self.resolve_sink(&again.with("paused", shipping.is_paused(&sink.def)), deadline).await?;
-        refill.had_unique_key |= new.view.iter().flat_map(|def| &def.legs).any(|leg| sink.is_guarded_by(&leg.schema));
 
         // The change may have come through another view, or at the same time as the sink's first message.
         let mut is_unsent = sink.is_unsent(status.as_ref(), &lineage);
@@ -149,7 +159,8 @@ impl Frontend {
         };
         let heritage = Heritage { is_unsent, former_key_types, ..sink.heritage(status.as_ref(), occasion) };
         let heritage = Some(Box::new(heritage));
-        let def = SinkDef { refill: Some(refill), heritage, ..new.schema.sink().expect("it is a sink").clone() };
+        let refill = Some(Refill { is_requested, is_job_paused: sink.status.is_paused, had_unique_key: false });
+        let def = SinkDef { refill, heritage, sweeps, ..new.schema.sink().expect("it is a sink").clone() };
         Ok(CreateTable { schema: new.schema.with_sink(def), ..new })
     }
 
@@ -244,6 +255,12 @@ impl Frontend {
         }
         let mut status = self.ask_sink(sink, None, deadline).await?;
         sink.check_alive(Some(&status.shipping))?;
+
+        if let Some(hidden) = sink.hidden_rows(&status) {
+            // The write that ends this must reach the topic too.
+            *goal = None;
+            return Ok(Some(status.error.map_or(hidden.clone(), |error| format!("{hidden}; last: {error}"))));
+        }
 
         if let Some(goal) = goal.as_mut().filter(|goal| status.has_shipped(goal.sequence)) {
             let age_ms_max = goal.shipped_at.get_or_insert_with(Instant::now).elapsed().as_millis() as u64;

@@ -10,7 +10,7 @@ use crate::event::Event;
 use crate::kafka::{Message, Metadata};
 use crate::protocol::sink::{Due, Ledger, Ship};
 use crate::source::reports::busy;
-use crate::types::{Attempt, Lineage};
+use crate::types::{Attempt, Lineage, Tenure};
 
 /// Who has written to a topic that is new to the sink.
 #[derive(Default)]
@@ -63,7 +63,7 @@ impl Leader<'_> {
         let own = was.attempt.filter(|last| is.producers.contains(&last.producer) && last.epoch < i16::MAX - 1);
         let (producer, epoch) = match own {
             Some(last) => (last.producer, last.epoch + 1),
-            None => (topic.new_producer_id(&found).await?, 0),
+            None => self.first_epoch(topic, &found, &mut is).await?,
         };
         is.cluster = found.cluster.clone().or(is.cluster);
         let attempt = Attempt { producer, epoch, topic_id, partitions };
@@ -90,6 +90,23 @@ impl Leader<'_> {
         Ok(attempt)
     }
 
+    /// The producer id and epoch of a lineage that has none to go on with. The id of a dropped sink of the topic is
+    /// preferred, because only that fences its late batches.
+    async fn first_epoch(&self, topic: &mut Topic<'_>, found: &Metadata, lineage: &mut Lineage) -> Result<(i64, i16)> {
+        let new = topic.new_producer_id(found).await?;
+        let can_inherit = |tenure: &&Tenure| {
+            // A late batch also reaches a topic that was created again. But a rebuilt cluster gives out its id again.
+            let is_same_cluster =
+                is_same_topic(&tenure.attempt, found) || !self.sink.reuses_topic && new > tenure.attempt.producer;
+            is_same_cluster && !found.is_outside(tenure.cluster.as_ref()) && tenure.attempt.epoch < i16::MAX - 1
+        };
+        let Some(last) = lineage.predecessors.iter().find(can_inherit).map(|tenure| tenure.attempt) else {
+            return Ok((new, 0));
+        };
+        lineage.inherited.insert(last.producer, last.epoch + 1);
+        Ok((last.producer, last.epoch + 1))
+    }
+
     /// Accepts a topic that is new to the sink. Returns the number of partitions that its keys are spread over.
     async fn adopt(&self, topic: &mut Topic<'_>, found: &Metadata, lineage: &mut Lineage) -> Result<u32> {
         let count = found.leaders.len() as u32;
@@ -98,7 +115,7 @@ impl Leader<'_> {
         lineage.is_shared = !is_empty && self.sink.reuses_topic;
 
         // The topic may only have a new id, or may have got a batch for the deleted topic of this name.
-        let may_take_over = self.sink.reuses_topic || self.sink.sweeps();
+        let may_take_over = self.sink.reuses_topic || self.sink.is_requested_refill();
         let authors = if may_take_over && !lineage.producers.is_empty() {
             self.find_authors(topic, found, &mut extents, lineage).await?
         } else {
@@ -146,12 +163,12 @@ impl Leader<'_> {
             let mut cursor = Cursor::default();
             while !is_decided(&authors) && !cursor.has_read(extent) {
                 let mut visit = |origin: Origin, Message { key, value, timestamp, .. }| {
-                    let has_id = lineage.producers.contains(&origin.producer);
+                    let has_id = lineage.owns(origin.producer);
                     if has_id && key.is_some_and(|key| encoder.may_have_written(&key)) {
                         authors.has_likely_own = true;
                         authors.has_own |= timestamp.is_some_and(|ms| ms <= sent_ms);
                     } else {
-                        // A sweep deletes keys of any form.
+                        // An audit may have deleted keys of any form.
                         authors.has_other |= !has_id || value.is_some();
                     }
                 };

@@ -2,7 +2,7 @@
 //!
 //! For each [`Slice`] of the keys, an audit reads the topic, compares it with the rows at a cut, and deletes the keys
 //! that are left. It compares bytes, so it also deletes a key that is in a wrong partition.
-//! The sink recognizes its own messages by their producer id, and by the first field of their keys.
+//! The sink recognizes its own messages by their producer id and epoch, and by the first field of their keys.
 //!
 //! A partition with held keys (`interrupted`) may have no batch of this epoch yet. The audit then reads all of it, and
 //! ends with the deletion of a held key that has no value there. That removes nothing, and fences the late batches.
@@ -23,7 +23,7 @@ use super::topic::{Cursor, Extent, Origin, Topic, Unreadable};
 use crate::error::{Error, Result};
 use crate::kafka::{Message, Metadata, Outgoing, Producer};
 use crate::protocol::sink::{Due, Ledger, Retained, Ship, Tail};
-use crate::types::{Attempt, Key, Sequence};
+use crate::types::{Attempt, Key, Lineage, Sequence};
 
 /// One step compares at most this many batches of rows, so that it keeps no old files for long.
 const STEP_BATCHES: usize = 64;
@@ -40,8 +40,7 @@ pub(super) struct Audit {
     partitions: BTreeMap<u32, Partition>,
     /// The partitions that stay due, each with the cause.
     pub stuck: BTreeMap<u32, Error>,
-    /// The producer ids of the sink's lineage.
-    producers: BTreeSet<i64>,
+    lineage: Lineage,
     slice: Slice,
     phase: Phase,
 }
@@ -103,7 +102,7 @@ impl Audit {
         leader.log_doubts(ledger).await?;
         ledger.due.clear();
         let due = leader.region.ledger().due;
-        let may_sweep = leader.sink.sweeps() && !leader.sink.reuses_topic && !lineage.is_shared;
+        let may_sweep = leader.sink.sweeps && !leader.sink.reuses_topic && !lineage.is_shared;
         let swept = if may_sweep { bound_sweep(leader, &extents, &due).await? } else { BTreeMap::new() };
 
         let done = leader.region.shipping().done;
@@ -141,7 +140,7 @@ impl Audit {
             partitions.insert(number, Partition { task, extent, since, candidates, cursor, swept, retained });
         }
         let slice = Slice::first((leader.sinks.options.fill_buffer() / 2) as usize);
-        Ok(Audit { partitions, stuck: BTreeMap::new(), producers: lineage.producers, slice, phase: Phase::Read })
+        Ok(Audit { partitions, stuck: BTreeMap::new(), lineage, slice, phase: Phase::Read })
     }
 
     /// Whether a pass may run before the next step. Otherwise a correction could take a key back.
@@ -215,7 +214,7 @@ impl Audit {
         found: &Metadata,
         ledger: &Ledger,
     ) -> Result<()> {
-        let Audit { partitions, producers, slice, .. } = self;
+        let Audit { partitions, lineage, slice, .. } = self;
         let unread =
             partitions.iter_mut().find(|(number, one)| slice.touches(**number) && !one.cursor.has_read(&one.extent));
         let Some((&number, partition)) = unread else { return self.end_reading(leader, topic, found, ledger).await };
@@ -228,7 +227,7 @@ impl Audit {
             // A rebuilt cluster may have given the id to another producer too.
             let fits = value.is_none() || encoder.may_have_written(&key);
             let author = match *swept {
-                _ if fits && producers.contains(&origin.producer) => own,
+                _ if fits && lineage.owns(origin.producer) => own,
                 Some(swept) if is_swept(swept, *task, offset, origin.epoch) => Author::Intruder,
                 _ => Author::Neighbour,
             };

@@ -11,9 +11,10 @@ use super::source::check_topic;
 use super::{CreateView, Evaluator, quote_name, row_key, suggest};
 use crate::catalog::{CreateTable, TableDef, columns};
 use crate::error::{Error, Invalid, Result};
-use crate::types::SinkDef;
+use crate::types::{Gap, SinkDef};
 
-const OWN_OPTIONS: [&str; 6] = ["broker", "topic", "key", "reuse_topic", "paused", "accept_retention"];
+const OWN_OPTIONS: [&str; 7] =
+    ["broker", "topic", "key", "reuse_topic", "paused", "accept_retention", "accept_duplicates"];
 /// The options that go to the sink's view.
 const VIEW_OPTIONS: [&str; 3] = ["replicas", "fill_chunk_rows", "fill_rate_limit"];
 
@@ -38,12 +39,12 @@ pub enum SinkVerb {
     Pause,
     /// `RESUME SINK`
     Resume,
-    /// `REFILL SINK .. [WITH (reuse_topic = ..)]`
-    Refill { reuse_topic: Option<bool> },
+    /// `REFILL SINK .. [WITH (reuse_topic = .., delete_foreign_keys = ..)]`
+    Refill { reuse_topic: Option<bool>, delete_foreign_keys: bool },
     /// `WAIT FOR SINK .. [TIMEOUT ..]`
     Wait { timeout: Option<Duration> },
-    /// `ALTER SINK .. SET (accept_retention = ..)`
-    Alter { accept_retention: bool },
+    /// `ALTER SINK .. SET (accept_retention = ..)`, or `accept_duplicates`
+    Alter { gap: Gap, accept: bool },
 }
 
 /// A `CREATE SINK` as written. It displays as SQL.
@@ -69,6 +70,7 @@ impl CreateSink {
             ("key", (!sink.key.is_empty()).then(|| name_list(sink.key.iter().map(String::as_str)))),
             ("reuse_topic", sink.reuses_topic.then(|| "true".to_string())),
             ("accept_retention", sink.accepts_retention.then(|| "true".to_string())),
+            ("accept_duplicates", sink.accepts_duplicates.then(|| "true".to_string())),
             ("fill_chunk_rows", view.chunk_rows.map(|rows| rows.to_string())),
             ("fill_rate_limit", view.rate_limit.map(|rows| rows.to_string())),
         ];
@@ -136,6 +138,8 @@ impl CreateSink {
             reuses_topic: is_set("reuse_topic")?,
             starts_paused: is_set("paused")?,
             accepts_retention: is_set("accept_retention")?,
+            accepts_duplicates: is_set("accept_duplicates")?,
+            sweeps: false,
             refill: None,
             heritage: None,
         })

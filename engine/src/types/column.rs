@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::alter::AlterError;
 use super::options::{OptionError, TableOptions};
 use super::settings::Settings;
-use super::sink::{Replacement, SinkDef};
+use super::sink::SinkDef;
 use super::source::{Reading, SourceControl, SourceDef};
 use super::{IndexId, Value};
 
@@ -417,15 +417,6 @@ impl Schema {
     /// The topic that gets the rows of this view. None: it is not a sink.
     pub fn sink(&self) -> Option<&SinkDef> {
         self.options.sink.as_ref()
-    }
-
-    pub(crate) fn replacement(&self) -> Option<&Replacement> {
-        self.options.replacement.as_deref()
-    }
-
-    pub(crate) fn with_replacement(mut self, replacement: Option<Replacement>) -> Schema {
-        self.options.replacement = replacement.map(Box::new);
-        self
     }
 
     pub(crate) fn sink_mut(&mut self) -> Option<&mut SinkDef> {

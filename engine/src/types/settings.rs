@@ -66,9 +66,10 @@ enum StoredMode {
     HeirSink(SinkDef, Refill, Box<Heritage>),
     Replacement(MergeMode, Box<Replacement>),
     SinkWith(SinkDef, Box<SinkExtras>),
+    LenientSink { sink: SinkDef, extras: Box<SinkExtras>, accepts_duplicates: bool, sweeps: bool },
 }
 
-/// All that the bytes of a [`SinkDef`] lack.
+/// What the bytes of a [`SinkDef`] lack, as of format 15.
 #[derive(Serialize, Deserialize)]
 struct SinkExtras {
     accepts_retention: bool,
@@ -76,13 +77,26 @@ struct SinkExtras {
     heritage: Option<(Heritage, FormerKeyTypes)>,
 }
 
+impl SinkExtras {
+    fn added_to(&self, sink: &SinkDef) -> SinkDef {
+        let whole = |(heritage, former_key_types)| Box::new(Heritage { former_key_types, ..heritage });
+        let SinkExtras { accepts_retention, refill, ref heritage } = *self;
+        SinkDef { accepts_retention, refill, heritage: heritage.clone().map(whole), ..sink.clone() }
+    }
+}
+
 impl StoredMode {
     fn of_sink(mut sink: SinkDef) -> StoredMode {
         let former_key_types = sink.heritage().former_key_types;
-        if sink.accepts_retention || !former_key_types.is_empty() {
+        let SinkDef { accepts_duplicates, sweeps, .. } = sink;
+        let is_lenient = accepts_duplicates || sweeps;
+        if is_lenient || sink.accepts_retention || !former_key_types.is_empty() {
             let heritage = sink.heritage.take().map(|heritage| (*heritage, former_key_types));
             let extras = SinkExtras { accepts_retention: sink.accepts_retention, refill: sink.refill, heritage };
-            return StoredMode::SinkWith(sink, Box::new(extras));
+            return match is_lenient {
+                true => StoredMode::LenientSink { sink, extras: Box::new(extras), accepts_duplicates, sweeps },
+                false => StoredMode::SinkWith(sink, Box::new(extras)),
+            };
         }
         match (sink.refill, sink.heritage.take()) {
             (Some(refill), Some(heritage)) => StoredMode::HeirSink(sink, refill, heritage),
@@ -125,10 +139,9 @@ impl From<StoredOptions> for Settings {
             StoredMode::HeirSink(sink, refill, heritage) => {
                 Some(SinkDef { refill: Some(*refill), heritage: Some(heritage.clone()), ..sink.clone() })
             }
-            StoredMode::SinkWith(sink, extras) => {
-                let whole = |(heritage, former_key_types)| Box::new(Heritage { former_key_types, ..heritage });
-                let SinkExtras { accepts_retention, refill, ref heritage } = **extras;
-                Some(SinkDef { accepts_retention, refill, heritage: heritage.clone().map(whole), ..sink.clone() })
+            StoredMode::SinkWith(sink, extras) => Some(extras.added_to(sink)),
+            &StoredMode::LenientSink { ref sink, ref extras, accepts_duplicates, sweeps } => {
+                Some(SinkDef { accepts_duplicates, sweeps, ..extras.added_to(sink) })
             }
             _ => None,
         };
@@ -138,7 +151,8 @@ impl From<StoredOptions> for Settings {
             | StoredMode::Sink(_)
             | StoredMode::RefilledSink(..)
             | StoredMode::HeirSink(..)
-            | StoredMode::SinkWith(..) => (MergeMode::LastRow, None),
+            | StoredMode::SinkWith(..)
+            | StoredMode::LenientSink { .. } => (MergeMode::LastRow, None),
             StoredMode::Replacement(mode, _) => (mode, None),
             StoredMode::LastNonNull => (MergeMode::LastNonNull, None),
             StoredMode::Append => (MergeMode::Append, None),

@@ -23,6 +23,12 @@ pub struct SinkDef {
     /// Whether `WAIT FOR SINK` succeeds although retention has removed keys. Only the catalog has the current value.
     #[serde(skip)]
     pub accepts_retention: bool,
+    /// The same, although several rows have one key.
+    #[serde(skip)]
+    pub accepts_duplicates: bool,
+    /// Whether the first audit of this refill deletes the keys of other producers.
+    #[serde(skip)]
+    pub(crate) sweeps: bool,
     /// None: CREATE SINK or an earlier release has made this table. It is stored beside the other fields.
     #[serde(skip)]
     pub(crate) refill: Option<Refill>,
@@ -31,13 +37,22 @@ pub struct SinkDef {
     pub(crate) heritage: Option<Box<Heritage>>,
 }
 
+/// A reason why a topic lacks rows of its sink's feeder. An option of the sink can accept each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gap {
+    /// Retention has removed keys.
+    Retention,
+    /// Several rows have one key.
+    Duplicates,
+}
+
 /// What the new table of a sink takes from the old one, and from the statement that refills it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Refill {
-    /// An admin's REFILL SINK has asked for it, so its first audit may delete the keys of other producers.
-    pub sweeps: bool,
+    /// An admin's REFILL SINK has asked for it, so it may take over a topic with a new id.
+    pub is_requested: bool,
     pub is_job_paused: bool,
-    /// An earlier feeder had one row for each key. So the topic's readers expect every row.
+    /// Unused since format 19.
     pub had_unique_key: bool,
 }
 
@@ -60,13 +75,11 @@ pub(crate) struct Heritage {
 /// The key columns that a sink has sent with other JSON than it does now, each with its type at the time.
 pub(crate) type FormerKeyTypes = Vec<(String, ColumnType)>;
 
-/// Part of the schema of a view that has replaced the feeder of sinks.
+/// Part of the schema of a view that has replaced the feeder of sinks, up to format 18. It is no longer used.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Replacement {
-    /// The replaced view. It tells a second replacement from a refill.
-    pub of: TableId,
-    /// The sinks that must report it if this view has several rows for one of their keys.
-    pub sinks: Vec<String>,
+    of: TableId,
+    sinks: Vec<String>,
 }
 
 /// One leader's right to produce. No two attempts of a sink are equal.
@@ -78,6 +91,19 @@ pub(crate) struct Attempt {
     pub topic_id: u128,
     /// The partitions that the first attempt found. Later ones are not used, because keys would move.
     pub partitions: u32,
+}
+
+/// One sink's use of a producer id in a topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Tenure {
+    pub sink: String,
+    pub topic: String,
+    /// See [`Lineage::cluster`].
+    pub cluster: Option<String>,
+    /// The sink's newest attempt with that id.
+    pub attempt: Attempt,
+    /// The lower epochs are those of earlier sinks.
+    pub first_epoch: i16,
 }
 
 /// What meta keeps of a sink from CREATE to DROP. A refill replaces everything else.
@@ -92,9 +118,13 @@ pub struct Lineage {
     pub(crate) is_shared: bool,
     /// The id of the Kafka cluster that has given out `producers`. None: it is unknown.
     pub(crate) cluster: Option<String>,
+    /// The ids that it has inherited from a dropped sink, each with its own first epoch.
+    pub(crate) inherited: BTreeMap<i64, i16>,
+    /// Before its first attempt: the tenures that it may inherit, the best one first.
+    pub(crate) predecessors: Vec<Tenure>,
 }
 
-/// A [`Lineage`] as format 13 has it. Its cluster is stored beside it.
+/// A [`Lineage`] as format 13 has it. The other fields are stored beside it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "Lineage")]
 pub(crate) struct StoredLineage {
@@ -113,19 +143,19 @@ impl SinkDef {
         self.heritage.as_deref().cloned().unwrap_or_default()
     }
 
-    pub(crate) fn sweeps(&self) -> bool {
-        self.refill.is_some_and(|refill| refill.sweeps)
-    }
-
-    pub(crate) fn had_unique_key(&self) -> bool {
-        self.refill.is_some_and(|refill| refill.had_unique_key)
+    pub(crate) fn is_requested_refill(&self) -> bool {
+        self.refill.is_some_and(|refill| refill.is_requested)
     }
 }
 
 impl StoredLineage {
+    pub(crate) fn has(&self, producer: i64) -> bool {
+        self.producers.contains(&producer)
+    }
+
     pub(crate) fn with_cluster(self, cluster: Option<String>) -> Lineage {
         let StoredLineage { attempt, producers, is_shared } = self;
-        Lineage { attempt, producers, is_shared, cluster }
+        Lineage { attempt, producers, is_shared, cluster, ..Lineage::default() }
     }
 }
 
@@ -137,6 +167,11 @@ impl Lineage {
     pub(crate) fn record(&mut self, attempt: Attempt) {
         self.attempt = Some(attempt);
         self.producers.insert(attempt.producer);
+    }
+
+    /// Whether the sink has sent the batches of this producer id and epoch.
+    pub(crate) fn owns(&self, (producer, epoch): (i64, i16)) -> bool {
+        self.producers.contains(&producer) && self.inherited.get(&producer).is_none_or(|first| *first <= epoch)
     }
 
     /// Whether `attempt` is newer. An earlier release logged it only in the region, or a recovery of meta has lost it.

@@ -7,13 +7,14 @@
 //! * Each message that reaches a broker has its key's value at a cut. That cut lies within the message's producer epoch.
 //! * Within a line, a key stays in one partition, and never goes back to an older value.
 //! * A fill spreads its values as Kafka's default partitioner does, for some number of partitions.
-//! * A sink deletes only keys that its line has sent. A REFILL SINK without `reuse_topic` may delete earlier ones too.
+//! * A sink deletes only keys that its line has sent. With `delete_foreign_keys`, a refill may delete earlier ones too.
 //!   The first batch of an epoch may delete a key of a passing row, unless another producer had that key by then.
 //! * A fill sends no batch once meta has decided its drop, or a second after the catalog has lost it.
+//! * No batch of a dropped sink replaces a message of the topic's next sink, unless two sinks have shared that topic.
 //! * For each key without a mark, the last message of the fill is the sink's row.
 //! * When `WAIT FOR SINK` returns, a new reader gets the rows of a cut that was taken after its start, or later ones.
-//!   The same holds if `sys.sinks` shows a running sink without an unsent key or an error. A new feeder does not
-//!   hide rows behind one key.
+//!   The same holds if `sys.sinks` shows a running sink without an unsent key or an error. No rows share a key,
+//!   unless the sink accepts that.
 //! * At calm, a new reader gets exactly the feeder of each sink that can send.
 //! * A sink stops only if its topic has got another id, and `sys.sinks` shows no failure without a cause. Each loss
 //!   that it reports has a cause too.
@@ -96,6 +97,8 @@ pub(crate) struct Sinks {
     lines: BTreeMap<String, TableId>,
     /// By name: whether meta has begun the newest fill by itself, and no statement has.
     is_following: BTreeMap<String, bool>,
+    /// The REFILL SINK statements that have ended with an error, and may still take effect.
+    failed_refills: Vec<SinkStatement>,
     /// The statements without an answer, each with its start.
     running: BTreeMap<Ticket, (Option<SinkStatement>, Duration)>,
     /// By name: when the last statement ended that may have paused the sink.
@@ -169,6 +172,10 @@ impl Sinks {
             return fail(NAME, "a batch has an epoch that no sink has logged", [batch]);
         };
         let newest = self.sinks.values().rfind(|sink| sink.line == line).map_or(id, |sink| sink.table.id);
+        // A new sink inherits one producer id, and may take another one with a new topic.
+        let mut of_topic = self.sinks.values().filter(|sink| sink.def.topic == arrival.topic);
+        let is_succession =
+            of_topic.all(|sink| sink.neighbours.is_empty() && !sink.is_forgotten && sink.topic_ids <= 1);
 
         let sink = self.sinks.get_mut(&id).expect("it was just found");
         sink.silence = None;
@@ -179,7 +186,7 @@ impl Sinks {
             let late = format!("sink {} has ended at {ended}, and sends a batch after {sent}", sink.table.name);
             return sink.checks.broken(NAME, violation(NAME, "a sink sends after its end", [late]));
         }
-        self.topics.entry(arrival.topic.clone()).or_default().check_batch(at, sink, newest, arrival)
+        self.topics.entry(arrival.topic.clone()).or_default().check_batch(at, sink, newest, is_succession, arrival)
     }
 
     pub(crate) fn begin_statement(&mut self, ticket: Ticket, at: Duration, sql: &str) {
@@ -203,6 +210,9 @@ impl Sinks {
             return batches.iter().try_for_each(|rows| self.check_status(rows, [since, at], model));
         }
 
+        if output.is_none() {
+            self.failed_refills.extend(statement.clone().filter(|one| sweeps(&one.verb).is_some()));
+        }
         let Some(SinkStatement { name, verb, .. }) = statement else { return Ok(()) };
         match verb {
             _ if pauses(&verb) => {
@@ -248,14 +258,9 @@ impl Sinks {
         Ok(())
     }
 
-    /// Whether `sys.sinks` may have to report hidden rows.
+    /// Whether `sys.sinks` or a wait may have to report rows that share a key.
     pub(crate) fn may_hide_rows(&self) -> bool {
-        self.sinks.values().any(|sink| sink.owes_every_row && !sink.has_unique_key())
-    }
-
-    /// Whether a sink has been renewed, and its feeder can have several rows for one key. A wait for it may report those.
-    pub(crate) fn may_report_duplicates(&self) -> bool {
-        self.sinks.iter().any(|(id, sink)| sink.line != *id && !sink.has_unique_key())
+        self.sinks.values().any(|sink| sink.accepts_duplicates_until != Some(Duration::MAX) && !sink.has_unique_key())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -324,7 +329,7 @@ impl Sinks {
             let Some((cut, sequences)) = sink.cut_since(since) else { continue };
             let expected = sink.expected(model, cut, sequences);
             let compared = self.compare(sink, expected.as_ref(), excuses);
-            match expected.and_then(|expected| sink.hidden_rows(model, &expected)).map_or(compared, Err) {
+            match expected.and_then(|expected| sink.hidden_rows(model, &expected, since)).map_or(compared, Err) {
                 Ok(excused) => {
                     let id = sink.table.id;
                     let sink = self.sinks.get_mut(&id).expect("it was just found");
@@ -375,13 +380,18 @@ impl Sinks {
                 let earlier = Vec::from_iter(self.sinks.values().filter(|other| other.line == line));
                 sink.neighbours.extend(earlier.iter().flat_map(|other| &other.neighbours));
                 sink.is_forgotten = earlier.iter().any(|other| other.is_forgotten);
+                sink.founder = earlier.last().map_or(table.id, |last| last.founder);
                 match earlier.last() {
                     Some(last) if self.is_following.get(&table.name) == Some(&true) => {
-                        sink.owes_every_row = last.owes_every_row || last.has_unique_key();
                         sink.sweeps_until = last.sweeps_until.filter(|until| *until == Duration::MAX);
                     }
                     Some(_) if !def.reuses_topic => {
-                        (sink.sweeps_until, sink.must_clear_topic) = (Some(Duration::MAX), true)
+                        // The statement that has made this fill is one of those without a known outcome.
+                        let running = self.running.values().filter_map(|(statement, _)| statement.as_ref());
+                        let all = running.chain(&self.failed_refills).filter(|one| one.name == table.name);
+                        let orders = Vec::from_iter(all.filter_map(|one| sweeps(&one.verb)));
+                        sink.sweeps_until = orders.contains(&true).then_some(Duration::MAX);
+                        sink.must_clear_topic = orders.contains(&true) && !orders.contains(&false);
                     }
                     _ => {}
                 }
@@ -392,6 +402,8 @@ impl Sinks {
             let sink = self.sinks.get_mut(&table.id).expect("it was just added");
             let accepted = sink.accepts_retention_until.map(|until| until.min(at));
             sink.accepts_retention_until = if def.accepts_retention { Some(Duration::MAX) } else { accepted };
+            let accepted = sink.accepts_duplicates_until.map(|until| until.min(at));
+            sink.accepts_duplicates_until = if def.accepts_duplicates { Some(Duration::MAX) } else { accepted };
             sink.has_failed |= matches!(view.state, ViewState::Failed(_));
             // A recovery of meta may have brought back a sink that was dropped.
             self.lines.insert(table.name.clone(), sink.line);
@@ -436,7 +448,10 @@ impl Oracle for Sinks {
                 }
             }
             Event::SinkResumed { region, producer, epoch, sequence, .. } => {
-                let has_id = |other: &&Sink| other.epochs.keys().any(|(id, _)| *id == *producer as i64);
+                let founder = self.sinks.get(&region.table()).map(|sink| sink.founder);
+                let has_id = |other: &&Sink| {
+                    Some(other.founder) == founder && other.epochs.keys().any(|(id, _)| *id == *producer as i64)
+                };
                 let line = self.sinks.values().rfind(has_id).map(|other| other.line);
                 let Some(sink) = self.sinks.get_mut(&region.table()) else { return Ok(()) };
                 if sink.epochs.is_empty() {
@@ -530,6 +545,11 @@ impl Oracle for Sinks {
         }
         checks
     }
+}
+
+/// Whether a REFILL SINK has `delete_foreign_keys`. None: it is another statement.
+fn sweeps(verb: &SinkVerb) -> Option<bool> {
+    if let SinkVerb::Refill { delete_foreign_keys, .. } = verb { Some(*delete_foreign_keys) } else { None }
 }
 
 fn pauses(verb: &SinkVerb) -> bool {

@@ -19,7 +19,7 @@ use crate::protocol::Request;
 use crate::protocol::meta::ViewPhase;
 use crate::protocol::sink::SinkStatus;
 use crate::sql::{CreateView, is_labelled, quote_name, row_key};
-use crate::types::{Alteration, ColumnType, FormerKeyTypes, Lineage, Replacement, Schema, Value};
+use crate::types::{Alteration, ColumnType, FormerKeyTypes, Lineage, Schema, Value};
 
 impl Session {
     /// Before `view` replaces the view of its name. `schema` has its columns, and must store the result.
@@ -28,45 +28,29 @@ impl Session {
         view: &CreateView,
         schema: &Schema,
         deadline: Deadline,
-    ) -> Result<Option<Replacement>> {
+    ) -> Result<()> {
         let frontend = self.frontend();
         let sinks = frontend.sinks_of(&view.name, deadline).await?;
-        let mut replacement = None;
         for sink in &sinks {
             let key = &sink.def.key;
             if let Some(column) = key.iter().find(|name| schema.visible_column(name).is_none()) {
                 return Err(sink.refusal(format!("the new query lacks its key column {column:?}")));
             }
-            if !is_unique(key, schema) && self.check_duplicates(sink, view, deadline).await? {
-                let guarded = replacement.get_or_insert(Replacement { of: sink.feeder().feeder, sinks: Vec::new() });
-                guarded.sinks.push(sink.status.view.name.clone());
+            if !is_unique(key, schema) && !sink.def.accepts_duplicates {
+                self.check_duplicates(sink, view, deadline).await?;
             }
         }
         // This comes last, because a sink may send its first message during those queries.
         for sink in &sinks {
             frontend.check_spelling(sink, schema, Some(&view.query_text()?), deadline).await?;
         }
-        Ok(replacement)
+        Ok(())
     }
 
-    /// Refuses the first duplicates of a sink. Returns whether the sink must report those that `view` gives it.
-    async fn check_duplicates(&self, sink: &Sink, view: &CreateView, deadline: Deadline) -> Result<bool> {
+    /// Refuses a query that has several rows for a key of the sink.
+    async fn check_duplicates(&self, sink: &Sink, view: &CreateView, deadline: Deadline) -> Result<()> {
         let key = &sink.def.key;
         let new = format!("({})", view.query_text()?);
-        if self.accepts_duplicates(sink, &view.name, deadline).await {
-            // Does a key that has one row get several?
-            let [old, new] = [(quote_name(&view.name), 0), (new, 1)].map(|(rows, is_new)| {
-                let cells = key.iter().enumerate().map(|(at, name)| format!(", r.{} AS k{at}", quote_name(name)));
-                format!("SELECT {is_new} AS is_new{} FROM {rows} AS r", String::from_iter(cells))
-            });
-            let groups = Vec::from_iter((0..key.len()).map(|at| format!("k{at}"))).join(", ");
-            let query = format!(
-                "SELECT count(*) > 0 FROM (SELECT {groups} FROM ({old} UNION ALL {new}) AS sides GROUP BY {groups} \
-                 HAVING sum(1 - is_new) = 1 AND sum(is_new) > 1) AS split"
-            );
-            return Ok(self.ask_feeder(&query, deadline).await != Some(false));
-        }
-
         let loses_rows = match self.has_duplicates(&new, key, deadline).await {
             Some(has_duplicates) => has_duplicates,
             None => key.is_empty() || self.frontend().splits(view, key, deadline).await?,
@@ -74,17 +58,7 @@ impl Session {
         if loses_rows {
             return Err(sink.refusal(format!("the new query can have several rows for its key ({})", key.join(", "))));
         }
-        Ok(true)
-    }
-
-    /// Whether the sink is known to choose among several rows of `feeder` already.
-    async fn accepts_duplicates(&self, sink: &Sink, feeder: &str, deadline: Deadline) -> bool {
-        if sink.has_unique_key() {
-            return false;
-        }
-        let status = self.frontend().ask_sink(sink, None, self.frontend().soon(deadline)).await;
-        status.is_ok_and(|status| status.shipping.duplicate_rows > 0)
-            || self.has_duplicates(&quote_name(feeder), &sink.def.key, deadline).await == Some(true)
+        Ok(())
     }
 
     /// Whether several of `rows` have one key. None: there is no row or key, or the query fails, for example for lack of memory.
@@ -208,16 +182,6 @@ impl Frontend {
 }
 
 impl Sink {
-    fn feeder(&self) -> &LegDef {
-        &self.status.view.view.as_ref().expect("a sink is a view").legs[0]
-    }
-
-    /// Whether `next` is the schema of a replacement whose duplicates it must report.
-    pub(super) fn is_guarded_by(&self, next: &Schema) -> bool {
-        next.replacement() != self.feeder().schema.replacement()
-            && next.replacement().is_some_and(|replacement| replacement.sinks.contains(&self.status.view.name))
-    }
-
     /// Whether the topic is known to have no message of it. `status` is None if its region does not answer.
     pub(super) fn is_unsent(&self, status: Option<&SinkStatus>, lineage: &Lineage) -> bool {
         let is_untouched = |status: &SinkStatus| {
@@ -225,11 +189,6 @@ impl Sink {
             !status.shipping.has_sent && (found_nothing || self.def.heritage().is_unsent)
         };
         lineage.attempt.is_none() || status.is_some_and(is_untouched)
-    }
-
-    /// Whether its feeder, or an earlier one, can have only one row for each key.
-    pub(super) fn has_unique_key(&self) -> bool {
-        self.def.had_unique_key() || is_unique(&self.def.key, &self.feeder().schema)
     }
 
     /// Fails if a reader could take a key with the columns of `schema` for an earlier one with other bytes. `query` is that

@@ -130,13 +130,13 @@ impl Sink {
         Some(format!("retention has removed messages of partition {partition}, which may include live keys"))
     }
 
-    /// The report of rows that the topic's readers expect, and that share a key.
+    /// The report of rows that are not sent, because they share a key.
     pub(super) fn hidden_rows(&self, status: &SinkStatus) -> Option<String> {
-        let name = &self.status.view.name;
-        (self.def.had_unique_key() && status.shipping.duplicate_rows > 0).then(|| {
+        let (name, rows) = (&self.status.view.name, status.shipping.duplicate_rows);
+        (rows > 0 && !self.def.accepts_duplicates).then(|| {
             format!(
-                "its new feeder has several rows for one key, and only one is sent; replace the feeder again, or accept \
-                 that by REFILL SINK {name}"
+                "its feeder has several rows for one key, so the topic lacks {rows} of them; make the key unique, or \
+                 accept that by ALTER SINK {name} SET (accept_duplicates = true)"
             )
         })
     }

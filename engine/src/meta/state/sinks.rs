@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::tenures::Tenures;
 use super::views::Dependants;
 use super::{Lock, MetaState, Started};
 use crate::catalog::{CreateTable, SinkChange, SinkStep, TableDef, columns};
@@ -20,7 +21,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::meta::command::{Decision, Outcome, StatementId};
 use crate::meta::procedure::{Procedure, ProcedureState};
 use crate::meta::view::{Doing, ViewState};
-use crate::types::{Lineage, ProcedureId, Schema, SessionId, SinkDef, StoredLineage, TableId};
+use crate::types::{Lineage, ProcedureId, Schema, SessionId, SinkDef, StoredLineage, TableId, Tenure};
 
 /// The request of an entry that no client has sent. Sessions count from 1.
 pub(in crate::meta) const NO_STATEMENT: StatementId = (SessionId(0), 0);
@@ -35,6 +36,9 @@ pub(in crate::meta) struct Sinks {
     /// The Kafka cluster of each lineage that knows it. It is stored as a section of its own.
     #[serde(skip)]
     pub(super) clusters: BTreeMap<String, String>,
+    /// It is a section of its own too.
+    #[serde(skip)]
+    pub(super) tenures: Tenures,
 }
 
 /// An outdated view whose feeders are in place.
@@ -42,6 +46,22 @@ pub(crate) struct Renewal {
     pub view: TableDef,
     /// The greatest id of those feeders.
     pub newest_feeder: TableId,
+}
+
+impl Sinks {
+    fn lineage(&self, table: &TableDef) -> Option<Lineage> {
+        let (name, topic) = (&table.name, &table.schema.sink()?.topic);
+        let mut lineage = self.lineages.get(name)?.clone().with_cluster(self.clusters.get(name).cloned());
+        for tenure in self.tenures.of_topic(topic) {
+            if tenure.sink == *name && tenure.first_epoch > 0 && is_held(&self.lineages, tenure) {
+                lineage.inherited.insert(tenure.attempt.producer, tenure.first_epoch);
+            }
+        }
+        if lineage.attempt.is_none() {
+            lineage.predecessors = self.tenures.ended(topic, name, |tenure| is_held(&self.lineages, tenure));
+        }
+        Some(lineage)
+    }
 }
 
 impl MetaState {
@@ -87,10 +107,7 @@ impl MetaState {
 
     pub(in crate::meta) fn lineage(&self, sink: TableId) -> Result<Lineage> {
         let table = self.tables.get(&sink).zip(self.sinks.as_ref());
-        let lineage = table.and_then(|(table, sinks)| {
-            let cluster = sinks.clusters.get(&table.name).cloned();
-            Some(sinks.lineages.get(&table.name)?.clone().with_cluster(cluster))
-        });
+        let lineage = table.and_then(|(table, sinks)| sinks.lineage(table));
         lineage.ok_or_else(|| Error::invalid(Invalid::UnknownTable, "the sink was dropped or refilled"))
     }
 
@@ -108,6 +125,14 @@ impl MetaState {
                 let sinks = self.sinks.get_or_insert_default();
                 sinks.clusters.extend(cluster.map(|cluster| (name.clone(), cluster)));
                 sinks.lineages.insert(name, is);
+            }
+            SinkStep::TenuredLineage { sink, was, is, cluster, inherits }
+                if self.lineage(sink).is_ok_and(|now| now.stored() == was) =>
+            {
+                if !self.record_tenure(sink, is.clone().with_cluster(cluster.clone()), inherits) {
+                    return Outcome::Stale;
+                }
+                return self.change_sinks(SinkChange(SinkStep::BoundLineage { sink, was, is, cluster }));
             }
             SinkStep::Renew { of, table } if is_outdated(of) => {
                 return match self.start_refill(&table.name.clone(), Some((of, *table)), NO_STATEMENT) {
@@ -210,19 +235,19 @@ impl MetaState {
         self.detaching(table).filter(|_| !sinks.is_empty())
     }
 
-    pub(super) fn alter_sink(&mut self, name: &str, accepts_retention: bool) -> Result<()> {
+    pub(super) fn sink_mut(&mut self, name: &str) -> Result<&mut SinkDef> {
         let table = self.names.get(name).and_then(|id| self.tables.get_mut(id));
         let sink = table.and_then(|table| table.schema.sink_mut());
-        let sink = sink.ok_or_else(|| Error::invalid(Invalid::UnknownTable, format!("there is no sink {name:?}")))?;
-        sink.accepts_retention = accepts_retention;
-        Ok(())
+        sink.ok_or_else(|| Error::invalid(Invalid::UnknownTable, format!("there is no sink {name:?}")))
     }
 
     /// Makes room for a renewed sink that is about to be published.
     pub(super) fn drop_renewed(&mut self, new: &mut TableDef) {
         if let Some((old, sink)) = self.names.get(&new.name).copied().zip(new.schema.sink_mut()) {
             // An ALTER SINK may be newer than the plan of the refill.
-            sink.accepts_retention = self.tables[&old].schema.sink().is_some_and(|def| def.accepts_retention);
+            let altered = self.tables[&old].schema.sink();
+            sink.accepts_retention = altered.is_some_and(|def| def.accepts_retention);
+            sink.accepts_duplicates = altered.is_some_and(|def| def.accepts_duplicates);
             self.drop_table(old, None).expect("a published table can be dropped");
             self.locks.remove(&Lock::Name(new.name.clone()));
         }
@@ -233,6 +258,16 @@ impl MetaState {
         view.view.iter().flat_map(|def| &def.legs).any(|leg| {
             leg.feeder == table || !self.tables.contains_key(&leg.feeder) && self.names.get(&leg.name) == Some(&table)
         })
+    }
+
+    /// Returns false if the id that the newest attempt `inherits` is no longer free.
+    fn record_tenure(&mut self, sink: TableId, lineage: Lineage, inherits: bool) -> bool {
+        let table = &self.tables[&sink];
+        let Some((def, attempt)) = table.schema.sink().zip(lineage.attempt) else { return true };
+        let (sink, topic) = (table.name.clone(), def.topic.clone());
+        let tenure = Tenure { sink, topic, cluster: lineage.cluster, attempt, first_epoch: 0 };
+        let Sinks { lineages, tenures, .. } = self.sinks.get_or_insert_default();
+        tenures.record(tenure, inherits, |tenure| is_held(lineages, tenure))
     }
 
     fn outdate(&mut self, view: TableId, feeder: &str) {
@@ -273,6 +308,11 @@ impl MetaState {
         let scans = view.view.iter().flat_map(|def| def.scans());
         scans.filter_map(|leg| self.names.get(&leg.name).copied()).max().unwrap_or(TableId(0))
     }
+}
+
+/// Whether the tenure's sink still exists, and still has that producer id.
+fn is_held(lineages: &BTreeMap<String, StoredLineage>, tenure: &Tenure) -> bool {
+    lineages.get(&tenure.sink).is_some_and(|lineage| lineage.has(tenure.attempt.producer))
 }
 
 fn shares_topic(one: &SinkDef, other: &SinkDef) -> bool {

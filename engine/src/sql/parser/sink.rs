@@ -10,6 +10,7 @@ use super::view::timeout;
 use super::{fold, is_word, syntax, tokenize, unsupported, word};
 use crate::error::Result;
 use crate::sql::sink::{CreateSink, SinkStatement, SinkVerb, flag};
+use crate::types::Gap;
 
 /// None: the statement is not about a sink, and no token was taken.
 pub(super) fn statement(parser: &mut Parser) -> Result<Option<SinkStatement>> {
@@ -66,29 +67,35 @@ fn create(parser: &mut Parser) -> Result<CreateSink> {
     Ok(CreateSink { name: sink, if_not_exists, feeder: name(parser)?, options: options(parser)? })
 }
 
-/// After the name: `SET (accept_retention = ..)`. The parentheses are optional, as for a source.
+/// After the name: `SET (option = ..)`. The parentheses are optional, as for a source.
 fn alter(parser: &mut Parser) -> Result<SinkVerb> {
-    const INSTEAD: &str =
-        "it can SET accept_retention; use REFILL SINK for reuse_topic, and ALTER JOB for the rate limit";
+    const INSTEAD: &str = "it can SET accept_retention or accept_duplicates; use REFILL SINK for reuse_topic, and ALTER JOB for the rate limit";
     word(parser, "SET").map_err(|_| unsupported("this ALTER SINK", INSTEAD))?;
     let is_parenthesized = parser.consume_token(&Token::LParen);
     let option = option_name(parser)?;
-    if option != "accept_retention" {
-        return Err(unsupported(format!("this ALTER SINK of option {option}"), INSTEAD));
-    }
-    let accept_retention = flag(&option, &option_value(parser, &option)?)?;
+    let gap = match option.as_str() {
+        "accept_retention" => Gap::Retention,
+        "accept_duplicates" => Gap::Duplicates,
+        _ => return Err(unsupported(format!("this ALTER SINK of option {option}"), INSTEAD)),
+    };
+    let accept = flag(&option, &option_value(parser, &option)?)?;
     if is_parenthesized {
         parser.expect_token(&Token::RParen).map_err(syntax)?;
     }
-    Ok(SinkVerb::Alter { accept_retention })
+    Ok(SinkVerb::Alter { gap, accept })
 }
 
 fn refill(parser: &mut Parser) -> Result<SinkVerb> {
-    match &options(parser)?[..] {
-        [] => Ok(SinkVerb::Refill { reuse_topic: None }),
-        [(name, value)] if name == "reuse_topic" => Ok(SinkVerb::Refill { reuse_topic: Some(flag(name, value)?) }),
-        _ => Err(unsupported("REFILL SINK with other options than reuse_topic", "DROP the sink and CREATE it")),
+    const OTHER: &str = "REFILL SINK with other options than reuse_topic and delete_foreign_keys";
+    let (mut reuse_topic, mut delete_foreign_keys) = (None, false);
+    for (name, value) in options(parser)? {
+        match name.as_str() {
+            "reuse_topic" => reuse_topic = Some(flag(&name, &value)?),
+            "delete_foreign_keys" => delete_foreign_keys = flag(&name, &value)?,
+            _ => return Err(unsupported(OTHER, "DROP the sink and CREATE it")),
+        }
     }
+    Ok(SinkVerb::Refill { reuse_topic, delete_foreign_keys })
 }
 
 fn options(parser: &mut Parser) -> Result<Vec<(String, String)>> {

@@ -39,8 +39,6 @@ struct Sink {
     spelling: &'static str,
     /// The filter may have another one by now.
     is_respelled: bool,
-    /// The filter may have been replaced, so the sink reports rows that share a key.
-    is_replaced: bool,
     /// No two rows of `base` can share a key.
     has_unique_key: bool,
     /// The key columns of all sinks.
@@ -53,6 +51,7 @@ struct Sink {
     /// Retention may have removed its keys.
     may_have_expired: bool,
     accepts_retention: bool,
+    accepts_duplicates: bool,
     /// Its topic has got another id.
     has_new_topic: bool,
 }
@@ -120,11 +119,11 @@ impl Walk {
                 filter,
                 spelling: self.dice.pick(&SPELLINGS),
                 is_respelled: false,
-                is_replaced: false,
                 has_unique_key: false,
                 keys: Vec::new(),
                 may_have_expired: false,
                 accepts_retention: false,
+                accepts_duplicates: false,
                 has_new_topic: false,
                 brokers,
                 reuses_topic: is_shared,
@@ -176,7 +175,6 @@ impl Walk {
 
     /// The engine refuses the new query if a reader of the topic would lose rows.
     fn replace_filter(&mut self, sink: &mut Sink, spelling: &str, copies: usize) {
-        sink.is_replaced = true;
         // A sink fails if it sends its first key during the statement that changes that key.
         sink.is_respelled |= spelling != sink.spelling;
         let pauses = sink.is_respelled && !sink.is_paused;
@@ -213,6 +211,8 @@ impl Walk {
             format!("broker = 'kafka', topic = '{topic}', key = '{key}', replicas = {}", self.replicas()),
             format!("reuse_topic = {reuses_topic}, paused = {}", sink.is_paused),
         ];
+        sink.accepts_duplicates = self.dice.percent(if sink.has_unique_key { 10 } else { 70 });
+        options.extend(sink.accepts_duplicates.then(|| "accept_duplicates = true".to_string()));
         options.extend(sink.accepts_retention.then(|| "accept_retention = true".to_string()));
         self.send_to_sink(sink, format!("CREATE SINK {name} FROM {}{}", sink.feeder(), with(&options)));
     }
@@ -249,7 +249,9 @@ impl Walk {
             ("pause", 2),
             ("status", 2),
             ("refill", 4),
+            ("duplicates", 2),
             ("drop", 1),
+            ("late drop", 3),
         ]);
         self.note(NAMES[0], kind);
         match kind {
@@ -278,12 +280,31 @@ impl Walk {
             "pause" => self.control_sink(sink, !sink.is_paused),
             "status" => self.show_sinks(),
             "refill" => self.refill_sink(sink),
-            _ => {
-                self.send_to_sink(sink, format!("DROP SINK IF EXISTS {}", sink.name));
-                sink.reuses_topic = true;
-                self.create_sink(sink);
-            }
+            "duplicates" => self.toggle_duplicates(sink),
+            _ => self.recreate_sink(sink, kind == "late drop"),
         }
+    }
+
+    /// With `is_late`, a batch of the old sink is still in flight while the new one sends newer values of its keys.
+    fn recreate_sink(&mut self, sink: &mut Sink, is_late: bool) {
+        if is_late {
+            self.wait_for_sink(sink);
+            self.disturb_producers(
+                ProducerEffect::Delay,
+                self.dice.range(2, 6) * self.settings.most("election_max_ms"),
+            );
+            self.write_to_feeder(sink);
+        }
+        self.send_to_sink(sink, format!("DROP SINK IF EXISTS {}", sink.name));
+        sink.reuses_topic = true;
+        self.create_sink(sink);
+    }
+
+    fn toggle_duplicates(&mut self, sink: &mut Sink) {
+        sink.accepts_duplicates = !sink.accepts_duplicates;
+        let option = format!("accept_duplicates = {}", sink.accepts_duplicates);
+        self.send_to_sink(sink, format!("ALTER SINK {} SET ({option})", sink.name));
+        self.wait_for_sink(sink);
     }
 
     fn toggle_retention(&mut self, sink: &mut Sink) {
@@ -338,8 +359,11 @@ impl Walk {
     }
 
     fn refill_sink(&mut self, sink: &Sink) {
-        let option = if self.dice.percent(20) { " WITH (reuse_topic = true)" } else { "" };
-        self.send_to_sink(sink, format!("REFILL SINK {}{option}", sink.name));
+        const SWEEP: &str = " WITH (delete_foreign_keys = true)";
+        let option = self.dice.weighted(&[("", 5), (" WITH (reuse_topic = true)", 2), (SWEEP, 3)]);
+        // A sink of a shared topic refuses to sweep.
+        let refill = Statement::new(format!("REFILL SINK {}{option}", sink.name));
+        self.push_to_sink(sink, refill.or_if(option == SWEEP, &["option"]));
     }
 
     /// Refills, replaces or widens what the sink reads.
@@ -500,7 +524,7 @@ impl Walk {
         self.job_of(&sink.base.name).into_iter().for_each(|job| self.wait_for(&job));
         // The sink may refuse a new topic that has messages.
         let may_refuse = sink.has_new_topic && !sink.reuses_topic;
-        let may_last = may_refuse || sink.is_replaced && !sink.has_unique_key;
+        let may_last = may_refuse || !sink.has_unique_key && !sink.accepts_duplicates;
         let wait =
             Statement::new(format!("WAIT FOR SINK {} TIMEOUT '{}'", sink.name, if may_last { "20s" } else { "8m" }));
         let may_fail = sink.may_have_expired && !sink.accepts_retention;

@@ -1,6 +1,7 @@
 //! The rows that a reader of a sink's topic expects: those of the feeder.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use engine::catalog::{LegDef, columns};
 use engine::types::{MergeMode, RegionId, Sequence, Value};
@@ -29,9 +30,12 @@ impl Sink {
             && names.all(|name| self.def.key.contains(name) || name == columns::PART || name == columns::VALUE)
     }
 
-    /// A key that had several rows and still has them, although a reader expects every row.
-    pub(crate) fn hidden_rows(&self, model: &Model, then: &Expected) -> Option<String> {
-        let (key, rows) = then.rows.iter().find(|(_, rows)| self.owes_every_row && rows.len() > 1)?;
+    /// A key that had several rows and still has them, unless the sink has accepted that `since` then.
+    pub(crate) fn hidden_rows(&self, model: &Model, then: &Expected, since: Duration) -> Option<String> {
+        if self.accepts_duplicates_until >= Some(since) {
+            return None;
+        }
+        let (key, rows) = then.rows.iter().find(|(_, rows)| rows.len() > 1)?;
         let now = self.expected(model, self.sequence(), &BTreeMap::new())?;
         (now.rows.get(key) == Some(rows))
             .then(|| format!("a reader gets 1 of the {} rows of {}", rows.len(), self.key_text(key)))

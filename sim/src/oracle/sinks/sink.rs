@@ -26,16 +26,16 @@ pub(super) struct Sink {
     pub def: SinkDef,
     /// The first fill since CREATE SINK. The fills that share it are a *line*.
     pub line: TableId,
+    /// The same, also if a new topic has begun another line.
+    pub founder: TableId,
     /// When it entered the catalog.
     pub born: Duration,
     /// The lines that have had the same topic at the same time as this one.
     pub neighbours: BTreeSet<TableId>,
-    /// It refills a topic that only its line may use, so it must also delete the keys of other producers.
+    /// It has `delete_foreign_keys`, and a topic that only its line may use. So it must delete the keys of other producers.
     pub must_clear_topic: bool,
-    /// A REFILL SINK lets it delete the keys that other producers wrote before this time.
+    /// `delete_foreign_keys` lets it delete the keys that other producers wrote before this time.
     pub sweeps_until: Option<Duration>,
-    /// It follows a feeder that had one row for each key, so a reader expects every row.
-    pub owes_every_row: bool,
     /// The partitions for which it has reported expired keys.
     pub expired: BTreeSet<u32>,
     /// The number of ids that the topic had had at its first epoch.
@@ -53,6 +53,8 @@ pub(super) struct Sink {
     pub ended: Option<Duration>,
     /// The last time at which it had `accept_retention`. The largest one: it still has.
     pub accepts_retention_until: Option<Duration>,
+    /// The same for `accept_duplicates`.
+    pub accepts_duplicates_until: Option<Duration>,
     pub is_stopped: bool,
     /// A recovery has lost entries of its region or its feeder, so it must fail.
     pub is_lost: bool,
@@ -100,11 +102,11 @@ impl Sink {
             table,
             def,
             line,
+            founder: line,
             born,
             neighbours: BTreeSet::new(),
             must_clear_topic: false,
             sweeps_until: None,
-            owes_every_row: false,
             expired: BTreeSet::new(),
             topic_ids: 0,
             is_forgotten: false,
@@ -115,6 +117,7 @@ impl Sink {
             epoch_times: BTreeMap::new(),
             ended: None,
             accepts_retention_until: None,
+            accepts_duplicates_until: None,
             is_stopped: false,
             is_lost: false,
             checks: Checks::default(),

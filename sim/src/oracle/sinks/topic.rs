@@ -135,11 +135,13 @@ impl Topic {
     }
 
     /// Checks a batch of `sink`, and records it if it is stored. `newest_fill` is the last one of the sink's line.
+    /// `is_succession`: each sink of the topic has to fence all earlier ones.
     pub(crate) fn check_batch(
         &mut self,
         at: Duration,
         sink: &mut Sink,
         newest_fill: TableId,
+        is_succession: bool,
         arrival: &Arrival,
     ) -> Result<(), Violation> {
         let Arrival { partition, stamp, is_stored, .. } = *arrival;
@@ -210,6 +212,14 @@ impl Topic {
             if replaces_newer && !is_unfenced && !sink.is_forgotten {
                 let late = format!("a batch of sink {} from before its refill overwrites {}", sink.table.name, place());
                 return fail(NAME, "a key goes back to an older value", [late]);
+            }
+            if let Some(last) = slot.messages.last()
+                && last.sender.is_some_and(|one| one.line > sender.line)
+                && is_succession
+                && self.forgot_at < Some(last.at)
+            {
+                let late = format!("a batch of the dropped sink {} overwrites {}", sink.table.name, place());
+                return fail(NAME, "a dropped sink replaces a message of the next one", [late]);
             }
 
             slot.spoiled_at = is_unnoticed.then_some(at);
@@ -290,7 +300,7 @@ impl Slot {
         self.senders.keys().flatten().any(|one| one.line == line)
     }
 
-    /// Checks that the key is the sink's own, or that a REFILL SINK may delete it. `fences` is the start of the epoch, if
+    /// Checks that the key is the sink's own, or that a refill may delete it. `fences` is the start of the epoch, if
     /// the deletion may be its fence. The sink can miss only a value that has come since.
     fn check_deletion(&self, sink: &mut Sink, bytes: &Bytes, fences: Option<Duration>) -> Result<(), Violation> {
         let is_free = fences.is_some_and(|began| {

@@ -205,7 +205,7 @@ impl Stalls {
                 if *needs_topics {
                     // After a loss at a broker, or with hidden rows, such a wait may rightly never end.
                     needs.wait_if(self.health.of_part(Part::Brokers, scene.now).is_some(), Cause::Broker);
-                    needs.wait_if(scene.sinks.may_report_duplicates(), Cause::OtherWork);
+                    needs.wait_if(scene.sinks.may_hide_rows(), Cause::OtherWork);
                     needs.wait_if(!tables.iter().all(|table| is_level_with_its_topic(scene, table)), Cause::OtherWork);
                     needs.allowance += timers.poll + timers.sink_interval;
                 }
