@@ -1,12 +1,12 @@
 //! `seedbed backup`
 //!
-//! 1. It reads the catalog, and pins every region of every table.
-//! 2. It asks each region for its offsets and ingested files at its pin.
-//! 3. It reads each region at its pin, page by page, into a file.
+//! 1. It reads the catalog, and pins every region of every table. It then takes a cut, which the pins keep readable.
+//! 2. It asks each region for its offsets and ingested files at the cut.
+//! 3. It reads each region at the cut, page by page, into a file.
 //! 4. It releases the pins, also after an error or a signal.
 //! 5. It writes the manifest.
 //!
-//! So a backup has every write that was acknowledged before it began. If a table is altered or dropped before it is read, the
+//! So a backup is one moment, with every write that was acknowledged before it began. If a table is altered or dropped before it is read, the
 //! backup starts again. So it does if a region no longer knows the answer of step 2.
 
 use std::collections::BTreeMap;
@@ -96,9 +96,10 @@ struct Backup<'a> {
 impl Backup<'_> {
     async fn run(&self, started: Duration) -> Result<Manifest> {
         let regions = self.tables().flat_map(|table| table.regions.iter().map(move |region| self.pin(table, region)));
-        let pins: BTreeMap<RegionId, Sequence> = stream::iter(regions).buffer_unordered(PINNING).try_collect().await?;
+        stream::iter(regions).buffer_unordered(PINNING).try_collect::<()>().await?;
+        let moment = self.frontend.moment_of(&Vec::from_iter(self.tables()), self.within).await?;
         let regions =
-            self.tables().flat_map(|table| &table.regions).map(|region| self.intake(region, pins[&region.id]));
+            self.tables().flat_map(|table| &table.regions).map(|region| self.intake(region, moment[&region.id]));
         let mut intakes: BTreeMap<RegionId, Intake> =
             stream::iter(regions).buffer_unordered(PINNING).try_collect().await?;
 
@@ -107,7 +108,7 @@ impl Backup<'_> {
             let source = table.schema.source();
             let mut files = Vec::new();
             for region in &table.regions {
-                let mut file = self.copy(table, region, pins[&region.id]).await?;
+                let mut file = self.copy(table, region, moment[&region.id]).await?;
                 let intake = intakes.remove(&region.id).expect("each region was asked");
                 match source {
                     Some(_) => file.topic = Some(Topic::of(&intake)),
@@ -142,20 +143,21 @@ impl Backup<'_> {
         self.frontend.ask_leader(region, &request, self.within).await
     }
 
-    async fn pin(&self, table: &TableDef, region: &RegionDef) -> Result<(RegionId, Sequence)> {
+    async fn pin(&self, table: &TableDef, region: &RegionDef) -> Result<()> {
         self.ask(region, Request::Pin { region: region.id, name: self.pin.clone() }).await?;
+        if table.regions.first() != Some(region) {
+            return Ok(());
+        }
         let Response::Pins(pins) = self.ask(region, Request::Pins { region: region.id }).await? else {
             return Err(unexpected_answer());
         };
-        let is_first = table.regions.first() == Some(region);
-        for other in pins.iter().filter(|pin| is_first && pin.name.starts_with(BACKUP_PIN) && pin.name != self.pin) {
+        for other in pins.iter().filter(|pin| pin.name.starts_with(BACKUP_PIN) && pin.name != self.pin) {
             console::warn(format!(
                 "another backup runs, or was killed. If it was killed, run {}",
                 unpin(table, &other.name)
             ));
         }
-        let own = pins.iter().find(|pin| pin.name == self.pin).ok_or_else(unexpected_answer)?;
-        Ok((region.id, own.sequence))
+        Ok(())
     }
 
     async fn intake(&self, region: &RegionDef, upto: Sequence) -> Result<(RegionId, Intake)> {
