@@ -10,6 +10,7 @@ use std::time::Duration;
 use seedbed_io::runtime::Instant;
 
 use super::verify::{Cut, Marks};
+use crate::error::Result;
 use crate::options::Options;
 
 /// After a write, this many attempts must find no further one before the regions count as quiet.
@@ -21,8 +22,8 @@ pub(super) struct Queue {
     begun: u64,
     /// The end of the newest attempt's lease, while that attempt runs.
     running: Option<Instant>,
-    /// The newest cut, and the number of its attempt.
-    last: Option<(u64, Arc<Cut>)>,
+    /// The newest result, and the number of its attempt.
+    last: Option<(u64, Result<Arc<Cut>>)>,
     /// The newest marks of the roots, and their time.
     marks: Option<(Instant, Arc<Marks>)>,
     heat: u8,
@@ -33,7 +34,7 @@ pub(super) struct Queue {
 
 /// What a caller does next.
 pub(super) enum Turn {
-    Share(Arc<Cut>),
+    Share(Result<Arc<Cut>>),
     /// It waits for a change of the queue, at most until then.
     Wait(Instant),
     Run(Attempt),
@@ -71,10 +72,15 @@ impl Queue {
         self.heat > 0 && self.has_recent_marks(now, options)
     }
 
+    /// The result of the attempt `number`, or of a later one.
+    pub(super) fn result(&self, number: u64) -> Option<&Result<Arc<Cut>>> {
+        self.last.as_ref().filter(|(last, _)| *last >= number).map(|(_, result)| result)
+    }
+
     /// The turn of a caller that needs at least the attempt `number`.
     pub(super) fn turn(&mut self, number: u64, now: Instant, options: &Options) -> Turn {
-        if let Some((_, cut)) = self.last.as_ref().filter(|(last, _)| *last >= number) {
-            return Turn::Share(cut.clone());
+        if let Some(result) = self.result(number) {
+            return Turn::Share(result.clone());
         }
         if let Some(until) = self.running.filter(|until| *until > now) {
             return Turn::Wait(until);
@@ -108,8 +114,14 @@ impl Queue {
         if attempt.is_firm {
             self.hold = (2 * took).min(usual.max(if is_spoiled { 4 * attempt.hold } else { attempt.hold }));
         }
-        if let Some(cut) = cut.filter(|_| self.last.as_ref().is_none_or(|(last, _)| *last < attempt.number)) {
-            self.last = Some((attempt.number, cut));
+        if let Some(cut) = cut {
+            self.publish(attempt.number, Ok(cut));
+        }
+    }
+
+    pub(super) fn publish(&mut self, number: u64, result: Result<Arc<Cut>>) {
+        if self.result(number).is_none() {
+            self.last = Some((number, result));
         }
     }
 
