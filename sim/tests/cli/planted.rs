@@ -11,7 +11,7 @@ use sim::internal::{Fault, Plan, Scenario};
 use super::command::{Project, all};
 
 /// Each patch costs a build in `sim planted`, and an edit when its code changes.
-const PATCHES_MAX: usize = 85;
+const PATCHES_MAX: usize = 86;
 
 /// Variants of [`Fault`] that end a fault or are none.
 const NO_FAULTS: [&str; 5] = ["restart", "resume", "heal", "option", "sql"];

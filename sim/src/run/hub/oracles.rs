@@ -50,7 +50,7 @@ pub(crate) struct Oracles {
     pub(super) placement: Placement,
     pub(in crate::run) damage: Damage,
     promises: Promises,
-    pub(super) statements: Statements,
+    pub(in crate::run) statements: Statements,
     pub(in crate::run) leaks: Leaks,
     pub(in crate::run) availability: Availability,
     pub(super) order: Order,
