@@ -7,6 +7,7 @@
 //! | UUID | Its text, or its 16 bytes for a BINARY column. |
 //! | INTERVAL | Refused. The crate drops the months, and no column has this type. |
 //! | A time outside the calendar, such as DuckDB's `infinity` | Refused. No query could show it. |
+//! | A day before 1582-10-15 in Spark's former calendar | Refused. It would be read as another day. |
 //! | A decimal of 32, 64 or 256 bits; a float of 16 | Converted to a type that the casts of SQL round correctly. |
 //! | A list of strings | Refused if its text would not show where an element ends. |
 //!
@@ -29,6 +30,9 @@ use crate::types::ColumnType;
 /// The calendar of queries ends about 262,000 years from 1970. This leaves room for a time zone.
 const DAYS_MAX: u64 = 95_000_000;
 
+/// 1582-10-15, in days since 1970.
+const FIRST_GREGORIAN_DAY: i64 = -141_427;
+
 /// What the footer of a Parquet file says about its values, beyond their Arrow types.
 #[derive(Debug)]
 pub struct ParquetValues {
@@ -36,6 +40,8 @@ pub struct ParquetValues {
     columns: Vec<(String, Meaning)>,
     /// In pandas, the last nanosecond of 64 bits is a time. Other writers mean infinity by it.
     is_from_pandas: bool,
+    /// Its days before [`FIRST_GREGORIAN_DAY`] are Julian, as in Spark 2 and in the legacy mode of later versions.
+    has_julian_days: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,8 +68,13 @@ impl ParquetValues {
             };
         }
 
-        let mut entries = footer.file_metadata().key_value_metadata().into_iter().flatten();
-        ParquetValues { columns, is_from_pandas: entries.any(|entry| entry.key == "pandas") }
+        let entries = || footer.file_metadata().key_value_metadata().into_iter().flatten();
+        let has_julian_days = entries().any(|entry| match entry.key.as_str() {
+            "org.apache.spark.legacyDateTime" | "org.apache.spark.legacyINT96" => true,
+            "org.apache.spark.version" => entry.value.as_deref().is_some_and(|version| version.starts_with("2.")),
+            _ => false,
+        });
+        ParquetValues { columns, is_from_pandas: entries().any(|entry| entry.key == "pandas"), has_julian_days }
     }
 
     /// `cells` of the file's column `at`, ready for a cast to `to`. An error names the column, and not the file or the row.
@@ -98,11 +109,15 @@ impl ParquetValues {
     fn unfit(&self, cells: &ArrayRef, is_element: bool) -> Result<Option<(Invalid, &'static str)>, ArrowError> {
         if let Some(most) = self.count_max(cells.data_type()) {
             let counts = cast(cells, &DataType::Int64)?;
-            let is_outside =
-                counts.as_primitive::<Int64Type>().iter().flatten().any(|count| count.unsigned_abs() > most);
-            let why =
-                "has a time that is infinite or outside the calendar; export it as NULL or as a date like 9999-12-31";
-            return Ok(is_outside.then_some((Invalid::OutOfRange, why)));
+            let counts = || counts.as_primitive::<Int64Type>().iter().flatten();
+            let why = if counts().any(|count| count.unsigned_abs() > most) {
+                "has a time that is infinite or outside the calendar; export it as NULL or as a date like 9999-12-31"
+            } else if self.has_julian_days && counts().any(|count| is_julian(count, cells.data_type())) {
+                "has a Julian date before 1582-10-15; write the file with Spark 3 or later, in the rebase mode CORRECTED"
+            } else {
+                return Ok(None);
+            };
+            return Ok(Some((Invalid::OutOfRange, why)));
         }
         if is_element && cells.data_type().is_string() {
             let texts = cast(cells, &DataType::Utf8)?;
@@ -134,6 +149,18 @@ impl ParquetValues {
             _ => return None,
         })
     }
+}
+
+/// Whether the time `count` is before the Gregorian calendar began. Nanoseconds do not reach back so far.
+fn is_julian(count: i64, data_type: &DataType) -> bool {
+    let per_day: i64 = match data_type {
+        DataType::Date32 => 1,
+        DataType::Timestamp(TimeUnit::Second, _) => 86_400,
+        DataType::Timestamp(TimeUnit::Millisecond, _) => 86_400_000,
+        DataType::Timestamp(TimeUnit::Microsecond, _) => 86_400_000_000,
+        _ => return false,
+    };
+    count < FIRST_GREGORIAN_DAY * per_day
 }
 
 fn converted(cells: &ArrayRef, meaning: Meaning, to: ColumnType) -> Result<ArrayRef, ArrowError> {

@@ -100,6 +100,8 @@ fn each_type_of_parquet_gives_its_value_or_a_refusal() {
         ("pyarrow", "huge DECIMAL(38, 0)", Err("[out_of_range]")),
         ("pyarrow", "huge FLOAT", Err("[out_of_range]")),
         ("pyarrow", "f16 INT", Ok("3")),
+        ("julian", "first DATE", Err("Julian")),
+        ("julian", "gregorian DATE", Ok("1582-10-15")),
         ("flipped_bit", "v BIGINT", Err("checksum")),
     ] {
         local.csv(&format!("DROP TABLE IF EXISTS t; CREATE TABLE t ({column})"));
