@@ -421,7 +421,7 @@ impl Cluster {
         self.0.hub.state().record.allow_trash_time(options.trash_keep_ms);
         self.0.hub.state().oracles.views.allow_options(&options);
         self.0.hub.state().oracles.stalls.allow(&options);
-        self.0.hub.state().oracles.statements.whole.allow(&options);
+        self.0.hub.note_write_limit(&options);
         let mut state = machine.state();
         if state.up || state.store == Store::Spare {
             return false;
@@ -599,8 +599,7 @@ impl Cluster {
     }
 
     pub(crate) fn set_options(&self, options: Options) {
-        self.0.hub.note_view_reads(options.view_reads);
-        self.0.hub.state().oracles.statements.whole.allow(&options);
+        self.0.hub.note_options(&options);
         *self.options() = options;
     }
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use engine::Error;
 use engine::frontend::{Output, Session};
-use engine::types::{NodeId, TableId, ViewReads};
+use engine::options::Options;
+use engine::types::{NodeId, TableId};
 
 use super::{Hub, now};
 use crate::oracle::clients::NAME;
@@ -46,9 +47,15 @@ impl Hub {
         Followed { hub: self.clone(), ticket, pending: None, cluster_wait: None }
     }
 
-    /// The nodes get this `view_reads` at their next start.
-    pub(in crate::run) fn note_view_reads(&self, mode: ViewReads) {
-        self.state().oracles.statements.consistency.record_option(mode);
+    /// The nodes get these options at their next start.
+    pub(in crate::run) fn note_options(&self, options: &Options) {
+        self.state().oracles.statements.consistency.record_option(options.view_reads);
+        self.note_write_limit(options);
+    }
+
+    /// A frontend runs with these options.
+    pub(in crate::run) fn note_write_limit(&self, options: &Options) {
+        self.state().oracles.statements.whole.allow(options);
     }
 
     /// The same for an ingest that began at `since`. Rows that were removed before then do not count.
