@@ -1,12 +1,18 @@
 //! `COPY .. FROM STDIN` and `COPY .. TO STDOUT`, in PostgreSQL's CSV and text formats.
 //!
-//! COPY FROM writes a batch at a time, and there is no transaction around the batches. Its error says how many rows were written.
+//! COPY FROM is one write, up to `write_batch_bytes` of text. There is no transaction around the writes of a larger one. Its
+//! error says how many rows were written.
 
 mod batch;
 mod format;
 mod reader;
 mod statement;
 
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use arrow::datatypes::Schema;
 use pgwire::messages::PgWireFrontendMessage as Frontend;
 use pgwire::messages::copy::{CopyData, CopyDone, CopyInResponse, CopyOutResponse};
 
@@ -20,9 +26,31 @@ use super::wire::Incoming;
 use crate::access::Role;
 use crate::error::{Error, Invalid};
 use crate::sql::Statement;
+use crate::types::row_bytes;
 
 /// A message is parsed in pieces of this size, so that a large one does not become rows all at once.
 const PIECE_BYTES: usize = 64 << 10;
+
+/// The rows of the next write. They take far less memory in columns than as records.
+#[derive(Default)]
+struct Collected {
+    batches: Vec<RecordBatch>,
+    /// The line of each row.
+    lines: Vec<u64>,
+    bytes: u64,
+}
+
+impl Collected {
+    /// Moves the records of `batch` here.
+    fn add(&mut self, batch: &mut Batch) -> Outcome<()> {
+        if let Some((rows, lines)) = batch.take()? {
+            self.bytes += row_bytes(&rows).into_iter().sum::<usize>() as u64;
+            self.batches.push(rows);
+            self.lines.extend(lines);
+        }
+        Ok(())
+    }
+}
 
 impl Connection<'_> {
     pub(crate) async fn copy(&mut self, copy: Copy) -> Outcome<()> {
@@ -80,6 +108,8 @@ impl Connection<'_> {
 
     /// Writes the client's data up to its CopyDone, and counts the rows in `written`.
     async fn load(&mut self, mut reader: Reader, batch: &mut Batch, written: &mut u64) -> Outcome<()> {
+        let atomic_bytes = self.session.frontend().options().atomic_bytes();
+        let mut collected = Collected::default();
         loop {
             let message = self.wire.receive(self.message_bytes).await?;
             self.cancel.check()?;
@@ -89,14 +119,18 @@ impl Connection<'_> {
                         for record in reader.feed(piece, false)? {
                             batch.push(record)?;
                             if batch.rows() >= self.batch_rows || batch.bytes() >= self.message_bytes {
-                                *written += self.write(batch).await?;
+                                collected.add(batch)?;
+                            }
+                            if collected.bytes > atomic_bytes {
+                                *written += self.write(batch.table(), std::mem::take(&mut collected)).await?;
                             }
                         }
                     }
                 }
                 Incoming::Message(Frontend::CopyDone(_)) => {
                     reader.feed(&[], true)?.into_iter().try_for_each(|record| batch.push(record))?;
-                    *written += self.write(batch).await?;
+                    collected.add(batch)?;
+                    *written += self.write(batch.table(), collected).await?;
                     return Ok(());
                 }
                 Incoming::Message(Frontend::CopyFail(fail)) => {
@@ -113,9 +147,15 @@ impl Connection<'_> {
         }
     }
 
-    async fn write(&mut self, batch: &mut Batch) -> Outcome<u64> {
-        let Some((rows, lines)) = batch.take()? else { return Ok(0) };
-        let result = self.session.insert_within(batch.table(), rows, self.settings.timeout()).await;
+    async fn write(&mut self, table: &str, Collected { batches, lines, .. }: Collected) -> Outcome<u64> {
+        let Some(first) = batches.first() else { return Ok(0) };
+        // A column is nullable only in the batches in which it has a NULL.
+        let fields = first.schema_ref().fields().iter().map(|field| field.as_ref().clone().with_nullable(true));
+        let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+        let rows =
+            concat_batches(&schema, &batches).map_err(|err| Error::invalid(Invalid::OutOfRange, err.to_string()))?;
+        drop(batches);
+        let result = self.session.insert_within(table, rows, self.settings.timeout()).await;
         let result = result.map_err(|err: Error| Failure::from(batch::with_line(err, &lines)));
         if result.as_ref().err().is_none_or(|failure| failure.state == OUTCOME_UNKNOWN) {
             self.block.note_write();

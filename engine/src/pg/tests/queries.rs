@@ -181,7 +181,8 @@ async fn sqlalchemy_learns_which_tables_exist() {
 
 #[tokio::test]
 async fn copy_tells_null_from_the_empty_string_and_names_a_bad_line() {
-    let server = Server::start().await;
+    let options = Options { write_batch_bytes: 60, ..Cluster::options() };
+    let server = Server::with("127.0.0.1:5432", Auth::Auto, options).await.unwrap();
     let mut client = server.client().await;
     client.query("CREATE TABLE t (k INT PRIMARY KEY, s STRING, b BINARY)").await;
     let csv = "k,s,b\r\n1,\"\",\\x00ff\r\n\r\n2,,\r\n3,\"a,\"\"b\"\"\",";
@@ -196,10 +197,11 @@ async fn copy_tells_null_from_the_empty_string_and_names_a_bad_line() {
         ("s,k\n4,5\n", "E 22P04 | [syntax] line 1 has the header \"s\" in field 1"),
         ("k,S.\n4,5\nx,6\n", "E 22P02 | [wrong_type] line 3"),
         ("[ S ],key\n4,5\n", "E 22P04 | [syntax] line 1 has the header \"[ S ]\" in field 1"),
-        // A batch has four rows here.
+        // A batch has four rows here, and the second one exceeds the size of a write.
+        ("k,s\n4,\n5,\n6,\n7,\n,\n", "E 23502 | [not_null] line 6"),
         (
-            "k,s\n4,\n5,\n6,\n7,\n,\n",
-            "E 40003 | [partial] COPY wrote the first 4 rows, which stay, and then failed: [not_null] line 6",
+            "k,s\n4,\n5,\n6,\n7,\n4,\n5,\n6,\n7,\n,\n",
+            "E 40003 | [partial] COPY wrote the first 8 rows, which stay, and then failed: [not_null] line 10",
         ),
     ] {
         assert_starts(&client.copy("COPY t (k, s) FROM STDIN CSV HEADER", data).await, &format!("G\n{error}"));
