@@ -9,6 +9,8 @@
 mod server {
     pub mod console;
     pub mod files;
+    #[path = "backup/intake.rs"]
+    pub mod intake;
     #[path = "backup/manifest.rs"]
     pub mod manifest;
     #[path = "backup/rows.rs"]
@@ -112,7 +114,7 @@ fn save(root: &Path, name: &str) -> Outcome<()> {
         format: FORMAT,
         cluster: name.into(),
         started_at: String::new(),
-        tables: vec![Table { definition, files }],
+        tables: vec![Table { definition, files, is_paused: false }],
         views: Vec::new(),
         sinks: Vec::new(),
         indexes: Vec::new(),

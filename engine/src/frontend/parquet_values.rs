@@ -107,6 +107,9 @@ impl ParquetValues {
 
     /// Why one of `cells`, or of the values within them, cannot be stored.
     fn unfit(&self, cells: &ArrayRef, is_element: bool) -> Result<Option<(Invalid, &'static str)>, ArrowError> {
+        if is_element && cells.logical_null_count() > 0 {
+            return Ok(Some((Invalid::WrongType, "has a nested NULL; export the column as JSON text")));
+        }
         if let Some(most) = self.count_max(cells.data_type()) {
             let counts = cast(cells, &DataType::Int64)?;
             let counts = || counts.as_primitive::<Int64Type>().iter().flatten();

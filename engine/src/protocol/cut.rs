@@ -34,7 +34,8 @@ pub(crate) enum Goal {
     /// It applies no further entry until the same cut's `Hold`, or until the lease ends.
     Pause { cut: CutId, lease: Duration },
     /// The legs reach its newest sequence. They go no further until the cut releases them, or the lease ends.
-    Hold { cut: CutId, lease: Duration },
+    /// If it has moved since the `paused` term and sequence, it does none of that.
+    Hold { cut: CutId, lease: Duration, paused: Option<(u64, Sequence)> },
     /// The legs reach its newest sequence.
     Newest,
     /// The legs reach the sequence of an earlier answer.
@@ -48,11 +49,12 @@ impl Goal {
         !matches!(self, Goal::Glance | Goal::Pause { .. } | Goal::Newest)
     }
 
-    /// The sequence that the legs must reach, in a region that is at `newest`.
-    pub(crate) fn upto(self, newest: Sequence) -> Option<Sequence> {
+    /// The sequence that the legs must reach, in a region with this `state`.
+    pub(crate) fn upto(self, state: &RegionState) -> Option<Sequence> {
         match self {
             Goal::Look | Goal::Glance | Goal::Pause { .. } => None,
-            Goal::Hold { .. } | Goal::Newest => Some(newest),
+            Goal::Hold { paused: Some(mark), .. } if mark != (state.term, state.sequence) => None,
+            Goal::Hold { .. } | Goal::Newest => Some(state.sequence),
             Goal::Reach(upto) => Some(upto),
         }
     }

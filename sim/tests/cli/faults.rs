@@ -181,13 +181,13 @@ fn every_verb_works_in_a_step_a_rule_and_a_mute_and_is_vacuous_without_work() {
 #[test]
 fn a_later_request_is_hit_by_its_own_name_and_its_class_is_spared() {
     let view = "{ sql = 'CREATE MATERIALIZED VIEW v AS SELECT k FROM t; WAIT FOR MATERIALIZED VIEW v' }";
-    let read = r#"{ sql = "SET view_reads = 'consistent'; SELECT * FROM v" }"#;
+    let read = "{ sql = 'SELECT * FROM v' }";
     for (step, rule) in [
-        ("{ messages = { effect = 'lose', kinds = ['cut'] } },", ""),
-        ("{ cut = { kind = 'cut', side = 'answer' } },", ""),
-        ("", "{ sending = { kind = 'cut', side = 'answer', when = 'after' }, do.reset = 'it' }"),
+        ("{ messages = { effect = 'lose', kinds = ['probe'] } },", ""),
+        ("{ cut = { kind = 'probe', side = 'answer' } },", ""),
+        ("", "{ sending = { kind = 'probe', side = 'answer', when = 'after' }, do.reset = 'it' }"),
     ] {
-        // The view's creation sends other requests of the class `meta`.
+        // The view's creation sends other requests of that class.
         for (last, code) in [(read, 0), ("", 14)] {
             let text = CASES[0].scenario(&format!("{step} {view}, {last}"), rule);
             let run = replay("scenarios/x.toml", &text, "--seed 1");

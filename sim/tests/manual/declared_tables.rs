@@ -130,7 +130,8 @@ fn the_requests_that_travel_under_another_kind_are_current() {
         }
     }
     let found = BTreeSet::from_iter(carried.values().flatten().copied());
-    let sent = Subkind::ALL.iter().filter(|kind| **kind != Subkind::LastEntry);
+    // Scenario files of earlier releases name `cut`.
+    let sent = Subkind::ALL.iter().filter(|kind| !matches!(kind, Subkind::LastEntry | Subkind::Cut));
     assert_eq!(found, BTreeSet::from_iter(sent.map(|kind| kind.name())));
 
     let row = |(class, kinds): (&str, BTreeSet<&str>)| {

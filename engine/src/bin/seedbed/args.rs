@@ -204,7 +204,7 @@ pub enum Command {
         #[arg(long, visible_alias = "skip-extra-columns")]
         skip_unknown_columns: bool,
         /// What to do with a file that has the same rows as one that was ingested before, such as a moved file or a copy.
-        /// By default it is refused if the table would then have those rows twice.
+        /// By default it is refused.
         #[arg(long, value_name = "ACTION")]
         same_rows: Option<SameRows>,
         /// The Parquet files and folders. All paths to one file count as that file.

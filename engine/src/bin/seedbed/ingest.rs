@@ -52,8 +52,6 @@ pub async fn run<F: Future<Output = Result<Response>> + Send>(
     let remote = Remote(send);
     let loader = Loader::new(&remote, table, skip_unknown_columns).await?;
     loader.check_file_count(found.len())?;
-    // In a table that replaces rows, a copy of a file adds none.
-    let same_rows = same_rows.or((!loader.keeps_duplicates()).then_some(SameRows::Write));
     let mut names = Names::new(loader.known_files().await?, &found, same_rows);
 
     // It is hidden unless standard error is a terminal.

@@ -19,7 +19,8 @@
 //! 5. **Release.** The holds end. The statement reads as of the cut.
 //!
 //! The two rules alone give safety. A lapsed pause or hold, or a new leader, costs only a retry. The holds of several
-//! frontends cannot deadlock: their cuts are real moments, so the earliest one is ahead of none in any region.
+//! frontends cannot deadlock. A region that has moved since its pause takes no hold, so the holds of a cut are one real
+//! moment, and the earliest cut is ahead of none in any region.
 //!
 //! Not here: a region's side of the steps (`region::fill::cut`), and which statements need a cut ([`reads`]).
 

@@ -30,25 +30,26 @@ impl Survey<'_> {
     /// Asks all regions at once. The roots get the `goal`. If that drains their legs, the views that lagged are asked
     /// again, each after its feeders.
     pub(crate) async fn run(&self, goal: Goal, deadline: Deadline) -> Result<Answers> {
-        self.run_with(goal, &|_| true, &|| (), deadline).await
+        self.run_with(&|_| goal, &|_| true, &|| (), deadline).await
     }
 
-    /// As [`Survey::run`]. Only a view that `is_confirmed` surely reports that it is closed, and has its route corrected
+    /// As [`Survey::run`], with a goal for each root. Only a view that `is_confirmed` surely reports that it is closed, and has its route corrected
     /// after an election. `before_last` is called when the last level has all its changes.
     pub(super) async fn run_with(
         &self,
-        goal: Goal,
+        goal_of: &(dyn Fn(RegionId) -> Goal + Sync),
         is_confirmed: &(dyn Fn(TableId) -> bool + Sync),
         before_last: &(dyn Fn() + Sync),
         deadline: Deadline,
     ) -> Result<Answers> {
-        let mut asked = Vec::from_iter(self.roots.iter().map(|region| self.drain(region, goal, deadline)));
+        let mut asked =
+            Vec::from_iter(self.roots.iter().map(|region| self.drain(region, goal_of(region.id), deadline)));
         for status in self.levels.iter().flatten() {
             let goal = if is_confirmed(status.view.id) { Goal::Look } else { Goal::Glance };
             asked.extend(status.view.regions.iter().map(|region| self.drain(region, goal, deadline)));
         }
         let mut answers = BTreeMap::from_iter(try_join_all(asked).await?);
-        if goal == Goal::Look {
+        if self.roots.iter().any(|region| goal_of(region.id).upto(&answers[&region.id].state).is_none()) {
             return Ok(answers);
         }
 
@@ -101,7 +102,7 @@ impl Survey<'_> {
         let readers = self.readers(region.id.table());
         let probe = |goal| Probe { region: region.id, readers: readers.clone(), goal };
         let mut answer = self.ask(region, probe(goal), deadline).await?;
-        let upto = goal.upto(answer.state.sequence);
+        let upto = goal.upto(&answer.state);
         loop {
             // A view was replaced, dropped or has failed. After this error the statement starts again with the new catalog.
             if answer.state.is_closed || readers.iter().any(|view| answer.legs.keys().all(|leg| leg.view != *view)) {

@@ -158,11 +158,6 @@ impl<'a> Loader<'a> {
         Err(Error::invalid(Invalid::OutOfRange, message))
     }
 
-    /// Whether a row that is written again is there twice.
-    pub fn keeps_duplicates(&self) -> bool {
-        self.table.schema.options().merge_mode == MergeMode::Append || self.table.schema.row_id().is_some()
-    }
-
     /// The checksum of each file that the table remembers, by name.
     pub async fn known_files(&self) -> Result<BTreeMap<String, u32>> {
         let mut known = BTreeMap::new();

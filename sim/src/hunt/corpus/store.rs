@@ -256,7 +256,7 @@ mod tests {
     /// The modules that no run of a hunt can reach, with their submodules.
     const NOT_SIMULATED: &[&[&str]] = &[
         // Only real processes use these.
-        &["bin", "kafka/config", "kafka/sasl", "metrics/zeros", "pg/copy", "tls"],
+        &["bin", "kafka/config", "kafka/sasl", "metrics/zeros", "pg/copy", "region/intake", "tls"],
         // Only tests, or the commands that show a run.
         &["disk/memory", "format/golden", "frontend/scripts", "meta/state/check", "server/scripts", "testscripts"],
         &["raft/describe", "server/inspect", "server/lease/model"],

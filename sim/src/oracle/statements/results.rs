@@ -316,10 +316,9 @@ impl<'a> Comparison<'a> {
         };
         let verdict = match candidates {
             Candidates::Of(states) => check(&states, tally)?,
-            Candidates::Uncut(tries) => match check(&tries[0], tally)?.or(check(&tries[1], tally)?) {
-                Some(_) => Some(Difference::of("it reads a view, and no cut has all earlier writes")),
-                None => None,
-            },
+            Candidates::Uncut(tries) => check(&tries[0], tally)?
+                .or(check(&tries[1], tally)?)
+                .map(|_| Difference::of("it reads a view, and no cut has all earlier writes")),
         };
         if verdict.is_some() && !is_complete { Err(Skip::TooLarge) } else { Ok(verdict) }
     }

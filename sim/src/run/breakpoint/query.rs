@@ -20,7 +20,7 @@ use engine::protocol::region::ReplicaStatus;
 use engine::protocol::{Request, Response};
 use engine::rpc::router::{Remote, Router};
 use engine::server::Inspector;
-use engine::types::{NodeId, RegionId};
+use engine::types::{NodeId, RegionId, ViewReads};
 use engine::{Error, Result};
 use futures::future::BoxFuture;
 use madsim::runtime::Runtime;
@@ -82,7 +82,8 @@ async fn run(cluster: &Cluster, only: Option<NodeId>, at: Duration, answer: &mut
     // A clock that stands still at the moment.
     let clock = Arc::new(SimClock::with(at.as_millis() as i64, -1_000_000));
     // A scenario's tight limits are for its own statements.
-    let options = Arc::new(Options::default());
+    // The replicas are stopped, so no view can catch up for a cut.
+    let options = Arc::new(Options { view_reads: ViewReads::Latest, ..Options::default() });
     let frontend = Frontend::new(router, cluster.ids(), clock, options, Events::of(CLIENTS));
     let output = frontend.session().execute(&answer.sql).await;
     replicas.explain(answer, output.is_ok()).await;

@@ -21,7 +21,9 @@ pub struct Names {
     known: BTreeMap<String, u32>,
     /// The name of each file that has one.
     of_file: BTreeMap<FileId, String>,
-    /// The names that this command has given out. Two files of one command are two files, even with the same rows.
+    /// The names that this command has given out. Links in two partition folders have different checksums.
+    given: BTreeMap<(FileId, u32), String>,
+    /// The known names that this command has given to a copy. Two files that one command loads are two files.
     taken: BTreeSet<String>,
     /// None: a file with the rows of another is refused.
     same_rows: Option<SameRows>,
@@ -38,19 +40,18 @@ impl Names {
                 of_file.entry(id).or_insert_with(|| name.clone());
             }
         }
-        Names { known, of_file, taken: BTreeSet::new(), same_rows }
+        Names { known, of_file, given: BTreeMap::new(), taken: BTreeSet::new(), same_rows }
     }
 
     /// The name of `file`, whose rows have `checksum`.
     pub fn choose(&mut self, file: &Found, checksum: u32) -> Result<String> {
         let own = file.canonical.display().to_string();
-        let name = match file.id.and_then(|id| self.of_file.get(&id)) {
+        let name = match file.id.and_then(|id| self.given.get(&(id, checksum)).or(self.of_file.get(&id))) {
             _ if self.known.contains_key(&own) => own,
             Some(name) => name.clone(),
-            None => self.twin(file, checksum)?.unwrap_or(own),
+            None => self.twin(file, checksum)?.inspect(|twin| _ = self.taken.insert(twin.clone())).unwrap_or(own),
         };
-        self.of_file.extend(file.id.map(|id| (id, name.clone())));
-        self.taken.insert(name.clone());
+        self.given.extend(file.id.map(|id| ((id, checksum), name.clone())));
         Ok(name)
     }
 
