@@ -110,7 +110,7 @@ jobs:
           overwrite: true
           if-no-files-found: ignore
 
-  # The optimized server against DuckDB, with other seeds every night. The log has the statements of a failed seed.
+  # The optimized server against DuckDB and PostgreSQL, with other seeds every night. The log has the statements of a failed seed.
   duckdb:
     if: github.event_name != 'pull_request'
     runs-on: ubuntu-24.04
@@ -123,6 +123,8 @@ jobs:
           build: cargo real --version
       - run: python3 -m venv target/venv && target/venv/bin/pip install --requirement engine/tests/clients/requirements.txt
       - run: target/venv/bin/python -B engine/tests/clients/differential.py target/real/release/seedbed --first $((GITHUB_RUN_NUMBER * 300)) --seeds 300
+      - run: sudo apt-get update -qq && sudo apt-get install -qq -y postgresql
+      - run: target/venv/bin/python -B engine/tests/clients/values.py target/real/release/seedbed --first $((GITHUB_RUN_NUMBER * 2000)) --seeds 2000
 
   # A new advisory or a yanked crate needs no commit of ours, so this check is not in ci.yml.
   advisories:

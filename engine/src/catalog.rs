@@ -49,7 +49,14 @@ impl TableDef {
     /// read.
     pub fn of_meta(region: RegionDef) -> TableDef {
         let (name, column_type) = ("entry".to_string(), ColumnType::Binary);
-        let column = Column { id: ColumnId(1), name: name.clone(), column_type, nullable: false, default: None };
+        let column = Column {
+            id: ColumnId(1),
+            name: name.clone(),
+            column_type,
+            nullable: false,
+            default: None,
+            is_plain: false,
+        };
         TableDef {
             id: region.id.table(),
             name: "meta".to_string(),

@@ -104,6 +104,7 @@ fn table() -> TableDef {
         column_type,
         nullable: id > 1,
         default: None,
+        is_plain: false,
     };
     let columns = vec![
         column(1, "id", ColumnType::Int64),

@@ -13,12 +13,14 @@ impl PlanVersion {
     pub const FIRST: PlanVersion = PlanVersion(1);
     /// A view of the first version runs the plan of this one, if both compute the same.
     pub(crate) const FIRST_REPLANNED: PlanVersion = PlanVersion(3);
+    /// The last version with DataFusion's values.
+    pub(crate) const BEFORE_POSTGRES_VALUES: PlanVersion = PlanVersion(13);
     /// New views get this one, or its variant [in the written order](PlanVersion::in_written_order).
-    pub const CURRENT: PlanVersion = PlanVersion(13);
+    pub const CURRENT: PlanVersion = PlanVersion(15);
 
-    /// The nearest version that keeps the joins in their written order, and still has this one's time zones.
+    /// The nearest version that keeps the joins in their written order, and still has this one's values.
     pub(crate) fn in_written_order(self) -> PlanVersion {
-        PlanVersion(if self.converts_time_zones() { 12 } else { 10 })
+        PlanVersion(self.0.max(10) / 2 * 2)
     }
 
     /// A view runs the plan of its own version. That of version 1 computed wrong rows from ordinary values.
@@ -117,7 +119,7 @@ impl PlanVersion {
     }
 
     /// Joins are ordered so that filters and subqueries apply early, and a filter on a join key applies to both sides.
-    /// Versions 10 and 12 are 11 and 13 without this.
+    /// Each even version from 10 on is the next one without this.
     pub(crate) fn reorders_joins(self) -> bool {
         self.0 >= 9 && self != self.in_written_order()
     }
@@ -147,6 +149,11 @@ impl PlanVersion {
     pub(crate) fn refuses_postgres_patterns(self) -> bool {
         self.0 >= 12
     }
+
+    /// Operators, casts and functions [have PostgreSQL's values](crate::sql), and time zones have the rules of 2026.
+    pub fn has_postgres_values(self) -> bool {
+        self.0 >= 14
+    }
 }
 
 impl fmt::Display for PlanVersion {
@@ -164,6 +171,6 @@ mod tests {
         let all = (1..=PlanVersion::CURRENT.0).map(PlanVersion);
         let reordering = all.filter(|version| version.reorders_joins());
         let pairs = Vec::from_iter(reordering.map(|version| (version.0, version.in_written_order().0)));
-        assert_eq!(pairs, [(9, 10), (11, 10), (13, 12)]);
+        assert_eq!(pairs, [(9, 10), (11, 10), (13, 12), (15, 14)]);
     }
 }

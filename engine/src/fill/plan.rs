@@ -164,8 +164,14 @@ pub(super) mod tests {
     const S: fn(u64) -> Sequence = Sequence;
 
     pub(in super::super) fn leg(done: Option<u64>, upto: Option<u64>, is_live: bool) -> Leg {
-        let column =
-            Column { id: ColumnId(1), name: "a".into(), column_type: ColumnType::Int64, nullable: true, default: None };
+        let column = Column {
+            id: ColumnId(1),
+            name: "a".into(),
+            column_type: ColumnType::Int64,
+            nullable: true,
+            default: None,
+            is_plain: false,
+        };
         let view = TableDef {
             id: TableId(9),
             name: "v".into(),

@@ -214,7 +214,7 @@ mod tests {
         for sql in [
             "CREATE TABLE t (\"a \"\"b\" INT UNSIGNED, ts TIMESTAMP(9) DEFAULT now(), TIME INDEX (ts)) \
              WITH (regions = 3, merge_mode = 'append', ttl = '36h', memtable_rows = 5)",
-            "CREATE TABLE t (k INT PRIMARY KEY, a DOUBLE DEFAULT 'NaN', b FLOAT DEFAULT '-inf', c FLOAT DEFAULT 0.1, \
+            "CREATE TABLE t (k INT PRIMARY KEY, a DOUBLE DEFAULT 'NaN', b REAL DEFAULT '-inf', c REAL DEFAULT 0.1, \
              d DECIMAL(38, 20) DEFAULT -0.12345678901234567891, e BINARY DEFAULT x'00ff', f STRING DEFAULT '\\''\n', \
              g DATE DEFAULT '2013-01-31', h TIMESTAMP(6) DEFAULT '9999-12-31 23:59:59.5', i BOOLEAN DEFAULT true, \
              j BIGINT UNSIGNED DEFAULT 18446744073709551615, l DOUBLE DEFAULT 1e300)",

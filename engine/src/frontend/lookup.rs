@@ -327,7 +327,7 @@ mod tests {
             ("UPDATE t SET d = d - 0.@, s = coalesce('@', s) WHERE k = 1 AND n >= -@", true),
             ("DELETE FROM t WHERE k = @ AND s <> '@'", true),
             ("UPDATE t SET d = round(d, @) WHERE k = 1", false),
-            ("DELETE FROM t WHERE k = 1 AND d > 0.@", false),
+            ("DELETE FROM t WHERE k = 1 AND d > 0.@", true),
         ] {
             let mut shapes = Vec::new();
             for digit in ["1", "2"] {

@@ -182,8 +182,9 @@ fn converted(cells: &ArrayRef, meaning: Meaning, to: ColumnType) -> Result<Array
         DataType::Decimal256(..) if target.is_integer() => {
             cast(&cast(cells, &DataType::Decimal256(76, 0))?, &DataType::Utf8)
         }
-        // Arrow divides two rounded floats, and may miss the nearest one. Text is parsed exactly.
-        DataType::Decimal128(..) if target.is_floating() => cast(cells, &DataType::Utf8),
+        // A CAST would keep only 15 digits of a float, and would write bytes as hex digits.
+        DataType::Float32 | DataType::Float64 if target.is_decimal() => cast(cells, &DataType::Utf8),
+        DataType::Binary if to == ColumnType::String => cast(cells, &DataType::LargeBinary),
         DataType::Decimal256(..) if target.is_numeric() => cast(cells, &DataType::Utf8),
         _ => Ok(cells.clone()),
     }

@@ -726,8 +726,14 @@ mod tests {
 
     #[test]
     fn of_many_keys_only_the_ends_are_compared() {
-        let column =
-            |column_type| Column { id: ColumnId(1), name: "k".into(), column_type, nullable: false, default: None };
+        let column = |column_type| Column {
+            id: ColumnId(1),
+            name: "k".into(),
+            column_type,
+            nullable: false,
+            default: None,
+            is_plain: false,
+        };
         let among = |column_type, count| {
             let values = (0..count).map(Value::Int).collect();
             among(&column(column_type), values).iter().map(Predicate::to_string).collect::<Vec<_>>().join(" AND ")

@@ -354,6 +354,7 @@ impl Frontend {
             legs.map(|leg| leg.name).collect::<Vec<_>>().join(", ")
         };
         let query = |status: &ViewStatus| status.view.view.as_ref().map(|view| view.sql.clone());
+        let version = |status: &ViewStatus| status.view.view.as_ref().map_or(0, |view| view.version.0);
         batch(vec![
             ("view_id", false, Arc::new(UInt32Array::from_iter_values(views.iter().map(|status| status.view.id.0)))),
             ("view_name", false, texts(views.iter().map(|status| Some(status.view.name.clone())))),
@@ -362,6 +363,7 @@ impl Frontend {
             ("reads", false, texts(views.iter().map(|status| Some(reads(status))))),
             ("query", false, texts(views.iter().map(query))),
             ("failed", true, texts(views.iter().map(|status| status.failed.clone()))),
+            ("plan_version", false, Arc::new(UInt32Array::from_iter_values(views.iter().map(version)))),
         ])
     }
 

@@ -41,8 +41,14 @@ fn alias_computed(body: &mut SetExpr, names: &mut Names) {
     match body {
         SetExpr::Select(select) => {
             let mut seen = BTreeSet::new();
+            let keys = if let ast::GroupByExpr::Expressions(keys, _) = &select.group_by { &keys[..] } else { &[] };
             for item in &mut select.projection {
                 let SelectItem::UnnamedExpr(expr) = item else { continue };
+                // The planner gives a call the name by which it is grouped.
+                let names_it = |key: &Expr| matches!(key, Expr::Identifier(_)) && column_name(key) == column_name(expr);
+                if matches!(expr, Expr::Function(_)) && keys.iter().any(names_it) {
+                    continue;
+                }
                 let is_column = matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_));
                 if is_column && !is_current_schema(expr) && seen.insert(expr.to_string()) {
                     continue;

@@ -1,6 +1,6 @@
 //! Bound parameters: from PostgreSQL's formats to the tokens of a constant, which take the place of `$n`.
 //!
-//! Integers, floats and texts become plain literals, so a prepared statement takes the same fast paths as one with
+//! Integers and texts become plain literals, so a prepared statement takes the same fast paths as one with
 //! constants. The type of a constant follows from that of its parameter, so that all executions have the same columns.
 
 use arrow::datatypes::DataType;
@@ -9,10 +9,10 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use super::failure::{Failure, Outcome};
 use super::settings::boolean;
 use super::types::WireType;
-use super::value::{EPOCH_DAYS, date_text, time_text, timestamp_text};
+use super::value::EPOCH_DAYS;
 use super::words::{Words, is_space, is_word};
 use crate::error::Invalid;
-use crate::sql::text::{DateTime, Number, hex, parse_bytea};
+use crate::sql::text::{DateTime, Number, hex, parse_bytea, print};
 use crate::sql::{ParameterTypes, tokenize};
 
 /// The type of a parameter.
@@ -111,7 +111,7 @@ impl Parameter {
             Int2 | Int4 | Int8 | Float4 | Float8 | Numeric => number(of, text.trim())?,
             Bytea => vec![Token::HexStringLiteral(hex(&parse_bytea(&text)?))],
             Text | Uuid => vec![Token::SingleQuotedString(text)],
-            Interval => cast(Token::SingleQuotedString(interval_with_units(&text)), of.sql()),
+            Interval => cast(Token::SingleQuotedString(text), of.sql()),
             // COALESCE and subtraction take no string for a timestamp.
             Timestamp | TimestampTz if !self.is_declared => match DateTime::parse(&text).map(|time| time.places()) {
                 Some(0..=6) => cast(Token::SingleQuotedString(text), of.sql()),
@@ -193,19 +193,18 @@ fn decimal(text: &str) -> Option<Constant> {
 }
 
 fn number(of: WireType, text: &str) -> Option<Constant> {
-    let value: f64 = text.parse().ok()?;
+    text.parse::<f64>().ok()?;
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
-    if !digits.starts_with(|first: char| first.is_ascii_digit() || first == '.') {
-        return Some(cast(Token::SingleQuotedString(value.to_string()), "DOUBLE"));
+    // A REAL is compared as a DOUBLE, so the constant must be its exact value.
+    let single = text.parse::<f32>().ok().filter(|single| of == WireType::Float4 && single.is_finite());
+    if matches!(of, WireType::Float4 | WireType::Float8)
+        || !digits.starts_with(|first: char| first.is_ascii_digit() || first == '.')
+    {
+        let text = single.map_or_else(|| text.to_string(), |single| format!("{:?}", f64::from(single)));
+        return Some(cast(Token::SingleQuotedString(text), "DOUBLE"));
     }
-    let is_whole = digits.bytes().all(|byte| byte.is_ascii_digit());
-    // The engine compares a FLOAT column with a literal as DOUBLEs, so the literal must be the FLOAT's exact value.
-    let single = digits.parse::<f32>().ok().filter(|single| of == WireType::Float4 && single.is_finite());
-    // A float stays a float: `1 / $1` must not be an integer division.
-    let point = if is_whole && matches!(of, WireType::Float4 | WireType::Float8) { ".0" } else { "" };
     let sign = text.starts_with('-').then_some(Token::Minus);
-    let digits = single.map_or_else(|| format!("{digits}{point}"), |single| format!("{:?}", f64::from(single)));
-    Some(sign.into_iter().chain([Token::Number(digits, false)]).collect())
+    Some(sign.into_iter().chain([Token::Number(digits.to_string(), false)]).collect())
 }
 
 /// The text form of a value in binary form.
@@ -226,11 +225,11 @@ fn binary_as_text(of: WireType, bytes: &[u8]) -> Option<String> {
         WireType::Date if int4(bytes)? == i32::MAX => text += "9999-12-31",
         WireType::Timestamp | WireType::TimestampTz if int8(bytes)? == i64::MIN => text += "0001-01-01 00:00:00",
         WireType::Timestamp | WireType::TimestampTz if int8(bytes)? == i64::MAX => text += "9999-12-31 23:59:59.999999",
-        WireType::Date => date_text(i64::from(int4(bytes)?) + EPOCH_DAYS, "", &mut text).ok()?,
-        WireType::Time => text = time_text(u64::try_from(int8(bytes)?).ok()?.checked_mul(1_000)?),
+        WireType::Date => print::date(i64::from(int4(bytes)?) + EPOCH_DAYS, "", &mut text)?,
+        WireType::Time => text = print::time(u64::try_from(int8(bytes)?).ok()?.checked_mul(1_000)?),
         WireType::Timestamp | WireType::TimestampTz => {
             let micros = i128::from(int8(bytes)?) + i128::from(EPOCH_DAYS) * 86_400_000_000;
-            timestamp_text(micros * 1_000, "", &mut text).ok()?;
+            print::timestamp(micros * 1_000, "", &mut text)?;
         }
         WireType::Interval => {
             let (micros, days, months) = (int8(bytes.get(..8)?)?, int4(bytes.get(8..12)?)?, int4(bytes.get(12..)?)?);
@@ -274,16 +273,4 @@ fn numeric_as_text(bytes: &[u8]) -> Option<String> {
         text += &format!(".{}", &fraction[..scale as usize]);
     }
     Some(text)
-}
-
-/// `1 day 2:03:04` as `1 day 2 hours 03 minutes 04 seconds`, which is the form that the engine reads.
-fn interval_with_units(text: &str) -> String {
-    let part = |word: &str| match word.split(':').collect::<Vec<_>>()[..] {
-        [hours, minutes, seconds] => {
-            let sign = if hours.starts_with('-') { "-" } else { "" };
-            format!("{hours} hours {sign}{minutes} minutes {sign}{seconds} seconds")
-        }
-        _ => word.to_string(),
-    };
-    text.split_whitespace().map(part).collect::<Vec<_>>().join(" ")
 }

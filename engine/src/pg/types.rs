@@ -101,7 +101,8 @@ impl WireType {
             Float8 => "DOUBLE",
             Date => "DATE",
             Time => "TIME",
-            Timestamp | TimestampTz => "TIMESTAMP(6)",
+            Timestamp => "TIMESTAMP(6)",
+            TimestampTz => "TIMESTAMPTZ(6)",
             Interval => "INTERVAL",
             Numeric => "DECIMAL(38, 10)",
         }

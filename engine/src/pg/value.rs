@@ -1,6 +1,6 @@
 //! Cells in PostgreSQL's text and binary formats.
 
-use std::fmt::{LowerExp, Write};
+use std::fmt::Write;
 
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use arrow::compute::{CastOptions, cast_with_options};
@@ -10,12 +10,12 @@ use arrow::datatypes::{
 };
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use bytes::{BufMut, BytesMut};
-use chrono::{Datelike, NaiveDate};
 
 use super::failure::{Failure, Outcome};
 use super::types::WireType;
 use crate::error::Invalid;
-use crate::sql::text::hex;
+use crate::sql::text::{hex, print};
+use crate::sql::{Excess, convert, invalid};
 
 /// Days from 1970-01-01 to 2000-01-01, where the binary formats count from.
 pub(super) const EPOCH_DAYS: i64 = 10_957;
@@ -50,7 +50,9 @@ impl Cells {
             (WireType::Bytea, _) => cast(array, &DataType::Binary)?,
             (WireType::Date, _) => cast(array, &DataType::Date32)?,
             (WireType::Time, _) => cast(&cast(array, &DataType::Time64(TimeUnit::Nanosecond))?, &DataType::Int64)?,
-            (WireType::Interval, _) => cast(array, &DataType::Interval(IntervalUnit::MonthDayNano))?,
+            (WireType::Interval, _) => {
+                convert(array, &DataType::Interval(IntervalUnit::MonthDayNano), Excess::Rounded).map_err(invalid)?
+            }
             // Arrow would drop the digits beyond the precision, which a computed value may have.
             (_, DataType::Decimal128(_, scale @ 0..)) => {
                 let cells = array.as_primitive::<Decimal128Type>().iter();
@@ -74,23 +76,22 @@ impl Cells {
     pub(crate) fn text(&self, row: usize, has_nanos: bool, out: &mut String) -> Outcome<()> {
         let array = &self.array;
         let nanos = || if has_nanos { self.nanos(row) } else { self.nanos(row).div_euclid(1_000) * 1_000 };
-        match self.wire {
-            WireType::Bool => out.push(if array.as_boolean().value(row) { 't' } else { 'f' }),
-            WireType::Int2 | WireType::Int4 | WireType::Int8 => _ = write!(out, "{}", self.integer(row)),
-            WireType::Float4 => float_text(array.as_primitive::<Float32Type>().value(row), 6, out),
-            WireType::Float8 => float_text(array.as_primitive::<Float64Type>().value(row), 15, out),
-            WireType::Numeric | WireType::Text | WireType::Uuid => out.push_str(array.as_string::<i32>().value(row)),
-            WireType::Bytea => _ = write!(out, "\\x{}", hex(array.as_binary::<i32>().value(row))),
-            WireType::Date => date_text(array.as_primitive::<Date32Type>().value(row).into(), "", out)?,
-            WireType::Time => out.push_str(&time_text(self.integer(row).unsigned_abs())),
-            WireType::Timestamp => timestamp_text(nanos(), "", out)?,
-            WireType::TimestampTz => timestamp_text(nanos(), "+00", out)?,
-            WireType::Interval => {
-                let cell = array.as_primitive::<IntervalMonthDayNanoType>().value(row);
-                interval_text(cell.months, cell.days, cell.nanoseconds, out);
+        let printed = match self.wire {
+            WireType::Bool => out.write_char(if array.as_boolean().value(row) { 't' } else { 'f' }).ok(),
+            WireType::Int2 | WireType::Int4 | WireType::Int8 => write!(out, "{}", self.integer(row)).ok(),
+            WireType::Float4 => print::float(array.as_primitive::<Float32Type>().value(row), 6, out),
+            WireType::Float8 => print::float(array.as_primitive::<Float64Type>().value(row), 15, out),
+            WireType::Numeric | WireType::Text | WireType::Uuid => {
+                out.write_str(array.as_string::<i32>().value(row)).ok()
             }
-        }
-        Ok(())
+            WireType::Bytea => write!(out, "\\x{}", hex(array.as_binary::<i32>().value(row))).ok(),
+            WireType::Date => print::date(array.as_primitive::<Date32Type>().value(row).into(), "", out),
+            WireType::Time => out.write_str(&print::time(self.integer(row).unsigned_abs())).ok(),
+            WireType::Timestamp => print::timestamp(nanos(), "", out),
+            WireType::TimestampTz => print::timestamp(nanos(), "+00", out),
+            WireType::Interval => print::interval(array.as_primitive::<IntervalMonthDayNanoType>().value(row), out),
+        };
+        printed.ok_or_else(beyond_calendar)
     }
 
     /// Appends the binary form of a cell that is not NULL. That form counts times in microseconds.
@@ -155,48 +156,6 @@ fn decimal_text(unscaled: i128, scale: usize) -> String {
     let digits = format!("{:0width$}", unscaled.unsigned_abs(), width = scale + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale);
     format!("{}{whole}{}{fraction}", if unscaled < 0 { "-" } else { "" }, if scale > 0 { "." } else { "" })
-}
-
-/// The shortest text that reads back as `value`, with an exponent from `digits` digits on.
-fn float_text<T: LowerExp + std::fmt::Display>(value: T, digits: i32, out: &mut String) {
-    let scientific = format!("{value:e}");
-    let parts = scientific.split_once('e').and_then(|(mantissa, exponent)| Some((mantissa, exponent.parse().ok()?)));
-    match parts {
-        None => out.push_str(&scientific.replace("inf", "Infinity")),
-        Some((_, exponent)) if (-4..digits).contains(&exponent) => _ = write!(out, "{value}"),
-        Some((mantissa, exponent)) => _ = write!(out, "{mantissa}e{exponent:+03}"),
-    }
-}
-
-/// The date `days` after 1970-01-01, then `time`, then the era.
-pub(super) fn date_text(days: i64, time: &str, out: &mut String) -> Outcome<()> {
-    let date = i32::try_from(days).ok().and_then(NaiveDate::from_epoch_days).ok_or_else(beyond_calendar)?;
-    let (is_common_era, year) = date.year_ce();
-    let era = if is_common_era { "" } else { " BC" };
-    let _ = write!(out, "{year:04}-{:02}-{:02}{time}{era}", date.month(), date.day());
-    Ok(())
-}
-
-/// The time `nanos` after 1970-01-01.
-pub(super) fn timestamp_text(nanos: i128, zone: &str, out: &mut String) -> Outcome<()> {
-    let time = format!(" {}{zone}", time_text(nanos.rem_euclid(DAY_NANOS) as u64));
-    date_text(nanos.div_euclid(DAY_NANOS).try_into().map_err(|_| beyond_calendar())?, &time, out)
-}
-
-pub(super) fn time_text(nanos: u64) -> String {
-    let (seconds, fraction) = (nanos / 1_000_000_000, format!(".{:09}", nanos % 1_000_000_000));
-    let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
-    format!("{:02}:{:02}:{:02}{fraction}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
-}
-
-fn interval_text(months: i32, days: i32, nanos: i64, out: &mut String) {
-    let counts = [(months / 12, "year"), (months % 12, "mon"), (days, "day")];
-    let counted = |(count, unit): (i32, &str)| format!("{count} {unit}{}", if count == 1 { "" } else { "s" });
-    let mut parts: Vec<String> = counts.into_iter().filter(|(count, _)| *count != 0).map(counted).collect();
-    if nanos != 0 || parts.is_empty() {
-        parts.push(format!("{}{}", if nanos < 0 { "-" } else { "" }, time_text(nanos.unsigned_abs())));
-    }
-    out.push_str(&parts.join(" "));
 }
 
 /// The binary form of a decimal number: digits of base 10,000, the weight of the first, the sign and the scale.

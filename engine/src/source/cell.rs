@@ -60,7 +60,7 @@ fn of_text(text: &str, column: &Column) -> Option<Value> {
         UInt8 | UInt16 | UInt32 | UInt64 => Value::UInt(whole(text)?.try_into().ok()?),
         Float32 => Value::Float(float(text, text.parse::<f32>().ok()?.into())?),
         Float64 => Value::Float(float(text, text.parse().ok()?)?),
-        // A number counts the column's unit, as in an INSERT.
+        // A number has the meaning that it has in an INSERT.
         Timestamp(_) => match Number::parse(text) {
             Some(count) => cast(Int64Array::from(vec![i64::try_from(count.truncated()?).ok()?]), column)?,
             None => cast(StringArray::from(vec![text]), column)?,
@@ -130,7 +130,14 @@ mod tests {
             (ColumnType::Date, "20240131", None),
             (nanoseconds, "1706702400123456789.5", Some("'2024-01-31T12:00:00.123456789'")),
         ] {
-            let column = Column { id: ColumnId(1), name: "c".into(), column_type, nullable: true, default: None };
+            let column = Column {
+                id: ColumnId(1),
+                name: "c".into(),
+                column_type,
+                nullable: true,
+                default: None,
+                is_plain: false,
+            };
             let cell = of_json(json, &column).ok().map(|cell| show_value(&cell, column_type));
             assert_eq!(cell.as_deref(), expected, "{json}");
         }

@@ -48,6 +48,8 @@ pub enum Written {
         column: String,
         /// Its new type.
         to: ColumnType,
+        /// Whether it was written without a precision.
+        is_plain: bool,
     },
     /// `ALTER COLUMN name SET DEFAULT ..`, `ALTER COLUMN name DROP DEFAULT`
     SetDefault {
@@ -84,9 +86,15 @@ impl AlterTable {
                 _ => false,
             };
             if !is_done {
-                let alteration = self.one(change, &schema, evaluator)?;
-                schema = schema.altered(std::slice::from_ref(&alteration))?;
-                alterations.push(alteration);
+                let plain = match change {
+                    Written::Add { column, .. } if column.is_plain => Some(column.name.clone()),
+                    Written::SetType { column, is_plain: true, .. } => Some(column.clone()),
+                    _ => None,
+                };
+                let mut made = vec![self.one(change, &schema, evaluator)?];
+                made.extend(plain.map(|column| Alteration::MakePlain { column }));
+                schema = schema.altered(&made)?;
+                alterations.extend(made);
             }
         }
         Ok(alterations)
@@ -103,6 +111,7 @@ impl AlterTable {
                     column_type: column.column_type,
                     nullable: column.nullable != Some(false),
                     default: None,
+                    is_plain: column.is_plain,
                 };
                 added.default = default_of(&added, column.default.as_ref(), table, evaluator)?;
                 // Rows that are there all get what the default is now.
@@ -115,7 +124,7 @@ impl AlterTable {
             }
             Written::Drop { column, .. } => Alteration::Drop { column: column.clone() },
             Written::Rename { column, to } => Alteration::Rename { column: column.clone(), to: to.clone() },
-            Written::SetType { column, to } => Alteration::SetType { column: column.clone(), to: *to },
+            Written::SetType { column, to, .. } => Alteration::SetType { column: column.clone(), to: *to },
             Written::SetDefault { column, default } => {
                 let Some((_, known)) = schema.column(column) else {
                     let message = format!("there is no column {column:?} in table {table}");

@@ -1,18 +1,19 @@
-//! Values of queries and literals as those of a column: DataFusion's casts, with errors that name the column and the row.
+//! Values of queries and literals as those of a column: [casts](super::scalar::convert), with errors that name the column and the row.
 
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::{CastOptions, can_cast_types, cast_with_options};
 use arrow::datatypes::{
-    DataType, Decimal128Type, Float32Type, Float64Type, Int64Type, TimeUnit, TimestampMicrosecondType,
-    TimestampMillisecondType, TimestampNanosecondType,
+    DataType, Decimal128Type, Int64Type, TimeUnit, TimestampMicrosecondType, TimestampMillisecondType,
+    TimestampNanosecondType,
 };
 use arrow::temporal_conversions::timestamp_s_to_datetime;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
+use datafusion::error::DataFusionError;
 use datafusion::scalar::ScalarValue;
 
-use super::text::castable;
+use super::scalar::convert::{Excess, convert, differs};
 use crate::error::{Error, Invalid, Reason, Result};
 use crate::types::{Column, ColumnType, Value};
 
@@ -32,14 +33,11 @@ pub fn to_column(array: &ArrayRef, column: &Column, table: &str) -> Result<Array
     let as_bytes = column.column_type == ColumnType::Binary && !is_text(source);
     // `2013-01-31` without quotes is 1981.
     let as_days = column.column_type == ColumnType::Date && source.is_numeric();
-    if as_bytes || as_days || !can_cast_types(source, &target) {
+    if as_bytes || as_days || !can_cast_types(source, &target) && !differs(source, &target) {
         let message = format!("column {:?} of table {table} is {}, not {source}", column.name, column.column_type);
         return Err(Error::invalid(Invalid::WrongType, message));
     }
-    match cast(array, &target) {
-        Some(array) => Ok(array),
-        None => Err(refusal(array, column, table)),
-    }
+    cast(array, column).map_err(|_| refusal(array, column, table))
 }
 
 /// The constant `scalar` as a cell of `column_type`; none if it is of another type, which only a cast could change.
@@ -57,53 +55,42 @@ pub(crate) fn to_scalar(value: &Value, column_type: ColumnType) -> ScalarValue {
     ScalarValue::try_from_array(&array, 0).expect("every column type is one of DataFusion's")
 }
 
-/// DataFusion's cast, which fails where a cell does not fit. (Arrow's own makes an infinity of a number that is too large for a
-/// FLOAT or a DOUBLE; that is a failure too.)
-fn cast(array: &ArrayRef, target: &DataType) -> Option<ArrayRef> {
-    let array = &castable(&whole_times(array, target), target, true).ok()?;
-    let options = CastOptions { safe: false, ..CastOptions::default() };
-    // Arrow cuts off what stands behind the point: 0.29 * 100 would be 28. A half goes away from zero, as that of a DECIMAL does.
-    let whole: ArrayRef = match array.data_type() {
-        _ if !target.is_integer() => array.clone(),
-        DataType::Float64 => Arc::new(array.as_primitive::<Float64Type>().unary::<_, Float64Type>(f64::round)),
-        DataType::Float32 => Arc::new(array.as_primitive::<Float32Type>().unary::<_, Float32Type>(f32::round)),
-        DataType::Decimal128(precision, 1..) => {
-            cast_with_options(array, &DataType::Decimal128(*precision, 0), &options).ok()?
+fn cast(array: &ArrayRef, column: &Column) -> Result<ArrayRef, DataFusionError> {
+    let target = column.column_type.to_arrow();
+    let too_large = || DataFusionError::Execution(String::new());
+    if let (true, &DataType::Timestamp(unit, _)) = (array.data_type().is_numeric(), &target) {
+        let unit = if column.is_plain { TimeUnit::Millisecond } else { unit };
+        let options = CastOptions { safe: false, ..CastOptions::default() };
+        let counts = cast_with_options(array, &DataType::Int64, &options)?;
+        // A count that no calendar has is mostly in another unit.
+        let a_second = (nanoseconds(TimeUnit::Second) / nanoseconds(unit)) as i64;
+        if !counts
+            .as_primitive::<Int64Type>()
+            .iter()
+            .flatten()
+            .all(|count| timestamp_s_to_datetime(count / a_second).is_some())
+        {
+            return Err(too_large());
         }
-        _ => array.clone(),
-    };
-    let cells = cast_with_options(&whole, target, &options).ok()?;
-    let is_infinite = |row: usize| match target {
-        DataType::Float32 => cells.is_valid(row) && cells.as_primitive::<Float32Type>().value(row).is_infinite(),
-        DataType::Float64 => cells.is_valid(row) && cells.as_primitive::<Float64Type>().value(row).is_infinite(),
-        _ => false,
-    };
-    let says_so = |row: usize| match array.data_type() {
-        DataType::Float64 => array.as_primitive::<Float64Type>().value(row).is_infinite(),
-        DataType::Utf8 => {
-            let text = array.as_string::<i32>().value(row).trim_start();
-            text.trim_start_matches(['+', '-']).to_ascii_lowercase().starts_with("inf")
+        return convert(
+            &cast_with_options(&counts, &DataType::Timestamp(unit, None), &options)?,
+            &target,
+            Excess::Rounded,
+        );
+    }
+
+    let cells = convert(array, &target, if column.is_plain { Excess::Refused } else { Excess::Rounded })?;
+    match target {
+        DataType::Decimal128(digits, _)
+            if cells.as_primitive::<Decimal128Type>().validate_decimal_precision(digits).is_err() =>
+        {
+            Err(too_large())
         }
-        _ => true,
-    };
-    let fits = match target {
-        DataType::Decimal128(precision, _) => {
-            cells.as_primitive::<Decimal128Type>().validate_decimal_precision(*precision).is_ok()
-        }
-        // Of a number: those that no calendar has are mostly counted in another unit.
-        DataType::Timestamp(unit, _) if array.data_type().is_numeric() => {
-            let counts = cast_with_options(&cells, &DataType::Int64, &options).ok()?;
-            let seconds =
-                |count: i64| i64::try_from(i128::from(count) * nanoseconds(*unit) / nanoseconds(TimeUnit::Second)).ok();
-            let is_date = |count| seconds(count).and_then(timestamp_s_to_datetime).is_some();
-            counts.as_primitive::<Int64Type>().iter().flatten().all(is_date)
-        }
-        _ => (0..cells.len()).all(|row| !is_infinite(row) || says_so(row)),
-    };
-    fits.then_some(cells)
+        _ => Ok(cells),
+    }
 }
 
-/// The times of `array` as a coarser `target` has them: each is the last one there that is not after it. Arrow would take the one that is
+/// For views of earlier plan versions. The times of `array` as a coarser `target` has them: each is the last one there that is not after it. Arrow would take the one that is
 /// nearer to 1970. Anything else as it is.
 pub(super) fn whole_times(array: &ArrayRef, target: &DataType) -> ArrayRef {
     let (DataType::Timestamp(from, _), DataType::Timestamp(to, _)) = (array.data_type(), target) else {
@@ -139,8 +126,15 @@ fn nanoseconds(unit: TimeUnit) -> i128 {
 /// Which cell does not fit, and why.
 fn refusal(array: &ArrayRef, column: &Column, table: &str) -> Error {
     let target = column.column_type.to_arrow();
-    let row = (0..array.len()).find(|row| cast(&array.slice(*row, 1), &target).is_none()).unwrap_or(0);
+    let row = (0..array.len()).find(|row| cast(&array.slice(*row, 1), column).is_err()).unwrap_or(0);
     let cell = show(array, row);
+    let of = format!("column {:?} of table {table}", column.name);
+    if target.is_decimal() && cast(&array.slice(row, 1), &Column { is_plain: false, ..column.clone() }).is_ok() {
+        let message = format!(
+            "{cell} has more than the 10 decimals of {of}, a plain NUMERIC; round it, or declare DECIMAL(p, s)"
+        );
+        return Error::invalid(Invalid::OutOfRange, message).in_row(row, array.len());
+    }
     let numeric = |data_type: &DataType| data_type.is_numeric();
     let fits_kind = match array.data_type() {
         DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View => {
@@ -149,7 +143,6 @@ fn refusal(array: &ArrayRef, column: &Column, table: &str) -> Error {
         }
         source => (numeric(source) || source.is_temporal()) && (numeric(&target) || target.is_temporal()),
     };
-    let of = format!("column {:?} of table {table}", column.name);
     if fits_kind {
         let range = range(column.column_type);
         let message = format!("{cell} is out of the range of {of}, {range}");
@@ -217,7 +210,7 @@ mod tests {
     use crate::types::ColumnId;
 
     fn column(column_type: ColumnType) -> Column {
-        Column { id: ColumnId(1), name: "c".into(), column_type, nullable: true, default: None }
+        Column { id: ColumnId(1), name: "c".into(), column_type, nullable: true, default: None, is_plain: false }
     }
 
     fn refused(array: ArrayRef, column_type: ColumnType) -> String {

@@ -43,6 +43,8 @@ pub struct ColumnDef {
     pub name: String,
     /// The type.
     pub column_type: ColumnType,
+    /// Whether it was written without a precision.
+    pub is_plain: bool,
     /// `NULL` or `NOT NULL`, where written.
     pub nullable: Option<bool>,
     /// `DEFAULT ..`
@@ -126,6 +128,7 @@ impl CreateTable {
             column_type: written.column_type,
             nullable: !key && written.nullable != Some(false),
             default: None,
+            is_plain: written.is_plain,
         };
         column.default = default_of(&column, written.default.as_ref(), table, evaluator)?;
         Ok(column)

@@ -120,7 +120,7 @@ fn column_definition(column: &Column, source: Option<&SourceDef>) -> String {
     let from = selector.map(|selector| format!(" FROM {selector}")).unwrap_or_default();
     let not_null = if column.nullable { "" } else { " NOT NULL" };
     let default = default_text(column).map(|text| format!(" DEFAULT {text}")).unwrap_or_default();
-    format!("{} {}{from}{not_null}{default}", quote_name(&column.name), column.column_type)
+    format!("{} {}{from}{not_null}{default}", quote_name(&column.name), column.declared_type())
 }
 
 /// A constant that a column of `column_type` reads back as `value`.
@@ -130,4 +130,17 @@ fn literal(value: &Value, column_type: ColumnType) -> String {
         Value::Float(number) if !number.is_finite() => format!("'{text}'"),
         _ => text,
     }
+}
+
+/// The CREATE TABLE of a backup of format 1 or 2 in today's spelling. Its type FLOAT had 32 bits.
+pub fn with_real_for_float(statement: &str) -> String {
+    // A name is in lower case or in quotes, and a quote inside quotes is doubled.
+    let mut quote = None;
+    let pieces = statement.split_inclusive(['\'', '"']).map(|piece| {
+        let spelled = if quote.is_none() { piece.replace(" FLOAT", " REAL") } else { piece.to_string() };
+        let last = piece.chars().last();
+        quote = if quote.is_none() { last } else { quote.filter(|_| quote != last) };
+        spelled
+    });
+    pieces.collect()
 }

@@ -58,7 +58,13 @@ fn classify(err: &DataFusionError) -> Error {
                 "an array is supported only after = ANY and <> ALL; write a column or a row for each element",
             )
         }
-        DataFusionError::NotImplemented(message) => Error::invalid(Invalid::Unsupported, message.clone()),
+        DataFusionError::NotImplemented(message) if message.starts_with("GetFieldAccess not supported") => {
+            Error::invalid(
+                Invalid::Unsupported,
+                "there are no arrays; store each element as a row, or write substr(text, n, 1) for a character",
+            )
+        }
+        DataFusionError::NotImplemented(message) => Error::invalid(Invalid::Unsupported, without_dump(message)),
         DataFusionError::Plan(message) => match plan(message) {
             Invalid::WrongType => {
                 let message = format!("{}; {}", first_line(message), retyping(message));
@@ -165,12 +171,30 @@ fn plan(message: &str) -> Invalid {
 fn retyping(message: &str) -> &'static str {
     if message.contains("Invalid interval arithmetic operation") {
         "an INTERVAL cannot be multiplied or divided, so write (n || ' days')::INTERVAL, or date_bin for buckets of time"
+    } else if message.contains("Duration(") && (message.contains(" / ") || message.contains(" * ")) {
+        "a difference of times cannot be multiplied or divided, so compute with extract(epoch FROM a - b), which is in seconds"
+    } else if message.contains("Duration(") && message.contains("Date32") {
+        "CAST the DATE to TIMESTAMP"
+    } else if message.contains("would exceed max scale") {
+        "a product has at most 38 decimals, so round a factor or CAST it to DOUBLE"
+    } else if message.contains("Utf8 + Utf8") {
+        "strings are joined with ||"
+    } else if message.contains("'date_trunc'") && message.contains("but received 3") {
+        "for a zone, write date_trunc(unit, instant AT TIME ZONE zone) AT TIME ZONE zone"
     } else if message.contains("Function 'substr' requires Int64, but received String") {
         "substring takes positions, so write regexp_replace for a pattern"
     } else if message.contains("expected zero argument") {
         "remove the argument"
     } else {
         "CAST the values to types that fit"
+    }
+}
+
+/// DataFusion ends some refusals with the Rust value of a part of the syntax.
+fn without_dump(message: &str) -> String {
+    match message.find(" { ").or_else(|| message.find("(Ident")).or_else(|| message.find("([")) {
+        Some(at) => format!("{}; write it in another way", &message[..message[..at].find('(').unwrap_or(at)]),
+        None => message.to_string(),
     }
 }
 

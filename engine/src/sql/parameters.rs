@@ -236,7 +236,7 @@ fn instant() -> DataType {
     DataType::Timestamp(TimeUnit::Microsecond, Some("+00:00".into()))
 }
 
-/// Whether `expr` is a `timestamptz` in PostgreSQL. The engine's plans do not tell that type from `timestamp`.
+/// Whether `expr` is spelled as a `timestamptz`. A parameter gets its type before the plan has those of instants.
 pub(super) fn is_instant(expr: &Expr) -> bool {
     match expr {
         Expr::Nested(inner) => is_instant(inner),

@@ -578,7 +578,7 @@ mod tests {
         #[test]
         fn the_check_is_exact(rule in proptest::collection::vec(rule(), 1..4)) {
             let column = Column {
-                id: ColumnId(1), name: "a".into(), column_type: ColumnType::UInt8, nullable: false, default: None,
+                id: ColumnId(1), name: "a".into(), column_type: ColumnType::UInt8, nullable: false, default: None, is_plain: false
             };
             let schema = Schema::new(1, vec![column], &["a".into()], None).unwrap();
             let verdict = check(&["a".to_string()], &rule, &schema).map_err(|err| err.code());

@@ -12,7 +12,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, NullArray, RecordBatch, RecordBatchOptions};
-use arrow::datatypes::{DataType, Schema as ArrowSchema, SchemaRef};
+use arrow::datatypes::{DataType, Schema as ArrowSchema, SchemaRef, TimeUnit};
 use datafusion::common::{DFSchema, TableReference};
 use datafusion::config::ConfigOptions;
 use datafusion::datasource::cte_worktable::CteWorkTable;
@@ -27,7 +27,7 @@ use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{
-    AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, ScalarUDF, TableSource, Volatility, WindowUDF,
+    AggregateUDF, Expr, ExprSchemable, HigherOrderUDF, LogicalPlan, ScalarUDF, TableSource, Volatility, WindowUDF, cast,
 };
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
@@ -56,11 +56,13 @@ use super::error::invalid;
 use super::meter::{Meter, metered, metered_if_costly};
 use super::parser::expression;
 use super::postgres::casts::CastTypes;
+use super::postgres::lower::lenient;
 use super::postgres::spelling::respelled;
 use super::postgres::time_bucket::time_bucket;
-use super::postgres::zone::timezone;
+use super::postgres::zone::{Rules, timezone};
+use super::scalar::Op;
 use super::view::with_joins;
-use crate::catalog::PlanVersion;
+use crate::catalog::{PlanVersion, ViewDef};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::visit::visit_expressions;
 use crate::types::{Column, ColumnDefault, Timestamp};
@@ -91,6 +93,16 @@ impl Planner {
     /// Gives a query the meaning that it has in a view of `version`.
     pub(crate) fn of_version(version: PlanVersion) -> Planner {
         Planner { base: shared_session(version, false), version, constant_bytes: None }
+    }
+
+    /// The planner that checks a stored view: the latest one with the view's values. So a check finds the wrong rows of
+    /// older plans. A view of version 1 that still runs has the plan of version 3.
+    pub fn of_view(view: &ViewDef) -> Planner {
+        Planner::of_version(match view.version {
+            version if version.has_postgres_values() => PlanVersion::CURRENT,
+            version if version.casts_like_insert() => PlanVersion::BEFORE_POSTGRES_VALUES,
+            _ => PlanVersion::FIRST_REPLANNED,
+        })
     }
 
     /// A planner for the statements of clients. The constants of a statement may take `bytes` of memory.
@@ -172,7 +184,7 @@ impl Planner {
     ) -> Result<LogicalPlan> {
         budget.check_query(query).map_err(invalid)?;
         let plan_with = |query: ast::Query, extra: Option<Arc<ScalarUDF>>| {
-            let names = Names { state, tables, extra };
+            let names = Names { state, tables, extra, version: self.version };
             let planner = SqlToRel::new_with_options(&names, ParserOptions::from(&state.config_options().sql_parser));
             let statement = ast::Statement::Query(Box::new(query));
             let plan = self.folding(budget, || planner.sql_statement_to_plan(statement)).map_err(invalid)?;
@@ -278,7 +290,11 @@ fn session(version: PlanVersion, is_metered: bool) -> SessionState {
     if version.buckets_all_times() {
         functions = functions.into_iter().map(widened).collect();
     }
-    functions.extend([time_bucket(), timezone()]);
+    if version.has_postgres_values() {
+        functions = functions.into_iter().map(lenient).collect();
+        functions.push(Arc::new(Op::Decode.function(DataType::Utf8)));
+    }
+    functions.extend([time_bucket(Rules::of(version)), timezone(Rules::of(version))]);
     // Queries must not write to the disk behind the seam's back: one that does not fit in memory fails.
     let no_disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
     let runtime = RuntimeEnvBuilder::new()
@@ -295,11 +311,11 @@ fn session(version: PlanVersion, is_metered: bool) -> SessionState {
     let mut session = SessionStateBuilder::new()
         // Otherwise it draws a random one.
         .with_session_id(String::new())
-        .with_config(config())
+        .with_config(config(version))
         .with_runtime_env(runtime)
         .with_expr_planners(SessionStateDefaults::default_expr_planners())
         .with_scalar_functions(functions)
-        .with_aggregate_functions(aggregate_functions())
+        .with_aggregate_functions(aggregate_functions(version))
         .with_window_functions(SessionStateDefaults::default_window_functions())
         .with_table_function_list(SessionStateDefaults::default_table_functions())
         .with_analyzer_rules(conversions::analyzer_rules(version))
@@ -351,9 +367,10 @@ async fn physical_within(state: &SessionState, plan: &LogicalPlan, budget: &Budg
     Ok(physical)
 }
 
-fn config() -> SessionConfig {
+fn config(version: PlanVersion) -> SessionConfig {
     let mut config = SessionConfig::new().with_target_partitions(1).with_create_default_catalog_and_schema(false);
     let options = config.options_mut();
+    options.sql_parser.parse_float_as_decimal = version.has_postgres_values();
     options.sql_parser.map_string_types_to_utf8view = false;
     options.execution.planning_concurrency = 1;
     options.execution.collect_statistics = false;
@@ -470,12 +487,12 @@ impl Evaluator<'_> {
             return Err(Error::invalid(Invalid::Unsupported, message));
         }
         let tables = Tables::new();
-        let names = Names { state: self.base, tables: &tables, extra: None };
+        let names = Names { state: self.base, tables: &tables, extra: None, version: PlanVersion::CURRENT };
         let options = ParserOptions::from(&self.base.config_options().sql_parser);
         let schema = DFSchema::empty();
         let expr = respelled(expr.clone(), PlanVersion::CURRENT)?;
         let expr = SqlToRel::new_with_options(&names, options)
-            .sql_to_expr(with_all_digits(expr, PlanVersion::CURRENT), &schema, &mut PlannerContext::new())
+            .sql_to_expr(expr, &schema, &mut PlannerContext::new())
             .map_err(invalid)?;
         self.budget.check_expression(&expr).map_err(invalid)?;
         let simplifier = ExprSimplifier::new(simplify_context(props));
@@ -501,6 +518,7 @@ struct Names<'a> {
     tables: &'a Tables,
     /// A function besides those of `state`.
     extra: Option<Arc<ScalarUDF>>,
+    version: PlanVersion,
 }
 
 impl ContextProvider for Names<'_> {
@@ -521,10 +539,16 @@ impl ContextProvider for Names<'_> {
         };
         let simplifier = ExprSimplifier::new(simplify_context(self.state.execution_props()));
         let schema = DFSchema::empty();
-        let args = args
-            .into_iter()
-            .map(|arg| simplifier.coerce(arg, &schema).and_then(|arg| simplifier.simplify(arg)))
-            .collect::<Result<Vec<_>, _>>()?;
+        // A series takes only integers, and times in nanoseconds.
+        let constant = |arg: Expr| {
+            let arg = simplifier.coerce(folded(arg, &simplifier)?, &schema)?;
+            simplifier.simplify(match arg.get_type(&schema)? {
+                DataType::Timestamp(_, zone) => cast(arg, DataType::Timestamp(TimeUnit::Nanosecond, zone)),
+                DataType::Decimal128(_, 0) | DataType::Int32 => cast(arg, DataType::Int64),
+                _ => arg,
+            })
+        };
+        let args = args.into_iter().map(constant).collect::<Result<Vec<_>, _>>()?;
         let args = datafusion::catalog::TableFunctionArgs::new(&args, self.state);
         Ok(provider_as_source(function.create_table_provider_with_args(args)?))
     }
@@ -538,7 +562,7 @@ impl ContextProvider for Names<'_> {
     }
 
     fn get_type_planner(&self) -> Option<Arc<dyn TypePlanner>> {
-        Some(Arc::new(CastTypes))
+        Some(Arc::new(CastTypes(self.version)))
     }
 
     fn get_function_meta(&self, name: &str) -> Option<Arc<ScalarUDF>> {

@@ -12,6 +12,7 @@
 //! A change to these rules changes what views compute, and needs a new [`PlanVersion`](crate::catalog::PlanVersion).
 
 mod number;
+pub(crate) mod print;
 mod time;
 
 use std::borrow::Cow;
@@ -59,7 +60,7 @@ pub(super) fn castable(array: &ArrayRef, to: &DataType, may_fail: bool) -> Resul
     Ok(Arc::new(cells.collect::<Result<BinaryArray, _>>()?))
 }
 
-fn rewritten<'a>(text: &'a str, to: &DataType) -> Cow<'a, str> {
+pub(super) fn rewritten<'a>(text: &'a str, to: &DataType) -> Cow<'a, str> {
     let rewritten = match *to {
         DataType::Decimal128(precision, scale) if text.len() > precision.into() || text.contains(['e', 'E']) => {
             // One more digit than the scale decides the rounding.
@@ -77,6 +78,21 @@ fn rewritten<'a>(text: &'a str, to: &DataType) -> Cow<'a, str> {
         _ => None,
     };
     rewritten.unwrap_or(text.trim().into())
+}
+
+/// The text of an interval in the form that Arrow reads. A bare number counts seconds, and `hh:mm[:ss]` gets its units.
+pub(crate) fn interval_with_units(written: &str) -> String {
+    let written = written.trim();
+    let (days, clock) = written.rsplit_once(' ').unwrap_or(("", written));
+    let sign = if clock.starts_with('-') { "-" } else { "" };
+    let counts = Vec::from_iter(clock.trim_start_matches(['-', '+']).split(':'));
+    if !matches!(counts.len(), 2 | 3) {
+        return if Number::parse(clock).is_some() { format!("{written} seconds") } else { written.to_string() };
+    }
+    // PostgreSQL reads `01:30.5` as minutes and seconds.
+    let units = ["hours", "minutes", "seconds"].into_iter().skip(usize::from(counts.len() == 2 && clock.contains('.')));
+    let parts = counts.iter().zip(units).map(|(count, unit)| format!(" {sign}{count} {unit}"));
+    format!("{days}{}", String::from_iter(parts)).trim_start().to_string()
 }
 
 /// The bytes of a bytea's text form: `\x` and hex digits, or text with `\\` and `\ooo`.

@@ -3,10 +3,16 @@
 use datafusion::sql::sqlparser::ast::{DataType, ExactNumberInfo, TimezoneInfo};
 
 use crate::error::{Error, Invalid, Result};
-use crate::types::{ColumnType, TimeUnit};
+use crate::types::{ColumnType, PLAIN_NUMERIC, TimeUnit};
 
-/// What a column declared as `data_type` holds. Spellings and meanings are those of DataFusion's CAST, but a TIMESTAMP
-/// without a precision counts milliseconds, and a length that nobody would enforce is refused.
+/// Whether `data_type` is a TIMESTAMP or a NUMERIC without a precision; see [`Column::is_plain`](crate::types::Column).
+pub(super) fn is_plain(data_type: &DataType) -> bool {
+    use DataType::{Datetime, Dec, Decimal, Numeric, Timestamp};
+    matches!(data_type, Timestamp(None, _) | Datetime(None))
+        || matches!(data_type, Decimal(size) | Numeric(size) | Dec(size) if *size == ExactNumberInfo::None)
+}
+
+/// What a column declared as `data_type` holds. A length that nobody would enforce is refused.
 pub(super) fn column_type(data_type: &DataType) -> Result<ColumnType> {
     Ok(match data_type {
         DataType::Boolean | DataType::Bool => ColumnType::Boolean,
@@ -25,12 +31,12 @@ pub(super) fn column_type(data_type: &DataType) -> Result<ColumnType> {
         DataType::BigIntUnsigned(None) | DataType::Int8Unsigned(None) | DataType::UBigInt | DataType::UInt64 => {
             ColumnType::UInt64
         }
-        DataType::Float(ExactNumberInfo::None) | DataType::Real | DataType::Float4 | DataType::Float32 => {
-            ColumnType::Float32
-        }
-        DataType::Double(ExactNumberInfo::None) | DataType::DoublePrecision | DataType::Float8 | DataType::Float64 => {
-            ColumnType::Float64
-        }
+        DataType::Real | DataType::Float4 | DataType::Float32 => ColumnType::Float32,
+        DataType::Float(ExactNumberInfo::None)
+        | DataType::Double(ExactNumberInfo::None)
+        | DataType::DoublePrecision
+        | DataType::Float8
+        | DataType::Float64 => ColumnType::Float64,
         // The precision counts bits. pandas creates FLOAT(53).
         DataType::Float(ExactNumberInfo::Precision(1..=24)) => ColumnType::Float32,
         DataType::Float(ExactNumberInfo::Precision(25..=53)) => ColumnType::Float64,
@@ -49,8 +55,8 @@ pub(super) fn column_type(data_type: &DataType) -> Result<ColumnType> {
         DataType::Timestamp(precision, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone)
         | DataType::Datetime(precision) => ColumnType::Timestamp(match precision {
             Some(0) => TimeUnit::Second,
-            None | Some(3) => TimeUnit::Millisecond,
-            Some(6) => TimeUnit::Microsecond,
+            Some(3) => TimeUnit::Millisecond,
+            None | Some(6) => TimeUnit::Microsecond,
             Some(9) => TimeUnit::Nanosecond,
             Some(other) => {
                 let message = format!("TIMESTAMP({other}): the precision is 0, 3, 6 or 9");
@@ -109,7 +115,7 @@ fn replacement(data_type: &DataType) -> &'static str {
         "tinyint" | "smallint" | "int" | "integer" | "bigint" => "remove the width",
         _ => {
             "write STRING for an enum or for values that are only stored, and the base type for a domain; there are BOOLEAN, \
-             TINYINT, SMALLINT, INT, BIGINT (and each UNSIGNED), FLOAT, DOUBLE, DECIMAL(p, s), STRING, BINARY, DATE, \
+             TINYINT, SMALLINT, INT, BIGINT (and each UNSIGNED), REAL, DOUBLE, DECIMAL(p, s), STRING, BINARY, DATE, \
              TIMESTAMP(0 | 3 | 6 | 9)"
         }
     }
@@ -117,7 +123,7 @@ fn replacement(data_type: &DataType) -> &'static str {
 
 fn decimal(info: &ExactNumberInfo) -> Result<ColumnType> {
     let (precision, scale) = match *info {
-        ExactNumberInfo::None => (38, 10),
+        ExactNumberInfo::None => return Ok(PLAIN_NUMERIC),
         ExactNumberInfo::Precision(precision) => (precision, 0),
         ExactNumberInfo::PrecisionAndScale(precision, scale) => (precision, scale),
     };

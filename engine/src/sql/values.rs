@@ -1,8 +1,7 @@
 //! `VALUES (..), (..)`: literals become the cells of a column without a plan.
 //!
-//! A literal is read as DataFusion reads it (`12` is a BIGINT, `1.5` a DOUBLE) and cast to the column as DataFusion casts,
-//! a whole column at a time. Anything else in a cell is an expression that DataFusion evaluates. One thing differs, for
-//! exactness: a number for a DECIMAL column is taken digit by digit and not by way of a DOUBLE.
+//! A literal is read for its column's type, and a whole column is cast at a time. Anything else in a cell is an expression
+//! that DataFusion evaluates.
 
 use std::sync::Arc;
 
@@ -10,17 +9,13 @@ use arrow::array::{
     ArrayRef, BinaryArray, BooleanArray, Float64Array, Int64Array, NullArray, StringArray, UInt64Array,
 };
 use datafusion::scalar::ScalarValue;
-use datafusion::sql::sqlparser::ast::{self, BinaryOperator, DataType, Expr, TimezoneInfo, UnaryOperator};
+use datafusion::sql::sqlparser::ast::{self, DataType, Expr, TimezoneInfo, UnaryOperator};
 
 use super::cast::to_column;
-use super::compat::literals::cast_of_text;
 use super::planner::Evaluator;
 use super::text::{DateTime, Number, hex, parse_bytea};
 use crate::error::{Error, Invalid, Result};
 use crate::types::{Column, ColumnType};
-
-/// From here on, a DOUBLE is too coarse to give the integer that a number with a point stands for.
-const LARGE: u64 = 1 << 48;
 
 /// Rows of expressions, all of the same length.
 #[derive(Clone, Debug)]
@@ -76,11 +71,7 @@ impl Values {
         for (row, cell) in cells.iter().enumerate() {
             let array = match cell {
                 Cell::Expression(expr) if is_default(expr) => evaluator.default(column, table, 1)?,
-                Cell::Expression(expr) => {
-                    // With all digits where there is room for them.
-                    let exact = for_column((*expr).clone(), column.column_type);
-                    super::cast::repeat(&evaluator.scalar(&exact).or_else(|_| evaluator.scalar(expr))?, 1)
-                }
+                Cell::Expression(expr) => super::cast::repeat(&evaluator.scalar(expr)?, 1),
                 literal => literals(std::slice::from_ref(literal)).expect("one literal is of one kind"),
             };
             let array = to_column(&array, column, table).map_err(|err| err.in_row(row, cells.len()))?;
@@ -91,44 +82,13 @@ impl Values {
     }
 }
 
-/// `expr` as the new value of a column of `column_type`: one that is read as text, see the module on DECIMAL, is a text.
+/// `expr` as the new value of a column of `column_type`: a literal is read as an INSERT reads it.
 pub fn for_column(expr: Expr, column_type: ColumnType) -> Expr {
     match Cell::of(&expr, column_type) {
         _ if matches!(expr, Expr::Cast { .. }) => expr,
         Cell::Text(text) => Expr::Value(ast::Value::SingleQuotedString(text.into_owned()).into()),
         Cell::Bytes(bytes) => Expr::value(ast::Value::HexStringLiteral(hex(&bytes))),
-        Cell::Int(number) if number.unsigned_abs() >= LARGE => {
-            Expr::value(ast::Value::Number(number.to_string(), false))
-        }
-        _ if matches!(column_type, ColumnType::Decimal { .. }) => by_digits(expr),
         _ => expr,
-    }
-}
-
-/// Turns the numbers in the sum, difference or product `expr` into DECIMALs. As DOUBLEs, they would round the result.
-fn by_digits(expr: Expr) -> Expr {
-    let inner = |expr: Box<Expr>| Box::new(by_digits(*expr));
-    match expr {
-        Expr::BinaryOp {
-            left,
-            op: op @ (BinaryOperator::Plus | BinaryOperator::Minus | BinaryOperator::Multiply),
-            right,
-        } => Expr::BinaryOp { left: inner(left), op, right: inner(right) },
-        Expr::UnaryOp { op: UnaryOperator::Minus, expr } => {
-            Expr::UnaryOp { op: UnaryOperator::Minus, expr: inner(expr) }
-        }
-        Expr::Nested(expr) => Expr::Nested(inner(expr)),
-        Expr::Value(value) => match &value.value {
-            ast::Value::Number(digits, _) if digits.parse::<u64>().is_err() => {
-                let Some((text, precision, scale)) = Number::parse(digits).and_then(|number| number.decimal()) else {
-                    return Expr::Value(value);
-                };
-                let size = ast::ExactNumberInfo::PrecisionAndScale(precision.into(), scale.into());
-                cast_of_text(text, DataType::Decimal(size))
-            }
-            _ => Expr::Value(value),
-        },
-        expr => expr,
     }
 }
 
@@ -177,6 +137,14 @@ impl<'a> Cell<'a> {
                 _ => Cell::Expression(expr),
             },
             // A parameter. Its CAST changes nothing if it has room for all digits.
+            Expr::Cast { kind: ast::CastKind::Cast, expr: inner, data_type: DataType::Double(_), .. } => {
+                let Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(text), .. }) =
+                    inner.as_ref()
+                else {
+                    return Cell::Expression(expr);
+                };
+                text.parse().ok().filter(|value: &f64| value.is_finite()).map_or(Cell::Expression(expr), Cell::Float)
+            }
             Expr::Cast { kind: ast::CastKind::Cast, expr: inner, data_type, .. }
                 if matches!(column_type, ColumnType::Timestamp(_)) =>
             {
@@ -200,12 +168,11 @@ impl<'a> Cell<'a> {
 /// The text of the literal `expr`, if `to` is a TIMESTAMP that keeps all its decimals.
 pub(super) fn whole_time<'a>(expr: &'a Expr, to: &DataType) -> Option<&'a str> {
     let Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(text), .. }) = expr else { return None };
-    let DataType::Timestamp(Some(places @ (6 | 9)), TimezoneInfo::None) = to else { return None };
+    let DataType::Timestamp(Some(places @ (6 | 9)), _) = to else { return None };
     (DateTime::parse(text)?.places() as u64 <= *places).then_some(text)
 }
 
-/// As `SqlToRel::parse_sql_number` reads it, but for digits that a DOUBLE has no room for. What that would not read at all is left to it,
-/// for its error.
+/// None: it is left to DataFusion.
 fn number<'a>(digits: &str, negative: bool, column_type: ColumnType) -> Option<Cell<'a>> {
     if digits.contains('_') {
         return None;
@@ -220,25 +187,23 @@ fn number<'a>(digits: &str, negative: bool, column_type: ColumnType) -> Option<C
     if let (false, Ok(value)) = (negative, signed.parse::<u64>()) {
         return Some(Cell::UInt(value));
     }
-    let is_whole = digits.bytes().all(|digit| digit.is_ascii_digit());
-    match signed.parse::<f64>() {
-        // Whoever makes a DOUBLE of the text sees that it is too large for one, and whoever makes an integer of it, that it is that.
-        Ok(value) if value.is_infinite() || is_whole && column_type != ColumnType::Binary => {
-            Some(Cell::Text(signed.into()))
+    let number = || Number::parse(&signed);
+    Some(match column_type {
+        ColumnType::Float64 | ColumnType::Float32 => match signed.parse::<f64>() {
+            Ok(value) if value.is_finite() && column_type == ColumnType::Float64 => Cell::Float(value),
+            _ => Cell::Text(signed.into()),
+        },
+        ColumnType::String => Cell::Text(number()?.decimal().map_or(signed.clone(), |(plain, ..)| plain).into()),
+        ColumnType::Timestamp(_) => Cell::Int(number()?.truncated()?.try_into().ok()?),
+        other if other.to_arrow().is_integer() => {
+            match number()?.rounded().map(|whole| (i64::try_from(whole), whole)) {
+                Some((Ok(whole), _)) => Cell::Int(whole),
+                Some((_, whole)) => Cell::Text(whole.to_string().into()),
+                None => Cell::Text(signed.into()),
+            }
         }
-        Ok(value) if value.abs() >= LARGE as f64 => large(&signed, column_type).or(Some(Cell::Float(value))),
-        value => value.ok().map(Cell::Float),
-    }
-}
-
-/// The cell of a column of 64-bit integers for a number with a point or an exponent.
-fn large<'a>(text: &str, column_type: ColumnType) -> Option<Cell<'a>> {
-    let number = Number::parse(text)?;
-    match column_type {
-        ColumnType::Int64 | ColumnType::UInt64 => Some(Cell::Text(number.rounded()?.to_string().into())),
-        ColumnType::Timestamp(_) => number.truncated()?.try_into().ok().map(Cell::Int),
-        _ => None,
-    }
+        _ => return None,
+    })
 }
 
 /// One array of all cells, if all (that are not NULL) are literals of one kind.

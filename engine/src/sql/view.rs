@@ -4,6 +4,7 @@
 //! time: it depends on the text of the query and the columns of its feeders as they were at CREATE, on no catalog, clock or option.
 //! What a new release does with a view whose plan it would make differently is in [`version`].
 
+mod certain;
 mod condition;
 mod explain;
 mod join;
@@ -134,6 +135,8 @@ pub struct Call {
     pub input_type: ColumnType,
     /// The type of the result.
     pub output_type: ColumnType,
+    /// Whether an average of DECIMALs is rounded. Earlier plan versions cut it off.
+    pub rounds: bool,
 }
 
 /// What an aggregate computes.

@@ -602,6 +602,7 @@ mod tests {
             column_type,
             nullable: true,
             default: None,
+            is_plain: false,
         };
         let columns = vec![column(1, "ts", TIME), column(2, "host", ColumnType::String)];
         Schema::new(1, columns, &["host".to_string()], Some("ts")).unwrap()

@@ -34,7 +34,7 @@ use crate::types::{
 pub(super) const DIR: &str = "replicas/r1";
 
 pub(super) fn column(id: u32, name: &str, column_type: ColumnType) -> Column {
-    Column { id: ColumnId(id), name: name.to_string(), column_type, nullable: true, default: None }
+    Column { id: ColumnId(id), name: name.to_string(), column_type, nullable: true, default: None, is_plain: false }
 }
 
 /// host, ts are the key; v, s are fields.

@@ -87,6 +87,11 @@ pub enum Alteration {
     },
     /// Pauses or resumes a source, or changes one of its options.
     ControlSource(SourceControl),
+    /// Follows the change that gives a column a type [without a precision](Column::is_plain).
+    MakePlain {
+        /// The column.
+        column: String,
+    },
 }
 
 /// Where a new column stands.
@@ -164,7 +169,11 @@ impl Schema {
                 };
                 let id = self.next_column();
                 let (name, column_type, nullable) = (name.clone(), *column_type, *nullable);
-                self.insert(at, Column { id, name, column_type, nullable, default: default.clone() }, absent.clone());
+                self.insert(
+                    at,
+                    Column { id, name, column_type, nullable, default: default.clone(), is_plain: false },
+                    absent.clone(),
+                );
             }
             Alteration::Drop { column } => {
                 let at = self.field(column)?;
@@ -210,6 +219,7 @@ impl Schema {
                 let at = self.index_position(name)?;
                 self.indexes_mut().remove(at);
             }
+            Alteration::MakePlain { column } => self.change(self.position(column)?, |column| column.is_plain = true),
             Alteration::ControlSource(control) => self.control_source(*control)?,
             Alteration::ControlIndex { name, is_paused, rate_limit } => {
                 let at = self.index_position(name)?;
@@ -304,6 +314,7 @@ mod tests {
             column_type,
             nullable: true,
             default: None,
+            is_plain: false,
         };
         let columns = vec![column(1, "k", ColumnType::Int32), column(2, "v", ColumnType::Int16)];
         Schema::new(1, columns, &["k".to_string()], None).unwrap()

@@ -147,7 +147,7 @@ impl fmt::Display for ColumnType {
             ColumnType::UInt16 => f.write_str("SMALLINT UNSIGNED"),
             ColumnType::UInt32 => f.write_str("INT UNSIGNED"),
             ColumnType::UInt64 => f.write_str("BIGINT UNSIGNED"),
-            ColumnType::Float32 => f.write_str("FLOAT"),
+            ColumnType::Float32 => f.write_str("REAL"),
             ColumnType::Float64 => f.write_str("DOUBLE"),
             ColumnType::Decimal { precision, scale } => write!(f, "DECIMAL({precision}, {scale})"),
             ColumnType::String => f.write_str("STRING"),
@@ -171,8 +171,12 @@ pub enum ColumnDefault {
     Impure(String),
 }
 
+/// The type of a NUMERIC without a precision.
+pub const PLAIN_NUMERIC: ColumnType = ColumnType::Decimal { precision: 38, scale: 10 };
+
 /// A column of a table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredColumn", into = "StoredColumn")]
 pub struct Column {
     /// Never reused within the table.
     pub id: ColumnId,
@@ -184,6 +188,62 @@ pub struct Column {
     pub nullable: bool,
     /// What an INSERT that does not name the column writes; without one: NULL, or an error where NULL is not allowed.
     pub default: Option<ColumnDefault>,
+    /// Whether its type was declared without a precision. Such a NUMERIC refuses a value that it would have to round,
+    /// and such a TIMESTAMP reads a number as milliseconds.
+    pub is_plain: bool,
+}
+
+impl Column {
+    /// Its type, as a CREATE TABLE declares it.
+    pub fn declared_type(&self) -> String {
+        match self.column_type {
+            ColumnType::Timestamp(_) if self.is_plain => "TIMESTAMP".to_string(),
+            ColumnType::Decimal { .. } if self.is_plain => "NUMERIC".to_string(),
+            other => other.to_string(),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Column")]
+struct StoredColumn {
+    id: ColumnId,
+    name: String,
+    column_type: ColumnType,
+    nullable: bool,
+    default: Option<StoredDefault>,
+}
+
+/// A struct cannot get a field, so a variant of the default marks a plain column. The others are those of [`ColumnDefault`].
+#[derive(Serialize, Deserialize)]
+enum StoredDefault {
+    Constant(Value),
+    Impure(String),
+    Plain(Option<ColumnDefault>),
+}
+
+impl From<StoredColumn> for Column {
+    fn from(StoredColumn { id, name, column_type, nullable, default }: StoredColumn) -> Column {
+        let is_plain = matches!(default, Some(StoredDefault::Plain(_)));
+        let default = default.and_then(|default| match default {
+            StoredDefault::Constant(value) => Some(ColumnDefault::Constant(value)),
+            StoredDefault::Impure(text) => Some(ColumnDefault::Impure(text)),
+            StoredDefault::Plain(default) => default,
+        });
+        Column { id, name, column_type, nullable, default, is_plain }
+    }
+}
+
+impl From<Column> for StoredColumn {
+    fn from(Column { id, name, column_type, nullable, default, is_plain }: Column) -> StoredColumn {
+        let default = match default {
+            default if is_plain => Some(StoredDefault::Plain(default)),
+            Some(ColumnDefault::Constant(value)) => Some(StoredDefault::Constant(value)),
+            Some(ColumnDefault::Impure(text)) => Some(StoredDefault::Impure(text)),
+            None => None,
+        };
+        StoredColumn { id, name, column_type, nullable, default }
+    }
 }
 
 /// An index of a table: its rows once more, in the order of some of their columns.
@@ -314,7 +374,7 @@ impl Schema {
         check_names(&columns, None)?;
         let last = columns.iter().map(|column| column.id.0).max().ok_or(SchemaError::NoColumns)?;
         let (id, name) = (ColumnId(last.saturating_add(1)), ROW_ID.to_string());
-        columns.push(Column { id, name, column_type: ROW_ID_TYPE, nullable: false, default: None });
+        columns.push(Column { id, name, column_type: ROW_ID_TYPE, nullable: false, default: None, is_plain: false });
         Ok(Schema::of_view(columns, &[ROW_ID.to_string()]))
     }
 
@@ -349,6 +409,7 @@ impl Schema {
             column_type,
             nullable: true,
             default: None,
+            is_plain: false,
         };
         let columns: Vec<Column> = ordered.chain(key).enumerate().map(column).collect();
         let names: Vec<String> = columns.iter().map(|column| column.name.clone()).collect();
@@ -481,6 +542,7 @@ impl Schema {
     /// Gives the column at `at` the wider type `to`, and its constants too.
     pub(super) fn widen(&mut self, at: usize, to: ColumnType) {
         let column = &mut self.columns[at];
+        column.is_plain = false;
         let from = std::mem::replace(&mut column.column_type, to);
         if let Some(ColumnDefault::Constant(value)) = &mut column.default {
             *value = value.widened(from, to);

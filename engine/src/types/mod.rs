@@ -22,7 +22,9 @@ pub(crate) use alter::AlterError;
 pub use alter::{Alteration, Place, widens};
 pub(crate) use batch::{ROW_BYTES, encode_bulk, try_encode_batch};
 pub use batch::{decode_batch, encode_batch, row_bytes, with_one_nan};
-pub use column::{Column, ColumnDefault, ColumnId, ColumnType, IndexDef, Schema, TimeUnit, index_column};
+pub use column::{
+    Column, ColumnDefault, ColumnId, ColumnType, IndexDef, PLAIN_NUMERIC, Schema, TimeUnit, index_column,
+};
 pub(crate) use column::{ROW_ID, ROW_ID_TYPE, SchemaError, key_column};
 pub use duration::{DurationError, parse_duration_ms};
 pub use fill::{FillPosition, LegId, Source};

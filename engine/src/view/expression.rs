@@ -16,7 +16,7 @@ use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 
 use super::Failure;
 use crate::error::{Error, Invalid, Result};
-use crate::sql::{checked, checked_condition, invalid};
+use crate::sql::{as_written, checked, checked_condition, invalid};
 use crate::types::with_one_nan;
 
 /// Makes an expression over the columns of a schema one that fails where it must.
@@ -45,7 +45,7 @@ impl Expression {
                 Ok((made, data_type))
             });
         let (made, data_type) = made.map_err(invalid)?;
-        Ok(Expression { text: expr.to_string(), expr: made, data_type })
+        Ok(Expression { text: as_written(expr).to_string(), expr: made, data_type })
     }
 
     /// A condition over the columns of `input`.

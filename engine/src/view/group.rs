@@ -13,7 +13,7 @@ use super::ExactSum;
 use super::packed::{Packed, Packer};
 use super::rank::Chunks;
 use crate::error::{Error, Invalid, Result};
-use crate::sql::{AggregatePlan, Call, Function, LegPlan};
+use crate::sql::{AggregatePlan, Call, Function, LegPlan, Rounding, divided};
 use crate::types::{ColumnType, Key, Value, decode_key};
 
 /// What changes of a group's rows come to.
@@ -370,15 +370,16 @@ fn sum(total: &Total, output_type: ColumnType) -> Result<Value, String> {
     value.filter(|value| value.fits(output_type)).ok_or_else(|| format!("{total} is out of range for {output_type}"))
 }
 
-/// As DataFusion has it: of a DECIMAL with more digits behind the point, the rest cut off; else by way of DOUBLE.
+/// The average of DECIMALs has the scale of its type. Any other is computed as a DOUBLE.
 fn average(total: &Total, count: i64, call: &Call) -> Result<Value, String> {
     let total = match (total, call.input_type, call.output_type) {
         (Total::Float(total), ..) => return Ok(Value::Float(total.value() / count as f64)),
         (Total::Whole(total), ColumnType::Decimal { scale: from, .. }, ColumnType::Decimal { precision, scale }) => {
             let digits = i256::from(10i64).checked_pow((scale - from) as u32);
             let total = digits.and_then(|digits| total.checked_mul(digits));
-            let average = total.and_then(|total| total.checked_div(i256::from(count)));
-            let average = average.and_then(|average| decimal(average, precision));
+            let how = if call.rounds { Rounding::Nearest } else { Rounding::ToZero };
+            let average = total.and_then(|total| divided(total, i256::from(count), how));
+            let average = average.and_then(|average| decimal(i256::from_i128(average), precision));
             return average.ok_or_else(|| format!("an average is out of range for {}", call.output_type));
         }
         (Total::Whole(total), ..) => total,

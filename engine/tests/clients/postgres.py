@@ -149,7 +149,7 @@ class Clients(unittest.TestCase):
             "INT UNSIGNED": 2**32 - 1,
             "BIGINT": -(2**63),
             "BIGINT UNSIGNED": 2**64 - 1,
-            "FLOAT": 0.5,
+            "REAL": 0.5,
             "DOUBLE": -1e-300,
             "DECIMAL(38, 18)": decimal.Decimal("-12345678901234567890.000000000000000001"),
             "STRING": "it's \\N\t😀",

@@ -24,6 +24,7 @@ fn columns() -> Vec<Column> {
         column_type: ColumnType::Int64,
         nullable: at > 0,
         default: None,
+        is_plain: false,
     };
     ["k", "n"].iter().enumerate().map(column).collect()
 }

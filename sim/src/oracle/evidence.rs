@@ -243,6 +243,7 @@ mod tests {
             column_type,
             nullable: false,
             default: None,
+            is_plain: false,
         };
         let mut columns = vec![column(1, "city".into(), ColumnType::String), column(2, "at".into(), TIME)];
         columns.extend((0..fields).map(|at| column(3 + at, format!("f{at}"), ColumnType::String)));

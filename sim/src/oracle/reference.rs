@@ -379,6 +379,7 @@ impl Prepared<'_> {
         for state in 0..states {
             let batches = self.batches(&inputs(state), tally)?;
             is_portable &= batches.iter().all(traits::has_ordinary_floats);
+            is_portable &= !self.traits.sums || batches.iter().all(traits::has_summable_bigints);
             sums_are_exact &= batches.iter().all(traits::has_small_numbers);
             let expected = self.run_plain(&batches, found);
             if expected.as_ref().is_ok_and(|expected| expected.admits(found)) {

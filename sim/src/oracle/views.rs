@@ -436,9 +436,7 @@ impl ViewOracle {
         judged.batches += 1;
         let absorbed = match &mut judged.absorbed {
             Some(absorbed) => absorbed,
-            none => {
-                none.insert(Absorbed::new(view, region, &self.queries).map_err(|err| unable(view, &err.to_string()))?)
-            }
+            none => none.insert(Absorbed::new(view, region).map_err(|err| unable(view, &err.to_string()))?),
         };
         let through = absorbed.through();
         let frontiers = sources(model, view).into_iter().map(|source| (source, fills.frontier(region, source)));

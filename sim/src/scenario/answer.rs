@@ -149,7 +149,7 @@ pub(crate) fn sort_columns(sql: &str, schema: &Schema) -> Option<Vec<usize>> {
 /// A written value in the spelling of [`printed`]; none if a column of the type cannot hold it.
 fn written(literal: &Literal, data_type: &DataType) -> Option<String> {
     let Literal::Text(text) = literal else { return Some(NULL.to_string()) };
-    match ColumnType::from_arrow(data_type) {
+    match compared_as(data_type) {
         Some(ColumnType::String) => Some(format!("{text:?}")),
         to if to != Some(ColumnType::Binary) && text.eq_ignore_ascii_case("null") => Some(NULL.to_string()),
         // A query may compute a DECIMAL that no column can have, and more digits than its type says.
@@ -162,6 +162,11 @@ fn written(literal: &Literal, data_type: &DataType) -> Option<String> {
     }
 }
 
+/// A DECIMAL with the scale of a quotient or an average is rounded, so it is compared as a DOUBLE is.
+fn compared_as(of: &DataType) -> Option<ColumnType> {
+    if matches!(of, DataType::Decimal128(_, 19..=24)) { Some(ColumnType::Float64) } else { ColumnType::from_arrow(of) }
+}
+
 const NULL: &str = "{}";
 
 /// A value as `returns` would write it.
@@ -172,7 +177,7 @@ fn printed(values: &dyn Array, row: usize) -> String {
     let formatted =
         ArrayFormatter::try_new(values, &FormatOptions::default()).and_then(|all| all.value(row).try_to_string());
     let text = formatted.unwrap_or_else(|err| err.to_string());
-    match ColumnType::from_arrow(values.data_type()) {
+    match compared_as(values.data_type()) {
         Some(to @ (ColumnType::Float32 | ColumnType::Float64)) => {
             let decimals = if to == ColumnType::Float32 { 5 } else { DOUBLE_DIGITS - 1 };
             let rounded = text.parse::<f64>().and_then(|number| format!("{number:.decimals$e}").parse::<f64>());

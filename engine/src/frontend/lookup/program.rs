@@ -43,8 +43,9 @@ const PROGRAM_SIZE: usize = 2_048;
 const QUICK_WORK: usize = 1 << 18;
 
 /// Functions whose time and result grow only in proportion to their arguments.
-const QUICK_FUNCTIONS: &str = "|| abs btrim castable ceil character_length coalesce concat date_part date_trunc floor \
-    greatest least left lower ltrim narrow_cast octet_length right round rtrim spread starts_with substr upper";
+const QUICK_FUNCTIONS: &str = "|| abs add btrim cast castable character_length coalesce concat date_part date_trunc divide \
+    extract greatest least left lower ltrim multiply narrow_cast octet_length remainder right rounded rounded_down rounded_up \
+    rtrim spread starts_with substr subtract truncated upper";
 
 /// A shape and its program. None: statements of that shape need the planner.
 type Entry = (Shape, Option<Arc<Program>>);

@@ -31,6 +31,7 @@ pub(crate) fn table(name: &str, regions: u32) -> CreateTable {
         column_type: ColumnType::Int64,
         nullable: false,
         default: None,
+        is_plain: false,
     };
     CreateTable {
         name: name.to_string(),

@@ -43,7 +43,9 @@ impl Likeness {
             Likeness::Exact
         } else if field.to_lowercase() == column.to_lowercase() {
             Likeness::ButCase
-        } else if !folded.is_empty() && folded_name(field) == folded {
+        } else if !folded.is_empty()
+            && [field, field.rsplit('.').next().unwrap_or(field)].map(folded_name).contains(&folded)
+        {
             Likeness::ButPunctuation
         } else {
             Likeness::None

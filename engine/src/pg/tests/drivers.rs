@@ -8,7 +8,7 @@ const STALE: &str = "E 0A000 | [unsupported] cached plan must not change result 
 
 async fn with_table(server: &Server) -> Client {
     let mut client = server.client().await;
-    client.query("CREATE TABLE t (k INT PRIMARY KEY, n INT, f FLOAT, s TEXT, day DATE, at TIMESTAMP(6))").await;
+    client.query("CREATE TABLE t (k INT PRIMARY KEY, n INT, f REAL, s TEXT, day DATE, at TIMESTAMP(6))").await;
     client.query("INSERT INTO t (k, n, f, s) VALUES (1, 7, 0.5, 'abc')").await;
     client
 }
@@ -31,7 +31,12 @@ async fn the_type_of_a_result_does_not_depend_on_the_values() {
     let mut client = with_table(&server).await;
     for (expr, oid, result, runs) in [
         ("n * $1", 1700, 1700, [("1.5", "10.5"), ("2", "14"), ("NULL", "NULL")]),
-        ("n / $1", 1700, 1700, [("2", "3.5000"), ("-2", "-3.5000"), ("2E+1", "0.3500")]),
+        (
+            "n / $1",
+            1700,
+            1700,
+            [("2", "3.5000000000000000000"), ("-2", "-3.5000000000000000000"), ("2E+1", "0.3500000000000000000")],
+        ),
         (
             "$1::numeric",
             0,

@@ -12,7 +12,7 @@ const VALUES: &[(&str, u32, &str, &str)] = &[
     ("SMALLINT UNSIGNED", 23, "65535", "0000ffff"),
     ("BIGINT", 20, "-9223372036854775808", "8000000000000000"),
     ("BIGINT UNSIGNED", 1700, "18446744073709551615", "000500040000000007341a5802e103bb064f"),
-    ("FLOAT", 700, "0.1", "3dcccccd"),
+    ("REAL", 700, "0.1", "3dcccccd"),
     ("DOUBLE", 701, "-1e+300", "fe37e43c8800759c"),
     ("DOUBLE", 701, "Infinity", "7ff0000000000000"),
     (
@@ -196,6 +196,7 @@ async fn copy_tells_null_from_the_empty_string_and_names_a_bad_line() {
         ("k;s\n4;a\n", "E 22P04 | [syntax] line 1 has 1 fields"),
         ("s,k\n4,5\n", "E 22P04 | [syntax] line 1 has the header \"s\" in field 1"),
         ("k,S.\n4,5\nx,6\n", "E 22P02 | [wrong_type] line 3"),
+        ("t.s,t.k\n4,5\n", "E 22P04 | [syntax] line 1 has the header \"t.s\" in field 1"),
         ("[ S ],key\n4,5\n", "E 22P04 | [syntax] line 1 has the header \"[ S ]\" in field 1"),
         // A batch has four rows here, and the second one exceeds the size of a write.
         ("k,s\n4,\n5,\n6,\n7,\n,\n", "E 23502 | [not_null] line 6"),

@@ -123,7 +123,7 @@ const FEEDER: RegionId = RegionId(1 << 32);
 
 fn column(id: u32, name: &str, column_type: ColumnType) -> Column {
     let nullable = ![columns::PART, columns::VALUE, "k"].contains(&name);
-    Column { id: ColumnId(id), name: name.into(), column_type, nullable, default: None }
+    Column { id: ColumnId(id), name: name.into(), column_type, nullable, default: None, is_plain: false }
 }
 
 fn t() -> TableDef {

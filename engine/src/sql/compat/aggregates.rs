@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch};
 use arrow::compute::cast;
-use arrow::datatypes::{DataType, FieldRef, Float64Type, Schema};
+use arrow::datatypes::{DataType, Field, FieldRef, Float64Type, Schema};
 use datafusion::error::Result;
 use datafusion::execution::SessionStateDefaults;
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
@@ -27,17 +27,21 @@ use datafusion::logical_expr::{
 use datafusion::scalar::ScalarValue;
 
 use super::distinct::ascending;
+use super::frames::{Frame, Intervals};
 use super::sums::Widening;
+use crate::catalog::PlanVersion;
+use crate::sql::scalar::decimal::Size;
 
 /// All aggregates that a query may use.
-pub(in crate::sql) fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
-    SessionStateDefaults::default_aggregate_functions().into_iter().map(corrected).collect()
+pub(in crate::sql) fn aggregate_functions(version: PlanVersion) -> Vec<Arc<AggregateUDF>> {
+    let rounds = version.has_postgres_values();
+    SessionStateDefaults::default_aggregate_functions().into_iter().map(|of| corrected(of, rounds)).collect()
 }
 
-fn corrected(of: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
+fn corrected(of: Arc<AggregateUDF>, rounds: bool) -> Arc<AggregateUDF> {
     match of.name() {
-        "array_agg" | "avg" | "corr" | "count" | "max" | "min" | "percentile_cont" | "string_agg" | "sum" | "var"
-        | "var_pop" => Arc::new(AggregateUDF::from(Corrected { of })),
+        "array_agg" | "avg" | "corr" | "count" | "max" | "min" | "percentile_cont" | "stddev" | "stddev_pop"
+        | "string_agg" | "sum" | "var" | "var_pop" => Arc::new(AggregateUDF::from(Corrected { of, rounds })),
         _ => of,
     }
 }
@@ -46,6 +50,21 @@ fn corrected(of: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Corrected {
     of: Arc<AggregateUDF>,
+    /// Whether an average of DECIMALs is rounded as a quotient is. DataFusion cuts it off after four more decimals.
+    rounds: bool,
+}
+
+impl Corrected {
+    fn widening(&self, arguments: &[FieldRef], result: &Field) -> Option<Widening> {
+        match (arguments.first().map(|argument| argument.data_type()), result.data_type()) {
+            (Some(DataType::Decimal128(_, from)), DataType::Decimal128(_, to))
+                if self.rounds && self.name() == "avg" =>
+            {
+                Some(Widening::of_average(*from, *to, result))
+            }
+            _ => Widening::of(&self.of, result),
+        }
+    }
 }
 
 impl AggregateUDFImpl for Corrected {
@@ -62,7 +81,12 @@ impl AggregateUDFImpl for Corrected {
     }
 
     fn return_type(&self, arg_types: &[DataType]) -> Result<DataType> {
-        self.of.return_type(arg_types)
+        match arg_types {
+            [of @ DataType::Decimal128(..)] if self.rounds && self.name() == "avg" => {
+                Ok(Size::of(of).expect("it is a DECIMAL").averaged().data_type())
+            }
+            _ => self.of.return_type(arg_types),
+        }
     }
 
     fn is_nullable(&self) -> bool {
@@ -74,8 +98,11 @@ impl AggregateUDFImpl for Corrected {
     }
 
     fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-        if let Some(widening) = Widening::of(&self.of, &args.return_field) {
+        if let Some(widening) = self.widening(args.expr_fields, &args.return_field) {
             return widening.accumulator(&self.of, args);
+        }
+        if let Some(intervals) = Intervals::of(self.name(), &args) {
+            return intervals;
         }
         if let Some(sorted) = ascending(&self.of, &args)? {
             return Ok(sorted);
@@ -96,7 +123,7 @@ impl AggregateUDFImpl for Corrected {
     }
 
     fn state_fields(&self, args: StateFieldsArgs) -> Result<Vec<FieldRef>> {
-        if let Some(widening) = Widening::of(&self.of, &args.return_field) {
+        if let Some(widening) = self.widening(args.input_fields, &args.return_field) {
             return widening.state_fields(&self.of, args);
         }
         self.of.state_fields(args)
@@ -106,21 +133,25 @@ impl AggregateUDFImpl for Corrected {
         let is_alone = match self.name() {
             "corr" | "percentile_cont" => true,
             "max" | "min" => args.return_field.data_type().is_floating(),
+            "sum" => matches!(args.return_type(), DataType::Interval(_)),
             _ => false,
         };
         !is_alone && self.of.groups_accumulator_supported(args)
     }
 
     fn create_groups_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
-        if let Some(widening) = Widening::of(&self.of, &args.return_field) {
+        if let Some(widening) = self.widening(args.expr_fields, &args.return_field) {
             return widening.groups(&self.of, args);
         }
         self.of.create_groups_accumulator(args)
     }
 
     fn create_sliding_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-        if let Some(widening) = Widening::of(&self.of, &args.return_field) {
+        if let Some(widening) = self.widening(args.expr_fields, &args.return_field) {
             return widening.sliding(&self.of, args);
+        }
+        if let Some(accumulator) = Frame::of(self.name(), &args).map(Ok).or_else(|| Intervals::of(self.name(), &args)) {
+            return accumulator;
         }
         match self.name() {
             "array_agg" | "percentile_cont" => self.accumulator(args),
@@ -138,7 +169,7 @@ impl AggregateUDFImpl for Corrected {
 
     fn with_beneficial_ordering(self: Arc<Self>, is_ordered: bool) -> Result<Option<Arc<dyn AggregateUDFImpl>>> {
         let of = AggregateUDF::clone(&self.of).with_beneficial_ordering(is_ordered)?;
-        Ok(of.map(|of| Arc::new(Corrected { of: Arc::new(of) }) as _))
+        Ok(of.map(|of| Arc::new(Corrected { of: Arc::new(of), rounds: self.rounds }) as _))
     }
 
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {
@@ -147,7 +178,7 @@ impl AggregateUDFImpl for Corrected {
 
     fn reverse_expr(&self) -> ReversedUDAF {
         match self.of.reverse_udf() {
-            ReversedUDAF::Reversed(reversed) => ReversedUDAF::Reversed(corrected(reversed)),
+            ReversedUDAF::Reversed(reversed) => ReversedUDAF::Reversed(corrected(reversed, self.rounds)),
             other => other,
         }
     }

@@ -23,7 +23,7 @@ use crate::error::Invalid;
 /// Nanoseconds of a day.
 pub(in crate::sql) const DAY: i128 = 86_400_000_000_000;
 /// The calendar repeats after 400 years, weekdays included. These are their nanoseconds and their months.
-const CYCLE: i128 = 146_097 * DAY;
+pub(in crate::sql) const CYCLE: i128 = 146_097 * DAY;
 const CYCLE_MONTHS: i128 = 4_800;
 
 const NANOSECONDS: DataType = DataType::Timestamp(TimeUnit::Nanosecond, None);

@@ -35,9 +35,9 @@ use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::scalar::ScalarValue;
 
 use super::exact::refused;
-use super::quotient::DIVIDE;
 use super::scalar::OR_NULL;
 use crate::error::Invalid;
+use crate::sql::scalar::{CAST, DIVIDE};
 use crate::sql::tree::Tree;
 use crate::types::with_one_nan;
 
@@ -284,6 +284,7 @@ fn risk(expr: &Arc<dyn PhysicalExpr>, input: &ArrowSchema) -> Result<Risk> {
         } else if let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>() {
             match (call.name(), call.args()) {
                 (DIVIDE, [_, divisor]) if !is_divisor(divisor) => Risk::High,
+                (CAST, [operand]) if operand.data_type(input)?.is_string() => Risk::High,
                 (name, _) if name == OR_NULL || TOTAL.contains(&name) => Risk::None,
                 _ => Risk::Some,
             }

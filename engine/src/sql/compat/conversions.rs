@@ -34,7 +34,7 @@ pub(in crate::sql) fn analyzer_rules(version: PlanVersion) -> Vec<Arc<dyn Analyz
         let is_wanted = |part: &Expr| matches!(part, Expr::Cast(_) | Expr::TryCast(_));
         rules.push(Arc::new(AfterCoercion { name: "convert_text", is_wanted, rewrite: coerced }));
     }
-    if version.widens_quotients() {
+    if version.widens_quotients() && !version.has_postgres_values() {
         rules.push(Arc::new(AfterCoercion { name: "widen_quotients", is_wanted: is_division, rewrite: widened }));
     }
     rules
@@ -43,7 +43,7 @@ pub(in crate::sql) fn analyzer_rules(version: PlanVersion) -> Vec<Arc<dyn Analyz
 /// Does to the constant `expr` what [`analyzer_rules`] do after type coercion.
 pub(in crate::sql) fn in_constant(expr: Expr) -> Result<Expr> {
     let schema = DFSchema::empty();
-    expr.transform_up(|part| coerced(part, &schema).transform_data(|part| Ok(widened(part, &schema)))).data()
+    expr.transform_up(|part| Ok(coerced(part, &schema))).data()
 }
 
 /// Makes the operand of a cast [`castable`]. Any other expression is unchanged.

@@ -47,6 +47,7 @@ use super::totals::{exists_by_total, refuse_lost_totals};
 use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid};
 use crate::sql::budget::Budget;
+use crate::sql::postgres::lower::{lowered_constant, lowered_node, refuse_rounded_recursion};
 use crate::sql::text::Number;
 use crate::sql::tree::{PlanTree, Tree};
 use crate::types::{ColumnType, widens};
@@ -61,6 +62,7 @@ pub(in crate::sql) fn exact(
 ) -> Result<LogicalPlan> {
     let simplifier = ExprSimplifier::new(context);
     refuse_lost_totals(&plan, &simplifier)?;
+    refuse_rounded_recursion(&plan)?;
 
     // Whether the types of columns may have changed so far.
     let mut is_other = false;
@@ -83,6 +85,13 @@ pub(in crate::sql) fn exact(
             }
             plan if is_other => plan.recompute_schema()?,
             plan => plan,
+        };
+        let plan = if version.has_postgres_values() {
+            let lowered = lowered_node(plan, &simplifier)?;
+            is_other |= lowered.transformed;
+            lowered.data
+        } else {
+            plan
         };
         let schema = merge_schema(&plan.inputs());
         match &plan {
@@ -225,12 +234,13 @@ fn lists(expr: &Expr, each: &mut dyn FnMut(&Expr)) -> Result<()> {
 pub(in crate::sql) fn folded(expr: Expr, simplifier: &ExprSimplifier) -> Result<Expr> {
     let schema = DFSchema::empty();
     let of = Sides { schema: &schema, simplifier, listed: Vec::new(), version: PlanVersion::CURRENT };
-    expr.transform_up(|expr| match expr {
-        Expr::BinaryExpr(binary) => of.computed(binary),
-        Expr::ScalarFunction(call) => of.function(call),
-        expr => Ok(converted(expr, &schema)),
-    })
-    .data()
+    lowered_constant(expr, simplifier)?
+        .transform_up(|expr| match expr {
+            Expr::BinaryExpr(binary) => of.computed(binary),
+            Expr::ScalarFunction(call) => of.function(call),
+            expr => Ok(converted(expr, &schema)),
+        })
+        .data()
 }
 
 /// Splits a conjunction into its conditions, each with whether it is negated.
@@ -527,20 +537,8 @@ impl Sides<'_> {
         }
     }
 
-    /// The value of `expr`, if it is a constant.
     fn constant(&self, expr: &Expr) -> Option<ScalarValue> {
-        if let Expr::Literal(value, _) = expr {
-            return Some(value.clone());
-        }
-        if reads_rows(expr) || expr.is_volatile() {
-            return None;
-        }
-        let schema = Arc::new(DFSchema::empty());
-        let folded = self.simplifier.coerce(expr.clone(), &schema).and_then(|expr| self.simplifier.simplify(expr));
-        match folded {
-            Ok(Expr::Literal(value, _)) => Some(value),
-            _ => None,
-        }
+        constant(expr, self.simplifier)
     }
 
     /// Whether the two must be compared as DOUBLEs, see [`are_apart`]. That is unnecessary for a constant that fits the
@@ -655,8 +653,7 @@ impl Sides<'_> {
             }
             _ => None,
         };
-        let (text, precision, scale) = number?.decimal()?;
-        Some(lit(ScalarValue::Decimal128(Some(text.replace('.', "").parse().ok()?), precision, scale)))
+        number?.scalar().map(lit)
     }
 
     /// The constant time `expr`, in the unit of `of`. None if `expr` is not constant or `of` is not a time type.
@@ -706,8 +703,24 @@ impl Sides<'_> {
     }
 }
 
+/// The value of `expr`, if it is a constant.
+pub(in crate::sql) fn constant(expr: &Expr, simplifier: &ExprSimplifier) -> Option<ScalarValue> {
+    if let Expr::Literal(value, _) = expr {
+        return Some(value.clone());
+    }
+    if reads_rows(expr) || expr.is_volatile() {
+        return None;
+    }
+    let schema = Arc::new(DFSchema::empty());
+    let folded = simplifier.coerce(expr.clone(), &schema).and_then(|expr| simplifier.simplify(expr));
+    match folded {
+        Ok(Expr::Literal(value, _)) => Some(value),
+        _ => None,
+    }
+}
+
 /// Whether DataFusion's common type for the two loses values. It coerces DOUBLE and DECIMAL to DECIMAL, and an integer
-/// and FLOAT to FLOAT.
+/// and REAL to REAL.
 fn are_apart(one: &DataType, other: &DataType) -> bool {
     use DataType::{Decimal128, Float32, Int32, Int64, UInt32, UInt64};
     let apart = |one: &DataType, other: &DataType| match one {
@@ -717,7 +730,7 @@ fn are_apart(one: &DataType, other: &DataType) -> bool {
     apart(one, other) || apart(other, one)
 }
 
-/// Whether `expr` is an integer that a FLOAT represents exactly.
+/// Whether `expr` is an integer that a REAL represents exactly.
 fn is_whole_float(expr: &Expr) -> bool {
     let Expr::Literal(value, _) = expr else { return false };
     let again = value.cast_to(&DataType::Float32).and_then(|float| float.cast_to(&value.data_type()));
@@ -733,7 +746,7 @@ fn refuse_keys(join: &Join) -> Result<()> {
     let type_of = |expr: &Expr, input: &LogicalPlan| expr.get_type(input.schema());
     for (left, right) in &join.on {
         if are_apart(&type_of(left, &join.left)?, &type_of(right, &join.right)?) {
-            let what = "USING, EXCEPT or INTERSECT of a DOUBLE or FLOAT and another number";
+            let what = "USING, EXCEPT or INTERSECT of a DOUBLE or REAL and another number";
             return Err(unsupported(what, "CAST one of them, or write ON"));
         }
     }
@@ -743,12 +756,15 @@ fn refuse_keys(join: &Join) -> Result<()> {
 /// Refuses a volatile expression, because the rewrite evaluates it several times.
 fn refuse_chance(expr: &Expr) -> Result<()> {
     match expr.is_volatile() {
-        true => Err(unsupported(&format!("IN or BETWEEN of {expr}"), "compute it in a subquery")),
+        true => Err(unsupported(
+            &format!("IN or BETWEEN of {}", crate::sql::as_written(expr).human_display()),
+            "compute it in a subquery",
+        )),
         false => Ok(()),
     }
 }
 
-pub(super) fn unsupported(construct: &str, instead: &str) -> DataFusionError {
+pub(in crate::sql) fn unsupported(construct: &str, instead: &str) -> DataFusionError {
     refused(Invalid::Unsupported, format!("{construct} is not supported; {instead}"))
 }
 

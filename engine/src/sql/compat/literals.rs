@@ -1,4 +1,4 @@
-//! Keeps the digits that DataFusion drops while it reads a query.
+//! Keeps the digits that DataFusion drops while it reads the query of a view of the plan versions 4 to 13.
 //!
 //! * It reads every number with a point as a DOUBLE. Here a number with more digits than a DOUBLE keeps them as text,
 //!   where it may meet a DECIMAL.
@@ -15,13 +15,11 @@ use datafusion::sql::sqlparser::ast::{
 use crate::catalog::PlanVersion;
 use crate::sql::parameters::{CHOOSING, is_one_of};
 use crate::sql::text::Number;
-use crate::sql::types::column_type;
 use crate::sql::visit::visit_expressions_mut;
-use crate::types::ColumnType;
 
 /// Rewrites the numbers and casts in a query or an expression.
 pub(in crate::sql) fn with_all_digits<T: VisitMut>(mut written: T, version: PlanVersion) -> T {
-    if version.keeps_all_digits() {
+    if version.keeps_all_digits() && !version.has_postgres_values() {
         let _ = visit_expressions_mut(&mut written, |expr| {
             rewrite(expr);
             ControlFlow::<()>::Continue(())
@@ -31,7 +29,7 @@ pub(in crate::sql) fn with_all_digits<T: VisitMut>(mut written: T, version: Plan
 }
 
 /// `CAST('text' AS data_type)`
-pub(in crate::sql) fn cast_of_text(text: String, data_type: DataType) -> Expr {
+fn cast_of_text(text: String, data_type: DataType) -> Expr {
     let expr = Box::new(Expr::value(Value::SingleQuotedString(text)));
     Expr::Cast { kind: CastKind::Cast, expr, data_type, array: false, format: None }
 }
@@ -70,7 +68,7 @@ fn rewrite(expr: &mut Expr) {
                 *size = ExactNumberInfo::PrecisionAndScale(38, scale);
             }
         }
-        Expr::Cast { data_type: to @ DataType::Float(_), .. } if column_type(to).ok() == Some(ColumnType::Float64) => {
+        Expr::Cast { data_type: to @ DataType::Float(ExactNumberInfo::Precision(25..=53)), .. } => {
             *to = DataType::DoublePrecision;
         }
         _ => {}

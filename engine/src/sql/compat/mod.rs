@@ -16,10 +16,11 @@
 //! | `checked` | integer arithmetic that wraps, and conditions that do not short-circuit |
 //! | `sealed` | the same in sorts, joins, windows and folded constants |
 //! | `sums` | sums that wrap |
-//! | `quotient` | divisions of DECIMALs that overflow although the result fits |
-//! | `literals` | numbers that lose digits when they are read |
+//! | `quotient` | divisions of DECIMALs that overflow although the result fits, in views of earlier plan versions |
+//! | `literals` | numbers that lose digits when they are read, in such views |
 //! | `conversions` | casts that convert text differently from an INSERT |
 //! | `aggregates` | aggregates that lose precision or mishandle NaN |
+//! | `frames` | sliding frames that keep the errors of former rows |
 //! | `distinct` | DISTINCT aggregates that follow the order of a hash map |
 //! | `buckets` | `date_trunc` and `date_bin` outside the years 1677 to 2262 |
 //! | `using` | columns of USING that it calls ambiguous |
@@ -33,10 +34,11 @@ pub(super) mod checked;
 pub(super) mod conversions;
 mod distinct;
 pub(super) mod exact;
+mod frames;
 pub(super) mod literals;
 pub(super) mod namesakes;
 pub(super) mod optimizer;
-mod parts;
+pub(super) mod parts;
 mod quotient;
 pub(super) mod refused;
 pub(super) mod scalar;

@@ -14,7 +14,7 @@ pub(super) fn has_part(plan: &LogicalPlan, is_wanted: &dyn Fn(&Expr) -> bool) ->
 }
 
 /// Whether any node of `plan` or of its subqueries is wanted.
-pub(super) fn has_node(plan: &LogicalPlan, is_wanted: &dyn Fn(&LogicalPlan) -> Result<bool>) -> Result<bool> {
+pub(in crate::sql) fn has_node(plan: &LogicalPlan, is_wanted: &dyn Fn(&LogicalPlan) -> Result<bool>) -> Result<bool> {
     let search =
         |node: &LogicalPlan| Ok(if is_wanted(node)? { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue });
     Ok(plan.each_node(search)? == TreeNodeRecursion::Stop)

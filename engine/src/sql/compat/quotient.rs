@@ -18,7 +18,7 @@ use datafusion::logical_expr::{
     ScalarUDFImpl, Signature, Volatility,
 };
 
-pub(super) const DIVIDE: &str = "divide";
+use crate::sql::scalar::DIVIDE;
 
 pub(super) fn is_division(expr: &Expr) -> bool {
     matches!(expr, Expr::BinaryExpr(BinaryExpr { op: Operator::Divide, .. }))

@@ -273,10 +273,6 @@ fn expression(expr: &Expr) -> Result<()> {
         Expr::UnaryOp { op: UnaryOperator::Minus, expr } if matches!(expr.as_ref(), Expr::Interval(of) if parts(&of.value) > 2) => {
             Err(unsupported(format!("- {expr}"), "subtract it, or write a minus before each of its parts"))
         }
-        // The number would be read as months.
-        Expr::Cast { data_type: DataType::Interval { .. }, expr, .. } if is_bare_number(expr) => {
-            Err(unsupported(format!("{expr} as an INTERVAL"), "name the unit: '90 seconds'"))
-        }
         // The length would be ignored.
         Expr::Cast {
             data_type:
@@ -288,6 +284,9 @@ fn expression(expr: &Expr) -> Result<()> {
                 | DataType::String(Some(_))),
             ..
         } => Err(unsupported(format!("a CAST to {to}"), "CAST to TEXT; left(.., n) cuts a text to a length")),
+        Expr::BinaryOp { op: op @ BinaryOperator::PGCustomBinaryOperator(_), .. } => {
+            Err(unsupported(op, "write the bare operator, without OPERATOR and its schema"))
+        }
         Expr::SimilarTo { .. } => Err(unsupported("SIMILAR TO", "write LIKE, or ~ '^(..)$' with .* for % and . for _")),
         Expr::BinaryOp { op: op @ (Arrow | LongArrow | HashArrow | HashLongArrow | AtArrow | ArrowAt), .. } => {
             Err(unsupported(format!("the operator {op}"), BY_FIELD))
@@ -314,10 +313,6 @@ fn is_lost(call: &Function) -> bool {
         "bit_xor" => args.duplicate_treatment == Some(DuplicateTreatment::Distinct),
         _ => false,
     }
-}
-
-fn is_bare_number(text: &Expr) -> bool {
-    parts(text) == 1 && !text.to_string().contains(|letter: char| letter == ':' || letter.is_alphabetic())
 }
 
 /// The number of words in a string literal, or 0 for any other expression.
@@ -438,7 +433,6 @@ mod tests {
             ("SELECT a FROM r JOIN (t NATURAL RIGHT JOIN s) ON true", "USING or NATURAL"),
             ("WITH w AS (DELETE FROM t) SELECT 1", "writes inside a query"),
             ("SELECT at + -INTERVAL '1 day 2 hours' FROM t", "- INTERVAL"),
-            ("SELECT at + '90'::INTERVAL FROM t", "as an INTERVAL"),
             ("SELECT lead(x, 2) IGNORE NULLS OVER (ORDER BY k) FROM t", "lead(x, 2)"),
             ("SELECT * FROM t JOIN s USING (a)", "SELECT * with USING"),
             ("DELETE FROM t WHERE a IN (SELECT s.a FROM s JOIN r USING (b) WHERE b = 1)", "in a subquery"),

@@ -10,6 +10,7 @@ use datafusion::logical_expr::{
 
 use super::exact::{NARROW_CAST, split, unsupported};
 use super::parts::{has_node, has_part};
+use crate::sql::scalar::CAST;
 use crate::sql::tree::Tree;
 
 /// The name of the subquery in `a = ANY (SELECT ..)`, or of its column.
@@ -130,7 +131,8 @@ fn compares_cast(plan: &LogicalPlan) -> Result<bool> {
     let LogicalPlan::Filter(filter) = plan else { return Ok(false) };
     filter.predicate.exists(|expr| {
         let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = expr else { return Ok(false) };
-        let is_cast = |side: &Expr| matches!(side, Expr::ScalarFunction(call) if call.func.name() == NARROW_CAST);
+        let is_cast =
+            |side: &Expr| matches!(side, Expr::ScalarFunction(call) if [NARROW_CAST, CAST].contains(&call.name()));
         Ok(is_cast(left) && right.contains_outer() || is_cast(right) && left.contains_outer())
     })
 }

@@ -24,6 +24,7 @@ use crate::types::ColumnType;
 pub(super) struct Widening {
     /// The argument and the result of DataFusion's accumulator.
     wide: [FieldRef; 1],
+    wide_result: FieldRef,
     result: DataType,
 }
 
@@ -38,11 +39,25 @@ impl Widening {
             ("sum", DataType::Decimal128(38, scale)) => DataType::Decimal256(76, *scale),
             _ => return None,
         };
-        Some(Widening { wide: [Arc::new(result.clone().with_data_type(wide))], result: result.data_type().clone() })
+        Some(Widening::new(wide.clone(), wide, result))
+    }
+
+    /// An average of DECIMALs of the scale `from`, rounded to the scale `to`. DataFusion cuts it off one digit later.
+    pub(crate) fn of_average(from: i8, to: i8, result: &Field) -> Widening {
+        Widening::new(DataType::Decimal256(76, from), DataType::Decimal256(76, to + 1), result)
+    }
+
+    fn new(wide: DataType, wide_result: DataType, result: &Field) -> Widening {
+        let field = |of: DataType| Arc::new(result.clone().with_data_type(of));
+        Widening { wide: [field(wide)], wide_result: field(wide_result), result: result.data_type().clone() }
     }
 
     pub(crate) fn state_fields(self, function: &AggregateUDF, args: StateFieldsArgs) -> Result<Vec<FieldRef>> {
-        function.state_fields(StateFieldsArgs { input_fields: &self.wide, return_field: self.wide[0].clone(), ..args })
+        function.state_fields(StateFieldsArgs {
+            input_fields: &self.wide,
+            return_field: self.wide_result.clone(),
+            ..args
+        })
     }
 
     pub(crate) fn accumulator(self, function: &AggregateUDF, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
@@ -61,7 +76,7 @@ impl Widening {
     }
 
     fn args<'a>(&'a self, args: AccumulatorArgs<'a>) -> AccumulatorArgs<'a> {
-        AccumulatorArgs { return_field: self.wide[0].clone(), expr_fields: &self.wide, ..args }
+        AccumulatorArgs { return_field: self.wide_result.clone(), expr_fields: &self.wide, ..args }
     }
 
     fn widen(&self, values: &ArrayRef) -> Result<[ArrayRef; 1]> {

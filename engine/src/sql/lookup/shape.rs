@@ -21,6 +21,7 @@ use super::{Lookup, Resolved, select_from};
 use crate::sql::Planner;
 use crate::sql::parameters::is_one_of;
 use crate::sql::parser::fold;
+use crate::sql::text::Number;
 use crate::sql::visit::{visit_expressions, visit_expressions_mut};
 use crate::types::{Schema, Timestamp};
 
@@ -127,7 +128,8 @@ impl Kind {
     /// Whether a constant operand of kind `constant` means the same beside this kind as a column does.
     fn accepts(self, constant: Kind) -> bool {
         use Kind::{Decimal, Double, Integer};
-        self == constant || matches!((self, constant), (Double | Decimal, Integer) | (Integer, Double))
+        self == constant
+            || matches!((self, constant), (Double | Decimal, Integer) | (Integer, Double) | (Integer | Double, Decimal))
     }
 }
 
@@ -155,6 +157,8 @@ impl Lifter<'_> {
                 self.planner.is_immutable(&fold(name.as_ident()?)).then_some(())
             }
             Expr::Subquery(_) | Expr::InSubquery { .. } | Expr::Exists { .. } => None,
+            // The width of a shift depends on its constants.
+            Expr::BinaryOp { op: BinaryOperator::PGBitwiseShiftLeft | BinaryOperator::PGBitwiseShiftRight, .. } => None,
             _ => Some(()),
         }
     }
@@ -201,7 +205,9 @@ impl Lifter<'_> {
     fn lift_branches(&mut self, expr: &mut Expr) {
         let branches = branches(expr).unwrap_or_default();
         let values: Vec<Option<ScalarValue>> = branches.iter().map(|branch| self.constant(branch)).collect();
+        let has_double = branches.iter().any(|branch| self.kind(branch) == Some(Kind::Double));
         let mut kinds = branches.iter().zip(&values).map(|(branch, value)| match value {
+            Some(ScalarValue::Decimal128(..)) if has_double => Some(Kind::Double),
             Some(value) => Kind::of(&value.data_type()),
             None => self.kind(branch),
         });
@@ -254,12 +260,12 @@ impl Lifter<'_> {
         };
         let kind = self.kind(value)?;
         let default = Kind::of(&self.constant(default)?.data_type())?;
-        (kind.accepts(default) && (kind, default) != (Kind::Integer, Kind::Double)).then_some(kind)
+        (kind.accepts(default) && (kind == default || kind != Kind::Integer)).then_some(kind)
     }
 
     /// The value of `expr`, if it is the current time or has the form of a bound parameter.
     fn constant(&self, expr: &Expr) -> Option<ScalarValue> {
-        use ast::DataType::{Date, Decimal, Timestamp};
+        use ast::DataType::{Date, Decimal, Double, Timestamp};
         let evaluated = || self.planner.evaluator(self.now).scalar(expr).ok();
         match expr {
             Expr::Nested(inner) => self.constant(inner),
@@ -276,11 +282,12 @@ impl Lifter<'_> {
                 }
                 _ => None,
             },
-            Expr::Cast { kind: ast::CastKind::Cast, expr, data_type: Date | Decimal(_) | Timestamp(..), .. }
-                if matches!(**expr, Expr::Value(_)) =>
-            {
-                evaluated()
-            }
+            Expr::Cast {
+                kind: ast::CastKind::Cast,
+                expr,
+                data_type: Date | Decimal(_) | Double(_) | Timestamp(..),
+                ..
+            } if matches!(**expr, Expr::Value(_)) => evaluated(),
             _ if is_now(expr) => evaluated(),
             _ => None,
         }
@@ -312,8 +319,8 @@ fn is_now(expr: &Expr) -> bool {
         && ["now()", "current_timestamp"].contains(&call.to_string().to_ascii_lowercase().as_str())
 }
 
-/// A number in the type that DataFusion gives it.
+/// A number in the type that the planner gives it. None: no DECIMAL can hold it.
 fn number(text: &str) -> Option<ScalarValue> {
     let whole = text.parse::<i64>().map(ScalarValue::from).or_else(|_| text.parse::<u64>().map(ScalarValue::from));
-    whole.or_else(|_| text.parse::<f64>().map(ScalarValue::from)).ok()
+    whole.ok().or_else(|| Number::parse(text)?.scalar())
 }

@@ -25,6 +25,10 @@ const STATEMENTS: &[(&str, &str)] = &[
         "CREATE UNLOGGED|CREATE TEMP|CREATE TEMPORARY|CREATE FOREIGN",
         "write CREATE TABLE; every table is stored and replicated",
     ),
+    (
+        "CREATE STREAM _ AS|CREATE STREAM _ WITH",
+        "write CREATE MATERIALIZED VIEW for a query, or CREATE SOURCE for a Kafka topic",
+    ),
     ("CREATE MATERIALIZED SOURCE|CREATE STREAM", "write CREATE TABLE, or CREATE SOURCE for a Kafka topic"),
     (
         "CREATE SCHEMA|ALTER SCHEMA|DROP SCHEMA",

@@ -13,7 +13,8 @@ use crate::sql::Statement;
 use crate::sql::alter::{AlterTable, Written};
 use crate::sql::create::{ColumnDef, CreateTable, Partition};
 use crate::sql::names::nearest;
-use crate::sql::types::column_type;
+use crate::sql::types::{column_type, is_plain};
+use crate::types::ColumnType;
 use crate::types::Place;
 
 /// `[IF NOT EXISTS] name (element, ..) ..`, after CREATE TABLE or CREATE SOURCE.
@@ -101,8 +102,8 @@ fn element(parser: &mut Parser, table: &mut CreateTable) -> Result<()> {
     if parser.peek_keyword(Keyword::AS) {
         return Err(computed(&name));
     }
-    let column_type = column_type(&parser.parse_data_type().map_err(syntax)?)?;
-    let mut column = ColumnDef { name, column_type, nullable: None, default: None };
+    let (column_type, is_plain) = declared_type(parser)?;
+    let mut column = ColumnDef { name, column_type, is_plain, nullable: None, default: None };
     loop {
         skip_constraint_name(parser)?;
         if parser.peek_keyword(Keyword::AS) {
@@ -348,7 +349,7 @@ fn alteration(parser: &mut Parser) -> Result<Written> {
         }
         Keyword::MODIFY => {
             let column = column(parser)?;
-            Written::SetType { column, to: column_type(&parser.parse_data_type().map_err(syntax)?)? }
+            declared_type(parser).map(|(to, is_plain)| Written::SetType { column, to, is_plain })?
         }
         Keyword::ALTER => {
             let column = column(parser)?;
@@ -361,7 +362,7 @@ fn alteration(parser: &mut Parser) -> Result<Written> {
             } else if parser.parse_keyword(Keyword::TYPE)
                 || parser.parse_keywords(&[Keyword::SET, Keyword::DATA, Keyword::TYPE])
             {
-                Written::SetType { column, to: column_type(&parser.parse_data_type().map_err(syntax)?)? }
+                declared_type(parser).map(|(to, is_plain)| Written::SetType { column, to, is_plain })?
             } else {
                 return Err(expected("SET DEFAULT, DROP DEFAULT or TYPE", &parser.peek_token()));
             }
@@ -421,4 +422,10 @@ fn option_word(token: &TokenWithSpan) -> Option<String> {
         Token::SingleQuotedString(text) => Some(text.to_lowercase()),
         _ => None,
     }
+}
+
+/// A column's type, and whether it lacks a precision.
+fn declared_type(parser: &mut Parser) -> Result<(ColumnType, bool)> {
+    let written = parser.parse_data_type().map_err(syntax)?;
+    Ok((column_type(&written)?, is_plain(&written)))
 }

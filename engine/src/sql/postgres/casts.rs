@@ -2,24 +2,40 @@
 
 use std::sync::Arc;
 
-use arrow::datatypes::{DataType, Field, FieldRef};
+use arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
 use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::planner::TypePlanner;
-use datafusion::sql::sqlparser::ast;
+use datafusion::sql::sqlparser::ast::{self, TimezoneInfo};
 
-use crate::sql::types::column_type;
+use crate::catalog::PlanVersion;
+use crate::sql::scalar::time::instant;
+use crate::sql::types::{column_type, is_plain};
 use crate::sql::visit::folded_name;
+use crate::types::ColumnType;
+
+/// The name of the field of a CAST that the query has. A cast that planning adds has no name.
+pub(super) const WRITTEN: &str = "written";
+
+/// That name if the type is a TIMESTAMP or a NUMERIC without a precision.
+pub(super) const PLAIN: &str = "plain";
 
 #[derive(Debug)]
-pub(in crate::sql) struct CastTypes;
+pub(in crate::sql) struct CastTypes(pub PlanVersion);
 
 impl TypePlanner for CastTypes {
     /// None leaves the type to DataFusion.
     fn plan_type_field(&self, written: &ast::DataType) -> Result<Option<FieldRef>> {
         use ast::DataType::*;
+        let is_current = self.0.has_postgres_values();
         let planned = match (written, column_type(written)) {
-            // These have another precision in a CAST than in a column, which stored views rely on.
-            (Timestamp(_, _) | Float(_), Ok(_)) => return Ok(None),
+            (Timestamp(_, _) | Float(_), Ok(_)) if !is_current => return Ok(None),
+            (Datetime(None), _) if !is_current => DataType::Timestamp(TimeUnit::Millisecond, None),
+            (Timestamp(digits, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone), _) if is_current => {
+                match column_type(&Timestamp(*digits, TimezoneInfo::None)).map(ColumnType::to_arrow) {
+                    Ok(DataType::Timestamp(unit, _)) => instant(unit),
+                    _ => return Ok(None),
+                }
+            }
             (_, Ok(of)) => of.to_arrow(),
             _ if is_text(written) => DataType::Utf8,
             (
@@ -35,7 +51,12 @@ impl TypePlanner for CastTypes {
             ) => return Err(DataFusionError::External(Box::new(err))),
             _ => return Ok(None),
         };
-        Ok(Some(Arc::new(Field::new("", planned, true))))
+        let name = match is_current {
+            true if is_plain(written) => PLAIN,
+            true => WRITTEN,
+            false => "",
+        };
+        Ok(Some(Arc::new(Field::new(name, planned, true))))
     }
 }
 

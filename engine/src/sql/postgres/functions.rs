@@ -56,7 +56,8 @@ const EDITS: &[(&str, &str)] = &[
         "array_* cardinality string_to_array regexp_split_to_*",
         "there is no array type; store each element as a row of a table",
     ),
-    ("age datediff date_diff timestampdiff", "subtract the times: extract(epoch FROM a - b) is in seconds"),
+    ("age", "no function counts months; a - b is in days, and extract(epoch FROM a - b) in seconds"),
+    ("datediff date_diff timestampdiff", "subtract the times: extract(epoch FROM a - b) is in seconds"),
     ("date_add dateadd date_sub timestampadd", "add or subtract an INTERVAL"),
     (
         "make_interval",
@@ -70,12 +71,12 @@ const EDITS: &[(&str, &str)] = &[
     ),
     ("to_number", "write a CAST to DECIMAL(p, s)"),
     ("mod", "write a % b"),
-    ("div", "write trunc(a / b)"),
+    ("div", "write trunc(a / b, 0)"),
     ("sign", "write signum(..)"),
     ("ceiling", "write ceil(..)"),
     ("width_bucket", "write floor((x - low) * n / (high - low)) + 1 for the values in the range"),
     ("if iff iif", "write CASE WHEN .. THEN .. ELSE .. END"),
-    ("format", "write concat(..)"),
+    ("format", "write concat(..) of the parts of the pattern and the values"),
 ];
 
 /// The edit for windows that overlap.
@@ -113,15 +114,18 @@ pub(in crate::sql) fn time_window(name: &str, arguments: &[FunctionArg]) -> Erro
 }
 
 /// PostgreSQL's fields of `to_char`, each before those that it begins with, and those of `strftime`.
-const FIELDS: &str = "YYYY %Y IYYY %G YY %y FMMonth %B Month %B Mon %b FMMM %-m MM %m DDD %j FMDD %-d DD %d FMDay %A Day %A Dy %a \
+const FIELDS: &str = "YYYY %Y IYYY %G YY %y FMMonth %B Mon %b FMMM %-m MM %m DDD %j FMDD %-d DD %d FMDay %A Dy %a \
     HH24 %H HH12 %I HH %I MI %M SS %S MS %3f US %6f AM %p PM %p IW %V ID %u Q %q yyyy %Y mm %m dd %d hh24 %H mi %M ss %S";
 
 /// The edit for a `pattern` of PostgreSQL's `to_char`.
 pub(in crate::sql) fn for_to_char(pattern: &str) -> String {
+    if ["Month", "Day"].iter().any(|name| pattern.replace(&format!("FM{name}"), "").contains(name)) {
+        return "Month and Day are padded, so write rpad(to_char(time, '%B'), 9) or rpad(to_char(time, '%A'), 9) for them".into();
+    }
     let fields = Vec::from_iter(FIELDS.split(' '));
     let (mut rest, mut translated) = (pattern, String::new());
     while let Some(first) = rest.chars().next() {
-        let (written, meant) = match fields.chunks(2).find(|field| rest.starts_with(field[0])) {
+        let (written, meant) = match fields.chunks(2).find(|field| rest.starts_with(field[0]) && !rest.to_uppercase().starts_with("SSSS")) {
             Some(field) => (field[0].len(), field[1]),
             None if first == '"' => {
                 let quoted = rest[1..].split('"').next().unwrap_or_default();

@@ -8,6 +8,9 @@
 //! | `f('hour'::text)` | `f('hour')`, because some functions read their constants before those are folded |
 //! | `'01:30:00'::interval` | `'01 hours 30 minutes 00 seconds'::interval` |
 //! | `GROUP BY (a, b)` | `GROUP BY a, b` |
+//! | `a ^ b` | [`power(a, b)`](super::precedence) |
+//! | `1e3` | `1000.`, or a DOUBLE if no DECIMAL can hold it |
+//! | `date_part(..)` | `CAST(extract(..) AS DOUBLE)` |
 //!
 //! A stored view is rewritten at each open. So a change of a query that already has a plan needs a new plan version.
 
@@ -17,20 +20,23 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     ArrayElemTypeDef, BinaryOperator, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr,
     FunctionArgumentList, FunctionArguments, GroupByExpr, Ident, Select, SelectItem, TimezoneInfo, TypedString, Value,
-    VisitMut, VisitorMut,
+    ValueWithSpan, VisitMut, VisitorMut,
 };
 
 use super::casts::is_text;
-use super::zone::{TIMEZONE, UTC};
+use super::earlier_instants::mark_instant;
+use super::precedence::reorder;
+use super::zone::TIMEZONE;
 use crate::catalog::PlanVersion;
 use crate::error::{Error, Result};
-use crate::sql::parameters::is_instant;
+use crate::sql::parameters::is_one_of;
 use crate::sql::parser::{fold, unsupported};
+use crate::sql::text::{Number, interval_with_units};
 use crate::sql::visit::{folded_name, visit_mut};
 
 /// Rewrites a query or an expression.
 pub(in crate::sql) fn respelled<T: VisitMut>(mut written: T, version: PlanVersion) -> Result<T> {
-    let mut speller = Speller { refusal: None };
+    let mut speller = Speller { version, refusal: None };
     if version.reads_postgres_spellings() {
         visit_mut(&mut written, &mut speller);
     }
@@ -38,6 +44,7 @@ pub(in crate::sql) fn respelled<T: VisitMut>(mut written: T, version: PlanVersio
 }
 
 struct Speller {
+    version: PlanVersion,
     refusal: Option<Error>,
 }
 
@@ -57,9 +64,55 @@ impl VisitorMut for Speller {
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
-        self.refusal = rewrite(expr).err();
+        let rewritten = match self.version.has_postgres_values() {
+            true => rewrite_value(expr).and_then(|()| rewrite(expr)),
+            false => rewrite(expr).map(|()| mark_instant(expr)),
+        };
+        self.refusal = rewritten.err();
         if self.refusal.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        if self.version.has_postgres_values()
+            && matches!(expr, Expr::Function(call) if is_one_of(call, &["date_part", "datepart"]))
+        {
+            *expr = cast(take(expr), DataType::DoublePrecision);
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// The rewrites that only [PostgreSQL's values](PlanVersion::has_postgres_values) need.
+fn rewrite_value(expr: &mut Expr) -> Result<()> {
+    let too_long = |expr: &Expr| number(expr).filter(|number| number.decimal().is_none());
+    match expr {
+        Expr::BinaryOp { .. } => reorder(expr),
+        Expr::Cast { expr: operand, .. } if too_long(operand).is_some() => **operand = string(&operand.to_string()),
+        Expr::Value(ValueWithSpan { value: Value::Number(written, _), .. }) => {
+            match Number::parse(written).map(|number| (number.decimal(), number)) {
+                Some((Some((plain, _, places)), _)) if written.contains(['e', 'E']) => {
+                    *written = if places == 0 { plain + "." } else { plain };
+                }
+                Some((None, number)) if number.survives_double() => {
+                    *expr = cast(string(written), DataType::DoublePrecision)
+                }
+                Some((None, _)) => {
+                    return Err(unsupported("a number of more than 38 digits", "CAST it to DOUBLE, or round it"));
+                }
+                _ => {}
+            }
+        }
+        Expr::Function(call) if call.to_string().eq_ignore_ascii_case("current_setting('timezone')") => {
+            *expr = string("UTC")
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+fn number(expr: &Expr) -> Option<Number> {
+    let Expr::Value(ValueWithSpan { value: Value::Number(written, _), .. }) = expr else { return None };
+    Number::parse(written)
 }
 
 /// Gives the columns of PostgreSQL's own functions their names, which GROUP BY and ORDER BY may use.
@@ -160,36 +213,9 @@ fn rewrite_call(call: &mut Function) -> Option<Expr> {
             Some(count) if count.trim().parse::<f64>().is_ok() => **width = string(&format!("{count} seconds")),
             _ => name_units(width),
         },
-        // The plan does not tell `now()` from a TIMESTAMP. The added call is visited next, and must stay as it is.
-        (TIMEZONE, [zone, time]) if text(zone) != Some(UTC) && (keeps_instant(time) || text(time).is_some()) => {
-            **time = timezone(string(UTC), take(time));
-        }
         _ => {}
     }
     None
-}
-
-/// Whether `time` is an instant that is planned as a TIMESTAMP. It may be shifted, or cut to the start of a period.
-fn keeps_instant(time: &Expr) -> bool {
-    use FunctionArg::Unnamed;
-    match time {
-        Expr::Nested(inner) => keeps_instant(inner),
-        Expr::BinaryOp { left, op, right } => {
-            keeps_instant(left) || *op == BinaryOperator::Plus && keeps_instant(right)
-        }
-        Expr::Function(Function { name, args: FunctionArguments::List(list), .. }) => {
-            match (folded_name(name).as_str(), &list.args[..]) {
-                // With a zone, its type says that it is an instant.
-                ("time_bucket", [_, _, Unnamed(FunctionArgExpr::Expr(zone))]) if constant(zone).is_some() => false,
-                ("time_bucket", [_, _, FunctionArg::Named { name, .. }]) if fold(name) == "timezone" => false,
-                ("date_trunc" | "date_bin" | "time_bucket", [_, Unnamed(FunctionArgExpr::Expr(inner)), ..]) => {
-                    keeps_instant(inner)
-                }
-                _ => is_instant(time),
-            }
-        }
-        _ => is_instant(time),
-    }
 }
 
 /// Replaces the name of the third argument of `time_bucket` with the type that stands for it.
@@ -273,23 +299,15 @@ fn quoted_element(text: &str) -> Option<(Expr, &str)> {
     }
 }
 
-/// Spells out a last part `hh:mm[:ss]` in the text of an interval. `pg_dump` writes every time below a day so.
+/// Spells out a last part `hh:mm[:ss]` in a constant interval. `pg_dump` writes every time below a day so.
 fn name_units(interval: &mut Expr) {
-    let Some(written) = text(interval).map(str::trim) else { return };
-    let (days, clock) = written.rsplit_once(' ').unwrap_or(("", written));
-    let sign = if clock.starts_with('-') { "-" } else { "" };
-    let counts = Vec::from_iter(clock.trim_start_matches(['-', '+']).split(':'));
-    if matches!(counts.len(), 2 | 3) {
-        // PostgreSQL reads `01:30.5` as minutes and seconds.
-        let units =
-            ["hours", "minutes", "seconds"].into_iter().skip(usize::from(counts.len() == 2 && clock.contains('.')));
-        let parts = counts.iter().zip(units).map(|(count, unit)| format!(" {sign}{count} {unit}"));
-        *interval = string(format!("{days}{}", String::from_iter(parts)).trim_start());
+    if let Some(written) = text(interval).filter(|written| written.contains(':')) {
+        *interval = string(&interval_with_units(written));
     }
 }
 
 /// The string constant that `expr` is, perhaps in casts to a string.
-fn constant(expr: &Expr) -> Option<&Expr> {
+pub(super) fn constant(expr: &Expr) -> Option<&Expr> {
     match expr {
         Expr::Nested(inner) => constant(inner),
         Expr::Cast { expr, data_type, .. } if is_text(data_type) => constant(expr),
@@ -312,7 +330,7 @@ fn uncast(expr: &mut Expr) {
     }
 }
 
-fn timezone(zone: Expr, time: Expr) -> Expr {
+pub(super) fn timezone(zone: Expr, time: Expr) -> Expr {
     call(TIMEZONE, [zone, time])
 }
 
@@ -335,15 +353,15 @@ fn cast(expr: Expr, data_type: DataType) -> Expr {
     Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, array: false, format: None }
 }
 
-fn string(text: &str) -> Expr {
+pub(super) fn string(text: &str) -> Expr {
     Expr::value(Value::SingleQuotedString(text.to_string()))
 }
 
-fn text(expr: &Expr) -> Option<&str> {
+pub(super) fn text(expr: &Expr) -> Option<&str> {
     let Expr::Value(constant) = expr else { return None };
     if let Value::SingleQuotedString(text) = &constant.value { Some(text) } else { None }
 }
 
-fn take(expr: &mut Expr) -> Expr {
+pub(super) fn take(expr: &mut Expr) -> Expr {
     replace(expr, Expr::value(Value::Null))
 }

@@ -15,25 +15,23 @@ use datafusion::logical_expr::{
 };
 use datafusion::scalar::ScalarValue;
 
-use super::zone::{UTC, Zone, out_of_range};
+use super::zone::{Rules, UTC, Zone, out_of_range};
 use crate::error::Invalid;
 use crate::sql::compat::buckets::{Bins, DAY, Stride, counts};
 use crate::sql::compat::exact::{refused, unit};
+use crate::sql::scalar::time::YEAR_2000;
 
 const NAME: &str = "time_bucket";
-
-/// 1 January 2000, a Saturday, in nanoseconds since 1970.
-const YEAR_2000: i128 = 10_957 * DAY;
 
 const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 const MICROSECONDS: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 
-pub(in crate::sql) fn time_bucket() -> Arc<ScalarUDF> {
-    Arc::new(ScalarUDF::from(TimeBucket(Signature::user_defined(Volatility::Immutable))))
+pub(in crate::sql) fn time_bucket(rules: Rules) -> Arc<ScalarUDF> {
+    Arc::new(ScalarUDF::from(TimeBucket(Signature::user_defined(Volatility::Immutable), rules)))
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct TimeBucket(Signature);
+struct TimeBucket(Signature, Rules);
 
 impl ScalarUDFImpl for TimeBucket {
     fn name(&self) -> &str {
@@ -58,10 +56,10 @@ impl ScalarUDFImpl for TimeBucket {
         let given = Vec::from_iter(args.arg_fields.iter().map(|field| field.data_type().clone()));
         let types = coerced(&given).ok_or_else(misuse)?;
         if let Some(width) = args.scalar_arguments[0] {
-            Buckets::new(&width.cast_to(&types[0])?, None)?;
+            Buckets::new(&width.cast_to(&types[0])?, None, self.1)?;
         }
         let zone = args.scalar_arguments.get(2).and_then(|zone| zone.as_ref()?.try_as_str()?);
-        zone.map(Zone::named).transpose()?;
+        zone.map(|name| Zone::named(name, self.1)).transpose()?;
         Ok(Arc::new(Field::new(NAME, result_type(&types), true)))
     }
 
@@ -70,7 +68,7 @@ impl ScalarUDFImpl for TimeBucket {
             ColumnarValue::Scalar(value) => Ok(value.clone()),
             ColumnarValue::Array(_) => Err(misuse()),
         };
-        let buckets = Buckets::new(&constant(&args.args[0])?, args.args.get(2).map(constant).transpose()?)?;
+        let buckets = Buckets::new(&constant(&args.args[0])?, args.args.get(2).map(constant).transpose()?, self.1)?;
 
         let of = args.return_type();
         let unit = unit_of(of);
@@ -134,7 +132,7 @@ struct Buckets {
 }
 
 impl Buckets {
-    fn new(width: &ScalarValue, third: Option<ScalarValue>) -> Result<Buckets> {
+    fn new(width: &ScalarValue, third: Option<ScalarValue>, rules: Rules) -> Result<Buckets> {
         let (stride, origin) = match (width, Stride::of(width)) {
             (ScalarValue::Int64(Some(width @ 1..)), _) => (Stride::Nanoseconds((*width).into()), 0),
             (_, Some(months @ Stride::Months(_))) => (months, YEAR_2000),
@@ -155,7 +153,7 @@ impl Buckets {
                     Stride::Nanoseconds(_) => origin,
                 };
             }
-            Some(ScalarValue::Utf8(Some(zone))) => buckets.zone = Some(Zone::named(&zone)?),
+            Some(ScalarValue::Utf8(Some(zone))) => buckets.zone = Some(Zone::named(&zone, rules)?),
             Some(_) => return Err(misuse()),
         }
         Ok(buckets)
@@ -163,7 +161,18 @@ impl Buckets {
 
     fn start(&self, time: i128) -> Option<i128> {
         match &self.zone {
-            Some(zone) => zone.instant(self.bins.start(zone.local(time)?)?),
+            Some(zone @ Zone::Of2025(_)) => zone.instant(self.bins.start(zone.local(time)?)?),
+            // A local start may occur twice, or never. TimescaleDB then goes back by whole widths.
+            Some(zone) => {
+                let local = zone.local(time)?;
+                let first = self.bins.start(local)?;
+                let start = zone.instant(first)?;
+                Some(match self.bins.stride {
+                    _ if start <= time => start,
+                    Stride::Nanoseconds(width) if width < DAY => time - (time - start).rem_euclid(width),
+                    _ => time - (local - first),
+                })
+            }
             None => Some(self.bins.start(time - self.offset)? + self.offset),
         }
     }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use datafusion::scalar::ScalarValue;
+
 /// The most digits of a DECIMAL. No integer type has more.
 const DIGITS: i64 = 38;
 
@@ -62,6 +64,12 @@ impl Number {
             return None;
         }
         Some((self.plain(scale)?, precision as u8, scale as i8))
+    }
+
+    /// That DECIMAL as a constant.
+    pub(crate) fn scalar(&self) -> Option<ScalarValue> {
+        let (text, precision, scale) = self.decimal()?;
+        Some(ScalarValue::Decimal128(Some(text.replace('.', "").parse().ok()?), precision, scale))
     }
 
     /// The number without its fraction.

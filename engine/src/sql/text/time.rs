@@ -14,7 +14,7 @@ pub(crate) struct DateTime<'a> {
     /// Empty for midnight.
     time: &'a str,
     /// Empty if there is none, or no time.
-    zone: &'a str,
+    pub zone: &'a str,
 }
 
 impl DateTime<'_> {

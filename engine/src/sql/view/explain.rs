@@ -10,6 +10,7 @@ use super::version::stage_plan;
 use super::{AggregatePlan, Call, KeyedPlan, LegPlan, Operator, StagePlan, ViewPlan};
 use crate::catalog::{CreateTable, PartitionRule, ViewDef};
 use crate::error::Result;
+use crate::sql::as_written;
 use crate::sql::error::invalid;
 use crate::sql::partition::show_rule;
 use crate::sql::tree::Tree;
@@ -117,7 +118,7 @@ impl Text {
 
     fn select(&mut self, leg: &LegPlan, names: &[(String, ColumnType)]) {
         let outputs = leg.outputs.iter().enumerate().map(|(at, output)| {
-            let shown = output.human_display().to_string();
+            let shown = as_written(output).human_display().to_string();
             match names.get(at) {
                 Some((name, _)) if *name != shown => format!("{shown} AS {name}"),
                 _ => shown,
@@ -125,7 +126,7 @@ impl Text {
         });
         self.line(format_args!("Projection: {}", outputs.collect::<Vec<_>>().join(", ")));
         if let Some(filter) = &leg.filter {
-            self.line(format_args!("Filter: {}", filter.human_display()));
+            self.line(format_args!("Filter: {}", as_written(filter).human_display()));
         }
     }
 
@@ -151,7 +152,7 @@ impl AggregatePlan {
             };
             Ok(Transformed::yes(Expr::Column(Column::new_unqualified(name))))
         });
-        Ok(named.data().map_err(invalid)?.human_display().to_string())
+        Ok(as_written(&named.data().map_err(invalid)?).human_display().to_string())
     }
 }
 
@@ -161,7 +162,8 @@ fn uses(expr: &Expr, name: &str) -> bool {
 
 /// What the legs give at this position, if it is the same of all of them.
 fn input(legs: &[LegPlan], at: usize) -> String {
-    let mut shown = legs.iter().filter_map(|leg| leg.outputs.get(at)).map(|output| output.human_display().to_string());
+    let mut shown =
+        legs.iter().filter_map(|leg| leg.outputs.get(at)).map(|output| as_written(output).human_display().to_string());
     let first = shown.next().unwrap_or_default();
     if shown.all(|other| other == first) { first } else { format!("#{at}") }
 }

@@ -268,7 +268,7 @@ impl Walk<'_> {
                 }
             };
             fields.push(Field::new(format!("a{at}"), output_type.to_arrow(), true));
-            made.push(Call { function, input, input_type, output_type });
+            made.push(Call { function, input, input_type, output_type, rounds: self.version.has_postgres_values() });
         }
         for Leg { select: leg, .. } in &mut legs {
             let mut outputs = Vec::with_capacity(inputs.len());
@@ -339,7 +339,17 @@ impl Walk<'_> {
     /// `expr` as a SELECT would evaluate it, of the same type.
     fn simple(&self, expr: Expr, schema: &Arc<DFSchema>) -> Result<Expr> {
         let of = expr.get_type(schema.as_ref()).map_err(invalid)?;
-        cast(self.simplified(expr, schema)?, schema, &of)
+        let mut expr = self.simplified(expr, schema)?;
+        // An instant is stored without its zone. A key that is only given its zone and stored again is still that key.
+        if let Expr::Cast(outer) = &expr
+            && let Expr::Cast(inner) = outer.expr.as_ref()
+            && self.version.has_postgres_values()
+            && matches!((inner.field.data_type(), &of), (DataType::Timestamp(a, Some(_)), DataType::Timestamp(b, None)) if a == b)
+            && inner.expr.get_type(schema.as_ref()).is_ok_and(|stored| stored == of)
+        {
+            expr = inner.expr.as_ref().clone();
+        }
+        cast(expr, schema, &of)
     }
 
     /// Functions that DataFusion only evaluates in another form (COALESCE) need it.

@@ -20,8 +20,8 @@ const BY_ROW: &str = "store each element as a row of a table, and join that";
 
 /// The edit for the current time.
 const BY_CLOCK: &str = "write that part where you SELECT from the view, or keep the time in a table of one row: CREATE TABLE \
-    clock (id INT PRIMARY KEY, instant TIMESTAMP(6)), write (SELECT instant FROM clock WHERE id = 1) for now(), and move the \
-    view on with INSERT INTO clock VALUES (1, now())";
+    clock (id INT PRIMARY KEY, instant TIMESTAMP(6)), write (SELECT instant::TIMESTAMPTZ FROM clock WHERE id = 1) for now(), and \
+    move the view on with INSERT INTO clock VALUES (1, now())";
 
 pub(super) fn unsupported(construct: impl std::fmt::Display, instead: &str) -> Error {
     Error::invalid(Invalid::Unsupported, format!("{construct} is not supported in a materialized view; {instead}"))

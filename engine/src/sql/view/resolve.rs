@@ -7,6 +7,7 @@ use arrow::datatypes::FieldRef;
 use datafusion::logical_expr::Expr;
 use datafusion::sql::sqlparser::ast;
 
+use super::certain::refuse_certain_failures;
 use super::plan::{as_written, read, stages_as, take_apart};
 use super::refuse::{refuse_by_name, unsupported};
 use super::rewrite::{Keys, row_key};
@@ -120,6 +121,8 @@ impl CreateView {
         let mut text = text_of_query(grouped.as_ref().unwrap_or(&self.query))?;
         let mut query = read(&text)?;
         let mut stages = take_apart(&query, &schemas, version, evaluator.budget())?;
+
+        stages.planned.iter().try_for_each(|(stage, _)| refuse_certain_failures(stage))?;
 
         // Later plans know only the scanned tables.
         schemas.retain(|name, _| stages.scans.iter().any(|scan| scan == name));
@@ -412,6 +415,7 @@ fn layout(stage: &StagePlan, legs: &[LegDef]) -> Layout {
         column_type,
         nullable: true,
         default: None,
+        is_plain: false,
     };
     let schema = Schema::of_view(all.into_iter().enumerate().map(column).collect(), &key);
     // All there is of the one row of a view without GROUP BY.

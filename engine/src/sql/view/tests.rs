@@ -144,7 +144,7 @@ fn show_plan(plan: &ViewPlan, legs: &[LegDef]) -> String {
     let names = (0..*groups).map(|at| format!("g{at}")).chain((0..calls.len()).map(|at| format!("a{at}")));
     assert_eq!(fields, names.collect::<Vec<_>>());
     let mut folded = vec![format!("GROUP BY {groups}")];
-    for (at, Call { function, input: of, input_type, output_type }) in calls.iter().enumerate() {
+    for (at, Call { function, input: of, input_type, output_type, .. }) in calls.iter().enumerate() {
         let of = of.map_or("*".to_string(), |of| format!("#{of} {input_type}"));
         folded.push(format!("a{at} = {function:?}({of}) {output_type}"));
         assert_eq!(ColumnType::from_arrow(input.field(groups + at).data_type()), Some(*output_type));

@@ -49,7 +49,7 @@ pub fn stage_plan(view: &ViewDef) -> Result<StagePlan> {
 }
 
 /// All expressions of `plan`, each with the columns that it is over.
-fn expressions(plan: &ViewPlan) -> impl Iterator<Item = (&Expr, &DFSchema)> {
+pub(super) fn expressions(plan: &ViewPlan) -> impl Iterator<Item = (&Expr, &DFSchema)> {
     let legs = plan.legs.iter().map(|leg| (&leg.filter, &leg.outputs, &leg.input));
     let fold = plan.aggregate.iter().map(|fold| (&fold.having, &fold.outputs, &fold.input));
     legs.chain(fold)

@@ -42,7 +42,7 @@ impl View {
         let part = key.remove(key.len() - 2);
         key.insert(0, part);
         let schema = Schema::of_view(self.schema.columns().to_vec(), &key);
-        let view = ViewDef::new(self.query.to_string(), PlanVersion::CURRENT, Vec::new());
+        let view = ViewDef::new(self.query.to_string(), PlanVersion::BEFORE_POSTGRES_VALUES, Vec::new());
         let program = Program::new(&table(&schema, Some(Box::new(view))), &self.plan, None).unwrap();
         View { program, schema, ..self }
     }
@@ -219,11 +219,11 @@ fn leg(filter: Option<Expr>, outputs: impl IntoIterator<Item = Expr>) -> LegPlan
 }
 
 fn call(function: Function, input: usize, input_type: ColumnType, output_type: ColumnType) -> Call {
-    Call { function, input: Some(input), input_type, output_type }
+    Call { function, input: Some(input), input_type, output_type, rounds: false }
 }
 
 fn count_rows() -> Call {
-    Call { function: Function::Count, input: None, input_type: Int64, output_type: Int64 }
+    Call { function: Function::Count, input: None, input_type: Int64, output_type: Int64, rounds: false }
 }
 
 fn input(columns: &[(String, ColumnType)]) -> Arc<DFSchema> {
@@ -281,6 +281,7 @@ fn made(
         column_type: *column_type,
         nullable: ![columns::KEY, columns::PART, columns::VALUE].contains(name),
         default: None,
+        is_plain: false,
     };
     let columns = (1..).zip(shown.iter().chain(hidden)).map(column).collect();
     let key: Vec<String> = key.iter().map(ToString::to_string).collect();

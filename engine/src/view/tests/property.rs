@@ -98,7 +98,7 @@ fn run_from(mut store: Store, view: &View, steps: &[Step], cuts: &[(usize, Optio
 
 /// The rows of `query` over the table.
 fn query(query: &str, rows: &[&[Value]]) -> Vec<Vec<Value>> {
-    let planner = Planner::new();
+    let planner = Planner::of_version(crate::catalog::PlanVersion::BEFORE_POSTGRES_VALUES);
     let state = planner.at(Timestamp(0));
     let Statement::Query(query) = parse(query).unwrap() else { panic!("no query") };
     let batch = batch(rows, &FEEDER.map(|(name, _)| name.to_string()));

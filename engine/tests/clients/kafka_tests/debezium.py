@@ -12,8 +12,8 @@ from .rig import Case, Seedbed, Upstream, nightly, peer
 TYPES = [
     ("smallint", "-32768", "SMALLINT", ""),
     ("bigint", "9223372036854775807", "BIGINT", ""),
-    ("real", "1.1", "FLOAT", ""),
-    ("real", "NaN", "FLOAT", ""),
+    ("real", "1.1", "REAL", ""),
+    ("real", "NaN", "REAL", ""),
     ("float8", "-Infinity", "DOUBLE", ""),
     ("boolean", "true", "BOOLEAN", ""),
     ("numeric(38, 2)", "-123456789012345678901234567890123456.78", "DECIMAL(38, 2)", ""),

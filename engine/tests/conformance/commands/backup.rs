@@ -6,7 +6,7 @@ use super::{Local, postgres, until};
 
 /// Every type, merge mode and kind of definition. The folder `backup-v1` is a backup of it.
 const DEFINE: &str = r#"
-    CREATE TABLE types (k INT PRIMARY KEY, b BOOLEAN, i TINYINT, u BIGINT UNSIGNED, f FLOAT, d DOUBLE, n DECIMAL(38, 10),
+    CREATE TABLE types (k INT PRIMARY KEY, b BOOLEAN, i TINYINT, u BIGINT UNSIGNED, f REAL, d DOUBLE, n DECIMAL(38, 10),
         s STRING DEFAULT 'it''s', y BINARY, day DATE, t0 TIMESTAMP(0), t9 TIMESTAMP(9)) PARTITION ON COLUMNS (k) (k < 2, k >= 2);
     INSERT INTO types VALUES (1, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL), (2, true, -128,
         18446744073709551615, '-inf', 'NaN', '-1234567890123456789012345678.0123456789', '', X'00ff', '0001-01-01',

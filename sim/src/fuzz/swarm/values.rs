@@ -50,15 +50,15 @@ const fn new(
 #[rustfmt::skip]
 pub(super) const TYPES: &[Type] = &[
     new("BOOLEAN", Family::Boolean, 2, false, &["true"], &[]),
-    new("TINYINT", Family::Signed, 2, true, &["-128", "127"], &["SMALLINT", "BIGINT", "FLOAT"]),
-    new("SMALLINT", Family::Signed, 2, true, &["-32768", "32767"], &["INT", "FLOAT", DECIMAL_20]),
+    new("TINYINT", Family::Signed, 2, true, &["-128", "127"], &["SMALLINT", "BIGINT", "REAL"]),
+    new("SMALLINT", Family::Signed, 2, true, &["-32768", "32767"], &["INT", "REAL", DECIMAL_20]),
     new("INT", Family::Signed, 8, true, &["-2147483648", "2147483647"], &["BIGINT", "DOUBLE", DECIMAL_20]),
     new("BIGINT", Family::Signed, 5, false, &["-9223372036854775808", "9223372036854775807", "9007199254740993"], &[DECIMAL_38]),
     new("TINYINT UNSIGNED", Family::Unsigned, 1, true, &["255", "128"], &["SMALLINT", "INT UNSIGNED"]),
     new("SMALLINT UNSIGNED", Family::Unsigned, 1, true, &["65535", "256"], &["INT", "BIGINT UNSIGNED"]),
     new("INT UNSIGNED", Family::Unsigned, 1, true, &["4294967295", "2147483648"], &["BIGINT", "DOUBLE"]),
     new("BIGINT UNSIGNED", Family::Unsigned, 1, false, &["18446744073709551615", "9223372036854775808"], &[DECIMAL_38]),
-    new("FLOAT", Family::Float, 2, false, &["CAST('NaN' AS FLOAT)", "CAST('inf' AS FLOAT)", "CAST('-inf' AS FLOAT)", "16777216.0", "0.1"], &["DOUBLE"]),
+    new("REAL", Family::Float, 2, false, &["CAST('NaN' AS REAL)", "CAST('inf' AS REAL)", "CAST('-inf' AS REAL)", "16777216.0", "0.1"], &["DOUBLE"]),
     new("DOUBLE", Family::Float, 5, false, &["CAST('NaN' AS DOUBLE)", "1e16", "-1e16", "CAST('inf' AS DOUBLE)", "CAST('-inf' AS DOUBLE)", "0.1"], &[]),
     new("DECIMAL(6, 2)", Family::Decimal, 2, true, &["9999.99", "-9999.99"], &[DECIMAL_20]),
     new(DECIMAL_20, Family::Decimal, 1, true, &["'9999999999999999.9999'", "'-9999999999999999.9999'"], &[DECIMAL_38]),

@@ -12,6 +12,7 @@ fn verdict(sql: &str, found: &[&[i64]]) -> (Result<bool, Skip>, Tally) {
         column_type: ColumnType::Int64,
         nullable: name != "k",
         default: None,
+        is_plain: false,
     };
     let schema = Schema::of_view(vec![column(1, "k"), column(2, "n")], &["k".to_string()]);
     let cells = [(1, Value::Int(10)), (2, Value::Int(20)), (3, Value::Int(20)), (4, Value::Null)];
@@ -86,7 +87,7 @@ fn what_cannot_be_decided_is_skipped() {
     for (sql, skip) in [
         ("SELECT max(k) FROM (SELECT k FROM t LIMIT 1)", Skip::Unordered),
         ("SELECT row_number() OVER (ORDER BY n) FROM t", Skip::Unordered),
-        ("SELECT sum(n / 3.0) FROM t", Skip::Unordered),
+        ("SELECT sum(n / 3::DOUBLE) FROM t", Skip::Unordered),
         ("SELECT count(*) FROM generate_series(1, 1000000)", Skip::TooLarge),
         ("SELECT k / 0 FROM t", Skip::Uncomputable),
     ] {
@@ -97,7 +98,7 @@ fn what_cannot_be_decided_is_skipped() {
 #[test]
 fn the_engine_is_the_reference_where_it_differs_on_purpose() {
     // DataFusion's IN and NULLIF tell -0.0 from 0.0.
-    for condition in ["@ IN (0.0, 7.0, 8.0, 9.0)", "nullif(@, CAST(0 AS DOUBLE)) IS NULL"] {
+    for condition in ["@ IN (0::DOUBLE, 7::DOUBLE, 8::DOUBLE, 9::DOUBLE)", "nullif(@, CAST(0 AS DOUBLE)) IS NULL"] {
         let sql = format!("SELECT count(*) FROM t WHERE {}", condition.replace('@', "-(CAST(k - 1 AS DOUBLE))"));
         let (right, tally) = verdict(&sql, &[&[1]]);
         assert_eq!((right, tally.by_engine), (Ok(true), 1), "{sql}");

@@ -3,7 +3,8 @@
 //! A query is *portable* if the engine means the same by it as DataFusion. It may use joins, UNION of equal types,
 //! DISTINCT, GROUP BY, LIMIT, ranks, totals of whole partitions, uncorrelated subqueries, comparisons of equal types, and
 //! the common operators, functions and aggregates on booleans, integers, doubles and strings. It may not compute with
-//! decimals, times, FLOATs, NaN or infinity, sort floats, or use other windows: `engine/src/sql/compat` corrects those.
+//! decimals, times, REALs, NaN or infinity, sort floats, or use other windows: `engine/src/sql/compat` corrects those.
+//! A sum or an average of integers is a decimal, so it may not divide such a sum or have such an average.
 
 use std::collections::BTreeSet;
 
@@ -62,6 +63,8 @@ pub(super) struct Traits {
     pub(super) has_subquery: bool,
     pub(super) has_distinct: bool,
     pub(super) coalesces: bool,
+    divides: bool,
+    pub(super) sums: bool,
     /// The names of all columns that it uses.
     pub(super) columns: BTreeSet<String>,
 }
@@ -80,6 +83,7 @@ impl Traits {
             })
         });
         visited.expect("no visit fails");
+        traits.is_portable &= !(traits.divides && traits.sums);
         traits
     }
 
@@ -112,6 +116,9 @@ impl Traits {
     fn note_expression(&mut self, expr: &Expr, schema: &DFSchema) {
         self.is_portable = self.is_portable && is_portable(expr, schema);
         let is_float = || expr.get_type(schema).map_or(true, |of| of.is_floating());
+        self.divides |= matches!(expr, Expr::BinaryExpr(BinaryExpr { op: Operator::Divide, .. }));
+        self.sums |= matches!(expr, Expr::AggregateFunction(call) if call.func.name() == "sum")
+            || matches!(expr, Expr::WindowFunction(call) if call.fun.name() == "sum");
         match expr {
             Expr::Column(column) | Expr::OuterReferenceColumn(_, column) => {
                 self.columns.insert(column.name.clone());
@@ -162,6 +169,7 @@ fn is_portable(expr: &Expr, schema: &DFSchema) -> bool {
     let is_common = |of: &DataType| {
         matches!(of, Boolean | Float64 | Int8 | Int16 | Int32 | Int64 | Null | UInt8 | UInt16 | UInt32 | Utf8)
     };
+    let prints_alike = |of: &DataType| is_common(of) && !matches!(of, Boolean | Float64);
     let operands = |holds: &dyn Fn(&DataType) -> bool| {
         let mut all = true;
         let _ = expr.apply_children(|operand| {
@@ -172,7 +180,8 @@ fn is_portable(expr: &Expr, schema: &DFSchema) -> bool {
     };
     let has_subquery = || expr.exists(|part| Ok(matches!(part, Expr::InSubquery(_)))).unwrap_or(true);
     match expr {
-        Expr::Literal(ScalarValue::Float64(Some(number)), _) => number.abs() < ORDINARY,
+        // The engine reads it as a decimal.
+        Expr::Literal(ScalarValue::Float64(Some(number)), _) => number.abs() < 1e6 && (number * 16.0).fract() == 0.0,
         Expr::Alias(_) | Expr::Column(_) | Expr::Literal(..) | Expr::Exists(_) | Expr::ScalarSubquery(_) => true,
         // The NULL of an IN with a subquery becomes FALSE in a join.
         Expr::Not(_)
@@ -188,7 +197,8 @@ fn is_portable(expr: &Expr, schema: &DFSchema) -> bool {
         }
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => match op {
             Operator::And | Operator::Or => true,
-            Operator::Plus | Operator::Minus | Operator::Multiply | Operator::StringConcat => operands(&is_common),
+            Operator::Plus | Operator::Minus | Operator::Multiply => operands(&is_common),
+            Operator::StringConcat => operands(&prints_alike),
             Operator::Divide | Operator::Modulo => operands(&|of| is_common(of) && of.is_integer()),
             Operator::Eq
             | Operator::NotEq
@@ -206,7 +216,10 @@ fn is_portable(expr: &Expr, schema: &DFSchema) -> bool {
         Expr::Negative(_) | Expr::Between(_) => operands(&is_common),
         Expr::Case(case) => operands(&|of| is_common(of) && (case.expr.is_none() || *of != Float64)),
         Expr::InList(_) => operands(&|of| is_common(of) && *of != Float64),
-        Expr::Cast(_) => operands(&|of| is_common(of) && *of != Utf8) && type_of(expr).is_some_and(|of| is_common(&of)),
+        Expr::Cast(cast) => {
+            let to = cast.field.data_type();
+            is_common(to) && operands(&|of| is_common(of) && *of != Utf8 && (*of != Float64 || *to == Float64))
+        }
         Expr::Like(like) => {
             let is_simple =
                 matches!(&*like.pattern, Expr::Literal(ScalarValue::Utf8(Some(text)), _) if !text.contains('\\'));
@@ -214,11 +227,13 @@ fn is_portable(expr: &Expr, schema: &DFSchema) -> bool {
         }
         // DataFusion's NULLIF tells -0.0 from 0.0, as its IN does.
         Expr::ScalarFunction(call) if call.func.name() == "nullif" => operands(&|of| is_common(of) && *of != Float64),
+        Expr::ScalarFunction(call) if call.func.name() == "concat" => operands(&prints_alike),
         Expr::ScalarFunction(call) => PORTABLE_FUNCTIONS.contains(&call.func.name()) && operands(&is_common),
         // DataFusion counts -0.0 and 0.0 as two values.
         Expr::AggregateFunction(call) if call.params.distinct && !operands(&|of| !of.is_floating()) => false,
         Expr::AggregateFunction(call) => match call.func.name() {
-            "sum" | "avg" | "bool_and" | "bool_or" => operands(&is_common),
+            "avg" => matches!(call.params.args[..], [Expr::Column(_)]) && operands(&|of| *of == Float64),
+            "sum" | "bool_and" | "bool_or" => operands(&is_common),
             name => CHOOSING.contains(&name),
         },
         Expr::WindowFunction(call) => {
@@ -229,6 +244,12 @@ fn is_portable(expr: &Expr, schema: &DFSchema) -> bool {
         }
         _ => false,
     }
+}
+
+/// Whether no sum of the BIGINTs of `rows` wraps around in DataFusion.
+pub(super) fn has_summable_bigints(rows: &RecordBatch) -> bool {
+    let mut bigints = rows.columns().iter().filter(|column| *column.data_type() == DataType::Int64);
+    bigints.all(|column| all_numbers(column, |number| number.abs() < 1e13))
 }
 
 /// Whether `rows` have no NaN, no infinity and no float that may become one.

@@ -89,7 +89,7 @@ enum KeyColumn {
 
 impl Absorbed {
     /// For an empty region of `view`.
-    pub(super) fn new(view: &TableDef, region: RegionId, queries: &Queries) -> Result<Absorbed> {
+    pub(super) fn new(view: &TableDef, region: RegionId) -> Result<Absorbed> {
         let def = view.view.as_ref().expect("it is a view");
         let stage = stage_plan(def).map_err(failed)?;
         let plan = &stage.plan;
@@ -100,7 +100,7 @@ impl Absorbed {
         Ok(Absorbed {
             region,
             routes: plan.legs.iter().map(|leg| Route::new(view, leg)).collect::<Result<_>>()?,
-            stage: needs_stage.then(|| Stage::new(&stage, &queries.reference)).transpose()?,
+            stage: needs_stage.then(|| Stage::new(&stage, def)).transpose()?,
             bad_rows: 0,
             broken: BTreeMap::new(),
             frontiers: BTreeMap::new(),

@@ -146,7 +146,7 @@ impl ViewOracle {
         region: RegionId,
         mut states: impl Iterator<Item = Vec<(Source, Frontier)>>,
     ) -> bool {
-        let found = Absorbed::new(view, region, &self.queries).ok().and_then(|mut absorbed| {
+        let found = Absorbed::new(view, region).ok().and_then(|mut absorbed| {
             while absorbed.errors() == 0
                 && let Some(frontiers) = states.next()
             {

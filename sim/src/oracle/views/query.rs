@@ -15,7 +15,7 @@ use datafusion::logical_expr::{Join, JoinType, LogicalPlan};
 use datafusion::physical_plan::execution_plan::reset_plan_states;
 use datafusion::physical_plan::{ExecutionPlan, collect};
 use engine::catalog::{LegDef, TableDef, ViewDef};
-use engine::sql::{Budget, Statement, Tables, break_ties, parse};
+use engine::sql::{Budget, Planner, Statement, Tables, break_ties, parse};
 use engine::types::{TableId, Timestamp};
 use futures::executor::block_on;
 
@@ -58,7 +58,7 @@ impl Queries {
                 let def = view.view.as_deref().expect("it is a view");
                 let legs = with_shared_columns(def.scans());
                 let scans: Vec<_> = legs.iter().map(|leg| (leg.name.clone(), rows::shown(&leg.schema))).collect();
-                vacant.insert((Prepared::new(&self.reference, &def.sql, &scans, Some(def))?, legs))
+                vacant.insert((Prepared::new(&Planner::of_view(def), &def.sql, &scans, Some(def))?, legs))
             }
         };
         let inputs = legs.iter().zip(contents).map(|(leg, rows)| batch(leg, rows)).collect();
@@ -75,7 +75,7 @@ impl Queries {
 impl Prepared {
     /// `scans` has the table and the columns of each scan. A top-N breaks its ties as `view` does.
     pub(super) fn new(
-        reference: &Reference,
+        planner: &Planner,
         sql: &str,
         scans: &[(String, SchemaRef)],
         view: Option<&ViewDef>,
@@ -83,7 +83,6 @@ impl Prepared {
         let Statement::Query(query) = parse(sql).map_err(failed)? else { return Err(failed("its text is no query")) };
         let tables: Tables =
             scans.iter().map(|(name, schema)| (name.clone(), Arc::new(EmptyTable::new(schema.clone())) as _)).collect();
-        let planner = reference.planner();
         let state = planner.at(Timestamp(0));
         let mut plan = planner.plan(&state, &query, &tables, &Budget::default()).map_err(failed)?;
         if let Some(view) = view {

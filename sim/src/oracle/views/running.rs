@@ -290,7 +290,8 @@ impl Total {
             (_, ColumnType::Float64) => Some(Value::Float((whole as f64 + rounded(&self.partials)) / divisor as f64)),
             (ColumnType::Decimal { scale: from, .. }, ColumnType::Decimal { precision, scale }) => {
                 let scaled = whole.checked_mul(10i128.checked_pow((scale - from).try_into().ok()?)?)?;
-                let result = scaled / i128::from(divisor);
+                let half = if call.rounds { i128::from(divisor / 2) * scaled.signum() } else { 0 };
+                let result = scaled.checked_add(half)? / i128::from(divisor);
                 (result.unsigned_abs() < 10u128.pow(precision.into())).then_some(Value::Decimal(result))
             }
             _ => None,
@@ -337,7 +338,7 @@ mod tests {
             let def = ViewDef::new(sql.to_string(), PlanVersion::CURRENT, vec![def.legs[0].clone(); legs]);
             let plan = engine::sql::stage_plan(&def).unwrap();
             let computes = Vec::from_iter(plan.plan.legs.iter().map(|leg| Compute::new(leg).unwrap()));
-            let stage = Stage::new(&plan, &reference).unwrap();
+            let stage = Stage::new(&plan, &def).unwrap();
             let from_scratch = |contents: &[Vec<Row>]| {
                 let mut rows = Bag::new();
                 add(&mut rows, &stage.run(&def, contents, &reference).unwrap().0, 1);

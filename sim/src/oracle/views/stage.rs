@@ -10,7 +10,7 @@ use arrow::compute::{LexicographicalComparator, SortColumn, SortOptions, concat_
 use datafusion::common::utils::normalize_float_zero;
 use datafusion::error::Result;
 use engine::catalog::ViewDef;
-use engine::sql::{AggregatePlan, Call, Function, KeyedPlan, LegPlan, Operator, StagePlan};
+use engine::sql::{AggregatePlan, Call, Function, KeyedPlan, LegPlan, Operator, Planner, StagePlan};
 use engine::types::Value;
 
 use super::compute::{Compute, batch_of};
@@ -30,12 +30,12 @@ enum Work {
 }
 
 impl Stage {
-    pub(super) fn new(stage: &StagePlan, reference: &Reference) -> Result<Stage> {
+    pub(super) fn new(stage: &StagePlan, def: &ViewDef) -> Result<Stage> {
         let legs = stage.plan.legs.iter().map(Compute::new).collect::<Result<Vec<_>>>()?;
         let work = match (stage.plan.aggregate.clone(), &stage.keyed) {
             (Some(AggregatePlan { groups, calls, input, having, outputs }), _) => {
                 let scans = [("t".to_string(), legs[0].output.clone())];
-                let grouping = Prepared::new(reference, &grouping(groups, &calls), &scans, None)?;
+                let grouping = Prepared::new(&Planner::of_view(def), &grouping(groups, &calls), &scans, None)?;
                 Some((Work::Groups(grouping), Compute::new(&LegPlan { input, filter: having, outputs })?))
             }
             (_, Some(keyed)) => Some((Work::Keyed(Box::new(keyed.clone())), Compute::new(&keyed.result)?)),

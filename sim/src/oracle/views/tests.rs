@@ -200,7 +200,7 @@ fn a_large_group_is_computed_again_only_if_its_change_is_wrong() {
     let mut model = Logs::begun(&Vec::from_iter((1..=700).map(|k| (k, Some(9))))).model;
     model.learn(&counting);
     let mut queries = Queries::default();
-    let mut absorbed = Absorbed::new(&counting, region, &queries).unwrap();
+    let mut absorbed = Absorbed::new(&counting, region).unwrap();
 
     // The region has `k` rows of the table, and writes `count`.
     let mut index = 0;

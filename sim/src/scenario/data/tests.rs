@@ -185,7 +185,7 @@ fn a_value_is_stored_exactly_or_refused() {
     assert_eq!(column("BIGINT", &["-9223372036854775808", "n/a", "1e3"], ""), "-9223372036854775808 <null> 1000");
     assert_eq!(column("BOOLEAN", &["TRUE", "no"], ""), "true false");
     assert_eq!(column("BINARY", &["\\x00ff", "a"], ""), "00ff 61");
-    assert_eq!(column("FLOAT", &["NaN", "-inf", ".5"], ""), "NaN -inf 0.5");
+    assert_eq!(column("REAL", &["NaN", "-inf", ".5"], ""), "NaN -inf 0.5");
     assert_eq!(column("TIMESTAMP(3)", &["9999-12-31 23:59:59.999 UTC"], ""), "9999-12-31T23:59:59.999");
     assert_eq!(column("DECIMAL(4, 2)", &["1.256"], "casts = { v = 'DOUBLE' }"), "1.26");
     for (to, value, cause) in [
@@ -194,7 +194,7 @@ fn a_value_is_stored_exactly_or_refused() {
         ("BIGINT", "1e9999", "out of range"),
         ("INT", "1.5", "whole number"),
         ("INT", "12 kg", "expected a number"),
-        ("FLOAT", "1e39", "out of range"),
+        ("REAL", "1e39", "out of range"),
         ("DECIMAL(4, 2)", "100", "out of range"),
         ("DECIMAL(4, 2)", "1.256", "more precise"),
         ("TIMESTAMP(0)", "2024-01-01 00:00:00.5", "more precise"),

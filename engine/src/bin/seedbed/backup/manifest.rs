@@ -109,7 +109,13 @@ impl Manifest {
             let message = format!("the backup has format {format}, and this program reads formats up to {FORMAT}");
             return Err(Error::invalid(Invalid::Mismatch, message));
         }
-        let manifest: Manifest = serde_json::from_str(&text).map_err(|err| damaged(err.to_string()))?;
+        let mut manifest: Manifest = serde_json::from_str(&text).map_err(|err| damaged(err.to_string()))?;
+        for Table { definition, .. } in manifest.tables.iter_mut().filter(|_| format < 3) {
+            let placed = definition.placed.iter_mut().map(|placed| &mut placed.statement);
+            placed
+                .chain([&mut definition.statement])
+                .for_each(|statement| *statement = engine::sql::with_real_for_float(statement));
+        }
         let is_inside = |name: &str| Path::new(name).components().all(|part| matches!(part, Component::Normal(_)));
         if let Some(file) = manifest.files().find(|file| !is_inside(&file.name)) {
             return Err(damaged(format!("the file {:?} is outside the backup", file.name)));

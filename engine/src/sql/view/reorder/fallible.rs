@@ -5,6 +5,7 @@ use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator};
 
 use crate::sql::compat::exact::NARROW_CAST;
+use crate::sql::scalar::CAST;
 use crate::sql::tree::Tree;
 use crate::sql::view::condition::{always_fits, is_safe};
 
@@ -30,6 +31,10 @@ fn is_total(expr: &Expr, input: &DFSchema) -> bool {
         Expr::ScalarFunction(call) if call.name() == NARROW_CAST => {
             call.args.iter().all(|operand| type_of(operand) == type_of(expr))
         }
+        Expr::ScalarFunction(call) if call.name() == CAST => match (type_of(&call.args[0]), type_of(expr)) {
+            (DataType::Timestamp(from, _), DataType::Timestamp(to, _)) => from == to,
+            (from, to) => from.is_numeric() && to == DataType::Float64,
+        },
         Expr::ScalarFunction(call) => TOTAL.contains(&call.name()),
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => match op {
             Operator::IsDistinctFrom | Operator::IsNotDistinctFrom => true,

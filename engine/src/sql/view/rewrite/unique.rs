@@ -14,6 +14,7 @@ use datafusion::logical_expr::{
 use super::order::{conditions_of, tables};
 use crate::catalog::columns;
 use crate::sql::compat::exact::NARROW_CAST;
+use crate::sql::scalar::Op;
 use crate::sql::view::condition::{always_fits, factors};
 use crate::types::{MergeMode, Schema};
 
@@ -183,12 +184,16 @@ fn shown<'a>(expr: &'a Expr, schema: &DFSchema) -> Option<&'a Column> {
         Expr::Alias(alias) => &*alias.expr,
         Expr::Cast(cast) => &*cast.expr,
         Expr::ScalarFunction(call) if call.name() == NARROW_CAST => call.args.first()?,
-        _ => return None,
+        _ => match Op::of(expr)? {
+            (Op::Convert(_), [operand]) => operand,
+            _ => return None,
+        },
     };
     let from = operand.get_type(schema).ok()?;
     let to = expr.get_type(schema).ok()?;
     let keeps_values = match (&from, &to) {
         (DataType::Timestamp(from, None), DataType::Timestamp(to, None)) => from <= to,
+        (DataType::Timestamp(from, _), DataType::Timestamp(to, _)) if Op::of(expr).is_some() => from <= to,
         (DataType::Date32, DataType::Timestamp(_, None)) => true,
         _ => from == to || always_fits(&from, &to),
     };
