@@ -63,7 +63,7 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: oldest
-          rust: "1.94.0"
+          rust: "1.100.0"
           build: cargo check --workspace --all-targets --locked
 
   # The optimized server links without madsim and has random hash seeds. `check` of ci.yml tests only the server of the default build.

@@ -439,15 +439,14 @@ mod tests {
     fn a_partition_comes_back_as_it_went() {
         let and = PartitionExpr::And(Box::new(or(compare(1), compare(2))), Box::new(compare(3)));
         let expr = or(compare(4), or(and, compare(5)));
-        let bytes = postcard::to_allocvec(&expr).unwrap();
+        let bytes = postcard::to_vec(&expr).unwrap();
         assert_eq!(postcard::from_bytes::<PartitionExpr>(&bytes).unwrap(), expr);
         assert_eq!(expr.comparisons(), 5);
     }
 
     #[test]
     fn a_partition_that_would_use_up_the_stack_is_not_read() {
-        let read =
-            |postfix: Vec<Postfix>| postcard::from_bytes::<PartitionExpr>(&postcard::to_allocvec(&postfix).unwrap());
+        let read = |postfix: Vec<Postfix>| postcard::from_bytes::<PartitionExpr>(&postcard::to_vec(&postfix).unwrap());
         let one = || Postfix::Compare { column: "a".into(), op: CompareOp::Eq, value: Value::Int(1) };
         let chain = |len: usize| {
             (1..len).fold(vec![one()], |mut chain, _| {

@@ -37,7 +37,7 @@ impl CommandKind {
         // postcard starts with the number of each nested variant.
         let tag = |at: usize| entry.get(at).copied().map(usize::from);
         if region == RegionId::META {
-            let command = postcard::to_allocvec(&meta::Entry::decode(entry).ok()?.command).ok()?;
+            let command = postcard::to_vec(&meta::Entry::decode(entry).ok()?.command).ok()?;
             return variants::<meta::Command>(META).nth(usize::from(*command.first()?));
         }
         match variants::<Command>("").nth(tag(0)?) {

@@ -30,7 +30,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T>
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
         Ok((_, rest)) => Err(unknown(what, format_args!("{} bytes follow the last known field", rest.len()))),
-        Err(postcard::Error::SerdeDeCustom) => Err(unknown(what, "an unknown variant or value")),
+        Err(postcard::DeserializerError::Custom(_)) => Err(unknown(what, "an unknown variant or value")),
         Err(err) => Err(unknown(what, err)),
     }
 }

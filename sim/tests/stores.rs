@@ -121,7 +121,7 @@ fn each_view_of_the_golden_stores_encodes_to_its_old_bytes() {
     let views = (1..=STORE_FORMAT).flat_map(|format| madsim::runtime::Runtime::new().block_on(stored_views(format)));
     let mut found = Vec::new();
     for (table, bytes) in views {
-        assert!(postcard::to_allocvec(&table).unwrap() == bytes, "view {} has other bytes", table.name);
+        assert!(postcard::to_vec(&table).unwrap() == bytes, "view {} has other bytes", table.name);
         found.extend(table.view);
     }
     assert!(found.iter().any(|view| view.version == PlanVersion::FIRST));

@@ -15,6 +15,9 @@ inputs:
 runs:
   using: composite
   steps:
+    - uses: actions/setup-python@v6
+      with:
+        python-version-file: .python-version
     - id: rust
       shell: bash
       env:

@@ -59,7 +59,7 @@ impl Serialize for ViewDef {
             words.push("heal".to_string());
         }
         if let Some(StackPlace { stack, number }) = stage {
-            let stack = postcard::to_allocvec(stack.as_ref()).expect("a stack has an encoding");
+            let stack = postcard::to_vec(stack.as_ref()).expect("a stack has an encoding");
             words.push(format!("stage={number} stack={}", BASE64.encode(stack)));
         }
 
@@ -122,7 +122,7 @@ mod tests {
             let view: ViewDef = format::decode(&bytes, "it").unwrap();
             assert_eq!((view.version.0, view.heals, view.stage_number()), (version, heals, stage));
             assert_eq!(view.sql, "SELECT ' */ '");
-            assert_eq!(postcard::to_allocvec(&view).unwrap(), bytes, "{comment}");
+            assert_eq!(postcard::to_vec(&view).unwrap(), bytes, "{comment}");
         }
     }
 

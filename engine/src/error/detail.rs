@@ -101,8 +101,8 @@ mod tests {
         assert_eq!(detailed.reason(), Some(&Reason::InvalidValue));
         assert_eq!(detailed.bad_row().map(|row| (row.index, row.problem.as_str())), Some((2, "bad")));
 
-        let bytes = postcard::to_extend(&detailed, Vec::new()).unwrap();
-        assert_eq!(bytes, postcard::to_extend(&plain, Vec::new()).unwrap());
+        let bytes = postcard::to_vec(&detailed).unwrap();
+        assert_eq!(bytes, postcard::to_vec(&plain).unwrap());
         let decoded: Error = postcard::from_bytes(&bytes).unwrap();
         assert_eq!((&decoded, decoded.reason()), (&detailed, None));
     }

@@ -27,7 +27,7 @@ impl Golden {
             (sampler.choices, sampler.enums, sampler.bytes) = (choices, 0, Vec::new());
             match T::deserialize(&mut sampler) {
                 Ok(sample) => {
-                    assert_eq!(postcard::to_allocvec(&sample).unwrap(), sampler.bytes, "a {}", type_name::<T>());
+                    assert_eq!(postcard::to_vec(&sample).unwrap(), sampler.bytes, "a {}", type_name::<T>());
                     super::decode::<T>(&sampler.bytes, type_name::<T>()).unwrap();
                 }
                 // The type validates what it reads. The line shows in the file that this sample was not encoded.
@@ -84,7 +84,7 @@ struct Sampler {
 
 impl Sampler {
     fn emit<T: Serialize>(&mut self, value: T) -> T {
-        self.bytes.extend(postcard::to_allocvec(&value).unwrap());
+        self.bytes.extend(postcard::to_vec(&value).unwrap());
         value
     }
 

@@ -474,7 +474,8 @@ pub(super) const FORMAT: u8 = 7;
 
 /// The format's number, then postcard.
 pub(super) fn encode<T: Serialize>(value: &T) -> Bytes {
-    let bytes = postcard::to_extend(value, vec![FORMAT]).expect("plain data can be encoded");
+    let mut bytes = vec![FORMAT];
+    postcard::to_extend(value, &mut bytes).expect("plain data can be encoded");
     bytes.into()
 }
 

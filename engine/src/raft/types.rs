@@ -166,7 +166,7 @@ pub(crate) fn encode_payload(payload: &Payload) -> Bytes {
             let mut bytes = vec![MEMBERSHIP];
             let replicas = membership.nodes().map(|(replica, node)| (*replica, *node)).collect();
             let logged = LoggedMembership { voters: membership.get_joint_config().clone(), replicas };
-            bytes.extend(postcard::to_allocvec(&logged).expect("a membership has an encoding"));
+            bytes.extend(postcard::to_vec(&logged).expect("a membership has an encoding"));
             bytes.into()
         }
     }

@@ -76,7 +76,7 @@ impl Default for Hash {
 
 impl Hash {
     fn add(&mut self, cell: &Value) {
-        let bytes = postcard::to_allocvec(cell).expect("a cell has an encoding");
+        let bytes = postcard::to_vec(cell).expect("a cell has an encoding");
         for byte in bytes {
             self.0 = (self.0 ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }

@@ -139,8 +139,9 @@ impl Command {
     /// Encodes the command for the log.
     pub fn encode(&self) -> Bytes {
         // A buffer that grows would copy a large batch twice more.
-        let bytes = postcard::experimental::serialized_size(self).expect("every command has an encoding");
-        postcard::to_extend(self, Vec::with_capacity(bytes)).expect("every command has an encoding").into()
+        let mut bytes = Vec::with_capacity(postcard::serialized_size(self).expect("every command has an encoding"));
+        postcard::to_extend(self, &mut bytes).expect("every command has an encoding");
+        bytes.into()
     }
 
     /// The command that [`Command::encode`] wrote. An old one comes back as today's command with the same effect, if
@@ -166,7 +167,7 @@ pub enum LegAnswer {
 
 /// Encodes the outcome of [`Command::Leg`], [`Command::Advance`], [`Command::Greet`] or [`Command::Absorb`].
 pub fn encode_answer<T: Serialize>(answer: &T) -> Bytes {
-    postcard::to_allocvec(answer).expect("every answer has an encoding").into()
+    postcard::to_vec(answer).expect("every answer has an encoding").into()
 }
 
 /// Decodes the output of [`encode_answer`].
@@ -180,7 +181,7 @@ pub type Outcome = Result<WriteAnswer, Error>;
 
 /// The outcome as raft carries it.
 pub fn encode_outcome(outcome: &Outcome) -> Bytes {
-    postcard::to_allocvec(outcome).expect("every outcome has an encoding").into()
+    postcard::to_vec(outcome).expect("every outcome has an encoding").into()
 }
 
 /// The outcome that [`encode_outcome`] wrote.

@@ -31,7 +31,7 @@ pub fn stored_checksums(bytes: &[u8]) -> Result<Checksums> {
 
 fn checksum(field: &impl Serialize, buffer: &mut Vec<u8>) -> u32 {
     buffer.clear();
-    postcard::to_io(field, &mut *buffer).expect("the replicated metadata has an encoding");
+    postcard::to_extend(field, buffer).expect("the replicated metadata has an encoding");
     crc32fast::hash(buffer)
 }
 

@@ -19,6 +19,7 @@
 //! No input makes the decoder panic, allocate out of
 //! proportion to the received bytes, or recurse without bound.
 
+use std::convert::Infallible;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -262,7 +263,7 @@ impl Frame {
         let hello;
         let (flags, kind, lane, id, within, body) = match self {
             Frame::Hello { cluster, node, to, lane, release } => {
-                hello = postcard::to_stdvec(&(cluster, to, release)).expect("plain data has an encoding").into();
+                hello = postcard::to_vec(&(cluster, to, release)).expect("plain data has an encoding").into();
                 (HELLO, 0, *lane as u8, node.0, Duration::ZERO, &hello)
             }
             Frame::Request { kind, id, within, body } => (0, *kind as u8, 0, *id, *within, body),
@@ -337,7 +338,7 @@ impl fmt::Display for Frame {
 
 /// Encodes a body. Fails if its frame would be larger than `limit`.
 pub(super) fn encode(message: &impl Serialize, limit: u64) -> Result<Bytes> {
-    let body = postcard::to_stdvec(message)
+    let body = postcard::to_vec(message)
         .map_err(|err| Error::invalid(Invalid::Request, format!("the message cannot be encoded: {err}")))?;
     let len = (HEADER_BYTES + body.len()) as u64;
     if len > limit || body.len() > u32::MAX as usize {
@@ -433,16 +434,25 @@ struct Shallow<'a> {
     base: usize,
 }
 
+#[derive(Debug, thiserror::Error)]
+enum Unreadable {
+    #[error("it is nested too deeply")]
+    TooDeep,
+    #[error("it ends too early")]
+    End,
+}
+
 impl<'a> Flavor<'a> for Shallow<'a> {
     type Remainder = &'a [u8];
-    type Source = &'a [u8];
+    type PopError = Unreadable;
+    type FinalizeError = Infallible;
 
-    fn pop(&mut self) -> postcard::Result<u8> {
+    fn pop(&mut self) -> Result<u8, Unreadable> {
         // Each level of nesting reads at least one byte, so this check sees every level.
         if stack_position().abs_diff(self.base) > DECODE_STACK_BYTES {
-            return Err(postcard::Error::DeserializeBadEncoding);
+            return Err(Unreadable::TooDeep);
         }
-        let (first, rest) = self.rest.split_first().ok_or(postcard::Error::DeserializeUnexpectedEnd)?;
+        let (first, rest) = self.rest.split_first().ok_or(Unreadable::End)?;
         self.rest = rest;
         Ok(*first)
     }
@@ -451,13 +461,13 @@ impl<'a> Flavor<'a> for Shallow<'a> {
         Some(self.rest.len())
     }
 
-    fn try_take_n(&mut self, count: usize) -> postcard::Result<&'a [u8]> {
-        let (taken, rest) = self.rest.split_at_checked(count).ok_or(postcard::Error::DeserializeUnexpectedEnd)?;
+    fn try_take_n(&mut self, count: usize) -> Result<&'a [u8], Unreadable> {
+        let (taken, rest) = self.rest.split_at_checked(count).ok_or(Unreadable::End)?;
         self.rest = rest;
         Ok(taken)
     }
 
-    fn finalize(self) -> postcard::Result<&'a [u8]> {
+    fn finalize(self) -> Result<&'a [u8], Infallible> {
         Ok(self.rest)
     }
 }

@@ -196,7 +196,7 @@ pub(super) async fn store<T: Serialize>(disk: &dyn Disk, path: &str, value: &T) 
 }
 
 fn with_checksum<T: Serialize>(value: &T) -> Bytes {
-    let mut bytes = postcard::to_allocvec(value).expect("plain data has an encoding");
+    let mut bytes = postcard::to_vec(value).expect("plain data has an encoding");
     bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
     bytes.into()
 }

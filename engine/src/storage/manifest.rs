@@ -465,7 +465,7 @@ const CHECKPOINT: Magic = *b"SBK4";
 const DELTA: Magic = *b"SBD4";
 
 fn encode<T: Serialize>(magic: Magic, content: &T) -> Bytes {
-    let content = postcard::to_allocvec(content).expect("plain data has a postcard form");
+    let content = postcard::to_vec(content).expect("plain data has a postcard form");
     let mut bytes = BytesMut::with_capacity(8 + content.len());
     bytes.put_slice(&magic);
     bytes.put_u32_le(crc32fast::hash(&content));

@@ -337,7 +337,7 @@ mod tests {
         assert!(first.is_key(1) && !first.is_key(0), "the key is where its column is");
         let again = first.altered(&[drop("x"), add("x", Place::After("k".into())), add("y", Place::Last)]).unwrap();
         assert_eq!((again.version, shown(&again)), (3, vec![(1, "k"), (4, "x"), (2, "v"), (5, "y")]));
-        let after_a_restart: Schema = postcard::from_bytes(&postcard::to_allocvec(&again).unwrap()).unwrap();
+        let after_a_restart: Schema = postcard::from_bytes(&postcard::to_vec(&again).unwrap()).unwrap();
         let once_more = after_a_restart.altered(&[drop("x"), add("x", Place::Last)]).unwrap();
         assert_eq!(once_more.columns().last().map(|column| column.id), Some(ColumnId(6)));
     }

@@ -22,32 +22,39 @@ macro_rules! id {
 id!(
     /// One copy of a region: the NodeId that raft sees. Given out by meta, never reused, so that a
     /// wiped disk cannot vote twice under one name.
-    ReplicaId(u64), "r"
+    ReplicaId(u64),
+    "r"
 );
 id!(
     /// A table or a view. Given out by meta, never reused.
-    TableId(u32), "t"
+    TableId(u32),
+    "t"
 );
 id!(
     /// An index of a table. Given out with the table's schema, never reused within the table.
-    IndexId(u32), "x"
+    IndexId(u32),
+    "x"
 );
 id!(
     /// The version of a row, assigned when its entry is applied; the newest one wins. Counts from 1
     /// within a region; 0 is "before the first row". Never a log index.
-    Sequence(u64), "s"
+    Sequence(u64),
+    "s"
 );
 id!(
     /// A client's session. Given out by meta, never reused.
-    SessionId(u64), "c"
+    SessionId(u64),
+    "c"
 );
 id!(
     /// A procedure of meta: the making or the dropping of a table. Given out by meta, never reused.
-    ProcedureId(u64), "p"
+    ProcedureId(u64),
+    "p"
 );
 id!(
     /// How often a store was opened: grows by one with each start of the process.
-    Incarnation(u64), "i"
+    Incarnation(u64),
+    "i"
 );
 
 /// One partition of a table, one raft group: `table_id << 32 | region_number`.

@@ -143,7 +143,7 @@ impl Scanned {
 }
 
 pub(super) fn encoded(what: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(what).expect("plain data has bytes")
+    postcard::to_vec(what).expect("plain data has bytes")
 }
 
 /// Appends `bytes` as postcard encodes a slice. Serde would write them one by one.

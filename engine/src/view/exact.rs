@@ -283,7 +283,7 @@ mod tests {
     }
 
     fn bytes(sum: &ExactSum) -> Vec<u8> {
-        postcard::to_allocvec(sum).unwrap()
+        postcard::to_vec(sum).unwrap()
     }
 
     /// The same bits; of zeros and NaNs any.
@@ -358,7 +358,7 @@ mod tests {
     fn bytes_that_are_no_sum_are_an_error() {
         let stored = |first, words: Vec<u64>| {
             let stored = Stored { is_negative: true, first, words, nans: 0, above: 0, below: 0 };
-            postcard::from_bytes::<ExactSum>(&postcard::to_allocvec(&stored).unwrap())
+            postcard::from_bytes::<ExactSum>(&postcard::to_vec(&stored).unwrap())
         };
         assert!(stored(33, vec![1]).is_ok());
         assert!(stored(33, vec![1, 1]).is_err());

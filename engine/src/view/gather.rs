@@ -180,7 +180,7 @@ impl Gathered {
             }));
             if !partial.is_zero() {
                 bytes.clear();
-                bytes = postcard::to_extend(&partial, bytes).expect("plain data has bytes");
+                postcard::to_extend(&partial, &mut bytes).expect("plain data has bytes");
                 partials.append_value(&bytes);
                 changed.push(number);
             }

@@ -423,7 +423,7 @@ mod tests {
     fn a_small_sum_is_small() {
         for number in [0i64, -1, 1, 63, -64] {
             let total = Total::Whole(i256::from(number));
-            assert_eq!(postcard::to_allocvec(&total).unwrap().len(), 3);
+            assert_eq!(postcard::to_vec(&total).unwrap().len(), 3);
         }
     }
 
@@ -432,7 +432,7 @@ mod tests {
         fn sums_come_back(low in any::<u128>(), high in any::<i128>(), small in any::<i64>()) {
             for number in [i256::from_parts(low, high), i256::from(small), i256::MIN, i256::MAX] {
                 let total = Total::Whole(number);
-                let bytes = postcard::to_allocvec(&total).unwrap();
+                let bytes = postcard::to_vec(&total).unwrap();
                 prop_assert_eq!(postcard::from_bytes::<Total>(&bytes).unwrap(), total);
             }
         }

@@ -18,7 +18,7 @@ static PROGRAMS: Recent<Program> = Recent::new();
 impl Program {
     /// As [`Program::compile`], but reuses the program of an equal definition.
     pub(crate) fn shared(table: &TableDef) -> Result<Arc<Program>> {
-        let definition = postcard::to_stdvec(table).expect("a definition can be encoded");
+        let definition = postcard::to_vec(table).expect("a definition can be encoded");
         PROGRAMS.get_or_make(definition, || Program::compile(table))
     }
 }

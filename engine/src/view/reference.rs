@@ -95,7 +95,7 @@ struct Total {
 
 impl Total {
     fn encode(sum: &ExactSum, count: u64) -> Vec<u8> {
-        postcard::to_allocvec(&(sum, count)).expect("a sum has an encoding")
+        postcard::to_vec(&(sum, count)).expect("a sum has an encoding")
     }
 
     fn decode(encoded: &[u8]) -> Result<(ExactSum, u64)> {

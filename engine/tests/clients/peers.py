@@ -1,4 +1,4 @@
-"""Apache Kafka, Kafka Connect with Debezium, and PostgreSQL, on free ports of loopback. Needs Java 17, Maven and PostgreSQL's server.
+"""Apache Kafka, Kafka Connect with Debezium, and PostgreSQL, on free ports of loopback. Needs Java 25, Maven and PostgreSQL's server.
 
     peers.py install              resolves the artifacts into target/peers
     peers.py kafka -- COMMAND...  runs COMMAND with SEEDBED_KAFKA=host:port of a new broker, and returns its exit code

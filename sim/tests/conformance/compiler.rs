@@ -1,4 +1,4 @@
-//! `.cargo/rustc` avoids a miscompilation of LLVM 22.1. With coverage counters, the program below would print only "23".
+//! The compiler must not have a miscompilation of LLVM 22.1. With coverage counters, the program below printed only "23".
 //!
 //! In its loop, one variable takes the previous value of another. Early tail duplication hands over the new value.
 

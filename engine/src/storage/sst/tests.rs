@@ -313,7 +313,7 @@ fn a_file_of_another_layout_is_not_damaged() {
     let (schema, _) = table_of_all_types();
     let read = |format: u16, more: &str| {
         let index = Index { format, schema: Schema::clone(&schema), block_rows: 1, groups: Vec::new() };
-        let hex: String = postcard::to_allocvec(&index).unwrap().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex: String = postcard::to_vec(&index).unwrap().iter().map(|byte| format!("{byte:02x}")).collect();
         let metadata = vec![parquet::file::metadata::KeyValue::new(INDEX_KEY.to_string(), hex + more)];
         reader::index_of("it", Some(&metadata)).map(drop).map_err(|err| err.code())
     };

@@ -257,7 +257,7 @@ impl Encoder {
         if self.group.is_some() {
             pieces.push(self.end_group()?);
         }
-        let index = postcard::to_allocvec(&self.index).map_err(|err| ParquetError::External(Box::new(err)))?;
+        let index = postcard::to_vec(&self.index).map_err(|err| ParquetError::External(Box::new(err)))?;
         self.writer.append_key_value_metadata(KeyValue::new(INDEX_KEY.to_string(), Some(to_hex(&index))));
         if let Some(sectors) = self.sectors.take() {
             let bytes: Vec<u8> = sectors.into_iter().flat_map(u32::to_le_bytes).collect();

@@ -44,7 +44,6 @@ impl Dice {
     }
 
     /// One of `items`, which must not be empty.
-    /// An array of functions needs `[..]` after it, or Rust 1.94 finds no common type.
     pub(super) fn pick<T: Clone>(&self, items: &[T]) -> T {
         items[self.range(0, items.len() as u64 - 1) as usize].clone()
     }

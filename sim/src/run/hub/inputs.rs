@@ -65,7 +65,7 @@ impl Hub {
     pub(super) fn absorb(&self, input: Input<'_>) -> Caused {
         let at = now();
         if let Some((node, event)) = input.event() {
-            let payload = postcard::to_allocvec(event).expect("every event has an encoding");
+            let payload = postcard::to_vec(event).expect("every event has an encoding");
             let describe = |state: &State| state.logbook.text_of(event, &state.model);
             let text = if self.0.trace.is_heard() { describe(&self.state()) } else { String::new() };
             self.0.trace.event(at, node.0, event.name(), &payload, format_args!("{text}"));

@@ -96,7 +96,7 @@ impl Link {
     /// Checks that the server has our events, and returns its port.
     pub(super) async fn greet(&mut self) -> io::Result<SocketAddr> {
         self.readable().await?;
-        if self.read().ok() != postcard::to_allocvec(engine::event::SCHEMA).ok() {
+        if self.read().ok() != postcard::to_vec(engine::event::SCHEMA).ok() {
             let said = end_of(&self.log);
             return Err(io::Error::other(format!(
                 "expected the real build of `seedbed`, of this simulator's release\n{said}"

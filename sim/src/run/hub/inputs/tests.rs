@@ -27,7 +27,7 @@ impl Oracle for Witness {
 
 /// The variant with this number. All its fields are zero or empty.
 fn blank(variant: usize) -> Event {
-    let mut bytes = postcard::to_allocvec(&variant).unwrap();
+    let mut bytes = postcard::to_vec(&variant).unwrap();
     bytes.resize(64, 0);
     postcard::from_bytes(&bytes).unwrap()
 }
