@@ -134,7 +134,7 @@ impl Lock {
         loop {
             sleep(Duration::from_millis(self.request.lease_ms.div_ceil(4))).await;
             if began.elapsed() > self.extended_for || self.is_released.load(Ordering::Relaxed) {
-                return std::future::pending().await;
+                std::future::pending::<!>().await;
             }
             self.take(deadline).await;
         }

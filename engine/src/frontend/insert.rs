@@ -20,7 +20,7 @@ use super::write::{Images, Written, another_table};
 use crate::access::Role;
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
-use crate::sql::{Evaluator, Insert, Source, invalid, suggest, to_column};
+use crate::sql::{Evaluator, Insert, Source, invalid, result_to_column, suggest, to_column};
 use crate::types::{Column, Op, ROW_ID, ViewReads};
 
 impl Session {
@@ -154,7 +154,8 @@ impl Session {
                 let completing = move || {
                     let batch = concat_batches(&schema, &batches).map_err(|err| invalid(err.into()))?;
                     for (cells, position) in batch.columns().iter().zip(positions) {
-                        given[position] = Some(to_column(cells, &table.schema.columns()[position], &table.name)?);
+                        given[position] =
+                            Some(result_to_column(cells, &table.schema.columns()[position], &table.name)?);
                     }
                     let evaluator = frontend.planner().evaluator(snapshot.now()).within(deadline.budget());
                     complete(&table, given, rows, &evaluator)

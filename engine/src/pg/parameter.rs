@@ -50,7 +50,6 @@ impl Parameter {
             None | Some(Text | Uuid) => vec![null],
             Some(Date | Time) if !self.is_declared => vec![null],
             Some(Int2 | Int4) => cast(null, Int8.sql()),
-            Some(Float4) => cast(null, Float8.sql()),
             Some(Numeric) => cast(null, "DECIMAL(1, 0)"),
             Some(of) => cast(null, of.sql()),
         }
@@ -195,13 +194,11 @@ fn decimal(text: &str) -> Option<Constant> {
 fn number(of: WireType, text: &str) -> Option<Constant> {
     text.parse::<f64>().ok()?;
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
-    // A REAL is compared as a DOUBLE, so the constant must be its exact value.
-    let single = text.parse::<f32>().ok().filter(|single| of == WireType::Float4 && single.is_finite());
     if matches!(of, WireType::Float4 | WireType::Float8)
         || !digits.starts_with(|first: char| first.is_ascii_digit() || first == '.')
     {
-        let text = single.map_or_else(|| text.to_string(), |single| format!("{:?}", f64::from(single)));
-        return Some(cast(Token::SingleQuotedString(text), "DOUBLE"));
+        let to = if of == WireType::Float4 { "REAL" } else { "DOUBLE" };
+        return Some(cast(Token::SingleQuotedString(text.to_string()), to));
     }
     let sign = text.starts_with('-').then_some(Token::Minus);
     Some(sign.into_iter().chain([Token::Number(digits.to_string(), false)]).collect())

@@ -14,8 +14,9 @@ use datafusion::error::DataFusionError;
 use datafusion::scalar::ScalarValue;
 
 use super::scalar::convert::{Excess, convert, differs};
+use super::scalar::decimal::PLACES;
 use crate::error::{Error, Invalid, Reason, Result};
-use crate::types::{Column, ColumnType, Value};
+use crate::types::{Column, ColumnType, PLAIN_NUMERIC, Value};
 
 /// The cells of `array` as `column` of `table` stores them. NULLs stay NULL, whether the column allows them or not.
 pub fn to_column(array: &ArrayRef, column: &Column, table: &str) -> Result<ArrayRef> {
@@ -38,6 +39,20 @@ pub fn to_column(array: &ArrayRef, column: &Column, table: &str) -> Result<Array
         return Err(Error::invalid(Invalid::WrongType, message));
     }
     cast(array, column).map_err(|_| refusal(array, column, table))
+}
+
+/// As [`to_column`], for the results of a query. It refuses the text of a DECIMAL whose decimals may differ from PostgreSQL's.
+pub(crate) fn result_to_column(array: &ArrayRef, column: &Column, table: &str) -> Result<ArrayRef> {
+    let of = array.data_type();
+    let is_rounded = matches!(*of, DataType::Decimal128(_, places) if i32::from(places) >= *PLACES.start());
+    if column.column_type == ColumnType::String && (is_rounded || *of == PLAIN_NUMERIC.to_arrow()) {
+        let message = format!(
+            "text from a quotient or a plain NUMERIC is not supported, as for column {:?} of table {table}; CAST it to DECIMAL(p, s) first",
+            column.name
+        );
+        return Err(Error::invalid(Invalid::Unsupported, message));
+    }
+    to_column(array, column, table)
 }
 
 /// The constant `scalar` as a cell of `column_type`; none if it is of another type, which only a cast could change.

@@ -175,8 +175,6 @@ fn retyping(message: &str) -> &'static str {
         "a difference of times cannot be multiplied or divided, so compute with extract(epoch FROM a - b), which is in seconds"
     } else if message.contains("Duration(") && message.contains("Date32") {
         "CAST the DATE to TIMESTAMP"
-    } else if message.contains("would exceed max scale") {
-        "a product has at most 38 decimals, so round a factor or CAST it to DOUBLE"
     } else if message.contains("Utf8 + Utf8") {
         "strings are joined with ||"
     } else if message.contains("'date_trunc'") && message.contains("but received 3") {

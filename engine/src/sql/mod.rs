@@ -50,6 +50,7 @@ use crate::types::{NodeId, SourceControl};
 
 pub use alter::{AlterTable, Written};
 pub use budget::Budget;
+pub(crate) use cast::result_to_column;
 pub(crate) use cast::{show, show_value};
 pub use cast::{to_column, to_value};
 pub use class::{Class, Effect};

@@ -114,6 +114,16 @@ impl ParameterTypes {
                     }
                 }
             }
+            Planned::BinaryExpr(BinaryExpr { left, op, right }) if op.negate().is_some() => {
+                for (one, other) in [(left, right), (right, left)] {
+                    if let (Planned::Placeholder(parameter), Planned::ScalarFunction(call)) = (&**one, &**other)
+                        && call.name() == "date_trunc"
+                        && call.args.iter().any(|time| time.get_type(schema).is_ok_and(|of| of == DataType::Date32))
+                    {
+                        self.note_name(&parameter.id, instant());
+                    }
+                }
+            }
             Planned::Between(range) => self.note_alike(vec![&range.expr, &range.low, &range.high], schema),
             Planned::InList(list) => {
                 self.note_alike(list.list.iter().chain([list.expr.as_ref()]).rev().collect(), schema)
@@ -212,6 +222,9 @@ impl Visitor for ParameterTypes {
 
 /// The type that `call` converts its argument `at` to. None: it takes text, or the other arguments are wrong.
 fn argument_type(call: &ScalarFunction, at: usize, schema: &DFSchema) -> Option<DataType> {
+    if call.name() == "timezone" && at == 1 {
+        return Some(instant());
+    }
     let field = |of: DataType| Arc::new(Field::new("", of, true));
     let mut fields =
         call.args.iter().map(|argument| argument.get_type(schema).ok().map(field)).collect::<Option<Vec<_>>>()?;

@@ -228,7 +228,7 @@ impl Resolver<'_> {
             (ScalarValue::Utf8(_), ColumnType::Int64 | ColumnType::UInt64) => {
                 Number::parse(&expr.to_string()).is_none_or(|number| number.places() == 0)
             }
-            (ScalarValue::Utf8(_), _) => true,
+            (ScalarValue::Utf8(_), _) | (ScalarValue::Int64(_), ColumnType::Timestamp(_)) => true,
             _ => {
                 let back = arrow::compute::cast(&cell, before.data_type());
                 to_value(&scalar, column.column_type).is_some() || back.is_ok_and(|back| *back == *before)

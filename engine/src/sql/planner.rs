@@ -12,7 +12,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, NullArray, RecordBatch, RecordBatchOptions};
-use arrow::datatypes::{DataType, Schema as ArrowSchema, SchemaRef, TimeUnit};
+use arrow::datatypes::{DataType, Schema as ArrowSchema, SchemaRef};
 use datafusion::common::{DFSchema, TableReference};
 use datafusion::config::ConfigOptions;
 use datafusion::datasource::cte_worktable::CteWorkTable;
@@ -27,7 +27,7 @@ use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{
-    AggregateUDF, Expr, ExprSchemable, HigherOrderUDF, LogicalPlan, ScalarUDF, TableSource, Volatility, WindowUDF, cast,
+    AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, ScalarUDF, TableSource, Volatility, WindowUDF,
 };
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
@@ -56,7 +56,8 @@ use super::error::invalid;
 use super::meter::{Meter, metered, metered_if_costly};
 use super::parser::expression;
 use super::postgres::casts::CastTypes;
-use super::postgres::lower::lenient;
+use super::postgres::lower::{LongProducts, lenient};
+use super::postgres::series::series_arguments;
 use super::postgres::spelling::respelled;
 use super::postgres::time_bucket::time_bucket;
 use super::postgres::zone::{Rules, timezone};
@@ -308,12 +309,16 @@ fn session(version: PlanVersion, is_metered: bool) -> SessionState {
     rules.insert(1, Arc::new(Barriers));
     rules.push(Arc::new(CheckedArithmetic));
     rules.push(Arc::new(OnePartition));
+    let mut planners = SessionStateDefaults::default_expr_planners();
+    if version.has_postgres_values() {
+        planners.push(Arc::new(LongProducts));
+    }
     let mut session = SessionStateBuilder::new()
         // Otherwise it draws a random one.
         .with_session_id(String::new())
         .with_config(config(version))
         .with_runtime_env(runtime)
-        .with_expr_planners(SessionStateDefaults::default_expr_planners())
+        .with_expr_planners(planners)
         .with_scalar_functions(functions)
         .with_aggregate_functions(aggregate_functions(version))
         .with_window_functions(SessionStateDefaults::default_window_functions())
@@ -538,17 +543,7 @@ impl ContextProvider for Names<'_> {
             return Err(DataFusionError::External(Box::new(Error::invalid(Invalid::UnknownFunction, message))));
         };
         let simplifier = ExprSimplifier::new(simplify_context(self.state.execution_props()));
-        let schema = DFSchema::empty();
-        // A series takes only integers, and times in nanoseconds.
-        let constant = |arg: Expr| {
-            let arg = simplifier.coerce(folded(arg, &simplifier)?, &schema)?;
-            simplifier.simplify(match arg.get_type(&schema)? {
-                DataType::Timestamp(_, zone) => cast(arg, DataType::Timestamp(TimeUnit::Nanosecond, zone)),
-                DataType::Decimal128(_, 0) | DataType::Int32 => cast(arg, DataType::Int64),
-                _ => arg,
-            })
-        };
-        let args = args.into_iter().map(constant).collect::<Result<Vec<_>, _>>()?;
+        let args = series_arguments(args, &simplifier)?;
         let args = datafusion::catalog::TableFunctionArgs::new(&args, self.state);
         Ok(provider_as_source(function.create_table_provider_with_args(args)?))
     }

@@ -7,6 +7,7 @@
 //! | `lower` | gives planned expressions PostgreSQL's types and values |
 //! | `casts` | the types that a CAST can name |
 //! | `groups` | GROUP BY a primary key |
+//! | `series` | the arguments of `generate_series` |
 //! | `zone` | AT TIME ZONE |
 //! | `earlier_instants` | the same in views of the plan versions 12 and 13 |
 //! | `time_bucket` | TimescaleDB's function |
@@ -20,6 +21,7 @@ pub(super) mod functions;
 pub(super) mod groups;
 pub(super) mod lower;
 mod precedence;
+pub(super) mod series;
 pub(super) mod spelling;
 pub(super) mod time_bucket;
 pub(super) mod zone;

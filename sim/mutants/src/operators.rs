@@ -136,9 +136,9 @@ impl Finder<'_> {
     }
 
     fn arms(&mut self, arms: &[syn::Arm]) {
-        let is_default = |arm: &syn::Arm| matches!(arm.pat, Pat::Wild(_)) && arm.guard.is_none();
+        let is_default = |arm: &syn::Arm| matches!(arm.pat, Pat::Wild(_));
         for arm in arms.iter().filter(|arm| !is_default(arm)) {
-            if let Some((_, guard)) = &arm.guard {
+            if let Pat::Guard(syn::PatGuard { guard, .. }) = &arm.pat {
                 for value in ["true", "false"] {
                     self.replace(guard, format!("{value} for the guard `{}`", self.text(guard)), value);
                 }
@@ -192,7 +192,7 @@ fn is_conditional(attributes: &[Attribute]) -> bool {
 
 /// Whether it states invariants of openraft.
 fn is_assertion(item: &syn::ItemImpl) -> bool {
-    item.trait_.as_ref().is_some_and(|(_, path, _)| path.is_ident("Validate"))
+    item.trait_.as_ref().is_some_and(|(path, _)| path.is_ident("Validate"))
 }
 
 fn emits_event(expression: &Expr) -> bool {

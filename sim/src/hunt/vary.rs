@@ -77,7 +77,7 @@ pub(crate) fn reseeded(recipe: &Recipe, scenario: &Scenario, rows: u64, draws: &
     let mut varied = Recipe { seed, branches: Vec::new(), varied: false, company: None, ..recipe.clone() };
     let plan = Plan::resolve(scenario, seed);
     let is_open = takes_faults(&plan);
-    let ending = Some(seed).filter(|_| is_open && draws.chance("ending", 0.5));
+    let ending = (is_open && draws.chance("ending", 0.5)).then_some(seed);
 
     if recipe.text.is_none() {
         varied.relaxed = is_open && draws.chance("relaxed", 0.7);

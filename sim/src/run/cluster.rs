@@ -655,7 +655,7 @@ async fn serve_postgres(
     net: Arc<dyn Net>,
     running: tokio::sync::oneshot::Receiver<Frontend>,
 ) -> Infallible {
-    let Ok(frontend) = running.await else { return std::future::pending().await };
+    let Ok(frontend) = running.await else { std::future::pending::<!>().await };
     let config = pg::Config { listen: postgres_address(node), auth: pg::Auth::Password, ..pg::Config::default() };
     match pg::Port::bind(config, net.as_ref()).await {
         Ok(port) => port.serve(frontend).await,

@@ -79,7 +79,7 @@ async fn crash_and_recover(world: World, is_fixed: bool) -> Result<(), String> {
     let (draws, acknowledge) = (world.draws().clone(), acknowledged.clone());
     machine.start(async move |io| {
         let mut log = Log { disk: io.disk, segment: None, records: 0, is_fixed };
-        for batch in 0u64.. {
+        for batch in 0..u64::MAX {
             let count = draws.range(format_args!("batch/{batch}"), 1..8);
             log.append(count).await.expect("no disk fault is armed");
             acknowledge.store(log.records, Ordering::Relaxed);

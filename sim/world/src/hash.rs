@@ -60,11 +60,11 @@ impl Hash128 {
             }
             self.state = mix(self.state, std::mem::take(&mut self.pending));
         }
-        let mut words = bytes.chunks_exact(8);
-        for chunk in &mut words {
+        let (words, rest) = bytes.as_chunks::<8>();
+        for chunk in words {
             self.state = mix(self.state, word(chunk));
         }
-        self.pending = word(words.remainder());
+        self.pending = word(rest);
     }
 
     /// Adds the eight bytes of `value`.

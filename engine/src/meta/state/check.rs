@@ -37,7 +37,7 @@ impl MetaState {
             let lock = match (procedure.state.moves(), of_rows) {
                 // Fills hold no lock.
                 (None, false) if keeps_view || is_indexing => None,
-                (Some(of), _) => Some(Lock::Members(of.region)).filter(|_| !procedure.state.is_decided()),
+                (Some(of), _) => (!procedure.state.is_decided()).then_some(Lock::Members(of.region)),
                 (None, true) => Some(Lock::Rows(procedure.subject.id())),
                 (None, false) => Some(Lock::Table(procedure.subject.id())),
             };

@@ -47,7 +47,7 @@ use super::totals::{exists_by_total, refuse_lost_totals};
 use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid};
 use crate::sql::budget::Budget;
-use crate::sql::postgres::lower::{lowered_constant, lowered_node, refuse_rounded_recursion};
+use crate::sql::postgres::lower::{lowered_constant, lowered_node, refuse_rounded_recursion, unified_inputs};
 use crate::sql::text::Number;
 use crate::sql::tree::{PlanTree, Tree};
 use crate::types::{ColumnType, widens};
@@ -74,8 +74,11 @@ pub(in crate::sql) fn exact(
             plan = nullable.data;
         }
         let plan = match plan {
-            LogicalPlan::Union(union) => {
+            LogicalPlan::Union(mut union) => {
                 is_other = true;
+                if version.has_postgres_values() {
+                    union.inputs = unified_inputs(union.inputs, &simplifier)?;
+                }
                 of_one_type(union)?
             }
             plan @ (LogicalPlan::Join(_) | LogicalPlan::Unnest(_)) if has_key(&plan) => {
@@ -83,13 +86,15 @@ pub(in crate::sql) fn exact(
                 let inputs = plan.inputs().into_iter().cloned().map(without_key).collect::<Result<_>>()?;
                 plan.with_new_exprs(plan.expressions(), inputs)?
             }
-            plan if is_other => plan.recompute_schema()?,
+            // DataFusion may have no type for an expression until it is lowered.
+            plan if is_other && !(version.has_postgres_values() && computes(&plan)) => plan.recompute_schema()?,
             plan => plan,
         };
         let plan = if version.has_postgres_values() {
-            let lowered = lowered_node(plan, &simplifier)?;
+            let is_outdated = is_other && computes(&plan);
+            let lowered = lowered_node(plan, &simplifier, budget)?;
             is_other |= lowered.transformed;
-            lowered.data
+            if is_outdated && !lowered.transformed { lowered.data.recompute_schema()? } else { lowered.data }
         } else {
             plan
         };
@@ -126,6 +131,11 @@ pub(in crate::sql) fn exact(
     } else {
         plan.rewrite_nodes_up(rewrite).data()
     }
+}
+
+fn computes(plan: &LogicalPlan) -> bool {
+    use LogicalPlan::{Aggregate, Filter, Projection, Window};
+    matches!(plan, Aggregate(_) | Filter(_) | Projection(_) | Window(_))
 }
 
 /// Whether an input has a unique key, for example from GROUP BY. DataFusion wrongly treats that as a key of the output
@@ -183,7 +193,7 @@ fn of_one_type(union: Union) -> Result<LogicalPlan> {
 }
 
 /// Applies [`narrowed`] to the casts of `plan`.
-fn with_all_casts(plan: LogicalPlan) -> Result<LogicalPlan> {
+pub(in crate::sql) fn with_all_casts(plan: LogicalPlan) -> Result<LogicalPlan> {
     let (schema, names) = (merge_schema(&plan.inputs()), NamePreserver::new(&plan));
     plan.rewrite_expressions(|expr| {
         let name = names.save(&expr);
@@ -386,7 +396,7 @@ impl Sides<'_> {
                 let is_there = self.listed.contains(&expr).then(|| unless_null(&expr));
                 let mut found = match list.is_empty() {
                     true => null(),
-                    false => Expr::InList(InList { expr, list: with_both_zeros(list, &of), negated }),
+                    false => Expr::InList(InList { expr, list: self.with_both_zeros(list, &of), negated }),
                 };
                 if !unknown.is_empty() {
                     found = if negated { found.and(null()) } else { found.or(null()) };
@@ -631,6 +641,21 @@ impl Sides<'_> {
         expr.get_type(self.schema).ok()
     }
 
+    /// Adds both 0.0 and -0.0 to a list that has either, because DataFusion's IN distinguishes them.
+    fn with_both_zeros(&self, mut list: Vec<Expr>, of: &DataType) -> Vec<Expr> {
+        let zeros = match of {
+            DataType::Float64 => [lit(0.0_f64), lit(-0.0_f64)],
+            DataType::Float32 => [lit(0.0_f32), lit(-0.0_f32)],
+            _ => return list,
+        };
+        let known = list.iter().filter(|one| self.version.has_postgres_values() || one.as_literal().is_some());
+        let mut numbers = known.filter_map(|one| self.constant(one)?.cast_to(&DataType::Float64).ok());
+        if numbers.any(|number| matches!(number, ScalarValue::Float64(Some(number)) if number == 0.0)) {
+            list.extend(zeros);
+        }
+        list
+    }
+
     /// Converts a constant to the type `of`. Returns any other expression unchanged.
     fn beside(&self, of: &DataType, expr: Expr, place: impl Fn(Time) -> i64) -> Expr {
         match (self.decimal_beside(of, &expr), self.time(of, &expr)) {
@@ -796,24 +821,6 @@ fn unless_null(expr: &Expr) -> Expr {
 pub(super) fn reads_rows(expr: &Expr) -> bool {
     let is_subquery = |expr: &Expr| Ok(matches!(expr, Expr::ScalarSubquery(_)));
     !expr.column_refs().is_empty() || expr.contains_outer() || expr.exists(is_subquery).unwrap_or(true)
-}
-
-/// Adds both 0.0 and -0.0 to a list that has either, because DataFusion's IN distinguishes them.
-fn with_both_zeros(mut list: Vec<Expr>, of: &DataType) -> Vec<Expr> {
-    let is_zero = |one: &Expr| match one {
-        Expr::Literal(value, _) => {
-            matches!(value.cast_to(&DataType::Float64), Ok(ScalarValue::Float64(Some(value))) if value == 0.0)
-        }
-        _ => false,
-    };
-    if list.iter().any(is_zero) {
-        match of {
-            DataType::Float64 => list.extend([lit(0.0_f64), lit(-0.0_f64)]),
-            DataType::Float32 => list.extend([lit(0.0_f32), lit(-0.0_f32)]),
-            _ => {}
-        }
-    }
-    list
 }
 
 /// Computes `a op b` for integers, and fails where DataFusion would wrap. None: the operands are not integers.

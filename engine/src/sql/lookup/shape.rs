@@ -154,9 +154,13 @@ impl Lifter<'_> {
             }
             Expr::Function(call) => {
                 let [name] = call.name.0.as_slice() else { return None };
-                self.planner.is_immutable(&fold(name.as_ident()?)).then_some(())
+                let name = fold(name.as_ident()?);
+                // The width of a hexadecimal number depends on the constants in it.
+                (name != "to_hex" && self.planner.is_immutable(&name)).then_some(())
             }
             Expr::Subquery(_) | Expr::InSubquery { .. } | Expr::Exists { .. } => None,
+            // The parser has not given a power its precedence yet.
+            Expr::BinaryOp { op: BinaryOperator::BitwiseXor | BinaryOperator::PGExp, .. } => None,
             // The width of a shift depends on its constants.
             Expr::BinaryOp { op: BinaryOperator::PGBitwiseShiftLeft | BinaryOperator::PGBitwiseShiftRight, .. } => None,
             _ => Some(()),

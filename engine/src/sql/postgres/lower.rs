@@ -26,7 +26,8 @@ use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::scalar::ScalarValue;
 
 pub(in crate::sql) use self::functions::lenient;
-pub(in crate::sql) use self::nodes::{lowered_constant, lowered_node, refuse_rounded_recursion};
+pub(in crate::sql) use self::nodes::{lowered_constant, lowered_node, refuse_rounded_recursion, unified_inputs};
+pub(in crate::sql) use self::operators::LongProducts;
 use super::casts::PLAIN;
 use super::zone::is_utc;
 use crate::sql::compat::exact::{constant, unsupported};
@@ -55,7 +56,12 @@ enum Purpose {
 
 impl Lowering<'_> {
     fn lowered(&self, expr: Expr) -> Result<Expr> {
-        expr.transform_up(|mut part| Ok(Transformed::yes(self.lower(&mut part)?.unwrap_or(part)))).data()
+        expr.transform_up(|part| self.part(part)).data()
+    }
+
+    /// The operands of `part` must be lowered already.
+    fn part(&self, mut part: Expr) -> Result<Transformed<Expr>> {
+        Ok(Transformed::yes(self.lower(&mut part)?.unwrap_or(part)))
     }
 
     /// Changes the operands of `expr`, or returns what replaces it.
@@ -173,7 +179,11 @@ impl Lowering<'_> {
     fn drop_zone(&self, value: &mut Expr) -> bool {
         match self.type_of(value) {
             DataType::Timestamp(unit, Some(zone)) if is_utc(&zone) => {
-                self.convert(value, &DataType::Timestamp(unit, None))
+                let local = DataType::Timestamp(unit, None);
+                match Op::of(value) {
+                    Some((Op::Convert(_), [time])) if self.type_of(time) == local => *value = time.clone(),
+                    _ => self.convert(value, &local),
+                }
             }
             _ => return false,
         }
@@ -192,6 +202,8 @@ impl Lowering<'_> {
     fn unify(&self, mut values: Vec<&mut Expr>, purpose: Purpose) {
         if purpose == Purpose::Compared {
             values.iter_mut().for_each(|value| _ = self.drop_zone(value));
+        } else {
+            values.iter_mut().for_each(|value| self.make_signed(value));
         }
 
         // A string constant has the type of the others.

@@ -13,7 +13,7 @@ pub(crate) fn public_url(remote: &str) -> Option<String> {
         "http" | "https" => scheme,
         // Forges serve `git@HOST:OWNER/NAME` over HTTPS too. Other forms name a folder of a machine.
         "ssh" if user == "git" && !host.contains(':') && path.matches('/').count() == 1 => {
-            Some("https").filter(|_| !path.starts_with(['/', '~', '.']))?
+            (!path.starts_with(['/', '~', '.'])).then_some("https")?
         }
         _ => return None,
     };

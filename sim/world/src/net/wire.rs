@@ -348,10 +348,10 @@ impl Wire {
     fn ends_of(&self, node: NodeId) -> Vec<EndId> {
         let mut ends = Vec::new();
         for (connection, at) in &self.connections {
-            for end in 0..2 {
+            for (end, side) in at.ends.iter().enumerate() {
                 // An accepting end does not belong to the host until its SYN arrives.
-                let reached = at.ends[end].life > 0;
-                if at.ends[end].node == node && at.ends[end].state != EndState::Gone && reached {
+                let reached = side.life > 0;
+                if side.node == node && side.state != EndState::Gone && reached {
                     ends.push(EndId { connection: *connection, end });
                 }
             }

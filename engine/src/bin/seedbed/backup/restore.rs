@@ -59,6 +59,9 @@ impl Restore {
                 console::note(format!("table {name} is incomplete. Drop the backup's tables before you restore again"));
             })?;
         }
+        if manifest.format < 3 && !manifest.views.is_empty() {
+            console::note("the views get PostgreSQL's values, as after a REFILL. The changelog lists the differences");
+        }
         run.fill(&manifest).await?;
         let rest = if self.waits { "" } else { "; SHOW JOBS lists the fills that still run" };
         console::print(format!("restored {}{rest}\n", manifest.summary()))

@@ -10,7 +10,8 @@ use datafusion::functions::datetime::date_part;
 use datafusion::functions::unicode::expr_fn::left;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, lit,
+    ColumnarValue, Expr, Operator, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Volatility, lit, when,
 };
 
 use super::{Lowering, Purpose, common, text};
@@ -42,6 +43,26 @@ impl Lowering<'_> {
             ("nullif", [first, second]) if first.is_numeric() => {
                 let is_promoted = first.is_integer() && second.is_decimal() || *second == DataType::Float64;
                 self.unify(args.iter_mut().collect(), if is_promoted { Purpose::Chosen } else { Purpose::Compared });
+            }
+            ("nullif", [DataType::Date32 | DataType::Timestamp(_, None), _]) => _ = self.drop_zone(&mut args[1]),
+            // The call comes from `LongProducts`.
+            ("multiply", [_, _]) => {
+                let (mut left, mut right) = (take(&mut args[0]), take(&mut args[1]));
+                if let Some(rounded) = self.of_numbers(&mut left, Operator::Multiply, &mut right) {
+                    return Ok(Some(rounded));
+                }
+                if self.size(&left).zip(self.size(&right)).is_some_and(|(a, b)| a.places + b.places > DIGITS) {
+                    return Err(unsupported(
+                        "a product of more than 38 decimals",
+                        "round a factor, or CAST it to DOUBLE",
+                    ));
+                }
+                return Ok(Some(left * right));
+            }
+            // DataFusion panics for a negative length that is no constant.
+            ("lpad" | "rpad", [_, length, ..]) if length.is_signed_integer() && args[1].as_literal().is_none() => {
+                let length = self.converted(take(&mut args[1]), &DataType::Int64);
+                args[1] = when(length.clone().lt(lit(0_i64)), lit(0_i64)).otherwise(length)?;
             }
 
             ("round", _) => return Ok(self.round(args, Rounding::Nearest)),
@@ -88,7 +109,8 @@ impl Lowering<'_> {
                 return Ok(Some(Op::Zone.call(to, take(args))));
             }
             (name @ ("date_trunc" | "date_bin" | "time_bucket"), [_, time, ..]) => {
-                let mut is_instant = name == "date_trunc" && *time == DataType::Date32;
+                let has_date_origin = name == "date_bin" && types.get(2) == Some(&DataType::Date32);
+                let mut is_instant = (name == "date_trunc" || has_date_origin) && *time == DataType::Date32;
                 if is_instant {
                     self.convert(&mut args[1], &MICROSECONDS);
                 }
@@ -117,6 +139,7 @@ impl Lowering<'_> {
     /// A sum of BIGINTs is a DECIMAL, and so is an average of any integers.
     pub(super) fn aggregate(&self, name: &str, arguments: &mut [Expr]) -> Result<()> {
         let [argument] = arguments else { return Ok(()) };
+        self.make_signed(argument);
         let of = self.type_of(argument);
         let Some(size) = Size::of(&of).filter(|_| !of.is_null()) else { return Ok(()) };
         let size = match name {

@@ -2,24 +2,30 @@
 
 use std::sync::Arc;
 
-use arrow::datatypes::DataType;
-use datafusion::common::DFSchema;
+use arrow::datatypes::{DataType, Field};
 use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
+use datafusion::common::{Column, DFSchema};
 use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::expr_rewriter::{NamePreserver, coerce_plan_expr_for_schema};
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, RecursiveQuery};
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Projection, RecursiveQuery};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
+use datafusion::prelude::ident;
 
 use super::origin::inputs_of;
-use super::{Lowering, Purpose};
-use crate::sql::compat::exact::unsupported;
+use super::{Lowering, Purpose, text};
+use crate::sql::budget::Budget;
+use crate::sql::compat::exact::{unsupported, with_all_casts};
 use crate::sql::compat::parts::has_node;
 use crate::sql::scalar::decimal::Size;
 use crate::sql::tree::{PlanTree, Tree};
 
 /// The nodes below `node` must be lowered already.
-pub(in crate::sql) fn lowered_node(node: LogicalPlan, simplifier: &ExprSimplifier) -> Result<Transformed<LogicalPlan>> {
+pub(in crate::sql) fn lowered_node(
+    node: LogicalPlan,
+    simplifier: &ExprSimplifier,
+    budget: &Budget,
+) -> Result<Transformed<LogicalPlan>> {
     let (schema, inputs) = (merge_schema(&node.inputs()), inputs_of(&node));
     let lowering = Lowering { schema: &schema, inputs: &inputs, simplifier };
     let node = match node {
@@ -33,14 +39,68 @@ pub(in crate::sql) fn lowered_node(node: LogicalPlan, simplifier: &ExprSimplifie
         if matches!(expr, Expr::Column(_)) {
             return Ok(Transformed::no(expr));
         }
-        let lowered = lowering.lowered(expr.clone())?;
+        let in_time = |part: Expr| budget.check_time().and_then(|()| lowering.part(part));
+        let lowered = expr.clone().transform_up(in_time)?.data;
         Ok(if lowered == expr { Transformed::no(expr) } else { Transformed::yes(names.save(&expr).restore(lowered)) })
     };
     let lowered = node.rewrite_expressions(|expr| match expr {
         Expr::GroupingSet(_) => expr.map_children(named),
+        // DataFusion looks for its arguments among the members of the grouping sets.
+        Expr::AggregateFunction(ref call) if call.func.name() == "grouping" => expr.map_children(named),
         expr => named(expr),
     })?;
     if lowered.transformed { lowered.map_data(LogicalPlan::recompute_schema) } else { Ok(lowered) }
+}
+
+/// The inputs of a UNION, with PostgreSQL's common type for times, floats and string constants.
+pub(in crate::sql) fn unified_inputs(
+    inputs: Vec<Arc<LogicalPlan>>,
+    simplifier: &ExprSimplifier,
+) -> Result<Vec<Arc<LogicalPlan>>> {
+    let mut outputs = vec![Vec::new(); inputs.len()];
+    for at in 0..inputs.first().map_or(0, |first| first.schema().fields().len()) {
+        // `unify` takes the columns of one schema, so each input's column is named by the input's number.
+        let types = Vec::from_iter(inputs.iter().map(|input| input.schema().field(at).data_type()));
+        let fields = types.iter().enumerate().map(|(number, of)| Field::new(number.to_string(), (*of).clone(), true));
+        let schema = DFSchema::from_unqualified_fields(fields.collect(), Default::default())?;
+        let value = |(number, input): (usize, &Arc<LogicalPlan>)| {
+            string_constant(input, at).unwrap_or_else(|| ident(number.to_string()))
+        };
+        let mut values = Vec::from_iter(inputs.iter().enumerate().map(value));
+
+        let typed = types.iter().zip(&values).filter(|(of, value)| !of.is_null() && text(value).is_none());
+        let typed = Vec::from_iter(typed.map(|(of, _)| *of));
+        let all = |is: fn(&DataType) -> bool| !typed.is_empty() && typed.iter().all(|of| is(of));
+        let is_exact = types.iter().all(|of| Size::of(of).is_some());
+        if !is_exact && (all(DataType::is_numeric) || all(DataType::is_temporal)) {
+            Lowering { schema: &schema, inputs: &[], simplifier }.unify(values.iter_mut().collect(), Purpose::Chosen);
+        }
+
+        for ((value, input), outputs) in values.into_iter().zip(&inputs).zip(&mut outputs) {
+            let (table, field) = input.schema().qualified_field(at);
+            let column = Expr::Column(Column::from((table, field)));
+            outputs.push(if matches!(value, Expr::Column(_)) || text(&value).is_some() {
+                column
+            } else {
+                let own = |part: Expr| {
+                    Ok(Transformed::yes(if matches!(part, Expr::Column(_)) { column.clone() } else { part }))
+                };
+                value.transform_up(own)?.data.alias_qualified(table.cloned(), field.name())
+            });
+        }
+    }
+    let converted = |(input, outputs): (Arc<LogicalPlan>, Vec<Expr>)| {
+        if outputs.iter().all(|output| matches!(output, Expr::Column(_))) {
+            return Ok(input);
+        }
+        with_all_casts(LogicalPlan::Projection(Projection::try_new(outputs, input)?)).map(Arc::new)
+    };
+    inputs.into_iter().zip(outputs).map(converted).collect()
+}
+
+fn string_constant(plan: &LogicalPlan, at: usize) -> Option<Expr> {
+    let LogicalPlan::Projection(projection) = plan else { return None };
+    Some(projection.expr[at].clone().unalias()).filter(|value| text(value).is_some())
 }
 
 /// For an expression without columns.

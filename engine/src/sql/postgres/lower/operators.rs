@@ -3,11 +3,15 @@
 use std::mem::{swap, take};
 
 use arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::DFSchema;
 use datafusion::error::Result;
-use datafusion::logical_expr::{BinaryExpr, Expr, Operator, binary_expr};
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
+use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, binary_expr};
+use datafusion::sql::sqlparser::ast::BinaryOperator;
 
 use super::{Lowering, Purpose};
 use crate::sql::scalar::Op;
+use crate::sql::scalar::decimal::{DIGITS, Size};
 use crate::sql::scalar::time::nanoseconds;
 
 impl Lowering<'_> {
@@ -39,7 +43,9 @@ impl Lowering<'_> {
     }
 
     /// None: DataFusion's operator is right.
-    fn of_numbers(&self, left: &mut Expr, op: Operator, right: &mut Expr) -> Option<Expr> {
+    pub(super) fn of_numbers(&self, left: &mut Expr, op: Operator, right: &mut Expr) -> Option<Expr> {
+        self.make_signed(left);
+        self.make_signed(right);
         let types = [self.type_of(left), self.type_of(right)];
         if types.iter().any(DataType::is_floating) && types.iter().all(|of| of.is_numeric() || of.is_null()) {
             let to =
@@ -99,5 +105,31 @@ impl Lowering<'_> {
         if let DataType::Decimal128(_, 0) = self.type_of(value) {
             self.convert(value, &DataType::Int64);
         }
+    }
+
+    /// Makes a rank or a count a BIGINT. DataFusion computes with an unsigned one as with a DECIMAL.
+    pub(super) fn make_signed(&self, value: &mut Expr) {
+        if self.is_counted(value) {
+            self.convert(value, &DataType::Int64);
+        }
+    }
+}
+
+/// Plans a product that has no type in DataFusion, because its factors have more than 38 decimals. [`Lowering`] rounds or
+/// refuses it.
+#[derive(Debug)]
+pub(in crate::sql) struct LongProducts;
+
+impl ExprPlanner for LongProducts {
+    fn plan_binary_op(&self, raw: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
+        let size = |factor: &Expr| Size::of(&factor.get_type(schema).ok()?).filter(|size| size.places > 0);
+        let long =
+            || Some(size(&raw.right)?.with(Operator::Multiply, size(&raw.left)?)).filter(|of| of.places > DIGITS);
+        Ok(match (raw.op == BinaryOperator::Multiply).then(long).flatten() {
+            Some(size) => PlannerResult::Planned(
+                Op::Arithmetic(Operator::Multiply).call(size.rounded().data_type(), vec![raw.left, raw.right]),
+            ),
+            None => PlannerResult::Original(raw),
+        })
     }
 }

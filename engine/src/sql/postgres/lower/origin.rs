@@ -23,7 +23,7 @@ use crate::sql::tree::Tree;
 use crate::types::PLAIN_NUMERIC;
 
 /// The functions whose result has the type of their arguments.
-const KEEPING: [&str; 17] = [
+const KEEPING: [&str; 18] = [
     "abs",
     "coalesce",
     "first_value",
@@ -37,6 +37,7 @@ const KEEPING: [&str; 17] = [
     "max",
     "min",
     "nth_value",
+    "ntile",
     "nullif",
     "nvl",
     "nvl2",
@@ -70,7 +71,19 @@ impl Lowering<'_> {
 
     /// Whether a DECIMAL may be rounded already, as a quotient is. More rounding beyond [`PLACES`] then loses nothing.
     pub(super) fn is_rounded(&self, value: &Expr) -> bool {
-        self.has(value, &|part, of, _| rounded(part, of))
+        let is_short = |of: &DataType| Size::of(of).is_none_or(|size| size.places < *PLACES.start());
+        self.has(value, &|part, of, _| if is_short(of) { Some(false) } else { rounded(part, of) })
+    }
+
+    /// Whether an unsigned number is a rank or a count.
+    pub(super) fn is_counted(&self, value: &Expr) -> bool {
+        const COUNTING: [&str; 6] = ["approx_distinct", "dense_rank", "ntile", "rank", "regr_count", "row_number"];
+        self.has(value, &|part, of, _| match part {
+            Part::Computed(expr) if *of == DataType::UInt64 && !matches!(expr, Expr::Cast(_)) => {
+                name_of(expr).is_some_and(|name| COUNTING.contains(&name)).then_some(true)
+            }
+            _ => Some(false),
+        })
     }
 
     /// Whether a DOUBLE is a NUMERIC in PostgreSQL, as the root of a DECIMAL is.
@@ -78,6 +91,9 @@ impl Lowering<'_> {
         self.has(value, &|part, of, schema| match part {
             Part::Computed(Expr::Cast(_)) | Part::Stored | Part::Series => Some(false),
             _ if *of != DataType::Float64 => Some(false),
+            Part::Computed(Expr::AggregateFunction(call)) if is_spread(call.func.name()) => {
+                Some(call.params.args.iter().all(|one| one.get_type(schema).is_ok_and(|of| !of.is_floating())))
+            }
             Part::Computed(expr) => match Op::of(expr) {
                 Some((Op::Math("exp" | "ln" | "log" | "log10" | "power" | "sqrt"), arguments)) => {
                     let has = |is: fn(&DataType) -> bool| {
@@ -132,6 +148,10 @@ fn rounded(part: Part, of: &DataType) -> Option<bool> {
         (_, Some((Op::Round(_) | Op::Convert(_), _)), _) | (_, _, Some(NARROW_CAST)) => Some(false),
         _ => None,
     }
+}
+
+fn is_spread(aggregate: &str) -> bool {
+    matches!(aggregate, "stddev" | "stddev_pop" | "var" | "var_pop")
 }
 
 fn name_of(expr: &Expr) -> Option<&str> {
