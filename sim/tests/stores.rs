@@ -79,6 +79,12 @@ async fn settle(cluster: &Cluster) {
     panic!("the views still lag");
 }
 
+/// The cells of an answer. The program that wrote an old store called a REAL a FLOAT.
+fn cells(answer: &str) -> Vec<String> {
+    let rows = answer.lines().filter(|line| !line.starts_with("+-"));
+    rows.flat_map(|row| row.split('|')).map(|cell| cell.trim().replace(" FLOAT", " REAL")).collect()
+}
+
 async fn gives_its_answers(format: u32, nodes: u32) {
     let archive = Archive::read(&data().join(format!("store-v{format}.tar.gz"))).unwrap();
     let text = |name| String::from_utf8(archive.file(&format!("store-v{format}/{name}")).unwrap().to_vec()).unwrap();
@@ -97,7 +103,10 @@ async fn gives_its_answers(format: u32, nodes: u32) {
     let expected = format!("\n{}", text("expected.txt").trim_end());
     let expected: Vec<&str> = expected.split("\n> ").skip(1).collect();
     for (found, expected) in found.iter().zip(&expected) {
-        assert!(found == expected, "format {format}, {nodes} nodes: found\n{found}\nexpected\n{expected}");
+        assert!(
+            cells(found) == cells(expected),
+            "format {format}, {nodes} nodes: found\n{found}\nexpected\n{expected}"
+        );
     }
     assert_eq!(found.len(), expected.len());
     cluster.assert_no_violation();

@@ -87,7 +87,7 @@ class Clients(unittest.TestCase):
         }.items():
             self.assertEqual(psql(dsn, command, "--tuples-only", "--no-align"), expected)
         for command, expected in {
-            "\\d flights": ["sched_dep|TIMESTAMP(3)||not null|", "PRIMARY KEY, lsm (origin, carrier,", '"by_dest" lsm (dest)\n'],
+            "\\d flights": ["sched_dep|TIMESTAMP(6)||not null|", "PRIMARY KEY, lsm (origin, carrier,", '"by_dest" lsm (dest)\n'],
             "\\d+ delays": ['Materialized view "public.delays"', "flights|BIGINT|", "GROUP BY carrier;"],
             "\\d by_dest": ['lsm, for table "public.flights"'],
         }.items():

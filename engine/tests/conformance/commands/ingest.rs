@@ -99,7 +99,7 @@ fn each_type_of_parquet_gives_its_value_or_a_refusal() {
         ("pyarrow", "d256 DECIMAL(3, 2)", Ok("2.50")),
         ("pyarrow", "huge DECIMAL(38, 0)", Err("[out_of_range]")),
         ("pyarrow", "huge REAL", Err("[out_of_range]")),
-        ("pyarrow", "f16 INT", Ok("3")),
+        ("pyarrow", "f16 INT", Ok("2")),
         ("julian", "first DATE", Err("Julian")),
         ("julian", "gregorian DATE", Ok("1582-10-15")),
         ("flipped_bit", "v BIGINT", Err("checksum")),

@@ -260,8 +260,8 @@ mod tests {
         // Only tests, or the commands that show a run.
         &["disk/memory", "format/golden", "frontend/scripts", "meta/state/check", "server/scripts", "testscripts"],
         &["raft/describe", "server/inspect", "server/lease/model"],
-        // Traits, and the entries of old formats.
-        &["clock", "meta/mod", "net", "meta/state/legacy"],
+        // Traits, and the entries and views of old formats.
+        &["clock", "meta/mod", "net", "meta/state/legacy", "sql/postgres/earlier_instants"],
     ];
 
     #[test]

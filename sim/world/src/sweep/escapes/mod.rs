@@ -49,6 +49,8 @@ impl Escape {
 
 /// Records the calls of this thread from now on.
 pub fn watch() -> io::Result<()> {
+    // mimalloc asks the kernel for a seed when a thread has first used up a part of a page. That must happen before.
+    drop(std::hint::black_box(Vec::from_iter((0..16_384).map(|_| Box::new([0_u8; 64])))));
     #[cfg(target_os = "linux")]
     return seccomp::listen(calls::filter(), |call| {
         record(call);
