@@ -6,7 +6,7 @@ use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Value};
 
 use super::spelling::call;
 
-/// Arranges the operators of `expr` anew, as far as they are not in parentheses.
+/// Rearranges the operators of `expr`, as far as they are not in parentheses.
 pub(super) fn reorder(expr: &mut Expr) {
     // The parser binds these loosest, so one of them is at the top.
     if !is_misplaced(expr) {
