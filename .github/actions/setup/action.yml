@@ -28,7 +28,7 @@ runs:
         echo "CARGO_BUILD_JOBS=$(.ci/jobs)" >> "$GITHUB_ENV"
         {
           echo 'paths<<END'
-          printf '%s\n' '~/.cargo/registry/'{index,cache} target/{debug,sweep,real/release}/{.fingerprint,build,deps}
+          printf '%s\n' '~/.cargo/registry/'{index,cache} target/{debug,sweep,real/release}/build
           echo END
         } >> "$GITHUB_OUTPUT"
     # Not a Rust cache action: those drop path dependencies such as sim/foldhash, and Arrow and DataFusion depend on it.

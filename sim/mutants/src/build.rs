@@ -45,8 +45,7 @@ pub fn copy_dependencies(root: &Path, target: &Path) -> Result<()> {
     if !target.exists() && built.exists() {
         let draft = target.with_extension("draft");
         files::clear(&draft.join("debug"))?;
-        let parts = [".fingerprint", "build", "deps"].map(|part| built.join(part));
-        files::output(Command::new("cp").arg("-a").args(parts).arg(draft.join("debug")))?;
+        files::output(Command::new("cp").arg("-a").arg(built.join("build")).arg(draft.join("debug")))?;
         fs::rename(draft, target)?;
     }
     Ok(())

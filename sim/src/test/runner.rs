@@ -220,9 +220,9 @@ fn own_seeds(listed: Option<Vec<u64>>, scenario: &Scenario) -> Result<Seeds, Str
 
 /// `sim-tests/PROGRAM-TEST` in Cargo's target folder.
 fn directory_of(program: &Path, test: &str, here: &Path) -> RunDirectory {
-    // A test program is in `TARGET/PROFILE/deps`.
-    let deps = program.parent().filter(|folder| folder.ends_with("deps"));
-    let target = deps.and_then(|deps| deps.parent()?.parent());
+    // A test program is in `TARGET/PROFILE/build/PACKAGE/HASH/out`.
+    let build = program.ancestors().nth(4).filter(|folder| folder.ends_with("build"));
+    let target = build.and_then(|build| build.parent()?.parent());
     let target = target.map_or_else(|| here.join("target"), Path::to_path_buf);
     let file = program.file_name().unwrap_or_default().to_string_lossy();
     let name = file.rsplit_once('-').map_or(&*file, |(name, _hash)| name);

@@ -2,7 +2,7 @@
 
 use std::env;
 use std::fmt::Display;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use super::REPLAY;
@@ -46,29 +46,33 @@ impl Program {
     /// The command that builds and starts this program. Cargo does not tell a program its features.
     fn through_cargo(&self) -> Option<String> {
         let package = env::var("CARGO_PKG_NAME").ok()?;
-        let folder = self.path.parent()?;
+        // A test program is in `PROFILE/build/PACKAGE/HASH/out`, and an example in `PROFILE/examples`.
+        let (depth, kind) = if self.test.is_some() { (4, "build") } else { (1, "examples") };
+        let folder = self.path.ancestors().nth(depth).filter(|folder| folder.ends_with(kind));
         let file = self.path.file_name()?.to_str()?;
 
         // A test program is named after its target and a hash.
         let (verb, name) = if self.test.is_some() { ("test", file.rsplit_once('-')?.0) } else { ("run", file) };
-        let source = Path::new(&env::var_os("CARGO_MANIFEST_DIR")?).join("tests").join(name);
-        let target = if folder.ends_with("examples") {
-            format!(" --example {name}")
-        } else if self.test.is_none() {
-            return None;
-        } else if source.with_extension("rs").exists() || source.join("main.rs").exists() {
+        let sources = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR")?);
+        let is_in = |kind: &str| {
+            let source = sources.join(kind).join(name);
+            source.with_extension("rs").exists() || source.join("main.rs").exists()
+        };
+        let target = if self.test.is_none() {
+            folder.map(|_| format!(" --example {name}"))?
+        } else if is_in("tests") {
             format!(" --test {name}")
+        } else if is_in("examples") {
+            format!(" --example {name}")
         } else {
             " --tests".to_string()
         };
 
         let flags = build_variables();
-        let profile = match folder.parent()?.file_name()?.to_str()? {
-            "release" => " --release".to_string(),
-            custom if custom != "debug" && (folder.ends_with("deps") || folder.ends_with("examples")) => {
-                format!(" --profile {}", quoted(custom))
-            }
-            _ => String::new(),
+        let profile = match folder.and_then(|folder| folder.parent()?.file_name()?.to_str()) {
+            None | Some("debug") => String::new(),
+            Some("release") => " --release".to_string(),
+            Some(custom) => format!(" --profile {}", quoted(custom)),
         };
         Some(format!("{flags}cargo {verb}{profile} -p {package}{target} --"))
     }
