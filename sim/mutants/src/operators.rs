@@ -76,7 +76,12 @@ impl Visit<'_> for Finder<'_> {
 
     // The expressions in types and patterns are constants.
     fn visit_type(&mut self, _: &Type) {}
-    fn visit_pat(&mut self, _: &Pat) {}
+
+    fn visit_pat(&mut self, pattern: &Pat) {
+        if let Pat::Guard(guarded) = pattern {
+            self.visit_expr(&guarded.guard);
+        }
+    }
 
     fn visit_stmt(&mut self, statement: &Stmt) {
         if let Stmt::Expr(expression, Some(_)) = statement
