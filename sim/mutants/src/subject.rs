@@ -43,7 +43,6 @@ impl Part {
                 "frontend/recover",
                 "meta/runner/survivors",
                 "meta/state/reconcile",
-                "meta/state/recover",
                 "raft/group/recover",
                 "region/recover",
                 "server/store/recover",
