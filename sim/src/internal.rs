@@ -25,7 +25,7 @@ pub use crate::scenario::happened::Happened;
 pub use crate::scenario::schema::schema;
 pub use crate::scenario::{Action, Scenario, Unknown, default_options};
 pub use crate::sweep::judge::judge_alone;
-pub use crate::sweep::process::{Keep, Workers, run_within};
+pub use crate::sweep::process::{Keep, Workers};
 pub use crate::sweep::project::Project;
 pub use crate::sweep::seeds::Shard;
 pub use crate::sweep::worker::{ARGUMENT as WORKER_ARGUMENT, main as worker_main};

@@ -22,6 +22,7 @@ use crate::report::directory::{LOG, PLAN, Repro, RunFile, only_seed, read_repro,
 use crate::report::policy::Scope;
 use crate::report::summary::Summary;
 use crate::report::text::{counted, seconds};
+use crate::report::timeline::TIMELINE;
 use crate::report::totals::{Done, Totals};
 use crate::run::breakpoint::Breakpoint;
 use crate::run::{Requests, invariant, log};
@@ -299,6 +300,10 @@ impl Replay {
         report.receipt_lines().iter().for_each(|line| say(format!("  {line}")));
 
         say(format!("files: {files}"));
+        // The screen of a failure names its timeline.
+        if report.outcome == Outcome::Pass {
+            say(format!("timeline: {files}/{TIMELINE}"));
+        }
         if let Some(Found { number, line }) = moment {
             say(format!("event {number}: {line}"));
         }

@@ -33,6 +33,12 @@ pub struct Resume {
     pub at_us: u64,
     /// The leader's node.
     pub node: u64,
+    /// The round of the first row that it stored, from 1. It is 0 in the files of older programs.
+    #[serde(default)]
+    pub round: u64,
+    /// That row's place in its round, from 1.
+    #[serde(default)]
+    pub row: u64,
 }
 
 impl FillCurve {

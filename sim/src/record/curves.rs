@@ -42,7 +42,10 @@ fn curve(model: &Model, id: FillId, fill: &Fill, judged: Duration) -> Option<Fil
         destinations: destinations.iter().map(RegionId::to_string).collect(),
         rows: course.start_of(1),
         points: vec![(micros(course.rounds.first()?.begun), 0)],
-        resumes: resumes.iter().map(|resume| Resume { at_us: micros(resume.at), node: resume.node.0 }).collect(),
+        resumes: resumes
+            .iter()
+            .map(|one| Resume { at_us: micros(one.at), node: one.node.0, round: one.round, row: one.row })
+            .collect(),
         done_us: course.ends.last().filter(|_| course.is_live).map(|end| micros(*end)),
     };
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{self, Path, PathBuf};
+use std::path::{self, Component, Path, PathBuf};
 
 use serde_json::{Value, json};
 
@@ -16,6 +16,7 @@ use super::totals::Done;
 /// The page of a run directory.
 pub(crate) const INDEX: &str = "index.html";
 const PAGE: &str = include_str!("index.html");
+const REPLAY_SCRIPT: &str = include_str!("replay.js");
 /// What stands in the page where the sweep goes.
 const HERE: &str = "{{sweep}}";
 /// The faults of a failure take at most this many lines. Its timeline lists all.
@@ -33,11 +34,11 @@ pub(crate) fn write_page(
     wall_ms: u64,
 ) -> Result<(), String> {
     let data = data(run, summary, wall_ms, &timelines(page, parts));
-    let text = PAGE.replacen(HERE, &in_a_page(&data.to_string()), 1);
+    let text = PAGE.replacen("{{replay}}", REPLAY_SCRIPT, 1).replacen(HERE, &in_a_page(&data.to_string()), 1);
     fs::write(page, text).map_err(|err| format!("{} cannot be written: {err}", page.display()))
 }
 
-/// The timelines in `parts`: those below the folder of `page` as seen from there, so that both can be copied together.
+/// The timelines in `parts`: their paths as seen from the folder of `page`, so that both can be moved together.
 fn timelines(page: &Path, parts: &[&Path]) -> Timelines {
     let folder = path::absolute(page).ok().and_then(|page| fs::canonicalize(page.parent()?).ok()).unwrap_or_default();
     let mut found = Timelines::new();
@@ -47,11 +48,18 @@ fn timelines(page: &Path, parts: &[&Path]) -> Timelines {
         if seed.starts_with(|c: char| c.is_ascii_digit())
             && let Ok(timeline) = fs::canonicalize(entry.path().join(TIMELINE))
         {
-            let link = timeline.strip_prefix(&folder).map(Path::to_path_buf).unwrap_or(timeline);
+            let link = relative(&timeline, &folder);
             found.entry(scenario.to_string()).or_default().insert(seed.to_string(), link);
         }
     }
     found
+}
+
+/// The way from `folder` to `path`. Both are canonical.
+fn relative(path: &Path, folder: &Path) -> PathBuf {
+    let shared = path.components().zip(folder.components()).take_while(|(one, other)| one == other).count();
+    let up = folder.components().skip(shared).map(|_| Component::ParentDir);
+    up.chain(path.components().skip(shared)).collect()
 }
 
 fn data(run: &RunFile, full: &Summary, wall_ms: u64, timelines: &Timelines) -> Value {
@@ -167,6 +175,15 @@ mod tests {
         assert_eq!(data["failures"][0]["what"], "clients: lost</script>");
         assert_eq!(data["timelines"], json!({ "scenario_3": { "3": "scenario_3@3/timeline.html" } }));
         assert_eq!(data["scenarios"][0], json!({ "name": "scenario_2", "outcomes": { "pass": 1 }, "cpu_ms": 0 }));
+    }
+
+    #[test]
+    fn a_link_is_relative_wherever_its_target_is() {
+        for (path, folder, link) in
+            [("/a/b/x", "/a", "b/x"), ("/a/parts/x", "/a/b/c", "../../parts/x"), ("/ab/x", "/a", "../ab/x")]
+        {
+            assert_eq!(relative(Path::new(path), Path::new(folder)), Path::new(link));
+        }
     }
 
     #[test]

@@ -267,7 +267,7 @@ fn shared_profile(pattern: &str) -> PathBuf {
 }
 
 /// Runs a program. After `time`, kills its process group and returns none.
-pub fn run_within(command: &mut Command, time: Duration) -> Result<Option<ExitStatus>, String> {
+pub(crate) fn run_within(command: &mut Command, time: Duration) -> Result<Option<ExitStatus>, String> {
     run_until(command, time, &AtomicBool::new(false))
 }
 

@@ -38,12 +38,6 @@ pub(super) fn add(timeline: &mut Timeline, report: &Report) {
 fn curve(timeline: &Timeline, names: &Names, fill: &FillCurve) -> Curve {
     let start = fill.points.first().map_or(0, |(at, _)| *at);
     let end = fill.done_us.unwrap_or(timeline.end).max(start);
-    let turn = |at: u64, is_resume: bool, label: String, detail: String| {
-        // A rule may fire within the microsecond of the batch that it waited for.
-        let rows = fill.stored_before(at + u64::from(!is_resume));
-        let label = if is_resume { label } else { format!("{label} at {}", counted(rows, "row")) };
-        Turn { at, rows, is_resume, label, text: format!("{detail}, with {} stored", counted(rows, "row")) }
-    };
     let mut turns: Vec<Turn> = Vec::new();
     for region in [&fill.source].into_iter().chain(&fill.destinations).map(|region| names.readable(region)) {
         for bar in bars(timeline, "regions", &region).filter(|bar| (start..end).contains(&bar.to)) {
@@ -51,17 +45,24 @@ fn curve(timeline: &Timeline, names: &Names, fill: &FillCurve) -> Curve {
             let (at, what) = end_of_lead(timeline, node, bar, start);
             // One node may have led both sides.
             if turns.iter().all(|known| known.at != at) {
-                turns.push(turn(
-                    at,
-                    false,
-                    format!("n{node} {what}"),
-                    format!("n{node}, the leader of {region}, {what}"),
-                ));
+                // A rule may fire within the microsecond of the batch that it waited for.
+                let rows = fill.stored_before(at + 1);
+                let label = format!("n{node} {what} at {}", counted(rows, "row"));
+                let text = format!("n{node}, the leader of {region}, {what}, with {} stored", counted(rows, "row"));
+                turns.push(Turn { at, node, rows, is_resume: false, label, text });
             }
         }
     }
-    for Resume { at_us, node } in &fill.resumes {
-        turns.push(turn(*at_us, true, format!("n{node} resumed"), format!("n{node} resumed the fill")));
+    for &Resume { at_us: at, node, round, row } in &fill.resumes {
+        let (label, text) = match round {
+            0 => (format!("n{node} resumed"), format!("n{node} resumed the fill")),
+            1 => (format!("n{node} resumed at row {row}"), format!("n{node} resumed at row {row} of round 1")),
+            _ => {
+                let words = format!("n{node} resumed at row {row} of round {round}");
+                (words.clone(), words)
+            }
+        };
+        turns.push(Turn { at, node, rows: fill.stored_before(at), is_resume: true, label, text });
     }
     turns.sort_by_key(|turn| turn.at);
     Curve { points: fill.points.clone(), rows: fill.rows, end, is_done: fill.done_us.is_some(), turns }

@@ -4,7 +4,7 @@
 //! 1. [`recorded`] reads the recorded `events`, line by line and twice: first to count them.
 //! 2. [`tracks`] makes bars and marks of them, on a track for each region, view, client, and region of a node.
 //! 3. [`fills`] adds the progress of each fill from the report.
-//! 4. [`page`] and [`perfetto`] write them down. The page also draws [`why`], if `sim why` has run.
+//! 4. [`page`] and [`perfetto`] write them down. The page also draws [`why`], if `sim why` has run. Its scripts are in `scripts/`.
 //!
 //! Nothing here knows the events that there are, but for leadership and the rounds of a fill. What an event is about is said
 //! by its fields (`region=`, `replica=`, `client=`); what lasts is two events whose names go together (`FlushStarted` and
@@ -22,8 +22,9 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
-use super::directory::{EVENTS, Repro};
+use super::directory::{EVENTS, Repro, read_run};
 use super::faults::describe;
+use super::index::INDEX;
 use crate::outcome::injected::InjectedFault;
 use crate::outcome::report::Report;
 
@@ -37,7 +38,7 @@ pub(crate) const TRACE: &str = "trace.json";
 pub(crate) struct Timeline {
     /// Events that were recorded.
     pub events: u64,
-    /// Virtual time of the last of them, in microseconds as all times here.
+    /// The end of the run, in microseconds as all times here.
     pub end: u64,
     /// The kinds of events, by name.
     pub kinds: Vec<Kind>,
@@ -100,6 +101,8 @@ pub(crate) struct Curve {
 pub(crate) struct Turn {
     /// When.
     pub at: u64,
+    /// The leader that stopped or resumed.
+    pub node: u64,
     /// The rows that were stored then.
     pub rows: u64,
     /// Whether it was resumed.
@@ -110,6 +113,15 @@ pub(crate) struct Turn {
     pub text: String,
 }
 
+/// The recorded event that an item shows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Origin {
+    /// Its line in the file of events, from 1, as in `--until "event N"`.
+    pub event: u64,
+    /// Its node. 0 is the simulator.
+    pub node: u64,
+}
+
 /// Something that lasted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Bar {
@@ -117,6 +129,10 @@ pub(crate) struct Bar {
     pub from: u64,
     /// When it ended, or the run did.
     pub to: u64,
+    /// The event that began it.
+    pub origin: Origin,
+    /// The line of the event that ended it, if it has such an event.
+    pub end_event: Option<u64>,
     /// Bars of one layer do not overlap.
     pub layer: u64,
     /// Index of its kind: of the event that began it.
@@ -149,6 +165,8 @@ pub(crate) enum Tone {
 pub(crate) struct Mark {
     /// When.
     pub at: u64,
+    /// Its event.
+    pub origin: Origin,
     /// Index of its kind.
     pub kind: usize,
     /// All that is known.
@@ -164,7 +182,7 @@ pub fn draw(directory: &Path, repro: &Repro) -> Result<(), String> {
     if !events.is_file() {
         return Ok(());
     }
-    let mut timeline = tracks::read(&events, &repro.report.tables)?;
+    let mut timeline = tracks::read(&events, &repro.report.tables, repro.report.virtual_ms * 1000)?;
     fills::add(&mut timeline, &repro.report);
     name_faults(&mut timeline, &repro.report);
     let why = why::Why::read(directory, &repro.report.fingerprint)?;
@@ -174,8 +192,14 @@ pub fn draw(directory: &Path, repro: &Repro) -> Result<(), String> {
         let mut file = BufWriter::new(File::create(&path).map_err(failed)?);
         write(&mut file).and_then(|()| file.flush()).map_err(failed)
     };
-    write(TIMELINE, &|to| page::write(&timeline, repro, why.as_ref(), to))?;
+    write(TIMELINE, &|to| page::write(&timeline, repro, why.as_ref(), has_report(directory), to))?;
     write(TRACE, &|to| perfetto::write(&timeline, repro, to))
+}
+
+/// Whether the folder above `directory` has the page of a sweep. A running sweep writes that page at its end.
+fn has_report(directory: &Path) -> bool {
+    let sweep = directory.join("..");
+    sweep.join(INDEX).is_file() || read_run(&sweep).is_some_and(|run| run.summary.is_none())
 }
 
 /// The recorded text of a fault says `leader of it`; the report knows which region and node that was.
@@ -183,7 +207,10 @@ fn name_faults(timeline: &mut Timeline, report: &Report) {
     let tracks = timeline.groups.iter_mut().filter(|group| group.name == "run").flat_map(|group| &mut group.tracks);
     for track in tracks.filter(|track| track.name == "faults" && !report.faults.is_empty()) {
         let kind = track.marks.first().map_or(0, |mark| mark.kind);
-        let mark = |fault: &InjectedFault| Mark { at: fault.at_us, kind, text: describe(fault, report) };
+        let mark = |fault: &InjectedFault| {
+            let origin = Origin { event: fault.events_after.clamp(1, timeline.events.max(1)), node: 0 };
+            Mark { at: fault.at_us, origin, kind, text: describe(fault, report) }
+        };
         track.marks = report.faults.iter().filter(|fault| fault.hit).map(mark).collect();
         track.marks.sort_by_key(|mark| mark.at);
     }

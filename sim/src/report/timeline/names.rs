@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::text::region_name;
 
+/// In the name of a lane of batches, this stands between the fill and the region that gets them.
+pub(super) const TO: &str = " → ";
+
 /// Tables by name instead of by id.
 pub(super) struct Names(BTreeMap<u32, String>);
 
@@ -45,9 +48,8 @@ pub(super) fn group_title(group: &str) -> String {
 /// The name of a lane. That of a fill has two lines: what is filled, and from where.
 pub(super) fn lane_title(group: &str, lane: &str) -> String {
     match (group, lane) {
-        ("views", lane) => {
-            lane.split_once(" > ").map_or(lane.to_string(), |(source, view)| format!("{view}\nfrom {source}"))
-        }
+        ("views", lane) if let Some((_, destination)) = lane.rsplit_once(TO) => format!("↳ to {destination}"),
+        ("views", lane) if let Some((source, view)) = lane.split_once(" > ") => format!("{view}\nfrom {source}"),
         ("run", "scenario") => "steps".to_string(),
         ("run", node) if node.starts_with('n') => format!("node {node}"),
         ("clients", "frontend") => "routing".to_string(),

@@ -16,7 +16,29 @@ use crate::report::faults;
 
 const PAGE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
-const SCRIPT: &str = concat!(include_str!("folds.js"), include_str!("curves.js"), include_str!("page.js"));
+/// The scripts share one scope. While one is loaded, it may use only those before it. Its functions may use all.
+const SCRIPT: &str = concat!(
+    include_str!("scripts/text.js"),
+    include_str!("../replay.js"),
+    include_str!("scripts/run.js"),
+    include_str!("scripts/canvas.js"),
+    include_str!("scripts/folds.js"),
+    include_str!("scripts/view.js"),
+    include_str!("scripts/axis.js"),
+    include_str!("scripts/fills.js"),
+    include_str!("scripts/why.js"),
+    include_str!("scripts/lanes.js"),
+    include_str!("scripts/plot.js"),
+    include_str!("scripts/overview.js"),
+    include_str!("scripts/search.js"),
+    include_str!("scripts/list.js"),
+    include_str!("scripts/address.js"),
+    include_str!("scripts/header.js"),
+    include_str!("scripts/filters.js"),
+    include_str!("scripts/pointer.js"),
+    include_str!("scripts/keys.js"),
+    include_str!("scripts/main.js"),
+);
 /// A failure opens on the time span of this many of its events, within these bounds in microseconds.
 const OPENING_EVENTS: usize = 8;
 const OPENING_SPAN: (u64, u64) = (100_000, 5_000_000);
@@ -30,17 +52,23 @@ struct Texts<'a> {
     known: BTreeMap<&'a str, usize>,
 }
 
-/// Writes the page of the run.
-pub(super) fn write(timeline: &Timeline, repro: &Repro, why: Option<&Why>, to: &mut dyn Write) -> io::Result<()> {
+/// Writes the page of the run. With `has_report`, it links the page of its sweep.
+pub(super) fn write(
+    timeline: &Timeline,
+    repro: &Repro,
+    why: Option<&Why>,
+    has_report: bool,
+    to: &mut dyn Write,
+) -> io::Result<()> {
     let page = PAGE.replacen("{{style}}", STYLE, 1).replacen("{{script}}", SCRIPT, 1);
     let (before, after) = page.split_once(HERE).unwrap_or((&page, ""));
     to.write_all(before.as_bytes())?;
-    to.write_all(in_a_page(&data(timeline, repro, why).to_string()).as_bytes())?;
+    to.write_all(in_a_page(&data(timeline, repro, why, has_report).to_string()).as_bytes())?;
     to.write_all(after.as_bytes())
 }
 
 /// The run, as the page reads it. Times count from the one before.
-fn data(timeline: &Timeline, repro: &Repro, why: Option<&Why>) -> Value {
+fn data(timeline: &Timeline, repro: &Repro, why: Option<&Why>, has_report: bool) -> Value {
     let mut texts = Texts::default();
     let groups: Vec<Value> = timeline
         .groups
@@ -58,6 +86,8 @@ fn data(timeline: &Timeline, repro: &Repro, why: Option<&Why>) -> Value {
         "seed": repro.seed,
         "cell": repro.cell,
         "outcome": report.outcome,
+        "stopped_ms": (report.stopped && report.outcome == Outcome::Pass).then_some(report.virtual_ms),
+        "has_report": has_report,
         "signature": report.signature,
         "failure": failure.map(|failure| failure_data(failure, why, timeline.end)),
         "faults": faults::lines(report, usize::MAX),
@@ -96,7 +126,7 @@ fn failure_data(failure: &Failure, why: Option<&Why>, end: u64) -> Value {
 }
 
 fn curve_data(curve: &Curve) -> Value {
-    let turn = |turn: &Turn| json!({ "at": turn.at, "rows": turn.rows, "resume": turn.is_resume, "label": turn.label, "text": turn.text });
+    let turn = |Turn { at, node, rows, is_resume, label, text }: &Turn| json!({ "at": at, "node": node, "rows": rows, "resume": is_resume, "label": label, "text": text });
     let turns: Vec<Value> = curve.turns.iter().map(turn).collect();
     json!({ "points": curve.points, "rows": curve.rows, "end": curve.end, "done": curve.is_done, "turns": turns })
 }
@@ -111,20 +141,23 @@ impl<'a> Texts<'a> {
         number
     }
 
-    /// Bars are `from, length, layer, kind, tone, label, text`, marks `at, kind, text`, one after the other.
+    /// A mark is `time, event, node, kind, text`. A bar also has `length, layer, tone, label, end_event`. They follow each
+    /// other in one array.
     fn track(&mut self, group: &str, track: &'a Track) -> Value {
         let (mut bars, mut marks) = (Vec::new(), Vec::new());
         let mut last = 0;
         for bar in &track.bars {
             let (label, text) = (self.number(&bar.label), self.number(&bar.text));
-            bars.push(json!(bar.from - last));
-            bars.push(json!(bar.to - bar.from));
-            bars.extend([json!(bar.layer), json!(bar.kind), json!(tone(bar.tone)), json!(label), json!(text)]);
+            let start = [bar.from - last, bar.origin.event, bar.origin.node, bar.kind as u64, text as u64];
+            bars.extend(start.map(Value::from));
+            bars.extend([json!(bar.to - bar.from), json!(bar.layer), json!(tone(bar.tone)), json!(label)]);
+            bars.push(json!(bar.end_event));
             last = bar.from;
         }
         last = 0;
         for mark in &track.marks {
-            marks.extend([mark.at - last, mark.kind as u64, self.number(&mark.text) as u64]);
+            let text = self.number(&mark.text) as u64;
+            marks.extend([mark.at - last, mark.origin.event, mark.origin.node, mark.kind as u64, text]);
             last = mark.at;
         }
         let busy: Vec<u64> = track.busy.iter().flat_map(|(slice, count)| [*slice, *count]).collect();

@@ -66,7 +66,7 @@ pub(crate) struct Census {
     pub regions: BTreeMap<String, String>,
     /// Nodes that something happened on.
     pub nodes: Vec<u64>,
-    /// Virtual time of the last event.
+    /// Virtual time of the end of the run.
     pub end: u64,
 }
 

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
-use super::names::Names;
+use super::names::{Names, TO};
 use super::recorded::{Census, Recorded, each};
-use super::{Bar, Group, Kind, Mark, SLICES, Timeline, Tone, Track};
+use super::{Bar, Group, Kind, Mark, Origin, SLICES, Timeline, Tone, Track};
 use crate::run::cluster::is_client;
 use crate::run::hub::stalls::STALL;
 use crate::text::counted;
@@ -28,6 +28,12 @@ const ENDS: &str = ".ends";
 
 /// A fill begins to wait for a rule. That is no fault.
 const BREAKPOINT: &str = "breakpoint.begins";
+
+/// A fault is placed on one link. Its text begins with the fault's number and the link's target: `7>n2`.
+const OBSTACLE: &str = "network.begins";
+
+/// A disk's fault is armed. Its text has the operations, and then the effect.
+const DISK_FAULT: &str = "disk_fault.begins";
 
 /// A node has won one.
 const ELECTION: &str = "BecameLeader";
@@ -67,12 +73,15 @@ struct Leader {
     node: u64,
     term: u64,
     from: u64,
+    origin: Origin,
 }
 
 struct Drawing<'a> {
     census: &'a Census,
     names: Names,
     kinds: Vec<Kind>,
+    /// The event that is being drawn.
+    origin: Origin,
     /// Of each kind: how many were heard.
     heard: Vec<u64>,
     tracks: BTreeMap<Place, Track>,
@@ -85,9 +94,9 @@ struct Drawing<'a> {
     begun: BTreeSet<(String, String)>,
 }
 
-/// Draws the events in the file. `tables` has the names of tables by their ids.
-pub(crate) fn read(events: &Path, tables: &BTreeMap<u32, String>) -> Result<Timeline, String> {
-    let mut census = Census::default();
+/// Draws the events in the file. `tables` has the names of tables by their ids. The run has lasted at least until `end`.
+pub(crate) fn read(events: &Path, tables: &BTreeMap<u32, String>, end: u64) -> Result<Timeline, String> {
+    let mut census = Census { end, ..Census::default() };
     each(events, |event| census.add(event))?;
     let mut drawing = Drawing::new(&census, tables);
     each(events, |event| drawing.hear(event))?;
@@ -101,6 +110,7 @@ impl<'a> Drawing<'a> {
         Drawing {
             census,
             names: Names::new(tables),
+            origin: Origin::default(),
             heard: vec![0; kinds.len()],
             kinds,
             tracks: BTreeMap::new(),
@@ -112,6 +122,7 @@ impl<'a> Drawing<'a> {
     }
 
     fn hear(&mut self, event: &Recorded<'_>) {
+        self.origin = Origin { event: self.origin.event + 1, node: event.node };
         let kind = self.kind(event.kind);
         match event.kind {
             ELECTION => self.leads(event),
@@ -137,7 +148,7 @@ impl<'a> Drawing<'a> {
             self.end(event, kind, stem, place);
         } else {
             let text = self.names.readable(event.text.strip_prefix("fault ").unwrap_or(event.text));
-            self.track(place).marks.push(Mark { at: event.at, kind, text });
+            self.mark(place, event.at, kind, text);
         }
         match event.kind {
             "down.begins" => self.dies(event),
@@ -164,6 +175,9 @@ impl<'a> Drawing<'a> {
             return (Owner::Run, if event.kind == "fault" { "faults" } else { "scenario" }.to_string());
         }
         if is_client(engine::types::NodeId(event.node)) {
+            if event.kind.starts_with("network.") {
+                return (Owner::Run, "clients".to_string());
+            }
             return (Owner::Clients, event.field("client").or(family).unwrap_or("frontend").to_string());
         }
         if let Some(region) = region()
@@ -181,14 +195,24 @@ impl<'a> Drawing<'a> {
     }
 
     fn begin(&mut self, event: &Recorded<'_>, kind: usize, stem: &str, place: Place) {
-        // Batches of a fill stand below its rounds.
-        let place = view_track(event).map_or(place, |track| (Owner::Views, track));
+        // The batches of a fill stand below its rounds, in a lane for each region of the view.
+        let place = match (view_track(event), event.field("destination")) {
+            (Some(track), Some(destination)) => (Owner::Views, format!("{track}{TO}{destination}")),
+            (Some(track), None) => (Owner::Views, track),
+            (None, _) => place,
+        };
         let text = self.names.readable(event.text);
         let (label, tone) = match event.kind.ends_with(BEGINS) {
             // Behind the word that tells it from others, and the client.
             true => {
                 let told = text.split(' ').skip(1).filter(|word| !word.starts_with("client="));
-                let told = told.collect::<Vec<_>>().join(" ");
+                let mut told = told.collect::<Vec<_>>().join(" ");
+                // A short bar has room for the effect, but not for the list of operations.
+                if event.kind == DISK_FAULT
+                    && let Some((operations, effect)) = told.rsplit_once(": ")
+                {
+                    told = format!("{effect}, in {operations}");
+                }
                 match event.field("client") {
                     Some(_) => (told, Tone::Plain),
                     None => {
@@ -205,7 +229,7 @@ impl<'a> Drawing<'a> {
             }
             false => (stem.to_lowercase(), Tone::Plain),
         };
-        let bar = Bar { from: event.at, to: event.at, layer: 0, kind, tone, label, text };
+        let bar = self.bar(event.at, kind, tone, label, text);
         self.open.entry((event.node, identity(event, stem))).or_default().push_back(Open { place, bar });
         // A leader that is cut off does not know that it has been replaced.
         let leader = event.field("region").and_then(|region| self.leaders.get(region));
@@ -224,7 +248,7 @@ impl<'a> Drawing<'a> {
         });
         match ended {
             Some(Open { place, mut bar }) => {
-                bar.to = event.at;
+                (bar.to, bar.end_event) = (event.at, Some(self.origin.event));
                 let is_bad =
                     ["Failed", "Rejected"].iter().any(|end| event.kind.ends_with(end)) || text.contains(" error ");
                 if is_bad {
@@ -245,7 +269,7 @@ impl<'a> Drawing<'a> {
             }
             // It was closed before.
             None if event.kind.ends_with(ENDS) => {}
-            None => self.track(place).marks.push(Mark { at: event.at, kind, text }),
+            None => self.mark(place, event.at, kind, text),
         }
     }
 
@@ -254,7 +278,7 @@ impl<'a> Drawing<'a> {
         let from = event.field("since_us").and_then(|since| since.parse().ok()).unwrap_or(event.at);
         let work = event.text.split_once(' ').map_or("", |(_, work)| work);
         let (label, text) = (format!("stall: {work}"), format!("no progress: {work}"));
-        let bar = Bar { from, to: event.at, layer: 0, kind, tone: Tone::Bad, label, text };
+        let bar = Bar { from, ..self.bar(event.at, kind, Tone::Bad, label, text) };
         self.kinds[kind].shown += 1;
         self.track((Owner::Run, "stalls".to_string())).bars.push(bar);
     }
@@ -268,17 +292,17 @@ impl<'a> Drawing<'a> {
             return;
         }
         self.deposed(region, event.at, &format!("until n{} won term {term}", event.node));
-        self.leaders.insert(region.to_string(), Leader { node: event.node, term, from: event.at });
+        self.leaders.insert(region.to_string(), Leader { node: event.node, term, from: event.at, origin: self.origin });
     }
 
     /// The leader of `region`, if it has one, has led until now.
     fn deposed(&mut self, region: &str, at: u64, why: &str) {
-        let Some(Leader { node, term, from }) = self.leaders.remove(region) else { return };
+        let Some(Leader { node, term, from, origin }) = self.leaders.remove(region) else { return };
         let source = format!("{region} > ");
         self.abandon(at, &format!("n{node} led {why}"), |sender, track| sender == node && track.starts_with(&source));
         let kind = self.kind(ELECTION);
         let text = format!("n{node} leads {} in term {term}, {why}", self.names.readable(region));
-        let bar = |label| Bar { from, to: at, layer: 0, kind, tone: Tone::Leader(node), label, text: text.clone() };
+        let bar = |label| Bar { from, origin, ..self.bar(at, kind, Tone::Leader(node), label, text.clone()) };
         let (of_region, of_node) = (bar(format!("n{node} term {term}")), bar(format!("leads, term {term}")));
         self.track((Owner::Regions, region.to_string())).bars.push(of_region);
         self.track((Owner::Node(node), region.to_string())).bars.push(of_node);
@@ -290,11 +314,12 @@ impl<'a> Drawing<'a> {
         self.abandon(event.at, "the leader restarted the fill", |node, of| node == event.node && of == track);
     }
 
-    /// Ends the open batches for whose sender and track `is_lost` holds. They will never be acknowledged.
+    /// Ends the open batches for whose sender and fill `is_lost` holds. They will never be acknowledged.
     fn abandon(&mut self, at: u64, why: &str, is_lost: impl Fn(u64, &str) -> bool) {
         let mut lost = Vec::new();
         for ((node, _), open) in &mut self.open {
-            if open.front().is_some_and(|one| one.place.0 == Owner::Views && is_lost(*node, &one.place.1)) {
+            if open.front().is_some_and(|one| one.place.0 == Owner::Views && is_lost(*node, split_lane(&one.place.1).0))
+            {
                 lost.extend(open.drain(..));
             }
         }
@@ -322,7 +347,8 @@ impl<'a> Drawing<'a> {
             None => (Tone::Bad, "failed".to_string()),
         };
         let text = self.names.readable(event.text);
-        self.rounds.insert(track, Bar { from: event.at, to: event.at, layer: 0, kind, tone, label, text });
+        let bar = self.bar(event.at, kind, tone, label, text);
+        self.rounds.insert(track, bar);
     }
 
     fn round_ends(&mut self, track: &str, at: u64) {
@@ -371,6 +397,16 @@ impl<'a> Drawing<'a> {
         self.kinds.binary_search_by(|kind| kind.name.as_str().cmp(name)).unwrap_or_default()
     }
 
+    /// A bar that begins with the present event, and has no length yet.
+    fn bar(&self, at: u64, kind: usize, tone: Tone, label: String, text: String) -> Bar {
+        Bar { from: at, to: at, origin: self.origin, end_event: None, layer: 0, kind, tone, label, text }
+    }
+
+    fn mark(&mut self, place: Place, at: u64, kind: usize, text: String) {
+        let origin = self.origin;
+        self.track(place).marks.push(Mark { at, origin, kind, text });
+    }
+
     fn count(&mut self, place: Place, at: u64) {
         let slice = at * SLICES / (self.census.end + 1);
         let busy = &mut self.track(place).busy;
@@ -410,7 +446,7 @@ impl<'a> Drawing<'a> {
             }
             track.name = self.names.readable(&what);
             if owner == Owner::Run {
-                track.bars = united(track.bars);
+                track.bars = united(track.bars, &self.kinds);
             }
             lay(&mut track.bars);
             if let Some(group) = groups.last_mut() {
@@ -459,8 +495,15 @@ fn view_track(event: &Recorded<'_>) -> Option<String> {
     Some(format!("{} > {}{version}{leg}", event.field("region")?, event.view()?))
 }
 
+/// The track of a fill, and the destination if the lane is that of its batches.
+fn split_lane(what: &str) -> (&str, Option<(u32, u32)>) {
+    let split = what.rsplit_once(TO).and_then(|(fill, destination)| Some((fill, Some(region_of(destination)?))));
+    split.unwrap_or((what, None))
+}
+
 /// Tracks in the order in which people look for them: regions by number, then the rest.
-fn order(what: &str) -> (u8, String, u32, u32, String) {
+fn order(what: &str) -> impl Ord + use<> {
+    let (what, destination) = split_lane(what);
     let (region, view) = what.split_once(" > ").unwrap_or((what, ""));
     let (table, number) = region_of(region).unwrap_or_default();
     let class = match what {
@@ -469,7 +512,7 @@ fn order(what: &str) -> (u8, String, u32, u32, String) {
         _ if table > 0 => 3,
         _ => 4,
     };
-    (class, view.to_string(), table, number, what.to_string())
+    (class, view.to_string(), table, number, what.to_string(), destination)
 }
 
 /// `t5/0`
@@ -479,10 +522,14 @@ fn region_of(text: &str) -> Option<(u32, u32)> {
 }
 
 /// Makes one of the bars that one fault made: cut off from n1, cut off from n2.
-fn united(bars: Vec<Bar>) -> Vec<Bar> {
+fn united(bars: Vec<Bar>, kinds: &[Kind]) -> Vec<Bar> {
+    let fault = |bar: &Bar| {
+        let (number, _) = bar.text.split_once('>')?;
+        (kinds[bar.kind].name == OBSTACLE).then(|| (number.to_string(), bar.from, bar.to))
+    };
     let mut all: Vec<Bar> = Vec::new();
     for bar in bars {
-        match all.iter_mut().find(|one| (one.from, one.to, one.kind) == (bar.from, bar.to, bar.kind)) {
+        match fault(&bar).and_then(|own| all.iter_mut().find(|one| fault(one).as_ref() == Some(&own))) {
             Some(one) => {
                 let words = one.label.split(' ').zip(bar.label.split(' '));
                 let same = words.take_while(|(one, other)| one == other).map(|(word, _)| word.len() + 1).sum::<usize>();
@@ -527,7 +574,7 @@ mod tests {
             format!("{}.{:03}000000 n{node} {kind} 00 {text}\n", ms / 1000, ms % 1000)
         };
         std::fs::write(&path, events.iter().map(line).collect::<String>()).unwrap();
-        read(&path, &BTreeMap::from([(5, "flights".to_string()), (7, "delays".to_string())])).unwrap()
+        read(&path, &BTreeMap::from([(5, "flights".to_string()), (7, "delays".to_string())]), 0).unwrap()
     }
 
     /// What stands on a track: `from-to label` of its bars, then `at kind` of its marks, in milliseconds.
@@ -578,7 +625,10 @@ mod tests {
         ]);
         assert_eq!(track(&timeline, "regions", "flights/0"), ["10-20 n1 term 1", "20-40 n2 term 2", "60-95 n3 term 3"]);
         assert_eq!(track(&timeline, "run", "n1"), ["80-95 down: crash"]);
-        assert_eq!(track(&timeline, "run", "n2"), ["40-70 down: power loss", "75-90 disk fault: fsync of log: stall"]);
+        assert_eq!(
+            track(&timeline, "run", "n2"),
+            ["40-70 down: power loss", "75-90 disk fault: stall, in fsync of log"]
+        );
         // What it was at went with it.
         assert_eq!(track(&timeline, "n2", "flights/0"), ["20-40 leads, term 2", "30-40 flush", "20 BecameLeader"]);
         assert_eq!(
@@ -606,8 +656,32 @@ mod tests {
             (50, 1, "RoundStarted", &round("r1", 1, 180)),
             (60, 0, "step", ""),
         ]);
-        let wanted = ["10-20 round 1", "12-14 batch", "20-30 round 2", "30-50 live", "50-60 round 1"];
+        let wanted = ["10-20 round 1", "20-30 round 2", "30-50 live", "50-60 round 1"];
         assert_eq!(track(&timeline, "views", "flights/0 > delays"), wanted);
+    }
+
+    #[test]
+    fn each_region_of_a_view_has_a_lane_of_batches_below_the_fill() {
+        let batch = |from: u64, to: u64| format!("region=t5/{from} replica=r1 view=delays destination=t7/{to} rows=64");
+        let round = |from: u64| format!("region=t5/{from} replica=r1 view=delays leg=0 round=1 upto=s9");
+        let timeline = drawn(&[
+            (10, 1, "RoundStarted", &round(0)),
+            (11, 1, "RoundStarted", &round(1)),
+            (12, 1, "BatchSent", &batch(0, 10)),
+            (13, 1, "BatchSent", &batch(0, 2)),
+            (14, 1, "BatchAcknowledged", &batch(0, 2)),
+            (20, 0, "step", ""),
+        ]);
+        let lanes = &timeline.groups[1].tracks;
+        let wanted = [
+            "flights/0 > delays",
+            "flights/0 > delays → delays/2",
+            "flights/0 > delays → delays/10",
+            "flights/1 > delays",
+        ];
+        assert_eq!(Vec::from_iter(lanes.iter().map(|lane| lane.name.as_str())), wanted);
+        let bar = &lanes[1].bars[0];
+        assert_eq!((bar.origin, bar.end_event), (Origin { event: 4, node: 1 }, Some(5)));
     }
 
     #[test]
@@ -627,7 +701,7 @@ mod tests {
             (90, 0, "step", ""),
         ]);
         let wanted = ["12-20 lost batch", "22-22 lost batch", "24-30 lost batch", "32-34 batch", "36-40 lost batch"];
-        assert_eq!(track(&timeline, "views", "flights/0 > my view"), wanted);
+        assert_eq!(track(&timeline, "views", "flights/0 > my view → delays/1"), wanted);
     }
 
     #[test]
@@ -680,5 +754,17 @@ mod tests {
         );
         let layers: Vec<u64> = timeline.groups[0].tracks[0].bars.iter().map(|bar| bar.layer).collect();
         assert_eq!(layers, [0, 1, 0]);
+    }
+
+    #[test]
+    fn faults_that_begin_and_end_together_keep_their_own_bars() {
+        let timeline = drawn(&[
+            (10, 1, "network.begins", "7>n2 partition to n2"),
+            (10, 1, "network.begins", "8>n3 loss to n3"),
+            (10, 1, "disk_fault.begins", "1 read of sst: slow"),
+            (10, 1, "disk_fault.begins", "2 fsync of log: slow"),
+            (20, 0, "calm", ""),
+        ]);
+        assert_eq!(track(&timeline, "run", "n1").len(), 4);
     }
 }

@@ -1,6 +1,6 @@
-// The two kinds of curves: the rows that a fill has stored, and the probability of the failure from `sim why`.
+// Draws the rows that a fill has stored, with its interruptions and resumes.
 
-const CURVE = 74, WHY = 96;
+const CURVE = 74;
 
 // The height at which a number of rows is drawn in a fill's lane, whose top is at `y`.
 function level(track, y, rows) {
@@ -9,36 +9,6 @@ function level(track, y, rows) {
 }
 
 const storedAt = (curve, at) => curve.points.findLast(([time]) => time <= at)?.[1] ?? 0;
-
-function stroke(pen, name, points, { dash = [], thick = 1 } = {}) {
-  pen.strokeStyle = colour(name);
-  pen.lineWidth = thick;
-  pen.setLineDash(dash);
-  pen.beginPath();
-  for (const point of points) pen.lineTo(...point);
-  pen.stroke();
-  pen.setLineDash([]);
-  pen.lineWidth = 1;
-}
-
-function area(pen, name, points, alpha) {
-  pen.fillStyle = colour(name);
-  pen.globalAlpha = alpha;
-  pen.beginPath();
-  for (const point of points) pen.lineTo(...point);
-  pen.fill();
-  pen.globalAlpha = 1;
-}
-
-function dot(pen, name, at, y, radius) {
-  pen.fillStyle = colour(name);
-  pen.beginPath();
-  pen.arc(at, y, radius, 0, 7);
-  pen.fill();
-}
-
-// A canvas loses precision far outside its edges.
-const nearX = at => Math.max(-50, Math.min(x(at), width() + 50));
 
 function drawFill(pen, { track, y }, top) {
   const up = rows => level(track, y - top, rows), labels = [];
@@ -73,7 +43,7 @@ function drawFill(pen, { track, y }, top) {
       stroke(pen, "bad", [[at - 4, y + 4], [at + 4, y - 4]], { thick: 2.5 });
     }
     if (curve.done) dot(pen, "fill", nearX(curve.end), up(last), 3.5);
-    const total = curve.done ? `done: ${count(last, "row")}` : `${last.toLocaleString("en")} of ${count(curve.rows, "row")}`;
+    const total = curve.done ? `done: ${count(last, "row")}` : `${grouped(last)} of ${count(curve.rows, "row")}`;
     label(total, "fill", Math.min(x(curve.end), width()), [[1, up(last)], [-1, up(last) - 10]]);
     for (const turn of curve.turns) {
       const above = up(turn.rows) - 10, below = Math.min(up(turn.rows) + 11, up(0) - 6);
@@ -91,51 +61,3 @@ function underFill(track, now, near) {
   const text = `A row counts once every region of a view has stored its share up to that row. The source had ${count(curve.rows, "row")} when the fill began. Later rounds add what changed since.`;
   return { track, from: now, to: now, kind: PROGRESS, label: `${count(storedAt(curve, now), "row")} stored`, text };
 }
-
-// The window is often narrower than a pixel.
-function drawWindow(pen, height) {
-  if (!run.why?.window) return;
-  const from = nearX(run.why.window.from_us), to = nearX(run.why.window.to_us), size = Math.max(to - from, 6);
-  pen.fillStyle = colour("hit");
-  pen.globalAlpha = .28;
-  pen.fillRect((from + to - size) / 2, 0, size, height);
-  pen.globalAlpha = 1;
-}
-
-function drawWhy() {
-  const pen = paper($("why"), LEFT + width(), WHY), up = share => WHY - 10 - share * (WHY - 20);
-  pen.fillStyle = colour("text");
-  pen.fillText("Probability of this failure", 8, WHY / 2 - 7);
-  pen.fillStyle = colour("quiet");
-  pen.fillText("in reruns from that moment", 8, WHY / 2 + 8);
-  pen.textAlign = "right";
-  for (const share of [0, 1]) pen.fillText(`${share * 100} %`, LEFT - 6, up(share));
-  pen.translate(LEFT, 0);
-  pen.beginPath();
-  pen.rect(0, 0, width(), WHY);
-  pen.clip();
-  for (const share of [0, .5, 1]) stroke(pen, "line", [[0, up(share)], [width(), up(share)]]);
-  drawFolds(pen, WHY);
-  drawWindow(pen, WHY);
-  // A single rerun only steers the search; the curve goes through the points that were measured.
-  const all = run.why.points.filter(point => point.runs > 0), measured = all.filter(point => point.runs > 1);
-  const at = (point, share = point.failed / point.runs) => [x(point.at_us), up(share)];
-  area(pen, "bad", [...measured.map(point => at(point, point.high)), ...measured.map(point => at(point, point.low)).reverse()], .12);
-  const line = (measured.length > 1 ? measured : all).map(point => at(point));
-  stroke(pen, "bad", line, { thick: 2 });
-  // Nothing was measured outside the points, so the curve continues dashed.
-  if (line.length) {
-    stroke(pen, "bad", [[nearX(0), line[0][1]], line[0]], { dash: [4, 4] });
-    stroke(pen, "bad", [line.at(-1), [nearX(end), line.at(-1)[1]]], { dash: [4, 4] });
-  }
-  for (const point of all) dot(pen, point.runs > 1 ? "bad" : "plain", ...at(point), point.runs > 1 ? 3.5 : 2);
-  document.body.dataset.why = all.length;
-}
-
-function hoverWhy(event) {
-  const at = event.clientX - LEFT, far = point => Math.abs(x(point.at_us) - at);
-  const [point] = run.why.points.filter(point => far(point) < 8).sort((a, b) => far(a) - far(b) || b.runs - a.runs);
-  const percent = share => `${Math.round(share * 100)} %`;
-  showTip(event, point && [`${point.failed} of ${count(point.runs, "rerun")} failed`, time(point.at_us, 6), `The probability is between ${percent(point.low)} and ${percent(point.high)}.`]);
-}
-
