@@ -33,6 +33,8 @@ pub struct Expiry {
     pub earliest: Option<i64>,
     /// The schema version that the TTL belongs to.
     pub schema_version: u64,
+    /// The sequence of the last expiry, if nothing was written after it.
+    pub idle_since: Option<Sequence>,
 }
 
 impl Region {
@@ -42,19 +44,25 @@ impl Region {
         let rules = &version.rules;
         let (ttl_ms, unit) = (rules.schema.options().ttl_ms?, rules.schema.time_unit()?);
         let (watermark, schema_version) = (rules.ranges.watermark(), rules.schema.version);
-        Some(Expiry { ttl_ms, unit, watermark, earliest: self.earliest(&version), schema_version })
+        let idle_since = rules.ranges.last_expiry().filter(|at| *at == self.visible());
+        let earliest = self.earliest_times(&version).into_iter().min();
+        Some(Expiry { ttl_ms, unit, watermark, earliest, schema_version, idle_since })
     }
 
-    /// The earliest row time at or after `from`. The search stops early at any time up to `enough`.
+    /// A lower bound of the row times at or after `from`. The search stops early at any time up to `enough`.
     pub(crate) async fn next_time(&self, from: i64, enough: i64) -> Result<Option<i64>> {
         let version = self.version();
         let schema = version.schema();
         let Some(time) = schema.time_index().map(|at| schema.columns()[at].name.clone()) else { return Ok(None) };
-        let is_later = Predicate { column: time.clone(), condition: Condition::GtEq(Value::Timestamp(from)) };
-        let scan = Scan { columns: vec![time], predicates: vec![is_later], upto: self.visible(), ..Scan::default() };
+        // The files and memtables that begin at `from` or later need no scan.
+        let mut earliest = self.earliest_times(&version).into_iter().filter(|time| *time >= from).min();
+        let conditions =
+            [Some(Condition::GtEq(Value::Timestamp(from))), earliest.map(Value::Timestamp).map(Condition::Lt)];
+        let predicates =
+            conditions.into_iter().flatten().map(|condition| Predicate { column: time.clone(), condition }).collect();
+        let scan = Scan { columns: vec![time], predicates, upto: self.visible(), ..Scan::default() };
         let batch_rows = usize::try_from(self.spec.options.scan_batch_rows).unwrap_or(usize::MAX);
         let mut rows = version.scan(&scan, batch_rows)?;
-        let mut earliest = None;
         while let Some(batch) = rows.next().await? {
             let times = (0..batch.len()).filter_map(|row| match Value::of_cell(batch.batch.column(0), row) {
                 Value::Timestamp(time) => Some(time),
@@ -68,11 +76,12 @@ impl Region {
         Ok(earliest)
     }
 
-    fn earliest(&self, version: &Version) -> Option<i64> {
+    /// The earliest time of each memtable and file that has unexpired rows. It may be that of an expired row.
+    fn earliest_times(&self, version: &Version) -> Vec<i64> {
         let hidden = version.rules.ranges.upto(self.visible());
         let of_memtables = version.memtables().filter_map(|memtable| memtable.earliest(&hidden));
         let files = version.ssts.values().map(|sst| sst.meta()).filter(|file| !hidden.hides_file(file, true));
-        of_memtables.chain(files.filter_map(|file| file.times()).map(|(earliest, _)| earliest)).min()
+        of_memtables.chain(files.filter_map(|file| file.times()).map(|(earliest, _)| earliest)).collect()
     }
 
     /// The nodes of the voters.
