@@ -44,7 +44,14 @@ impl Runner {
         }
 
         let is_copying = is_switching && answers.iter().any(|(.., answer)| matches!(answer, Err(Error::Busy { .. })));
-        let limit = if is_copying { self.timeouts.dead.unwrap_or(Duration::MAX) } else { self.timeouts.overdue };
+        // A node whose reads fail seems well, but it cannot create a replica.
+        let is_failing = matches!(procedure.state, ProcedureState::Making(_))
+            && answers.iter().any(|(.., answer)| matches!(answer, Err(Error::Io { .. })));
+        let limit = match (is_copying, is_failing) {
+            (true, _) => self.timeouts.dead.unwrap_or(Duration::MAX),
+            (false, true) => self.call,
+            (false, false) => self.timeouts.overdue,
+        };
         let stalled = &mut self.watch.known().setbacks.stalled;
         if age >= limit && copy.advanced.is_none_or(|at| at.elapsed() >= limit) {
             stalled.insert(procedure.id);
