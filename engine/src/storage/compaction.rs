@@ -23,6 +23,7 @@ pub(crate) use self::survey::Survey;
 pub(crate) use self::widths::Widths;
 use super::FileId;
 use super::sst::FileMeta;
+use crate::options::Scale;
 use crate::types::TimeUnit;
 
 /// The thresholds of compaction.
@@ -44,6 +45,8 @@ pub struct Strategy {
     pub output_bytes: u64,
     /// Garbage is freed when it reaches this percentage of its tree.
     pub dead_percent: u64,
+    /// Of the thresholds that are no option.
+    pub scale: Scale,
 }
 
 /// Files to merge.
@@ -61,12 +64,18 @@ pub struct Pick {
 /// only small windows are merged, and a read in key order opens a file of each.
 const BUCKETS: [i64; 4] = [86_400, 604_800, 31_536_000, 315_360_000];
 
-/// Rewriting fewer bytes than this is cheap, and not worth avoiding.
-pub(crate) const COSTLY_BYTES: u64 = 1 << 20;
+/// Rewriting fewer bytes and fewer rows than these is cheap, and not worth avoiding.
+const COSTLY_BYTES: u64 = 1 << 20;
+const COSTLY_ROWS: u64 = 65_536;
 
 /// The [level](FileMeta::level) of the files that a strict compaction writes. A window with such a file is never merged
 /// with other small windows.
 pub(crate) const STRICT_LEVEL: u8 = 2;
+
+/// Whether a memtable, a file or a tree of this size is *large*: a rewrite of it is worth avoiding.
+pub(crate) fn is_large(scale: Scale, bytes: u64, rows: u64) -> bool {
+    bytes >= scale.bytes(COSTLY_BYTES) || rows >= scale.rows(COSTLY_ROWS)
+}
 
 impl Strategy {
     /// The number of the window that `file` belongs to: that of its latest time.

@@ -11,7 +11,7 @@ use seedbed_io::runtime::Instant;
 use crate::disk::room_of;
 use crate::region::Region;
 use crate::storage::FileId;
-use crate::storage::compaction::{COSTLY_BYTES, Strategy, Survey, Task, Tree, Widths, inferred_window};
+use crate::storage::compaction::{Strategy, Survey, Task, Tree, Widths, inferred_window, is_large};
 use crate::storage::version::Version;
 use crate::types::{IndexId, Purpose, Room, Sequence, TimeUnit};
 
@@ -158,6 +158,7 @@ impl Region {
                 false if self.is_short_of_space() => SHORT_DEAD_PERCENT,
                 false => DEAD_PERCENT,
             },
+            scale: options.scale(),
         }
     }
 
@@ -275,7 +276,8 @@ impl Region {
     fn is_bulk_filled(&self, index: Option<IndexId>) -> bool {
         let version = self.version();
         let files = version.tree(index).into_iter().flat_map(|tree| tree.ssts.values());
-        files.map(|sst| sst.meta().bytes).sum::<u64>() >= COSTLY_BYTES && self.is_tree_filling(index)
+        let (bytes, rows) = files.fold((0, 0), |(bytes, rows), sst| (bytes + sst.meta().bytes, rows + sst.meta().rows));
+        is_large(self.spec.options.scale(), bytes, rows) && self.is_tree_filling(index)
     }
 
     fn is_tree_filling(&self, index: Option<IndexId>) -> bool {
@@ -285,7 +287,7 @@ impl Region {
         }
     }
 
-    fn is_short_of_space(&self) -> bool {
+    pub(crate) fn is_short_of_space(&self) -> bool {
         room_of(self.spec.disk.as_ref()).is_some_and(Room::is_short)
     }
 }

@@ -58,7 +58,8 @@ impl Region {
         };
 
         let mut effect = self.no_effect();
-        let stored = Stored { version: self.version(), is_filling: self.is_filling() };
+        let stored =
+            Stored { version: self.version(), is_filling: self.is_filling(), scale: self.spec.options.scale() };
         let settled = program.settle(limit, &stored, &mut effect).await;
         let chunks = effect.backlog.chunks() + effect.unpaired.chunks;
         let rows = effect.writes.iter().map(|writes| writes.ops.len() as u64).sum();

@@ -10,6 +10,7 @@ use tokio::task::yield_now;
 
 use crate::catalog::columns;
 use crate::error::Result;
+use crate::options::Scale;
 use crate::storage::merge::Merge;
 use crate::storage::scan::Scan;
 use crate::storage::version::Version;
@@ -19,10 +20,11 @@ use crate::view::{Groups, Page, Ranges, Scanned};
 pub(super) struct Stored {
     pub version: Arc<Version>,
     pub is_filling: bool,
+    pub scale: Scale,
 }
 
 /// A lookup of this many keys is a bulk lookup.
-const BULK_KEYS: usize = 4_096;
+const BULK_KEYS: u64 = 4_096;
 
 #[async_trait]
 impl Groups for Stored {
@@ -30,7 +32,7 @@ impl Groups for Stored {
         let (columns, only) = (vec![columns::STATE.to_string()], Some(keys.into()));
         let scan = Scan { columns, upto: Sequence(u64::MAX), only, ..Scan::default() };
         let batch_rows = keys.len().clamp(1, 8_192);
-        let mut merge = match self.is_filling && keys.len() >= BULK_KEYS {
+        let mut merge = match self.is_filling && keys.len() as u64 >= self.scale.rows(BULK_KEYS) {
             true => {
                 // A large batch takes long to apply, and lookups in memtables never yield. Let other tasks run.
                 yield_now().await;

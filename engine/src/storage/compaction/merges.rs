@@ -16,15 +16,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::similar::{Part, Rule, Scale};
-use super::{COSTLY_BYTES, Pick, STRICT_LEVEL, Strategy};
+use super::{Pick, STRICT_LEVEL, Strategy, is_large};
 use crate::storage::FileId;
 use crate::storage::sst::FileMeta;
 
 /// Windows share a file up to this size. A read of one of them, or its expiry, then costs little more than before.
 const SHARED_BYTES: u64 = 8 << 20;
-
-/// A flush with this many rows is *large*, and so is one of [`COSTLY_BYTES`].
-const LARGE_FLUSH_ROWS: u64 = 65_536;
 
 /// Large flushes are merged when they are this many times as numerous as small files may be.
 const LARGE_FLUSH_FACTOR: usize = 8;
@@ -68,7 +65,7 @@ pub(super) fn pick(files: &[&FileMeta], strategy: &Strategy, leeway: Leeway) -> 
             true => Rule::of_runs(strategy.active_runs, strategy.max_inputs),
             false => Rule::of_runs(strategy.inactive_runs, strategy.max_inputs).of_any_size(),
         };
-        let is_small = |file: &FileMeta| leeway.is_manual || !is_large_flush(file);
+        let is_small = |file: &FileMeta| leeway.is_manual || !is_large_flush(file, strategy);
         let is_part_of_output =
             |file: &FileMeta| file.bytes <= strategy.output_bytes / strategy.small_files.max(2) as u64;
         similar_runs(files, of_runs, scale)
@@ -92,7 +89,8 @@ pub(super) fn pick(files: &[&FileMeta], strategy: &Strategy, leeway: Leeway) -> 
 pub(super) fn join(files: &[&FileMeta], strategy: &Strategy) -> Option<Pick> {
     // A split makes a file for each window. That pays only where a window holds much.
     let crosses_windows = files.iter().any(|file| strategy.window_of(file) != strategy.window_of(files[0]));
-    let is_dense = files.iter().any(|file| file.bytes >= COSTLY_BYTES && !spans_windows(file, strategy));
+    let is_dense =
+        files.iter().any(|file| is_large(strategy.scale, file.bytes, file.rows) && !spans_windows(file, strategy));
     if crosses_windows && is_dense {
         let strict = Strategy { is_strict: true, active_runs: 1, inactive_runs: 1, ..strategy.clone() };
         return pick(files, &strict, Leeway::default());
@@ -155,8 +153,8 @@ fn similar_runs<'a>(files: &[&'a FileMeta], rule: Rule, scale: Scale) -> Option<
     })
 }
 
-fn is_large_flush(file: &FileMeta) -> bool {
-    file.level == 0 && (file.bytes >= COSTLY_BYTES || file.rows >= LARGE_FLUSH_ROWS)
+fn is_large_flush(file: &FileMeta, strategy: &Strategy) -> bool {
+    file.level == 0 && is_large(strategy.scale, file.bytes, file.rows)
 }
 
 /// Adjacent files of one run that are due, and have at most `bytes_max`. A file that `may_take` refuses counts as too large.

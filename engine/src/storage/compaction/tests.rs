@@ -48,6 +48,7 @@ impl Default for Script {
             max_inputs: 32,
             output_bytes: 1_000,
             dead_percent: 50,
+            scale: crate::options::Scale::FULL,
         };
         Script { files: BTreeMap::new(), unit: TimeUnit::Second, window: None, strategy }
     }

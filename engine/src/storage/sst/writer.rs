@@ -18,7 +18,7 @@ use tokio::task::yield_now;
 use super::{FORMAT, FileMeta, Group, INDEX_KEY, Index, SECTOR_BYTES, SECTORS_KEY, folder, path, unwritable};
 use crate::disk::{Disk, File, Open, remove_if_there};
 use crate::error::{Error, Result};
-use crate::options::Options;
+use crate::options::{Options, Scale};
 use crate::storage::FileId;
 use crate::storage::merge::Merge;
 use crate::storage::rows::{OP_COLUMN, Rows, SEQUENCE_COLUMN, op_field, sequence_field, timestamps};
@@ -32,13 +32,13 @@ const BLOCK_ROWS: usize = 2_048;
 
 /// A block ends, with its row group, at this many bytes in BINARY columns. A view merges a few of its chunks at a time,
 /// and would otherwise decode megabytes of each file for them.
-const BLOCK_BINARY_BYTES: usize = 512 << 10;
+const BLOCK_BINARY_BYTES: u64 = 512 << 10;
 
 /// Approximate size limit of a row group. A scan fetches whole column chunks.
-const GROUP_BYTES: usize = 8 << 20;
+const GROUP_BYTES: u64 = 8 << 20;
 
 /// After a batch of so many rows the writer lets other tasks run.
-const BUSY_ROWS: usize = 4_096;
+const BUSY_ROWS: u64 = 4_096;
 
 /// A column whose dictionary outgrows this continues without one.
 const DICTIONARY_BYTES: usize = 64 << 10;
@@ -97,7 +97,7 @@ async fn write_rows(
         let mut is_last = false;
         // Only a finished row group has an exact size. Files that ended too early would be compacted forever.
         let is_full = encoder.written < limit && encoder.bytes() >= limit;
-        if is_full || encoder.writer.in_progress_size() >= GROUP_BYTES {
+        if is_full || encoder.writer.in_progress_size() as u64 >= encoder.scale.bytes(GROUP_BYTES) {
             let piece = encoder.end_group().map_err(|err| unwritable(path, err))?;
             offset = append(file, path, offset, piece).await?;
         }
@@ -117,7 +117,7 @@ async fn write_rows(
             offset = append(file, path, offset, piece).await?;
         }
         // Encoding a row group takes tens of milliseconds, during which the thread's other tasks would wait.
-        if now.len() >= BUSY_ROWS {
+        if now.len() as u64 >= encoder.scale.rows(BUSY_ROWS) {
             yield_now().await;
         }
         if !is_last {
@@ -144,6 +144,7 @@ async fn append(file: &dyn File, path: &str, offset: u64, piece: Bytes) -> Resul
 struct Encoder {
     writer: ArrowWriter<Vec<u8>>,
     group_rows: usize,
+    scale: Scale,
     time_index: Option<usize>,
     /// The bytes in the BINARY columns of the current block.
     binary_bytes: usize,
@@ -191,6 +192,7 @@ impl Encoder {
         Ok(Encoder {
             writer: ArrowWriter::try_new(Vec::new(), file_schema(schema), Some(properties.build()))?,
             group_rows,
+            scale: options.scale(),
             time_index: schema.time_index(),
             binary_bytes: 0,
             index: Index { format: FORMAT, schema: schema.clone(), block_rows: block_rows as u32, groups: Vec::new() },
@@ -246,7 +248,7 @@ impl Encoder {
         let last = at.zip(places).position(|(row, place)| {
             let bytes: usize = columns.iter().map(|column| column.value(row).len()).sum();
             self.binary_bytes = bytes + if place == 0 { 0 } else { self.binary_bytes };
-            self.binary_bytes >= BLOCK_BINARY_BYTES
+            self.binary_bytes as u64 >= self.scale.bytes(BLOCK_BINARY_BYTES)
         });
         last.map(|last| last + 1)
     }

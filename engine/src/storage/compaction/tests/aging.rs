@@ -315,6 +315,7 @@ fn age(load: Load, seed: u64) {
         max_inputs: dice.pick(&[32, 32, 2]),
         output_bytes: dice.pick(&[1 << 29, 20 * version_bytes]),
         dead_percent: 40,
+        scale: crate::options::Scale::FULL,
     };
     let has_time = matches!(load, Load::Expiring) || dice.below(2) == 0;
     let mut model =
@@ -396,6 +397,7 @@ fn inserts_start_no_rewrite_and_few_surveys() {
         max_inputs: 32,
         output_bytes: 1 << 29,
         dead_percent: 50,
+        scale: crate::options::Scale::FULL,
     };
     let mut model = Model::new(false, MergeMode::LastRow, strategy, 10_000);
     // The first file has nearly all bytes.

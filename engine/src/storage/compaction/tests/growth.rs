@@ -23,6 +23,7 @@ const SERVER: Strategy = Strategy {
     max_inputs: 32,
     output_bytes: 512 << 20,
     dead_percent: 40,
+    scale: crate::options::Scale::FULL,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
