@@ -5,7 +5,7 @@
 //! votes, flushes and the statements that free space.
 //!
 //! The versions behind a pin are freed only by a compaction, which writes before it deletes. So the reserve grows while
-//! there is a pin.
+//! there is a pin. That does not hold for the later windows of a view, because they release the view's pin.
 //!
 //! Followers refuse such requests too, which tells a frontend whether another leader would help. Raft admits its own
 //! messages (`raft::room`).
@@ -55,6 +55,7 @@ impl DiskAdmission {
         let reserve = match request {
             Request::Meta(MetaRequest::OpenSession) => SESSION_BYTES,
             Request::Retract { .. } => room_of(disk).map_or(0, |room| room.needed(0, Purpose::Retraction)),
+            Request::Absorb { batch, .. } if batch.to.done.is_some() => reserve_of(space.total_bytes),
             _ if space.free_bytes < 2 * for_compaction + bytes as u64 => {
                 reserve_of(space.total_bytes) + (2 * largest_pinned()).min(for_compaction)
             }
