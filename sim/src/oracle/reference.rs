@@ -246,7 +246,9 @@ impl PartitionStream for Feed {
 
     fn execute(&self, _: Arc<TaskContext>) -> SendableRecordBatchStream {
         let rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Box::pin(RecordBatchStreamAdapter::new(self.schema.clone(), futures::stream::iter([Ok(rows)])))
+        // An expression of constants would be computed for an empty batch, and might fail.
+        let batches = (rows.num_rows() > 0).then_some(Ok(rows));
+        Box::pin(RecordBatchStreamAdapter::new(self.schema.clone(), futures::stream::iter(batches)))
     }
 }
 
