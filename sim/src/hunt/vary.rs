@@ -11,7 +11,8 @@ use crate::draw::Draws;
 use crate::outcome::injected::Point;
 use crate::plan::{At, Branch, Plan};
 use crate::scenario::fault::properties::Role;
-use crate::scenario::fault::{Activity, Cutoff, Death, Direction, Fault, Stay, lasting};
+use crate::scenario::fault::storm::StormKind;
+use crate::scenario::fault::{Activity, Fault, lasting};
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
 use crate::scenario::volume::table_rows;
@@ -154,10 +155,8 @@ fn intrusion(recipe: &Recipe, scenario: &Scenario, point: &Point, draws: &Draws)
     let target = if draws.chance("own node", 0.8) { Target::Node(point.node as u32) } else { Target::RandomNode };
     let outages = [20, 300, 2 * scenario.cluster.options.election_max_ms];
     let lasts = draws.pick("outage", &outages).copied().map(Period::ms);
-    let transfer = || {
-        let region = draws.pick("region", &point.scene.regions)?.parse().ok()?;
-        Some(Fault::TransferLeader { region, to: None, back_after: None })
-    };
+    let of_kind = |kind: StormKind, target| Some(kind.draw(target, scenario.cluster.nodes, draws.u64("keys"), lasts));
+    let leader = || draws.pick("region", &point.scene.regions)?.parse().ok().map(Target::Leader);
     let lasting = || {
         let drawn = Cell::new(0_u64);
         let draw =
@@ -165,13 +164,13 @@ fn intrusion(recipe: &Recipe, scenario: &Scenario, point: &Point, draws: &Draws)
         Some(lasting::draw_outage(scenario.cluster.nodes.into(), &scenario.cluster.options, &draw)?.1)
     };
     match draws.range("intrusion", 0..28) {
-        0..3 => Some(Fault::PowerLoss(Death { target, restart_after: lasts })),
-        3 => Some(Fault::PowerLoss(Death { target: Target::EveryNode, restart_after: lasts })),
-        4..6 => Some(Fault::Crash(Death { target, restart_after: lasts })),
-        6 => Some(Fault::Pause(Stay { target, lasts })),
-        7 => Some(Fault::Isolate(Cutoff { target, direction: Direction::Both, lasts })),
-        8 => Some(Fault::Reset { target, to: None }),
-        9..11 => transfer(),
+        0..3 => of_kind(StormKind::PowerLoss, target),
+        3 => of_kind(StormKind::PowerLoss, Target::EveryNode),
+        4..6 => of_kind(StormKind::Crash, target),
+        6 => of_kind(StormKind::Pause, target),
+        7 => of_kind(StormKind::Isolate, target),
+        8 => of_kind(StormKind::Reset, target),
+        9..11 => of_kind(StormKind::TransferLeader, leader()?),
         // The rows of a written scenario's workloads may depend on its writes.
         11..15 if recipe.text.is_some() || scenario.workloads.is_empty() => {
             statement(scenario, point, draws).map(Fault::Sql)
@@ -180,7 +179,7 @@ fn intrusion(recipe: &Recipe, scenario: &Scenario, point: &Point, draws: &Draws)
             super::statements::draw(scenario, point, draws).map(Fault::Sql)
         }
         22..25 => lasting(),
-        25..27 => Some(Fault::Stop(Death { target, restart_after: lasts })),
+        25..27 => of_kind(StormKind::Stop, target),
         _ => None,
     }
 }

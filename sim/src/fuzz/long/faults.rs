@@ -4,8 +4,8 @@ use super::views::{Index, View};
 use super::{Dice, sleep, sql};
 use crate::scenario::build::{self, named};
 use crate::scenario::durable::{FileKind, StepKind, When};
+use crate::scenario::fault::Side;
 use crate::scenario::fault::storm::StormKind;
-use crate::scenario::fault::{Fault, Side};
 use crate::scenario::target::{Region, Target};
 use crate::scenario::trigger::Trigger;
 use crate::scenario::{Action, Rule, Scenario};
@@ -13,15 +13,15 @@ use crate::scenario::{Action, Rule, Scenario};
 /// Storms that a seed has at most.
 const STORMS: u64 = 2;
 
-/// The faults of rules, by their length. The first two can take effect within an event. The last needs a fill.
-const FAULTS: [fn(u64) -> Fault; 7] = [
-    |ms| build::kill(Fault::PowerLoss, Target::It, ms),
-    |ms| build::kill(Fault::Crash, Target::It, ms),
-    |ms| build::kill(Fault::PowerLoss, Target::Leader(Region::Meta), ms),
-    |ms| build::kill(Fault::PowerLoss, Target::EveryNode, ms),
-    |ms| build::pause(Target::It, ms),
-    |ms| build::isolate(Target::It, ms),
-    |_| build::transfer(Region::It, None),
+/// The faults of rules. The first two can take effect within an event. The last needs a fill.
+const FAULTS: [(StormKind, Target); 7] = [
+    (StormKind::PowerLoss, Target::It),
+    (StormKind::Crash, Target::It),
+    (StormKind::PowerLoss, Target::Leader(Region::Meta)),
+    (StormKind::PowerLoss, Target::EveryNode),
+    (StormKind::Pause, Target::It),
+    (StormKind::Isolate, Target::It),
+    (StormKind::TransferLeader, Target::Leader(Region::It)),
 ];
 
 /// Durable steps, with the number of times that each occurs at least.
@@ -41,9 +41,11 @@ const PROGRESS: &[&str] =
     &["0%", "first batch", "25%", "50%", "90%", "100%", "end of round 1", "50% of round 2", "going live"];
 
 pub(super) fn add_rules(dice: &Dice, scenario: &mut Scenario, views: &[View], indexes: &[Index]) {
+    let nodes = scenario.cluster.nodes;
     let fault = |name: &str, draw: &str, choices: usize| {
         let ms = dice.spread(format_args!("{name}/time"), 100, 12_000);
-        dice.pick(format_args!("{name}/{draw}"), &FAULTS[..choices])(ms)
+        let (kind, target) = dice.pick(format_args!("{name}/{draw}"), &FAULTS[..choices]).clone();
+        kind.draw(target, nodes, ms, build::millis(ms))
     };
 
     let mut events = ALWAYS.to_vec();

@@ -2,13 +2,12 @@
 
 use super::stage::Cast;
 use super::walk::Walk;
-use crate::draw::Draws;
 use crate::scenario::Action;
 use crate::scenario::build::millis;
 use crate::scenario::fault::properties::{Loss, Meets, Part};
-use crate::scenario::fault::storm::{FaultDraw, StormKind};
+use crate::scenario::fault::storm::StormKind;
 use crate::scenario::fault::wear::StoredFile;
-use crate::scenario::fault::{DiskEffect, DiskFault, DiskOp, Fault, FileClass, MessageEffect, Profile};
+use crate::scenario::fault::{DiskEffect, DiskFault, DiskOp, Fault, FileClass, MessageEffect};
 use crate::scenario::target::{Region, Target};
 
 /// A run draws a family first, so that one with many kinds does not crowd out the others.
@@ -102,9 +101,7 @@ impl Walk {
     /// A fault as a storm draws it, and then beyond the limits of a storm.
     pub(super) fn draw_fault(&mut self, kind: StormKind, target: Target) -> Fault {
         let may_stay = (target != Target::EveryNode || kind.refuses_statements()) && !kind.needs_kafka();
-        let draws = &Draws::new(self.dice.range(0, u64::from(u32::MAX)));
-        let draw = FaultDraw { name: "column", target, nodes: self.nodes as u32, profile: Profile::Default, draws };
-        let mut fault = draw.fault(kind).expect("only a disk that lies needs another profile");
+        let mut fault = kind.draw(target, self.nodes as u32, self.dice.range(0, u32::MAX.into()), None);
 
         match &mut fault {
             Fault::Disk(disk) if !disk.effect.is_deadly() => self.vary_disk_fault(disk),

@@ -1,10 +1,8 @@
 //! The faults of a run: a few kinds, injected a few times, before, during and after the statements that they can disturb.
 //!
-//! Every fault here ends by itself; `outages` and `columns` have the others. At most one at a time destroys data, and only in a run whose regions all have three replicas or more.
+//! `kinds` draws each fault. Every one ends by itself; `outages` and `columns` have the others. At most one at a time destroys data, and only in a run whose regions all have three replicas or more.
 
 use std::collections::BTreeSet;
-
-use engine::protocol::Kind;
 
 use super::catalog::Relation;
 use super::dice::Dice;
@@ -14,10 +12,9 @@ use super::overlaps::{Goal, Intrusion};
 use super::stutter::Stutter;
 use super::topics::{self, Topic};
 use super::walk::Walk;
-use crate::scenario::build::{self, millis, named};
+use crate::scenario::build;
 use crate::scenario::fault::{
-    Activity, Cutoff, Direction, DiskEffect::*, DiskFault, DiskOp, DiskOp::*, Fault, FileClass, FileClass::*,
-    MessageEffect, Side, SlowLink, Stay,
+    Activity, Cutoff, DiskEffect::*, DiskFault, DiskOp, DiskOp::*, Fault, FileClass, FileClass::*, MessageEffect,
 };
 use crate::scenario::period::Period;
 use crate::scenario::target::{Region, Regions, Target};
@@ -374,138 +371,6 @@ impl Walk {
         }
     }
 
-    /// A message arrives among the next few statements, around its retry, or long after.
-    fn lateness(&self) -> u64 {
-        let timeout = self.settings.most("rpc_timeout_ms");
-        match self.dice.range(0, 3) {
-            0 | 1 => self.dice.range(5, 200),
-            2 => self.dice.range(timeout / 2, 2 * timeout),
-            _ => self.dice.range(2 * timeout, 2 * timeout + 20_000),
-        }
-    }
-
-    /// One fault of the class. Faults of messages and disks prefer what `topic` uses.
-    pub(super) fn fault(&mut self, class: Class, topic: &'static Topic, Place { node, region }: Place) -> Drawn {
-        let drawn = match class {
-            Class::Damage if !self.faults.has_damaged && !self.faults.storm_damages => self.damage(node),
-            Class::Death | Class::Damage => self.death(node),
-            Class::Network => self.network_fault(node),
-            Class::Leadership => {
-                let back_after = self.dice.percent(35).then(|| Period::ms(self.dice.spread(1, 500)));
-                let fault = Fault::TransferLeader { region, to: Some(Target::RandomNode), back_after };
-                Drawn { fault, ms: 0, recovery: &topics::TRANSFER }
-            }
-            Class::Messages => self.message_fault(topic),
-            Class::DiskError => self.disk_error(topic, node),
-            Class::Delay => self.delay(node),
-            Class::Clock => {
-                let jumps = [2, -2, 48 * 3_600, -3_600].map(|seconds| (seconds * 1_000, 0, None));
-                let errors = [&jumps[..], &[(0, 200, None), (0, 0, millis(3_000))]].concat();
-                let (offset_ms, drift_ppm, freeze) = self.dice.pick(&errors);
-                Drawn { fault: build::clock(node, offset_ms, drift_ppm, freeze), ms: 0, recovery: &topics::WRITE }
-            }
-        };
-        self.note("fault", drawn.fault.verb());
-        drawn
-    }
-
-    fn death(&self, node: Target) -> Drawn {
-        let ms = self.outage_ms();
-        let may_lose_log_end = self.nodes > 2 && !self.is_single && !self.faults.destroy_data();
-        let one_or_all = || if self.dice.percent(15) { Target::EveryNode } else { node.clone() };
-        let fault = match self.dice.range(0, if may_lose_log_end { 16 } else { 14 }) {
-            0..=8 => build::kill(Fault::PowerLoss, one_or_all(), ms),
-            9..=13 => build::kill(Fault::Crash, one_or_all(), ms),
-            14 => Fault::CrashLoop { target: node, times: 3, every: Period::ms(self.dice.spread(2, 500)) },
-            _ => build::kill(Fault::LoseLogEnd, node, ms),
-        };
-        Drawn { fault, ms, recovery: &topics::RESTART }
-    }
-
-    fn network_fault(&self, target: Target) -> Drawn {
-        let ms = self.outage_ms();
-        let lasts = millis(ms);
-        let lasting = |fault| Drawn { fault, ms, recovery: &topics::ELECTION };
-        let momentary = |fault| Drawn { fault, ms: 0, recovery: &topics::WRITE };
-        let direction = || if self.dice.percent(50) { self.dice.pick(Direction::ALL) } else { Direction::Both };
-        let partition = || {
-            // The sides need not cover all nodes: a node in neither reaches both.
-            let mut from = self.dice.shuffled((1..=self.nodes as u32).map(Target::Node).collect());
-            let middle = self.dice.range(1, self.nodes - 1);
-            from.truncate(self.dice.range(middle + 1, self.nodes) as usize);
-            Fault::Partition { to: from.split_off(middle as usize), from, direction: direction(), lasts }
-        };
-        let several = u64::from(self.nodes > 1);
-        self.dice.weighted::<&dyn Fn(Target) -> Drawn>(&[
-            (&|target| lasting(Fault::Isolate(Cutoff { target, direction: direction(), lasts })), 8),
-            (&|_| lasting(partition()), 4 * several),
-            (&|target| lasting(Fault::Clog { target, to: None, direction: direction(), lasts }), 3),
-            (&|target| lasting(Fault::Starve(Stay { target, lasts })), several),
-            (&|target| momentary(Fault::Reset { target, to: None }), 3),
-            (&|target| momentary(Fault::HalfOpen { target, to: None }), 1),
-        ])(target)
-    }
-
-    fn delay(&self, node: Target) -> Drawn {
-        let ms = self.outage_ms();
-        let lasts = millis(ms);
-        let link = build::link(node.clone(), Direction::Both, lasts);
-        let slow = DiskFault { lasts, ..build::disk(node.clone(), FileClass::Any, DiskOp::Any, Slow) };
-        let fault = match self.dice.range(0, 9) {
-            0 => Fault::Slow { target: node, percent: 75, lasts },
-            1 => Fault::Link(SlowLink { latency: millis(self.dice.spread(10, 800)), ..link }),
-            2 if self.dice.pick(&[true, false]) => Fault::Link(SlowLink { bytes_per_second: Some(20_000), ..link }),
-            2 => Fault::Link(SlowLink { loss_percent: 30, ..link }),
-            3 | 4 => Fault::Disk(DiskFault { op: Fsync, delay: millis(self.dice.range(10, 300)), ..slow }),
-            5 => Fault::Disk(DiskFault { delay: millis(self.dice.range(2, 30)), ..slow }),
-            6 | 7 => {
-                let files = self.dice.pick(&[FileClass::Any, Log, Sst, Manifest]);
-                Fault::Disk(DiskFault { files, op: self.dice.pick(&[DiskOp::Any, Fsync, Read]), effect: Stall, ..slow })
-            }
-            _ => build::pause(node, ms),
-        };
-        Drawn { fault, ms, recovery: &topics::ELECTION }
-    }
-
-    /// A kind of request that `topic` sends, or sometimes any kind.
-    pub(super) fn message_kind(&self, topic: &Topic) -> &'static str {
-        if self.dice.percent(90) { self.dice.pick(topic.messages) } else { self.dice.pick(Kind::ALL).1 }
-    }
-
-    fn message_fault(&mut self, topic: &'static Topic) -> Drawn {
-        let (kind, times, late) = (self.message_kind(topic), self.dice.pick(&[1, 1, 2, 4]), self.lateness());
-        // A request of the kind `sql` has no id, so a copy of it would run again.
-        let repeat_weight = if kind == "sql" { 0 } else { 3 };
-        let effect = self.dice.weighted(&[("lost", 3), ("late", 3), ("repeated", repeat_weight)]);
-        let (side, nth) = (self.dice.pick(Side::ALL), self.dice.spread(1, 4));
-        let cut = |late| Fault::Cut { kind: named(kind), side, nth, times, late, from: None, to: None };
-        let fault = match effect {
-            "lost" => cut(None),
-            "late" => cut(millis(late)),
-            _ => build::messages(MessageEffect::Repeat, &[kind], 100, times, Some(late)),
-        };
-        self.note("message", &format!("{kind} {effect}"));
-        Drawn { fault, ms: 0, recovery: topic }
-    }
-
-    fn disk_error(&self, topic: &Topic, node: Target) -> Drawn {
-        let files = if self.dice.percent(85) { named(self.dice.pick(topic.classes)) } else { FileClass::Any };
-        let ops = [(Fsync, 8), (Write, 4), (Rename, 3), (Read, 2), (DiskOp::Any, 3), (Remove, 1), (Truncate, 1)];
-        let op = if topic.files.is_empty() { Read } else { self.dice.weighted(&ops) };
-        let node = if self.dice.percent(25) { Target::EveryNode } else { node };
-        let mut disk = DiskFault { nth: self.dice.range(1, 4), ..build::disk(node, files, op, Eio) };
-        if self.dice.percent(25) {
-            disk.effect = self.dice.pick(&[PowerLossBefore, PowerLossAfter, CrashBefore, CrashAfter]);
-            return Drawn { fault: Fault::Disk(disk), ms: 0, recovery: &topics::RESTART };
-        }
-        disk.effect = if op == Write && self.dice.percent(50) { Full } else { Eio };
-        match self.dice.percent(75) {
-            true => disk.times = Some(self.dice.pick(&[1, 1, 1, 2, 3])),
-            false => disk.lasts = millis(self.dice.spread(50, 3_000)),
-        }
-        Drawn { fault: Fault::Disk(disk), ms: 0, recovery: &topics::REPAIR }
-    }
-
     /// One node loses data, is repaired, and loses data again. The second repair meets what the first has left.
     pub(super) fn wipe_twice(&mut self) -> bool {
         if !self.faults.may_damage() {
@@ -522,21 +387,5 @@ impl Walk {
             self.act(true);
         }
         true
-    }
-
-    /// Destroys data on one node. The end of a log is spared, because damage there looks like a torn write.
-    fn damage(&mut self, node: Target) -> Drawn {
-        self.faults.has_damaged = true;
-        let ms = self.outage_ms();
-        let once = |disk| Fault::Disk(DiskFault { nth: self.dice.range(1, 3), times: Some(1), ..disk });
-        let fault = match self.dice.range(0, 6) {
-            0 => build::kill(Fault::Wipe, node, ms),
-            1 => build::kill(Fault::WipeReplica, node, ms),
-            2 => build::kill(Fault::WipeLog, node, ms),
-            3 | 4 => once(build::disk(node, Sst, Read, Rot)),
-            5 => once(build::disk(node, Sst, Read, BadSector)),
-            _ => once(build::disk(node, self.dice.pick(&[Sst, Manifest]), Write, Misdirect)),
-        };
-        Drawn { fault, ms, recovery: &topics::REPAIR }
     }
 }

@@ -26,7 +26,7 @@
 //! | `focus`, `options`, `clients`, `values` | what a run is like |
 //! | `tables`, `writes`, `by_key`, `contention`, `fills`, `sources`, `admin`, `postgres`, `episodes`, `view_episodes` | the actions |
 //! | `expressions`, `queries` | the grammar of reads and views |
-//! | `faults`, `rules`, `stutter`, `topics` | which faults are injected, and when |
+//! | `faults`, `kinds`, `rules`, `stutter`, `topics` | which faults are injected, and when |
 
 mod actions;
 mod activities;
@@ -50,6 +50,7 @@ mod expressions;
 mod faults;
 mod fills;
 mod focus;
+mod kinds;
 mod novelties;
 mod old_routes;
 mod operations;

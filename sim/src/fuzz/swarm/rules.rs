@@ -8,11 +8,10 @@ use super::dice::Dice;
 use super::faults::{Cause, Class, Drawn, Place};
 use super::topics;
 use super::walk::Walk;
-use crate::draw::Draws;
 use crate::scenario::build::{self, millis, named};
 use crate::scenario::durable::{FileKind, When};
-use crate::scenario::fault::storm::{FaultDraw, StormKind};
-use crate::scenario::fault::{Fault, MessageEffect, Profile, Side};
+use crate::scenario::fault::storm::StormKind;
+use crate::scenario::fault::{Fault, MessageEffect, Side};
 use crate::scenario::target::{Region, Regions, Target};
 use crate::scenario::trigger::Trigger;
 use crate::scenario::{Rule, WorkloadKind};
@@ -248,7 +247,7 @@ impl Walk {
             return self.scenario.add_storm(vec![kind], dice.range(50, 400), dice.spread(100, 5_000), 1, Vec::new());
         }
 
-        let Some(fault) = self.draw_kind(kind, Target::It, seed) else { return };
+        let fault = kind.draw(Target::It, self.nodes as u32, seed, None);
         let events: &[&str] = match kind.needs_kafka() {
             true => &["SinkSending", "DeliveryStored"],
             false => &["BatchSent", "BatchAbsorbed", "IndexBackfilled", "FlushStarted"],
@@ -269,7 +268,7 @@ impl Walk {
         }
 
         let kind = dice.pick(&[StormKind::Stop, StormKind::Stop, StormKind::RollingRestart]);
-        let Some(fault) = self.draw_kind(kind, Target::It, seed) else { return };
+        let fault = kind.draw(Target::It, self.nodes as u32, seed, None);
         let rule = match dice.any(self.catalog.jobs.iter().filter(|job| job.name.starts_with('v'))) {
             Some(job) if dice.percent(50) => build::rule_in_fill(&job.name, dice.pick(PROGRESS), false, fault),
             _ => build::rule(named(dice.pick(&["WriteProposed", "ProcedureStep"])), dice.spread(1, 6), fault),
@@ -300,11 +299,6 @@ impl Walk {
 
         let trigger = build::sending(kinds[0], dice.pick(Side::ALL), dice.pick(When::ALL));
         self.scenario.add_rule(build::rule(trigger, 1, build::kill(Fault::Crash, Target::It, dice.spread(5, 300))));
-    }
-
-    fn draw_kind(&self, kind: StormKind, target: Target, seed: u64) -> Option<Fault> {
-        let (nodes, draws) = (self.nodes as u32, &Draws::new(seed));
-        FaultDraw { name: "generated", target, nodes, profile: Profile::Default, draws }.fault(kind)
     }
 
     /// Whether a correct engine passes the run with this kind beside its other faults.

@@ -1,6 +1,6 @@
 //! Runs with one table that is just large enough to cross a threshold of the engine.
 //!
-//! Options shrink in a simulation, but constants do not. These runs have the server's limits, one node or two, and few
+//! Small row groups scale many thresholds down (`engine::options::Scale`). The others must be equal on all replicas. These runs have the server's limits, one node or two, and few
 //! statements. The engine computes their rows, so their text stays short.
 
 use super::catalog::{Column, Relation, Role};
@@ -42,7 +42,7 @@ const SIZES: &[Size] = &[
         "storage/sst/writer BUSY_ROWS"]),
     (Unit::Rows, 16_384, 40, &["view/fold SLICE_ENTRIES", "view/keyed/top SLICE_PARTITIONS"]),
     (Unit::Rows, 32_768, 8, &["fill/batch LARGE_PAGE_ROWS"]),
-    (Unit::Rows, 65_536, 1, &["frontend/running FEW_ROWS", "storage/compaction/merges LARGE_FLUSH_ROWS"]),
+    (Unit::Rows, 65_536, 1, &["frontend/running FEW_ROWS", "storage/compaction COSTLY_ROWS"]),
     (Unit::CellBytes, 256, 15, &["view/rank CHUNKED_VALUE_BYTES"]),
     (Unit::CellBytes, 2_048, 10, &["view/rank CHUNK_BYTES"]),
     (Unit::TableBytes, 1 << 20, 15, &["storage/sst/writer DICTIONARY_BYTES", "storage/compaction COSTLY_BYTES",

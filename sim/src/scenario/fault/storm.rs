@@ -129,6 +129,18 @@ impl StormKind {
         draw.fault(self).expect("this profile has every kind")
     }
 
+    /// A fault of this kind on `target`, drawn from `seed`. `lasts` replaces the length that a storm would draw.
+    pub(crate) fn draw(self, target: Target, nodes: u32, seed: u64, lasts: Option<Period>) -> Fault {
+        let draw = FaultDraw { name: "drawn", target, nodes, profile: Profile::Default, draws: &Draws::new(seed) };
+        let mut fault = draw.fault(self).expect("only a disk that lies needs another profile");
+        if let Some((timer, lasts)) =
+            fault.timer().zip(lasts).filter(|(timer, _)| timer.is_some() || self == StormKind::Wipe)
+        {
+            *timer = Some(lasts);
+        }
+        fault
+    }
+
     /// Checks that the cluster has the nodes and brokers for it.
     pub(crate) fn check(self, cluster: &Cluster) -> Result<(), String> {
         if cluster.nodes < self.least_nodes() {
@@ -349,5 +361,33 @@ impl FaultDraw<'_> {
 
     fn one_of<T: Copy>(&self, what: &str, choices: &[T]) -> T {
         *self.draws.pick(format_args!("{}/{what}", self.name), choices).expect("there are choices")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// The kinds that `every_random_fault_has_its_effect` cannot have. `tests/cli/faults.rs` shows their effects.
+    const EXCUSED: &[(StormKind, &str)] = &[
+        (StormKind::LyingDisk, "it loses acknowledged rows"),
+        (StormKind::Crowd, "it makes a correct engine refuse the load"),
+        (StormKind::Broker, "the scenario has no source"),
+        (StormKind::IsolateFromBrokers, "the scenario has no source"),
+        (StormKind::Producers, "the scenario has no sink"),
+    ];
+
+    #[test]
+    fn the_scenario_of_random_faults_lists_or_excuses_each_kind() {
+        let text = include_str!("../../../../scenarios/faults/every_random_fault_has_its_effect.toml");
+        let scenario: toml::Table = text.parse().unwrap();
+        let words = scenario["matrix"]["kind"].as_array().unwrap().iter().map(|word| word.as_str().unwrap());
+        let listed = BTreeSet::from_iter(words);
+        for kind in StormKind::ALL {
+            let excuse = EXCUSED.iter().find(|(excused, _)| excused == kind);
+            assert_ne!(listed.contains(kind.to_string().as_str()), excuse.is_some(), "{kind}: {excuse:?}");
+        }
     }
 }
