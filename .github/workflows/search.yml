@@ -34,7 +34,7 @@ jobs:
         with:
           cache: dev
       - uses: ./.github/actions/corpus
-      - run: cargo sim hunt --diff HEAD^1 --for 5m --seed git --corpus target/corpus --allow slow --format github --out hunt
+      - run: cargo sim hunt --diff HEAD^1 --for 5m --seed git --corpus target/corpus --format github --out hunt
       - uses: actions/upload-artifact@v7
         if: failure()
         with:
@@ -56,21 +56,21 @@ jobs:
       - run: echo "FROM=$((GITHUB_RUN_NUMBER * 100003))" >> "$GITHUB_ENV"
       - name: Short generated scenarios
         if: ${{ !cancelled() && env.FROM != '' }}
-        run: cargo sim fuzz --short --allow slow --seeds "$FROM..$((FROM + 1999))" --allow vacuous --shrink --format github --out found/short
+        run: cargo sim fuzz --short --seeds "$FROM..$((FROM + 1999))" --allow vacuous --shrink --format github --out found/short
       - name: Long generated scenarios
         if: ${{ !cancelled() && env.FROM != '' }}
-        run: cargo sim fuzz --allow slow --seeds "$FROM..$((FROM + 39))" --allow vacuous --shrink --format github --out found/long
+        run: cargo sim fuzz --seeds "$FROM..$((FROM + 39))" --allow vacuous --shrink --format github --out found/long
       # Much is refused then, and nothing may be wrong.
       - name: Damage beyond repair
         if: ${{ !cancelled() && env.FROM != '' }}
-        run: cargo sim fuzz --profile unbounded --allow slow --seeds "$FROM..$((FROM + 39))" --allow vacuous --shrink --format github --out found/unbounded
+        run: cargo sim fuzz --profile unbounded --seeds "$FROM..$((FROM + 39))" --allow vacuous --shrink --format github --out found/unbounded
       # One seed cannot make every check of a scenario. The gate demands those.
       - name: Written scenarios
         if: ${{ !cancelled() && env.FROM != '' }}
         run: cargo sim run --allow unchecked --seeds "$FROM..$FROM" --allow vacuous --shrink --format github --out found/written
       - name: Written scenarios with other options and leaders
         if: ${{ !cancelled() && env.FROM != '' }}
-        run: cargo sim run --vary --allow unchecked --allow slow --seeds "$FROM..$FROM" --allow vacuous --shrink --format github --out found/varied
+        run: cargo sim run --vary --allow unchecked --seeds "$FROM..$FROM" --allow vacuous --shrink --format github --out found/varied
       - uses: actions/upload-artifact@v7
         if: failure()
         with:
@@ -90,7 +90,7 @@ jobs:
           cache: dev
       - uses: ./.github/actions/corpus
       - run: |
-          cargo sim hunt --for 20m --jobs 2 --seed "$GITHUB_RUN_NUMBER" --corpus target/corpus --allow slow --format github --out hunt
+          cargo sim hunt --for 20m --jobs 2 --seed "$GITHUB_RUN_NUMBER" --corpus target/corpus --format github --out hunt
       - uses: actions/upload-artifact@v7
         if: failure()
         with:

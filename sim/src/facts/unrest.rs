@@ -1,7 +1,7 @@
 //! Records the activity that an idle, healthy region does not have: elections, leader transfers, raft snapshots, new
-//! replicas and repairs.
+//! replicas and repeated repairs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::event::Event;
@@ -33,6 +33,7 @@ pub(crate) struct Disturbance {
 #[derive(Default)]
 pub(crate) struct Disturbances {
     regions: BTreeMap<RegionId, Vec<Disturbance>>,
+    repaired: BTreeSet<ReplicaId>,
     /// While this is set, every event is a disturbance.
     is_watched: bool,
 }
@@ -53,7 +54,10 @@ impl Disturbances {
             // message, so the sending counts as a retry.
             Event::SnapshotSending { region, to, .. } if !replicas.get(to).is_broken => (region, Unrest::Snapshot, to),
             Event::ReplicaCreated { region, replica } => (region, Unrest::NewReplica, replica),
-            Event::ReplicaMended { region, replica, .. } => (region, Unrest::Repair, replica),
+            // The first repair may come at any time, because the only intact copy may be on a sick node.
+            Event::ReplicaMended { region, replica, .. } if !self.repaired.insert(replica) => {
+                (region, Unrest::Repair, replica)
+            }
             _ => return,
         };
         self.regions.entry(region).or_default().push(Disturbance { at, kind, node, replica: Some(replica) });

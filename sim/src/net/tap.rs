@@ -24,7 +24,8 @@ pub(crate) struct Request {
     /// Its kind.
     pub kind: Kind,
     pub(crate) subkind: Option<Subkind>,
-    addr: Arc<str>,
+    /// Its receiver.
+    pub addr: Arc<str>,
     /// The handshake of its connection, which names the sender.
     hello: Bytes,
     frame: Bytes,

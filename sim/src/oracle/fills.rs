@@ -15,6 +15,7 @@
 //!
 //! Does not check: the rows of the view (`views`), or that pinned versions are readable (`replicas_scan`).
 
+mod effort;
 pub(super) mod rereads;
 #[cfg(test)]
 mod tests;

@@ -119,10 +119,9 @@ pub(crate) const STOPS: &str = "availability/stops";
 pub(crate) const READINESS: &str = "availability/readiness";
 /// The demand that the scrub removes latent damage.
 pub(crate) const SCRUB: &str = "disk_images/scrub";
-/// The bounds on the rows that a fill reads again, and on the time that it idles.
+/// The bounds on the rows that a fill reads.
 pub(crate) const REREADS: &str = "fills/rereads";
-pub(crate) const IDLING: &str = "fills/idling";
-/// The [`stalls`] of ready views, sources, sinks and statements. Those of fills count as [`IDLING`].
+/// The [`stalls`] of all work.
 pub(crate) const STALLS: &str = "liveness/stalls";
 /// The [`order`] in which a view logs its batches.
 pub(crate) const ORDER: &str = "fills/order";
@@ -144,7 +143,6 @@ pub(crate) const PARTS: &[&str] = &[
     READS,
     SCRUB,
     REREADS,
-    IDLING,
     STALLS,
     ORDER,
 ];

@@ -2,7 +2,10 @@
 //!
 //! * A node leaves only after `ADMIN REMOVE NODE`, and not after a later `ADMIN KEEP NODE`.
 //! * No replica in the catalog is on a node that has left, and no node has two replicas of a region.
-//! * When meta has no change left, each node that was to leave has left, and each table has the count that was set.
+//! * A new table has the count that its statement asks for: by default three replicas, or one on each node. A refill
+//!   keeps the count of its view.
+//! * When meta has no change left, each node that was to leave has left, and each table has the count that it was
+//!   created with or that was set. Meta has three replicas in a cluster of three nodes or more.
 //!
 //! The calm checks that the changes end, and that each group's voters are those of the catalog.
 //!
@@ -10,9 +13,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine::catalog::CreateTable;
 use engine::meta::{Command, MetaState, Outcome, StatementId};
 use engine::protocol::cluster::ClusterChange;
-use engine::types::{NodeId, TableId};
+use engine::types::{NodeId, RegionId, TableId};
 
 use super::checks::Checks;
 use super::evidence::list;
@@ -20,12 +24,19 @@ use super::replicas::NAME;
 use super::{Context, Notice, Oracle, Violation, fail};
 use crate::facts::Model;
 
+/// The replicas of a table whose statement names no count, and the fewest of meta.
+const USUAL_COUNT: usize = 3;
+
 #[derive(Default)]
 pub(crate) struct Placement {
     pub checks: Checks,
     /// A resent statement gets its answer again, and changes nothing.
     applied: BTreeSet<StatementId>,
     counts: BTreeMap<TableId, usize>,
+    /// The count that each statement asks for that creates a table.
+    requested: BTreeMap<StatementId, usize>,
+    /// The table that each name had after the last entry.
+    named: BTreeMap<String, TableId>,
     nodes: BTreeSet<NodeId>,
     leaving: BTreeSet<NodeId>,
 }
@@ -49,6 +60,36 @@ impl Placement {
         }
     }
 
+    /// Notes the count that a new statement asks for, and gives it to the tables that the statement is creating.
+    fn record_creations(&mut self, command: &Command, meta: &MetaState) {
+        let usual = self.nodes.difference(&self.leaving).count().min(USUAL_COUNT);
+        let of_new = |table: &CreateTable| Some(table.replicas.map_or(usual, |count| count as usize));
+        let of_old = |name: &str| self.counts.get(self.named.get(name)?).copied();
+        let asked = match command {
+            Command::StartCreate { table, request } => Some(*request).zip(of_new(table)),
+            Command::StartRefill { name, request } => Some(*request).zip(of_old(name)),
+            Command::StartRedefine { table, request, .. } | Command::StartRepartition { table, request, .. } => {
+                Some(*request).zip(of_old(&table.name))
+            }
+            Command::ChangeCluster { change: ClusterChange::AddSuccessor { of, table }, request } => {
+                Some(*request).zip(if of.is_some() { of_old(&table.name) } else { of_new(table) })
+            }
+            _ => None,
+        };
+
+        for procedure in meta.procedures().filter(|procedure| procedure.state.is_creating()) {
+            let Some(request) = procedure.request else { continue };
+            if let Some((_, count)) = asked.filter(|(asker, _)| *asker == request) {
+                self.requested.entry(request).or_insert(count);
+            }
+            if let Some(count) = self.requested.get(&request) {
+                self.counts.entry(procedure.subject.id()).or_insert(*count);
+            }
+        }
+        let served = meta.tables().filter(|table| !meta.is_successor(table.id));
+        self.named = served.map(|table| (table.name.clone(), table.id)).collect();
+    }
+
     fn check(&mut self, meta: &MetaState) -> Result<(), Violation> {
         let before = std::mem::replace(&mut self.nodes, meta.nodes().cloned().unwrap_or_default());
         if let Some(node) = before.difference(&self.nodes).find(|node| !self.leaving.contains(node)) {
@@ -67,7 +108,11 @@ impl Placement {
                 let found = format!("region {} has {replicas}, and the nodes are {}", region.id, list(&self.nodes));
                 return fail(NAME, "a replica is on a removed node, or shares its node", [found]);
             }
-            if let Some(wanted) = self.counts.get(&region.id.table()).filter(|wanted| is_done && **wanted != count) {
+            let wanted = match region.id {
+                RegionId::META => (self.nodes.len() >= USUAL_COUNT).then_some(count.max(USUAL_COUNT)),
+                id => self.counts.get(&id.table()).map(|wanted| self.nodes.len().min(*wanted)),
+            };
+            if let Some(wanted) = wanted.filter(|wanted| is_done && *wanted != count) {
                 return unfinished(format!("region {}: expected {wanted} replicas, found {count}", region.id));
             }
         }
@@ -85,7 +130,13 @@ impl Oracle for Placement {
     }
 
     fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        // A catalog that has lost entries takes its counts from the regions that it finds.
+        if matches!(notice, Notice::EntriesLost(rewind) if rewind.region == RegionId::META) {
+            self.counts.clear();
+            self.requested.clear();
+        }
         let Notice::MetaApplied(command, outcome, meta) = notice else { return Ok(()) };
+        self.record_creations(command, meta);
         if let (Command::ChangeCluster { change, request }, Outcome::Decided(Ok(_))) = (command, outcome)
             && self.applied.insert(*request)
         {

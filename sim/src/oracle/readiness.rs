@@ -5,8 +5,8 @@
 //! frames that arrive at their ports. No node is asked.
 //!
 //! The statement sees each node at some moment, and this check sees it at the end. So a finding is excused if the node
-//! has had a setback meanwhile. A fault of a link or a disk may also make a running node look down. That never excuses
-//! the node that ran the statement.
+//! has had a setback meanwhile. A recent fault of the node, or of its link to the statement's host, may also make it look
+//! down. That never excuses the node that ran the statement.
 //!
 //! Does not check: `/health`, real processes, and the entry that gives a replica its vote, apart from the other entries.
 
@@ -21,6 +21,7 @@ use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::availability::NAME;
 use super::checks::{Checked, Checks, HELD};
+use super::stalls::Part;
 use super::{Context, Notice, Oracle, Promise, Violation, fail};
 use crate::facts::Model;
 use crate::outcome::account::Skip;
@@ -32,8 +33,8 @@ pub(crate) struct Readiness {
     elected: BTreeMap<ReplicaId, Duration>,
     /// The longest time for which a node may rely on an old beat, or on a connection to a peer's former process.
     memory: Duration,
-    /// The run has had a fault or an environment that can make a running node look down or sick.
-    pub may_hide_nodes: bool,
+    /// The run's usual disks or links can make any running node look down or sick.
+    pub has_slow_machines: bool,
 }
 
 /// What is known of a node since its last start.
@@ -77,6 +78,8 @@ pub(crate) struct Scene<'a> {
     pub meta: &'a MetaState,
     /// The nodes whose disks are nearly full, or have been full.
     pub crowded: BTreeSet<NodeId>,
+    /// The nodes and links that a fault has hit since [`Readiness::remembers_from`].
+    pub disturbed: BTreeSet<Part>,
 }
 
 /// The signature of a violation, and its evidence.
@@ -101,6 +104,11 @@ impl Readiness {
         let memory_ms =
             options.election_max_ms.saturating_add(options.rpc_timeout_ms).saturating_add(options.retry_max_ms);
         self.memory = self.memory.max(Duration::from_millis(memory_ms));
+    }
+
+    /// Nodes may still act on the faults from this time on.
+    pub(crate) fn remembers_from(&self, wait: &Wait) -> Duration {
+        wait.began.saturating_sub(self.memory)
     }
 
     /// A beat arrives at `node`, or an append for `replica`.
@@ -183,7 +191,7 @@ impl Readiness {
             None
         } else if scene.crowded.contains(&node) {
             Some(Skip::NoRoom)
-        } else if self.may_hide_nodes {
+        } else if self.may_look_down(scene, node, wait.receiver) {
             Some(Skip::OtherFaults)
         } else {
             self.is_fresh(wait, process).then_some(Skip::Unavailable)
@@ -215,16 +223,28 @@ impl Readiness {
         };
         let peers = def.replicas.iter().filter(|(peer, _)| **peer != id);
         let (serving, gone): (Vec<_>, Vec<_>) = peers.partition(has_served);
-        if !self.may_hide_nodes && scene.crowded.is_empty() {
-            return gone.len();
-        }
+        let may_look_gone =
+            |node: NodeId| scene.crowded.contains(&node) || self.may_look_down(scene, node, Some(def.replicas[&id]));
+        let hidden = Vec::from_iter(serving.into_iter().filter(|(_, node)| may_look_gone(**node)));
 
         // Meta has answered, so its leader has seen most of its own nodes.
         let meta = wait.catalog.get(&RegionId::META).filter(|meta| scene.meta.regions().next() == Some(*meta));
         let has_meta = |node: NodeId| meta.is_some_and(|meta| meta.replicas.values().any(|at| *at == node));
-        let with_meta = serving.iter().filter(|(_, node)| has_meta(**node)).count();
+        let with_meta = hidden.iter().filter(|(_, node)| has_meta(**node)).count();
         let minority = meta.map_or(0, |meta| (meta.replicas.len() - 1) / 2);
-        gone.len() + (serving.len() - with_meta) + with_meta.min(minority)
+        gone.len() + (hidden.len() - with_meta) + with_meta.min(minority)
+    }
+
+    /// Whether a fault may have made `node` look down or sick to the node `asker`, or else to a client.
+    fn may_look_down(&self, scene: &Scene<'_>, node: NodeId, asker: Option<NodeId>) -> bool {
+        let is_client = |host: NodeId| self.nodes.get(&host).is_none_or(|process| !process.is_simulated);
+        let is_asker = |host: NodeId| asker.map_or_else(|| is_client(host), |asker| asker == host);
+        let hides = |part: &Part| match *part {
+            Part::Node(sick) => sick == node || is_asker(sick),
+            Part::Link(a, b) => a == node && is_asker(b) || b == node && is_asker(a),
+            _ => true,
+        };
+        self.has_slow_machines || scene.disturbed.iter().any(hides)
     }
 
     /// Whether others may not yet know that the node runs.

@@ -296,8 +296,10 @@ impl Clients {
     async fn read_catalog(&self) -> Result<()> {
         let mut last = Error::Stopped;
         // The leader needs a round trip of its own to answer.
-        let within = Duration::from_secs(5).max(2 * Duration::from_millis(self.cluster.options().rpc_timeout_ms));
+        let first = 2 * Duration::from_millis(self.cluster.options().rpc_timeout_ms);
         for attempt in 0..200 {
+            // The first timeout is short, because a node that has lost power costs all of it.
+            let within = (first * (attempt as u32 + 1)).min(Duration::from_secs(5).max(first));
             for node in self.cluster.members() {
                 let request = Request::Meta(MetaRequest::Tables);
                 match self.cluster.call(node, request, within).await {

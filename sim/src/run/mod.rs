@@ -10,7 +10,7 @@
 //! |---|---|---|
 //! | Cluster | Runs the system under test | [`cluster`], [`kafka`], `cpu`, `first_leaders`, `real`, `handover` |
 //! | Actors | Send statements, inject faults and check answers | `steps`, `leeway`, `workload`, `clients`, `answers`, `refusal`, `inject`, `exposure`, `branch`, `calm`, `ending`, `deadline` |
-//! | Hub | Gives events, disks and replicas to the oracles | [`hub`], [`probes`], `scans`, `scrub`, `work`, `invariant` |
+//! | Hub | Gives events, disks and replicas to the oracles | [`hub`], [`probes`], `scans`, `scrub`, `space`, `work`, `invariant` |
 //! | Logs | Write what the run does, and measure it | [`script`], [`log`], `meter`, `blocks` |
 //! | Process | Connects the run to its worker, and tests that link | [`live`], [`message`], `fork`, `breakpoint`, `census`, `escapes`, `self_test`, [`leak`] |
 
@@ -47,6 +47,7 @@ pub(crate) mod script;
 mod scrub;
 mod self_test;
 mod simulate;
+mod space;
 mod steps;
 mod work;
 mod workload;

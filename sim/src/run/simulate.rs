@@ -143,7 +143,11 @@ leeway: Leeway::new(plan, &hub),
         let open_stall = match ended {
             Ended::Stopped(_) => Vec::new(),
             Ended::Finished { .. } => hub.close_stalls(false),
-            Ended::Found | Ended::Failed(_) => hub.close_stalls(!(is_late && hub.state().is_exempt(LIVENESS))),
+            Ended::Failed(_) if is_late => {
+                hub.blame_open_stall();
+                Vec::new()
+            }
+            Ended::Found | Ended::Failed(_) => hub.close_stalls(true),
         };
 
         // The run continues for a moment after `until`. A finding in that moment does not count.

@@ -1,14 +1,16 @@
-//! Bounds the rows that a fill reads again, in each round and in the windows of a live view.
+//! Bounds the rows that a fill reads, in each round and in the windows of a live view.
 //!
 //! # Invariants
 //!
 //! * A leg reads no page again that every region of its view has stored.
 //! * In a round, it goes back by at most `fill_window` pages in flight, the page after them, and `fill_silent_pages`.
 //! * The leader of an index reads at most one stored chunk in a row, once it has applied an entry of its own term.
+//! * Between two interruptions, a fill reads the rows that it has to store, and only a few pages more ([`effort`](super::effort)).
 //!
 //! Does not check: the reads of a deposed leader, or how many unstored pages a combined batch has.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use engine::catalog::TableDef;
 use engine::event::{Event, FillPage, PageReader};
@@ -17,6 +19,7 @@ use engine::options::Options;
 use engine::sql::stage_plan;
 use engine::types::{IndexId, LegId, NodeId, Position, RegionId, Sequence, Source};
 
+use super::effort::{Efforts, MayInterrupt};
 use super::text::fill_name;
 use super::{Context, FillOracle, NAME};
 use crate::facts::Model;
@@ -43,6 +46,7 @@ pub(crate) struct Rereads {
     /// The most pages that may be read and not stored, under the options of any node so far.
     pages_ahead: u64,
     combine_entries: Option<u64>,
+    efforts: Efforts,
     pub bounds: Bounds,
     pub checks: Checks,
 }
@@ -67,7 +71,10 @@ impl Oracle for Rereads {
         NAME
     }
 
-    fn on_event(&mut self, &Context { node, .. }: &Context<'_>, event: &Event) -> Result<(), Violation> {
+    fn on_event(&mut self, &Context { node, model, .. }: &Context<'_>, event: &Event) -> Result<(), Violation> {
+        if let Some(entry) = model.log.new_entry(event) {
+            self.efforts.follow(entry);
+        }
         if let Event::Applied { region, log_id, .. } = event {
             self.applied.insert((*region, node), (log_id.term, log_id.index));
         }
@@ -133,6 +140,26 @@ impl Rereads {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Compares the rows that the page's fill has read with those that it has to store.
+    pub(crate) fn check_effort(
+        &mut self,
+        at: Duration,
+        model: &Model,
+        fills: &FillOracle,
+        page: &FillPage<'_>,
+        may_interrupt: MayInterrupt<'_>,
+    ) -> Result<(), Violation> {
+        let combine_entries = self.combine_entries.unwrap_or(0);
+        let combines = |view: &TableDef, rows| may_combine(view, rows, combine_entries);
+        let Some(excess) = self.efforts.count(at, model, fills, page, &combines, may_interrupt) else { return Ok(()) };
+        let overrun = Overrun::of_work("the number of rows that a fill reads", excess.read, excess.bound, page.rows);
+        if self.bounds.tolerate(overrun) {
+            self.checks.excused(REREADS, Skip::Slow);
+            return Ok(());
+        }
+        self.checks.report(REREADS, fail(NAME, "a fill reads many more rows than it stores", excess.evidence))
     }
 
     /// Returns the rows that the page goes back by, and their bound.

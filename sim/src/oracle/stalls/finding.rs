@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use engine::sql::redact;
-use engine::types::{RegionId, TableId};
+use engine::types::{RegionId, ReplicaId, TableId};
 
 use super::health::Excuse;
 use super::statements::{Sent, Statement};
+use super::upkeep::Upkeep;
 use super::work::{Scene, Work};
 use crate::facts::leaders::Election;
-use crate::oracle::{FillOracle, IDLING, LIVENESS, STALLS, Violation};
+use crate::oracle::{LIVENESS, Violation};
 use crate::outcome::overrun::Overrun;
 use crate::text::in_seconds;
 
@@ -20,7 +21,7 @@ pub(crate) struct Finding {
     pub(super) work: Work,
     /// The work, in words.
     pub name: String,
-    /// The last step before the stall, and the stall's end.
+    /// The last step before the stall, and the stall's end or its report.
     pub since: Duration,
     pub until: Duration,
     /// Whether it consists of several waits with steps between them.
@@ -39,15 +40,11 @@ pub(super) enum End {
     /// The work has made a step, or is no longer owed.
     Resumed(Option<Excuse>),
     Refusal,
-    Run,
+    /// Nothing: the work still stands.
+    Open,
 }
 
 impl Finding {
-    /// The oracle that reports it, and its part in the account of checks.
-    pub(crate) fn owner(&self) -> (&'static str, &'static str) {
-        (if self.work.is_of_a_fill() { FillOracle::NAME } else { LIVENESS }, part_of(self.work))
-    }
-
     pub(crate) fn overrun(&self) -> Overrun {
         Overrun::of_time(&format!("the idle time of {}", self.subject()), self.stalled, self.bound)
     }
@@ -68,7 +65,7 @@ impl Finding {
             End::Resumed(Some(excuse)) => format!("the stall ended at {until}, after {excuse}"),
             End::Resumed(None) => format!("the stall ended by itself at {until}"),
             End::Refusal => format!("the stall ended at {until}, when the client got an error"),
-            End::Run => format!("nothing had ended the stall at {until}"),
+            End::Open => format!("nothing had ended the stall at {until}"),
         };
         let evidence = vec![
             format!("{} has stood still{} since {since}", self.name, if self.has_crept { " repeatedly" } else { "" }),
@@ -77,11 +74,16 @@ impl Finding {
             format!("it has idled for {stalled} while all that it needs was well; the bound is {bound}"),
             "the bound is twice the sum of rpc_timeout_ms and retry_max_ms".to_string(),
         ];
-        Violation { oracle: self.owner().0, signature: format!("{} idles", self.subject()), evidence }
+        Violation { oracle: LIVENESS, signature: format!("{} idles", self.subject()), evidence }
     }
 
     fn subject(&self) -> &'static str {
         match self.work {
+            Work::Upkeep(Upkeep::Election(_)) => "an election",
+            Work::Upkeep(Upkeep::Opening(_) | Upkeep::CatchUp(_)) => "a replica",
+            Work::Upkeep(Upkeep::Repair(_)) => "a repair",
+            Work::Upkeep(Upkeep::Placement(_) | Upkeep::Move(_)) => "a move",
+            Work::Upkeep(Upkeep::Switch(_)) => "a view's switch",
             Work::Backlog(_) | Work::Round(..) | Work::Indexes(_) | Work::Ready(..) => "a fill",
             Work::Follow(..) => "a ready view",
             Work::Source(..) => "a source",
@@ -91,15 +93,26 @@ impl Finding {
     }
 }
 
-/// Where the account counts the steps of `work`.
-pub(super) fn part_of(work: Work) -> &'static str {
-    if work.is_of_a_fill() { IDLING } else { STALLS }
-}
-
 /// `statement` is the work itself, if that is one.
 pub(super) fn name_of(scene: Scene<'_>, work: Work, statement: Option<&Statement>) -> String {
     let name = |id: TableId| scene.model.table(id).map_or("a dropped table", |table| &table.name);
+    let replica = |id: ReplicaId| match scene.model.replicas.places().get(&id) {
+        Some((region, node)) => format!("replica {id} of {region} on {node}"),
+        None => format!("replica {id}"),
+    };
     match work {
+        Work::Upkeep(Upkeep::Election(region)) => format!("the election of a leader of {region}"),
+        Work::Upkeep(Upkeep::Opening(id)) => format!("the opening of {}", replica(id)),
+        Work::Upkeep(Upkeep::Repair(id)) => format!("the repair of {}", replica(id)),
+        Work::Upkeep(Upkeep::CatchUp(id)) => format!("the catch-up of {}", replica(id)),
+        Work::Upkeep(Upkeep::Placement(region)) => format!("meta's work to start a move of a replica of {region}"),
+        Work::Upkeep(Upkeep::Move(id)) => match scene.meta.procedure(id).and_then(|it| Some((it, it.state.moves()?))) {
+            Some((procedure, of)) => {
+                format!("the move in {}, at its step {},", of.region, procedure.state.step().name())
+            }
+            None => "a move of a replica".to_string(),
+        },
+        Work::Upkeep(Upkeep::Switch(view)) => format!("the switch of view {} to its successor", name(view)),
         Work::Backlog(region) => format!("the backlog of {region}"),
         Work::Round(leg, feeder) => format!("the fill of {} from {feeder}", name(leg.view)),
         Work::Indexes(region) => format!("the backfill of the indexes of {region}"),

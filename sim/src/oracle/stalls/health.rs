@@ -12,8 +12,10 @@ use std::time::Duration;
 use engine::event::Event;
 use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 
+use super::elections::voters_of;
 use super::timers::Timers;
 use crate::facts::Model;
+use crate::facts::leaders::Election;
 use crate::outcome::account::Skip;
 
 /// Something that work may need.
@@ -74,28 +76,57 @@ struct Spell {
     until: Duration,
 }
 
+/// What the simulator knows of the machines at one moment.
 #[derive(Default)]
-pub(super) struct Health {
-    pub timers: Timers,
-    /// The nodes that belong to the cluster.
+pub(crate) struct Machines {
     pub members: Vec<NodeId>,
+    /// The parts that have a fault.
+    pub ailing: BTreeMap<Part, Cause>,
+    /// The nodes that are down or paused.
+    pub stopped: BTreeSet<NodeId>,
+    /// The directions in which no packet passes, each from its first host to its second.
+    pub blocked: BTreeSet<(NodeId, NodeId)>,
+    /// The nodes whose stores may not open, and the replicas whose files are damaged or gone.
+    pub damaged: BTreeSet<NodeId>,
+    pub unsound: BTreeSet<ReplicaId>,
+    /// The time of one commit without a fault.
+    pub commit: Duration,
+    /// The bytes on the fullest disk, and whether another disk lacks the room for a copy of them.
+    pub bytes: u64,
+    pub lacks_room_for_copy: bool,
+    /// The usual links lose packets.
+    pub is_lossy: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Health {
+    pub(super) timers: Timers,
+    /// The last survey.
+    pub(super) machines: Machines,
     /// The latest spell of each part.
     spells: BTreeMap<Part, Spell>,
-    /// The parts that the last survey found unwell.
-    ailing: BTreeMap<Part, Cause>,
     /// The open replicas, each with its node and the time of its opening.
     open: BTreeMap<ReplicaId, (NodeId, Duration)>,
+    /// When each replica was last opened with an earlier vote.
+    pub(super) reopened: BTreeMap<ReplicaId, Duration>,
+    /// The replicas that have reported damage, and have been neither repaired nor reopened since.
+    pub(super) broken: BTreeSet<ReplicaId>,
     /// When each replica was closed by a running node.
     closed: BTreeMap<ReplicaId, Duration>,
     /// The term of each replica's last vote.
     terms: BTreeMap<ReplicaId, u64>,
     /// The regions whose members have changed. A sender may have to ask meta where they are.
-    pub moved: BTreeSet<RegionId>,
+    pub(super) moved: BTreeSet<RegionId>,
 }
 
 impl Part {
     pub(crate) fn link(a: NodeId, b: NodeId) -> Part {
         Part::Link(a.min(b), a.max(b))
+    }
+
+    /// Whether it is the node, or one of its links.
+    pub(super) fn touches(self, node: NodeId) -> bool {
+        self == Part::Node(node) || matches!(self, Part::Link(a, b) if a == node || b == node)
     }
 }
 
@@ -111,7 +142,7 @@ impl Cause {
     }
 
     /// Whether requests get late answers or none, so that their senders raise their timeouts.
-    fn stretches_timeouts(self) -> bool {
+    pub(super) fn stretches_timeouts(self) -> bool {
         matches!(self, Cause::Suspended | Cause::Disk | Cause::Cpu | Cause::Network)
     }
 }
@@ -167,10 +198,11 @@ impl Health {
         self.spells.insert(part, spell);
     }
 
-    /// Exactly these parts have a fault now. Those of the last survey may have had theirs until a moment ago.
-    pub(crate) fn record_survey(&mut self, now: Duration, ailing: BTreeMap<Part, Cause>) {
-        let before = std::mem::replace(&mut self.ailing, ailing.clone());
-        for (part, cause) in before {
+    /// The parts that had a fault in the last survey may have had it until a moment ago.
+    pub(crate) fn record_survey(&mut self, now: Duration, machines: Machines) {
+        let ailing = machines.ailing.clone();
+        let before = std::mem::replace(&mut self.machines, machines);
+        for (part, cause) in before.ailing {
             self.spells.entry(part).and_modify(|spell| spell.until = spell.until.max(now));
             self.touch(part, cause, now, now);
         }
@@ -182,6 +214,10 @@ impl Health {
             Event::NodeStarted { .. } => self.open.retain(|_, (host, _)| *host != node),
             Event::ReplicaOpened { replica, .. } => {
                 self.open.insert(replica, (node, now));
+                self.broken.remove(&replica);
+                if self.terms.contains_key(&replica) {
+                    self.reopened.insert(replica, now);
+                }
                 let since = self.closed.remove(&replica).unwrap_or(now);
                 self.touch(Part::Replica(replica), Cause::Opening, since, now);
             }
@@ -191,7 +227,9 @@ impl Health {
                 self.open.remove(&replica);
                 self.closed.entry(replica).or_insert(now);
             }
+            Event::FileDamaged { replica, .. } => _ = self.broken.insert(replica),
             Event::ReplicaMended { replica, .. } | Event::SnapshotInstalled { replica, .. } => {
+                self.broken.remove(&replica);
                 self.touch(Part::Replica(replica), Cause::CatchUp, now, now)
             }
             Event::VoteSaved { replica, vote } => _ = self.terms.insert(replica, vote.term),
@@ -208,50 +246,68 @@ impl Health {
     }
 
     /// An excuse that holds at this moment.
-    pub(crate) fn present(&self, part: Part, cause: Cause, now: Duration) -> Excuse {
+    pub(super) fn present(&self, part: Part, cause: Cause, now: Duration) -> Excuse {
         self.excuse_of(part, Spell { cause, since: now, until: now })
     }
 
-    pub(crate) fn of_part(&self, part: Part, now: Duration) -> Option<Excuse> {
+    pub(super) fn of_part(&self, part: Part, now: Duration) -> Option<Excuse> {
         let spell = *self.spells.get(&part)?;
-        let until = if self.ailing.contains_key(&part) { spell.until.max(now) } else { spell.until };
+        let until = if self.machines.ailing.contains_key(&part) { spell.until.max(now) } else { spell.until };
         Some(self.excuse_of(part, Spell { until, ..spell }))
     }
 
     /// The excuses of all nodes and links that have ever had a fault.
-    pub(crate) fn of_machines(&self, now: Duration) -> impl Iterator<Item = Excuse> {
+    pub(super) fn of_machines(&self, now: Duration) -> impl Iterator<Item = Excuse> {
         let parts = self.spells.range(Part::Node(NodeId(0))..Part::Brokers).map(|(part, _)| *part);
         parts.filter_map(move |part| self.of_part(part, now))
     }
 
     /// The excuses of all readers that a breakpoint has ever held.
-    pub(crate) fn of_readers(&self, now: Duration) -> impl Iterator<Item = Option<Excuse>> {
+    pub(super) fn of_readers(&self, now: Duration) -> impl Iterator<Item = Option<Excuse>> {
         let parts = self.spells.range(Part::Reader(TableId(0), RegionId::META)..).map(|(part, _)| *part);
         parts.map(move |part| self.of_part(part, now))
     }
 
-    /// The region's leader, if it has one, and the latest reason for which the region may not have served.
-    pub(crate) fn of_region(&self, model: &Model, region: RegionId, now: Duration) -> (Option<NodeId>, Option<Excuse>) {
-        let part = Part::Region(region);
-        let leaderless = (None, Some(self.present(part, Cause::Election, now)));
-        let Some(leader) = model.leaders.of(region).filter(|leader| leader.died.is_none()) else { return leaderless };
-        let (election, state) = (leader.election, model.replicas.get(leader.election.replica));
-        let voters = match &state.voters {
-            Some((_, sets)) => sets.clone(),
-            None => vec![model.replicas.of_region(region).into_iter().map(|(_, replica)| replica).collect()],
-        };
+    /// The parts that a fault other than an outage has hit at the time `since` or later.
+    pub(crate) fn disturbed(&self, since: Duration, now: Duration) -> BTreeSet<Part> {
+        let faults = self.of_machines(now).chain(self.of_part(Part::Cluster, now));
+        let is_recent = |fault: &Excuse| fault.until >= since && fault.cause.stretches_timeouts();
+        faults.filter(is_recent).map(|fault| fault.part).collect()
+    }
+
+    /// The node of an open replica.
+    pub(super) fn host(&self, replica: ReplicaId) -> Option<NodeId> {
+        self.open.get(&replica).map(|(node, _)| *node)
+    }
+
+    pub(super) fn is_down(&self, node: NodeId) -> bool {
+        self.machines.ailing.get(&Part::Node(node)) == Some(&Cause::Down)
+    }
+
+    /// The region's last election, unless its winner has since died, restarted, left the voters or seen a later term.
+    pub(super) fn leader(&self, model: &Model, region: RegionId) -> Option<Election> {
+        let election = model.leaders.of(region).filter(|leader| leader.died.is_none())?.election;
         let has_reopened = self.open.get(&election.replica).is_none_or(|(_, opened)| *opened > election.at);
         let is_deposed = self.terms.get(&election.replica) > Some(&election.term);
-        if has_reopened || is_deposed || !voters.iter().any(|set| set.contains(&election.replica)) {
-            return leaderless;
-        }
+        let voters = model.replicas.get(election.replica).voters.as_ref();
+        let has_left = voters.is_some_and(|(_, sets)| !sets.iter().any(|set| set.contains(&election.replica)));
+        (!has_reopened && !is_deposed && !has_left).then_some(election)
+    }
+
+    /// The region's leader, if it has one, and the latest reason for which the region may not have served.
+    pub(super) fn of_region(&self, model: &Model, region: RegionId, now: Duration) -> (Option<NodeId>, Option<Excuse>) {
+        let part = Part::Region(region);
+        let Some(election) = self.leader(model, region) else {
+            return (None, Some(self.present(part, Cause::Election, now)));
+        };
+        let (state, voters) = (model.replicas.get(election.replica), voters_of(model, region, election.replica));
 
         // The leader needs a majority of each set of voters, and most nodes for its lease.
         let last = model.log.last(region);
         let committed = last.map_or(0, |entry| entry.id.index);
         let of_voter = |voter: &ReplicaId| self.of_voter(model, *voter, (election.node, election.term), committed, now);
         let majorities = voters.iter().map(|set| of_majority(set.iter().map(of_voter)));
-        let lease = of_majority(self.members.iter().map(|node| self.of_peer(election.node, *node, now)));
+        let lease = of_majority(self.machines.members.iter().map(|node| self.of_peer(election.node, *node, now)));
         let own = self.of_voter(model, election.replica, (election.node, election.term), 0, now);
         let mut fault = latest(majorities.chain([lease, own, self.of_part(part, now)]));
 
@@ -282,18 +338,18 @@ impl Health {
         let stored = state.stored.as_ref().and_then(|stored| stored.last).map_or(0, |last| last.index);
         let is_behind = stored < committed || self.terms.get(&voter) > Some(&term);
         let behind = is_behind.then(|| self.present(part, Cause::CatchUp, now));
-        latest([behind, self.of_replica(model, voter, now), peer])
+        latest([behind, self.of_replica(voter, now), peer])
     }
 
     /// Why the replica may not have run, apart from its node.
-    pub(crate) fn of_replica(&self, model: &Model, replica: ReplicaId, now: Duration) -> Option<Excuse> {
+    pub(super) fn of_replica(&self, replica: ReplicaId, now: Duration) -> Option<Excuse> {
         let part = Part::Replica(replica);
-        let runs = self.open.contains_key(&replica) && !model.replicas.get(replica).is_broken;
+        let runs = self.open.contains_key(&replica) && !self.broken.contains(&replica);
         if runs { self.of_part(part, now) } else { Some(self.present(part, Cause::Opening, now)) }
     }
 
     /// Why `to` may not have answered `from`.
-    pub(crate) fn of_peer(&self, from: NodeId, to: NodeId, now: Duration) -> Option<Excuse> {
+    pub(super) fn of_peer(&self, from: NodeId, to: NodeId, now: Duration) -> Option<Excuse> {
         latest([self.of_part(Part::Node(to), now), self.of_part(Part::link(from, to), now)])
     }
 
@@ -312,7 +368,7 @@ impl Health {
 }
 
 /// The excuse of the majority that was well first.
-fn of_majority(excuses: impl Iterator<Item = Option<Excuse>>) -> Option<Excuse> {
+pub(super) fn of_majority(excuses: impl Iterator<Item = Option<Excuse>>) -> Option<Excuse> {
     let mut excuses = Vec::from_iter(excuses);
     excuses.sort_by_key(|excuse| excuse.map(|excuse| excuse.end));
     excuses.get(excuses.len() / 2).copied().flatten()

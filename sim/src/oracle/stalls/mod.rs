@@ -1,18 +1,21 @@
 //! The one check of progress: work that is owed must not stand still while everything that it needs is well.
 //!
-//! 1. [`work`] lists what is owed, from the rounds of a fill to the statements of clients.
+//! 1. [`work`] lists what is owed, from the rounds of a fill to the statements of clients. [`upkeep`] adds what the
+//!    cluster owes itself: [`elections`], open and current replicas, repairs, moves and switches.
 //! 2. [`needs`] names the regions, nodes and links of each, and the time that one step may take.
 //! 3. [`health`] says until when a fault, an election or a hold of those parts excuses a wait.
-//! 4. A [`clock`] counts the rest. A stall beyond the bound becomes a [`finding`] when it ends, or when the run does.
+//! 4. A [`clock`] counts the rest. A stall becomes a [`finding`] as soon as it exceeds the bound.
 //!
 //! # Invariants
 //!
 //! * The check draws nothing and starts no timer, so it changes no run. It takes its samples at events and frames.
 //! * Time counts only while the model can show that the work could go on. A step beside an excuse counts as skipped.
+//! * Only a fault excuses work without end. Any other excuse is itself owed work, or has a fixed length.
 //!
-//! Does not check: the time of an election, a move or a repair, and the switch to a view's successor.
+//! Does not check: the hand-over from a leader that is only slow, and how long a node takes to notice erased files.
 
 mod clock;
+mod elections;
 mod finding;
 mod health;
 mod needs;
@@ -20,6 +23,7 @@ mod statements;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod upkeep;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,35 +31,29 @@ use std::time::Duration;
 
 use engine::event::Event;
 use engine::options::Options;
-use engine::types::{NodeId, RegionId, TableId};
+use engine::types::{LegId, NodeId, RegionId, TableId};
 
 use self::clock::Clock;
 pub(crate) use self::finding::Finding;
-use self::finding::{End, name_of, part_of};
-use self::health::Health;
-pub(crate) use self::health::{Cause, Part};
+use self::finding::{End, name_of};
+pub(crate) use self::health::{Cause, Health, Machines, Part};
 use self::statements::{Class, Statement, Statements};
 pub(crate) use self::statements::{Sent, Waiting};
+use self::upkeep::Steps;
 pub(crate) use self::work::Scene;
 use self::work::{Tracker, Work};
+use super::STALLS;
 use super::checks::Checks;
 use crate::facts::Input;
 use crate::facts::leaders::Election;
 use crate::outcome::account::Skip;
+use crate::outcome::overrun::Overrun;
 
 /// The least time between two samples.
 pub(crate) const SAMPLE_PERIOD: Duration = Duration::from_millis(250);
 
-/// What the simulator knows of the machines at one moment.
-pub(crate) struct Survey {
-    pub members: Vec<NodeId>,
-    /// The parts that have a fault.
-    pub ailing: BTreeMap<Part, Cause>,
-    /// The time of one commit without a fault.
-    pub commit: Duration,
-    /// The usual links lose packets.
-    pub is_lossy: bool,
-}
+/// With slower commits, a request may time out although no part has a fault.
+const PROMPT_COMMIT: Duration = Duration::from_millis(50);
 
 /// See the module.
 #[derive(Default)]
@@ -63,11 +61,12 @@ pub(crate) struct Stalls {
     /// Why this run has no such check.
     pub disabled: Option<Skip>,
     pub checks: Checks,
-    health: Health,
+    /// The run goes on after a stall has exceeded its bound. The stall is then reported at its end, or when it is stuck.
+    pub has_overtime: bool,
+    pub health: Health,
     tracker: Tracker,
+    upkeep: Steps,
     statements: Statements,
-    commit: Duration,
-    is_lossy: bool,
     /// The views, and the tables of the indexes, that have had a rate limit.
     limited: BTreeSet<TableId>,
     /// The work of the last sample.
@@ -115,15 +114,14 @@ impl Stalls {
     }
 
     /// Lets the time since the last sample count for all work that is owed.
-    pub(crate) fn sample(&mut self, scene: Scene<'_>, survey: Survey) {
+    pub(crate) fn sample(&mut self, scene: Scene<'_>, machines: Machines) {
         let now = scene.now;
+        self.health.record_survey(now, machines);
         if self.is_off(scene).is_some() {
             return;
         }
-        self.health.record_survey(now, survey.ailing);
-        (self.health.members, self.commit, self.is_lossy) = (survey.members, survey.commit, survey.is_lossy);
         let statements = self.statements.awaited_since(now.saturating_sub(SAMPLE_PERIOD)).map(Work::Statement);
-        self.owed = self.tracker.owed(scene).into_iter().chain(statements).collect();
+        self.owed = self.owed_beside_statements(scene).chain(statements).collect();
 
         // Work that is no longer owed is done, unless it has made no step. It may then be owed again, with its stall.
         for work in Vec::from_iter(self.watches.keys().copied().filter(|work| !self.owed.contains(work))) {
@@ -137,7 +135,25 @@ impl Stalls {
         }
         for work in self.owed.clone() {
             self.run_clock(scene, work);
+            if !self.has_overtime || self.is_stuck(work) {
+                self.end_if_overdue(scene, work, End::Open);
+            }
         }
+    }
+
+    /// Whether something may have interrupted the reader of a leg, or of a region's indexes, at the time `since` or later.
+    pub(crate) fn may_interrupt(
+        &self,
+        scene: Scene<'_>,
+        leg: Option<LegId>,
+        region: RegionId,
+        since: Duration,
+    ) -> bool {
+        let needs = self.needs(scene, leg.map_or(Work::Indexes(region), |leg| Work::Round(leg, region)));
+        let (timers, is_slow) = (&self.health.timers, self.health.machines.commit > PROMPT_COMMIT);
+        let has_fault = self.health.of_machines(scene.now).any(|fault| fault.end >= since);
+        let has_excuse = needs.excuse(scene, &self.health).is_some_and(|excuse| excuse.until >= since);
+        has_fault || has_excuse || is_slow || timers.is_cramped || timers.has_small_buffers
     }
 
     /// Follows an input that the scene has received.
@@ -146,6 +162,12 @@ impl Stalls {
         if let Input::Event(node, event) = input {
             self.health.follow(scene.model, now, node, event);
             self.follow_contention(scene, event);
+            for work in self.upkeep.follow(scene, &self.health, node, event).into_iter().map(Work::Upkeep) {
+                if self.watches.contains_key(&work) {
+                    self.count_step(scene, work);
+                    self.step(scene, work);
+                }
+            }
             if scene.model.log.new_entry(event).is_some_and(|entry| entry.region == RegionId::META) {
                 self.follow_limits(scene);
             } else if let Event::ProcedureStep { .. } = event {
@@ -218,7 +240,7 @@ impl Stalls {
     /// The run stops to poll its steps, so their statements can get no answer.
     pub(crate) fn abandon_statements(&mut self, scene: Scene<'_>) {
         for number in Vec::from_iter(self.statements.awaited_since(Duration::MAX)) {
-            self.end_if_overdue(scene, Work::Statement(number), End::Run);
+            self.end_if_overdue(scene, Work::Statement(number), End::Open);
             self.statements.end(number, scene.now, false);
             self.watches.remove(&Work::Statement(number));
         }
@@ -226,14 +248,14 @@ impl Stalls {
 
     /// The run ends, and so does each stall.
     pub(crate) fn close(&mut self, scene: Scene<'_>) {
-        let owed = BTreeSet::from_iter(self.tracker.owed(scene));
+        let owed = BTreeSet::from_iter(self.owed_beside_statements(scene));
         for work in Vec::from_iter(self.watches.keys().copied()) {
             let is_owed = owed.contains(&work) || matches!(work, Work::Statement(_));
-            self.end_if_overdue(scene, work, if is_owed { End::Run } else { End::Resumed(None) });
+            self.end_if_overdue(scene, work, if is_owed { End::Open } else { End::Resumed(None) });
         }
     }
 
-    /// The stalls that have ended since the last call.
+    /// The stalls that were found since the last call.
     pub(crate) fn take_findings(&mut self) -> Vec<Finding> {
         std::mem::take(&mut self.findings)
     }
@@ -242,12 +264,24 @@ impl Stalls {
         self.disabled.or(scene.model.lacks_history.then_some(Skip::NoHistory))
     }
 
+    fn owed_beside_statements(&self, scene: Scene<'_>) -> impl Iterator<Item = Work> + use<> {
+        upkeep::owed(scene, &self.health).into_iter().map(Work::Upkeep).chain(self.tracker.owed(scene))
+    }
+
+    fn is_stuck(&self, work: Work) -> bool {
+        let (stalled, bound) = (self.watches[&work].clock.stalled(), self.health.timers.bound());
+        stalled > bound && Overrun::of_time("", stalled, bound).is_stuck()
+    }
+
     fn run_clock(&mut self, scene: Scene<'_>, work: Work) {
         let needs = self.needs(scene, work);
         let excuse = needs.excuse(scene, &self.health);
         let watch = self.watches.entry(work).or_insert_with(|| Watch::new(scene.now));
         let before = watch.clock.stalled();
-        watch.clock.run(scene.now, excuse.map_or(Duration::ZERO, |excuse| excuse.end), needs.allowance);
+        let fault = excuse.filter(|excuse| excuse.cause.stretches_timeouts());
+        let backoff = fault.map_or(Duration::ZERO, |fault| fault.until.saturating_sub(watch.clock.since));
+        let allowance = needs.allowance + backoff.min(needs.backoff_max);
+        watch.clock.run(scene.now, excuse.map_or(Duration::ZERO, |excuse| excuse.end), allowance);
         if let Some(excuse) = excuse {
             // After a leader change the work no longer needs the sick part, but a request to it may be in flight.
             watch.clock.hold(excuse.end.min(excuse.until + self.health.timers.retry));
@@ -270,7 +304,7 @@ impl Stalls {
             let excuse = self.needs(scene, work).excuse(scene, &self.health);
             excuse.filter(|excuse| excuse.until >= scene.now).map(|excuse| excuse.cause.skip())
         });
-        self.checks.count(part_of(work), skip.map_or(Ok(()), Err), 1);
+        self.checks.count(STALLS, skip.map_or(Ok(()), Err), 1);
     }
 
     fn step(&mut self, scene: Scene<'_>, work: Work) {

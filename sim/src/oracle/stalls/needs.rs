@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use engine::catalog::TableDef;
 use engine::meta::view::{View, ViewState};
-use engine::types::{LegId, NodeId, RegionId, TableId};
+use engine::types::{LegId, NodeId, RegionId, ReplicaId, TableId};
 
 use super::health::{Cause, Excuse, Health, Part, latest};
 use super::statements::{Class, Statement};
@@ -26,15 +26,21 @@ const LEASE: Duration = Duration::from_secs(10);
 pub(super) struct Needs {
     /// Their leaders must also reach each other.
     pub regions: BTreeSet<RegionId>,
-    parts: Vec<Part>,
-    /// The hosts that send the requests, apart from those leaders.
-    senders: Vec<NodeId>,
+    pub parts: Vec<Part>,
+    /// The hosts that send or receive its requests, apart from those leaders.
+    pub senders: Vec<NodeId>,
+    /// These replicas must run.
+    pub replicas: Vec<ReplicaId>,
+    /// A replica of this region must be able to win an election.
+    pub electorate: Option<RegionId>,
     /// It needs every node, link and replica.
     has_all_machines: bool,
     /// Why the work must wait, although its parts may be well.
     waits: Option<Cause>,
     /// The time that a step may take.
     pub allowance: Duration,
+    /// A step may also wait for a backoff that has doubled during a fault, up to this length.
+    pub backoff_max: Duration,
 }
 
 impl Needs {
@@ -44,13 +50,15 @@ impl Needs {
         let mut excuses = vec![health.of_part(Part::Cluster, now)];
         excuses.extend(self.waits.map(|cause| Some(health.present(Part::Cluster, cause, now))));
         excuses.extend(self.parts.iter().map(|part| health.of_part(*part, now)));
+        excuses.extend(self.replicas.iter().map(|replica| health.of_replica(*replica, now)));
+        excuses.extend(self.electorate.map(|region| health.of_candidates(scene.model, region, now)));
         if self.has_all_machines {
-            let is_member = |one: &Excuse| !matches!(one.part, Part::Node(node) if !health.members.contains(&node));
+            let is_member =
+                |one: &Excuse| !matches!(one.part, Part::Node(node) if !health.machines.members.contains(&node));
             excuses.extend(health.of_machines(now).filter(is_member).map(Some));
             let replicas = scene.meta.regions().flat_map(|def| def.replicas.keys());
             let founders = scene.model.replicas.of_region(RegionId::META).into_iter().map(|(_, replica)| replica);
-            excuses
-                .extend(replicas.copied().chain(founders).map(|replica| health.of_replica(scene.model, replica, now)));
+            excuses.extend(replicas.copied().chain(founders).map(|replica| health.of_replica(replica, now)));
         }
         if health.timers.is_cramped {
             excuses.extend(health.of_readers(now));
@@ -68,11 +76,11 @@ impl Needs {
         latest(excuses)
     }
 
-    fn add_table(&mut self, table: &TableDef) {
+    pub(super) fn add_table(&mut self, table: &TableDef) {
         self.regions.extend(table.regions.iter().map(|def| def.id));
     }
 
-    fn wait_if(&mut self, must_wait: bool, cause: Cause) {
+    pub(super) fn wait_if(&mut self, must_wait: bool, cause: Cause) {
         if must_wait {
             self.waits.get_or_insert(cause);
         }
@@ -82,10 +90,11 @@ impl Needs {
 impl Stalls {
     pub(super) fn needs(&self, scene: Scene<'_>, work: Work) -> Needs {
         let timers = &self.health.timers;
-        let step = COMMITS_OF_A_STEP * self.commit;
+        let step = COMMITS_OF_A_STEP * self.health.machines.commit;
         let mut needs = Needs { allowance: step, ..Needs::default() };
         let table = |id: TableId| scene.meta.table_by_id(id).or(scene.model.table(id));
         match work {
+            Work::Upkeep(upkeep) => self.add_upkeep(scene, upkeep, &mut needs),
             Work::Backlog(region) => _ = needs.regions.insert(region),
             Work::Round(leg, feeder) | Work::Follow(leg, feeder) => self.add_leg(scene, work, leg, feeder, &mut needs),
             Work::Indexes(region) => {
@@ -136,7 +145,10 @@ impl Stalls {
             // Such work comes and goes, so a sample may count a moment in which none was owed.
             needs.allowance += SAMPLE_PERIOD;
         }
-        if timers.is_cramped {
+        if timers.is_cramped && needs.regions.is_empty() {
+            // Its requests may wait for a slot until those of a sick region time out.
+            needs.allowance += 2 * timers.retry;
+        } else if timers.is_cramped {
             needs.regions.extend(scene.meta.regions().map(|def| def.id));
         }
         if !needs.regions.is_disjoint(&self.health.moved) {
@@ -194,10 +206,11 @@ impl Stalls {
             Class::Rows { tables: names, is_write } => {
                 // A table that is being created or dropped is not in the catalog.
                 needs.wait_if(tables.len() < names.len(), Cause::OtherWork);
-                needs.allowance += (4 * self.commit).saturating_mul(pieces(timers.page_rows));
+                needs.allowance += (4 * self.health.machines.commit).saturating_mul(pieces(timers.page_rows));
                 if *is_write {
                     needs.parts.extend(tables.iter().map(|table| Part::Writes(table.id)));
-                    needs.allowance += (4 * self.commit + timers.slowdown).saturating_mul(pieces(timers.write_rows));
+                    needs.allowance +=
+                        (4 * self.health.machines.commit + timers.slowdown).saturating_mul(pieces(timers.write_rows));
                 }
                 self.add_tables(scene, tables, needs);
             }
@@ -211,6 +224,8 @@ impl Stalls {
                 }
                 let has_open_index = |table: &&TableDef| table.indexes.values().any(|index| !index.is_ready);
                 needs.wait_if(tables.iter().any(has_open_index), Cause::OtherWork);
+                // WAIT FOR also waits for the switch to a successor, which has its own clock.
+                needs.wait_if(tables.iter().any(|table| scene.meta.successor(table.id).is_some()), Cause::OtherWork);
                 self.add_tables(scene, tables, needs);
             }
             Class::Catalog => {
@@ -250,7 +265,7 @@ impl Stalls {
     }
 
     /// The work waits until `top` has caught up with all that it reads.
-    fn add_inputs(&self, scene: Scene<'_>, top: &TableDef, needs: &mut Needs) {
+    pub(super) fn add_inputs(&self, scene: Scene<'_>, top: &TableDef, needs: &mut Needs) {
         for table in scene.model.with_feeders(vec![top]) {
             if table.id != top.id {
                 self.add_serving(scene, table, needs);
@@ -290,11 +305,11 @@ impl Stalls {
         let faults =
             Vec::from_iter(self.health.of_machines(now).filter(|one| one.end > now && one.cause != Cause::Down));
         let nodes = faults.iter().filter(|fault| matches!(fault.part, Part::Node(_))).count();
-        nodes as u32 + u32::from(faults.len() > nodes) + u32::from(self.is_lossy)
+        nodes as u32 + u32::from(faults.len() > nodes) + u32::from(self.health.machines.is_lossy)
     }
 }
 
-fn view_of(scene: Scene<'_>, id: TableId) -> Option<&View> {
+pub(super) fn view_of(scene: Scene<'_>, id: TableId) -> Option<&View> {
     scene.meta.views().find(|(table, _)| table.id == id).map(|(_, view)| view)
 }
 

@@ -1,7 +1,7 @@
 //! A client waits for meta, which has three replicas. A retry takes 3 s, so the bound is 6 s.
 
 use engine::event::Event;
-use engine::meta::MetaState;
+use engine::meta::{Command, Limits, MetaState};
 use engine::types::{LogId, ReplicaId, Sequence};
 
 use super::*;
@@ -14,6 +14,7 @@ const CLIENT: NodeId = NodeId(1_000);
 
 struct Bench {
     model: Model,
+    meta: MetaState,
     stalls: Stalls,
     now: u64,
 }
@@ -22,7 +23,7 @@ impl Bench {
     /// The replica on n1 has led for 10 s.
     fn new() -> Bench {
         let model = Model::new(&Default::default(), NODES.into_iter());
-        let mut bench = Bench { model, stalls: Stalls::default(), now: 0 };
+        let mut bench = Bench { model, meta: MetaState::new(), stalls: Stalls::default(), now: 0 };
         bench.stalls.allow(&Options::default());
         for node in NODES {
             let (region, replica, flushed) = (RegionId::META, ReplicaId(node.0), Some(LogId::default()));
@@ -34,7 +35,7 @@ impl Bench {
     }
 
     fn with<T>(&mut self, call: impl FnOnce(&mut Stalls, Scene<'_>) -> T) -> T {
-        let (meta, fills, views) = (&MetaState::new(), &FillOracle::default(), &ViewOracle::new(false));
+        let (meta, fills, views) = (&self.meta, &FillOracle::default(), &ViewOracle::new(false));
         let (sources, sinks) = (&SourceOracle::new(Default::default()), &Sinks::default());
         let now = Duration::from_secs(self.now);
         call(&mut self.stalls, Scene { now, model: &self.model, meta, fills, views, sources, sinks })
@@ -54,8 +55,8 @@ impl Bench {
         for _ in 0..seconds {
             self.now += 1;
             let ailing = down.iter().map(|node| (Part::Node(NodeId(*node)), Cause::Down)).collect();
-            let survey = Survey { members: NODES.to_vec(), ailing, commit: Duration::ZERO, is_lossy: false };
-            self.with(|stalls, scene| stalls.sample(scene, survey));
+            let machines = Machines { members: NODES.to_vec(), ailing, ..Machines::default() };
+            self.with(|stalls, scene| stalls.sample(scene, machines));
         }
     }
 
@@ -77,8 +78,15 @@ fn only_a_fault_of_the_leader_or_of_its_majority_excuses_a_wait() {
 }
 
 #[test]
-fn an_election_that_ends_a_stall_does_not_erase_it() {
+fn a_stall_is_reported_at_its_bound() {
+    let evidence = Bench::new().query(true, |bench| bench.wait(9, &[]));
+    assert_eq!(evidence[2], "nothing had ended the stall at 17.000 s");
+}
+
+#[test]
+fn an_election_that_ends_a_stall_in_overtime_does_not_erase_it() {
     let evidence = Bench::new().query(true, |bench| {
+        bench.stalls.has_overtime = true;
         bench.wait(20, &[]);
         bench.elect(NODES[1], 2);
         bench.wait(1, &[]);
@@ -113,4 +121,22 @@ fn a_silent_connection_excuses_a_wait_until_raft_gives_it_up() {
     };
     assert_eq!([fails(20_000, Duration::MAX, 20), fails(20_000, Duration::MAX, 40)], [false, true]);
     assert_eq!([fails(20_000, Duration::from_secs(1), 20), fails(3_000, Duration::MAX, 20)], [true, true]);
+}
+
+#[test]
+fn an_election_is_owed_while_a_majority_is_well() {
+    let stalls = |seconds, down: &[u64]| {
+        let mut bench = Bench::new();
+        let members = BTreeMap::from(NODES.map(|node| (ReplicaId(node.0), node)));
+        let voters = vec![Vec::from_iter(members.keys().copied())];
+        for (replica, node) in members.clone() {
+            bench.hear(node, Event::MembershipEffective { replica, log_id: LogId::default(), voters: voters.clone() });
+        }
+        bench.meta.apply(Command::Bootstrap { nodes: NODES.into(), members, limits: Limits::of(&Options::default()) });
+        bench.model.receive(Duration::from_secs(bench.now), Input::Crash { node: NODES[0], power: false });
+        bench.wait(seconds, down);
+        Vec::from_iter(bench.stalls.take_findings().iter().map(|finding| finding.violation().signature))
+    };
+    assert_eq!([stalls(9, &[1]).len(), stalls(60, &[1, 2]).len()], [0, 0]);
+    assert_eq!(stalls(10, &[1]), ["an election idles"]);
 }

@@ -21,6 +21,16 @@ pub(super) struct Timers {
     /// One request that times out, and the longest backoff after it.
     pub retry: Duration,
     pub election: Duration,
+    /// The longest backoff between two retries, and between two repairs of a replica.
+    pub backoff: Duration,
+    pub repair_backoff: Duration,
+    /// The time after which meta replaces the replicas of a silent node. `Duration::MAX`: it may never do so.
+    pub dead: Duration,
+    /// The time for which a view may be closed in one attempt at a switch.
+    pub switch: Duration,
+    /// The fewest bytes in a chunk of a snapshot, and the fewest entries in an append.
+    pub chunk_bytes: Option<u64>,
+    pub append_entries: Option<u64>,
     /// The time until Raft gives up a silent connection: the next heartbeat, and its timeout `election_min_ms`.
     pub silence: Duration,
     /// A leader outlasts a shorter loss of its majority.
@@ -52,6 +62,10 @@ impl Timers {
         let raise = |timer: &mut Duration, to: Duration| *timer = to.max(*timer);
         raise(&mut self.retry, time(options.rpc_timeout_ms) + time(options.retry_max_ms));
         raise(&mut self.election, time(options.election_max_ms));
+        raise(&mut self.backoff, time(options.retry_max_ms));
+        raise(&mut self.repair_backoff, time(options.mend_pause_max_ms));
+        raise(&mut self.dead, if options.node_dead_ms == 0 { Duration::MAX } else { time(options.node_dead_ms) });
+        raise(&mut self.switch, time(options.view_switch_ms));
         raise(&mut self.silence, time(options.heartbeat_ms) + time(options.election_min_ms));
         raise(&mut self.statement, time(options.statement_timeout_ms));
         raise(&mut self.advance, time(options.fill_advance_ms));
@@ -62,6 +76,8 @@ impl Timers {
 
         let patience = time(options.election_max_ms).saturating_sub(time(options.heartbeat_ms) + RECONNECT);
         self.patience = self.patience.into_iter().chain([patience]).min();
+        self.chunk_bytes = self.chunk_bytes.into_iter().chain([options.snapshot_piece()]).min();
+        self.append_entries = self.append_entries.into_iter().chain([options.raft_batch_entries]).min();
         self.page_rows = self.page_rows.into_iter().chain([options.scan_batch_rows]).min();
         self.write_rows = self.write_rows.into_iter().chain([options.atomic_bytes() / LARGE_ROW_BYTES]).min();
         self.is_cramped |= options.fill_buffer() < AMPLE_BYTES || options.rpc_window < AMPLE_WINDOW;
@@ -71,6 +87,11 @@ impl Timers {
     /// The longest time for which work may stand still without a reason.
     pub(crate) fn bound(&self) -> Duration {
         2 * self.retry
+    }
+
+    /// Meta's longest backoff for a step that waits for a node.
+    pub(crate) fn overdue(&self) -> Duration {
+        3 * (self.election + self.retry)
     }
 
     /// A ready view that is further behind than this keeps its readers waiting.

@@ -12,6 +12,7 @@ use engine::region::command::{Command, decode_outcome};
 use engine::region::fill::progress::LegStep;
 use engine::types::{IndexId, LegId, RegionId, Sequence, TableId};
 
+use super::upkeep::Upkeep;
 use crate::facts::log::Entry;
 use crate::facts::{Input, Model};
 use crate::oracle::fills::legs_of;
@@ -21,6 +22,7 @@ use crate::oracle::{FillOracle, SourceOracle, ViewOracle};
 /// Work that others wait for comes first, so that a failure names the cause of a stall.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Work {
+    Upkeep(Upkeep),
     /// In a region of a view.
     Backlog(RegionId),
     /// The rounds of a leg, in a region of its feeder.
@@ -79,7 +81,7 @@ impl Work {
 }
 
 impl Tracker {
-    /// All work that is owed now, except statements.
+    /// All work that is owed now, except upkeep and statements.
     pub(crate) fn owed(&self, scene: Scene<'_>) -> Vec<Work> {
         let mut owed = Vec::new();
         for (table, view) in scene.meta.views() {

@@ -57,11 +57,14 @@ impl Explainer<'_> {
         }
         let mut focus = Focus::of(&text, self.model);
         let mut moment = end;
-        if let Some(stall) = &failure.stall {
+        if failure.oracle == LIVENESS {
+            // The check of stalls knows when its work last advanced. For a timeout, the events tell.
+            let mut stall = self.stall(&text, &mut focus, end);
+            if let Some(found) = failure.stall.take() {
+                (stall.since_ms, stall.last_progress) = (found.since_ms, found.last_progress);
+            }
             moment = Duration::from_millis(stall.since_ms);
-        } else if failure.oracle == LIVENESS {
-            let (stall, stalled) = self.stall(&text, &mut focus, end);
-            (failure.stall, moment) = (Some(stall), stalled);
+            failure.stall = Some(stall);
         }
         let key = self.key_in(&text, &focus);
         let mut about = focus.describe();

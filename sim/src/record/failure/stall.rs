@@ -32,8 +32,8 @@ pub(crate) struct Impairments {
 }
 
 impl Explainer<'_> {
-    /// Describes the stall and returns its moment. Narrows `focus` to the regions that hold the run up.
-    pub(super) fn stall(&self, text: &str, focus: &mut Focus, end: Duration) -> (Stall, Duration) {
+    /// Describes the stall. Narrows `focus` to the regions that hold the run up.
+    pub(super) fn stall(&self, text: &str, focus: &mut Focus, end: Duration) -> Stall {
         let mut waits_for = self.unfinished_fills(text);
         let fills = waits_for.len();
         let of_fills = Focus::of(&waits_for.join("\n"), self.model);
@@ -84,7 +84,7 @@ impl Explainer<'_> {
             format!("{text} (client {}, sent at {})", one.client, in_seconds(one.sent))
         };
         let statements = open.iter().map(statement).collect();
-        (Stall { statements, waits_for, since_ms: moment.as_millis() as u64, last_progress }, moment)
+        Stall { statements, waits_for, since_ms: moment.as_millis() as u64, last_progress }
     }
 
     /// The views and indexes that `text` names and that are not up to date, each with the first region that lags.

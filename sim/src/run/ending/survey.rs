@@ -10,13 +10,11 @@ use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 
 use super::Finale;
 use crate::disk::{Effect, FileInfo, Op, Rule};
-use crate::oracle::owed::{Group, Health, Link, Machine, Replica, Timers, World, reserve_of};
+use crate::oracle::owed::{Group, Health, Link, Machine, Replica, Timers, World};
+use crate::run::space::Space;
 
 /// A rule that may hit more operations than this does not end by itself.
 const FEW_OPERATIONS: u64 = 1_000;
-
-/// A node has room only with this many bytes beyond its reserve. They are for the log and for a flush.
-const MARGIN_BYTES: u64 = 32 << 10;
 
 impl Finale {
     pub(super) fn survey(&self) -> World {
@@ -25,7 +23,7 @@ impl Finale {
         let pairs = members.iter().flat_map(|a| members.iter().filter(move |b| a < *b).map(move |b| (*a, *b)));
         let defs = Vec::from_iter(self.hub.state().meta.regions().cloned());
         let mut world = World {
-            nodes: members.iter().map(|node| (*node, self.machine(*node, &files[node]))).collect(),
+            nodes: members.iter().map(|node| (*node, self.machine(*node))).collect(),
             links: pairs.filter_map(|(a, b)| Some(((a, b), self.link(a, b)?))).collect(),
             regions: defs.iter().map(|def| (def.id, self.group(def, &files))).collect(),
             timers: self.timers(&members),
@@ -51,7 +49,7 @@ impl Finale {
         state.meta.regions().filter_map(|def| Some((def.id, newest(def)?))).collect()
     }
 
-    fn machine(&self, node: NodeId, files: &[FileInfo]) -> Machine {
+    fn machine(&self, node: NodeId) -> Machine {
         let disk = self.cluster.disk(node);
         let (mut health, mut fsync) = (Health::Works, disk.options().sync_max);
         for rule in disk.armed() {
@@ -66,8 +64,7 @@ impl Finale {
         }
 
         // A follower may use up its reserve for the writes of clients, and for nothing else.
-        let (free, reserve) =
-            (disk.free_bytes().saturating_add(bytes_in(files, "trash/")), reserve_of(disk.total_bytes()));
+        let Space { free, reserve, room } = Space::of(disk);
         let is_exhausted = free < reserve / 2 && !self.hub.state().record.is_filled_by_copies(node, reserve);
         if is_exhausted && health == Health::Works {
             health = if free >= reserve / 4 { Health::Full } else { Health::Impaired };
@@ -82,9 +79,6 @@ impl Finale {
             health = Health::Impaired;
         }
 
-        // A pin adds twice the largest file to the reserve.
-        let largest = files.iter().filter(|file| file.path.starts_with("replicas/")).map(|file| file.len).max();
-        let room = free.saturating_sub(reserve + MARGIN_BYTES + 2 * largest.unwrap_or(0));
         let is_leaving = self.hub.state().meta.node_state(node) != Some(NodeState::Active);
         Machine { health, fsync, apply: self.cluster.environment().apply_time(), room, is_leaving }
     }
@@ -119,8 +113,7 @@ impl Finale {
             // A full disk may refuse an entry that then cannot commit, and with it each later change of the members.
             let stored = applied.max(state.model.replicas.get(*replica).voters.as_ref().map(|(entry, _)| *entry));
             let disk = self.cluster.disk(def.replicas[replica]);
-            let is_blocked =
-                stored < newest.map(|(entry, _)| *entry) && disk.free_bytes() < reserve_of(disk.total_bytes());
+            let is_blocked = stored < newest.map(|(entry, _)| *entry) && Space::is_full(disk);
             applied < goal || is_blocked || self.unreadable.borrow().contains(replica)
         };
         Group {

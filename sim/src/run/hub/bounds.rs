@@ -20,6 +20,7 @@ impl Hub {
 impl State {
     pub(super) fn allow_slow(&mut self, is_allowed: bool) {
         self.bounds = Bounds::new(is_allowed);
+        self.oracles.stalls.has_overtime = is_allowed || self.is_exempt(LIVENESS);
         let of_fills = Bounds::new(is_allowed && !self.is_exempt(FillOracle::NAME));
         self.oracles.fills.bounds = of_fills.clone();
         self.oracles.rereads.bounds = of_fills.clone();

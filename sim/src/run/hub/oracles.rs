@@ -96,7 +96,7 @@ impl Oracles {
 
         let mut readiness = Readiness::default();
         let (environment, disks) = (plan.cluster.environment, &plan.cluster.disks);
-        readiness.may_hide_nodes =
+        readiness.has_slow_machines =
             !environment.is_usual() || disks.bytes_per_second.is_some() || disks.read_page.is_some();
 
         Oracles {
@@ -141,7 +141,7 @@ impl State {
         let checked = match input {
             Input::Halt(_) => Ok(()),
             Input::FillPage(..) | Input::Metadata(..) if !self.knows_history() => Ok(()),
-            Input::FillPage(node, page) => self.oracles.rereads.check(&self.model, &self.oracles.fills, node, page),
+            Input::FillPage(node, page) => self.check_page(at, node, page),
             Input::Metadata(node, metadata) => self.oracles.images.check_metadata(node, metadata),
             _ => return self.ask_oracles(at, input),
         };

@@ -6,8 +6,6 @@ use super::{Hub, State, now};
 use crate::oracle::checks::Checked;
 use crate::oracle::readiness::{Scene, Wait};
 use crate::oracle::{READINESS, excuse};
-use crate::scenario::fault::Fault;
-use crate::scenario::fault::properties::Meets;
 
 impl Hub {
     /// A `WAIT FOR CLUSTER` is sent to `receiver`, or begins in a client's frontend.
@@ -23,14 +21,6 @@ impl Hub {
             self.check(|state| state.checks.conclude(READINESS, checked));
         }
     }
-
-    /// Notes whether a fault that is about to be injected can make a running node look down or sick.
-    pub(in crate::run) fn expect_fault(&self, fault: &Fault) {
-        use Meets::{Activity, Connection, DiskCall, DiskWrite, Message, Row, Task, Traffic};
-        let meets = fault.properties().meets;
-        self.state().oracles.readiness.may_hide_nodes |=
-            matches!(meets, Task | Traffic | Connection | Message | Activity | DiskCall | DiskWrite | Row);
-    }
 }
 
 impl State {
@@ -40,6 +30,7 @@ impl State {
         }
         let nodes = self.meta.nodes().into_iter().flatten().copied();
         let crowded = nodes.filter(|node| self.truth().is_crowded(*node)).collect();
-        self.oracles.readiness.check(wait, &Scene { model: &self.model, meta: &self.meta, crowded })
+        let disturbed = self.oracles.stalls.health.disturbed(self.oracles.readiness.remembers_from(wait), now());
+        self.oracles.readiness.check(wait, &Scene { model: &self.model, meta: &self.meta, crowded, disturbed })
     }
 }

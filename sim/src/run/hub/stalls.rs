@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use engine::Result;
+use engine::event::FillPage;
 use engine::meta::view::ViewState;
 use engine::types::NodeId;
 
 use super::oracles::Oracles;
 use super::{Hub, State, now};
 use crate::facts::Input;
-use crate::oracle::stalls::{Cause, Finding, Part, Scene, Sent, Stalls, Survey, Waiting};
+use crate::oracle::stalls::{Cause, Finding, Machines, Part, Scene, Sent, Stalls, Waiting};
+use crate::oracle::{LIVENESS, STALLS, Violation};
 use crate::outcome::account::Skip;
 use crate::outcome::report::Stall;
 use crate::run::cluster::CLIENTS;
@@ -19,9 +21,9 @@ use crate::text::with_region_names;
 pub(crate) const STALL: &str = "stall";
 
 impl Hub {
-    /// Takes a sample, and reports the stalls that have ended.
-    pub(in crate::run) fn sample_progress(&self, survey: Survey) {
-        self.state().with_stalls(now(), |stalls, scene| stalls.sample(scene, survey));
+    /// Takes a sample, and reports the stalls that it finds.
+    pub(in crate::run) fn sample_progress(&self, machines: Machines) {
+        self.state().with_stalls(now(), |stalls, scene| stalls.sample(scene, machines));
         self.report_stalls();
     }
 
@@ -63,7 +65,7 @@ impl Hub {
         self.state().with_stalls(now(), |stalls, scene| stalls.abandon_statements(scene));
     }
 
-    /// Ends the stalls with the run. If the run `has_failed` otherwise, returns them as further evidence.
+    /// Ends the stalls with the run. If the run `has_failed` otherwise, returns the first as further evidence.
     pub(in crate::run) fn close_stalls(&self, has_failed: bool) -> Vec<String> {
         self.state().with_stalls(now(), |stalls, scene| stalls.close(scene));
         if !has_failed {
@@ -75,7 +77,17 @@ impl Hub {
         first.violation().evidence.into_iter().take(3).collect()
     }
 
-    /// Judges the stalls that have ended.
+    /// A wait has timed out. A stall in overtime is its cause, and so the run's failure.
+    pub(in crate::run) fn blame_open_stall(&self) {
+        self.state().with_stalls(now(), |stalls, scene| stalls.close(scene));
+        let findings = self.state().oracles.stalls.take_findings();
+        for finding in findings {
+            self.mark_stall(&finding);
+            self.state().fail_by_stall(&finding);
+        }
+    }
+
+    /// Checks the stalls that were found.
     pub(in crate::run) fn report_stalls(&self) {
         let findings = self.state().oracles.stalls.take_findings();
         for finding in findings {
@@ -87,7 +99,7 @@ impl Hub {
     }
 
     fn mark_stall(&self, finding: &Finding) {
-        if self.state().is_exempt(finding.owner().0) {
+        if self.state().is_exempt(LIVENESS) {
             return;
         }
         let name = with_region_names(self.state().model.names(), finding.name.trim_end_matches(','));
@@ -104,20 +116,32 @@ impl State {
         self.knows_history() && (has_view || has_index())
     }
 
+    /// Checks the work of a fill. Only what may have interrupted the fill lets it read rows again.
+    pub(super) fn check_page(&mut self, at: Duration, node: NodeId, page: &FillPage<'_>) -> Result<(), Violation> {
+        let State { model, meta, oracles: Oracles { stalls, fills, views, sources, sinks, rereads, .. }, .. } = self;
+        let scene = Scene { now: at, model, meta, fills, views, sources, sinks };
+        let may_interrupt = |leg, since| stalls.may_interrupt(scene, leg, page.region, since);
+        rereads.check(model, fills, node, page)?;
+        rereads.check_effort(at, model, fills, page, &may_interrupt)
+    }
+
     pub(super) fn follow_progress(&mut self, at: Duration, input: Input<'_>) {
         self.with_stalls(at, |stalls, scene| stalls.follow(scene, input));
     }
 
     /// Returns whether the stall has failed the run.
     fn judge_stall(&mut self, finding: &Finding) -> bool {
-        let (oracle, part) = finding.owner();
-        let is_exempt = self.is_exempt(oracle);
-        if !is_exempt && self.bounds.tolerate(finding.overrun()) {
-            self.checks.excused(part, Skip::Slow);
+        if !self.is_exempt(LIVENESS) && self.bounds.tolerate(finding.overrun()) {
+            self.checks.excused(STALLS, Skip::Slow);
             return false;
         }
-        let is_first = !is_exempt && self.failure().is_none();
-        self.conclude(part, Err(finding.violation()));
+        self.fail_by_stall(finding)
+    }
+
+    /// Returns whether the stall is the run's first failure.
+    fn fail_by_stall(&mut self, finding: &Finding) -> bool {
+        let is_first = !self.is_exempt(LIVENESS) && self.failure().is_none();
+        self.conclude(STALLS, Err(finding.violation()));
         if is_first {
             let last_progress = "the work last advanced".to_string();
             self.verdict.set_stall(Stall {

@@ -15,6 +15,7 @@ use crate::facts::{Input, Model};
 use crate::oracle::owed::reserve_of;
 use crate::oracle::truth::{Disk, Stored, TRASH, replica_of};
 use crate::oracle::{LAST_COPY, Notice, RaftOracle, excuse, harm, recovered_by};
+use crate::run::space::Space;
 
 #[derive(Default)]
 pub(in crate::run) struct Record {
@@ -87,11 +88,8 @@ impl Truth<'_> {
         self.record.disks.keys().map(|node| self.disk(*node)).collect()
     }
 
-    /// Whether the node's disk has less than twice its reserve free, or has refused a write as full.
     pub(super) fn is_crowded(&self, node: NodeId) -> bool {
-        let is_crowded =
-            |disk: &SimDisk| disk.free_bytes() < 2 * reserve_of(disk.total_bytes()) || disk.effects().full > 0;
-        self.record.disks.get(&node).is_some_and(is_crowded)
+        self.record.disks.get(&node).is_some_and(Space::is_short)
     }
 
     pub(in crate::run) fn stored(&self, node: NodeId, replica: ReplicaId) -> Stored {

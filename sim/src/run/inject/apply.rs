@@ -35,7 +35,6 @@ impl Injector {
     pub(super) async fn apply(&self, injection: &Injection) -> bool {
         let (name, label, fault) = (injection.name.as_str(), injection.label.as_str(), &injection.fault);
         let (reach, it) = (injection.reach, injection.it);
-        self.hub.expect_fault(fault);
         match fault {
             Fault::PowerLoss(death) | Fault::Crash(death) => self.kill_nodes(injection, death).await,
             Fault::Stop(death) => self.stop_nodes(injection, death).await,

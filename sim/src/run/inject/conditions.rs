@@ -7,11 +7,14 @@ use std::time::Duration;
 use engine::types::NodeId;
 
 use super::Injector;
-use crate::disk::{DiskOptions, Effects};
+use crate::disk::{Class, DiskOptions, Effects};
 use crate::net::{Frame, FrameFate};
-use crate::oracle::stalls::{Cause, Part, SAMPLE_PERIOD, Survey};
+use crate::oracle::stalls::{Cause, Machines, Part, SAMPLE_PERIOD};
+use crate::oracle::truth::TRASH;
+use crate::run::cluster::Still;
 use crate::run::hub::now;
 use crate::run::kafka;
+use crate::run::space::Space;
 
 /// A lost packet arrives up to this much later.
 const RETRANSMISSION: Duration = Duration::from_secs(1);
@@ -51,16 +54,30 @@ impl Injector {
         self.hub.touch(link, Cause::Network, lasts);
     }
 
-    fn survey(&self) -> Survey {
-        let mut ailing = BTreeMap::new();
-        for node in self.cluster.ids() {
-            ailing.extend(self.ailment(node).map(|cause| (Part::Node(node), cause)));
+    fn survey(&self) -> Machines {
+        let cluster = &self.cluster;
+        let (members, commit) = (cluster.members(), self.commit_time());
+        let bytes = members.iter().map(|node| cluster.disk(*node).used()).max().unwrap_or(0);
+        let mut machines = Machines { bytes, commit, ..Machines::default() };
+        machines.lacks_room_for_copy = members.iter().any(|node| !Space::has_room(cluster.disk(*node), 2 * bytes));
+        machines.is_lossy = cluster.environment().loss_percent.is_some();
+        machines.members = members;
+
+        for node in cluster.ids() {
+            machines.ailing.extend(self.ailment(node).map(|cause| (Part::Node(node), cause)));
+            machines
+                .stopped
+                .extend((!cluster.is_up(node) || cluster.is_paused_by(node, Still::Paused)).then_some(node));
+            self.add_damage(node, &mut machines);
         }
-        for (from, to) in self.cluster.net().obstructed() {
-            match from.max(to) > kafka::HOSTS {
-                true => ailing.insert(Part::Brokers, Cause::Broker),
-                false => ailing.insert(Part::link(from, to), Cause::Network),
-            };
+        let ailing = &mut machines.ailing;
+        for (from, to) in cluster.net().obstructed() {
+            if from.max(to) > kafka::HOSTS {
+                ailing.insert(Part::Brokers, Cause::Broker);
+                continue;
+            }
+            ailing.insert(Part::link(from, to), Cause::Network);
+            machines.blocked.extend(cluster.net().effective_link(from, to).is_none().then_some((from, to)));
         }
         if self.cluster.kafka().is_some_and(|kafka| kafka.is_impaired()) {
             ailing.insert(Part::Brokers, Cause::Broker);
@@ -68,20 +85,36 @@ impl Injector {
         if self.cluster.has_harsh_environment() {
             ailing.insert(Part::Cluster, Cause::Environment);
         }
-        let is_lossy = self.cluster.environment().loss_percent.is_some();
-        Survey { members: self.cluster.members(), ailing, commit: self.commit_time(), is_lossy }
+        machines
+    }
+
+    fn add_damage(&self, node: NodeId, machines: &mut Machines) {
+        let (disk, state) = (self.cluster.disk(node), self.hub.state());
+        let (effects, replicas) = (disk.effects(), &state.model.replicas);
+        let was_wiped = replicas.was_wiped_in_part(node);
+        if effects.rotted + effects.misdirected + effects.bad_sectors + effects.lies == 0 && !was_wiped {
+            return;
+        }
+
+        // A damaged SST concerns only its replica.
+        let is_shared = |path: &String| !path.starts_with(TRASH) && Class::of(path) != Class::Sst;
+        if effects.lies > 0 || was_wiped && replicas.is_opening(node) || disk.rotten().iter().any(is_shared) {
+            machines.damaged.insert(node);
+        }
+        let own = replicas.copies().map(|(_, copy)| copy).filter(|copy| copy.node == node && copy.set_aside.is_none());
+        let own = own.map(|copy| copy.replica);
+        machines.unsound.extend(own.filter(|replica| !disk.is_sound(&format!("replicas/{}", replica.0))));
     }
 
     fn ailment(&self, node: NodeId) -> Option<Cause> {
         let (cluster, disk) = (&self.cluster, self.cluster.disk(node));
         let hits = hits(&disk.effects());
         let was_hit = self.shared().surveyed.hits.insert(node, hits).unwrap_or(0) != hits;
-        let is_full = disk.free_bytes() < disk.total_bytes() / 4;
         if !cluster.is_up(node) || cluster.is_joining(node) || cluster.is_wiped(node) || cluster.is_draining(node) {
             Some(Cause::Down)
         } else if cluster.is_paused(node) {
             Some(Cause::Suspended)
-        } else if was_hit || is_full || disk.is_stalling(now()) {
+        } else if was_hit || Space::is_full(disk) || disk.is_stalling(now()) {
             Some(Cause::Disk)
         } else {
             cluster.cpus().is_busy(node, SAMPLE_PERIOD).then_some(Cause::Cpu)

@@ -14,6 +14,7 @@ use super::Injector;
 use crate::net::tap::{Request, Stage};
 use crate::oracle::stalls::{Cause, Part};
 use crate::outcome::report::Effect as Did;
+use crate::run::cluster::address;
 use crate::run::hub::now;
 use crate::run::steps::Failed;
 use crate::scenario::fault::MessageEffect;
@@ -75,7 +76,8 @@ impl Injector {
                 MessageEffect::Late | MessageEffect::Repeat => drop(hold.send(request.clone())),
             }
             if fault.effect != MessageEffect::Repeat {
-                injector.hub.touch(Part::Cluster, Cause::Network, Duration::ZERO);
+                let receiver = injector.cluster.ids().into_iter().find(|node| address(*node) == *request.addr);
+                injector.hub.touch(receiver.map_or(Part::Cluster, Part::Node), Cause::Network, Duration::ZERO);
             }
             fault.effect != MessageEffect::Repeat
         }));

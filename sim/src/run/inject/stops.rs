@@ -16,6 +16,7 @@ use crate::outcome::account::Skip;
 use crate::outcome::effect::{Effect, Unit};
 use crate::run::cluster::Exit;
 use crate::run::hub::now;
+use crate::run::space::Space;
 use crate::scenario::fault::Death;
 use crate::scenario::period::Period;
 
@@ -200,11 +201,11 @@ impl Injector {
 
     /// Why clients may notice this stop.
     fn excuse_stop(&self, stop: Stop, bound: Duration, is_healthy: bool) -> Option<Skip> {
-        let is_crowded = |node| self.cluster.disk(node).free_bytes() < self.cluster.disk(node).total_bytes() / 4;
+        let is_full = |node| Space::is_full(self.cluster.disk(node));
         match () {
             () if !is_healthy || self.has_other_faults(stop) => Some(Skip::OtherFaults),
             () if !self.cluster.environment().is_usual() => Some(Skip::HarshEnvironment),
-            () if self.cluster.ids().into_iter().any(is_crowded) => Some(Skip::NoRoom),
+            () if self.cluster.ids().into_iter().any(is_full) => Some(Skip::NoRoom),
             () if bound < BOUND_MIN => Some(Skip::ShortDrain),
             () => None,
         }
