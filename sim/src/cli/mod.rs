@@ -438,7 +438,8 @@ fn scenario_files(project: &Project, named: &[String], excluded: &[String]) -> R
     let mut files = project.select(named).map_err(Failure::usage)?;
     if !excluded.is_empty() {
         let excluded = project.select(excluded).map_err(|err| Failure::usage(format!("--exclude: {err}")))?;
-        files.retain(|file| excluded.iter().all(|other| other.file_stem() != file.file_stem()));
+        let excluded = std::collections::BTreeSet::from_iter(excluded.iter().map(|file| file.file_stem()));
+        files.retain(|file| !excluded.contains(&file.file_stem()));
         if files.is_empty() {
             return Err(Failure::usage("--exclude leaves no scenario to run"));
         }

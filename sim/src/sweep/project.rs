@@ -1,6 +1,9 @@
 //! A project is a folder with `scenarios/` and `snapshots/`. This module finds it, and the scenarios that a user names.
 
-use std::collections::{BTreeSet, VecDeque};
+mod listing;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ffi::OsString;
 use std::fs;
 use std::path::{self, Component, Path, PathBuf};
 use std::process::Command;
@@ -12,6 +15,7 @@ use crate::scenario::file::{Cells, Check, is_other_toml};
 use crate::scenario::folders::{SCENARIOS, is_flat};
 use crate::scenario::position::{Problems, beside, one_of};
 use crate::text::near;
+use listing::Listings;
 
 /// A directory with `scenarios/`.
 #[derive(Clone, Debug)]
@@ -93,30 +97,29 @@ impl Project {
         if named.is_empty() {
             return self.files();
         }
-        let mut selected: Vec<PathBuf> = Vec::new();
+        // Reports, run directories and snapshots go by the name.
+        let mut selected: BTreeMap<Option<OsString>, PathBuf> = BTreeMap::new();
+        let mut listings = Listings::default();
         for name in named {
-            for file in self.matching(name)? {
-                // Reports, run directories and snapshots go by the name.
-                match selected.iter().find(|other| other.file_stem() == file.file_stem()) {
-                    Some(other) if is_same(other, &file) => {}
-                    Some(other) => return Err(self.same_name(other, &file)),
-                    None => selected.push(file),
+            for file in self.matching(name, &mut listings)? {
+                let other = selected.entry(file.file_stem().map(ToOwned::to_owned)).or_insert_with(|| file.clone());
+                if *other != file && !is_same(other, &file) {
+                    return Err(self.same_name(other, &file));
                 }
             }
         }
-        selected.sort_by_key(|file| file.file_stem().map(ToOwned::to_owned));
-        Ok(selected)
+        Ok(selected.into_values().collect())
     }
 
     /// The files that one argument names: at least one.
-    fn matching(&self, name: &str) -> Result<Vec<PathBuf>, String> {
+    fn matching(&self, name: &str, listings: &mut Listings) -> Result<Vec<PathBuf>, String> {
         let path = Path::new(name);
         if is_path(name) && path.is_file() {
             return Ok(vec![absolute(path)]);
         }
 
         // First the project's own scenarios, then any files, then the project that the path leads into.
-        let mut found = self.listed(name)?;
+        let mut found = listings.matching(self, name)?;
         if found.is_empty() && is_path(name) {
             // A wildcard matches no hidden file or folder.
             let is_named = |part: &Path| path.iter().any(|named| Some(named) == part.file_name());
@@ -128,7 +131,7 @@ impl Project {
             && is_path(name)
             && let Ok(other) = Project::find(&absolute(path))
         {
-            found = other.listed(&other.relative(&absolute(path)))?;
+            found = listings.matching(&other, &other.relative(&absolute(path)))?;
         }
         if !found.is_empty() {
             return Ok(found);
@@ -144,34 +147,6 @@ impl Project {
         } else {
             format!("there is no file {name}{}", beside(path))
         })
-    }
-
-    /// The project's scenarios that have this name, or else match it as a pattern, or else are in this folder.
-    ///
-    /// A file's names are `x`, `fills/x`, `scenarios/fills/x` and, from before it was sorted into its folder,
-    /// `scenarios/x`. Each may end in `.toml`.
-    fn listed(&self, name: &str) -> Result<Vec<PathBuf>, String> {
-        let top = self.root.join(SCENARIOS);
-        let files = if top.is_dir() && !name.is_empty() { self.files()? } else { Vec::new() };
-        let named = |matches: &dyn Fn(&Path) -> bool| {
-            let has_name = |file: &&PathBuf| {
-                let below = file.strip_prefix(&top).unwrap_or(file);
-                let bare = Path::new(file.file_name().unwrap_or_default());
-                let unsorted = if below.parent().is_some_and(is_flat) { below } else { bare };
-                let names = [bare, below, &Path::new(SCENARIOS).join(below), &Path::new(SCENARIOS).join(unsorted)];
-                names.iter().any(|name| matches(name) || matches(&name.with_extension("")))
-            };
-            Some(Vec::from_iter(files.iter().filter(has_name).cloned())).filter(|found| !found.is_empty())
-        };
-
-        if let Some(exact) = named(&|other| other == Path::new(name)) {
-            return Ok(exact);
-        }
-        let wrong = |err: glob::PatternError| format!("\"{name}\" is not a valid pattern: {}", err.msg);
-        let pattern = glob::Pattern::new(name).map_err(wrong)?;
-        let options = glob::MatchOptions { require_literal_separator: true, ..glob::MatchOptions::new() };
-        let matched = named(&|other| pattern.matches_path_with(other, options));
-        Ok(matched.or_else(|| named(&|other| other.starts_with(name))).unwrap_or_default())
     }
 
     fn same_name(&self, one: &Path, other: &Path) -> String {
