@@ -1,5 +1,6 @@
 //! The records of a COPY FROM that are not written yet. The engine casts their texts, as it does those of an INSERT.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BinaryArray, RecordBatch, StringArray};
@@ -36,16 +37,31 @@ enum Likeness {
     Exact,
 }
 
-impl Likeness {
-    fn of(field: &str, column: &str) -> Likeness {
-        let (field, folded) = (field.trim(), folded_name(column));
-        if field == column {
+/// The names of some columns in each form that a [`Likeness`] compares.
+struct Spellings<'a> {
+    exact: BTreeSet<&'a str>,
+    lower: BTreeSet<String>,
+    folded: BTreeSet<String>,
+}
+
+impl Spellings<'_> {
+    fn of(columns: &[String]) -> Spellings<'_> {
+        Spellings {
+            exact: columns.iter().map(String::as_str).collect(),
+            lower: columns.iter().map(|name| name.to_lowercase()).collect(),
+            folded: columns.iter().map(|name| folded_name(name)).filter(|name| !name.is_empty()).collect(),
+        }
+    }
+
+    /// How closely `field` names the nearest of the columns.
+    fn likeness(&self, field: &str) -> Likeness {
+        let field = field.trim();
+        let unqualified = field.rsplit('.').next().unwrap_or(field);
+        if self.exact.contains(field) {
             Likeness::Exact
-        } else if field.to_lowercase() == column.to_lowercase() {
+        } else if self.lower.contains(&field.to_lowercase()) {
             Likeness::ButCase
-        } else if !folded.is_empty()
-            && [field, field.rsplit('.').next().unwrap_or(field)].map(folded_name).contains(&folded)
-        {
+        } else if [field, unqualified].iter().any(|name| self.folded.contains(&folded_name(name))) {
             Likeness::ButPunctuation
         } else {
             Likeness::None
@@ -119,10 +135,10 @@ impl Batch {
 
     /// Fields go by position. A header that puts one of the columns elsewhere would load it into another column.
     fn check_header(&self, record: &Record, header: Header) -> Outcome<()> {
+        let all = Spellings::of(&self.names);
         for (at, (field, name)) in record.fields.iter().zip(&self.names).enumerate() {
-            let own = Likeness::of(&field.text, name);
-            let names_another =
-                own < Likeness::Exact && self.names.iter().any(|other| Likeness::of(&field.text, other) > own);
+            let own = Spellings::of(std::slice::from_ref(name)).likeness(&field.text);
+            let names_another = all.likeness(&field.text) > own;
             if names_another || header == Header::Match && own < Likeness::ButCase {
                 let problem = format!(
                     "has the header {:?} in field {}, where COPY expects {name:?}; list the columns in the file's order: COPY {} (..)",
