@@ -7,11 +7,14 @@ use arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::compute::{cast, concat_batches};
 use arrow::datatypes::{DataType, Schema as ArrowSchema};
 use bytes::Bytes;
+use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use parquet::file::metadata::ParquetMetaDataReader;
 
 use super::deadline::Deadline;
 use super::file_checksum::IngestedFile;
 use super::parquet_file::parquet_reader;
+use super::parquet_size::decoded_bytes;
 use super::parquet_values::ParquetValues;
 use super::row_id;
 use super::session::Session;
@@ -52,6 +55,7 @@ impl Session {
     /// The same for the content of a Parquet file. [`ingest::Loader`](super::ingest::Loader) takes files of any size.
     pub async fn ingest_parquet(&self, table: &str, file: &str, content: Bytes, within: Duration) -> Result<u64> {
         let most = self.frontend().options().query_memory_bytes;
+        check_decoded_size(file, &content, most)?;
         let reader = parquet_reader(content.clone());
         let values = reader.as_ref().ok().map(|reader| ParquetValues::of(reader.metadata()));
         let rows = read_rows(file, reader, most)?;
@@ -226,13 +230,26 @@ pub(super) fn read_rows(
         let batch = batch.map_err(|err| unreadable(&err))?;
         bytes += batch.get_array_memory_size() as u64;
         if bytes > most {
-            let message =
-                format!("file {file:?} has more than {most} bytes of rows (query_memory_bytes): use `seedbed ingest`");
-            return Err(Error::invalid(Invalid::OutOfRange, message));
+            return Err(too_many_rows(file, most));
         }
         batches.push(batch);
     }
     concat_batches(&schema, &batches).map_err(|err| unreadable(&err))
+}
+
+/// Refuses a file whose rows take more than `most` bytes, before one batch of them does. [`read_rows`] reports a damaged file.
+pub(super) fn check_decoded_size(file: &str, content: &Bytes, most: u64) -> Result<()> {
+    let footer = ParquetMetaDataReader::new().parse_and_finish(content);
+    match footer.and_then(|footer| decoded_bytes(content, &footer, &ProjectionMask::all(), u64::MAX, most)) {
+        Ok(bytes) if bytes > most => Err(too_many_rows(file, most)),
+        _ => Ok(()),
+    }
+}
+
+fn too_many_rows(file: &str, most: u64) -> Error {
+    let message =
+        format!("file {file:?} has more than {most} bytes of rows (query_memory_bytes): use `seedbed ingest`");
+    Error::invalid(Invalid::OutOfRange, message)
 }
 
 /// `batch` with its dictionary-encoded columns decoded.

@@ -40,6 +40,7 @@ mod jobs;
 mod lookup;
 mod memory;
 mod parquet_file;
+mod parquet_size;
 mod parquet_values;
 mod partition;
 mod query;
@@ -81,6 +82,7 @@ use self::cut::Cutter;
 use self::deadline::Deadline;
 pub(crate) use self::full_disks::added_bytes;
 pub use self::parquet_file::parquet_reader;
+pub use self::parquet_size::decoded_bytes;
 pub use self::parquet_values::ParquetValues;
 pub use self::partition::split;
 use self::route::Routes;
@@ -152,7 +154,8 @@ impl Frontend {
         let memory = usize::try_from(options.queries_memory_bytes).unwrap_or(usize::MAX);
         let memory = Arc::new(GreedyMemoryPool::new(memory));
         let users = UserCache::default();
-        let planner = Planner::with_memory(usize::try_from(options.query_memory_bytes).unwrap_or(usize::MAX));
+        let planner = Planner::with_memory(usize::try_from(options.query_memory_bytes).unwrap_or(usize::MAX))
+            .with_table_columns(options.table_columns);
         let threads = running::threads();
         let shared = Shared {
             routes,

@@ -1,8 +1,12 @@
 //! `ALTER TABLE`: from what is written to what meta is asked for.
 
+use std::collections::BTreeSet;
+
 use datafusion::sql::sqlparser::ast;
 
-use super::create::{ColumnDef, default_of, set_option, short};
+use super::create::{ColumnDef, check_width, default_of, set_option, short};
+use super::definition::shown_columns;
+use super::error::invalid;
 use super::planner::Evaluator;
 use crate::error::{Error, Invalid, Result};
 use crate::types::{Alteration, Column, ColumnDefault, ColumnId, ColumnType, Place, Schema, TableOptions, Value};
@@ -71,9 +75,11 @@ impl AlterTable {
     /// What meta is asked to change of a table that has `schema`: each change is meant of what the ones before make of it,
     /// defaults are evaluated, what is done is left out.
     pub fn resolve(&self, schema: &Schema, evaluator: &Evaluator) -> Result<Vec<Alteration>> {
+        self.check_growth(schema, evaluator)?;
         let mut schema = schema.clone();
         let mut alterations = Vec::new();
         for change in &self.changes {
+            evaluator.budget().check_time().map_err(invalid)?;
             let is_there = |name: &str| schema.column(name).is_some();
             let is_done = match change {
                 Written::Add { column, if_not_exists, .. } => *if_not_exists && is_there(&column.name),
@@ -98,6 +104,21 @@ impl AlterTable {
             }
         }
         Ok(alterations)
+    }
+
+    /// Refuses changes that end with too many columns. A stored table may be wider than the limit, as long as it does not grow.
+    fn check_growth(&self, schema: &Schema, evaluator: &Evaluator) -> Result<()> {
+        let mut names = BTreeSet::from_iter(shown_columns(schema).map(|column| &column.name));
+        let before = names.len();
+        for change in &self.changes {
+            match change {
+                Written::Add { column, .. } => _ = names.insert(&column.name),
+                Written::Drop { column, .. } => _ = names.remove(column),
+                Written::Rename { column, to } if names.remove(column) => _ = names.insert(to),
+                _ => {}
+            }
+        }
+        if names.len() > before { check_width("table", &self.name, names.len(), evaluator) } else { Ok(()) }
     }
 
     fn one(&self, change: &Written, schema: &Schema, evaluator: &Evaluator) -> Result<Alteration> {
@@ -137,5 +158,33 @@ impl AlterTable {
                 Alteration::SetOption { option: option.clone(), value: value.clone() }
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::sql::{Planner, Statement, parse};
+    use crate::types::Timestamp;
+
+    #[test]
+    fn a_table_above_the_limit_can_change_and_not_grow() {
+        let Ok(Statement::CreateTable(create)) = parse("CREATE TABLE t (a INT, b INT, c INT)") else { panic!() };
+        let planner = |columns| Planner::new().with_table_columns(columns);
+        let schema = create.resolve(&planner(3).evaluator(Timestamp(0))).unwrap().schema;
+        let err = create.resolve(&planner(2).evaluator(Timestamp(0))).unwrap_err();
+        assert!(err.to_string().contains("3 columns, and the limit is 2"), "{err}");
+
+        for (limit, changes, expected) in [
+            (4, "ADD COLUMN d INT", Ok(())),
+            (4, "ADD COLUMN d INT, ADD COLUMN e INT", Err("schema")),
+            (3, "RENAME COLUMN a TO d, ADD COLUMN a INT", Err("schema")),
+            (2, "ADD COLUMN d INT", Err("schema")),
+            (2, "ADD COLUMN IF NOT EXISTS a INT", Ok(())),
+            (2, "DROP COLUMN a, ADD COLUMN d INT", Ok(())),
+        ] {
+            let Ok(Statement::AlterTable(alter)) = parse(&format!("ALTER TABLE t {changes}")) else { panic!() };
+            let resolved = alter.resolve(&schema, &planner(limit).evaluator(Timestamp(0)));
+            assert_eq!(resolved.map(drop).map_err(|err| err.code()), expected, "{changes}");
+        }
     }
 }

@@ -3,11 +3,13 @@
 //! Planning never awaits, so no timer can interrupt it. It checks the statement's deadline itself: at each node of the plan, in
 //! each rule of the logical optimizer, and before and after physical planning. One such step cannot be interrupted, and DataFusion
 //! copies subtrees within a step, so a short text can grow exponentially. [`Budget::check_plan`] therefore refuses a plan that
-//! would grow too much, before anything expands it.
+//! would grow too much, before anything expands it. [`Budget::check_query`] does so for what grows while the plan is built.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod lists;
+mod reads;
+
+use std::collections::BTreeSet;
 use std::fmt;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::common::Column;
@@ -15,13 +17,12 @@ use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
 use datafusion::logical_expr::{Expr, LogicalPlan, Operator};
-use datafusion::sql::sqlparser::ast::{self, Visitor};
+use datafusion::sql::sqlparser::ast;
 
 use super::compat::exact::refused;
-use super::parser::fold;
+use super::{Planner, Tables};
 use crate::error::{Error, Invalid};
 use crate::sql::tree::{PlanTree, Tree};
-use crate::sql::visit::visit;
 
 /// The most operators and operands that copying may add to a statement.
 const COPIES: u64 = 250_000;
@@ -48,13 +49,13 @@ impl Budget {
         Err(DataFusionError::External(Box::new(Error::Deadline { waiting_for: "the plan of the statement".into() })))
     }
 
-    /// Fails with `QueryTooLarge` if `query` reads its common table expressions too often. DataFusion visits every copy of them
-    /// while it builds the plan, so this is checked on the syntax tree.
-    pub(super) fn check_query(&self, query: &ast::Query) -> Result<()> {
-        if self.is_over.is_none() || visit(query, &mut Reads::default()).is_continue() {
-            return Ok(());
+    /// Fails with `QueryTooLarge` if `query` reads its common table expressions too often, or has too many grouping sets or
+    /// columns. DataFusion expands these while it builds the plan, so they are checked on the syntax tree.
+    pub(super) fn check_query(&self, query: &ast::Query, tables: &Tables, planner: &Planner) -> Result<()> {
+        match self.is_over {
+            Some(_) => reads::check(query).and_then(|()| lists::check(query, tables, planner)),
+            None => Ok(()),
         }
-        Err(too_large())
     }
 
     /// Fails with `QueryTooLarge` if `plan` would grow too much.
@@ -78,50 +79,6 @@ impl Budget {
 impl fmt::Debug for Budget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Budget").finish_non_exhaustive()
-    }
-}
-
-/// Counts the queries in a statement, a common table expression as often as it is read. Breaks when they are too many.
-#[derive(Default)]
-struct Reads {
-    /// The count so far of each query that is being visited, the innermost last.
-    open: Vec<u64>,
-    /// The names of the common table expressions, by the address of their query.
-    names: BTreeMap<usize, String>,
-    /// The count of each name. Of several with one name the largest counts.
-    counts: BTreeMap<String, u64>,
-}
-
-impl Reads {
-    fn add(&mut self, queries: u64) -> ControlFlow<()> {
-        let Some(count) = self.open.last_mut() else { return ControlFlow::Continue(()) };
-        *count += queries;
-        if *count > COPIES / PLAN_NODE { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    }
-}
-
-impl Visitor for Reads {
-    type Break = ();
-
-    fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<()> {
-        for named in query.with.iter().flat_map(|with| &with.cte_tables) {
-            self.names.insert(std::ptr::from_ref::<ast::Query>(&named.query).addr(), fold(&named.alias.name));
-        }
-        self.open.push(1);
-        ControlFlow::Continue(())
-    }
-
-    fn pre_visit_relation(&mut self, relation: &ast::ObjectName) -> ControlFlow<()> {
-        let name = relation.0.last().and_then(|part| part.as_ident()).map(fold);
-        self.add(name.and_then(|name| self.counts.get(&name).copied()).unwrap_or(0))
-    }
-
-    fn post_visit_query(&mut self, query: &ast::Query) -> ControlFlow<()> {
-        let count = self.open.pop().unwrap_or(0);
-        let Some(name) = self.names.remove(&std::ptr::from_ref(query).addr()) else { return self.add(count) };
-        let known = self.counts.entry(name).or_default();
-        *known = count.max(*known);
-        ControlFlow::Continue(())
     }
 }
 
@@ -199,7 +156,7 @@ impl Growth {
 fn too_large() -> DataFusionError {
     let message = format!(
         "planning would copy more than {COPIES} operators and operands of the statement; nest COALESCE, NULLIF, BETWEEN, \
-         CASE and WITH less deeply, or use several statements"
+         CASE and WITH less deeply, use fewer grouping sets, or use several statements"
     );
     refused(Invalid::QueryTooLarge, message)
 }
@@ -238,9 +195,83 @@ fn expanded(expr: &Expr, column_size: &dyn Fn(&Column) -> u64) -> u64 {
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
+    use arrow::datatypes::{DataType, Field, Schema};
+    use datafusion::datasource::empty::EmptyTable;
+
     use super::*;
-    use crate::sql::{Planner, Statement, Tables, parse};
+    use crate::sql::{Statement, parse};
     use crate::types::Timestamp;
+
+    /// `pattern` for each number below `count`, which replaces its `#`.
+    fn list(pattern: &str, count: usize) -> String {
+        Vec::from_iter((0..count).map(|at| pattern.replace('#', &at.to_string()))).join(", ")
+    }
+
+    /// Checks that each query is accepted, or refused with this cause. The table `w` has 5,000 columns.
+    fn assert_checks(cases: &[(String, &str)]) {
+        let fields = Vec::from_iter((0..5_000).map(|at| Field::new(format!("c{at}"), DataType::Int32, true)));
+        let wide = Tables::from([("w".to_string(), Arc::new(EmptyTable::new(Arc::new(Schema::new(fields)))) as _)]);
+        for (sql, cause) in cases {
+            let Ok(Statement::Query(query)) = parse(sql) else { panic!("{sql:.200}") };
+            let tables = if sql.contains("FROM w") { wide.clone() } else { Tables::new() };
+            match Budget::until(|| false).check_query(&query, &tables, &Planner::new()).map_err(crate::sql::invalid) {
+                Ok(()) => assert_eq!(*cause, "", "{sql:.200}"),
+                Err(err) => {
+                    let is_expected = !cause.is_empty() && err.to_string().contains(cause);
+                    assert!(is_expected && err.code() == "query_too_large", "{sql:.200}: {err}");
+                }
+            }
+            Budget::default().check_query(&query, &tables, &Planner::new()).expect("a stored view has no bounds");
+        }
+    }
+
+    #[test]
+    fn grouping_sets_are_counted_before_they_are_listed() {
+        let by = |items: &str| format!("SELECT count(*) FROM t GROUP BY {items}");
+        let cube = |keys| format!("CUBE ({})", list("k + #", keys));
+        let long = format!("k IN ({})", list("#", 100));
+        let doubled = (1..8).map(|at| format!(", q{at} AS (FROM q{0} UNION ALL FROM q{0})", at - 1));
+        assert_checks(&[
+            (by(&cube(12)), ""),
+            (by(&format!("s, {}, ROLLUP (a, b, c), GROUPING SETS (a, ())", cube(9))), ""),
+            (by(&cube(13)), "4096 grouping sets"),
+            (by(&cube(64)), "4096 grouping sets"),
+            (by(&format!("{0}, {0}", cube(7))), "4096 grouping sets"),
+            (by(&list("ROLLUP (c#)", 13)), "4096 grouping sets"),
+            (by(&format!("GROUPING SETS ({})", list("k", 4_097))), "4096 grouping sets"),
+            (format!("SELECT 1 WHERE EXISTS ({})", by(&cube(30))), "4096 grouping sets"),
+            (by(&format!("ROLLUP ({})", list("c#", 64))), ""),
+            (by(&format!("ROLLUP ({})", list("c#", 65))), "65 keys"),
+            (by(&format!("{long}, {}", cube(12))), "would copy"),
+            (by(&format!("'{}', {}", "x".repeat(10_000), cube(12))), "would copy"),
+            (format!("SELECT {long} AS x FROM t GROUP BY x, {}", cube(12)), "would copy"),
+            (format!("SELECT {long} FROM t GROUP BY 1, {}", cube(12)), "would copy"),
+            (format!("WITH q0 AS ({}){} FROM q7", by(&cube(12)), String::from_iter(doubled)), "would copy"),
+        ]);
+    }
+
+    #[test]
+    fn lists_of_columns_are_counted_before_wildcards_expand() {
+        let many = list("c#", 4_097);
+        let doubled = (1..14).map(|at| format!(", q{at} AS (SELECT * FROM q{0} a, q{0} b)", at - 1));
+        let nested = |depth| format!("{}w{}", "SELECT * FROM (".repeat(depth) + "SELECT * FROM ", ")".repeat(depth));
+        assert_checks(&[
+            (format!("SELECT {} FROM t", list("c#", 4_096)), ""),
+            (format!("SELECT {many} FROM t"), "4097 columns"),
+            (format!("SELECT 1 FROM t GROUP BY {many}"), "4097 columns"),
+            (format!("SELECT 1 FROM t ORDER BY {many}"), "4097 columns"),
+            (format!("SELECT DISTINCT ON ({many}) 1 FROM t"), "4097 columns"),
+            (format!("SELECT rank() OVER (ORDER BY {many}) FROM t"), "4097 columns"),
+            (format!("SELECT greatest({}) FROM t", list("SUM(k + #)", 4_097)), "4097 columns"),
+            (format!("VALUES ({})", list("#", 4_097)), "4097 columns"),
+            (format!("SELECT 1 |> EXTEND {}", list("#", 4_096)), "4097 columns"),
+            (format!("WITH q0 AS (SELECT 1){} SELECT 1 FROM q13", String::from_iter(doubled)), "8192 columns"),
+            ("SELECT a.*, b.c1 FROM w a, w b".to_string(), ""),
+            ("SELECT * FROM w a JOIN w b ON true".to_string(), "10000 columns"),
+            (nested(12), ""),
+            (nested(13), "too many long lists"),
+        ]);
+    }
 
     /// Time is counted in checks here, because planning takes no simulated time.
     #[test]

@@ -93,6 +93,7 @@ impl CreateTable {
     pub fn resolve(&self, evaluator: &Evaluator) -> Result<catalog::CreateTable> {
         let table = &self.name;
         check_name("table", table, evaluator)?;
+        check_width("table", table, self.columns.len(), evaluator)?;
         let columns = self
             .columns
             .iter()
@@ -193,6 +194,16 @@ pub(super) fn check_name(what: &str, name: &str, evaluator: &Evaluator) -> Resul
         return Ok(());
     };
     Err(Error::invalid(Invalid::Schema, format!("{what} name {name:?} {reason}")))
+}
+
+/// Refuses a `what` that would have too many `columns`.
+pub(super) fn check_width(what: &str, name: &str, columns: usize, evaluator: &Evaluator) -> Result<()> {
+    let limit = evaluator.table_columns;
+    if columns as u64 <= limit {
+        return Ok(());
+    }
+    let message = format!("{what} {name} would have {columns} columns, and the limit is {limit} (table_columns)");
+    Err(Error::invalid(Invalid::Schema, message))
 }
 
 /// Sets an option of a table. The names that could have been meant are `known`.

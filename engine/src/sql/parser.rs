@@ -561,6 +561,7 @@ fn update(mut update: ast::Update) -> Result<Statement> {
     schema::remove_public(&mut update.assignments)?;
     refuse(&update.selection)?;
     let mut set: Vec<(String, ast::Expr)> = Vec::with_capacity(update.assignments.len());
+    let mut assigned = BTreeSet::new();
     for assignment in update.assignments {
         refuse(&assignment.value)?;
         if has_window(&assignment.value) {
@@ -579,7 +580,7 @@ fn update(mut update: ast::Update) -> Result<Statement> {
                 return Err(unsupported("SET (a, b) = (..)", "write SET a = .., b = .."));
             }
         };
-        if set.iter().any(|(other, _)| *other == column) {
+        if !assigned.insert(column.clone()) {
             return Err(Error::invalid(Invalid::DuplicateColumn, format!("column {column:?} is SET twice")));
         }
         set.push((column, assignment.value));

@@ -51,7 +51,8 @@ use super::compat::literals::with_all_digits;
 use super::compat::namesakes::told_apart;
 use super::compat::sealed::seal_operators;
 use super::compat::subquery::is_misjoined;
-use super::compat::{conversions, optimizer, using};
+use super::compat::type_names::with_bounded_types;
+use super::compat::{conversions, optimizer, using, wide};
 use super::error::invalid;
 use super::meter::{Meter, metered, metered_if_costly};
 use super::parser::expression;
@@ -83,6 +84,8 @@ pub struct Planner {
     version: PlanVersion,
     /// The memory for the constants of one statement. None: they have no bound.
     constant_bytes: Option<usize>,
+    /// The most columns that a statement can give a table or a view.
+    table_columns: u64,
 }
 
 impl Planner {
@@ -93,7 +96,7 @@ impl Planner {
 
     /// Gives a query the meaning that it has in a view of `version`.
     pub(crate) fn of_version(version: PlanVersion) -> Planner {
-        Planner { base: shared_session(version, false), version, constant_bytes: None }
+        Planner { base: shared_session(version, false), version, constant_bytes: None, table_columns: u64::MAX }
     }
 
     /// The planner that checks a stored view: the latest one with the view's values. So a check finds the wrong rows of
@@ -109,7 +112,12 @@ impl Planner {
     /// A planner for the statements of clients. The constants of a statement may take `bytes` of memory.
     pub fn with_memory(bytes: usize) -> Planner {
         let version = PlanVersion::CURRENT;
-        Planner { base: shared_session(version, true), version, constant_bytes: Some(bytes) }
+        Planner { base: shared_session(version, true), version, constant_bytes: Some(bytes), table_columns: u64::MAX }
+    }
+
+    /// The same planner, which refuses a new table or view of more than `table_columns` columns.
+    pub fn with_table_columns(self, table_columns: u64) -> Planner {
+        Planner { table_columns, ..self }
     }
 
     /// Runs a step of planning that folds constants. DataFusion leaves an expression as it is if folding it fails.
@@ -183,12 +191,12 @@ impl Planner {
         tables: &Tables,
         budget: &Budget,
     ) -> Result<LogicalPlan> {
-        budget.check_query(query).map_err(invalid)?;
+        budget.check_query(query, tables, self).map_err(invalid)?;
         let plan_with = |query: ast::Query, extra: Option<Arc<ScalarUDF>>| {
             let names = Names { state, tables, extra, version: self.version };
             let planner = SqlToRel::new_with_options(&names, ParserOptions::from(&state.config_options().sql_parser));
-            let statement = ast::Statement::Query(Box::new(query));
-            let plan = self.folding(budget, || planner.sql_statement_to_plan(statement)).map_err(invalid)?;
+            let plan = |query| planner.sql_statement_to_plan(ast::Statement::Query(Box::new(query)));
+            let plan = self.folding(budget, || wide::planned(query, tables, &plan)).map_err(invalid)?;
             budget.check_plan(&plan).map_err(invalid)?;
             Ok(plan)
         };
@@ -270,6 +278,7 @@ impl Planner {
             base: &self.base,
             props: started(now, self.base.config_options().clone()),
             budget: Budget::until(|| false),
+            table_columns: self.table_columns,
             meter: Meter::of_size(self.constant_bytes.unwrap_or(usize::MAX), Budget::default()),
         }
     }
@@ -287,7 +296,8 @@ fn shared_session(version: PlanVersion, is_metered: bool) -> Arc<SessionState> {
 
 /// The functions and rules of `version`. If it `is_metered`, its costly functions ask the query's [`Meter`].
 fn session(version: PlanVersion, is_metered: bool) -> SessionState {
-    let mut functions = SessionStateDefaults::default_scalar_functions();
+    let mut functions =
+        Vec::from_iter(SessionStateDefaults::default_scalar_functions().into_iter().map(with_bounded_types));
     if version.buckets_all_times() {
         functions = functions.into_iter().map(widened).collect();
     }
@@ -429,6 +439,7 @@ pub struct Evaluator<'a> {
     base: &'a SessionState,
     props: ExecutionProps,
     budget: Budget,
+    pub(super) table_columns: u64,
     meter: Arc<Meter>,
 }
 

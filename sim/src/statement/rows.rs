@@ -105,7 +105,7 @@ fn blank_volatile_columns(source: &mut Source, width: usize) -> Vec<usize> {
 /// None: the query fails, for example because it reads a table.
 fn run(query: &ast::Query, planner: &Planner) -> Option<RecordBatch> {
     let state = planner.at(Timestamp(0));
-    let plan = planner.plan(&state, query, &Tables::new(), &Budget::default()).ok()?;
+    let plan = planner.plan(&state, query, &Tables::new(), &Budget::until(|| false)).ok()?;
     let physical = block_on(planner.physical(&state, &plan)).ok()?;
     let schema = physical.schema();
     let batches = block_on(collect(physical, planner.task(Arc::new(UnboundedMemoryPool::default())))).ok()?;

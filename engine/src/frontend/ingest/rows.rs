@@ -21,6 +21,7 @@ use super::pandas::RangeIndex;
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
 use crate::frontend::parquet_file::footer;
+use crate::frontend::parquet_size::expanding_row_bytes;
 use crate::frontend::parquet_values::ParquetValues;
 use crate::sql::to_column;
 use crate::types::{ROW_BYTES, row_bytes};
@@ -31,12 +32,19 @@ const BATCH_BYTES: usize = 4 << 20;
 /// The most rows that are decoded at a time.
 const BATCH_ROWS: usize = 8_192;
 
+/// No row that fits [`ROW_BYTES`] takes this much while it is decoded.
+const DECODED_ROW_BYTES: u64 = 64 * ROW_BYTES as u64;
+
 /// An open file whose columns match a table.
 pub(super) struct Source<'a, R> {
     file: &'a ParquetFile<R>,
     table: &'a str,
     footer: ArrowReaderMetadata,
     values: ParquetValues,
+    /// The columns that are read.
+    columns: ProjectionMask,
+    /// About the bytes of a decoded row, in the widest row group.
+    width: u64,
     pub mapping: Mapping,
 }
 
@@ -71,7 +79,9 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
             err => err,
         })?;
         let values = ParquetValues::of(footer.metadata());
-        let source = Source { file, table: &table.name, footer, values, mapping };
+        let columns = ProjectionMask::roots(footer.parquet_schema(), mapping.read.iter().map(|(at, _)| *at));
+        let width = row_width(file, &footer, &columns)?;
+        let source = Source { file, table: &table.name, footer, values, columns, width, mapping };
         // Each file of a partitioned data frame has the range of the whole frame.
         if let Some((_, range)) = &source.mapping.counted
             && range.rows() != source.rows()
@@ -106,13 +116,11 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
         while groups.get(group).is_some_and(|group| rows_of(group) <= offset) {
             (group, offset) = (group + 1, offset - rows_of(&groups[group]));
         }
-        let width = groups.iter().map(|group| group.total_byte_size() / group.num_rows().max(1)).max().unwrap_or(0);
-        let columns = ProjectionMask::roots(self.footer.parquet_schema(), self.mapping.read.iter().map(|(at, _)| *at));
         let mut builder =
             ParquetRecordBatchReaderBuilder::new_with_metadata(self.file.content.clone(), self.footer.clone())
-                .with_projection(columns)
+                .with_projection(self.columns.clone())
                 .with_row_groups((group..groups.len()).collect())
-                .with_batch_size((BATCH_BYTES / width.max(1) as usize).clamp(1, BATCH_ROWS));
+                .with_batch_size((BATCH_BYTES / self.width.max(1) as usize).clamp(1, BATCH_ROWS));
         if offset > 0 {
             builder = builder.with_offset(offset as usize);
         }
@@ -188,6 +196,23 @@ impl<R: ChunkReader + Clone + 'static> Iterator for Batches<'_, R> {
         self.row += count as u64;
         Some(self.source.convert(&decoded.slice(0, count), first))
     }
+}
+
+/// About the bytes of a decoded row, in the widest row group. Fails if even one such row should not be decoded.
+fn row_width<R: ChunkReader + Clone + 'static>(
+    file: &ParquetFile<R>,
+    footer: &ArrowReaderMetadata,
+    columns: &ProjectionMask,
+) -> Result<u64> {
+    let footer = footer.metadata();
+    let expanded = guarded(&file.name, || expanding_row_bytes(&file.content, footer, columns, DECODED_ROW_BYTES))?;
+    if expanded > DECODED_ROW_BYTES {
+        let message =
+            format!("file {:?} has a row of over {DECODED_ROW_BYTES} bytes, and the limit is {ROW_BYTES}", file.name);
+        return Err(Error::invalid(Invalid::OutOfRange, message));
+    }
+    let stored = footer.row_groups().iter().map(|group| group.total_byte_size() / group.num_rows().max(1));
+    Ok(stored.filter_map(|bytes| u64::try_from(bytes).ok()).fold(expanded, u64::max))
 }
 
 fn rows_of(group: &RowGroupMetaData) -> u64 {

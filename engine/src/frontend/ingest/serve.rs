@@ -15,7 +15,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::frontend::Session;
 use crate::frontend::deadline::Deadline;
 use crate::frontend::file_checksum::IngestedFile;
-use crate::frontend::insert::{check_file_name, read_rows};
+use crate::frontend::insert::{check_decoded_size, check_file_name, read_rows};
 use crate::frontend::parquet_file::parquet_reader;
 use crate::frontend::route::mismatch;
 use crate::frontend::view::refuse_view;
@@ -155,6 +155,7 @@ async fn decode(whole: &WholeFile, table: &TableDef, options: &Options) -> Resul
         }
         // This limit applies to the rows in the file's own types, which can be narrower.
         if (before..bytes).contains(&options.query_memory_bytes) {
+            check_decoded_size(&file.name, &file.content, options.query_memory_bytes)?;
             read_rows(&file.name, parquet_reader(file.content.clone()), options.query_memory_bytes)?;
         }
         batches.push(rows);

@@ -25,6 +25,8 @@
 //! | `buckets` | `date_trunc` and `date_bin` outside the years 1677 to 2262 |
 //! | `using` | columns of USING that it calls ambiguous |
 //! | `chain` | UNION ALL, which would spawn tasks |
+//! | `type_names` | names of types that overflow the stack or take all memory |
+//! | `wide` | planning that takes time by the square of a table's columns |
 
 pub(super) mod aggregates;
 pub(super) mod barrier;
@@ -46,4 +48,6 @@ pub(super) mod sealed;
 pub(super) mod subquery;
 mod sums;
 mod totals;
+pub(super) mod type_names;
 pub(super) mod using;
+pub(super) mod wide;

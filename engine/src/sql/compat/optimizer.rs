@@ -20,6 +20,7 @@ use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRul
 
 pub(in crate::sql) use self::case::keeping_case;
 pub(in crate::sql) use self::lists::keeping_lists;
+use super::wide::without_projection;
 use crate::sql::budget::Budget;
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
@@ -44,7 +45,8 @@ pub(in crate::sql) fn rules() -> Vec<Rule> {
 /// Does what [`SessionState::optimize`] does, but stops at the deadline of `budget`.
 pub(in crate::sql) fn optimize(state: &SessionState, plan: &LogicalPlan, budget: &Budget) -> Result<LogicalPlan> {
     budget.check_time()?;
-    let plan = state.analyzer().execute_and_check(plan.clone(), state.config_options(), |_, _| {})?;
+    let plan = without_projection(plan.clone())?.data;
+    let plan = state.analyzer().execute_and_check(plan, state.config_options(), |_, _| {})?;
     let timed = |rule: &Rule| Arc::new(Timed { rule: rule.clone(), budget: budget.clone() }) as Rule;
     let optimizer = Optimizer::with_rules(state.optimizers().iter().map(timed).collect());
     optimizer.optimize(plan, state, |_, _| {})

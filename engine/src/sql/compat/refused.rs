@@ -1,6 +1,7 @@
 //! Refuses syntax that the parser accepts and DataFusion's planner silently ignores or misreads. The result would be
 //! that of a different query. The check covers every part of a query.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
@@ -71,8 +72,8 @@ pub(in crate::sql) fn query(query: &ast::Query) -> Result<()> {
     if let (SetExpr::Select(select), Some(OrderBy { kind: OrderByKind::Expressions(by), .. })) =
         (query.body.as_ref(), &query.order_by)
     {
-        let computed = by.iter().filter(|by| !matches!(by.expr, Expr::Identifier(_)));
-        if let Some(name) = computed.filter_map(|by| sorted(select, &by.expr)).next() {
+        let computed = by.iter().map(|by| &by.expr).filter(|key| !matches!(key, Expr::Identifier(_)));
+        if let Some(name) = sorted(select, &computed.flat_map(names).collect()) {
             let what = format!("ORDER BY an expression over the output column {name}");
             return Err(unsupported(
                 what,
@@ -200,12 +201,15 @@ fn computed(select: &ast::Select) -> impl Iterator<Item = (&Expr, &str)> {
     })
 }
 
-/// A name in the sort key `expr` that is an alias for something other than the column of that name.
-fn sorted<'a>(select: &'a ast::Select, expr: &Expr) -> Option<&'a str> {
+/// One of the [`names`] in the sort keys that is an alias for something other than the column of that name.
+fn sorted<'a>(select: &'a ast::Select, in_keys: &BTreeSet<String>) -> Option<&'a str> {
     let GroupByExpr::Expressions(by, _) = &select.group_by else { return None };
-    let is_meant =
-        |name: &str| by.is_empty() || by.iter().any(|by| matches!(by, Expr::Identifier(by) if by.value == name));
-    computed(select).map(|(_, name)| name).find(|name| is_meant(name) && names(expr, name))
+    let grouped = BTreeSet::from_iter(by.iter().filter_map(|key| match key {
+        Expr::Identifier(key) => Some(key.value.as_str()),
+        _ => None,
+    }));
+    let is_meant = |name: &str| by.is_empty() || grouped.contains(name);
+    computed(select).map(|(_, name)| name).find(|name| is_meant(name) && in_keys.contains(&name.to_ascii_lowercase()))
 }
 
 fn is_column(expr: &Expr, name: &str) -> bool {
@@ -216,19 +220,24 @@ fn is_column(expr: &Expr, name: &str) -> bool {
     }
 }
 
-/// Whether `expr` contains the unqualified `name`.
-fn names(expr: &Expr, name: &str) -> bool {
-    let is_it = |part: &Expr| match part {
-        Expr::Identifier(part) if part.value.eq_ignore_ascii_case(name) => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    };
-    visit_expressions(expr, is_it).is_break()
+/// The unqualified names in `expr`, in lower case.
+fn names(expr: &Expr) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    let _ = visit_expressions(expr, |part| {
+        if let Expr::Identifier(name) = part {
+            names.insert(name.value.to_ascii_lowercase());
+        }
+        ControlFlow::Continue(())
+    });
+    names
 }
 
 /// A name in `expr` that is both a column and the alias of an expression over that column. DataFusion resolves it to
 /// the alias.
 fn replaced<'a>(select: &'a ast::Select, expr: &Expr) -> Option<&'a str> {
-    computed(select).find(|(of, name)| names(of, name) && names(expr, name)).map(|(_, name)| name)
+    let used = names(expr);
+    let is_both = |of: &Expr, name: String| used.contains(&name) && names(of).contains(&name);
+    computed(select).find(|(of, name)| is_both(of, name.to_ascii_lowercase())).map(|(_, name)| name)
 }
 
 fn items(items: &[SelectItem]) -> Result<()> {

@@ -20,7 +20,7 @@ const TOGETHER: usize = 1_600;
 /// How many queries a statement may have with UNION, EXCEPT or INTERSECT between them, or behind `|>`.
 const LINKS: usize = 64;
 
-/// What was read of one level of parentheses, since the last comma.
+/// What was read of one level of parentheses or brackets, since the last comma.
 #[derive(Default)]
 struct Level {
     words: usize,
@@ -37,6 +37,8 @@ struct Level {
     is_with: bool,
     /// Whether it begins as a query; none: nothing was read.
     is_query: Option<bool>,
+    /// Whether it is in the angle brackets of a type, as in `STRUCT<a INT, b INT>`.
+    is_type: bool,
 }
 
 impl Level {
@@ -51,7 +53,14 @@ impl Level {
 
     fn next_item(&mut self) {
         let (before, named) = (self.before.max(self.depth()), self.named);
-        *self = Level { before, named, is_with: self.is_with, is_query: self.is_query, ..Level::default() };
+        *self = Level {
+            before,
+            named,
+            is_with: self.is_with,
+            is_query: self.is_query,
+            is_type: self.is_type,
+            ..Level::default()
+        };
     }
 
     fn word(&mut self, keyword: Keyword, previous: Option<&Token>) {
@@ -123,16 +132,32 @@ impl Reader {
     fn token(&mut self, token: &Token, previous: Option<&Token>) {
         let level = &mut self.level;
         level.is_query.get_or_insert_with(|| begins_query(token));
+        let follows = |keyword| matches!(previous, Some(Token::Word(word)) if word.keyword == keyword);
+        // A comma ends an item only at its own level, so every kind of bracket opens one.
         match token {
-            Token::LParen => self.outer.push(std::mem::take(level)),
-            Token::RParen => self.close(),
+            Token::LParen | Token::LBrace => self.outer.push(std::mem::take(level)),
+            Token::LBracket => {
+                level.suffixes += if follows(Keyword::ARRAY) { 0 } else { STEP };
+                self.outer.push(std::mem::take(level));
+            }
+            Token::Lt if follows(Keyword::STRUCT) || follows(Keyword::ARRAY) => {
+                self.outer.push(std::mem::replace(level, Level { is_type: true, ..Level::default() }));
+            }
+            Token::RParen | Token::RBrace | Token::RBracket => self.close(),
+            Token::Gt if level.is_type => self.close(),
+            Token::ShiftRight if level.is_type => {
+                self.close();
+                if self.level.is_type {
+                    self.close();
+                }
+            }
             Token::VerticalBarRightAngleBracket => {
                 self.links += 1;
                 self.together += level.before.max(level.depth());
                 level.next_item();
             }
             Token::Comma => level.next_item(),
-            Token::DoubleColon | Token::LBracket => level.suffixes += STEP,
+            Token::DoubleColon => level.suffixes += STEP,
             Token::Word(word) => {
                 self.links +=
                     usize::from(matches!(word.keyword, Keyword::UNION | Keyword::EXCEPT | Keyword::INTERSECT));

@@ -1,5 +1,7 @@
 //! `CREATE TABLE` and `ALTER TABLE`, with `TIME INDEX`, `PARTITION ON COLUMNS` and options.
 
+use std::collections::BTreeSet;
+
 use datafusion::sql::sqlparser::ast::ColumnOption;
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::Parser;
@@ -52,7 +54,7 @@ pub(super) struct Layout {
 /// `[PARTITION ON COLUMNS ..] [WITH (name = value, ..)]`, in any order.
 pub(super) fn layout(parser: &mut Parser) -> Result<Layout> {
     let mut partition = None;
-    let mut options: Vec<(String, String)> = Vec::new();
+    let (mut options, mut named) = (Vec::new(), BTreeSet::new());
     loop {
         if parser.parse_keyword(Keyword::PARTITION) {
             if partition.is_some() {
@@ -66,7 +68,7 @@ pub(super) fn layout(parser: &mut Parser) -> Result<Layout> {
             }
             loop {
                 let option = option(parser)?;
-                if options.iter().any(|(name, _)| *name == option.0) {
+                if !named.insert(option.0.clone()) {
                     return Err(twice(&format!("option {}", option.0)));
                 }
                 options.push(option);

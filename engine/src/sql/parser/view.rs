@@ -1,5 +1,7 @@
 //! The statements of materialized views, indexes and the jobs that fill them.
 
+use std::collections::BTreeSet;
+
 use datafusion::sql::sqlparser::ast::{Query, SelectItem, SetExpr, TableFactor};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::Parser;
@@ -105,10 +107,10 @@ pub(super) fn create_index(parser: &mut Parser) -> Result<Statement> {
         }
     }
     parser.expect_token(&Token::LParen).map_err(syntax)?;
-    let mut columns: Vec<String> = Vec::new();
+    let (mut columns, mut named) = (Vec::new(), BTreeSet::new());
     loop {
         let column = index_column(parser)?;
-        if columns.contains(&column) {
+        if !named.insert(column.clone()) {
             let message = format!("column {column:?} is named twice in index {name}");
             return Err(Error::invalid(Invalid::DuplicateColumn, message));
         }

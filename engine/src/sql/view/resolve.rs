@@ -19,7 +19,7 @@ use crate::catalog::{
 };
 use crate::error::{Error, Invalid, Result};
 use crate::sql::cast::{to_scalar, to_value};
-use crate::sql::create::{Partition, check_name};
+use crate::sql::create::{Partition, check_name, check_width};
 use crate::sql::names::{suggest, suggest_option};
 use crate::sql::parser::text_of_query;
 use crate::sql::partition;
@@ -88,7 +88,9 @@ impl CreateView {
         feeders: &BTreeMap<String, Arc<TableDef>>,
         evaluator: &Evaluator,
     ) -> Result<catalog::CreateTable> {
-        in_valid_order(|version| self.resolve_as(version, feeders, evaluator))
+        let view = in_valid_order(|version| self.resolve_as(version, feeders, evaluator))?;
+        check_width("view", &self.name, crate::sql::shown_columns(&view.schema).count(), evaluator)?;
+        Ok(view)
     }
 
     /// Whether the query groups by something that its columns `key` do not determine.

@@ -130,6 +130,8 @@ pub(in crate::fuzz) const OF_FEATURES: &[&str] = &[
     "scrub_period_ms",
     "sink_batch_bytes",
     "sink_interval_ms",
+    // No generated table is near this limit.
+    "table_columns",
     "trash_keep_ms",
     "view_reads",
     "view_switch_ms",

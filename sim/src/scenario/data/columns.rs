@@ -107,3 +107,13 @@ pub(super) fn absent(column: &Column, rows: usize) -> ArrayRef {
     };
     Value::to_array(&vec![value; rows], column.column_type)
 }
+
+/// The bytes of the texts in [`absent`].
+pub(super) fn absent_bytes(column: &Column, rows: u64) -> u64 {
+    let length = match &column.default {
+        Some(ColumnDefault::Constant(Value::String(text))) => text.len(),
+        Some(ColumnDefault::Constant(Value::Binary(bytes))) => bytes.len(),
+        _ => 0,
+    };
+    rows.saturating_mul(length as u64)
+}

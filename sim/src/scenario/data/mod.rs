@@ -22,7 +22,8 @@ mod tests;
 mod time;
 
 use std::fmt::Display;
-use std::io::Read;
+use std::fs::File;
+use std::io::{Read, Seek};
 use std::path::Path;
 
 use arrow::array::{ArrayRef, RecordBatch};
@@ -48,6 +49,8 @@ pub(crate) const TEXT_VALUES_MAX: usize = 5_000_000;
 pub(crate) const PARQUET_BYTES_MAX: u64 = 1 << 30;
 /// The values that a step loads from a Parquet file at most.
 pub(crate) const PARQUET_VALUES_MAX: u64 = 100_000_000;
+/// The size of the decoded rows that a step loads at most. A small file can expand to any size.
+const DECODED_BYTES_MAX: u64 = 1 << 30;
 
 /// What is wrong with a data file. The caller adds the file's name.
 #[derive(Debug)]
@@ -85,19 +88,39 @@ pub(crate) fn read(directory: &Path, load: &Load, table: &TableDef) -> Result<Ve
 pub(crate) type Loaded = (Vec<RecordBatch>, Effect);
 
 pub(crate) fn load(directory: &Path, load: &Load, table: &TableDef) -> Result<Loaded, String> {
+    let mut batches = Vec::new();
+    let filled = each_batch(directory, load, table, &mut |batch| batches.push(batch))?;
+    Ok((batches, filled))
+}
+
+/// Fails as [`read`] does, and keeps no rows.
+pub(super) fn check(directory: &Path, load: &Load, table: &TableDef) -> Result<(), String> {
+    each_batch(directory, load, table, &mut drop).map(drop)
+}
+
+fn each_batch(
+    directory: &Path,
+    load: &Load,
+    table: &TableDef,
+    each: &mut dyn FnMut(RecordBatch),
+) -> Result<Effect, String> {
+    let in_file = |message: &dyn Display| format!("{}: {message}", load.file);
     let (format, content) = match &load.dialect.content {
         Some(text) => {
             let format = Format::of(Path::new(&load.file), text.as_bytes(), load.dialect.format);
-            (format.map_err(|message| format!("{}: {message}", load.file))?, text.as_bytes().to_vec())
+            (format.map_err(|message| in_file(&message))?, text.as_bytes().to_vec())
         }
-        None => open(directory, &load.file, load.dialect.format)?,
+        None => {
+            let (format, file) = open(directory, &load.file, load.dialect.format)?;
+            (format, content(file).map_err(|err| in_file(&format!("the file cannot be read: {err}")))?)
+        }
     };
     let table = &without_row_id(table);
-    let batches = match format {
-        Format::Parquet => parquet::read(content, load, table),
-        text => read_text(text, &content, load, table),
+    let filled = match format {
+        Format::Parquet => parquet::read(content.into(), load, table, each),
+        text => read_text(text, &content, load, table, each),
     };
-    batches.map_err(|mistake| mistake.in_file(&load.file))
+    filled.map_err(|mistake| mistake.in_file(&load.file))
 }
 
 /// A hash of each row's key, in order. Empty if a repeated key loses no row, or is how a topic changes one.
@@ -141,7 +164,7 @@ pub(super) fn inspect(
     format: Option<Format>,
 ) -> Result<Option<(SchemaRef, u64)>, String> {
     match open(directory, file, format)? {
-        (Format::Parquet, content) => parquet::describe(content).map(Some).map_err(|mistake| mistake.in_file(file)),
+        (Format::Parquet, opened) => parquet::describe(opened).map(Some).map_err(|mistake| mistake.in_file(file)),
         _ => Ok(None),
     }
 }
@@ -156,8 +179,8 @@ pub(super) fn rows(directory: &Path, load: &Load) -> Option<u64> {
     let all = match &load.dialect.content {
         Some(text) => lines(text.as_bytes()),
         None => {
-            let (format, content) = open(directory, &load.file, load.dialect.format).ok()?;
-            if format == Format::Parquet { parquet::describe(content).ok()?.1 } else { lines(&content) }
+            let (format, file) = open(directory, &load.file, load.dialect.format).ok()?;
+            if format == Format::Parquet { parquet::describe(file).ok()?.1 } else { lines(&content(file).ok()?) }
         }
     };
     Some(load.rows.unwrap_or(all))
@@ -173,8 +196,19 @@ pub(super) fn check_rows(wanted: Option<u64>, found: u64) -> Result<(), String> 
     }
 }
 
-/// The format and the content of a file that is within the limits.
-fn open(directory: &Path, file: &str, format: Option<Format>) -> Result<(Format, Vec<u8>), String> {
+/// Refuses `rows` rows that take this many bytes.
+fn check_bytes(bytes: u64, rows: u64) -> Result<(), Mistake> {
+    if bytes <= DECODED_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Mistake::of_file(format!(
+        "the decoded rows take more than {} MiB, which is the limit for a load; load fewer than {rows} `rows`, or fewer columns",
+        DECODED_BYTES_MAX >> 20
+    )))
+}
+
+/// Opens a file that is within the limits, and finds its format.
+fn open(directory: &Path, file: &str, format: Option<Format>) -> Result<(Format, File), String> {
     let path = super::folders::data_file(directory, file);
     let unreadable = |err: std::io::Error| match err.kind() {
         std::io::ErrorKind::NotFound => format!("there is no file {}{}", path.display(), beside(&path)),
@@ -184,20 +218,33 @@ fn open(directory: &Path, file: &str, format: Option<Format>) -> Result<(Format,
     if !metadata.is_file() {
         return Err(format!("{} is not a regular file", path.display()));
     }
-    let mut opened = std::fs::File::open(&path).map_err(unreadable)?;
-    let mut content = Vec::new();
-    opened.by_ref().take(64).read_to_end(&mut content).map_err(unreadable)?;
-    let format = Format::of(&path, &content, format).map_err(|message| format!("{file}: {message}"))?;
+    let mut opened = File::open(&path).map_err(unreadable)?;
+    let mut start = Vec::new();
+    opened.by_ref().take(64).read_to_end(&mut start).map_err(unreadable)?;
+    let format = Format::of(&path, &start, format).map_err(|message| format!("{file}: {message}"))?;
     let limit = if format == Format::Parquet { PARQUET_BYTES_MAX } else { TEXT_BYTES_MAX };
     if metadata.len() > limit {
         let (size, limit) = (metadata.len(), limit >> 20);
         return Err(format!("{file}: the file has {size} bytes; the limit for the format {format} is {limit} MiB"));
     }
-    opened.take(limit).read_to_end(&mut content).map_err(unreadable)?;
-    Ok((format, content))
+    opened.rewind().map_err(unreadable)?;
+    Ok((format, opened))
 }
 
-fn read_text(format: Format, content: &[u8], load: &Load, table: &TableDef) -> Result<Loaded, Mistake> {
+/// The file may have grown since it was opened.
+fn content(file: File) -> std::io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    file.take(PARQUET_BYTES_MAX).read_to_end(&mut content)?;
+    Ok(content)
+}
+
+fn read_text(
+    format: Format,
+    content: &[u8],
+    load: &Load,
+    table: &TableDef,
+    each: &mut dyn FnMut(RecordBatch),
+) -> Result<Effect, Mistake> {
     let text = encoding::decode(content, load.dialect.encoding).map_err(|wrong| {
         let message = format!(
             "{}; save the file as UTF-8, or set `encoding`, like \"windows-1252\" or \"utf-16le\"",
@@ -211,8 +258,10 @@ fn read_text(format: Format, content: &[u8], load: &Load, table: &TableDef) -> R
     };
     let (rows, filled) = sheet.into_rows(load, table)?;
     let batch = usize::try_from(load.batch).unwrap_or(usize::MAX).max(1);
-    let starts = (0..rows.num_rows()).step_by(batch);
-    Ok((starts.map(|start| rows.slice(start, batch.min(rows.num_rows() - start))).collect(), filled))
+    for start in (0..rows.num_rows()).step_by(batch) {
+        each(rows.slice(start, batch.min(rows.num_rows() - start)));
+    }
+    Ok(filled)
 }
 
 /// A value that the type cannot hold is an error, not a NULL.

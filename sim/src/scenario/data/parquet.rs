@@ -1,30 +1,42 @@
 //! Reads a Parquet file. Its values have types, so they are cast, not parsed.
 
+use std::fs::File;
+
 use arrow::array::{Array, ArrayRef, RecordBatch, new_null_array};
 use arrow::compute::kernels::cmp::distinct;
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, SchemaRef};
+use bytes::Bytes;
 use engine::catalog::TableDef;
-use engine::frontend::{ParquetValues, parquet_reader};
+use engine::frontend::{ParquetValues, decoded_bytes, parquet_reader};
 use engine::sql::to_column;
 use engine::types::{Column, ColumnType};
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 
-use super::columns::{Names, absent};
-use super::{Loaded, Mistake, PARQUET_VALUES_MAX, cast, check_rows, shown};
+use super::columns::{Names, absent, absent_bytes};
+use super::{DECODED_BYTES_MAX, Mistake, PARQUET_VALUES_MAX, cast, check_bytes, check_rows, shown};
+use crate::outcome::effect::Effect;
 use crate::scenario::Load;
 
 fn unreadable(err: impl std::fmt::Display) -> Mistake {
     Mistake::of_file(format!("the file cannot be read as Parquet: {err}"))
 }
 
-/// The file's columns and its number of rows.
-pub(super) fn describe(content: Vec<u8>) -> Result<(SchemaRef, u64), Mistake> {
-    let reader = parquet_reader(content.into()).map_err(unreadable)?;
+/// The file's columns and its number of rows. Only its footer is read.
+pub(super) fn describe(file: File) -> Result<(SchemaRef, u64), Mistake> {
+    let reader = ParquetRecordBatchReaderBuilder::try_new(file).map_err(unreadable)?;
     Ok((reader.schema().clone(), reader.metadata().file_metadata().num_rows().unsigned_abs()))
 }
 
-pub(super) fn read(content: Vec<u8>, load: &Load, table: &TableDef) -> Result<Loaded, Mistake> {
-    let reader = parquet_reader(content.into()).map_err(unreadable)?;
+/// Gives each batch to `each`, and returns the filled columns.
+pub(super) fn read(
+    content: Bytes,
+    load: &Load,
+    table: &TableDef,
+    each: &mut dyn FnMut(RecordBatch),
+) -> Result<Effect, Mistake> {
+    let reader = parquet_reader(content.clone()).map_err(unreadable)?;
     let schema = reader.schema().clone();
     let meanings = ParquetValues::of(reader.metadata());
     let found = reader.metadata().file_metadata().num_rows().unsigned_abs();
@@ -52,24 +64,40 @@ pub(super) fn read(content: Vec<u8>, load: &Load, table: &TableDef) -> Result<Lo
             (None, _) => alike.first().copied(),
         });
     }
-    let reader = reader.with_batch_size(usize::try_from(load.batch).unwrap_or(usize::MAX).max(1));
-    let mut batches = Vec::new();
+
+    // Only the columns that are loaded are decoded, in the file's order.
+    let mut read = Vec::from_iter(sources.iter().flatten().copied());
+    read.sort_unstable();
+    let columns = ProjectionMask::roots(reader.parquet_schema(), read.iter().copied());
+    let decoded = decoded_bytes(&content, reader.metadata(), &columns, rows, DECODED_BYTES_MAX).map_err(unreadable)?;
+    let lacking = table.schema.columns().iter().zip(&sources).filter(|(column, at)| at.is_none() && !column.nullable);
+    check_bytes(lacking.map(|(column, _)| absent_bytes(column, rows)).fold(decoded, u64::saturating_add), rows)?;
+
+    let reader =
+        reader.with_projection(columns).with_batch_size(usize::try_from(load.batch).unwrap_or(usize::MAX).max(1));
     let mut before = 0;
     for batch in reader.with_limit(usize::try_from(rows).unwrap_or(usize::MAX)).build().map_err(unreadable)? {
         let batch = batch.map_err(unreadable)?;
         let values = |(column, source): (&Column, &Option<usize>)| match *source {
             Some(at) => {
                 let castable = |values: &ArrayRef, to| meanings.castable(at, values, to).map_err(message_of);
-                converted(batch.column(at), &castable, file[at], column, load, before)
+                converted(
+                    batch.column(read.partition_point(|other| *other < at)),
+                    &castable,
+                    file[at],
+                    column,
+                    load,
+                    before,
+                )
             }
             None if column.nullable => Ok(new_null_array(&column.column_type.to_arrow(), batch.num_rows())),
             None => Ok(absent(column, batch.num_rows())),
         };
         let arrays = table.schema.columns().iter().zip(&sources).map(values).collect::<Result<Vec<_>, _>>()?;
-        batches.push(RecordBatch::try_new(table.schema.to_arrow(), arrays).map_err(Mistake::of_file)?);
+        each(RecordBatch::try_new(table.schema.to_arrow(), arrays).map_err(Mistake::of_file)?);
         before += batch.num_rows();
     }
-    Ok((batches, filled))
+    Ok(filled)
 }
 
 /// The values of the file's column `name` as `column` holds them. `before` rows of the file precede them.

@@ -5,8 +5,8 @@ use engine::catalog::TableDef;
 use engine::types::{ColumnDefault, Value};
 
 use super::cells::Converter;
-use super::columns::{Names, absent};
-use super::{Mistake, TEXT_VALUES_MAX, cast, check_rows, shown};
+use super::columns::{Names, absent, absent_bytes};
+use super::{Mistake, TEXT_VALUES_MAX, cast, check_bytes, check_rows, shown};
 use crate::outcome::effect::Effect;
 use crate::scenario::Load;
 
@@ -76,8 +76,11 @@ impl Sheet {
             let unknown = || of_header(format!("`casts` names {name:?}, which is not a column that is loaded"));
             types[names.position(name).ok_or_else(unknown)?] = to.0;
         }
+        let by_column = self.by_column(&names, columns.len())?;
+        let lacking = by_column.iter().map(|cells| count.saturating_sub(cells.len()) as u64);
+        check_bytes(columns.iter().zip(lacking).map(|(column, rows)| absent_bytes(column, rows)).sum(), count as u64)?;
         let mut arrays: Vec<ArrayRef> = Vec::new();
-        for ((column, cells), read_as) in columns.iter().zip(self.by_column(&names, columns.len())?).zip(types) {
+        for ((column, cells), read_as) in columns.iter().zip(by_column).zip(types) {
             let Some((_, first)) = cells.first() else {
                 arrays.push(absent(column, count));
                 continue;

@@ -264,3 +264,33 @@ fn a_value_of_a_parquet_file_is_kept_or_refused() {
     assert_has(&load("pyarrow", "at TIMESTAMP(3)", ""), &["more precise"]);
     assert_eq!(load("pyarrow", "at TIMESTAMP(3)", "casts = { at = 'TIMESTAMP(3)' }"), "2024-01-01T00:00:00.123");
 }
+
+/// Each value of the column `b` is NULL, and still takes 1 MiB when it is decoded.
+#[test]
+fn a_file_that_expands_is_refused_before_it_is_decoded() {
+    use ::parquet::data_type::{FixedLenByteArrayType, Int32Type};
+    use ::parquet::file::writer::SerializedFileWriter;
+    use ::parquet::schema::parser::parse_message_type;
+
+    let schema = parse_message_type("message m { optional fixed_len_byte_array(1048576) b; required int32 k; }");
+    let mut writer = SerializedFileWriter::new(Vec::new(), schema.unwrap().into(), Default::default()).unwrap();
+    let mut group = writer.next_row_group().unwrap();
+    let mut column = group.next_column().unwrap().unwrap();
+    column.typed::<FixedLenByteArrayType>().write_batch(&[], Some(&vec![0; 300_000]), None).unwrap();
+    column.close().unwrap();
+    let mut column = group.next_column().unwrap().unwrap();
+    column.typed::<Int32Type>().write_batch(&vec![7; 300_000], None, None).unwrap();
+    column.close().unwrap();
+    group.close().unwrap();
+    let file = writer.into_inner().unwrap();
+
+    let (both, too_large) = ("k INT PRIMARY KEY, b BINARY", ["more than 1024 MiB"]);
+    assert_has(&load(both, "d.parquet", &file, "rows = 1025\nbatch = 1"), &too_large);
+    assert_eq!(load(both, "d.parquet", &file, "rows = 1"), "7|<null>");
+    assert_eq!(load("k INT PRIMARY KEY", "d.parquet", &file, "rows = 1025"), ["7"; 1_025].join("\n"));
+
+    // So does a long default of a column that the file lacks.
+    let with_default = "k INT PRIMARY KEY, remark STRING NOT NULL DEFAULT repeat('x', 4096)";
+    assert_has(&load(with_default, "d.parquet", &file, ""), &too_large);
+    assert_has(&load(with_default, "d.csv", format!("k\n{}", "7\n".repeat(262_145)), ""), &too_large);
+}

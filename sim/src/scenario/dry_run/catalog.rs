@@ -37,6 +37,7 @@ pub(super) enum Effect {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Limits {
     pub regions: u64,
+    pub columns: u64,
     pub replicas: u32,
     pub query_memory_bytes: u64,
 }

@@ -8,10 +8,11 @@ mod catalog;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use engine::Error;
+use engine::catalog::TableDef;
 use engine::sql::{self, Planner};
 
 use super::answer::{Answer, check_types};
@@ -45,27 +46,44 @@ pub(super) type Findings = BTreeMap<usize, String>;
 
 /// Checks the cells of one scenario. Many cells have the same tasks, so the results are kept.
 pub(super) struct DryRun {
-    directory: PathBuf,
+    files: Files,
     checked: Vec<(Vec<Task>, Limits, Findings)>,
+}
+
+/// The data files of a scenario. Each is read once for all steps and cells that load it in the same way.
+struct Files {
+    directory: PathBuf,
+    /// By all that decides the result.
+    results: BTreeMap<String, Result<(), String>>,
+}
+
+impl Files {
+    fn check(&mut self, load: &Load, table: &TableDef) -> Result<(), String> {
+        let key =
+            format!("{:?}", (&load.file, load.rows, &load.casts, &load.dialect, &table.name, table.schema.columns()));
+        self.results.entry(key).or_insert_with(|| data::check(&self.directory, load, table)).clone()
+    }
 }
 
 impl DryRun {
     pub(super) fn new(directory: &Path) -> DryRun {
-        DryRun { directory: directory.to_path_buf(), checked: Vec::new() }
+        DryRun { files: Files { directory: directory.to_path_buf(), results: BTreeMap::new() }, checked: Vec::new() }
     }
 
     pub(super) fn check(&mut self, tasks: Vec<Task>, cluster: &Cluster) -> Findings {
         // A step may raise a small limit later.
         let query_memory_bytes = cluster.options.query_memory_bytes.max(super::default_options().query_memory_bytes);
-        let limits = Limits { regions: cluster.options.table_regions, replicas: cluster.nodes, query_memory_bytes };
+        let columns = cluster.options.table_columns.max(super::default_options().table_columns);
+        let limits =
+            Limits { regions: cluster.options.table_regions, columns, replicas: cluster.nodes, query_memory_bytes };
         if let Some((.., findings)) = self.checked.iter().find(|(checked, of, _)| *checked == tasks && *of == limits) {
             return findings.clone();
         }
-        let directory = &self.directory;
+        let files = &mut self.files;
         let findings = std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().name("dry run".to_string()).stack_size(STACK_BYTES);
             // A panic of the planner is the engine's bug, not the scenario's. The run reports it.
-            thread.spawn_scoped(scope, || replay(&tasks, limits, directory)).ok()?.join().ok()
+            thread.spawn_scoped(scope, || replay(&tasks, limits, files)).ok()?.join().ok()
         });
         let findings = findings.unwrap_or_default();
         self.checked.push((tasks, limits, findings.clone()));
@@ -73,8 +91,9 @@ impl DryRun {
     }
 }
 
-fn replay(tasks: &[Task], limits: Limits, directory: &Path) -> Findings {
-    let planner = Planner::with_memory(usize::try_from(limits.query_memory_bytes).unwrap_or(usize::MAX));
+fn replay(tasks: &[Task], limits: Limits, files: &mut Files) -> Findings {
+    let planner = Planner::with_memory(usize::try_from(limits.query_memory_bytes).unwrap_or(usize::MAX))
+        .with_table_columns(limits.columns);
     let mut catalog = Catalog::new(&planner, limits);
     for task in tasks {
         match task {
@@ -83,11 +102,11 @@ fn replay(tasks: &[Task], limits: Limits, directory: &Path) -> Findings {
             _ => {}
         }
     }
-    let mut replay = Replay { catalog, findings: Findings::new(), started: BTreeMap::new(), loaded: BTreeSet::new() };
+    let mut replay = Replay { catalog, findings: Findings::new(), started: BTreeMap::new() };
     for (at, task) in tasks.iter().enumerate() {
         let (checked, start) = match task {
             Task::Sql(statement) => (replay.statement(statement), statement.start.as_ref()),
-            Task::Load(load) => (replay.load(load, directory), load.start.as_ref()),
+            Task::Load(load) => (replay.load(load, files), load.start.as_ref()),
             Task::Query(text) => (replay.query(text), None),
             Task::Join(name) => {
                 replay.findings.extend(replay.started.remove(name));
@@ -119,8 +138,6 @@ struct Replay<'a> {
     findings: Findings,
     /// What is wrong with the started steps, unless the catalog changes before they are joined.
     started: BTreeMap<String, (usize, String)>,
-    /// The loads that have been read since the catalog last changed.
-    loaded: BTreeSet<String>,
 }
 
 impl Replay<'_> {
@@ -140,7 +157,6 @@ impl Replay<'_> {
         self.catalog.forget_following_sinks(&statement);
         if Catalog::is_changed_by(&statement) {
             self.started.clear();
-            self.loaded.clear();
             match &planned {
                 Ok(effect) if is_certain => self.catalog.apply(&statement, effect),
                 _ => self.catalog.may_change(&statement),
@@ -164,10 +180,10 @@ impl Replay<'_> {
         self.catalog.plan(&statement).map(drop).map_err(|err| refused(&err))
     }
 
-    fn load(&mut self, load: &Load, directory: &Path) -> Result<(), String> {
+    fn load(&self, load: &Load, files: &mut Files) -> Result<(), String> {
         match self.catalog.writable(&load.table).map_err(|err| refused(&err))? {
-            Some(table) if self.loaded.insert(format!("{load:?}")) => data::read(directory, load, table).map(drop),
-            _ => Ok(()),
+            Some(table) => files.check(load, table),
+            None => Ok(()),
         }
     }
 }

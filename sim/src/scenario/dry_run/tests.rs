@@ -1,5 +1,8 @@
 use std::path::Path;
 
+use super::{DryRun, Task};
+use crate::scenario::Action;
+
 const TABLES: &str = "{ sql = 'CREATE TABLE t (k INT PRIMARY KEY, v INT, s STRING)' },
 { sql = 'CREATE MATERIALIZED VIEW m AS SELECT v, count(*) AS n FROM t GROUP BY v' },";
 
@@ -78,4 +81,34 @@ fn what_may_be_right_is_not_reported() {
     ] {
         assert_eq!(problems(steps, rest), "", "{steps}");
     }
+}
+
+/// The file is gone after its first check, so a second read fails.
+#[test]
+fn a_data_file_is_read_again_only_for_other_columns() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("d.csv");
+    std::fs::write(&file, "k,v\n1,2\n").unwrap();
+    let scenario = |columns: &str, query: &str| {
+        let text = format!("# .\nsql = \"CREATE TABLE t ({columns}); {query}; COPY t FROM 'd.csv'\"");
+        crate::scenario::Scenario::parse(&text, "f", "f", directory.path()).unwrap()
+    };
+    let cells = [
+        scenario("k INT PRIMARY KEY, v INT", "SELECT 1"),
+        scenario("k INT PRIMARY KEY, v INT", "CREATE INDEX i ON t (v)"),
+        scenario("k INT PRIMARY KEY, v DATE", "SELECT 1"),
+    ];
+
+    let mut dry_run = DryRun::new(directory.path());
+    let findings = cells.map(|cell| {
+        let tasks = cell.steps.iter().filter_map(|step| match &step.action {
+            Action::Sql(statement) => Some(Task::Sql(statement.clone())),
+            Action::Load(load) => Some(Task::Load(load.clone())),
+            _ => None,
+        });
+        let findings = dry_run.check(tasks.collect(), &cell.cluster);
+        let _ = std::fs::remove_file(&file);
+        Vec::from_iter(findings.into_values().map(|message| message.contains("there is no file")))
+    });
+    assert_eq!(findings, [vec![], vec![], vec![true]]);
 }
