@@ -69,6 +69,18 @@ impl world::FileClass for Class {
     fn of(path: &str) -> Class {
         Class::of(path)
     }
+
+    fn describe(self, path: &str, offset: u64, bytes: &bytes::Bytes) -> Option<String> {
+        let parts = match self {
+            Class::Log => {
+                let segment = path.rsplit('/').next()?.strip_suffix(".seg")?.parse().ok()?;
+                engine::log::describe(segment, offset, bytes)
+            }
+            Class::Manifest => engine::storage::manifest::describe(bytes),
+            Class::Sst | Class::Other => None,
+        };
+        Some(parts?.join(", "))
+    }
 }
 
 #[cfg(test)]

@@ -24,6 +24,18 @@ macro_rules! events {
                 }
             }
 
+            /// The value of its field `replica`, if this kind has one.
+            pub fn replica(&self) -> Option<ReplicaId> {
+                match self {
+                    $(Event::$name { $($field),* } => {
+                        $(if stringify!($field) == "replica" {
+                            return ($field as &dyn std::any::Any).downcast_ref().copied();
+                        })*
+                        None
+                    })*
+                }
+            }
+
             /// The value of the field called `name`, as text; none if this kind has no such field.
             pub fn field(&self, name: &str) -> Option<String> {
                 match self {

@@ -1,6 +1,7 @@
 //! Delivers the events of a node to its log, its metrics and a listener.
 
 use std::fmt;
+use std::panic::Location;
 use std::sync::Arc;
 
 use super::{Event, Fields, FillPage, Metadata};
@@ -14,10 +15,14 @@ pub trait Listen: Send + Sync + 'static {
     /// Called at the event, synchronously. Must not block, await or call back into the engine.
     fn on_event(&self, node: NodeId, event: &Event);
 
+    /// Called before each event and each page, with the line of the engine that reports it. The default does nothing.
+    fn on_call_site(&self, _site: &'static Location<'static>) {}
+
     /// Called when a leader hands `command` to raft. It is encoded as in [`Event::Applied`]. The default does nothing.
     fn on_proposal(&self, _node: NodeId, _region: RegionId, _command: &[u8]) {}
 
-    /// Called before each [`Event::Applied`] of a region, while its state is locked. The default does nothing.
+    /// Called before each [`Event::Applied`], [`Event::ReplicaOpened`] and [`Event::SnapshotInstalled`] of a region that has an
+    /// entry. Its state may be locked. The default does nothing.
     fn on_metadata(&self, _node: NodeId, _metadata: &Metadata<'_>) {}
 
     /// Called before each [`Event::FillPageRead`]. The default does nothing.
@@ -55,16 +60,19 @@ impl Events {
     }
 
     /// Emits an event. It is built only if a listener or the log takes it.
+    #[track_caller]
     pub fn emit(&self, event: impl FnOnce() -> Event) {
         self.tell(self.counter.as_deref(), event);
     }
 
     /// Emits an event that the metrics do not count.
+    #[track_caller]
     pub fn detail(&self, event: impl FnOnce() -> Event) {
         self.tell(None, event);
     }
 
     /// Reports and counts a damaged file that the node replaces from its memory.
+    #[track_caller]
     pub(crate) fn file_rewritten(&self, file: &str) {
         self.emit(|| Event::FileRewritten { file: file.to_string() });
     }
@@ -84,13 +92,16 @@ impl Events {
     }
 
     /// Reports a page of a fill. Only the listener gets its keys.
+    #[track_caller]
     pub(crate) fn fill_page_read(&self, page: FillPage<'_>) {
         if let Some(listener) = &self.listener {
+            listener.on_call_site(Location::caller());
             listener.on_fill_page(self.node, &page);
         }
         self.detail(|| Event::FillPageRead { region: page.region, rows: page.rows });
     }
 
+    #[track_caller]
     fn tell(&self, counter: Option<&dyn Listen>, event: impl FnOnce() -> Event) {
         let logged = tracing::enabled!(target: TARGET, tracing::Level::DEBUG);
         let listener = self.listener.as_deref();
@@ -101,6 +112,9 @@ impl Events {
         if logged {
             let told = Fields { event: &event, regions: None };
             tracing::debug!(target: TARGET, node = self.node.0, "{} {told}", event.name());
+        }
+        if let Some(listener) = listener {
+            listener.on_call_site(Location::caller());
         }
         for who in [counter, listener].into_iter().flatten() {
             who.on_event(self.node, &event);

@@ -2,7 +2,7 @@
 
 use crate::types::{LogId, RegionId, ReplicaId};
 
-/// The metadata of a replica that has just applied an entry.
+/// The metadata of a replica that has just applied an entry, or has loaded its state at that entry.
 #[non_exhaustive]
 pub struct Metadata<'a> {
     /// The region.

@@ -166,7 +166,14 @@ impl Index {
             let begins = replica.begins();
             if replica.first != begins {
                 let place = replica.entries.front().map(|slot| slot.place);
-                return Err((place, format!("entries {begins} to {} of replica {id} are missing", replica.first - 1)));
+                let first = replica.first;
+                let what = match first > begins {
+                    true => format!("entries {begins} to {} of replica {id} are missing", first - 1),
+                    false => {
+                        format!("the log of replica {id} starts at entry {first}, but is purged up to {}", begins - 1)
+                    }
+                };
+                return Err((place, what));
             }
         }
         Ok(())

@@ -45,6 +45,7 @@ use crate::options::Options;
 use crate::task::spawn;
 use crate::types::{LogId, ReplicaId, Vote};
 use index::Slot;
+pub use record::describe;
 use record::{Change, HEADER, Header, Place, Record, record_len};
 use writer::{Core, Shared};
 
@@ -386,14 +387,23 @@ impl ReplicaLog {
         let checked: Vec<(Entry, u32)> =
             entries.into_iter().map(|entry| (entry.clone(), crc32fast::hash(&entry.payload))).collect();
         let mut is_done = true;
-        let flushed = self.log.flushed(|core| is_done = core.append_again(self.replica, &checked));
+        let flushed = self.log.flushed(|core| {
+            is_done = core.append_again(self.replica, &checked);
+            if is_done {
+                let (replica, entries) = (self.replica, checked.len() as u64);
+                self.log.shared.events.detail(|| Event::EntriesCopied { replica, entries });
+            }
+        });
         flushed.await?;
         is_done.then_some(()).ok_or_else(busy)
     }
 
     /// Forgets the entries and the vote of a replica that was removed for good.
     pub fn forget(&self) -> Flushed {
-        self.log.flushed(|core| core.forget(self.replica))
+        self.log.flushed(|core| {
+            core.forget(self.replica);
+            self.log.shared.events.detail(|| Event::LogForgotten { replica: self.replica });
+        })
     }
 
     /// The id of the entry at `index`, which may be the last purged entry.

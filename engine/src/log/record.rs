@@ -95,6 +95,34 @@ mod kind {
     pub(super) const AGAIN: u8 = 11;
 }
 
+/// The records in `bytes`, which were written at `offset` of a segment, for a person. None if they are no whole records.
+pub fn describe(segment: u64, offset: u64, bytes: &[u8]) -> Option<Vec<String>> {
+    let mut records = Vec::new();
+    let mut at = 0;
+    while at < bytes.len() {
+        let header = Header::decode(bytes[at..].first_chunk()?, Place { segment, offset: offset + at as u64 })?;
+        records.push(match header.record().ok()? {
+            Record::Segment(number) => format!("segment {number}"),
+            Record::Opened => "opened".to_string(),
+            Record::Trim(upto) => format!("trim up to segment {upto}"),
+            Record::Change(replica, change) => match change {
+                Change::Entry(id) => {
+                    format!("{replica} entry {id} ({} bytes; crc {:08x})", header.payload_len, header.payload_crc)
+                }
+                Change::Again(id) => format!("{replica} copy of {id}"),
+                Change::Vote(vote) => format!("{replica} vote {vote}"),
+                Change::Committed(id) => format!("{replica} commit {id}"),
+                Change::Truncate { from } => format!("{replica} truncate from {from}"),
+                Change::Purge(id) => format!("{replica} purge {id}"),
+                Change::Forget => format!("{replica} forget"),
+                Change::Alive => format!("{replica} alive"),
+            },
+        });
+        at += HEADER + header.payload_len as usize;
+    }
+    Some(records)
+}
+
 impl Header {
     /// `last` marks the final record of the batch.
     pub(super) fn new(record: &Record, batch: u64, last: bool, payload_len: u32, payload_crc: u32) -> Header {

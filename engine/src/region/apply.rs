@@ -6,11 +6,10 @@ use bytes::Bytes;
 
 use super::command::{Command, Outcome, OutputCommand, encode_outcome};
 use super::index::Entries;
-use super::metadata::checksums;
 use super::sessions::Seen;
-use super::{Region, State};
+use super::{Region, State, metadata};
 use crate::error::{Error, Result};
-use crate::event::{Event, Metadata};
+use crate::event::Event;
 use crate::protocol::region::{ViewChange, WriteAnswer, WriteRequest};
 use crate::raft::{Change, Machine, Membership, Snapshot};
 use crate::storage::memtable::Sequences;
@@ -196,6 +195,7 @@ impl Region {
 
     /// Applies `change` under the state's lock, so a flush sees all of an entry or none of it. Then publishes the rows,
     /// emits the event, and returns the outcome that `change` encoded.
+    #[track_caller]
     pub(super) fn finish(&self, id: LogId, command: Bytes, change: impl FnOnce(&mut State) -> Bytes) -> Bytes {
         let (region, replica, incarnation) = (self.id, self.spec.replica, self.spec.incarnation);
         let (outcome, sequence, digest, is_full, is_unpinned) = {
@@ -206,13 +206,7 @@ impl Region {
             state.assert_after_entry(&before);
             state.side.applied = Some(id);
             state.side.mix(id, &command, &outcome);
-            self.spec.events.show_metadata(&Metadata {
-                region,
-                replica,
-                applied: id,
-                digest: state.side.digest,
-                checksums: &|| checksums(&state.side),
-            });
+            metadata::show(&self.spec, region, &state.side);
             let sequence = state.side.sequence;
             state.horizon.note(sequence);
             let is_read = !state.side.legs.is_empty();

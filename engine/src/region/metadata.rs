@@ -2,14 +2,16 @@
 
 use serde::Serialize;
 
+use super::ReplicaSpec;
 use super::side::Side;
 use crate::error::Result;
-use crate::event::Checksums;
+use crate::event::{Checksums, Metadata};
+use crate::types::RegionId;
 
 /// A new field does not compile until it is named here.
 macro_rules! fields {
     ($($field:ident),* $(,)?) => {
-        pub(super) fn checksums(Side { $($field),* }: &Side) -> Checksums {
+        fn checksums(Side { $($field),* }: &Side) -> Checksums {
             let mut buffer = Vec::with_capacity(1_024);
             Checksums {
                 fields: &[$(stringify!($field),)*],
@@ -22,6 +24,13 @@ macro_rules! fields {
 fields! {
     applied, membership, sequence, digest, sessions, ingested, procedure, ranges, appends_after, pins, legs, ended,
     filled, indexes, source, tracks, view, gate, unpaired, shipping, ledger, custody, trail,
+}
+
+/// Shows a replica's metadata to the listener, if the replica has an entry.
+pub(super) fn show(spec: &ReplicaSpec, region: RegionId, side: &Side) {
+    let Some(applied) = side.applied else { return };
+    let (replica, digest) = (spec.replica, side.digest);
+    spec.events.show_metadata(&Metadata { region, replica, applied, digest, checksums: &|| checksums(side) });
 }
 
 /// The checksums of the metadata that a manifest stores as `bytes`.

@@ -513,6 +513,23 @@ async fn read_file(disk: &dyn Disk, path: &str, why: Reading) -> Result<Bytes> {
     }
 }
 
+/// The parts of the edit in `bytes`, for a person. None if they are not the file of a delta.
+pub fn describe(bytes: &Bytes) -> Option<Vec<String>> {
+    let Delta { version, action: Action::Edit(edit) } = decode(DELTA, "", bytes).ok()?;
+    let mut parts = vec![format!("edit {version}")];
+    parts.extend(
+        edit.add.iter().map(|file| format!("add file {} ({} rows; crc {:08x})", file.id, file.rows, file.checksum)),
+    );
+    parts.extend(edit.remove.iter().map(|file| format!("remove file {file}")));
+    parts.extend(edit.oldest.map(|oldest| format!("oldest {oldest}")));
+    if let Some(Past { flushed: Some(flushed), sequence, definition, side }) = &edit.past {
+        parts.push(format!("flushed {flushed} at {sequence}"));
+        parts.push(format!("definition crc {:08x}", crc32fast::hash(definition)));
+        parts.push(format!("metadata crc {:08x}", crc32fast::hash(side)));
+    }
+    Some(parts)
+}
+
 async fn write(disk: &dyn Disk, path: &str, bytes: Bytes) -> Result<()> {
     write_atomically(disk, path, bytes).await.map_err(|err| Error::io(&err, format_args!("write {path}")))
 }

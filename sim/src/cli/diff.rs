@@ -14,7 +14,7 @@ use crate::report::diff::{bounded, diff};
 use crate::report::directory::{EVENTS, Repro, only_seed, read_repro};
 use crate::report::program;
 use crate::report::snapshot::Kind;
-use crate::report::timeline::recorded;
+use crate::report::timeline::recorded::{self, Recorded};
 use crate::sweep::judge::EVIDENCE_LINES;
 use crate::text::{command, seconds};
 
@@ -44,12 +44,17 @@ impl Diff {
         let [was, is] = &runs;
         let is_same_run = was.report.fingerprint == is.report.fingerprint;
         let is_same_seed = (&was.scenario, was.seed) == (&is.scenario, is.seed);
-        let differ = match program::is_same(&was.build, &is.build) {
-            true if is_same_run || is_same_seed || self.events => same_build(&a, &b, was, is)?,
-            true => true,
-            false => two_builds(was, is),
-        };
-        if !is_same_run {
+        let is_same_build = program::is_same(&was.build, &is.build);
+        let has_events = events(&a).is_some() && events(&b).is_some();
+
+        // Two runs of one seed agree up to their first difference, also in two builds with the same schedule.
+        let compares_events =
+            if is_same_build { is_same_run || is_same_seed || self.events } else { is_same_seed && has_events };
+        let mut differ = if compares_events { compare_events(&a, &b, was, is)? } else { is_same_build };
+        if !is_same_build {
+            differ = two_builds(was, is);
+        }
+        if !is_same_run && !is_same_seed {
             compare_courses(&runs, [&a, &b]).map_err(Failure::harness)?;
         }
         Ok(u8::from(differ))
@@ -82,7 +87,7 @@ fn compare_courses(runs: &[Repro; 2], directories: [&Path; 2]) -> Result<(), Str
     Ok(())
 }
 
-fn same_build(a: &Path, b: &Path, was: &Repro, is: &Repro) -> Result<bool, Failure> {
+fn compare_events(a: &Path, b: &Path, was: &Repro, is: &Repro) -> Result<bool, Failure> {
     if let (Some(a), Some(b)) = (events(a), events(b)) {
         return match first_event(&a, &b).map_err(Failure::harness)? {
             None => {
@@ -91,6 +96,12 @@ fn same_build(a: &Path, b: &Path, was: &Repro, is: &Repro) -> Result<bool, Failu
             }
             Some(difference) => {
                 difference.lines().into_iter().for_each(say);
+                if !difference.is_of_the_engine()
+                    && let Some(later) = first_among(&a, &b, is_of_the_engine).map_err(Failure::harness)?
+                {
+                    say(format!("\nthe first event of the engine that differs is event {}:", later.number));
+                    later.sides().into_iter().for_each(say);
+                }
                 Ok(true)
             }
         };
@@ -105,7 +116,7 @@ fn same_build(a: &Path, b: &Path, was: &Repro, is: &Repro) -> Result<bool, Failu
 }
 
 fn two_builds(was: &Repro, is: &Repro) -> bool {
-    say(format!("two builds ({} and {}): outcomes and snapshots are compared, not events", was.build, is.build));
+    say(format!("two builds ({} and {}): outcomes and snapshots are compared", was.build, is.build));
     let decisions = |repro: &Repro| {
         repro.report.decisions.iter().map(|one| format!("{} = {}\n", one.name, one.value)).collect::<String>()
     };
@@ -141,32 +152,69 @@ pub(super) struct Difference {
 
 impl Difference {
     pub(super) fn lines(&self) -> Vec<String> {
-        let mut lines: Vec<String> = self.before.iter().map(|line| format!("  {line}")).collect();
         // Each line opens with its virtual time; the earlier of the two is where the runs part.
         let time = |line: &str| line.split_once(' ').filter(|(time, _)| time.contains('.'))?.0.parse::<f64>().ok();
         let times = [&self.a, &self.b].into_iter().filter_map(|line| time(line.as_deref()?));
         let when = times.min_by(f64::total_cmp).map_or(String::new(), |time| format!(" (at {time:.6} s)"));
-        lines.push(format!("event {}{when} is the first that differs:", self.number));
-        for (sign, event) in [('-', &self.a), ('+', &self.b)] {
-            lines.push(format!("{sign} {}", event.as_deref().unwrap_or("(no more events)")));
+        let mut lines = vec![format!("event {}{when} is the first that differs:", self.number)];
+        lines.extend(self.sides());
+        lines.extend((!self.before.is_empty()).then(|| "the events before it:".to_string()));
+        lines.extend(self.before.iter().map(|line| format!("  {line}")));
+        lines
+    }
+
+    /// The two events. For two disk writes, also the decoded parts that only one of them has.
+    fn sides(&self) -> Vec<String> {
+        let side = |sign, event: &Option<String>| format!("{sign} {}", event.as_deref().unwrap_or("(no more events)"));
+        let mut lines = vec![side('-', &self.a), side('+', &self.b)];
+        if let Some((a, b)) = self.a.as_deref().and_then(parts_of_write).zip(self.b.as_deref().and_then(parts_of_write))
+        {
+            for (sign, own, other) in [('-', &a, &b), ('+', &b, &a)] {
+                let alone = own.iter().filter(|part| !other.contains(part));
+                lines.extend(alone.map(|part| format!("  only in {sign}: {part}")));
+            }
         }
         lines
     }
+
+    fn is_of_the_engine(&self) -> bool {
+        [&self.a, &self.b].into_iter().flatten().all(|line| is_of_the_engine(line))
+    }
+}
+
+/// The records of a write to a log, or the parts of an edit of a manifest.
+fn parts_of_write(line: &str) -> Option<Vec<&str>> {
+    let event = Recorded::parse(line).filter(|event| event.kind == "disk.write")?;
+    Some(event.text.split_once(": ")?.1.split(", ").collect())
+}
+
+/// False for an operation of a disk or the network, and for a note of the simulator.
+fn is_of_the_engine(line: &str) -> bool {
+    Recorded::parse(line).is_some_and(|event| event.kind.starts_with(char::is_uppercase))
 }
 
 pub(super) fn first_event(a: &Path, b: &Path) -> Result<Option<Difference>, String> {
+    first_among(a, b, |_| true)
+}
+
+/// The first difference between the lines that `counts` accepts. It has the number of its line in `a`.
+fn first_among(a: &Path, b: &Path, counts: fn(&str) -> bool) -> Result<Option<Difference>, String> {
     let open = |path: &Path| {
         let file = File::open(path).map_err(|err| format!("{} cannot be read: {err}", path.display()))?;
-        Ok::<_, String>(BufReader::new(file).lines())
+        let lines = BufReader::new(file).lines().zip(1..);
+        Ok::<_, String>(lines.filter(move |(line, _)| !line.as_ref().is_ok_and(|line| !counts(line))))
     };
     let (mut a, mut b) = (open(a)?, open(b)?);
     let mut before = std::collections::VecDeque::new();
-    for number in 1.. {
-        let a = a.next().transpose().map_err(|err| err.to_string())?;
-        let b = b.next().transpose().map_err(|err| err.to_string())?;
+    let mut number = 0;
+    loop {
+        let (a, b) = (a.next(), b.next());
+        number = a.as_ref().map_or(number + 1, |(_, number)| *number);
+        let [a, b] = [a, b].map(|line| line.map(|(line, _)| line).transpose().map_err(|err| err.to_string()));
+        let (a, b) = (a?, b?);
         match (a, b) {
             (None, None) => break,
-            (Some(a), Some(b)) if a == b => {
+            (Some(a), Some(b)) if hashed(&a) == hashed(&b) => {
                 before.push_back(a);
                 if before.len() > BEFORE {
                     before.pop_front();
@@ -176,6 +224,11 @@ pub(super) fn first_event(a: &Path, b: &Path) -> Result<Option<Difference>, Stri
         }
     }
     Ok(None)
+}
+
+/// The time, node, kind and digest of an event. Two builds may word the rest differently.
+fn hashed(line: &str) -> &str {
+    line.match_indices(' ').nth(3).map_or(line, |(end, _)| &line[..end])
 }
 
 fn events(directory: &Path) -> Option<PathBuf> {
@@ -200,11 +253,18 @@ mod tests {
         let shorter = file("c", &["1", "2"]);
         let difference = first_event(&a, &b).unwrap().unwrap();
         assert_eq!((difference.number, difference.before.len()), (7, BEFORE));
-        assert_eq!(difference.lines()[5..], ["event 7 is the first that differs:", "- 7", "+ x"]);
+        assert_eq!(difference.lines()[..3], ["event 7 is the first that differs:", "- 7", "+ x"]);
         assert_eq!(first_event(&shorter, &a).unwrap().unwrap().a, None);
         let timed = |time: &str| Some(format!("{time} n2 disk.write 0 log/1"));
         let difference = Difference { number: 9, before: vec![], a: timed("3.250000000"), b: timed("3.125000000") };
         assert_eq!(difference.lines()[0], "event 9 (at 3.125000 s) is the first that differs:");
         assert_eq!(first_event(&a, &a), Ok(None));
+    }
+
+    #[test]
+    fn two_writes_are_told_apart_by_their_records() {
+        let write = |records: &str| Some(format!("1.000000000 n2 disk.write 0 log/1.seg 96 bytes at 0: {records}"));
+        let (a, b) = (write("r4 truncate from 7, r4 commit 1.6"), write("r4 commit 1.6"));
+        assert_eq!(Difference { number: 9, before: vec![], a, b }.lines()[3..], ["  only in -: r4 truncate from 7"]);
     }
 }

@@ -100,8 +100,11 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
     (
         "why",
         &[
-            ("why target/sim/3/SCENARIO@7", "explain a failure; stops after 5 minutes without --for"),
-            ("why target/sim/3/SCENARIO@7 --samples 32 --for 20m", "with narrower intervals"),
+            ("why target/sim/3/SCENARIO@7", "replay once, and show the first wrong state with its history"),
+            (
+                "why target/sim/3/SCENARIO@7 --samples 8",
+                "find the faults that it needs; stops after 5 minutes without --for",
+            ),
         ],
         "Exit codes: 0 there is an answer, 2 the command is wrong or the run no longer fails, 16 a worker could not start or a \
          file could not be written, 130 Ctrl-C stopped the search.",

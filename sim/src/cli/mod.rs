@@ -95,9 +95,9 @@ enum Command {
     Keep(keep::Keep),
     /// Reduce a failed seed to a small scenario with the same failure.
     Shrink(shrink::Shrink),
-    /// Find the fault and the moment after which a failure was inevitable.
+    /// Show what went wrong first in a failed seed, and on request the faults that it needs.
     Why(why::Why),
-    /// Compare two runs: their faults, leaders and fill positions, and the events of one seed.
+    /// Compare two runs: the first difference of one seed, or the faults, leaders and fills of two.
     Diff(diff::Diff),
     /// Check that runs are deterministic: run each seed twice, and name the calls that leave the simulation.
     Doctor(doctor::Doctor),

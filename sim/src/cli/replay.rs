@@ -25,6 +25,7 @@ use crate::report::text::{counted, seconds};
 use crate::report::timeline::TIMELINE;
 use crate::report::totals::{Done, Totals};
 use crate::run::breakpoint::Breakpoint;
+use crate::run::watch::Watch;
 use crate::run::{Requests, invariant, log};
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
@@ -170,7 +171,8 @@ impl Replay {
         let (mut report, answers) = match moment.as_ref().zip(reference.as_ref()) {
             Some((moment, reference)) => runner.run(&recording, self.breakpoint(moment, reference, node))?,
             None => {
-                let requests = Requests { handover: self.handover, ..Requests::default() };
+                let watch = subject.before.as_ref().and_then(|(_, before)| Watch::of(&before.report, false));
+                let requests = Requests { handover: self.handover, watch, ..Requests::default() };
                 (sweep.run_requested(plan.clone(), &subject.data, &recording, &requests, &stop), Vec::new())
             }
         };

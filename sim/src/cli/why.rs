@@ -12,7 +12,7 @@ use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::reduce::Kept;
 use crate::reduce::trials::{Halt, Trials};
-use crate::reduce::why::{self, Effort, SCHEDULES};
+use crate::reduce::why::{self, Effort, First, SCHEDULES};
 use crate::report::directory::{COMPILER, EVENTS, Repro, RunDirectory, TARGET, write_seed};
 use crate::sweep::inputs::seed_directory;
 use crate::sweep::project::Project;
@@ -26,14 +26,14 @@ pub(super) struct Why {
     /// The run directory of a failed seed.
     #[arg(value_name = "RUN-DIR")]
     directory: PathBuf,
-    /// Runs at each reported point. More runs give narrower intervals and find rarer paths to the failure.
-    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u64).range(2..=1000))]
-    samples: u64,
+    /// Find the fault and the moment after which the failure was inevitable, with N runs at each reported point. 8 is a good start.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(2..=1000))]
+    samples: Option<u64>,
     /// Let every run go to its end. By default a run is stopped a little after the time of the failure.
-    #[arg(long)]
+    #[arg(long, requires = "samples")]
     to_end: bool,
     /// Start each run in a fresh process, instead of forking the failed run.
-    #[arg(long)]
+    #[arg(long, requires = "samples")]
     no_fork: bool,
     /// Output on the standard output.
     #[arg(long, value_enum, default_value_t = Format::Human)]
@@ -66,7 +66,17 @@ impl Why {
         let also = |message| Failure::usage(format!("{message}. {SCHEDULES} other schedules do not repeat it either"));
         kept.confirm(&report).map_err(also)?;
         let kept = of_this_build(project, kept, plan, report, &events)?;
-        let effort = Effort { samples: self.samples, to_end: self.to_end };
+        let Some(samples) = self.samples else {
+            trials.finish();
+            let first = First::of(&kept);
+            match self.format {
+                Format::Json => say(serde_json::to_string(&first).map_err(Failure::harness)?),
+                Format::Human | Format::Github => first.lines().iter().for_each(say),
+            }
+            return Ok(Outcome::Pass);
+        };
+
+        let effort = Effort { samples, to_end: self.to_end };
         let (answer, halt) = why::explain_kept(&kept, trials, effort).map_err(Failure::harness)?;
         trials.finish();
         match self.format {
@@ -86,12 +96,24 @@ impl Why {
 }
 
 /// The kept seed if this build repeats its run exactly. Otherwise a new run directory, because the answer names events by number.
-fn of_this_build(project: &Project, kept: Kept, plan: Plan, report: Report, events: &Path) -> Result<Kept, Failure> {
+fn of_this_build(
+    project: &Project,
+    mut kept: Kept,
+    plan: Plan,
+    report: Report,
+    events: &Path,
+) -> Result<Kept, Failure> {
     let is_same = plan == kept.plan && report.fingerprint == kept.repro.report.fingerprint;
-    let mut kept = Kept { plan, repro: Repro { report, ..kept.repro }, ..kept };
     if is_same && kept.directory.join(EVENTS).is_file() {
+        // The watch may have found an earlier state. The screen, the story and the timeline get it too.
+        if let Some(failure) = &mut kept.repro.report.failure {
+            failure.history = report.failure.and_then(|failure| failure.history);
+        }
+        write_seed(&kept.directory, &kept.repro, &kept.plan).map_err(Failure::harness)?;
         return Ok(kept);
     }
+
+    (kept.plan, kept.repro.report) = (plan, report);
     let run = RunDirectory::create(&project.root, None).map_err(Failure::harness)?;
     kept.directory = seed_directory(&run, &kept.plan, None, &kept.data, None).map_err(Failure::harness)?;
     kept.repro = Repro {

@@ -15,7 +15,7 @@ use engine::event::Event;
 use engine::meta;
 use engine::protocol::region::{Absorb, Taken};
 use engine::region::command::{Command, decode_answer};
-use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
+use engine::types::{LogId, RegionId, ReplicaId, Sequence};
 
 use super::Input;
 
@@ -26,7 +26,6 @@ pub(crate) struct Entry {
     pub id: LogId,
     /// When and where it was first applied.
     pub at: Duration,
-    pub node: NodeId,
     pub replica: ReplicaId,
     pub content: Content,
     /// The length of the encoded command.
@@ -66,7 +65,7 @@ struct RegionLog {
 
 impl Entry {
     /// Decodes an `Applied` event. The region had the sequence `before` until then.
-    pub(crate) fn of(at: Duration, node: NodeId, event: &Event, before: Sequence) -> Option<Entry> {
+    pub(crate) fn of(at: Duration, event: &Event, before: Sequence) -> Option<Entry> {
         let &Event::Applied { region, replica, log_id, ref command, ref outcome, sequence, digest, .. } = event else {
             return None;
         };
@@ -77,7 +76,7 @@ impl Entry {
         };
         let content = content.unwrap_or_else(|()| Content::Opaque(command.clone()));
         let (bytes, outcome) = (command.len() as u64, outcome.clone());
-        Some(Entry { region, id: log_id, at, node, replica, content, bytes, outcome, before, sequence, digest })
+        Some(Entry { region, id: log_id, at, replica, content, bytes, outcome, before, sequence, digest })
     }
 
     /// The command of an entry outside meta.
@@ -109,10 +108,10 @@ impl Entry {
 impl Log {
     /// Returns the entry if the input applies it for the first time.
     pub(super) fn receive(&mut self, at: Duration, input: Input<'_>) -> Option<Arc<Entry>> {
-        let Input::Event(node, event) = input else { return None };
+        let Input::Event(_, event) = input else { return None };
         match *event {
             Event::Applied { region, log_id, .. } => {
-                return self.0.entry(region).or_default().apply(at, node, log_id, event);
+                return self.0.entry(region).or_default().apply(at, log_id, event);
             }
             Event::ViewWritten { region, log_id, .. } if self.last_index(region) == Some(log_id.index) => {
                 self.0.get_mut(&region)?.add_effect(event)
@@ -183,7 +182,7 @@ impl RegionLog {
         self.entries.last().map(|(entry, _)| entry.id.index).max(self.stored)
     }
 
-    fn apply(&mut self, at: Duration, node: NodeId, id: LogId, event: &Event) -> Option<Arc<Entry>> {
+    fn apply(&mut self, at: Duration, id: LogId, event: &Event) -> Option<Arc<Entry>> {
         if self.may_rewind && self.entries.last().is_none_or(|(last, _)| last.id.term < id.term) {
             self.may_rewind = false;
             self.rewind(id.index);
@@ -194,7 +193,7 @@ impl RegionLog {
             return None;
         }
         let before = self.entries.last().map(|(last, _)| last.sequence).unwrap_or_default();
-        let entry = Arc::new(Entry::of(at, node, event, before).expect("the event applies an entry"));
+        let entry = Arc::new(Entry::of(at, event, before).expect("the event applies an entry"));
         self.entries.push((entry.clone(), Vec::new()));
         Some(entry)
     }

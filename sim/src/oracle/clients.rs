@@ -20,10 +20,11 @@ use engine::meta::MetaState;
 use engine::types::{Key, MergeMode, RegionId, Schema, Sequence};
 
 use super::checks::Checks;
-use super::evidence::{key_text, pairs, row_text, rows_diff, schema_of};
-use super::{Context, Notice, Oracle, Violation, fail};
+use super::evidence::{first_difference, key_text, pairs, row_text, rows_diff, schema_of};
+use super::{Context, Notice, Oracle, Violation, fail, violation};
 use crate::facts::Model;
 use crate::facts::rows::{Row, agree};
+use crate::outcome::item::{Item, Part};
 use crate::text::counted;
 
 pub(crate) const NAME: &str = "clients";
@@ -91,7 +92,9 @@ impl ClientOracle {
         let Some(sequence) = written else {
             let written = format!("acknowledged: {}", shown(schema_of(model, region), row));
             let evidence = about_key(model, region, key, [written]);
-            return self.checks.report(NAME, fail(NAME, "an acknowledged write is not in the log", evidence));
+            return self
+                .checks
+                .report(NAME, wrong_row("an acknowledged write is not in the log", evidence, region, key));
         };
         self.raise(now, region, key, sequence);
         self.checks.report(NAME, Ok(()))
@@ -113,7 +116,9 @@ impl ClientOracle {
             [(_, one), (_, other), ..] => {
                 let read = |row| format!("read: {}", row_text(schema_of(model, region), row));
                 let evidence = about_key(model, region, key, [read(one), read(other)]);
-                return self.checks.report(NAME, fail(NAME, "a read by key returns several rows", evidence));
+                return self
+                    .checks
+                    .report(NAME, wrong_row("a read by key returns several rows", evidence, region, key));
             }
         };
 
@@ -131,7 +136,7 @@ impl ClientOracle {
             let read = format!("read: {}", shown(schema_of(model, region), found));
             let due = format!("a client had already seen version {floor}, so the read had to return it or a later one");
             let evidence = about_key(model, region, key, [read, due]);
-            return self.checks.report(NAME, fail(NAME, "a read saw what it must not", evidence));
+            return self.checks.report(NAME, wrong_row("a read saw what it must not", evidence, region, key));
         };
         self.raise(now, region, key, sequence);
         self.checks.report(NAME, Ok(()))
@@ -148,6 +153,8 @@ impl ClientOracle {
             ClientOracle::compare(Some(&table.schema), table.schema.options().merge_mode, expected, rows);
         if let Err(violation) = &mut compared {
             violation.evidence.insert(0, format!("table {}, read at the end of the run", table.name));
+            let key = first_difference(pairs(expected), pairs(rows));
+            violation.item = key.map(|key| Box::new(Item { part: Part::row(key), ..Item::default() }));
         }
         self.checks.report(NAME, compared)
     }
@@ -215,6 +222,10 @@ impl ClientOracle {
             floors.push((now, sequence));
         }
     }
+}
+
+fn wrong_row(signature: &str, evidence: Vec<String>, region: RegionId, key: &Key) -> Result<(), Violation> {
+    Err(violation(NAME, signature, evidence).about(Item::of_region(region, Part::row(key))))
 }
 
 /// Whether a version equals the client's row, which may have an older schema. None is a tombstone.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use arrow::util::display::array_value_to_string;
-use engine::types::{ColumnType, FillPosition, Key, RegionId, Schema, Source, Value, Vote, decode_key};
+use engine::types::{ColumnType, FillPosition, Key, Position, RegionId, Schema, Source, Value, Vote, decode_key};
 
 use crate::facts::Model;
 use crate::facts::fills::EPOCH_ATTEMPTS;
@@ -51,13 +51,6 @@ pub(crate) fn row_text(schema: Option<&Schema>, row: &Row) -> String {
     format!("({})", list(cells(schema, row)))
 }
 
-/// The values of a row without those of its key.
-pub(crate) fn fields_text(schema: Option<&Schema>, row: &Row) -> String {
-    let fields =
-        cells(schema, row).into_iter().enumerate().filter(|(at, _)| !schema.is_some_and(|one| one.is_key(*at)));
-    format!("({})", fields.map(|(_, cell)| cell).collect::<Vec<_>>().join(", "))
-}
-
 fn cells(schema: Option<&Schema>, row: &Row) -> Vec<String> {
     let Some(schema) = schema else { return row.iter().map(|(_, cell)| cell.to_string()).collect() };
     // A client may have read the row before the column was added.
@@ -72,8 +65,18 @@ pub(crate) fn position_text(schema: Option<&Schema>, position: &FillPosition) ->
     match (position.done, &position.within) {
         (None, None) => "the start".to_string(),
         (Some(done), None) => format!("the end of {done}"),
-        (None, Some((upto, last))) => format!("key {} of {upto}", key_text(schema, &last.key)),
-        (Some(done), Some((upto, last))) => format!("key {} of {done}..{upto}", key_text(schema, &last.key)),
+        (None, Some((upto, last))) => format!("just {} of {upto}", place_text(schema, last)),
+        (Some(done), Some((upto, last))) => format!("just {} of {done}..{upto}", place_text(schema, last)),
+    }
+}
+
+/// A place in a scan: `before key (7)`, `after key (7)`, or between two versions of a key.
+pub(crate) fn place_text(schema: Option<&Schema>, place: &Position) -> String {
+    let key = key_text(schema, &place.key);
+    match place.sequence.0 {
+        0 => format!("after key {key}"),
+        u64::MAX => format!("before key {key}"),
+        _ => format!("after version {} of key {key}", place.sequence),
     }
 }
 
@@ -188,6 +191,27 @@ pub(crate) fn pairs(rows: &[(Key, Row)]) -> impl Iterator<Item = (&Key, &Row)> {
     rows.iter().map(|(key, row)| (key, row))
 }
 
+/// The least key whose rows differ between two results.
+pub(crate) fn first_difference<'a>(
+    expected: impl IntoIterator<Item = (&'a Key, &'a Row)>,
+    found: impl IntoIterator<Item = (&'a Key, &'a Row)>,
+) -> Option<&'a Key> {
+    surplus(expected, found).first().map(|((key, _), _)| *key)
+}
+
+/// How many more copies of each differing row were found than expected, by key.
+fn surplus<'a>(
+    expected: impl IntoIterator<Item = (&'a Key, &'a Row)>,
+    found: impl IntoIterator<Item = (&'a Key, &'a Row)>,
+) -> Vec<((&'a Key, &'a Row), i64)> {
+    let mut surplus: BTreeMap<(&Key, &Row), i64> = BTreeMap::new();
+    expected.into_iter().for_each(|row| *surplus.entry(row).or_default() -= 1);
+    found.into_iter().for_each(|row| *surplus.entry(row).or_default() += 1);
+    let mut differing: Vec<_> = surplus.into_iter().filter(|(_, copies)| *copies != 0).collect();
+    differing.sort_by_key(|((key, _), copies)| (*key, *copies));
+    differing
+}
+
 /// The diff of two results whose rows have keys. The first line names the first key that differs.
 pub(crate) fn rows_diff<'a>(
     schema: Option<&Schema>,
@@ -195,12 +219,7 @@ pub(crate) fn rows_diff<'a>(
     found: impl IntoIterator<Item = (&'a Key, &'a Row)>,
 ) -> Vec<String> {
     let (expected, found): (Vec<_>, Vec<_>) = (expected.into_iter().collect(), found.into_iter().collect());
-    // How many more copies of each row were found than expected.
-    let mut surplus: BTreeMap<(&Key, &Row), i64> = BTreeMap::new();
-    expected.iter().for_each(|row| *surplus.entry(*row).or_default() -= 1);
-    found.iter().for_each(|row| *surplus.entry(*row).or_default() += 1);
-    let mut differing: Vec<_> = surplus.into_iter().filter(|(_, copies)| *copies != 0).collect();
-    differing.sort_by_key(|((key, _), copies)| (*key, *copies));
+    let differing = surplus(expected.iter().copied(), found.iter().copied());
     let Some(((first, _), _)) = differing.first() else {
         let out_of_order = expected.iter().zip(&found).find(|(expected, found)| expected != found);
         let line = out_of_order.map(|((expected, _), (found, _))| {
@@ -228,7 +247,7 @@ pub(crate) fn rows_diff<'a>(
 
 #[cfg(test)]
 mod tests {
-    use engine::types::{Column, ColumnId, Position, Sequence, TimeUnit, encode_key};
+    use engine::types::{Column, ColumnId, Sequence, TimeUnit, encode_key};
 
     use super::*;
     use crate::facts::rows::row;
@@ -270,7 +289,9 @@ mod tests {
         let text = |done, within| position_text(Some(&schema), &FillPosition { done, within });
         assert_eq!(text(None, None), "the start");
         assert_eq!(text(Some(Sequence(4)), None), "the end of s4");
-        assert_eq!(text(Some(Sequence(4)), within), "key ('Oslo', 1970-01-02T00:00:00) of s4..s9");
+        assert_eq!(text(Some(Sequence(4)), within), "just after key ('Oslo', 1970-01-02T00:00:00) of s4..s9");
+        let place = |sequence| place_text(None, &Position { key: Key(vec![7].into()), sequence: Sequence(sequence) });
+        assert_eq!([place(u64::MAX), place(3)], ["before key (x'07')", "after version s3 of key (x'07')"]);
         assert_eq!(value_text(&Value::Decimal(-1250), ColumnType::Decimal { precision: 9, scale: 2 }), "-12.50");
         assert_eq!(value_text(&Value::Timestamp(i64::MAX), TIME), i64::MAX.to_string());
     }

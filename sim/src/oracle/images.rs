@@ -35,6 +35,7 @@ use super::stored::History;
 use super::{Context, Notice, Oracle, Violation, excuse, or_nothing};
 use crate::disk::SimDisk;
 use crate::facts::Model;
+use crate::outcome::item::{Item, Part};
 
 pub(crate) const NAME: &str = "disk_images";
 
@@ -170,9 +171,11 @@ impl DiskImageOracle {
     /// Compares a replica's metadata with that of the first replica that applied the same entry.
     pub(crate) fn check_metadata(&mut self, node: NodeId, metadata: &Metadata<'_>) -> Result<(), Violation> {
         let Metadata { region, replica, applied, .. } = metadata;
-        lock(&self.history).check_replay(metadata).map_err(|difference| {
+        lock(&self.history).check_replay(metadata).map_err(|(fields, difference)| {
+            let part = Part::Fields { names: fields.into_iter().map(String::from).collect(), entry: *applied };
+            let item = Item { region: Some(*region), ..Item::of_replica(node, *replica, part) };
             let place = format!("region {region}, entry {applied}, replica {replica} on {node}");
-            super::violation(super::replicas::NAME, super::replicas::OTHER_SIDE, vec![place, difference])
+            super::violation(super::replicas::NAME, super::replicas::OTHER_SIDE, vec![place, difference]).about(item)
         })
     }
 
@@ -464,7 +467,7 @@ fn lock(history: &Mutex<History>) -> MutexGuard<'_, History> {
 
 fn violation(signature: &str, node: NodeId, mut evidence: Vec<String>) -> Violation {
     evidence.insert(0, format!("the disk of {node}"));
-    super::violation(NAME, signature, evidence)
+    super::violation(NAME, signature, evidence).about(Item { part: Part::Disk, node: Some(node), ..Item::default() })
 }
 
 #[cfg(test)]

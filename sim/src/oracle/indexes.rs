@@ -16,15 +16,16 @@ use engine::event::Event;
 use engine::meta::MetaState;
 use engine::protocol::region::IndexCheck;
 use engine::types::{
-    ColumnId, IndexDef, Key, NodeId, RegionId, ReplicaId, Schema, Sequence, TableId, Value, decode_key,
+    ColumnId, IndexDef, Key, NodeId, RegionId, ReplicaId, Schema, Sequence, TableId, Value, decode_key, encode_key,
 };
 
 use super::checks::{Checks, HELD};
-use super::evidence::{key_text, list, pairs, rows_diff, schema_of, value_text};
-use super::{Context, Job, Notice, Oracle, Scanned, Violation, excuse, fail};
+use super::evidence::{first_difference, key_text, list, pairs, rows_diff, schema_of, value_text};
+use super::{Context, Job, Notice, Oracle, Scanned, Violation, excuse, fail, violation};
 use crate::facts::Model;
 use crate::facts::rows::Row;
 use crate::outcome::account::Skip;
+use crate::outcome::item::{Item, Part};
 
 pub(super) const NAME: &str = "indexes";
 
@@ -37,6 +38,8 @@ pub(crate) struct IndexOracle {
     compared: BTreeMap<(TableId, String), bool>,
     /// By replica and name: the wrong entries that the last failed check of an index reported, as evidence.
     wrong: BTreeMap<(ReplicaId, String), Vec<String>>,
+    /// The first wrong entry that the last failed check of any index reported.
+    pub(crate) wrong_item: Option<Item>,
     /// The tables with a region that a recovery has set back. A job that has ended stays ready.
     rewound: BTreeSet<TableId>,
 }
@@ -54,6 +57,9 @@ impl Oracle for IndexOracle {
             && let Some(schema) = schema_of(context.model, *region)
             && let Some(index) = schema.indexes().iter().find(|known| known.id == *index)
         {
+            let key = missing.iter().chain(stray).next().and_then(|(entry, _)| row_key(schema, index, entry));
+            let part = key.map(|key| Part::IndexEntry { index: index.name.clone(), key });
+            self.wrong_item = part.map(|part| Item::of_replica(context.node, *replica, part));
             let missing = missing.iter().map(|entry| format!("- missing entry: {}", entry_text(schema, index, entry)));
             let stray = stray.iter().map(|entry| format!("+ stray entry:   {}", entry_text(schema, index, entry)));
             self.wrong.insert((*replica, index.name.clone()), missing.chain(stray).collect());
@@ -122,7 +128,8 @@ impl IndexOracle {
             entries.push(format!("  .. and {unlisted} more"));
         }
         let evidence = [vec![whose, what], entries].concat();
-        self.checks.report(NAME, fail(NAME, "an index has other entries than its table has rows", evidence))
+        let found = violation(NAME, "an index has other entries than its table has rows", evidence);
+        self.checks.report(NAME, Err(found.about(self.wrong_item.take())))
     }
 
     /// The wrong entries that a client's CHECK INDEX has found. Its result has only their number.
@@ -143,9 +150,13 @@ impl IndexOracle {
         (column, value): (ColumnId, &Value),
         scanned: &Scanned,
     ) -> Result<(), Violation> {
-        let Some(mut what) = differs(model, (column, value), scanned) else { return self.checks.report(NAME, Ok(())) };
+        let Some((mut what, key)) = differs(model, (column, value), scanned) else {
+            return self.checks.report(NAME, Ok(()));
+        };
         what.insert(0, format!("a lookup in the index {name}"));
-        self.checks.report(NAME, fail(NAME, "an index finds other rows than there are", what))
+        let part = key.map(|key| Part::IndexEntry { index: name.to_string(), key });
+        let item = part.map(|part| Item::of_replica(scanned.node, scanned.replica, part));
+        self.checks.report(NAME, Err(violation(NAME, "an index finds other rows than there are", what).about(item)))
     }
 
     /// Checks a row of SHOW JOBS for an index. If several indexes have had its name, the furthest counts.
@@ -184,6 +195,14 @@ impl IndexOracle {
     }
 }
 
+/// The key of the row that an entry of `index` is for.
+fn row_key(schema: &Schema, index: &IndexDef, entry: &Key) -> Option<Key> {
+    let of_index = schema.of_index(index);
+    let types: Vec<_> = of_index.columns().iter().map(|column| column.column_type).collect();
+    let (values, indexed) = (decode_key(entry, &types).ok()?, index.columns.len());
+    Some(encode_key(values.get(indexed..)?, types.get(indexed..)?))
+}
+
 /// `city = 'Oslo', key (7), written at s12`
 fn entry_text(schema: &Schema, index: &IndexDef, (entry, sequence): &(Key, Sequence)) -> String {
     let types: Vec<_> = schema.of_index(index).columns().iter().map(|column| column.column_type).collect();
@@ -196,8 +215,12 @@ fn entry_text(schema: &Schema, index: &IndexDef, (entry, sequence): &(Key, Seque
     format!("{indexed}, key ({}), written at {sequence}", list(cells))
 }
 
-/// How the scanned rows differ from the model's rows with `value` in `column`, if they do.
-pub(super) fn differs(model: &Model, (column, value): (ColumnId, &Value), scanned: &Scanned) -> Option<Vec<String>> {
+/// How the scanned rows differ from the model's rows with `value` in `column`, if they do, and the first such key.
+pub(super) fn differs(
+    model: &Model,
+    (column, value): (ColumnId, &Value),
+    scanned: &Scanned,
+) -> Option<(Vec<String>, Option<Key>)> {
     let Scanned { region, replica, node, sequence, version, rows } = scanned;
     let model = model.region(*region)?;
     let has = |row: &Row| row.get(&column) == Some(value);
@@ -217,7 +240,8 @@ pub(super) fn differs(model: &Model, (column, value): (ColumnId, &Value), scanne
     let of_column = schema.into_iter().flat_map(|schema| schema.columns()).find(|known| known.id == column);
     let value = of_column.map_or_else(|| value.to_string(), |known| value_text(value, known.column_type));
     let whose = format!("replica {replica} of {region} on {node}, read at {sequence} for the value {value}");
-    Some([vec![whose], rows_diff(schema, pairs(&expected), pairs(&found))].concat())
+    let key = first_difference(pairs(&expected), pairs(&found)).cloned();
+    Some(([vec![whose], rows_diff(schema, pairs(&expected), pairs(&found))].concat(), key))
 }
 
 #[cfg(test)]

@@ -61,6 +61,7 @@ use engine::types::{NodeId, RegionId};
 use crate::facts::Model;
 pub(crate) use crate::facts::input::{Notice, Promise, Rewind};
 pub(crate) use crate::facts::rows::is_shown;
+use crate::outcome::item::Item;
 use checks::Checks;
 pub(crate) use clients::ClientOracle;
 pub(crate) use fills::rereads::Rereads;
@@ -163,10 +164,18 @@ pub(crate) struct Violation {
     pub signature: String,
     /// What was expected and what was found, line by line, with the ids that a person needs.
     pub evidence: Vec<String>,
+    /// The first wrong thing. Without it, the hub takes the subject of the event that was checked.
+    pub item: Option<Box<Item>>,
+}
+
+impl Violation {
+    pub(crate) fn about(self, item: impl Into<Option<Item>>) -> Violation {
+        Violation { item: item.into().map(Box::new), ..self }
+    }
 }
 
 fn violation(oracle: &'static str, signature: &str, evidence: impl Into<Vec<String>>) -> Violation {
-    Violation { oracle, signature: signature.to_string(), evidence: evidence.into() }
+    Violation { oracle, signature: signature.to_string(), evidence: evidence.into(), item: None }
 }
 
 /// The result of a check that has failed.

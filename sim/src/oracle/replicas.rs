@@ -75,7 +75,7 @@ pub(crate) fn judge_checksums(
         if failed.iter().any(|row| !may_fail(&row[2])) {
             let line = |row: &&[String]| format!("replica {} on n{}: {}", row[1], row[2], row[7]);
             let evidence = [format!("{table}, region {region}")].into_iter().chain(failed.iter().map(line)).collect();
-            return Err(Violation { oracle: NAME, signature: SILENT.to_string(), evidence });
+            return Err(Violation { oracle: NAME, signature: SILENT.to_string(), evidence, item: None });
         }
         if replicas.windows(2).any(|pair| pair[0][3..] != pair[1][3..]) {
             let line =
@@ -84,7 +84,7 @@ pub(crate) fn judge_checksums(
                 format!("{table}, region {}, entry {}, sequence {}", replicas[0][0], replicas[0][3], replicas[0][4]);
             let evidence = [at].into_iter().chain(replicas.iter().map(line)).collect();
             let signature = "replicas of a region have other rows at the same entry".to_string();
-            return Err(Violation { oracle: NAME, signature, evidence });
+            return Err(Violation { oracle: NAME, signature, evidence, item: None });
         }
     }
     Ok(())
@@ -104,7 +104,7 @@ impl ReplicaOracle {
         let at =
             format!("region {region}, entry {}", one.applied.map_or("none".to_string(), |entry| entry.to_string()));
         let signature = OTHER_SIDE.to_string();
-        Violation { oracle: NAME, signature, evidence: vec![at, differs] }
+        Violation { oracle: NAME, signature, evidence: vec![at, differs], item: None }
     }
 }
 

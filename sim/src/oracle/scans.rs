@@ -18,11 +18,12 @@ use engine::protocol::region::{ReplicaStatus, SstStatus};
 use engine::types::{Column, ColumnId, Key, MergeMode, NodeId, RegionId, ReplicaId, Sequence, Value};
 
 use super::checks::Checks;
-use super::evidence::{key_text, list, row_text, rows_diff, schema_of, value_text};
+use super::evidence::{first_difference, key_text, list, row_text, rows_diff, schema_of, value_text};
 use super::{Context, Notice, Oracle, Violation, fail, indexes, violation};
 use crate::facts::Model;
 use crate::facts::rows::{RegionModel, Row};
 use crate::outcome::account::Skip;
+use crate::outcome::item::{Item, Part};
 
 pub(crate) const NAME: &str = "replicas_scan";
 
@@ -51,6 +52,13 @@ pub(crate) struct Scanned {
     pub version: u64,
     /// The rows, in the order of the scan.
     pub rows: Vec<(Key, Row)>,
+}
+
+impl Scanned {
+    /// The row with this key, as the scan has read it.
+    fn row(&self, key: Key) -> Item {
+        Item::of_replica(self.node, self.replica, Part::Row { key, read_at: Some(self.sequence) })
+    }
 }
 
 impl Oracle for ScanOracle {
@@ -87,11 +95,12 @@ impl ScanOracle {
         (name, column, value): (&str, ColumnId, &Value),
         scanned: &Scanned,
     ) -> Result<(), Violation> {
-        let Some(mut what) = indexes::differs(model, (column, value), scanned) else {
+        let Some((mut what, key)) = indexes::differs(model, (column, value), scanned) else {
             return self.checks.report(NAME, Ok(()));
         };
         what.insert(0, format!("a scan with a filter on the column {name}"));
-        self.checks.report(NAME, fail(NAME, "a replica finds other rows of a value than there are", what))
+        let found = violation(NAME, "a replica finds other rows of a value than there are", what);
+        self.checks.report(NAME, Err(found.about(key.map(|key| scanned.row(key)))))
     }
 
     /// Checks the `cells` that a replica returned for one column, in any order.
@@ -190,8 +199,9 @@ impl ScanOracle {
         };
         let mut evidence = vec![format!("replica {replica} of {region} on {node}, read at {sequence}")];
         let [expected, found] = [&expected, &found].map(|rows| rows.iter().map(|(key, row)| (*key, row)));
+        let item = first_difference(expected.clone(), found.clone()).map(|key| scanned.row(key.clone()));
         evidence.extend(rows_diff(schema, expected, found));
-        self.checks.report(NAME, fail(NAME, signature, evidence))
+        self.checks.report(NAME, Err(violation(NAME, signature, evidence).about(item)))
     }
 
     /// Compares the changes after `since`, and their signs, with the model.
@@ -229,7 +239,10 @@ impl ScanOracle {
         what.extend(key.map(|key| format!("the first difference is at key {}", key_text(schema, key))));
         what.push(format!("expected {} changes (-), found {} (+)", expected.len(), found.len()));
         what.extend([format!("- {}", change(expected.get(at))), format!("+ {}", change(found.get(at)))]);
-        self.checks.report(NAME, fail(NAME, "a replica's changes are not what its log says", what))
+        let item =
+            key.map(|key| Item::of_replica(*node, *replica, Part::Row { key: key.clone(), read_at: Some(since) }));
+        self.checks
+            .report(NAME, Err(violation(NAME, "a replica's changes are not what its log says", what).about(item)))
     }
 
     /// Checks that the replica can still read each sequence that it has pinned.

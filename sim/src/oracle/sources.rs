@@ -275,5 +275,5 @@ impl Position {
 }
 
 fn violation(signature: &str, evidence: Vec<String>) -> Violation {
-    Violation { oracle: NAME, signature: signature.to_string(), evidence }
+    Violation { oracle: NAME, signature: signature.to_string(), evidence, item: None }
 }

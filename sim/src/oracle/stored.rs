@@ -84,11 +84,12 @@ impl History {
         self.metadata.retain(|(of, entry, _), _| *of != region || entry.index < first);
     }
 
-    /// Records the metadata after an entry, or compares it with the record. The error describes the difference.
-    pub(super) fn check_replay(&mut self, metadata: &Metadata<'_>) -> Result<(), String> {
+    /// Records the metadata after an entry, or compares it with the record. The error has the fields that differ, and their text.
+    pub(super) fn check_replay(&mut self, metadata: &Metadata<'_>) -> Result<(), (Vec<&'static str>, String)> {
         let found = metadata.checksums();
         let key = (metadata.region, metadata.applied, metadata.digest);
-        same_fields(self.metadata.entry(key).or_insert_with(|| (metadata.replica, found.clone())), &found)
+        let first = self.metadata.entry(key).or_insert_with(|| (metadata.replica, found.clone()));
+        same_fields(first, &found).map_err(|text| (first.1.differences(&found), text))
     }
 
     /// Checks the content of a manifest. The error describes the first difference.

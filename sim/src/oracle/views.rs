@@ -446,6 +446,7 @@ impl ViewOracle {
             return Ok(());
         };
         let compared = compare(WRONG, view, Some(&|| place(model, fills, view, region, feeder)), expected, found);
+        let compared = compared.map_err(|found| found.about(absorbed.first_wrong(model, view, &mut self.queries)));
         self.checks.report(NAME, compared)?;
         for (source, rows) in absorbed.passed() {
             if let Some(read) = fills.read_in_first_round(region, *source).filter(|read| read != rows) {

@@ -11,7 +11,9 @@ use super::cause::Cause;
 use super::chronicle::Chronicle;
 use super::costs::Phase;
 use super::curve::FillCurve;
+use super::history::History;
 use super::injected::{InjectedFault, Point};
+use super::item::Item;
 use super::overrun::Overrun;
 use super::resumed::Resumed;
 use super::wording::Wording;
@@ -220,6 +222,12 @@ pub struct Failure {
     /// What a run that did not end was waiting for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stall: Option<Stall>,
+    /// The first wrong thing, if the failure has a place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) item: Option<Item>,
+    /// What happened to it. Only a recorded run has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<History>,
 }
 
 /// Why a run made no more progress.
@@ -279,6 +287,11 @@ impl Report {
     /// The line of the step or the query that failed, if one did.
     pub(crate) fn failed_line(&self) -> Option<u32> {
         self.cause.as_ref()?.line()
+    }
+
+    /// The wrong item of the failure.
+    pub(crate) fn item(&self) -> Option<&Item> {
+        self.failure.as_ref()?.item.as_ref()
     }
 
     /// Makes the run count as passed.

@@ -8,6 +8,7 @@
 //! | [`story`] | The story snapshot |
 //! | [`cells`] | The rows of the result snapshot |
 //! | [`logbook`], [`failure`] | The events that a failure shows, and what a stalled run waited for |
+//! | [`history`] | What happened to the wrong item of a failure |
 //! | [`marks`] | The situations that a sweep should reach |
 //! | [`states`], [`magnitudes`] | The features for which the corpus keeps a run |
 
@@ -16,6 +17,7 @@ pub(crate) mod chronicle;
 pub(crate) mod curves;
 pub(crate) mod failure;
 pub(crate) mod fills;
+pub(crate) mod history;
 pub(crate) mod logbook;
 pub(crate) mod magnitudes;
 pub(crate) mod marks;

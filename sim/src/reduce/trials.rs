@@ -11,8 +11,9 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::outcome::Outcome;
 use crate::outcome::report::Report;
-use crate::run::Setup;
 use crate::run::fork::Fork;
+use crate::run::watch::Watch;
+use crate::run::{Requests, Setup};
 use crate::sweep::forks::Forks;
 use crate::sweep::process::{Keep, NO_WORKER, Workers};
 use crate::sweep::{Job, Work, pool};
@@ -94,17 +95,17 @@ impl Trials {
 
     /// Makes one run.
     pub(crate) fn run_one(&self, setup: Setup) -> Result<Report, Halt> {
-        self.run(setup, None, &Keep::default())
+        self.run(setup, None, None, &Keep::default())
     }
 
     /// Makes one run and writes its events to the file `events`.
-    pub(crate) fn run_recorded(&self, setup: Setup, events: &Path) -> Result<Report, Halt> {
-        self.run(setup, None, &Keep { events: Some(events), log: None })
+    pub(crate) fn run_recorded(&self, setup: Setup, watch: Option<Watch>, events: &Path) -> Result<Report, Halt> {
+        self.run(setup, None, watch, &Keep { events: Some(events), log: None })
     }
 
     /// Makes one run and writes the log lines that pass `filter` to the file `log`.
     pub(crate) fn run_logged(&self, setup: Setup, filter: &str, log: &Path) -> Result<Report, Halt> {
-        self.run(setup, Some(filter.to_string()), &Keep { events: None, log: Some(log) })
+        self.run(setup, Some(filter.to_string()), None, &Keep { events: None, log: Some(log) })
     }
 
     /// As [`Trials::all`], but a halt keeps the reports of the runs that were made.
@@ -166,12 +167,12 @@ impl Trials {
         Ok(())
     }
 
-    fn run(&self, setup: Setup, trace: Option<String>, keep: &Keep<'_>) -> Result<Report, Halt> {
+    fn run(&self, setup: Setup, trace: Option<String>, watch: Option<Watch>, keep: &Keep<'_>) -> Result<Report, Halt> {
         self.may_start()?;
         let wall_ms = u64::try_from(self.workers.wall.as_millis()).unwrap_or(u64::MAX);
         let (work, record) = (Work::Run(Box::new(setup)), keep.events.is_some());
         let job = Job { work, memory_mb: self.memory_mb, wall_ms, record, trace };
-        let report = self.workers.run(&job, &Default::default(), keep, &self.stop);
+        let report = self.workers.run(&job, &Requests { watch, ..Requests::default() }, keep, &self.stop);
         if report.outcome == Outcome::Interrupted {
             return Err(Halt::Interrupted);
         }

@@ -1,9 +1,10 @@
-//! Finds the fault and the window after which a failure was inevitable.
+//! Repeats a failure with a watch on its wrong item. On request, also finds the fault and the window after which the
+//! failure was inevitable.
 //!
 //! A probe repeats the failed run up to one of its events, reseeds there, and mutes all later faults. The share of probes
 //! that fail with the same signature estimates how far the failure was decided at that event.
 //!
-//! 1. [`run_again`] runs the plan on this build and records its events.
+//! 1. [`run_again`] runs the plan on this build and records its events. [`First`] answers from that run alone.
 //! 2. `search` chooses the probes, and derives the window and the cause from their endings. The probes run in
 //!    forks of the failed run. Fresh workers confirm the failures that the answer cites.
 //! 3. `earlier` tests the faults before the cause.
@@ -11,14 +12,16 @@
 
 mod answer;
 mod earlier;
+mod first;
 mod search;
-mod window;
+mod times;
 
 use std::path::Path;
 
 pub(crate) use self::answer::{Answer, Earlier, Evidence, Measured, Window};
+pub(crate) use self::first::First;
 use self::search::{Ending, Probe, Search};
-use self::window::Times;
+use self::times::Times;
 use super::Kept;
 use super::trials::{Halt, Trials};
 use crate::outcome::Outcome;
@@ -28,6 +31,7 @@ use crate::plan::{At, Branch, Mute, Plan};
 use crate::report::directory::{EVENTS, write};
 use crate::report::timeline;
 use crate::run::fork::Fork;
+use crate::run::watch::Watch;
 use crate::scenario::period::Period;
 use crate::sweep::forks::Forks;
 use crate::sweep::pool;
@@ -78,7 +82,13 @@ pub(crate) fn run_again(kept: &Kept, trials: &Trials, events: &Path) -> Result<(
 }
 
 fn record(kept: &Kept, trials: &Trials, plan: &Plan, events: &Path) -> Result<Report, Halt> {
-    let mut report = trials.run_recorded(kept.setup(plan.clone(), None), events)?;
+    let watch = Watch::of(&kept.repro.report, true);
+    let mut report = trials.run_recorded(kept.setup(plan.clone(), None), watch.clone(), events)?;
+
+    // A watch runs the code of a faulty engine, which may panic.
+    if watch.is_some() && report.outcome == Outcome::Panic && report.signature != kept.signature() {
+        report = trials.run_recorded(kept.setup(plan.clone(), None), None, events)?;
+    }
     // A worker that aborts reports no faults. A run that stops just before its last event does.
     if report.outcome == Outcome::Panic && report.fingerprint.is_empty() {
         let times = Times::read(events).map_err(Halt::Broken)?;
@@ -213,10 +223,8 @@ impl<'a> Failed<'a> {
         let Kept { directory, repro, .. } = self.kept;
         let window = search.window().map(|(from, to_event)| {
             let from_event = from.unwrap_or(0);
-            let (before, events) =
-                window::events(&directory.join(EVENTS), &repro.report.tables, (from_event, to_event))?;
             let (from_us, to_us) = (times.of(from_event), times.of(to_event));
-            Ok::<Window, String>(Window { from_us, to_us, from_event, to_event, before, events })
+            Window { from_us, to_us, from_event, to_event }
         });
         let points = search.curve().into_iter().map(|(event, tally)| Measured::new(event, times.of(event), tally));
         Ok(Answer {
@@ -232,7 +240,7 @@ impl<'a> Failed<'a> {
             cause: search.cause().map(|cause| self.faults[cause].clone()),
             earlier: Vec::new(),
             later_faults: (self.faults.len() - search.cause().map_or(0, |cause| cause + 1)) as u64,
-            window: window.transpose()?,
+            window,
             points: points.collect(),
             horizon_ms: self.horizon.filter(|_| search.cuts_short()).map(|horizon| horizon.ms),
             plans: self.write_plans(search)?,

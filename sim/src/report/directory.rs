@@ -259,9 +259,12 @@ pub(crate) fn write_seed(directory: &Path, repro: &Repro, plan: &Plan) -> Result
     let around = repro.report.failure.as_ref().map(|failure| failure.around.as_slice()).unwrap_or_default();
     let faults = faults::lines(&repro.report, usize::MAX).join("\n");
     let events = columns(around, usize::MAX).join("\n");
+    let history = repro.report.failure.as_ref().and_then(|failure| failure.history.as_ref());
+    let history: String =
+        history.iter().flat_map(|it| super::history::whole(it)).map(|line| printable_line(&line) + "\n").collect();
     let holds = holds(&repro.report);
     let story = format!(
-        "{}\nfaults: {faults}\n{holds}\n{events}\n",
+        "{}\nfaults: {faults}\n{holds}\n{history}{events}\n",
         repro.report.wording.plain(&story_text(&repro.report.story))
     );
     write(&directory.join(PLAN), &plan.to_toml()?)?;

@@ -2,6 +2,7 @@
 
 use engine::types::NodeId;
 
+use crate::outcome::history::heaviest;
 use crate::outcome::report::StoryLine;
 use crate::run::cluster::CLIENTS;
 use crate::text::seconds;
@@ -11,11 +12,7 @@ const WIDTH: usize = 160;
 
 /// The `room` heaviest lines, in their order. Of equal weights the later lines are kept.
 pub(super) fn shown(lines: &[StoryLine], room: usize) -> Vec<&StoryLine> {
-    let mut kept: Vec<usize> = (0..lines.len()).collect();
-    kept.sort_by_key(|at| std::cmp::Reverse((lines[*at].weight, *at)));
-    kept.truncate(room);
-    kept.sort_unstable();
-    kept.into_iter().map(|at| &lines[at]).collect()
+    heaviest(lines.iter().map(|line| line.weight), room).into_iter().map(|at| &lines[at]).collect()
 }
 
 /// A line with the names of the nodes, then at most `room` events. Each begins in its node's column.

@@ -7,6 +7,7 @@ pub(crate) mod diff;
 pub(crate) mod directory;
 pub(crate) mod events;
 pub(crate) mod faults;
+pub(crate) mod history;
 pub(crate) mod index;
 pub(crate) mod junit;
 pub(crate) mod known;

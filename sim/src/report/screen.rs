@@ -1,9 +1,11 @@
-//! The failure screen: what broke, the evidence, the faults, the events that concern it, and what to run next. Pure.
+//! The failure screen: what broke, the evidence, the faults, its history or events, and what to run next. Pure.
 
 use super::events::{columns, shown};
 use super::faults;
+use super::history::{self, HISTORY_LINES};
 use super::timeline::TIMELINE;
 use crate::outcome::Outcome;
+use crate::outcome::item::Part;
 use crate::outcome::report::{DRAWN, Failure, Report, Stall};
 use crate::run::invariant;
 use crate::text::{command, printable, seconds};
@@ -11,7 +13,7 @@ use crate::text::{command, printable, seconds};
 /// A shorter time without progress is no stall. A fill with a rate limit may store only one batch a second.
 const STALL_MS: u64 = 1_100;
 
-/// A failure screen has at most this many lines.
+/// A failure screen has at most this many lines, beside its history.
 pub(crate) const SCREEN_LINES: usize = 40;
 const SCREEN_WIDTH: usize = 118;
 /// The column in which the text of a labelled line begins.
@@ -41,13 +43,22 @@ pub(crate) struct FailureScreen<'a> {
 }
 
 impl FailureScreen<'_> {
-    /// At most [`SCREEN_LINES`] lines. The last one is the replay command.
+    /// At most [`SCREEN_LINES`] lines and a history. The last one is the replay command.
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut failure = self.report.failure.clone().unwrap_or_default();
         // No event explains why something did not happen.
         if self.report.outcome == Outcome::Vacuous {
             failure.around.clear();
         }
+
+        // The history of a wrong item replaces the recent events. That of a mere place shares their room.
+        let has_part = failure.item.as_ref().is_some_and(|item| item.part != Part::Whole);
+        let history_room = if has_part { HISTORY_LINES } else { HISTORY_LINES / 2 };
+        let history = failure.history.as_ref().map(|history| history::lines(history, history_room, self.directory));
+        if has_part && history.is_some() {
+            failure.around.clear();
+        }
+
         let (mut lines, tail) = (self.head(&failure), self.tail());
         let mut room = SCREEN_LINES - lines.len() - tail.len();
 
@@ -68,6 +79,7 @@ impl FailureScreen<'_> {
         if self.report.events > 0 || self.report.outcome != crate::outcome::Outcome::Snapshot {
             lines.extend(labelled("faults", faults));
         }
+        lines.extend(history.unwrap_or_default());
         lines.extend(events(&failure, room));
         lines.extend(tail);
         lines.iter().map(|line| printable(&line.replace('\n', " "))).collect()
@@ -150,12 +162,12 @@ fn events(failure: &Failure, room: usize) -> Vec<String> {
 }
 
 /// The first line has the label, and the others are indented as far.
-fn labelled(label: &str, lines: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
+pub(super) fn labelled(label: &str, lines: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
     let labels = std::iter::once(label).chain(std::iter::repeat(""));
     labels.zip(lines).map(|(label, line)| format!("  {label:width$}{}", line.as_ref(), width = INDENT - 2)).collect()
 }
 
-fn paragraph(label: &str, lines: impl IntoIterator<Item = impl AsRef<str>>, room: usize) -> Vec<String> {
+pub(super) fn paragraph(label: &str, lines: impl IntoIterator<Item = impl AsRef<str>>, room: usize) -> Vec<String> {
     let lines = lines.into_iter().flat_map(|line| wrapped(line.as_ref(), SCREEN_WIDTH - INDENT));
     labelled(label, cut(lines.collect(), room))
 }
@@ -230,8 +242,8 @@ mod tests {
                 at_ms: Some(12_345),
                 evidence: numbered("evidence", evidence),
                 around: (0..around).map(event).collect(),
-                about: String::new(),
                 stall: (waits > 0).then_some(stall),
+                ..Failure::default()
             });
             let lines = lines(&report);
             let has = |text: String| lines.iter().any(|line| line.contains(&text));

@@ -20,7 +20,7 @@ use super::cluster::Cluster;
 use crate::trace::Trace;
 
 /// The stack of the queries' thread. Unoptimized DataFusion needs more than the default.
-const STACK_BYTES: usize = 32 << 20;
+pub(super) const STACK_BYTES: usize = 32 << 20;
 
 /// What to do after an event.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -158,7 +158,7 @@ pub(super) async fn check_replicas(cluster: &Cluster, hub: &Hub, versions: Versi
 
 /// The `liveness` violation for a timeout.
 pub(super) fn late(what: &str) -> Violation {
-    Violation { oracle: LIVENESS, signature: headline(what).to_string(), evidence: vec![what.to_string()] }
+    Violation { oracle: LIVENESS, signature: headline(what).to_string(), evidence: vec![what.to_string()], item: None }
 }
 
 fn lost(cluster: &Cluster) -> BTreeSet<NodeId> {

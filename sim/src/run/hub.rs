@@ -61,6 +61,7 @@ use crate::outcome::report::FailedCheck;
 use crate::plan::Plan;
 use crate::record::failure::Impairments;
 use crate::record::fills::{Journal, Misses};
+use crate::record::history::Tape;
 use crate::record::logbook::Logbook;
 use crate::record::marks::Marks;
 use crate::record::states::States;
@@ -106,6 +107,8 @@ pub(crate) struct State {
     pub(super) impairments: Impairments,
     /// The events that a failure may show.
     pub(super) logbook: Logbook,
+    /// What the history of a failure needs. Only a recorded run has it.
+    pub(super) tape: Option<Tape>,
     /// What the scenario is doing now. A run that does not end reports it.
     pub under_way: BTreeSet<String>,
     /// The step that runs now.
@@ -176,6 +179,7 @@ impl Hub {
             misses: Misses::default(),
             impairments: Impairments::default(),
             logbook: Logbook::default(),
+            tape: trace.is_heard().then(|| Tape::new(trace.clone())),
             under_way: BTreeSet::new(),
             step: None,
             account: plan.demands(),
@@ -377,7 +381,7 @@ mod tests {
     }
 
     fn found(oracle: &'static str) -> Violation {
-        Violation { oracle, signature: "it is wrong".into(), evidence: vec!["here".into()] }
+        Violation { oracle, signature: "it is wrong".into(), evidence: vec!["here".into()], item: None }
     }
 
     #[test]

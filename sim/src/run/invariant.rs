@@ -118,7 +118,7 @@ fn call(name: &str, check: &mut Check, moment: Moment<'_>) -> Result<(), Violati
         }
         None => "at the end of the run".to_string(),
     });
-    Err(Violation { oracle: NAME, signature: name.to_string(), evidence })
+    Err(Violation { oracle: NAME, signature: name.to_string(), evidence, item: None })
 }
 
 /// Whether an invariant or another assertion has failed the run. Only its test can repeat that failure.

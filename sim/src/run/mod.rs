@@ -12,7 +12,7 @@
 //! | Actors | Send statements, inject faults and check answers | `steps`, `leeway`, `workload`, `clients`, `answers`, `refusal`, `inject`, `exposure`, `branch`, `calm`, `ending`, `deadline` |
 //! | Hub | Gives events, disks and replicas to the oracles | [`hub`], [`probes`], `scans`, `scrub`, `space`, `work`, `invariant` |
 //! | Logs | Write what the run does, and measure it | [`script`], [`log`], `meter`, `blocks` |
-//! | Process | Connects the run to its worker, and tests that link | [`live`], [`message`], `fork`, `breakpoint`, `census`, `escapes`, `self_test`, [`leak`] |
+//! | Process | Connects the run to its worker, and tests that link | [`live`], [`message`], `fork`, `breakpoint`, `watch`, `census`, `escapes`, `self_test`, [`leak`] |
 
 mod answers;
 pub(crate) mod blocks;
@@ -49,6 +49,7 @@ mod self_test;
 mod simulate;
 mod space;
 mod steps;
+pub(crate) mod watch;
 mod work;
 mod workload;
 
@@ -95,6 +96,8 @@ pub struct Requests {
     pub(crate) measures: bool,
     /// Run on real processes.
     pub(crate) servers: Option<real::Servers>,
+    /// Probe this item for the history of the failure. The run must be recorded.
+    pub(crate) watch: Option<watch::Watch>,
 }
 
 /// Runs `setup` on the caller's thread, which must be fresh.

@@ -113,5 +113,5 @@ fn without_a_copy(hub: &Hub, node: NodeId) -> BTreeSet<String> {
 
 fn fail(hub: &Hub, evidence: Vec<String>) {
     let signature = "latent damage outlasts a period of the scrub".to_string();
-    hub.check(|state| state.checks.broken(SCRUB, Violation { oracle: images::NAME, signature, evidence }));
+    hub.check(|state| state.checks.broken(SCRUB, Violation { oracle: images::NAME, signature, evidence, item: None }));
 }

@@ -247,6 +247,7 @@ pub(super) async fn misbehave(trial: Trial, seed: u64, hub: Hub) {
                 "expected the row that was acknowledged".to_string(),
                 "found nothing".to_string(),
             ],
+            item: None,
         }),
         SelfTest::Escape(escape) => escape.call(),
         SelfTest::Flaky => hub.note("flaky", &format!("process {}", std::process::id())),

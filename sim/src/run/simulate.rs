@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use engine::event::Listen;
 use engine::server::Stop;
 use engine::types::{NodeId, RegionId};
 use madsim::runtime::{Handle, Runtime};
@@ -38,6 +39,7 @@ use super::real::Real;
 use super::refusal::Before;
 use super::self_test::{Trial, misbehave};
 use super::steps::{Beside, Failed, Steps, account_for, check, excuse_running_step};
+use super::watch::{Recorder, Watcher};
 use super::{Requests, Setup, escapes, handover, meter, probes, scans, work, workload};
 use crate::draw::Draws;
 use crate::oracle::leaks::space::Bound;
@@ -74,6 +76,7 @@ pub(crate) fn run(setup: Setup, requests: Requests, live: &Arc<Live>, trial: Opt
     let trace =
         Trace::heard_by(live.records().then(|| -> trace::Listener { Arc::new(move |seen| recorder.event(seen)) }));
     let breakpoint = Armed::new(requests.breakpoint, &trace);
+    let watcher = requests.watch.map(Watcher::start);
 
     runtime.block_on(async {
         stir_schedule(plan).await;
@@ -111,6 +114,7 @@ hub.draws().decide(format_args!("{DRAWN}{name}"), value);
             hub: hub.clone(),
             records,
             breakpoint,
+            watcher,
 leeway: Leeway::new(plan, &hub),
             parts: None,
             is_measured: requests.measures,
@@ -300,6 +304,8 @@ struct Run {
     hub: Hub,
     records: Records,
     breakpoint: Armed,
+    /// The cluster takes it when it starts.
+    watcher: Option<Watcher>,
     leeway: Leeway,
     parts: Option<Parts>,
     is_measured: bool,
@@ -457,9 +463,20 @@ impl Run {
         let real = self.real.clone();
         hub.state().has_wrong_clock = real.is_some();
         hub.state().oracles.stalls.disabled = real.is_some().then_some(Skip::OtherMode);
-        let cluster = Cluster::start(listener.clone(), real, directory, &plan.cluster, hub.draws(), hub.trace(), hub);
+        let recorder = hub.trace().is_heard().then(|| {
+            let (listener, watcher) = (listener.clone(), self.watcher.take());
+            Arc::new(Recorder { listener, hub: hub.clone(), watcher, cluster: OnceLock::new() })
+        });
+        let heard_by: Arc<dyn Listen> = match &recorder {
+            Some(recorder) => recorder.clone(),
+            None => listener.clone(),
+        };
+        let cluster = Cluster::start(heard_by, real, directory, &plan.cluster, hub.draws(), hub.trace(), hub);
         let cluster = cluster.await.map_err(broken)?;
         self.breakpoint.watch(&cluster);
+        if let Some(recorder) = recorder {
+            recorder.cluster.get_or_init(|| cluster.clone());
+        }
 
         // Nodes that start from stores run only after the rules are armed, so a rule can meet their upgrade.
         if plan.cluster.store.is_none() {

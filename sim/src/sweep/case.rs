@@ -20,6 +20,7 @@ use crate::plan::Plan;
 use crate::report::directory::write;
 use crate::report::totals::{Done, SIGNATURES};
 use crate::run::Requests;
+use crate::run::watch::Watch;
 use crate::scenario::Scenario;
 use crate::text::command;
 
@@ -219,7 +220,15 @@ impl Sweep<'_> {
         if runs_again && report.outcome != Outcome::Harness {
             let recording =
                 Recording { directory: Some(&directory), trace: Some(TRACE.to_string()), ..Recording::default() };
-            let again = self.run_case(case, &recording, stop);
+            let requests = Requests { watch: Watch::of(report, false), ..Requests::default() };
+            let mut again =
+                self.checked(case, self.run_requested(case.plan.clone(), data, &recording, &requests, stop));
+
+            // A watch runs the code of a faulty engine, which may panic. That is no nondeterminism.
+            if requests.watch.is_some() && again.outcome != Outcome::Interrupted && again.signature != report.signature
+            {
+                again = self.run_case(case, &recording, stop);
+            }
             if again.signature == NO_WORKER {
                 let what = again.failure.map(|failure| failure.what).unwrap_or_default();
                 return Err(format!("{}: {what}", directory.display()));
@@ -230,6 +239,9 @@ impl Sweep<'_> {
                     inputs::unless_data_changed(compared(report.clone(), &again), &case.plan, data, keeper.started);
                 // Only a recorded run has these.
                 (report.curves, report.chronicle) = (again.curves, again.chronicle);
+                if let Some(failure) = report.failure.as_mut().filter(|_| report.signature == again.signature) {
+                    failure.history = again.failure.and_then(|failure| failure.history);
+                }
             }
         }
         let (source, command) = (self.file(case, Some(&directory)), self.command(case, Some(&directory)));

@@ -114,8 +114,12 @@ fn events_and_diffs_name_messages_tables_and_positions() {
     project.write("scenarios/fill.toml", &FILL.replace("50%", "25%"));
     project.sim("replay fill --seed 2 --out other", 0);
     let diff = project.sim("diff run other", 1);
-    for text in ["faults: the same", "leaders of orders/0", "- fault 1 at key (4) of s8", "+ fault 1 at key (2) of s8"]
-    {
+    for text in [
+        "faults: the same",
+        "leaders of orders/0",
+        "- fault 1 at just after key (4) of s8",
+        "+ fault 1 at just after key (2) of s8",
+    ] {
         assert!(diff.contains(text), "{text}\n{diff}");
     }
 }

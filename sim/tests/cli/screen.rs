@@ -94,7 +94,7 @@ fn a_stall_shows_the_open_statement_what_it_waits_for_and_the_events_where_progr
         ("waits for", "no quorum, 3 of 3 replicas are down"),
         ("stalled", "v/0 stored its last batch from t/0"),
         ("faults", "power loss of every node [n1, n2, n3] (rule lights out)"),
-        ("events", "BatchAbsorbed t/0 -> v/0, up to key ('Lyon', 2024-03-02) of s40"),
+        ("events", "BatchAbsorbed t/0 -> v/0, up to just after key ('Lyon', 2024-03-02) of s40"),
         ("events", "n1 lost power"),
         ("shrink", "sim shrink out/x@1"),
         ("why", "sim why out/x@1"),
@@ -105,7 +105,7 @@ fn a_stall_shows_the_open_statement_what_it_waits_for_and_the_events_where_progr
     assert!(events.matches("RouteRefreshed").count() <= 2, "repeats are not folded:\n{output}");
     assert_eq!(section(&project.sim("show out", 0), "events"), events);
     let recorded = std::fs::read_to_string(project.path("out/x@1/events")).unwrap();
-    assert!(recorded.contains("position=key ('Bern', 2024-03-04) of s40") && !recorded.contains("=Some("));
+    assert!(recorded.contains("position=just after key ('Bern', 2024-03-04) of s40") && !recorded.contains("=Some("));
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn a_failure_of_a_sweep_has_the_position_of_each_region_of_its_view_and_the_curv
     project.write("scenarios/x.toml", &STALLED_FILL.replace("v WITH (regions = 1)", "v WITH (regions = 2)"));
     let output = project.sim("run x --seeds 1..1 --out out", 11);
     let positions = output.lines().find(|line| line.contains("from t/0 (at s40): ")).unwrap_or_default();
-    assert!(["v/0", "v/1", " at key ('"].iter().all(|wanted| positions.contains(wanted)), "{output}");
+    assert!(["v/0", "v/1", " at just after key ('"].iter().all(|wanted| positions.contains(wanted)), "{output}");
 
     let report = sim::internal::read_repro(&project.path("out/x@1")).unwrap().report;
     assert!(matches!(&report.curves[..], [curve] if (4..40).contains(&curve.stored())), "{:?}", report.curves);
@@ -135,4 +135,36 @@ fn rows_that_look_like_a_region_keep_their_text() {
     project.write("scenarios/x.toml", &format!("# Goal.\nsql = 'CREATE TABLE t (k INT)'\nstep = [{step}]"));
     let screen = project.sim("run x --seeds 1..1", 10);
     assert!(screen.contains(r#"- ["t/0"]"#) && screen.contains(r#"+ ["t1/0"]"#), "{screen}");
+}
+
+#[test]
+fn a_failure_has_a_history_whose_lines_name_their_events_and_the_engine() {
+    let project = Project::new();
+    project.write("scenarios/x.toml", STALLED_FILL);
+    let output = project.sim("run x --seeds 1..1 --out out", 11);
+    let shown = section(&output, "history");
+    assert!(shown.lines().count() <= 20 && shown.contains("fill/"), "{output}");
+
+    let report = sim::internal::read_repro(&project.path("out/x@1")).unwrap().report;
+    let history = report.failure.unwrap().history.unwrap();
+    let recorded = std::fs::read_to_string(project.path("out/x@1/events")).unwrap();
+    for (text, kind, call) in
+        [(" reads 4 rows ", " FillPageRead ", "fill_page_read("), (": batch of ", " Applied ", "finish(")]
+    {
+        let line =
+            history.lines.iter().rfind(|line| line.text.contains(text)).unwrap_or_else(|| panic!("{history:#?}"));
+        assert!(recorded.lines().nth(line.event as usize - 1).unwrap().contains(kind), "{line:?}");
+        let (file, number) = line.source.as_ref().unwrap().split_once(':').unwrap();
+        let source = std::fs::read_to_string(format!("{}/../{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+        assert!(source.lines().nth(number.parse::<usize>().unwrap() - 1).unwrap().contains(call), "{line:?}");
+    }
+    assert!(
+        recorded.contains(" bytes at ") && recorded.contains(" commit 1."),
+        "the writes of the log are not decoded"
+    );
+
+    // Without `--samples`, `why` gives that history and samples nothing.
+    let answer: serde_json::Value = serde_json::from_str(&project.sim("why out/x@1 --format json", 0)).unwrap();
+    assert_eq!(answer["history"], serde_json::to_value(&history).unwrap());
+    assert!(!project.path("out/x@1/why.json").exists());
 }

@@ -117,7 +117,7 @@ fn an_earlier_fault_that_is_needed_too_is_named() {
 fn a_liveness_failure_is_traced_to_its_rule() {
     let text = failed(NEVER_BACK).sim(&format!("why {KEPT} --samples 2 --jobs 2"), 0);
     assert!(text.contains("liveness") && text.contains("crash of n1 [n1] (rule for good)"), "{text}");
-    assert!(text.contains("0 of 1") && text.contains("2 of 2") && text.contains("down.begins crash"), "{text}");
+    assert!(text.contains("0 of 1") && text.contains("2 of 2"), "{text}");
 }
 
 #[test]

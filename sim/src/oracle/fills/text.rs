@@ -37,7 +37,7 @@ impl At<'_> {
                 source_text(batch.source),
                 epoch_text(batch.epoch)
             ),
-            format!("the batch starts after {}", self.position(batch.source, &batch.from)),
+            format!("the batch starts at    {}", self.position(batch.source, &batch.from)),
             format!("the batch ends at      {}", self.position(batch.source, &batch.to)),
         ]
     }

@@ -10,8 +10,10 @@ use crate::oracle::evidence::{list, value_text};
 use crate::oracle::reference::rows::normalized;
 use crate::oracle::{READS, Violation, fail};
 use crate::outcome::account::Skip;
+use crate::outcome::item::{Item, Part};
 use crate::statement::rows::Rows;
 use crate::text::counted;
+use engine::types::encode_key;
 
 const MISSING: &str = "an acknowledged row is missing";
 const BACK: &str = "a deleted row is back";
@@ -88,7 +90,11 @@ impl Ledger {
             let key = list(cells.map(|(value, column)| value_text(value, column.column_type)));
             let what = format!("table {} lacks {writes}, for example at key ({key})", reading.table);
             let why = "no later statement, no TTL and no destroyed copy explains that".to_string();
+            let types = Vec::from_iter(book.key_columns(reading).iter().map(|column| column.column_type));
+            let fits = first.key.len() == types.len() && first.key.iter().zip(&types).all(|(cell, of)| cell.fits(*of));
+            let item = fits.then(|| Item { part: Part::row(&encode_key(&first.key, &types)), ..Item::default() });
             fail(NAME, first.signature, [what, format!("written by: {}", first.op.text), why])
+                .map_err(|violation| violation.about(item))
         });
 
         // A row counts at its first read.

@@ -74,7 +74,7 @@ impl Finding {
             format!("it has idled for {stalled} while all that it needs was well; the bound is {bound}"),
             "the bound is twice the sum of rpc_timeout_ms and retry_max_ms".to_string(),
         ];
-        Violation { oracle: LIVENESS, signature: format!("{} idles", self.subject()), evidence }
+        Violation { oracle: LIVENESS, signature: format!("{} idles", self.subject()), evidence, item: None }
     }
 
     fn subject(&self) -> &'static str {

@@ -4,6 +4,8 @@
 //! rows to units, and finds the bad ones. The query computes the expected values, or else a [`Stage`] does.
 //! Units with far more rows than the batch are checked by their change, which [`Running`] predicts.
 
+mod blame;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -55,6 +57,10 @@ pub(super) struct Absorbed {
     checked: Sequence,
     /// The number of members that have entered or left since then.
     changes: usize,
+    /// The last comparison from scratch: the region's sequence at the check before it, and its units.
+    last_check: (Sequence, Vec<Key>),
+    /// The sources that the last batch has moved, each with its earlier frontier.
+    moved: Vec<(Source, Frontier)>,
     /// The plan, until units are large for the first time. `running` then starts from it.
     plan: Option<StagePlan>,
     running: Option<Running>,
@@ -110,6 +116,8 @@ impl Absorbed {
             touched: BTreeSet::new(),
             seen: Sequence(0),
             checked: Sequence(0),
+            last_check: Default::default(),
+            moved: Vec::new(),
             changes: 0,
             plan: Some(stage),
             running: None,
@@ -138,6 +146,7 @@ impl Absorbed {
         }
         self.touched.extend(self.only.clone());
 
+        self.moved.clear();
         for (source, to) in frontiers {
             let from = self.frontiers.entry(source).or_default();
             let Some(feeder) = model.region(source.feeder).filter(|_| *from != to) else { continue };
@@ -149,7 +158,7 @@ impl Absorbed {
                 self.routes[source.leg as usize].route(source, leg, slice)?;
             let shares = split(&keys, view).map_err(failed)?;
             self.bad_rows += bad_rows;
-            *from = to;
+            self.moved.push((source, std::mem::replace(from, to)));
             let Some(share) = shares.iter().find(|share| view.regions[share.region].id == self.region) else {
                 continue;
             };
@@ -205,6 +214,7 @@ impl Absorbed {
         let found = rows.filter_map(|row| cells_shown(view, row)).collect();
 
         let mut units = touched.clone();
+        self.last_check = (since, touched);
         units.retain(|unit| self.members.contains_key(unit) || self.only.as_ref() == Some(unit));
         let expected = self.expected(view, &units, queries);
 

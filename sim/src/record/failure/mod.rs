@@ -1,4 +1,4 @@
-//! Completes a failure with the events that concern it, the positions of its views, and its `stall`.
+//! Completes a failure with its history, the events that concern it, the positions of its views, and its `stall`.
 
 mod stall;
 
@@ -7,23 +7,21 @@ use std::time::Duration;
 
 use engine::catalog::TableDef;
 use engine::meta::MetaState;
-use engine::types::{FillPosition, Key, NodeId, RegionId, Sequence, Source};
+use engine::types::{FillPosition, NodeId, RegionId, Source};
 
 pub(crate) use self::stall::Impairments;
 use crate::facts::Model;
-use crate::oracle::evidence::{fields_text, key_text, list, position_text, schema_of, source_text};
+use crate::oracle::evidence::{list, position_text, schema_of, source_text};
 use crate::oracle::{ClientOracle, FillOracle, LIVENESS};
 use crate::outcome::Outcome;
+use crate::outcome::history::History;
 use crate::outcome::report::{Failure, Report};
+use crate::record::history::{ABOUT_LOG_ENTRIES, Tape, history, placed};
 use crate::record::logbook::{Entry, Focus, Logbook, Selection, What, region_of_event, select};
 use crate::text::with_region_names;
 
-/// How many of a key's latest versions are shown among the events.
-const VERSIONS: usize = 3;
 /// Up to this many faults rank as high among the events as a change of leader.
 const FEW_FAULTS: usize = 8;
-/// The oracles whose findings are about single log entries. A panic, which has no oracle, may be too.
-const ABOUT_LOG_ENTRIES: &[&str] = &["disk_images", "raft", "replicas"];
 /// The faults that show among the events by themselves, in the column of the node that they hit.
 const HAVE_EVENTS: &[&str] = &["crash", "power_loss", "transfer_leader"];
 
@@ -35,6 +33,8 @@ pub(crate) struct Explainer<'a> {
     pub model: &'a Model,
     pub meta: &'a MetaState,
     pub logbook: &'a Logbook,
+    /// Only a recorded run has one.
+    pub tape: Option<&'a Tape>,
     pub fills: &'a FillOracle,
     pub impairments: &'a Impairments,
     /// A procedure of meta that has not ended, and where it is.
@@ -66,20 +66,20 @@ impl Explainer<'_> {
             moment = Duration::from_millis(stall.since_ms);
             failure.stall = Some(stall);
         }
-        let key = self.key_in(&text, &focus);
-        let mut about = focus.describe();
-        if let Some((region, key)) = key {
-            about += &format!(" and key {}", key_text(schema_of(self.model, region), key));
+        if matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Panic) {
+            failure.item = placed(failure.item.take(), &focus, self.model);
+            let stalled = failure.stall.is_some().then_some(moment);
+            let recorded = self.tape.zip(failure.item.as_ref());
+            failure.history = recorded.and_then(|(tape, item)| history(tape, self.model, item, &focus, stalled));
         }
-        let mut notes = key.map(|(region, key)| self.writes_of(region, key)).unwrap_or_default();
-        // A key that the log lacks was lost on its way into the log.
-        let is_lost_write = failure.oracle == ClientOracle::NAME && notes.is_empty() && !focus.regions.is_empty();
+
+        // A client's row may have been lost on its way into the log.
+        let is_lost_write = failure.oracle == ClientOracle::NAME && !focus.regions.is_empty();
         let with_log_events = is_panic || is_lost_write || ABOUT_LOG_ENTRIES.contains(&failure.oracle.as_str());
-        notes.extend(self.named_entries(&text, &focus));
         // The faults of a storm would leave no room for anything else, and the screen lists them anyway.
         let kind = if report.faults.len() > FEW_FAULTS { "one of many faults" } else { "fault" };
         let faults = report.faults.iter().filter(|fault| fault.hit && !HAVE_EVENTS.contains(&fault.verb.as_str()));
-        notes.extend(faults.map(|fault| {
+        let notes = Vec::from_iter(faults.map(|fault| {
             Entry::new(
                 Duration::from_micros(fault.at_us),
                 0,
@@ -88,7 +88,7 @@ impl Explainer<'_> {
         }));
         failure.around = select(self.logbook, self.model, Selection { focus: &focus, moment, with_log_events, notes });
         failure.around.iter_mut().for_each(|line| line.text = report.wording.plain(&line.text));
-        failure.about = about;
+        failure.about = focus.describe();
         if report.outcome != Outcome::Vacuous {
             let views = positions.unwrap_or_else(|| self.all_positions());
             let concerned = views.into_iter().filter(|(view, _)| self.is_concerned(view, &focus));
@@ -97,11 +97,14 @@ impl Explainer<'_> {
 
         // Below its first line, a broken expectation of the scenario has the user's statement and rows.
         let is_expectation = report.outcome == Outcome::Safety && failure.oracle.is_empty();
-        let Failure { what, evidence, around, about, stall, .. } = failure;
+        let Failure { what, evidence, around, about, stall, history, .. } = failure;
         let verbatim = what.find('\n').filter(|_| is_expectation).map(|end| what.split_off(end));
         let of_stall = stall.iter_mut().flat_map(|stall| stall.waits_for.iter_mut().chain([&mut stall.last_progress]));
         let texts = evidence.iter_mut().chain([&mut *what, about]).chain(around.iter_mut().map(|line| &mut line.text));
-        texts.chain(of_stall).for_each(|text| *text = with_region_names(self.model.names(), text));
+        let of_history = history.iter_mut().flat_map(|History { item, verdict, lines }| {
+            lines.iter_mut().map(|line| &mut line.text).chain([item, verdict])
+        });
+        texts.chain(of_stall).chain(of_history).for_each(|text| *text = with_region_names(self.model.names(), text));
         what.extend(verbatim);
     }
 
@@ -152,49 +155,6 @@ impl Explainer<'_> {
         };
         let region = region.map(|region| region.to_string()).unwrap_or_default();
         (last.last + Duration::from_millis(2) >= end).then(|| format!("{} {region}", NodeId(last.node)))
-    }
-
-    /// The key of a table that the evidence names first.
-    fn key_in(&self, text: &str, focus: &Focus) -> Option<(RegionId, &Key)> {
-        let named = ["at key ", ", key "].iter().filter_map(|lead| Some(text.split_once(lead)?.1)).next();
-        // The keys in the evidence of a fill are positions; the rows there are not in question.
-        let named = named.filter(|_| focus.views.is_empty())?;
-        focus.regions.iter().find_map(|region| {
-            let (rows, schema) = (self.model.region(*region)?, schema_of(self.model, *region));
-            let mut keys = rows.written(Sequence(0), rows.sequence());
-            keys.find(|key| named.starts_with(&key_text(schema, key))).map(|key| (*region, key))
-        })
-    }
-
-    /// The first application of each write that `text` names as `entry 1.2`, if it is about one region.
-    fn named_entries(&self, text: &str, focus: &Focus) -> Vec<Entry> {
-        let Some(region) = focus.regions.first().filter(|_| focus.regions.len() == 1) else { return Vec::new() };
-        let named: Vec<&str> =
-            text.split("entry ").skip(1).filter_map(|rest| rest.split([' ', ',', ':', '\n']).next()).collect();
-        let writes = self.model.log.writes(*region).filter(|write| named.contains(&write.id.to_string().as_str()));
-        let entries = writes.map(|write| {
-            let text = format!("entry {} of {region} is first applied, with rows up to {}", write.id, write.sequence);
-            Entry::new(write.at, write.node.0, What::Note("write", text))
-        });
-        entries.collect()
-    }
-
-    /// The latest writes of a key, at the times when they were first applied.
-    fn writes_of(&self, region: RegionId, key: &Key) -> Vec<Entry> {
-        let versions: Vec<_> = self.model.region(region).into_iter().flat_map(|rows| rows.history(key)).collect();
-        let (writes, schema) = (Vec::from_iter(self.model.log.writes(region)), schema_of(self.model, region));
-        let latest = versions.iter().skip(versions.len().saturating_sub(VERSIONS));
-        let entries = latest.filter_map(|(sequence, row)| {
-            let write = writes.get(writes.partition_point(|write| write.sequence < *sequence))?;
-            let text = match row {
-                Some(row) => {
-                    format!("entry {} writes the key at {sequence}: {}", write.id, fields_text(schema, row))
-                }
-                None => format!("entry {} deletes the key at {sequence}", write.id),
-            };
-            Some(Entry::new(write.at, write.node.0, What::Note("write", text)))
-        });
-        entries.collect()
     }
 }
 

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use engine::event::Event;
-use engine::types::{RegionId, ReplicaId};
+use engine::types::RegionId;
 
 pub(crate) use focus::{Focus, mentions};
 pub(crate) use messages::{region_of, trace_network};
@@ -131,6 +131,11 @@ impl Logbook {
             | Event::WriteProposed { .. }
             | Event::WriteAnswered { .. }
             | Event::ManifestEdited { .. }
+            | Event::SegmentCreated { .. }
+            | Event::SegmentsTrimmed { .. }
+            | Event::SegmentRemoved { .. }
+            | Event::EntriesCopied { .. }
+            | Event::LogForgotten { .. }
             | Event::ManifestCheckpointed { .. } => {
                 if self.log_events.len() == LOG_EVENTS {
                     self.log_events.pop_front();
@@ -247,7 +252,8 @@ impl Entry {
             Event::ProcedureStep { kind, step, .. } => {
                 return (self.node, event.name(), None, 0, format!("{kind} {step}"));
             }
-            event => replica_only(event).map_or(0, |replica| replica.0),
+            event if event.region().is_none() => event.replica().map_or(0, |replica| replica.0),
+            _ => 0,
         };
         (self.node, event.name(), event.region(), other, view_of(event).unwrap_or_default().to_string())
     }
@@ -296,24 +302,7 @@ fn version_of_view(model: &Model, event: &Event) -> Option<usize> {
 
 /// The region of an event, also if the event names only a replica.
 pub(crate) fn region_of_event(model: &Model, event: &Event) -> Option<RegionId> {
-    event.region().or_else(|| model.replicas.get(replica_only(event)?).region)
-}
-
-/// The replica of an event that names no region.
-fn replica_only(event: &Event) -> Option<ReplicaId> {
-    match event {
-        Event::VoteSaved { replica, .. }
-        | Event::Appended { replica, .. }
-        | Event::Durable { replica, .. }
-        | Event::Truncated { replica, .. }
-        | Event::Purged { replica, .. }
-        | Event::Committed { replica, .. }
-        | Event::MembershipEffective { replica, .. }
-        | Event::ManifestEdited { replica, .. }
-        | Event::ManifestCheckpointed { replica, .. }
-        | Event::ReplicaLost { replica, .. } => Some(*replica),
-        _ => None,
-    }
+    event.region().or_else(|| model.replicas.get(event.replica()?).region)
 }
 
 /// The view that an event of a source region is about.

@@ -27,7 +27,7 @@ pub(crate) struct Selection<'a> {
     pub moment: Duration,
     /// Whether events about single log entries are of interest.
     pub with_log_events: bool,
-    /// Notes that are not in the logbook: faults, and the writes in question, which are always shown.
+    /// The faults, which are not in the logbook.
     pub notes: Vec<Entry>,
 }
 
@@ -39,7 +39,6 @@ enum Reach {
     /// A change of leader, state or membership. Repeats are not folded across it.
     Turn = 16,
     Fault = 32,
-    Pinned = 1 << 20,
 }
 
 /// The lines of a failure, oldest first.
@@ -113,7 +112,6 @@ fn fold(entries: Vec<(Entry, Reach)>, is_before: bool) -> Vec<(Entry, Reach)> {
 
 fn reach(focus: &Focus, moment: Duration, entry: &Entry) -> Reach {
     let event = match &entry.what {
-        What::Note("write", _) => return Reach::Pinned,
         What::Note("down", _) => return Reach::Fault,
         What::Note("fault", _) => return Reach::Turn,
         What::Note("calm" | "answer" | "held" | "one of many faults", _) => return Reach::Work,
@@ -141,6 +139,11 @@ fn reach(focus: &Focus, moment: Duration, entry: &Entry) -> Reach {
         | Event::Appended { .. }
         | Event::Committed { .. }
         | Event::ManifestCheckpointed { .. }
+        | Event::SegmentCreated { .. }
+        | Event::SegmentsTrimmed { .. }
+        | Event::SegmentRemoved { .. }
+        | Event::EntriesCopied { .. }
+        | Event::LogForgotten { .. }
         | Event::MembershipEffective { .. } => Reach::Noise,
         Event::FlushFinished { .. }
         | Event::CompactionFinished { .. }

@@ -134,9 +134,9 @@ fn the_engines_text_of_positions_and_refusals_is_understood() {
     let last = Position { key: Key(vec![0xab].into()), sequence: Sequence(0) };
     let within = FillPosition { done: Some(Sequence(4)), within: Some((Sequence(9), last)) };
     let absorbed = Event::BatchAbsorbed { region, replica, feeder, rows: 1, position: within.to_string() };
-    assert!(wording::fields(&absorbed, &model).ends_with(" position=key (x'ab') of s4..s9"));
+    assert!(wording::fields(&absorbed, &model).ends_with(" position=s4..s9:kab"));
     for (answer, text) in [
-        (Taken::At(within, 3), "the view is at key (x'ab')"),
+        (Taken::At(within, 3), "the view is at just after key (x'ab')"),
         (Taken::At(FillPosition::at(Sequence(4)), 3), "the view is at the end of s4"),
         (Taken::At(FillPosition::default(), 0), "the view is at the start"),
         (Taken::Deposed { epoch: 3 << 24 }, "the sender is fenced by the leader of term 3"),

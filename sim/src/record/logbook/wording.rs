@@ -2,18 +2,20 @@
 //!
 //! The engine puts a position into an event as text with the key in hexadecimal, because only the catalog knows the key's types.
 
+use engine::command_kind::CommandKind;
 use engine::event::{Event, Fields};
-use engine::types::{FillPosition, Key, Position, RegionId, Sequence};
+use engine::region::command::Command;
+use engine::types::{Key, Position, RegionId, Sequence};
 
 use super::region_of_event;
 use crate::facts::Model;
-use crate::oracle::evidence::{epoch_text, key_text, position_text, schema_of, source_text, vote_text};
+use crate::oracle::evidence::{epoch_text, place_text, position_text, schema_of, source_text, vote_text};
 
 /// All fields of an event as `name=value`, for the `events` file.
 pub(crate) fn fields(event: &Event, model: &Model) -> String {
     match event {
         Event::BatchAbsorbed { region, replica, feeder, rows, position } => {
-            let position = position_of(position, *feeder, model);
+            let position = position_of(position, *region, *feeder, model);
             format!("region={region} replica={replica} feeder={feeder} rows={rows} position={position}")
         }
         Event::BatchRefused { region, replica, feeder, answer } => {
@@ -29,6 +31,11 @@ pub(crate) fn fields(event: &Event, model: &Model) -> String {
             let fields = Fields { event, regions: None }.to_string();
             fields.replace("=None", "=none").replace("=Some(", "=").replace(')', "")
         }
+        Event::Applied { region, command, .. } => {
+            let kind =
+                CommandKind::of(*region, command).map_or("none".to_string(), |kind| kind.name().replace(' ', "_"));
+            format!("{} command={kind}", Fields { event, regions: None })
+        }
         Event::VoteSaved { replica, vote } => format!("replica={replica} vote={vote}"),
         event => Fields { event, regions: None }.to_string(),
     }
@@ -41,7 +48,7 @@ pub(crate) fn brief(event: &Event, model: &Model) -> String {
             return format!("{region} -> {destination}");
         }
         Event::BatchAbsorbed { region, feeder, position, .. } => {
-            return format!("{feeder} -> {region}, up to {}", position_of(position, *feeder, model));
+            return format!("{feeder} -> {region}, up to {}", position_of(position, *region, *feeder, model));
         }
         Event::BatchRefused { region, feeder, answer, .. } => {
             return format!("{feeder} -> {region}: {}", refusal(answer, *feeder, model));
@@ -73,26 +80,25 @@ fn shortened(region: Option<RegionId>, fields: &str) -> String {
     region.as_deref().into_iter().chain(words).collect::<Vec<_>>().join(" ")
 }
 
-/// Reads `s4..s9:k01ff`, `-..s9:k01ff`, `s4` or `-`.
-fn position_of(text: &str, feeder: RegionId, model: &Model) -> String {
-    let sequence = |text: &str| text.strip_prefix('s')?.parse().ok().map(Sequence);
-    let parsed = || {
-        let Some((done, within)) = text.split_once("..") else {
-            return Some(FillPosition { done: sequence(text), within: None });
-        };
-        let (upto, key) = within.split_once(":k")?;
-        let last = Position { key: key_of(key)?, sequence: Sequence(0) };
-        Some(FillPosition { done: sequence(done), within: Some((sequence(upto)?, last)) })
-    };
-    parsed().map_or_else(|| text.to_string(), |position| position_text(schema_of(model, feeder), &position))
+/// The position that a region has reported as `text`. That text lacks the side of the key, so it is taken from the batch.
+fn position_of(text: &str, region: RegionId, feeder: RegionId, model: &Model) -> String {
+    let mut ends = model.log.entries(region).rev().filter_map(|entry| match entry.command()? {
+        Command::Absorb(batch) if batch.source.feeder == feeder => Some(&batch.to),
+        _ => None,
+    });
+    let end = ends.find(|end| end.to_string() == text);
+    end.map_or_else(|| text.to_string(), |end| position_text(schema_of(model, feeder), end))
 }
 
 /// Reads the `Debug` text of the answer to a batch that was not applied.
 fn refusal(answer: &str, feeder: RegionId, model: &Model) -> String {
     let after = |marker: &str| answer.split_once(marker)?.1.split(|letter: char| !letter.is_alphanumeric()).next();
     if answer.starts_with("At(") {
-        let key =
-            after("key: k").and_then(key_of).map(|key| format!("key {}", key_text(schema_of(model, feeder), &key)));
+        let place = || {
+            let sequence = Sequence(after("sequence: Sequence(")?.parse().ok()?);
+            Some(Position { key: key_of(after("key: k")?)?, sequence })
+        };
+        let key = place().map(|place| format!("just {}", place_text(schema_of(model, feeder), &place)));
         let at = key.or_else(|| Some(format!("the end of s{}", after("done: Some(Sequence(")?)));
         return format!("the view is at {}", at.as_deref().unwrap_or("the start"));
     }

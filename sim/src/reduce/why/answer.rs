@@ -1,4 +1,4 @@
-//! The answer of `sim why`: the content of `why.json`, and its text.
+//! The answer of `sim why --samples`: the content of `why.json`, and its text.
 
 use serde::Serialize;
 
@@ -81,23 +81,6 @@ pub(crate) struct Window {
     pub from_event: u64,
     /// Its last event.
     pub to_event: u64,
-    /// The engine's last events before it.
-    pub before: Vec<Line>,
-    /// Its events. Of a long window only a selection.
-    pub events: Vec<Line>,
-}
-
-/// A recorded event.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct Line {
-    /// Its line in the file `events`.
-    pub event: u64,
-    /// Its virtual time.
-    pub at_us: u64,
-    /// `n2`, `clients` or `sim`.
-    pub node: String,
-    /// Its kind and fields.
-    pub text: String,
 }
 
 /// A fault before the cause.
@@ -159,7 +142,7 @@ impl Answer {
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = vec![format!("{} with seed {}: {}", self.scenario, self.seed, self.signature)];
         lines.extend([String::new(), self.verdict.clone()]);
-        for section in [self.curve_lines(), self.window_lines(), self.fault_lines()] {
+        for section in [self.curve_lines(), self.fault_lines()] {
             if !section.is_empty() {
                 lines.push(String::new());
                 lines.extend(section);
@@ -249,18 +232,6 @@ impl Answer {
         lines
     }
 
-    fn window_lines(&self) -> Vec<String> {
-        let Some(window) = self.window.as_ref().filter(|window| !window.events.is_empty()) else { return Vec::new() };
-        let row = |line: &Line| format!("  {:>13} {:<4} {}", time(line.at_us), line.node, clipped(&line.text));
-        let mut lines = Vec::from_iter((!window.before.is_empty()).then(|| "Before the window:".to_string()));
-        lines.extend(window.before.iter().map(row));
-        let (first, last, shown) = (window.from_event + 1, window.to_event, window.events.len() as u64);
-        let selection = if shown <= last - first { format!(", {shown} of them") } else { String::new() };
-        lines.push(format!("The window, lines {first} to {last} of `events`{selection}:"));
-        lines.extend(window.events.iter().map(row));
-        lines
-    }
-
     fn fault_lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for Earlier { fault, need, without, with } in &self.earlier {
@@ -296,10 +267,4 @@ impl Answer {
 
 fn time(us: u64) -> String {
     format!("{}.{:06} s", us / 1_000_000, us % 1_000_000)
-}
-
-/// An event's text, cut to the width of a screen. why.json has all of it.
-fn clipped(text: &str) -> String {
-    const WIDTH: usize = 120;
-    text.char_indices().nth(WIDTH).map_or_else(|| text.to_string(), |(at, _)| format!("{}..", &text[..at]))
 }

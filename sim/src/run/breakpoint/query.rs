@@ -163,9 +163,10 @@ impl Replicas {
         self.only.is_none_or(|only| only == node)
     }
 
-    /// The replica that answers for `region`.
+    /// The replica that answers for `region`. The catalog may come from any node, because `only` may lack it or be behind.
     fn chosen(&self, region: RegionId) -> Option<&ReplicaStatus> {
-        let replicas = self.open.iter().filter(|replica| replica.region == region && self.may_read(replica.node));
+        let may_answer = |node| self.may_read(node) || region == RegionId::META;
+        let replicas = self.open.iter().filter(|replica| replica.region == region && may_answer(replica.node));
         replicas.max_by_key(|replica| (replica.applied.map(|entry| entry.index), replica.is_leader, replica.term))
     }
 
@@ -180,7 +181,7 @@ impl Replicas {
 
     async fn ask_node(&self, id: NodeId, request: Request) -> Result<Response> {
         match self.nodes.get(&id) {
-            Some(Ok(node)) if self.may_read(id) => node.answer(request).await,
+            Some(Ok(node)) if self.may_read(id) || matches!(request, Request::Meta(_)) => node.answer(request).await,
             _ => Err(refused(format!("{id} is not read"))),
         }
     }

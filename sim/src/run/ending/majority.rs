@@ -280,7 +280,7 @@ fn check_loss(loss: &Loss, preview: &Preview) -> Result<(), Violation> {
 }
 
 fn violation(signature: &str, evidence: String) -> Violation {
-    Violation { oracle: ClientOracle::NAME, signature: signature.to_string(), evidence: vec![evidence] }
+    Violation { oracle: ClientOracle::NAME, signature: signature.to_string(), evidence: vec![evidence], item: None }
 }
 
 #[cfg(test)]

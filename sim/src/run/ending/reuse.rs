@@ -256,7 +256,7 @@ impl Finale {
 
     fn fail_reuse(&self, signature: &str, what: &str, err: &Error) {
         let evidence = vec![format!("{what}: {err}")];
-        self.hub.fail(Violation { oracle: ClientOracle::NAME, signature: signature.to_string(), evidence });
+        self.hub.fail(Violation { oracle: ClientOracle::NAME, signature: signature.to_string(), evidence, item: None });
     }
 
     /// As [`Finale::resend`].

@@ -12,6 +12,7 @@ use engine::types::{NodeId, RegionId};
 use super::rules::{Firing, standing_of};
 use super::{Hub, State, now};
 use crate::facts::{Input, Model};
+use crate::record::history::subject_of;
 use crate::record::marks::{Marks, Scene};
 use crate::run::handover::Heard;
 use crate::run::invariant::Seen;
@@ -96,6 +97,9 @@ impl State {
 
     fn receive(&mut self, at: Duration, input: Input<'_>) -> Caused {
         self.history.record(|| Heard::of(input));
+        if let Some(tape) = &mut self.tape {
+            tape.receive(at, input);
+        }
         if let Input::Event(node, event) = input
             && self.oracles.raft.consume_replay(node, event)
         {
@@ -114,7 +118,11 @@ impl State {
         let violations = self.check(at, input);
         self.follow_progress(at, input);
         let has_violation = !violations.is_empty();
-        violations.into_iter().for_each(|violation| self.fail(at, violation));
+        for mut violation in violations {
+            let item =
+                violation.item.take().map(|item| *item).or_else(|| subject_of(input, violation.oracle, &self.model));
+            self.fail(at, violation.about(item));
+        }
 
         // Count it for the claims, the waits and the rules.
         let Some((node, event)) = input.event() else { return Caused { firings: Vec::new(), has_violation } };

@@ -37,13 +37,14 @@ impl State {
     pub(crate) fn explain(&self, report: &mut Report) {
         if let Some(failure) = report.failure.as_mut().filter(|failure| failure.oracle != IndexOracle::NAME) {
             failure.evidence.extend(self.oracles.indexes.wrong_entries());
+            failure.item = failure.item.take().or(self.oracles.indexes.wrong_item.clone());
         }
         self.explainer().explain(report, self.verdict.positions.clone());
     }
 
     pub(super) fn explainer(&self) -> Explainer<'_> {
         let procedure = self.unfinished(&BTreeSet::new());
-        let State { model, meta, logbook, oracles, impairments, .. } = self;
-        Explainer { model, meta, logbook, fills: &oracles.fills, impairments, procedure }
+        let State { model, meta, logbook, tape, oracles, impairments, .. } = self;
+        Explainer { model, meta, logbook, tape: tape.as_ref(), fills: &oracles.fills, impairments, procedure }
     }
 }

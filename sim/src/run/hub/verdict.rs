@@ -83,15 +83,19 @@ impl State {
         if self.excuse(&violation) || self.verdict.failure.is_some() {
             return;
         }
-        let Violation { oracle, signature, evidence } = violation;
+        let Violation { oracle, signature, evidence, item } = violation;
         let failure = Failure {
             oracle: oracle.to_string(),
             what: meaning(&signature).to_string(),
             at_ms: Some(at.as_millis() as u64),
             evidence,
+            item: item.map(|item| *item),
             ..Failure::default()
         };
         self.logbook.close();
+        if let Some(tape) = &mut self.tape {
+            tape.fail(at);
+        }
         self.verdict.positions = Some(self.explainer().all_positions());
         self.verdict.failure = Some((failure, Cause::Oracle(oracle.to_string(), signature)));
     }

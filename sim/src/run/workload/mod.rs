@@ -329,7 +329,7 @@ fn wrong(clients: &Clients, demand: &Demand, signature: &str, evidence: Vec<Stri
     let (oracle, signature) = (ClientOracle::NAME, signature.to_string());
     let cause = Cause::Oracle(oracle.to_string(), signature.clone());
     clients.hub().conclude(demand, false);
-    clients.hub().fail(Violation { oracle, signature, evidence });
+    clients.hub().fail(Violation { oracle, signature, evidence, item: None });
     Failed { outcome: Outcome::Safety, cause, what }
 }
 

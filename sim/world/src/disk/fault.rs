@@ -10,6 +10,11 @@ use std::time::Duration;
 pub trait FileClass: Copy + Ord + fmt::Debug + fmt::Display + Send + Sync + 'static {
     /// The class of the file or folder at `path`.
     fn of(path: &str) -> Self;
+
+    /// What a write to a file of this class contains, for the text of its event. Only a recorded run asks.
+    fn describe(self, _path: &str, _offset: u64, _bytes: &bytes::Bytes) -> Option<String> {
+        None
+    }
 }
 
 /// The default: one class for all files.

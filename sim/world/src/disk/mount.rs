@@ -215,6 +215,17 @@ impl<C: FileClass> Mounted<C> {
 
     /// Traces an operation that has taken effect, and calls the hook.
     async fn end<T>(&self, call: Call<'_, C>, result: io::Result<T>, fill: impl FnOnce(&mut Hash128)) -> io::Result<T> {
+        self.end_with(call, result, fill, "").await
+    }
+
+    /// As [`Mounted::end`]. `detail` follows the path in the text of a successful operation.
+    async fn end_with<T>(
+        &self,
+        call: Call<'_, C>,
+        result: io::Result<T>,
+        fill: impl FnOnce(&mut Hash128),
+        detail: &str,
+    ) -> io::Result<T> {
         let now = self.alive(|state| state.now).await;
         let failed = result.as_ref().err().map(|err| err.raw_os_error().unwrap_or(-1));
         if let Some(harm) = Harm::of(call.op, &call.met, failed) {
@@ -226,7 +237,7 @@ impl<C: FileClass> Mounted<C> {
             fill(digest);
         };
         match &failed {
-            None => self.shared.traced(now, event(call.op), fill, format_args!("{}", call.path)),
+            None => self.shared.traced(now, event(call.op), fill, format_args!("{}{detail}", call.path)),
             Some(number) => {
                 self.shared.traced(now, event(call.op), fill, format_args!("{}: error {number}", call.path));
             }
@@ -400,12 +411,16 @@ impl<C: FileClass> File for SimFile<C> {
         let call = self.begin(Op::Write).await;
         let content = bytes.clone();
         let result = self.mounted.alive(|state| self.write_now(state, &call, offset, bytes)).await;
-        self.mounted
-            .end(call, result, |digest| {
-                digest.word(offset);
-                digest.write(&content);
-            })
-            .await
+        let mut detail = String::new();
+        if self.mounted.shared.trace.as_ref().is_some_and(|trace| trace.is_heard()) {
+            detail = format!(" {} bytes at {offset}", content.len());
+            detail.extend(call.class.describe(call.path, offset, &content).map(|parts| format!(": {parts}")));
+        }
+        let fill = |digest: &mut Hash128| {
+            digest.word(offset);
+            digest.write(&content);
+        };
+        self.mounted.end_with(call, result, fill, &detail).await
     }
 
     async fn len(&self) -> io::Result<u64> {
