@@ -24,7 +24,7 @@ use super::Input;
 pub(crate) struct Entry {
     pub region: RegionId,
     pub id: LogId,
-    /// When and where it was first applied.
+    /// When it was first applied, and by which replica.
     pub at: Duration,
     pub replica: ReplicaId,
     pub content: Content,

@@ -173,7 +173,7 @@ impl Marks {
                 *batches = batches.saturating_sub(1);
             }
             Event::BatchRefused { replica, .. } => drop(self.refusing.insert(*replica)),
-            Event::Applied { replica, .. } if self.refusing.remove(replica) => self.refused(node, event),
+            Event::Applied { replica, .. } if self.refusing.remove(replica) => self.refused(event),
             _ => {}
         }
     }
@@ -201,8 +201,8 @@ impl Marks {
     }
 
     /// Counts a batch that was not applied. Its outcome tells a repeat from a refusal.
-    fn refused(&mut self, node: NodeId, applied: &Event) {
-        let entry = Entry::of(Duration::ZERO, node, applied, Sequence(0));
+    fn refused(&mut self, applied: &Event) {
+        let entry = Entry::of(Duration::ZERO, applied, Sequence(0));
         let Some((batch, answer)) = entry.as_ref().and_then(Entry::batch) else { return };
         let came_again = matches!(answer, Taken::At(position, _) if batch.to <= position);
         self.reached(if came_again { Mark::BatchSentAgain } else { Mark::BatchRefused }, true);

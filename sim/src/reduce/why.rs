@@ -83,12 +83,8 @@ pub(crate) fn run_again(kept: &Kept, trials: &Trials, events: &Path) -> Result<(
 
 fn record(kept: &Kept, trials: &Trials, plan: &Plan, events: &Path) -> Result<Report, Halt> {
     let watch = Watch::of(&kept.repro.report, true);
-    let mut report = trials.run_recorded(kept.setup(plan.clone(), None), watch.clone(), events)?;
+    let mut report = trials.run_recorded(kept.setup(plan.clone(), None), watch, events)?;
 
-    // A watch runs the code of a faulty engine, which may panic.
-    if watch.is_some() && report.outcome == Outcome::Panic && report.signature != kept.signature() {
-        report = trials.run_recorded(kept.setup(plan.clone(), None), None, events)?;
-    }
     // A worker that aborts reports no faults. A run that stops just before its last event does.
     if report.outcome == Outcome::Panic && report.fingerprint.is_empty() {
         let times = Times::read(events).map_err(Halt::Broken)?;

@@ -29,6 +29,9 @@ use crate::outcome::item::{Item, Part};
 use crate::outcome::report::Report;
 use crate::record::history::Probed;
 
+/// The name of the probes' thread. It runs the code of a faulty engine. A panic there ends the watch, and is no part of the run.
+pub(crate) const THREAD: &str = "watch";
+
 /// The power losses that are drawn for a disk with unsynced writes, beside the one that keeps none of them.
 const LOSSES: u64 = 6;
 
@@ -107,7 +110,7 @@ impl Watcher {
     /// Call it outside the runtime, because madsim refuses to start threads.
     pub(super) fn start(watch: Watch) -> Watcher {
         let (jobs, queue) = channel::<Job>();
-        let thread = std::thread::Builder::new().name("watch".to_string()).stack_size(STACK_BYTES).spawn(move || {
+        let thread = std::thread::Builder::new().name(THREAD.to_string()).stack_size(STACK_BYTES).spawn(move || {
             let mut runtime = None;
             for job in queue {
                 runtime.get_or_insert_with(Runtime::new).block_on(async { job().await });

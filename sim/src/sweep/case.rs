@@ -221,14 +221,7 @@ impl Sweep<'_> {
             let recording =
                 Recording { directory: Some(&directory), trace: Some(TRACE.to_string()), ..Recording::default() };
             let requests = Requests { watch: Watch::of(report, false), ..Requests::default() };
-            let mut again =
-                self.checked(case, self.run_requested(case.plan.clone(), data, &recording, &requests, stop));
-
-            // A watch runs the code of a faulty engine, which may panic. That is no nondeterminism.
-            if requests.watch.is_some() && again.outcome != Outcome::Interrupted && again.signature != report.signature
-            {
-                again = self.run_case(case, &recording, stop);
-            }
+            let again = self.checked(case, self.run_requested(case.plan.clone(), data, &recording, &requests, stop));
             if again.signature == NO_WORKER {
                 let what = again.failure.map(|failure| failure.what).unwrap_or_default();
                 return Err(format!("{}: {what}", directory.display()));

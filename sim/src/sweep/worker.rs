@@ -26,7 +26,7 @@ use crate::outcome::report::Report;
 use crate::run::invariant::{self, Invariants};
 use crate::run::live::Live;
 use crate::run::message::Message;
-use crate::run::{Requests, escapes, log, simulate_plan, simulate_self_test};
+use crate::run::{Requests, escapes, log, simulate_plan, simulate_self_test, watch};
 pub(crate) use crate::text::without_numbers;
 
 /// The only argument of a worker.
@@ -266,7 +266,7 @@ fn limit(memory_mb: u64) -> Vec<String> {
 }
 
 fn note_panic(info: &PanicHookInfo<'_>) {
-    if invariant::claims(info) {
+    if invariant::claims(info) || std::thread::current().name() == Some(watch::THREAD) {
         return;
     }
     let Panicked { place, message } = keep_panic(info);

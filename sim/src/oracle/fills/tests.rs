@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use engine::region::command::encode_answer;
 use engine::region::fill::progress::Leg as Answered;
-use engine::types::{Key, NodeId, Position, ReplicaId, Timestamp};
+use engine::types::{Key, Position, ReplicaId, Timestamp};
 
 use super::*;
 use crate::facts::testing::{self, BY, FEEDER, PLACE, absorb, applied, done, source, table, view};
@@ -12,7 +12,7 @@ impl FillOracle {
     pub(in crate::oracle) fn check_unlogged(&mut self, model: &Model, event: &Event) -> Result<(), Violation> {
         let is_new =
             |entry: &Entry| self.regions.get(&entry.region).and_then(|known| known.last) < Some(entry.id.index);
-        match Entry::of(Duration::ZERO, NodeId::default(), event, Sequence(0)).filter(is_new) {
+        match Entry::of(Duration::ZERO, event, Sequence(0)).filter(is_new) {
             Some(entry) => self.applied(model, &entry),
             None => self.follow(event),
         }
