@@ -13,6 +13,7 @@ use engine::types::{
 
 use super::*;
 use crate::facts::testing::{BY, FEEDER, PLACE, absorb, applied, done, leg, source, table, view};
+use crate::outcome::item::{Item, Miss, Part};
 
 /// A table `t` of one region and the view of its rows whose `n` is more than 5, as one replica of each applies its log.
 struct Logs {
@@ -25,6 +26,8 @@ struct Logs {
     at: FillPosition,
     /// Rows that its batches leave out of their count.
     skipped: u64,
+    /// The item of the last violation of `views`.
+    item: Option<Box<Item>>,
 }
 
 /// Puts `(k, n)`; none: deletes `k`.
@@ -38,7 +41,7 @@ impl Logs {
         model.learn(&view());
         let (fills, views) = (FillOracle::default(), ViewOracle::new(false));
         let (sequences, at) = (BTreeMap::new(), FillPosition::default());
-        let mut logs = Logs { model, fills, views, index: 0, sequences, at, skipped: 0 };
+        let mut logs = Logs { model, fills, views, index: 0, sequences, at, skipped: 0, item: None };
         logs.apply(PLACE, ViewChange::Begin.by(BY), done()).unwrap();
         logs.written(&[]).unwrap();
         logs.write(rows);
@@ -60,7 +63,10 @@ impl Logs {
     fn hear(&mut self, event: &Event) -> Result<(), String> {
         self.model.on_event(event);
         self.fills.check_unlogged(&self.model, event).map_err(|violation| violation.signature)?;
-        self.views.check_event(&self.model, &self.fills, event).map_err(|violation| violation.signature)
+        self.views.check_event(&self.model, &self.fills, event).map_err(|violation| {
+            self.item = violation.item;
+            violation.signature
+        })
     }
 
     fn apply(&mut self, region: RegionId, command: Command, outcome: Bytes) -> Result<(), String> {
@@ -166,6 +172,11 @@ fn a_row_that_is_missing_is_seen_at_its_batch() {
     let mut logs = Logs::begun(ROWS);
     logs.batch(within(4, 2), &[(1, Some(9))]).unwrap();
     assert_eq!(logs.batch(at(4), &[(3, Some(7))]).unwrap_err(), WRONG);
+
+    // The violation names the row of the view, and the version of the feeder's row that it lacks.
+    let Part::Group(group) = logs.item.unwrap().part else { panic!("the item is no group") };
+    assert_eq!((group.name.as_str(), group.miss, group.good), ("(4)", Some(Miss::Lacks), Sequence(1)));
+    assert_eq!(Vec::from_iter(group.rows.iter().map(|row| (row.region, row.sequence))), [(FEEDER, Sequence(4))]);
 }
 
 #[test]
