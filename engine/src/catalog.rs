@@ -93,18 +93,20 @@ impl TableDef {
         Err(Error::invalid(Invalid::Unsupported, message))
     }
 
-    /// Returns an error for a view, which cannot have an index.
+    /// Returns an error for a sink or a hidden stage, which no query reads through an index.
     pub fn check_indexable(&self) -> Result<()> {
-        if self.view.is_none() {
+        self.check_not_sink()?;
+        if !self.is_hidden() {
             return Ok(());
         }
-        self.check_not_sink()?;
-        let message = format!(
-            "{} is a materialized view, which cannot have an index; remove the statement. A read by the view's GROUP BY \
-             columns needs none",
-            self.name
-        );
+        let (name, view) = (&self.name, self.public_name());
+        let message = format!("{name} is a stage of materialized view {view}, and only {view} can have an index");
         Err(Error::invalid(Invalid::Unsupported, message))
+    }
+
+    /// Whether queries may use the index.
+    pub(crate) fn is_index_ready(&self, index: IndexId) -> bool {
+        self.indexes.get(&index).is_some_and(|state| state.is_ready)
     }
 
     /// Returns an error for a source, because only its topic writes its rows.
@@ -164,6 +166,8 @@ pub struct IndexState {
 ///
 /// A *sink* is a top-1 by the key of its messages. It also has the part [`MARKS`](columns::MARKS).
 pub mod columns {
+    use crate::types::{Condition, Predicate, Schema, Value};
+
     /// BINARY: tells the rows of a group apart in a join or a top-N.
     pub const ID: &str = "__id";
     /// BINARY: the leg (4 bytes, big endian), then the feeder's row key. For a feeder in append mode, the sequence
@@ -183,6 +187,11 @@ pub mod columns {
     /// Whether a column belongs to the engine and is hidden from users.
     pub fn is_hidden(name: &str) -> bool {
         name.starts_with("__")
+    }
+
+    /// The predicate that selects the rows that SELECT shows. None: it shows all rows.
+    pub(crate) fn shown(schema: &Schema) -> Option<Predicate> {
+        schema.column(PART).map(|_| Predicate { column: PART.to_string(), condition: Condition::Eq(Value::UInt(0)) })
     }
 }
 

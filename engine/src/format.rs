@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use crate::error::{Error, Invalid, Result};
 
 /// The format that this program writes. It opens stores of this format and of every lower one.
-pub const STORE_FORMAT: u32 = 19;
+pub const STORE_FORMAT: u32 = 20;
 
 /// The error for intact bytes that this program cannot read. `what` names them, `detail` says what is unknown.
 pub(crate) fn unknown(what: &str, detail: impl Display) -> Error {

@@ -168,6 +168,24 @@ impl CreateTable {
         }
     }
 
+    /// The same view with the indexes of `old`, the view whose place it takes.
+    pub(crate) fn with_indexes_of(mut self, old: &TableDef) -> CreateTable {
+        if old.schema.version == 1 && old.schema.indexes().is_empty() {
+            return self;
+        }
+        let changes = self.schema.changes_to_indexes_of(&old.schema);
+        self.schema = self.schema.altered(&changes).expect("the changes fit the schema");
+        self.schema.version = 1;
+
+        // Meta creates the last stage from the stack of the stage before it.
+        if let Some(place) = self.view.as_mut().and_then(|view| view.stage.as_mut())
+            && let Some(last) = Arc::make_mut(&mut place.stack).0.last_mut()
+        {
+            last.schema = self.schema.clone();
+        }
+        self
+    }
+
     /// The request for another stage of the same stack, if there is such a stage.
     pub(crate) fn stage(&self, number: usize) -> Option<CreateTable> {
         let view = self.view.as_deref()?;

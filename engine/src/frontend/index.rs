@@ -1,5 +1,5 @@
-//! Statements about indexes. An index is a part of its table's schema: it comes and goes by an ALTER, and the regions' leaders
-//! backfill it by themselves (`fill`).
+//! Statements about indexes. An index is a part of the schema of its table or view: it comes and goes by an ALTER, and the
+//! regions' leaders backfill it by themselves (`fill`).
 
 use std::sync::Arc;
 
@@ -11,13 +11,14 @@ use super::jobs::Job;
 use super::route::{all_answered, mismatch};
 use super::system::{batch, texts};
 use super::{Frontend, Output, Session};
-use crate::catalog::{IndexState, TableDef};
+use crate::catalog::columns::PART;
+use crate::catalog::{IndexState, TableDef, successors};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::meta::MetaRequest;
 use crate::protocol::region::{IndexCheck, IndexStatus};
 use crate::protocol::{Request, Response};
 use crate::task::{join_all, try_join_all};
-use crate::types::{Alteration, ColumnId, Condition, IndexDef, Predicate, Schema};
+use crate::types::{Alteration, Condition, IndexDef, Predicate, Schema};
 
 impl Session {
     pub(super) async fn create_index(
@@ -44,11 +45,12 @@ impl Session {
         if_exists: bool,
         deadline: Deadline,
     ) -> Result<Output> {
-        self.alter(table, deadline, |table| match table.schema.index(name) {
-            None if if_exists => Ok(Vec::new()),
-            _ => Ok(vec![Alteration::DropIndex { name: name.to_string() }]),
-        })
-        .await
+        let table = self.frontend().routes().table_now(table, deadline).await?;
+        table.check_indexable()?;
+        if table.schema.index(name).is_none() && if_exists {
+            return Ok(Output::Done);
+        }
+        self.apply_alterations(&table, vec![Alteration::DropIndex { name: name.to_string() }], deadline).await
     }
 
     /// Applies the changes that `changes` computes from the table's current definition, if there are any.
@@ -109,8 +111,11 @@ impl Session {
 impl Frontend {
     /// Whether queries may use the index.
     pub(super) async fn is_index_ready(&self, name: &str, table: &str, deadline: Deadline) -> Result<bool> {
-        let table = self.routes().table_now(table, deadline).await?;
-        Ok(is_ready(&table, known(&table, name)?))
+        match self.routes().table_now(table, deadline).await {
+            // A REFILL has dropped the view, and has not published the new one yet.
+            Err(Error::Invalid { code: Invalid::ViewNotReady, .. }) => Ok(false),
+            table => table.and_then(|table| Ok(is_ready(&table, known(&table, name)?))),
+        }
     }
 
     /// One row for each region: its rows, and the index's missing and stray entries.
@@ -140,7 +145,7 @@ impl Frontend {
     /// The rows of `SHOW JOBS` for index fills.
     pub(super) async fn index_jobs(&self, deadline: Deadline) -> Result<Vec<Job>> {
         let tables = self.routes().tables(deadline).await?;
-        let soon = self.soon(deadline);
+        let (soon, successors) = (self.soon(deadline), successors(&tables));
         let filled = tables.iter().filter(|table| !table.indexes.is_empty());
         let asked = filled.map(|table| async move {
             (table, join_all(table.regions.iter().map(|region| self.routes().indexes(region, soon))).await)
@@ -156,6 +161,10 @@ impl Frontend {
             }
             for index in table.schema.indexes() {
                 let Some(state) = table.indexes.get(&index.id) else { continue };
+                // The view that serves has the same index. Its copy is listed while the switch may wait for it.
+                if state.is_ready && successors.contains(&table.id) {
+                    continue;
+                }
                 let status: Vec<&IndexStatus> = known.iter().filter(|one| one.index == index.id).collect();
                 jobs.push(job(table, index, *state, &status, error.clone()));
             }
@@ -165,14 +174,10 @@ impl Frontend {
 
     /// One row for each index.
     pub(super) async fn indexes(&self, deadline: Deadline) -> Result<(SchemaRef, RecordBatch)> {
-        let tables = self.routes().tables(deadline).await?;
+        let tables = self.routes().serving_tables(deadline).await?;
         let of_table = |table: &'_ TableDef| -> Vec<(String, String, IndexDef, Option<IndexState>)> {
             let one = |index: &IndexDef| {
-                let columns = index.columns.iter().filter_map(|id| {
-                    let column = table.schema.columns().iter().find(|column| column.id == *id)?;
-                    Some(column.name.clone())
-                });
-                let columns = columns.collect::<Vec<_>>().join(", ");
+                let columns = columns(&table.schema, index).collect::<Vec<_>>().join(", ");
                 (table.name.clone(), columns, index.clone(), table.indexes.get(&index.id).copied())
             };
             table.schema.indexes().iter().map(one).collect()
@@ -238,7 +243,9 @@ fn job(table: &TableDef, index: &IndexDef, state: IndexState, status: &[&IndexSt
 pub(super) fn choose<'a>(table: &'a TableDef, predicates: &[Predicate]) -> Option<&'a IndexDef> {
     let schema = &table.schema;
     let key = schema.key();
-    let of_key = narrowed(predicates, key.iter().map(|at| schema.columns()[*at].name.as_str()));
+    // Every read of a view asks for the part with its visible rows, and its indexes have no other rows.
+    let key = key.iter().map(|at| schema.columns()[*at].name.as_str()).filter(|name| *name != PART);
+    let of_key = narrowed(predicates, key);
     let ready = schema.indexes().iter().filter(|index| is_ready(table, index));
     let scored = ready.map(|index| (narrowed(predicates, columns(schema, index)), index));
     // On a tie, the older index wins.
@@ -262,15 +269,11 @@ fn narrowed<'a>(predicates: &[Predicate], columns: impl Iterator<Item = &'a str>
 }
 
 fn columns<'a>(schema: &'a Schema, index: &'a IndexDef) -> impl Iterator<Item = &'a str> {
-    let name = |id: &ColumnId| {
-        let column = schema.columns().iter().find(|column| column.id == *id);
-        column.map(|column| column.name.as_str())
-    };
-    index.columns.iter().filter_map(name)
+    schema.indexed_columns(index).map(|column| column.name.as_str())
 }
 
 fn is_ready(table: &TableDef, index: &IndexDef) -> bool {
-    table.indexes.get(&index.id).is_some_and(|state| state.is_ready)
+    table.is_index_ready(index.id)
 }
 
 fn known<'a>(table: &'a TableDef, name: &str) -> Result<&'a IndexDef> {

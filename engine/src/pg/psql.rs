@@ -13,7 +13,7 @@ use super::words::{Words, is_space};
 use crate::access::{Role, Users};
 use crate::catalog::TableDef;
 use crate::error::Invalid;
-use crate::sql::{default_text, indexed_columns, quote_name, shown_columns};
+use crate::sql::{default_text, quote_name, shown_columns};
 use crate::types::{Column, IndexDef};
 
 /// Catalogs of features that the engine lacks. They have no rows.
@@ -283,19 +283,20 @@ impl<'a> Relation<'a> {
 
     fn columns(&self) -> Vec<&'a Column> {
         match self.index {
-            Some(index) => indexed_columns(&self.table.schema, index).collect(),
+            Some(index) => self.table.schema.indexed_columns(index).collect(),
             None => shown_columns(&self.table.schema).collect(),
         }
     }
 
     /// False while the index is being filled.
     fn is_valid(&self) -> bool {
-        self.index.is_none_or(|index| self.table.indexes.get(&index.id).is_some_and(|state| state.is_ready))
+        self.index.is_none_or(|index| self.table.is_index_ready(index.id))
     }
 
     fn row(&self) -> Row {
         let (kind, kind_name) = self.kind();
         let options = self.table.schema.options().to_string();
+        let has_index = kind == "r" || kind == "m" && !self.table.schema.indexes().is_empty();
         let cells = [
             ("oid", self.oid().as_str()),
             ("nspname", "public"),
@@ -305,7 +306,7 @@ impl<'a> Relation<'a> {
             ("relkind", kind),
             ("Type", kind_name),
             ("Table", if self.index.is_some() { &self.table.name } else { "" }),
-            ("relhasindex", if kind == "r" { "t" } else { "f" }),
+            ("relhasindex", if has_index { "t" } else { "f" }),
             ("relpersistence", "p"),
             ("Persistence", "permanent"),
             ("relreplident", "d"),
@@ -332,7 +333,7 @@ impl<'a> Relation<'a> {
         self.columns().into_iter().map(row).collect()
     }
 
-    /// The row key, then the indexes.
+    /// The row key of a table, then the indexes.
     fn index_rows(&self) -> Vec<Row> {
         let row = |name: String, is_key: bool, is_valid: bool, columns: Vec<&Column>| {
             let names: Vec<String> = columns.iter().map(|column| quote_name(&column.name)).collect();
@@ -346,7 +347,9 @@ impl<'a> Relation<'a> {
         let (schema, shown) = (&self.table.schema, self.columns());
         let key: Vec<&Column> =
             schema.key().iter().map(|at| &schema.columns()[*at]).filter(|column| shown.contains(column)).collect();
-        let key = (!key.is_empty()).then(|| row(format!("{}_pkey", self.name()), true, true, key));
+        // The visible part of a view's row key need not be unique.
+        let key = (!key.is_empty() && self.table.view.is_none())
+            .then(|| row(format!("{}_pkey", self.name()), true, true, key));
         let indexes = Relation::all(self.table).skip(1);
         key.into_iter()
             .chain(indexes.map(|index| row(index.name().into(), false, index.is_valid(), index.columns())))

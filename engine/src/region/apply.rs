@@ -114,7 +114,7 @@ impl Region {
             ViewChange::Control { view, is_paused, rate_limit } => {
                 self.apply_control(id, command, by, view, (is_paused, rate_limit))
             }
-            ViewChange::Begin => self.apply_begin(id, command),
+            ViewChange::Begin => return self.apply_begin(id, command).await,
             ViewChange::Ready => return self.apply_ready(id, command).await,
             ViewChange::Fail { reason } => self.apply_fill_state(id, command, Some(reason)),
         })

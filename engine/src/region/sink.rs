@@ -224,7 +224,7 @@ impl Region {
                     trail.settled.insert(*partition, next);
                 }
             }
-            written = state.put(hidden.writes);
+            written = state.put(hidden.writes, Vec::new());
             encode_outcome(&Ok(WriteAnswer { rows, sequence: state.side.sequence }))
         });
         self.emit_written(id, written);

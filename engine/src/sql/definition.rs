@@ -83,7 +83,7 @@ pub fn create_statement(table: &TableDef, replicas: Option<usize>) -> String {
 /// The `CREATE INDEX` of each index of `table`.
 pub fn create_index_statements(table: &TableDef) -> Vec<String> {
     let statement = |index: &IndexDef| {
-        let columns = name_list(indexed_columns(&table.schema, index).map(|column| column.name.as_str()));
+        let columns = name_list(table.schema.indexed_columns(index).map(|column| column.name.as_str()));
         format!("CREATE INDEX {} ON {} ({columns})", quote_name(&index.name), quote_name(&table.name))
     };
     table.schema.indexes().iter().map(statement).collect()
@@ -92,11 +92,6 @@ pub fn create_index_statements(table: &TableDef) -> Vec<String> {
 /// The columns that `SELECT *` returns.
 pub(crate) fn shown_columns(schema: &Schema) -> impl Iterator<Item = &Column> {
     schema.columns().iter().filter(|column| !columns::is_hidden(&column.name))
-}
-
-/// The columns of `index`, in its order.
-pub(crate) fn indexed_columns<'a>(schema: &'a Schema, index: &'a IndexDef) -> impl Iterator<Item = &'a Column> {
-    index.columns.iter().filter_map(|id| schema.columns().iter().find(|column| column.id == *id))
 }
 
 /// The default of `column` as SQL.

@@ -57,7 +57,7 @@ pub use class::{Class, Effect};
 pub use compat::checked::{checked, checked_condition};
 pub use create::{CreateTable, Partition};
 pub use definition::{create_index_statements, create_statement, quote_name, with_real_for_float};
-pub(crate) use definition::{default_text, indexed_columns, shown_columns};
+pub(crate) use definition::{default_text, shown_columns};
 pub use error::invalid;
 pub(crate) use label::is_labelled;
 pub(crate) use meter::{Meter, array_bytes};

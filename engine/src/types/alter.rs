@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::column::{Column, ColumnDefault, ColumnType, Schema, SchemaError};
+use super::column::{Column, ColumnDefault, ColumnType, IndexDef, Schema, SchemaError};
 use super::options::{MergeMode, OptionError};
 use super::source::{Selector, SourceControl};
 use super::value::Value;
@@ -94,6 +94,13 @@ pub enum Alteration {
     },
 }
 
+impl Alteration {
+    /// Whether it adds, drops or controls an index. A view takes no other change.
+    pub(crate) fn is_of_index(&self) -> bool {
+        matches!(self, Alteration::AddIndex { .. } | Alteration::DropIndex { .. } | Alteration::ControlIndex { .. })
+    }
+}
+
 /// Where a new column stands.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Place {
@@ -145,11 +152,53 @@ impl Schema {
         let mut next = self.clone();
         for alteration in alterations {
             next.alter(alteration)?;
-            // At once: the next one may mean a column by a name that two have.
-            next = next.checked()?;
+            // An index changes no column, and the hidden columns of a view would fail the check.
+            if !alteration.is_of_index() {
+                // At once: the next one may mean a column by a name that two have.
+                next = next.checked()?;
+            }
         }
         next.version += 1;
         Ok(next)
+    }
+
+    /// The changes that give this schema the indexes of `other`, with their pauses and rate limits, and no others. Indexes
+    /// and columns are matched by name. An index is left out if this schema lacks one of its columns.
+    pub(crate) fn changes_to_indexes_of(&self, other: &Schema) -> Vec<Alteration> {
+        let names = |schema: &Schema, index: &IndexDef| {
+            Vec::from_iter(schema.indexed_columns(index).map(|column| column.name.clone()))
+        };
+        let is_same =
+            |own: &IndexDef, wanted: &IndexDef| own.name == wanted.name && names(self, own) == names(other, wanted);
+
+        let unwanted = self.indexes().iter().filter(|own| !other.indexes().iter().any(|wanted| is_same(own, wanted)));
+        let mut changes = Vec::from_iter(unwanted.map(|own| Alteration::DropIndex { name: own.name.clone() }));
+        for wanted in other.indexes().iter().filter(|wanted| self.missing_column(other, wanted).is_none()) {
+            let IndexDef { name, is_paused, rate_limit, .. } = wanted.clone();
+            let own = self.indexes().iter().find(|own| is_same(own, wanted));
+            if own.is_none() {
+                changes.push(Alteration::AddIndex { name: name.clone(), columns: names(other, wanted) });
+            }
+            if own.map_or((false, None), |own| (own.is_paused, own.rate_limit)) != (is_paused, rate_limit) {
+                changes.push(Alteration::ControlIndex { name, is_paused, rate_limit });
+            }
+        }
+        changes
+    }
+
+    /// Fails if this schema lacks a column that an index of `other` uses.
+    pub(crate) fn check_fits_indexes_of(&self, other: &Schema) -> Result<(), AlterError> {
+        for index in other.indexes() {
+            if let Some(column) = self.missing_column(other, index) {
+                return Err(AlterError::Indexed { column: column.name.clone(), index: index.name.clone() });
+            }
+        }
+        Ok(())
+    }
+
+    /// The first column of `index`, an index of `other`, that this schema lacks.
+    fn missing_column<'a>(&self, other: &'a Schema, index: &'a IndexDef) -> Option<&'a Column> {
+        other.indexed_columns(index).find(|column| self.visible_column(&column.name).is_none())
     }
 
     fn alter(&mut self, alteration: &Alteration) -> Result<(), AlterError> {
@@ -357,6 +406,22 @@ mod tests {
         let schema = schema.altered(&[Alteration::SetDefault { column: "n".into(), default: number(8) }]).unwrap();
         assert_eq!(schema.absent(ColumnId(3)), Value::Int(7));
         assert_eq!(schema.column("n").unwrap().1.default, number(8));
+    }
+
+    #[test]
+    fn indexes_are_copied_by_the_names_of_their_columns() {
+        let index = |name: &str, column: &str| Alteration::AddIndex { name: name.into(), columns: vec![column.into()] };
+        let drop = |name: &str| Alteration::DropIndex { name: name.into() };
+        let pause = Alteration::ControlIndex { name: "same".into(), is_paused: true, rate_limit: Some(7) };
+        let old = [add("x", Place::Last), index("same", "v"), index("other", "v"), index("lost", "x"), pause.clone()];
+        let old = schema().altered(&old).unwrap();
+        let new = schema().altered(&[index("stale", "v"), index("other", "k"), index("same", "v")]).unwrap();
+
+        let changes = new.changes_to_indexes_of(&old);
+        assert_eq!(changes, [drop("stale"), drop("other"), pause, index("other", "v")]);
+        assert_eq!(new.altered(&changes).unwrap().changes_to_indexes_of(&old), []);
+        let refusal = new.check_fits_indexes_of(&old).unwrap_err();
+        assert_eq!(refusal.to_string(), "column \"x\" is used by index lost; drop that first");
     }
 
     #[test]

@@ -246,7 +246,7 @@ impl From<Column> for StoredColumn {
     }
 }
 
-/// An index of a table: its rows once more, in the order of some of their columns.
+/// An index of a table or a view: its rows once more, in the order of some of their columns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexDef {
     /// Never reused within the table.
@@ -399,8 +399,8 @@ impl Schema {
     /// [`key_column`]. All of them are its row key, so an entry is there or not, and has no fields. As the columns of an index
     /// keep their types, this is the same for as long as the index is there.
     pub fn of_index(&self, index: &IndexDef) -> Schema {
-        let ordered = index.columns.iter().filter_map(|id| self.columns.iter().find(|column| column.id == *id));
-        let ordered = ordered.enumerate().map(|(at, column)| (index_column(at), column.column_type));
+        let ordered =
+            self.indexed_columns(index).enumerate().map(|(at, column)| (index_column(at), column.column_type));
         let key = self.key();
         let key = key.iter().enumerate().map(|(at, column)| (key_column(at), self.columns[*column].column_type));
         let column = |(at, (name, column_type)): (usize, (String, ColumnType))| Column {
@@ -428,6 +428,11 @@ impl Schema {
     /// The index called `name`.
     pub fn index(&self, name: &str) -> Option<&IndexDef> {
         self.indexes.iter().find(|index| index.name == name)
+    }
+
+    /// The columns of `index`, in its order.
+    pub fn indexed_columns<'a>(&'a self, index: &'a IndexDef) -> impl Iterator<Item = &'a Column> {
+        index.columns.iter().filter_map(|id| self.columns.iter().find(|column| column.id == *id))
     }
 
     pub(super) fn add_index(&mut self, name: &str, columns: Vec<ColumnId>) {

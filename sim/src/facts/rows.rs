@@ -451,6 +451,12 @@ impl RegionModel {
         named.filter_map(|index| self.backfills.get(&index.id))
     }
 
+    /// Whether the region was created with the index. Only a view that takes the place of another one is.
+    pub(crate) fn has_inherited(&self, index: IndexId) -> bool {
+        let first = self.schemas.first().filter(|schema| schema.version == 1);
+        first.is_some_and(|schema| schema.indexes().iter().any(|inherited| inherited.id == index))
+    }
+
     /// Whether the backfill of `index` has stored all rows up to `end`. None is the end of the region.
     pub(crate) fn has_indexed(&self, index: IndexId, end: Option<&Position>) -> bool {
         let has_passed = |at: &Backfilled| end.is_some_and(|end| Some(&end.key) <= at.cursor.as_ref());
@@ -520,6 +526,11 @@ impl RegionModel {
     fn fold(&mut self, first: &Schema) {
         if self.schemas.is_empty() {
             self.schemas.push(first.clone());
+            // The region starts empty, so an inherited index has all its rows.
+            let inherited =
+                Vec::from_iter(first.indexes().iter().map(|index| index.id).filter(|id| self.has_inherited(*id)));
+            let through = Backfilled { is_through: true, ..Backfilled::default() };
+            self.backfills.extend(inherited.into_iter().map(|index| (index, through.clone())));
         }
         for entry in std::mem::take(&mut self.waiting) {
             self.sequence = entry.sequence;

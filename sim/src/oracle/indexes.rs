@@ -3,7 +3,8 @@
 //!
 //! # Invariants
 //!
-//! * A complete index has exactly one entry for each row, with the row's sequence.
+//! * A complete index has exactly one entry for each row, with the row's sequence. In a view, only the rows that SELECT
+//!   shows count.
 //! * A lookup of a stored value, or of NULL, returns the model's rows.
 //! * SHOW JOBS never overstates the progress of a backfill.
 //!
@@ -21,7 +22,7 @@ use engine::types::{
 
 use super::checks::{Checks, HELD};
 use super::evidence::{first_difference, key_text, list, pairs, rows_diff, schema_of, value_text};
-use super::{Context, Job, Notice, Oracle, Scanned, Violation, excuse, fail, violation};
+use super::{Context, Job, Notice, Oracle, Scanned, Violation, excuse, fail, is_shown, violation};
 use crate::facts::Model;
 use crate::facts::rows::Row;
 use crate::outcome::account::Skip;
@@ -150,7 +151,9 @@ impl IndexOracle {
         (column, value): (ColumnId, &Value),
         scanned: &Scanned,
     ) -> Result<(), Violation> {
-        let Some((mut what, key)) = differs(model, (column, value), scanned) else {
+        let schema = schema_of(model, scanned.region);
+        let has_entry = |row: &Row| schema.is_none_or(|schema| is_shown(schema, row));
+        let Some((mut what, key)) = differs(model, (column, value), scanned, &has_entry) else {
             return self.checks.report(NAME, Ok(()));
         };
         what.insert(0, format!("a lookup in the index {name}"));
@@ -186,11 +189,17 @@ impl IndexOracle {
         self.checks.report(NAME, fail(NAME, signature, [job.to_string(), truth]))
     }
 
-    /// A value that some row of the region has in `column` at `sequence`: the row in the middle.
-    pub(crate) fn value_of(model: &Model, region: RegionId, column: ColumnId, sequence: Sequence) -> Option<Value> {
+    /// A value that some row of the region has in `column` at `sequence`: the row in the middle of those that count.
+    pub(crate) fn value_of(
+        model: &Model,
+        region: RegionId,
+        column: ColumnId,
+        sequence: Sequence,
+        counts: &dyn Fn(&Row) -> bool,
+    ) -> Option<Value> {
         let model = model.region(region)?;
         let mut rows: Vec<Row> = Vec::new();
-        model.each_visible(sequence, &mut |_, row| rows.push(row.clone()));
+        model.each_visible(sequence, &mut |_, row| rows.extend(counts(row).then(|| row.clone())));
         rows.get(rows.len() / 2)?.get(&column).cloned()
     }
 }
@@ -210,20 +219,22 @@ fn entry_text(schema: &Schema, index: &IndexDef, (entry, sequence): &(Key, Seque
         return format!("{}, written at {sequence}", key_text(None, entry));
     };
     let mut cells = values.iter().zip(types).map(|(value, column_type)| value_text(value, column_type));
-    let columns = index.columns.iter().filter_map(|id| schema.columns().iter().find(|column| column.id == *id));
-    let indexed = list(columns.zip(&mut cells).map(|(column, cell)| format!("{} = {cell}", column.name)));
+    let indexed =
+        list(schema.indexed_columns(index).zip(&mut cells).map(|(column, cell)| format!("{} = {cell}", column.name)));
     format!("{indexed}, key ({}), written at {sequence}", list(cells))
 }
 
 /// How the scanned rows differ from the model's rows with `value` in `column`, if they do, and the first such key.
+/// Only the rows that count are compared.
 pub(super) fn differs(
     model: &Model,
     (column, value): (ColumnId, &Value),
     scanned: &Scanned,
+    counts: &dyn Fn(&Row) -> bool,
 ) -> Option<(Vec<String>, Option<Key>)> {
     let Scanned { region, replica, node, sequence, version, rows } = scanned;
     let model = model.region(*region)?;
-    let has = |row: &Row| row.get(&column) == Some(value);
+    let has = |row: &Row| row.get(&column) == Some(value) && counts(row);
     let mut expected = Vec::new();
     model.each_visible(*sequence, &mut |key, row| {
         if has(row) {

@@ -95,7 +95,7 @@ impl ScanOracle {
         (name, column, value): (&str, ColumnId, &Value),
         scanned: &Scanned,
     ) -> Result<(), Violation> {
-        let Some((mut what, key)) = indexes::differs(model, (column, value), scanned) else {
+        let Some((mut what, key)) = indexes::differs(model, (column, value), scanned, &|_| true) else {
             return self.checks.report(NAME, Ok(()));
         };
         what.insert(0, format!("a scan with a filter on the column {name}"));

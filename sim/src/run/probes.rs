@@ -24,7 +24,8 @@ use crate::facts::rows::scanned_rows;
 use crate::oracle::stalls::Sent;
 use crate::oracle::truth::replica_of;
 use crate::oracle::{
-    FillOracle, IndexOracle, LIVENESS, Oracle, ReplicaOracle, SCANS, SOURCES, Scanned, excuse, images, or_nothing,
+    FillOracle, IndexOracle, LIVENESS, Oracle, ReplicaOracle, SCANS, SOURCES, Scanned, excuse, images, is_shown,
+    or_nothing,
 };
 use crate::outcome::account::Skip;
 use crate::run::cluster::Cluster;
@@ -140,6 +141,10 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
     }
 
     if !compare_at(cluster, hub, node, &table, &status, status.sequence, None).await {
+        // A view that is filling or has failed refuses scans, but keeps its indexes.
+        if table.view.is_some() {
+            compare_indexes(cluster, hub, node, &status).await;
+        }
         return;
     }
     compare_indexes(cluster, hub, node, &status).await;
@@ -272,11 +277,18 @@ async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Re
         }
         let first = index.columns.first();
         let Some(column) = schema.columns().iter().find(|column| Some(&column.id) == first) else { continue };
-        let some = IndexOracle::value_of(&hub.state().model, region, column.id, status.sequence);
+        let some = IndexOracle::value_of(&hub.state().model, region, column.id, status.sequence, &|row| {
+            is_shown(&schema, row)
+        });
         for value in [Some(Value::Null), some].into_iter().flatten() {
             let found = find(cluster, node, status, &schema, (column, &value), Some(index.id)).await;
             let scanned = match found {
                 Ok(scanned) => scanned,
+                // The entries of the next index can still be checked.
+                Err(err @ Error::Invalid { code: Invalid::ViewNotReady | Invalid::ViewFailed, .. }) => {
+                    hub.state().checks.excused(IndexOracle::NAME, reason_of(&err));
+                    break;
+                }
                 Err(err) => return hub.state().checks.excused(IndexOracle::NAME, reason_of(&err)),
             };
             if !hub.check(|state| {
@@ -297,7 +309,7 @@ async fn compare_some(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Repli
     let fields = schema.columns().iter().enumerate().filter(|(at, _)| !schema.is_key(*at));
     let fields: Vec<&Column> = fields.map(|(_, column)| column).filter(can_be_asked).collect();
     let Some(field) = fields.get(sequence.0 as usize % fields.len().max(1)) else { return };
-    let Some(value) = IndexOracle::value_of(&hub.state().model, region, field.id, sequence) else { return };
+    let Some(value) = IndexOracle::value_of(&hub.state().model, region, field.id, sequence, &|_| true) else { return };
     let scanned = match find(cluster, node, status, &schema, (field, &value), None).await {
         Ok(scanned) => scanned,
         Err(err) => return skip_scan(hub, reason_of(&err)),

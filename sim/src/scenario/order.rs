@@ -176,7 +176,7 @@ impl<'a> Script<'a> {
         if own.is_index && other.is_index && own.feeders == other.feeders && may_share_a_region(first, later) {
             return Some(format!("a region fills the index {} before the index {}", own.name, other.name));
         }
-        if !own.is_index && self.watches_reader_of(later, &own.name) {
+        if !own.is_index && !other.is_index && self.watches_reader_of(later, &own.name) {
             return Some(format!("{} reads {} only when that is filled", other.name, own.name));
         }
         let step = self.steps[from + 1..=to].iter().find(|step| self.may_need(&step.action, first))?;

@@ -426,6 +426,7 @@ impl MetaState {
                 one.subject.id() == id
                     && matches!(&one.state, ProcedureState::View(work) if !matches!(work.doing, Doing::Filling | Doing::Readying))
             });
+            let is_busy = is_busy || self.altering(id).is_some();
             let has_lost_a_column = table.view.as_ref().is_some_and(|def| self.changed_feeder(def).is_some());
             if traces.stopped.contains(&id) || has_lost_a_column || was_controlled && is_busy {
                 let reason = "meta was recovered and has lost a change of the view, so the view needs a REFILL";
@@ -465,7 +466,7 @@ impl MetaState {
     }
 
     /// Starts a procedure that no statement waits for.
-    fn start(&mut self, subject: Subject, state: ProcedureState) -> ProcedureId {
+    pub(super) fn start(&mut self, subject: Subject, state: ProcedureState) -> ProcedureId {
         let id = self.next_procedure();
         self.procedures.insert(id, Procedure { id, step: 0, term: 0, request: None, subject, state });
         id

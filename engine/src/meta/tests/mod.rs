@@ -2,6 +2,7 @@
 
 mod cluster;
 mod healing;
+mod indexes;
 mod property;
 mod reshape;
 mod script;

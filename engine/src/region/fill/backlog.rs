@@ -64,7 +64,7 @@ impl Region {
         let chunks = effect.backlog.chunks() + effect.unpaired.chunks;
         let rows = effect.writes.iter().map(|writes| writes.ops.len() as u64).sum();
         let effect = self.decided(settled.map(|()| effect)).await?;
-        let outcome = self.commit(id, command, effect, None, answer);
+        let outcome = self.commit(id, command, effect, None, answer).await?;
 
         if self.failure().is_none() {
             self.spec.events.emit(|| Event::BacklogSettled {

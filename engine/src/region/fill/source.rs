@@ -30,9 +30,7 @@ use crate::region::{Region, State};
 use crate::storage::changes::ChangePage;
 pub use crate::storage::merge::Limit;
 use crate::storage::scan::Scan;
-use crate::types::{
-    Condition, LegId, LogId, MergeMode, Position, Predicate, ProcedureId, Sequence, TableId, Timestamp, Value,
-};
+use crate::types::{LegId, LogId, MergeMode, Position, ProcedureId, Sequence, TableId, Timestamp};
 
 /// A page of a leg's changes.
 pub struct LegPage {
@@ -135,8 +133,7 @@ impl Region {
         let version = self.version();
         let schema = version.schema();
         // If the feeder is a view with aggregates, read only the rows that SELECT shows.
-        let shown = Predicate { column: columns::PART.into(), condition: Condition::Eq(Value::UInt(0)) };
-        let predicates = schema.column(columns::PART).map(|_| shown).into_iter().collect();
+        let predicates = Vec::from_iter(columns::shown(schema));
         let scan = Scan { columns, predicates, upto, after, ..Scan::default() };
         let appends = version.rules.mode() == MergeMode::Append;
         // Rows that are read beyond the limit are read again for the next page. They are at most one batch.

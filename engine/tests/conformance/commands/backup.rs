@@ -111,14 +111,18 @@ fn a_backup_restores_views_with_stages_and_with_errors() {
         "CREATE TABLE t (k INT PRIMARY KEY, g INT); INSERT INTO t VALUES (0, 1), (1, 2), (2, 2);
         CREATE MATERIALIZED VIEW most AS
             SELECT b.k, count(*) AS n FROM t a JOIN t b ON a.g = b.k GROUP BY b.k ORDER BY n DESC LIMIT 1;
-        CREATE MATERIALIZED VIEW shares WITH (on_error = 'heal') AS SELECT sum(6 / k) AS s FROM t",
+        CREATE MATERIALIZED VIEW shares WITH (on_error = 'heal') AS SELECT sum(6 / k) AS s FROM t;
+        CREATE INDEX by_n ON most (n); CREATE INDEX by_s ON shares (s)",
     );
-    assert!(source.run(&["backup", "copy"]).ok().contains("2 views"));
+    assert!(source.run(&["backup", "copy"]).ok().contains("2 views, 2 indexes"));
 
     let target = Local::started(1);
     target.run(&["restore", source.path("copy").to_str().unwrap()]).ok();
     let read = "DELETE FROM t WHERE k = 0; FLUSH; SELECT * FROM most, shares";
     assert_eq!(target.csv(read), "k,n,s\n2,2,9\n");
+    let indexes =
+        "SELECT table_name, index_name, is_ready FROM sys.indexes ORDER BY 1; SELECT s FROM shares WHERE s = 9";
+    assert_eq!(target.csv(indexes), "table_name,index_name,is_ready\nmost,by_n,true\nshares,by_s,true\ns\n9\n");
 }
 
 #[test]

@@ -11,7 +11,8 @@ use super::{Fill, FillId, Fills, Scene, Subject, round};
 use crate::facts::log::Entry;
 
 impl Fills {
-    /// An index must be filled with the rows that its region has when the index enters the schema. Returns the new fills.
+    /// An index must be filled with the rows that its region has when the index enters the schema. Of a view, those are the
+    /// rows that SELECT shows. Returns the new fills.
     pub(super) fn begin_indexes(&mut self, scene: &Scene<'_>, entry: &Entry) -> Vec<FillId> {
         let source = entry.region;
         let Some(region) = scene.rows.region(source) else { return Vec::new() };
@@ -21,7 +22,7 @@ impl Fills {
         let mut begun = Vec::new();
         for index in region.newest().into_iter().flat_map(|schema| schema.indexes()) {
             let id = FillId { subject: Subject::Index(index.id), source };
-            if self.all.get(&id).is_some_and(|fill| fill.origin.is_some()) {
+            if region.has_inherited(index.id) || self.all.get(&id).is_some_and(|fill| fill.origin.is_some()) {
                 continue;
             }
 

@@ -124,7 +124,7 @@ impl Relation {
 pub(super) struct Job {
     /// The name of the view or the index.
     pub name: String,
-    /// For an index: its table, and the ids of its columns.
+    /// For an index: its table or view, and the ids of its columns.
     pub index: Option<(String, Vec<u64>)>,
     pub is_paused: bool,
     pub is_limited: bool,

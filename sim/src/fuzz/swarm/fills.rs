@@ -12,7 +12,7 @@ use crate::fuzz::with;
 use crate::scenario::Statement;
 
 const VIEWS_MAX: usize = 3;
-const INDEXES_MAX: usize = 2;
+pub(super) const INDEXES_MAX: usize = 2;
 
 /// The shape of a view that needs enough regions for three different positions.
 pub(super) const STAGGERED: &str = "staggered";
@@ -206,7 +206,7 @@ impl Walk {
         let job = Job { name, index, since: self.steps.len(), ..Job::default() };
         self.aim(&topics::INDEX_FILL, &table.name);
         self.catalog.put_job(job.clone());
-        self.define(Statement::new(sql));
+        self.define(Statement::new(sql).or_if(table.is_fragile, VIEW_FAILED));
         self.note("fill", "index");
         // An index has no option for its rate.
         if let Some(rate) = rate.or_else(|| self.adds(35).then(|| self.rate())) {
@@ -226,7 +226,7 @@ impl Walk {
     }
 
     fn is_fragile(&self, job: &Job) -> bool {
-        self.catalog.get(&job.name).is_some_and(|view| view.is_fragile)
+        self.catalog.get(job.relation()).is_some_and(|view| view.is_fragile)
     }
 
     /// Drops a view or an index. Another one may take its name.
@@ -262,8 +262,9 @@ impl Walk {
             None => format!("DROP MATERIALIZED VIEW IF EXISTS {} CASCADE", job.name),
         };
         self.aim(if job.index.is_some() { &topics::ALTER } else { &topics::DROP }, job.relation());
+        let may_lack_its_view = job.index.is_some() && self.is_fragile(job);
         self.catalog.remove(&job.name);
-        self.define(Statement::new(sql));
+        self.define(Statement::new(sql).or_if(may_lack_its_view, VIEW_FAILED));
     }
 
     pub(super) fn refill(&mut self) -> bool {

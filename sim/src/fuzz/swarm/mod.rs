@@ -17,7 +17,7 @@
 //! | `old_routes` | reuses a name while a client is cut off with its old owner |
 //! | `quorums` | changes the majority of a raft group, round after round |
 //! | `environment`, `outages` | sites, slow CPUs, slow disks, and faults without an end |
-//! | `sinks`, `cuts` | add a sink or consistent reads to a finished walk |
+//! | `view_indexes`, `sinks`, `cuts` | add an index on a view, a sink or consistent reads to a finished walk |
 //! | `novelties` | uses at once what an action has made |
 //! | `ages` | a table whose rows come and go through tens of flushes |
 //! | `sizes`, `cost` | the few runs with a large table, and the bounds of all others |
@@ -78,6 +78,7 @@ mod topics;
 mod values;
 pub(crate) mod vary;
 mod view_episodes;
+mod view_indexes;
 mod walk;
 mod writes;
 

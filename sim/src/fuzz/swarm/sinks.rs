@@ -344,18 +344,10 @@ impl Walk {
         for _ in 0..self.dice.range(1, 2) {
             self.write_to(&sink.base);
             if self.dice.percent(30) {
-                self.on_base(sink, Walk::delete);
+                self.act_on(&sink.base, Walk::delete);
             }
             self.sleep(self.dice.spread(1, 400));
         }
-    }
-
-    /// Takes an action that prefers the sink's table or view.
-    fn on_base(&mut self, sink: &Sink, action: fn(&mut Walk) -> bool) -> bool {
-        let subject = self.subject.replace(sink.base.name.clone());
-        let is_taken = action(self);
-        self.subject = subject;
-        is_taken
     }
 
     fn refill_sink(&mut self, sink: &Sink) {
@@ -398,7 +390,7 @@ impl Walk {
                 }
                 Some(how)
             }
-            None if sink.base.is_view() => self.on_base(sink, Walk::refill).then_some("refilled"),
+            None if sink.base.is_view() => self.act_on(&sink.base, Walk::refill).then_some("refilled"),
             None => self.widen_feeder(sink).then_some("widened"),
         };
         change.into_iter().for_each(|change| self.note("feeder", change));
@@ -474,7 +466,7 @@ impl Walk {
             self.start_next_epoch(sink);
         }
         if effect == BrokerEffect::AddPartition || self.dice.percent(50) {
-            self.on_base(sink, Walk::insert_range);
+            self.act_on(&sink.base, Walk::insert_range);
             self.write_to_feeder(sink);
         }
         self.wait_for_sink(sink);

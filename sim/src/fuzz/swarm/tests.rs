@@ -130,6 +130,10 @@ fn every_option_message_type_and_fault_is_generated() {
     wanted.extend(["neighbour", "retention", "paused job"].map(|action| format!("sink:{action}")));
     wanted.extend(["replaced", "refilled", "refilled concurrently", "widened"].map(|how| format!("feeder:{how}")));
     wanted.extend(["index", "round 1", "round 2", "merge", "absentee", "restart"].map(|it| format!("backdrop:{it}")));
+    wanted.extend(
+        ["while the view fills", "of a ready view", "refilled", "replaced", "changed during a replacement"]
+            .map(|it| format!("view index:{it}")),
+    );
     wanted.push("source:placeholder".to_string());
     wanted.extend(Protocol::WORDS.map(|protocol| format!("client:{protocol}")));
     wanted.extend(["definition", "replica", "partition"].map(|novelty| format!("used at once:{novelty}")));

@@ -148,6 +148,7 @@ impl Walk {
                 walk.end_loosely();
                 return Some(walk);
             }
+            walk.add_view_index(seed);
             walk.add_sink(seed);
             walk.end();
             walk.bound_pieces();
@@ -384,6 +385,14 @@ impl Walk {
             }
         }
         self.idle();
+    }
+
+    /// Takes an action that prefers this table or view.
+    pub(super) fn act_on(&mut self, relation: &Relation, action: Act) -> bool {
+        let subject = self.subject.replace(relation.name.clone());
+        let is_taken = action(self);
+        self.subject = subject;
+        is_taken
     }
 
     fn take_twice(&mut self, at: usize) -> bool {

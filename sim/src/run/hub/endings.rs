@@ -74,6 +74,9 @@ impl Endings<'_> {
     }
 
     fn of_index(&self, table: TableId, id: IndexId) -> Ending {
+        if self.views.was_replaced(table) {
+            return Ending::Replaced;
+        }
         let Some(table) = self.meta.tables().find(|known| known.id == table) else { return Ending::Dropped };
         let Some(index) = table.schema.indexes().iter().find(|index| index.id == id) else { return Ending::Dropped };
         match self.indexes.was_right(table.id, &index.name) {

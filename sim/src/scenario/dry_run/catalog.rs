@@ -157,81 +157,83 @@ impl<'a> Catalog<'a> {
 
     /// What the statement would do now, or why the engine would refuse it.
     pub(super) fn plan(&self, statement: &Statement) -> Result<Effect> {
-        let planned =
-            match statement {
-                Statement::CreateTable(table) => self.create(table.resolve(&self.evaluator())?)?,
-                Statement::CreateView(view) => {
-                    let mut feeders = BTreeMap::new();
-                    for name in view.feeders()? {
-                        let Some(feeder) = self.table(&name)? else { return Ok(Effect::Unknown) };
-                        feeders.insert(name, feeder.clone());
-                    }
-                    self.create(view.resolve(&feeders, &self.evaluator())?)?
+        let planned = match statement {
+            Statement::CreateTable(table) => self.create(table.resolve(&self.evaluator())?)?,
+            Statement::CreateView(view) => {
+                let mut feeders = BTreeMap::new();
+                for name in view.feeders()? {
+                    let Some(feeder) = self.table(&name)? else { return Ok(Effect::Unknown) };
+                    feeders.insert(name, feeder.clone());
                 }
-                // The name gets the new columns at an unknown time, or never.
-                Statement::ReplaceView(view) => {
-                    let view = sql::CreateView { if_not_exists: true, ..sql::CreateView::clone(view) };
-                    self.plan(&Statement::CreateView(Box::new(view))).map(|_| None)?
+                self.create(view.resolve(&feeders, &self.evaluator())?)?
+            }
+            // The name gets the new columns at an unknown time, or never.
+            Statement::ReplaceView(view) => {
+                let view = sql::CreateView { if_not_exists: true, ..sql::CreateView::clone(view) };
+                self.plan(&Statement::CreateView(Box::new(view))).map(|_| None)?
+            }
+            Statement::DropTable { name, if_exists, cascade } | Statement::DropView { name, if_exists, cascade } => {
+                self.drop_table(name, *if_exists, *cascade)?
+            }
+            Statement::DropSource { name, if_exists, cascade } => {
+                self.refuse_unless_source(name)?;
+                self.drop_table(name, *if_exists, *cascade)?
+            }
+            Statement::ControlSource { name, .. } | Statement::WaitFor { what: WaitFor::Source(name), .. } => {
+                self.table(name)?;
+                self.refuse_unless_source(name).map(|()| None)?
+            }
+            Statement::AlterTable(alter) => {
+                self.alter(self.writable(&alter.name)?, |schema| alter.resolve(schema, &self.evaluator()))?
+            }
+            Statement::CreateIndex { name, table, columns, if_not_exists } => {
+                let add = Alteration::AddIndex { name: name.clone(), columns: columns.clone() };
+                let is_done =
+                    |schema: &Schema| (*if_not_exists || self.indexes_are_unknown) && schema.index(name).is_some();
+                self.alter(self.indexable(table)?, |schema| Ok(if is_done(schema) { Vec::new() } else { vec![add] }))?
+            }
+            Statement::DropIndex { name, table, if_exists } => {
+                let remove = Alteration::DropIndex { name: name.clone() };
+                let is_done =
+                    |schema: &Schema| (*if_exists || self.indexes_are_unknown) && schema.index(name).is_none();
+                self.alter(self.indexable(table)?, |schema| {
+                    Ok(if is_done(schema) { Vec::new() } else { vec![remove] })
+                })?
+            }
+            Statement::Sink(about) => self.plan_sink(about)?,
+            Statement::Insert(insert) => self.insert(insert)?,
+            Statement::Change(change) => self.change(change)?,
+            Statement::Query(query) => self.query(query)?.map(Effect::Rows),
+            Statement::WaitFor { what: WaitFor::View(name), .. }
+            | Statement::Flush { view: Some(name), .. }
+            | Statement::RefillView { name }
+            | Statement::RefillConcurrently { name, .. }
+            | Statement::RepartitionView { name, .. }
+            | Statement::CheckView { name } => match self.table(name)? {
+                Some(table) if table.view.is_none() => {
+                    return refuse(Invalid::UnknownTable, format!("{name} is a table, not a materialized view"));
                 }
-                Statement::DropTable { name, if_exists, cascade }
-                | Statement::DropView { name, if_exists, cascade } => self.drop_table(name, *if_exists, *cascade)?,
-                Statement::DropSource { name, if_exists, cascade } => {
-                    self.refuse_unless_source(name)?;
-                    self.drop_table(name, *if_exists, *cascade)?
-                }
-                Statement::ControlSource { name, .. } | Statement::WaitFor { what: WaitFor::Source(name), .. } => {
-                    self.table(name)?;
-                    self.refuse_unless_source(name).map(|()| None)?
-                }
-                Statement::AlterTable(alter) => {
-                    self.alter(&alter.name, |schema| alter.resolve(schema, &self.evaluator()))?
-                }
-                Statement::CreateIndex { name, table, columns, if_not_exists } => {
-                    self.table(table)?.map(|table| table.check_indexable()).transpose()?;
-                    let add = Alteration::AddIndex { name: name.clone(), columns: columns.clone() };
-                    let is_done =
-                        |schema: &Schema| (*if_not_exists || self.indexes_are_unknown) && schema.index(name).is_some();
-                    self.alter(table, |schema| Ok(if is_done(schema) { Vec::new() } else { vec![add] }))?
-                }
-                Statement::DropIndex { name, table, if_exists } => {
-                    let remove = Alteration::DropIndex { name: name.clone() };
-                    let is_done =
-                        |schema: &Schema| (*if_exists || self.indexes_are_unknown) && schema.index(name).is_none();
-                    self.alter(table, |schema| Ok(if is_done(schema) { Vec::new() } else { vec![remove] }))?
-                }
-                Statement::Sink(about) => self.plan_sink(about)?,
-                Statement::Insert(insert) => self.insert(insert)?,
-                Statement::Change(change) => self.change(change)?,
-                Statement::Query(query) => self.query(query)?.map(Effect::Rows),
-                Statement::WaitFor { what: WaitFor::View(name), .. }
-                | Statement::Flush { view: Some(name), .. }
-                | Statement::RefillView { name }
-                | Statement::RefillConcurrently { name, .. }
-                | Statement::RepartitionView { name, .. }
-                | Statement::CheckView { name } => match self.table(name)? {
-                    Some(table) if table.view.is_none() => {
-                        return refuse(Invalid::UnknownTable, format!("{name} is a table, not a materialized view"));
-                    }
-                    _ => None,
-                },
-                Statement::WaitFor { what: WaitFor::Index { name, table }, .. }
-                | Statement::CheckIndex { name, table } => match self.table(table)? {
+                _ => None,
+            },
+            Statement::WaitFor { what: WaitFor::Index { name, table }, .. } | Statement::CheckIndex { name, table } => {
+                match self.table(table)? {
                     Some(known) if !self.indexes_are_unknown && known.schema.index(name).is_none() => {
                         let others = suggest(name, known.schema.indexes().iter().map(|index| index.name.as_str()));
                         return refuse(Invalid::UnknownIndex, format!("table {table} has no index {name:?}{others}"));
                     }
                     _ => None,
-                },
-                Statement::TruncateTable { name } => self.writable(name).map(|_| None)?,
-                Statement::Checksum { table }
-                | Statement::ChangeCluster(ClusterChange::SetReplicas { name: table, .. })
-                | Statement::Admin { table, .. }
-                | Statement::MoveReplica { table, .. } => self.table(table).map(|_| None)?,
-                Statement::Explain(explained) if matches!(**explained, Statement::Query(_)) => {
-                    self.plan(explained).map(|_| None)?
                 }
-                _ => None,
-            };
+            }
+            Statement::TruncateTable { name } => self.writable(name).map(|_| None)?,
+            Statement::Checksum { table }
+            | Statement::ChangeCluster(ClusterChange::SetReplicas { name: table, .. })
+            | Statement::Admin { table, .. }
+            | Statement::MoveReplica { table, .. } => self.table(table).map(|_| None)?,
+            Statement::Explain(explained) if matches!(**explained, Statement::Query(_)) => {
+                self.plan(explained).map(|_| None)?
+            }
+            _ => None,
+        };
         Ok(planned.unwrap_or(Effect::Unknown))
     }
 
@@ -239,6 +241,13 @@ impl<'a> Catalog<'a> {
     pub(super) fn writable(&self, name: &str) -> Result<Option<&Arc<TableDef>>> {
         let table = self.table(name)?;
         table.map(|table| table.check_own()).transpose()?;
+        Ok(table)
+    }
+
+    /// The table or view that gets or loses an index; none if its definition is not known.
+    fn indexable(&self, name: &str) -> Result<Option<&Arc<TableDef>>> {
+        let table = self.table(name)?;
+        table.map(|table| table.check_indexable()).transpose()?;
         Ok(table)
     }
 
@@ -308,10 +317,10 @@ impl<'a> Catalog<'a> {
 
     fn alter(
         &self,
-        name: &str,
+        table: Option<&Arc<TableDef>>,
         alterations: impl FnOnce(&Schema) -> Result<Vec<Alteration>>,
     ) -> Result<Option<Effect>> {
-        let Some(table) = self.writable(name)? else { return Ok(None) };
+        let Some(table) = table else { return Ok(None) };
         match alterations(&table.schema).and_then(|alterations| Ok(table.schema.altered(&alterations)?)) {
             Ok(schema) => Ok(Some(Effect::Defines(Arc::new(TableDef { schema, ..TableDef::clone(table) })))),
             Err(Error::Invalid { code, .. }) if self.indexes_are_unknown && code != Invalid::UnknownColumn => Ok(None),

@@ -1,7 +1,7 @@
 //! `seedbed restore`
 //!
 //! It changes nothing until it has verified every file and found every name free. Then it creates the users, so that
-//! no row is ever open to a stranger. It loads the tables and the sources, and creates the indexes, the views and the sinks.
+//! no row is ever open to a stranger. It loads the tables and the sources, and creates the views, the indexes and the sinks.
 //! It never drops or replaces anything.
 
 use std::path::Path;
@@ -210,7 +210,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Creates the sources without rows, and the indexes, views and sinks. One that fails does not stop the others.
+    /// Creates the sources without rows, and the views, indexes and sinks. One that fails does not stop the others.
     async fn fill(&self, manifest: &Manifest) -> Result<()> {
         let mut failures = Vec::new();
         for source in manifest.tables.iter().filter(|table| reads_again(table)) {
@@ -221,12 +221,12 @@ impl Run<'_> {
         }
 
         let mut created = Vec::new();
+        for view in &manifest.views {
+            created.push((format!("MATERIALIZED VIEW {}", quote_name(&view.name)), self.create(view).await));
+        }
         for index in &manifest.indexes {
             let what = format!("INDEX {} ON {}", quote_name(&index.name), quote_name(&index.table));
             created.push((what, self.execute(&index.statement).await));
-        }
-        for view in &manifest.views {
-            created.push((format!("MATERIALIZED VIEW {}", quote_name(&view.name)), self.create(view).await));
         }
         for sink in &manifest.sinks {
             let what = format!("SINK {}", quote_name(&sink.name));

@@ -130,7 +130,7 @@ impl Backup<'_> {
             tables,
             views: definitions::views(&self.catalog, nodes)?,
             sinks: definitions::sinks(&self.catalog, nodes),
-            indexes: self.tables().flat_map(definitions::indexes).collect(),
+            indexes: self.catalog.iter().flat_map(definitions::indexes).collect(),
             users: Vec::new(),
         })
     }
