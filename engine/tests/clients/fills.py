@@ -1,18 +1,21 @@
 """Measures the fills of a workload in one node and in PostgreSQL, in turns. Each view must have DuckDB's rows.
 
-It prints a table of medians. It needs Linux, PostgreSQL's server and the packages of fill_costs/requirements.txt.
+It prints a table of medians. It needs Linux, PostgreSQL's server and the packages of costs/requirements.txt.
 """
 
 import argparse
 import contextlib
 import dataclasses
+import functools
 import pathlib
 import signal
 import statistics
 import sys
 
-from fill_costs.servers import MeasuredPostgres, Seedbed
-from fill_costs.workloads import View, Workload
+import psycopg
+from cluster import until
+from costs.servers import Postgres, Seedbed, show
+from costs.views import View, Workload
 
 HEADINGS = ["View", "CPU s", "PostgreSQL: result", "With state", "Times result", "Times with state", "Peak MiB"]
 HEADINGS += ["Rows stored", "Rows rewritten"]
@@ -33,18 +36,70 @@ class Figures:
         return [*times, *ratios, *(f"{count:,.0f}" for count in (self.peak_mib, self.rows_stored, self.rows_rewritten))]
 
 
-def turn(ours: Seedbed, theirs: MeasuredPostgres, view: View) -> Figures:
-    fill = ours.fill(view)
-    result, state = theirs.measure([view.create()]), theirs.measure(view.create_with_state())
-    return Figures(fill.cpu_seconds, result, state, fill.peak_mib, fill.rows_stored, fill.rows_rewritten)
+def load_seedbed(ours: Seedbed, work: Workload) -> None:
+    """An ingest that the node refuses for lack of memory resumes when it is repeated."""
+    for table, key in work.keys.items():
+        ours.sql(f"CREATE TABLE {table} ({work.columns(table)}, PRIMARY KEY ({key}))")
+        file = ours.cluster.folder / f"{table}.parquet"
+        work.export(table, file)
+        ingest = functools.partial(ours.command, "ingest", "--timeout", 600, "--table", table, file)
+        until(f"{table} is loaded", ingest, RuntimeError)
+        ours.write_out()
+    ours.save("loaded")
+
+
+def load_postgres(theirs: Postgres, work: Workload) -> None:
+    for table, key in work.keys.items():
+        file = theirs.folder / f"{table}.csv"
+        work.export(table, file)
+        file.chmod(0o644)
+        theirs.sql(f"CREATE TABLE {table} ({work.columns(table)})")
+        theirs.sql(f"COPY {table} FROM '{file}' (FORMAT csv, HEADER)")
+        theirs.sql(f"ALTER TABLE {table} ADD PRIMARY KEY ({key})")
+    for index in work.given_indexes:
+        theirs.sql(f"CREATE INDEX ON {index}")
+    theirs.sql("VACUUM ANALYZE")
+
+
+def postgres_seconds(theirs: Postgres, statements: list[str]) -> float:
+    """Of the statements and a checkpoint, in a fresh backend and the background processes."""
+    theirs.connect()
+    theirs.write_out()
+    theirs.settle()
+    before = theirs.cpu_seconds()
+    for statement in ["BEGIN", *statements, "CHECKPOINT"]:
+        theirs.sql(statement)
+    seconds = theirs.cpu_seconds() - before
+    theirs.sql("ROLLBACK")
+    return seconds
+
+
+def turn(ours: Seedbed, theirs: Postgres, work: Workload, view: View) -> Figures:
+    ours.open("loaded")
+    reads = [f"SELECT * FROM {table} LIMIT 1" for table in work.keys]
+    until("the tables can be read", lambda: [ours.sql(read) for read in reads], psycopg.Error)
+    # This resets the peak of the memory.
+    ours.proc("clear_refs").write_text("5")
+
+    before = ours.cpu_seconds()
+    ours.sql(view.create())
+    ours.sql(view.wait())
+    ours.settle(0.25, 3)
+    seconds = ours.cpu_seconds() - before
+    status = dict(line.split(":", 1) for line in ours.proc("status").read_text().splitlines())
+
+    regions = ours.sql("SELECT table_name, sequence FROM sys.regions")
+    stored = sum(int(rows) for table, rows in regions if table and table not in work.keys)
+    merged = ours.sql("SELECT value FROM sys.metrics WHERE name = 'seedbed_compaction_rows_total'")
+    work.check(view, ours.sql(view.check))
+    ours.kill()
+
+    result, state = postgres_seconds(theirs, [view.create()]), postgres_seconds(theirs, view.create_with_state())
+    return Figures(seconds, result, state, int(status["VmHWM"].split()[0]) >> 10, stored, sum(int(rows) for (rows,) in merged))
 
 
 def columns(rows: list[Figures]) -> list[tuple[float, ...]]:
     return list(zip(*map(dataclasses.astuple, rows), strict=True))
-
-
-def show(cells: list[str]) -> None:
-    print("|", " | ".join(cells), "|", flush=True)
 
 
 def main() -> None:
@@ -66,20 +121,21 @@ def main() -> None:
 
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     with contextlib.ExitStack() as stack:
-        ours = Seedbed(given.seedbed.resolve(), work, stack)
-        theirs = stack.enter_context(MeasuredPostgres())
-        theirs.load(work)
+        ours = Seedbed(given.seedbed.resolve(), stack)
+        load_seedbed(ours, work)
+        theirs = stack.enter_context(Postgres())
+        load_postgres(theirs, work)
 
-        show(HEADINGS)
-        show(["---"] * len(HEADINGS))
+        show(*HEADINGS)
+        show(*["---"] * len(HEADINGS))
         medians = []
         for name in given.views or work.views:
-            turns = [turn(ours, theirs, work.views[name]) for _ in range(given.turns)]
+            turns = [turn(ours, theirs, work, work.views[name]) for _ in range(given.turns)]
             medians.append(Figures(*map(statistics.median, columns(turns))))
-            show([name, *medians[-1].cells()])
+            show(name, *medians[-1].cells())
 
     total = dataclasses.replace(Figures(*map(sum, columns(medians))), peak_mib=max(one.peak_mib for one in medians))
-    show(["All", *total.cells()])
+    show("All", *total.cells())
 
 
 if __name__ == "__main__":

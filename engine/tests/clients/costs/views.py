@@ -1,4 +1,4 @@
-"""The tables and views of a workload. DuckDB holds the rows, and is the reference for each view.
+"""The tables and views of a workload of fills.py. DuckDB holds the rows, and is the reference for each view.
 
 A workload's file has the primary `keys`, the `views`, and the `given_indexes` that PostgreSQL gets for nothing. A view has:
 
@@ -18,7 +18,7 @@ from typing import Any
 
 import duckdb
 
-Row = tuple[Any, ...]
+from .servers import Row
 
 
 @dataclasses.dataclass(frozen=True)
