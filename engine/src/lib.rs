@@ -116,8 +116,8 @@
 //! `SELECT .. FROM flights WHERE ..`
 //!
 //! 16. `Frontend::query` plans it with `sql::Planner::plan` and `sql::Planner::physical`. `RegionTable::scan` pushes down the
-//!     conditions that regions understand, and skips the regions that cannot match. `RegionScan::page` requests the first page of
-//!     each region, as in steps 5 and 6.
+//!     conditions that regions understand, and skips the regions that cannot match. `with_short_scans` adds an order or the keys
+//!     of a join. `RegionScan::page` requests the first page of each region, as in steps 5 and 6.
 //! 17. `Store::scan` checks the node's lease for the first page, as in step 7. It waits with `raft::Group::read_index` until the
 //!     replica has applied every acknowledged write. `region::Region::scan` takes the visible sequence, then the version, and
 //!     reads one page through `storage::version::Version::columns`. Where a file overlaps no other data, it reads only the

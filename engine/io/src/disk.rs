@@ -13,6 +13,7 @@ mod os;
 
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -85,6 +86,15 @@ impl Space {
 pub trait File: fmt::Debug + Send + Sync + 'static {
     /// Up to `len` bytes from `offset`; fewer only where the file ends.
     async fn read_at(&self, offset: u64, len: usize) -> io::Result<Bytes>;
+
+    /// Reads each range as [`File::read_at`] does. An implementation overrides this if it can do so in one trip to the disk.
+    async fn read_ranges(&self, ranges: Vec<Range<u64>>) -> io::Result<Vec<Bytes>> {
+        let mut read = Vec::with_capacity(ranges.len());
+        for range in ranges {
+            read.push(self.read_at(range.start, (range.end - range.start) as usize).await?);
+        }
+        Ok(read)
+    }
 
     /// Writes all of `bytes` at `offset`; the file grows as needed (a gap reads as zeros).
     async fn write_at(&self, offset: u64, bytes: Bytes) -> io::Result<()>;

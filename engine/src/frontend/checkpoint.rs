@@ -51,6 +51,15 @@ pub(super) fn with_checkpoints(plan: Plan, meter: &Arc<Meter>) -> Result<Plan> {
     .data()
 }
 
+/// `plan` as EXPLAIN shows it.
+pub(super) fn without_checkpoints(plan: Plan) -> Result<Plan> {
+    plan.transform_up(|operator| match operator.downcast_ref::<Checkpoint>() {
+        Some(checkpoint) => Ok(Transformed::yes(checkpoint.input.clone())),
+        None => Ok(Transformed::no(operator)),
+    })
+    .data()
+}
+
 /// Counts the rows that have entered `window` and have not left it.
 fn counted_window(window: Plan, meter: &Meter) -> Result<Plan> {
     let buffered = Arc::new((AtomicUsize::new(0), meter.reserve(0)?));
@@ -74,14 +83,14 @@ type Check = dyn Fn(&RecordBatch) -> Result<()> + Send + Sync;
 
 /// Passes on the batches of its input, as long as a check accepts them.
 #[derive(Clone)]
-struct Checkpoint {
+pub(super) struct Checkpoint {
     input: Plan,
     check: Arc<Check>,
     batches: Arc<AtomicUsize>,
 }
 
 impl Checkpoint {
-    fn after(input: Plan, check: impl Fn(&RecordBatch) -> Result<()> + Send + Sync + 'static) -> Plan {
+    pub(super) fn after(input: Plan, check: impl Fn(&RecordBatch) -> Result<()> + Send + Sync + 'static) -> Plan {
         Arc::new(Checkpoint { input, check: Arc::new(check), batches: Arc::default() })
     }
 }

@@ -11,14 +11,13 @@ use super::jobs::Job;
 use super::route::{all_answered, mismatch};
 use super::system::{batch, texts};
 use super::{Frontend, Output, Session};
-use crate::catalog::columns::PART;
 use crate::catalog::{IndexState, TableDef, successors};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::meta::MetaRequest;
 use crate::protocol::region::{IndexCheck, IndexStatus};
 use crate::protocol::{Request, Response};
 use crate::task::{join_all, try_join_all};
-use crate::types::{Alteration, Condition, IndexDef, Predicate, Schema};
+use crate::types::{Alteration, IndexDef, Schema};
 
 impl Session {
     pub(super) async fn create_index(
@@ -114,7 +113,7 @@ impl Frontend {
         match self.routes().table_now(table, deadline).await {
             // A REFILL has dropped the view, and has not published the new one yet.
             Err(Error::Invalid { code: Invalid::ViewNotReady, .. }) => Ok(false),
-            table => table.and_then(|table| Ok(is_ready(&table, known(&table, name)?))),
+            table => table.and_then(|table| Ok(table.is_index_ready(known(&table, name)?.id))),
         }
     }
 
@@ -239,41 +238,8 @@ fn job(table: &TableDef, index: &IndexDef, state: IndexState, status: &[&IndexSt
     }
 }
 
-/// The most selective index for `predicates`. None: no index beats the row key.
-pub(super) fn choose<'a>(table: &'a TableDef, predicates: &[Predicate]) -> Option<&'a IndexDef> {
-    let schema = &table.schema;
-    let key = schema.key();
-    // Every read of a view asks for the part with its visible rows, and its indexes have no other rows.
-    let key = key.iter().map(|at| schema.columns()[*at].name.as_str()).filter(|name| *name != PART);
-    let of_key = narrowed(predicates, key);
-    let ready = schema.indexes().iter().filter(|index| is_ready(table, index));
-    let scored = ready.map(|index| (narrowed(predicates, columns(schema, index)), index));
-    // On a tie, the older index wins.
-    let best = scored.reduce(|best, other| if other.0 > best.0 { other } else { best })?;
-    (best.0 > of_key).then_some(best.1)
-}
-
-/// How many leading columns are equal to something, and whether the next one is bounded.
-fn narrowed<'a>(predicates: &[Predicate], columns: impl Iterator<Item = &'a str>) -> (usize, bool) {
-    let mut equal = 0;
-    for name in columns {
-        let mine = || predicates.iter().filter(|predicate| predicate.column == name).map(|one| &one.condition);
-        if mine().any(|condition| matches!(condition, Condition::Eq(_) | Condition::IsNull)) {
-            equal += 1;
-            continue;
-        }
-        let bounds = |condition: &Condition| !matches!(condition, Condition::NotEq(_) | Condition::IsNotNull);
-        return (equal, mine().any(bounds));
-    }
-    (equal, false)
-}
-
 fn columns<'a>(schema: &'a Schema, index: &'a IndexDef) -> impl Iterator<Item = &'a str> {
     schema.indexed_columns(index).map(|column| column.name.as_str())
-}
-
-fn is_ready(table: &TableDef, index: &IndexDef) -> bool {
-    table.is_index_ready(index.id)
 }
 
 fn known<'a>(table: &'a TableDef, name: &str) -> Result<&'a IndexDef> {

@@ -1,5 +1,7 @@
 //! Which rows belong to which regions, and which regions a query can leave out.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use arrow::array::{ArrayRef, BooleanArray, Datum, RecordBatch, Scalar, UInt32Array};
 use arrow::compute::kernels::{boolean, cmp};
 use arrow::compute::take_record_batch;
@@ -8,7 +10,10 @@ use arrow::error::ArrowError;
 use crate::catalog::{CompareOp, PartitionExpr, PartitionRule, TableDef};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::partition::compare;
-use crate::types::{ColumnType, Condition, Key, Predicate, Schema, Value, encode_key, encode_keys};
+use crate::types::{ColumnType, Condition, Key, Predicate, RegionId, Schema, Value, encode_key, encode_keys};
+
+/// The lists of several hashed columns are combined into at most this many keys.
+const COMBINED_KEYS: usize = 4_096;
 
 /// The rows of one region, in the order they had.
 #[derive(Debug)]
@@ -132,28 +137,64 @@ pub(super) fn prune(table: &TableDef, predicates: &[Predicate]) -> Vec<usize> {
             .filter(|region| expressions.get(*region).is_none_or(|expr| can_hold(expr, predicates)))
             .collect(),
         PartitionRule::Hash { columns, regions } => match hashed(columns, *regions, &table.schema, predicates) {
-            Some(region) => vec![region as usize],
+            Some(keys) => keys.into_keys().collect(),
             None => (0..table.regions.len()).collect(),
         },
     }
 }
 
-/// The one region, if the predicates leave one value for each hashed column.
-fn hashed(columns: &[String], regions: u32, schema: &Schema, predicates: &[Predicate]) -> Option<u32> {
-    let mut values = Vec::with_capacity(columns.len());
+/// The `predicates` for each region, with only its own values in the lists of hashed columns. A region would otherwise read a
+/// block for each value of the others. Empty: all regions get the same predicates.
+pub(super) fn split_lists(table: &TableDef, predicates: &[Predicate]) -> BTreeMap<RegionId, Vec<Predicate>> {
+    let PartitionRule::Hash { columns, regions } = &table.partition else { return BTreeMap::new() };
+    let is_list = |predicate: &Predicate| matches!(&predicate.condition, Condition::In(values) if values.len() > 1);
+    if table.regions.len() == 1 || !predicates.iter().any(is_list) {
+        return BTreeMap::new();
+    }
+
+    let share = |(region, keys): (usize, Vec<Vec<Value>>)| {
+        let own = |predicate: &Predicate| match (
+            &predicate.condition,
+            columns.iter().position(|name| *name == predicate.column),
+        ) {
+            (Condition::In(values), Some(at)) => {
+                let own: BTreeSet<&Value> = keys.iter().map(|key| &key[at]).collect();
+                let values = values.iter().filter(|value| own.contains(value)).cloned().collect();
+                Predicate { column: predicate.column.clone(), condition: Condition::In(values) }
+            }
+            _ => predicate.clone(),
+        };
+        (table.regions[region].id, predicates.iter().map(own).collect())
+    };
+    hashed(columns, *regions, &table.schema, predicates).into_iter().flatten().map(share).collect()
+}
+
+/// The values that the hashed columns can have, by the position of their region. None: the predicates do not list them.
+fn hashed(
+    columns: &[String],
+    regions: u32,
+    schema: &Schema,
+    predicates: &[Predicate],
+) -> Option<BTreeMap<usize, Vec<Vec<Value>>>> {
+    let mut keys: Vec<Vec<Value>> = vec![Vec::new()];
     let mut types: Vec<ColumnType> = Vec::with_capacity(columns.len());
     for name in columns {
-        let value = predicates.iter().filter(|predicate| predicate.column == *name).find_map(|predicate| {
-            match &predicate.condition {
-                Condition::Eq(value) => Some(value.clone()),
-                Condition::In(values) if values.len() == 1 => values.first().cloned(),
-                _ => None,
-            }
-        })?;
-        values.push(value);
+        let own = predicates.iter().filter(|predicate| predicate.column == *name);
+        let lists = own.filter_map(|predicate| predicate.condition.values());
+        let values = lists.min_by_key(|values| values.len())?;
+        if keys.len() * values.len() > COMBINED_KEYS.max(keys.len()).max(values.len()) {
+            return None;
+        }
+        let extended = |key: &Vec<Value>, value| [&key[..], std::slice::from_ref(value)].concat();
+        keys = keys.iter().flat_map(|key| values.iter().map(move |value| extended(key, value))).collect();
         types.push(schema.column(name)?.1.column_type);
     }
-    Some(hash(&encode_key(&values, &types), regions))
+
+    let mut by_region: BTreeMap<usize, Vec<Vec<Value>>> = BTreeMap::new();
+    for key in keys {
+        by_region.entry(hash(&encode_key(&key, &types), regions) as usize).or_default().push(key);
+    }
+    Some(by_region)
 }
 
 fn can_hold(expr: &PartitionExpr, predicates: &[Predicate]) -> bool {

@@ -1,11 +1,21 @@
 //! A table as DataFusion reads it: one partition, which streams pages from the table's regions.
+//!
+//! DataFusion gives a scan its columns, conditions and a limit. [`with_short_scans`] adds what the operators above it
+//! know: an [`order`] in which it can stop early, or the keys of the other side of a [`join`].
+
+mod access;
+mod join;
+mod order;
+mod plans;
+mod walk;
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::ready;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions};
@@ -28,11 +38,13 @@ use futures::future::{BoxFuture, FusedFuture as _, maybe_done};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 
+use self::access::Access;
+pub(super) use self::plans::with_short_scans;
+use self::walk::{Walk, walked};
 use super::Frontend;
 use super::cut::Taking;
 use super::deadline::Deadline;
-use super::index::choose;
-use super::partition::prune;
+use super::partition::{prune, split_lists};
 use super::route::mismatch;
 use super::snapshot::Snapshot;
 use crate::catalog::{RegionDef, TableDef, columns};
@@ -230,10 +242,9 @@ impl RegionTable {
 
     fn into_scan(self, schema: SchemaRef, mut predicates: Vec<Predicate>, limit: Option<usize>) -> RegionScan {
         predicates.extend(shown(&self.table));
-        let mut regions = if self.trash.is_some() { vec![0] } else { prune(&self.table, &predicates) };
-        regions.retain(|at| self.region.is_none_or(|only| only == self.table.regions[*at].id));
-        regions.iter().for_each(|at| self.snapshot.planned(&self.table, *at));
-        RegionScan::new(self, schema, predicates, regions, limit)
+        let scan = RegionScan::new(self, schema, predicates, limit);
+        scan.regions.iter().for_each(|at| scan.source.snapshot.planned(&scan.source.table, *at));
+        scan
     }
 }
 
@@ -287,7 +298,7 @@ impl TableProvider for RegionTable {
     }
 }
 
-/// `filter` as predicates for a region. None: it cannot be pushed down.
+/// Predicates for a region that `filter` implies. None: it cannot be pushed down.
 fn predicates(filter: &Expr, table: &TableDef) -> Option<Vec<Predicate>> {
     let column = |expr: &Expr| match expr {
         Expr::Column(column) => table.schema.column(&column.name).map(|(_, column)| column.clone()),
@@ -300,20 +311,18 @@ fn predicates(filter: &Expr, table: &TableDef) -> Option<Vec<Predicate>> {
             both.extend(predicates(right, table)?);
             Some(both)
         }
-        // DataFusion rewrites a short IN list as ORs.
+        // DataFusion rewrites a short IN list as ORs. A column that both sides list has a value of either list.
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Or, right }) => {
-            let (mut a, mut b) = (predicates(left, table)?, predicates(right, table)?);
-            let (Some(a), Some(b), true) = (a.pop(), b.pop(), a.is_empty() && b.is_empty()) else {
-                return None;
+            let (left, right) = (predicates(left, table)?, predicates(right, table)?);
+            let either = |one: &Predicate| {
+                let mut others = right.iter().filter(|other| other.column == one.column);
+                let values = [one.condition.values()?, others.find_map(|other| other.condition.values())?];
+                Some(Predicate { column: one.column.clone(), condition: Condition::In(values.concat()) })
             };
-            let values = |condition| match condition {
-                Condition::Eq(value) => Some(vec![value]),
-                Condition::In(values) => Some(values),
-                _ => None,
-            };
-            let mut either = values(a.condition)?;
-            either.extend(values(b.condition)?);
-            (a.column == b.column).then(|| vec![Predicate { column: a.column, condition: Condition::In(either) }])
+            // One list for each column, however many sides there are.
+            let mut columns = BTreeSet::new();
+            let lists = left.iter().filter_map(either).filter(|list| columns.insert(list.column.clone()));
+            Some(lists.collect::<Vec<_>>()).filter(|lists| !lists.is_empty())
         }
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
             let (column, op, value) = match (column(left), column(right)) {
@@ -371,30 +380,35 @@ fn cell(scalar: &datafusion::scalar::ScalarValue, column: &Column) -> Option<Val
 }
 
 /// Reads a table region by region, each at one sequence. The first pages of several regions are fetched concurrently.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct RegionScan {
     source: RegionTable,
     /// The columns of the output.
     schema: SchemaRef,
-    /// The columns to request: those of the output, and the key if rows are selected by key.
+    /// The columns to request: those of the output, and those of the key or index by which rows are selected.
     asked: SchemaRef,
     predicates: Vec<Predicate>,
+    /// The predicates of the regions that get only a part of a list.
+    shares: BTreeMap<RegionId, Vec<Predicate>>,
     /// The index to read by, and its name.
     index: Option<(IndexId, String)>,
     /// Positions of the regions that can have matching rows.
     regions: Vec<usize>,
     limit: Option<usize>,
+    /// The orders in which each region is read, until enough rows have `passed`. Empty: all rows are read.
+    walks: Vec<Walk>,
+    /// Counts the rows that have passed the filters above the scan.
+    passed: Arc<AtomicUsize>,
     properties: Arc<PlanProperties>,
 }
 
 impl RegionScan {
-    fn new(
-        source: RegionTable,
-        schema: SchemaRef,
-        predicates: Vec<Predicate>,
-        regions: Vec<usize>,
-        limit: Option<usize>,
-    ) -> RegionScan {
+    fn new(source: RegionTable, schema: SchemaRef, predicates: Vec<Predicate>, limit: Option<usize>) -> RegionScan {
+        let table = &source.table;
+        let mut regions = if source.trash.is_some() { vec![0] } else { prune(table, &predicates) };
+        regions.retain(|at| source.region.is_none_or(|only| only == table.regions[*at].id));
+        let shares = split_lists(table, &predicates);
+
         let mut asked: Vec<Field> = schema.fields().iter().map(|field| field.as_ref().clone()).collect();
         if source.keys.is_some() {
             for at in source.table.schema.key() {
@@ -416,27 +430,37 @@ impl RegionScan {
             Boundedness::Bounded,
         );
         let asked = Arc::new(ArrowSchema::new(asked));
-        // A kept snapshot may be older than the end of the index's fill.
-        let index = (!source.snapshot.is_kept()).then(|| choose(&source.table, &predicates)).flatten();
-        let index = index.map(|index| (index.id, index.name.clone()));
-        RegionScan { source, schema, asked, predicates, index, regions, limit, properties: Arc::new(properties) }
+        let index = Access::best(&source, &predicates).named_index();
+        let (walks, passed, properties) = (Vec::new(), Arc::default(), Arc::new(properties));
+        RegionScan { source, schema, asked, predicates, shares, index, regions, limit, walks, passed, properties }
+    }
+
+    /// The table's column at the position `at` of the output. None for the sequence.
+    fn column(&self, at: usize) -> Option<&Column> {
+        Some(self.source.table.schema.column(self.schema.field(at).name())?.1)
+    }
+
+    fn predicates_of(&self, region: &RegionDef) -> &[Predicate] {
+        self.shares.get(&region.id).unwrap_or(&self.predicates)
     }
 
     /// One line for each region of the table: what is asked of it.
     pub(crate) fn explain(&self) -> Vec<(String, String)> {
-        let what = self.asks();
         let line = |(at, region): (usize, &RegionDef)| {
-            let text = if self.regions.contains(&at) { what.clone() } else { "not read: no row can match".to_string() };
+            let text = match self.regions.contains(&at) {
+                true => self.asks(self.predicates_of(region)),
+                false => "not read: no row can match".to_string(),
+            };
             (format!("region {}", region.id), text)
         };
         self.source.table.regions.iter().enumerate().map(line).collect()
     }
 
-    fn asks(&self) -> String {
+    fn asks(&self, predicates: &[Predicate]) -> String {
         let columns: Vec<&str> = self.asked.fields().iter().map(|field| field.name().as_str()).collect();
         let mut text = format!("columns=[{}]", columns.join(", "));
-        if !self.predicates.is_empty() {
-            let predicates: Vec<String> = self.predicates.iter().map(Predicate::to_string).collect();
+        if !predicates.is_empty() {
+            let predicates: Vec<String> = predicates.iter().map(Predicate::to_string).collect();
             text.push_str(&format!(", predicates=[{}]", predicates.join(" AND ")));
         }
         if let Some((_, index)) = &self.index {
@@ -444,6 +468,9 @@ impl RegionScan {
         }
         if let Some(limit) = self.limit {
             text.push_str(&format!(", limit={limit}"));
+        }
+        for walk in &self.walks {
+            text.push_str(&format!(", {walk}"));
         }
         text
     }
@@ -507,27 +534,37 @@ impl RegionScan {
 
     /// The page of `region` that follows `from`, as of `upto`.
     async fn page(&self, region: &RegionDef, from: Option<&ScanAnswer>, upto: Option<Sequence>) -> Result<ScanAnswer> {
+        let first = ScanRequest { upto, ..self.request(region) };
+        let request = match (from, self.walks.first()) {
+            (Some(page), _) => ScanRequest { after: page.next.clone(), order: page.order, ..first },
+            (None, Some(walk)) => walk.request(0, first),
+            (None, None) => first,
+        };
+        self.send(region, request).await
+    }
+
+    /// The request for the first page of all rows of `region`.
+    fn request(&self, region: &RegionDef) -> ScanRequest {
         let named = |field: &&Arc<Field>| field.name() != SEQUENCE;
         let with_sequence = self.asked.fields().iter().any(|field| !named(&field));
-        let scan = ScanRequest {
+        ScanRequest {
             since: None,
             schema_version: self.source.table.schema.version,
             columns: self.asked.fields().iter().filter(named).map(|field| field.name().clone()).collect(),
-            predicates: self.predicates.clone(),
-            upto,
-            after: from.and_then(|page| page.next.clone()),
-            order: match (from, with_sequence || self.limit.is_some()) {
-                (Some(page), _) => page.order,
-                // A limited scan takes the least keys, so that its rows do not depend on the layout of files.
-                (None, true) => ReadOrder::Keys,
-                (None, false) => ReadOrder::Slices,
-            },
+            predicates: self.predicates_of(region).to_vec(),
+            upto: None,
+            after: None,
+            // A limited scan takes the least keys, so that its rows do not depend on the layout of files.
+            order: if with_sequence || self.limit.is_some() { ReadOrder::Keys } else { ReadOrder::Slices },
             page_rows: self.limit.map_or(0, |limit| limit.max(1) as u64),
             with_sequence,
             include_deleted: false,
             index: self.index.as_ref().map(|(index, _)| *index),
             stale_ms: None,
-        };
+        }
+    }
+
+    async fn send(&self, region: &RegionDef, scan: ScanRequest) -> Result<ScanAnswer> {
         let (routes, deadline) = (self.source.frontend.routes(), self.source.deadline.renewed());
         let answer = match (self.source.trash, self.source.staleness) {
             (Some((node, replica)), _) => {
@@ -545,6 +582,14 @@ impl RegionScan {
 
     /// Converts a page to output rows.
     fn rows(&self, page: &ScanAnswer) -> Result<Vec<RecordBatch>> {
+        let Some(keys) = &self.source.keys else { return self.rows_where(page, None) };
+        let schema = &self.source.table.schema;
+        let columns: Vec<String> = schema.key().iter().map(|at| schema.columns()[*at].name.clone()).collect();
+        self.rows_where(page, Some((&columns, &|key| keys.contains(&key))))
+    }
+
+    /// The output rows of a page that pass `test`.
+    fn rows_where(&self, page: &ScanAnswer, test: Option<KeyTest<'_>>) -> Result<Vec<RecordBatch>> {
         let broken = |err: &dyn fmt::Display| {
             Error::invalid(Invalid::Mismatch, format!("cannot decode a page of a scan: {err}"))
         };
@@ -556,8 +601,8 @@ impl RegionScan {
         let mut batches = Vec::with_capacity(page.batches.len());
         for bytes in &page.batches {
             let mut batch = decode_batch(bytes, &self.asked).map_err(|err| broken(&err))?;
-            if let Some(keys) = &self.source.keys {
-                batch = self.with_keys(&batch, keys).map_err(|err| broken(&err))?;
+            if let Some(test) = test {
+                batch = passing(&batch, test).map_err(|err| broken(&err))?;
             }
             let column = |field: &Arc<Field>| -> Result<ArrayRef> {
                 let at = self.asked.index_of(field.name()).map_err(|err| broken(&err))?;
@@ -570,14 +615,15 @@ impl RegionScan {
         }
         Ok(batches)
     }
+}
 
-    fn with_keys(&self, batch: &RecordBatch, keys: &BTreeSet<Key>) -> Result<RecordBatch, arrow::error::ArrowError> {
-        let schema = &self.source.table.schema;
-        let position = |at: &usize| self.asked.index_of(&schema.columns()[*at].name);
-        let key = schema.key().iter().map(position).collect::<Result<Vec<_>, _>>()?;
-        let chosen: BooleanArray = encode_keys(batch, &key).iter().map(|key| Some(keys.contains(key))).collect();
-        filter_record_batch(batch, &chosen)
-    }
+/// Some columns, and a test of the key that they form.
+type KeyTest<'a> = (&'a [String], &'a dyn Fn(Key) -> bool);
+
+fn passing(batch: &RecordBatch, (columns, test): KeyTest<'_>) -> Result<RecordBatch, arrow::error::ArrowError> {
+    let key = columns.iter().map(|name| batch.schema_ref().index_of(name)).collect::<Result<Vec<_>, _>>()?;
+    let chosen: BooleanArray = encode_keys(batch, &key).into_iter().map(|key| Some(test(key))).collect();
+    filter_record_batch(batch, &chosen)
 }
 
 fn external(err: Error) -> DataFusionError {
@@ -587,7 +633,7 @@ fn external(err: Error) -> DataFusionError {
 impl DisplayAs for RegionScan {
     fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter) -> fmt::Result {
         let table = &self.source.table;
-        write!(f, "RegionScan: {}, {}, ", table.name, self.asks())?;
+        write!(f, "RegionScan: {}, {}, ", table.name, self.asks(&self.predicates))?;
         write!(f, "regions={} of {}", self.regions.len(), table.regions.len())
     }
 }
@@ -617,16 +663,7 @@ impl ExecutionPlan for RegionScan {
     }
 
     fn execute(&self, _partition: usize, _context: Arc<TaskContext>) -> DataFusionResult<SendableRecordBatchStream> {
-        let scan = Arc::new(RegionScan {
-            source: self.source.clone(),
-            schema: self.schema.clone(),
-            asked: self.asked.clone(),
-            predicates: self.predicates.clone(),
-            index: self.index.clone(),
-            regions: self.regions.clone(),
-            limit: self.limit,
-            properties: self.properties.clone(),
-        });
+        let scan = Arc::new(self.clone());
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema.clone(), batches(scan).map_err(external).boxed())))
     }
 }
@@ -649,20 +686,25 @@ fn batches(scan: Arc<RegionScan>) -> impl futures::Stream<Item = Result<RecordBa
             }
         }
     };
-    let pages = futures::stream::iter(some)
+    futures::stream::iter(some)
         .then(first)
         .map_ok(|first| futures::stream::iter(first.into_iter().map(Ok::<_, Error>)))
         .try_flatten()
-        .map_ok({
-            let scan = scan.clone();
-            move |(at, first)| region_pages(scan.clone(), at, first)
+        .map_ok(move |(at, first)| match scan.walks.is_empty() {
+            true => all_rows(scan.clone(), at, first).left_stream(),
+            false => walked(scan.clone(), at, first).right_stream(),
         })
-        .try_flatten();
-    pages
-        .and_then({
-            let scan = scan.clone();
-            move |page| ready(scan.rows(&page))
-        })
+        .try_flatten()
+}
+
+/// The rows of `first` and of the pages after it.
+fn all_rows(
+    scan: Arc<RegionScan>,
+    at: usize,
+    first: ScanAnswer,
+) -> impl futures::Stream<Item = Result<RecordBatch>> + Send {
+    region_pages(scan.clone(), at, first)
+        .and_then(move |page| ready(scan.rows(&page)))
         .map_ok(|batches| futures::stream::iter(batches.into_iter().map(Ok)))
         .try_flatten()
 }
@@ -749,6 +791,9 @@ mod tests {
         assert_eq!(pushed(lit(5).lt(col("a"))).unwrap(), "a > 5");
         assert_eq!(pushed(lit(5).gt_eq(col("a"))).unwrap(), "a <= 5");
         assert_eq!(pushed(col("a").eq(lit(1)).or(col("a").eq(lit(2)))).unwrap(), "a IN (1, 2)");
+        let both = |a: i32, s: &str| col("a").eq(lit(a)).and(col("s").eq(lit(s)));
+        assert_eq!(pushed(both(1, "x").or(both(2, "y"))).unwrap(), "a IN (1, 2) AND s IN ('x', 'y')");
+        assert_eq!(pushed(both(1, "x").or(col("a").eq(lit(2)).and(col("b")))).unwrap(), "a IN (1, 2)");
         assert_eq!(pushed(col("a").between(lit(1), lit(2))).unwrap(), "a >= 1 AND a <= 2");
         assert_eq!(pushed(col("a").in_list(vec![lit(1)], false)).unwrap(), "a IN (1)");
         assert_eq!(pushed(col("b")).unwrap(), "b = true");

@@ -10,9 +10,10 @@ use super::Region;
 use crate::catalog::TableDef;
 use crate::disk::Disk;
 use crate::error::{Error, Invalid, Result};
+use crate::event::Event;
 use crate::protocol::region::{ScanAnswer, ScanRequest};
 use crate::raft::{Change, Machine as _};
-use crate::storage::merge::{Limit, uncomputable};
+use crate::storage::merge::{Limit, Page, uncomputable};
 use crate::storage::rows::Rows;
 use crate::storage::scan::Scan;
 use crate::storage::sst::{BlockCache, Sst};
@@ -82,7 +83,7 @@ impl Region {
         self.state.lock().expect("no panic holds the lock").table.clone()
     }
 
-    async fn page_of(&self, version: Arc<Version>, visible: Sequence, request: ScanRequest) -> Result<ScanAnswer> {
+    async fn page_of(&self, version: Arc<Version>, visible: Sequence, mut request: ScanRequest) -> Result<ScanAnswer> {
         if request.schema_version != version.schema().version {
             return Err(Error::SchemaChanged { region: self.id, version: version.schema().version });
         }
@@ -95,7 +96,18 @@ impl Region {
             return Err(Error::TooOld { region: self.id, oldest: version.readable() });
         }
 
+        // Half a frame of cells leaves room for what the encoding adds.
         let options = &self.spec.options;
+        let bytes = usize::try_from(options.rpc_frame_bytes / 2).unwrap_or(usize::MAX);
+        if let ReadOrder::Ascending | ReadOrder::Descending = request.order {
+            if let Some(page) = Box::pin(self.ordered_page(&version, &request, upto, bytes)).await? {
+                let batches = encoded(page.batches.into_iter().map(|rows| rows.batch).collect(), bytes)?;
+                let (rows, next, order) = (page.rows as u64, page.next, request.order);
+                return Ok(ScanAnswer { batches, rows, sequence: upto, next, order });
+            }
+            (request.order, request.after, request.page_rows) = (ReadOrder::Slices, None, 0);
+        }
+
         let rows = match request.page_rows {
             0 => usize::MAX,
             rows => usize::try_from(rows).unwrap_or(usize::MAX),
@@ -103,10 +115,11 @@ impl Region {
         let batch_rows = usize::try_from(options.scan_batch_rows).unwrap_or(usize::MAX).min(rows);
         // Bound the latency of a very selective scan.
         let taken = batch_rows.saturating_mul(16);
-        // Half a frame of cells leaves room for what the encoding adds.
-        let bytes = usize::try_from(options.rpc_frame_bytes / 2).unwrap_or(usize::MAX);
 
-        let only = match request.index.filter(|_| request.since.is_none() && !request.include_deleted) {
+        // A scan goes on within a time slice only if its first page could not use the index.
+        let has_given_up = matches!(request.order, ReadOrder::Within(..));
+        let only = match request.index.filter(|_| request.since.is_none() && !request.include_deleted && !has_given_up)
+        {
             Some(index) => self.find(&version, index, &request.predicates, upto).await?,
             None => None,
         };
@@ -144,6 +157,41 @@ impl Region {
             next: page.next,
             order: ReadOrder::Keys,
         })
+    }
+
+    /// One page in the order of the row key or of an index. None: the request needs a scan instead.
+    async fn ordered_page(
+        &self,
+        version: &Version,
+        request: &ScanRequest,
+        upto: Sequence,
+        bytes: usize,
+    ) -> Result<Option<Page>> {
+        if request.since.is_some() || request.with_sequence || request.include_deleted {
+            return Ok(None);
+        }
+        let options = &self.spec.options;
+        let batch_rows = usize::try_from(options.scan_batch_rows).unwrap_or(usize::MAX);
+        let most = batch_rows.saturating_mul(PAGE_BATCHES);
+        let rows = usize::try_from(request.page_rows).ok().filter(|rows| (1..most).contains(rows)).unwrap_or(most);
+        let limit = Limit { rows, bytes, taken: most };
+        let is_descending = request.order == ReadOrder::Descending;
+        let scan =
+            Scan { columns: request.columns.clone(), predicates: request.predicates.clone(), upto, ..Scan::default() };
+        let after = request.after.clone();
+        let Some(index) = request.index else {
+            return version.ordered(&Scan { after, ..scan }, is_descending, batch_rows, limit).await.map(Some);
+        };
+
+        // A reader's pages grow while its conditions reject their rows. At some size a scan is cheaper than the lookups.
+        let served = self.index_scan(version, index, &request.predicates, upto);
+        let Some((tree, of_entries)) = served.filter(|_| request.page_rows <= options.index_keys) else {
+            return Ok(None);
+        };
+        let entries = tree.ordered(&Scan { after, ..of_entries }, is_descending, batch_rows, limit).await?;
+        let (region, replica, keys) = (self.id, self.spec.replica, entries.rows as u64);
+        self.spec.events.emit(|| Event::IndexUsed { region, replica, index, keys });
+        version.rows_of_entries(entries, scan, is_descending, batch_rows, bytes).await.map(Some)
     }
 
     /// One page of the changes after `since`.

@@ -394,7 +394,7 @@ fn config(version: PlanVersion) -> SessionConfig {
     options.execution.skip_physical_aggregate_schema_check = true;
     // It takes the ORDER BY of a query with LIMIT for one that nobody sees, where another one stands around it.
     options.sql_parser.enable_subquery_sort_elimination = false;
-    // The regions cannot use a filter that is found out while the query runs.
+    // They need the rule that is removed above. The frontend gives orders and join keys to its scans itself.
     options.optimizer.enable_dynamic_filter_pushdown = false;
     options.optimizer.enable_topk_dynamic_filter_pushdown = false;
     options.optimizer.enable_join_dynamic_filter_pushdown = false;

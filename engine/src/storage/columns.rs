@@ -66,6 +66,7 @@ impl Version {
         };
         let mut slice = match order {
             ReadOrder::Keys => (i64::MIN, i64::MAX),
+            ReadOrder::Ascending | ReadOrder::Descending => unreachable!("`Version::ordered` reads such a page"),
             ReadOrder::Slices => slice_from(i64::MIN)?,
             ReadOrder::Within(first, last) => (first, last),
         };
@@ -185,6 +186,7 @@ impl Version {
         // Each file counts at least one block, however narrow the range is.
         let beyond_a_block = |sst: &&Arc<Sst>| sst.rows_in(&plan.range).saturating_sub(sst.block_rows());
         if ssts.len() < 2
+            || plan.is_lookup()
             || most < least
             || ssts.iter().map(beyond_a_block).sum::<usize>() < least
             || memtables.iter().any(is_in_range)

@@ -17,7 +17,7 @@ use self::index::{Cursor, ENTRY_BYTES, Entry, Index, InternalKey, Slot};
 use self::runs::Bulk;
 use super::range::Hidden;
 use super::rows::{Rows, cell_bytes, gather, timestamps};
-use super::scan::Plan;
+use super::scan::{KeyRange, Plan};
 use super::shape::Shape;
 use crate::options::BULK_ROWS;
 use crate::types::{FlatKeys, Key, Op, ROW_BYTES, Schema, Sequence, encode_keys};
@@ -156,11 +156,28 @@ impl Memtable {
         self.content().index.runs.len() > 0
     }
 
-    /// The newest version of `key` that is not newer than `upto`.
-    pub fn newest(&self, key: &Key, upto: Sequence) -> Option<(Sequence, Op)> {
-        let content = self.for_lookups();
-        let mut versions = content.index.read(&InternalKey::new(key.clone(), upto), Some(key));
-        versions.next_if(|found| found.key == key.0).map(|found| (found.sequence, found.slot().op))
+    /// For each of the ascending, distinct `keys`, its newest version that is not newer than `upto`.
+    pub fn newest(&self, keys: &[Key], upto: Sequence) -> Vec<Option<(Sequence, Op)>> {
+        let Some(first) = keys.first() else { return Vec::new() };
+        let first = InternalKey::new(first.clone(), upto);
+        let content = if keys.len() < FEW_KEYS { self.for_lookups() } else { self.for_range(&first, keys.last()) };
+        let mut versions = content.index.read(&first, keys.last());
+        let newest = |key: &Key| {
+            versions.seek(&InternalKey::new(key.clone(), upto));
+            versions.next_if(|found| found.key == key.0).map(|found| (found.sequence, found.slot().op))
+        };
+        keys.iter().map(newest).collect()
+    }
+
+    /// A key within `range` that has about `rows` versions between it and the range's start, or its end if
+    /// `is_descending`. None: the range has fewer.
+    pub(crate) fn boundary(&self, range: &KeyRange, rows: usize, is_descending: bool) -> Option<Key> {
+        let content = self.for_range(&InternalKey::newest(range.from.clone()), range.below.as_ref());
+        let key = match is_descending {
+            true => content.index.before(range.below.as_ref(), rows),
+            false => content.index.after(&range.from, rows),
+        };
+        key.filter(|key| range.meets(key, key))
     }
 
     /// The keys of the versions in `(since, upto]`, in write order. Valid only for rows from [`Memtable::write`].

@@ -671,7 +671,7 @@ fn fold(
 }
 
 /// The number of leading rows that fit in `room` bytes.
-fn fitting(rows: &Rows, room: usize) -> usize {
+pub(super) fn fitting(rows: &Rows, room: usize) -> usize {
     if rows.bytes() <= room {
         return rows.len();
     }

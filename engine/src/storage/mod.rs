@@ -2,8 +2,8 @@
 //!
 //! A write adds *versions* of rows to a [`memtable`]. A flush turns memtables into [`sst`] files and commits them to
 //! the [`manifest`]. [`compaction`] chooses files to merge. A read takes the current set of inputs ([`version`]),
-//! resolves its [`scan`] against the [`rules`], and [`merge`]s the inputs. Queries read [`columns`]; fills read
-//! [`changes`].
+//! resolves its [`scan`] against the [`rules`], and [`merge`]s the inputs. Queries read [`columns`], or a few
+//! rows in `ordered` pages. Fills read [`changes`].
 //!
 //! # Invariants
 //!
@@ -28,6 +28,7 @@ pub mod compaction;
 pub mod manifest;
 pub(crate) mod memtable;
 pub mod merge;
+mod ordered;
 pub mod range;
 pub mod rows;
 pub mod rules;

@@ -56,7 +56,7 @@ impl Rows {
         }
     }
 
-    /// The rows at `picked`, ascending.
+    /// The rows at `picked`, in that order.
     pub(crate) fn picked(&self, picked: &[usize]) -> Result<Rows, ArrowError> {
         let places: Vec<(usize, usize)> = picked.iter().map(|row| (0, *row)).collect();
         let columns: Vec<usize> = (0..self.batch.num_columns()).collect();

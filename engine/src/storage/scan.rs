@@ -4,7 +4,6 @@
 //! condition on a *field* must wait until after the merge: removing the newest version would expose an older one.
 //! Tombstones have no fields, so conditions on fields never remove them.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -23,6 +22,12 @@ use crate::error::{Error, Invalid, Result};
 use crate::types::{
     ColumnType, Condition, Key, MergeMode, Op, Position, Predicate, Schema, Sequence, Value, encode_key,
 };
+
+/// A read of one range bypasses the cache if it has more blocks than this.
+pub(super) const FEW_BLOCKS: usize = 4;
+
+/// The lists of several key columns are combined into at most this many ranges.
+const COMBINED_RANGES: usize = 4_096;
 
 /// What to read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -141,6 +146,8 @@ pub(crate) struct Plan {
     pub(crate) only: Option<Arc<[Key]>>,
     /// Only the keys in these ranges, which ascend and are disjoint. It excludes `only`.
     ranges: Option<Vec<Range<Key>>>,
+    /// The ranges come from an IN list, so each may have any number of rows.
+    is_listed: bool,
     /// The time range of the keys in `only`, if they have times.
     only_times: Option<(i64, i64)>,
     /// Ascending positions in the table: returned columns, columns with conditions, and usually the key columns.
@@ -196,13 +203,16 @@ impl Plan {
             at: place(columns, at),
             column: at,
             column_type: schema.columns()[at].column_type,
-            condition: condition.clone(),
+            condition: match condition {
+                Condition::In(values) => Condition::In(sorted(values.iter().cloned())),
+                other => other.clone(),
+            },
         };
         let on_keys = conditions.iter().filter(|(at, _)| schema.is_key(*at));
         let key_filters = on_keys.map(|(at, condition)| filter(&read, *at, condition)).collect();
         let field_filters = on_fields().map(|(at, condition)| filter(&gathered, *at, condition)).collect();
 
-        Ok(Plan {
+        let mut plan = Plan {
             rules: rules.clone(),
             versions: Versions::Visible { include_deleted: scan.include_deleted },
             upto: scan.upto,
@@ -210,6 +220,7 @@ impl Plan {
             range: KeyRange::of(&conditions, schema).after(scan.after.as_ref()).over(scan.only.as_deref()),
             only: scan.only.clone(),
             ranges: None,
+            is_listed: false,
             only_times: scan.only.as_ref().filter(|_| schema.time_index().is_some()).and_then(|only| {
                 let times = || only.iter().filter_map(Key::time);
                 times().min().zip(times().max())
@@ -231,7 +242,14 @@ impl Plan {
             source_rows: batch_rows.max(1),
             is_cached: true,
             kept: None,
-        })
+        };
+        if scan.only.is_none()
+            && let Some(ranges) = KeyRange::listed(&conditions, schema)
+        {
+            plan.restrict_to(ranges);
+            plan.is_listed = true;
+        }
+        Ok(plan)
     }
 
     /// A plan for all columns. `within` limits the rows to an inclusive time range.
@@ -298,6 +316,7 @@ impl Plan {
         let below = Some(ranges.last().map(|last| last.end.clone()).unwrap_or_default());
         self.range = std::mem::take(&mut self.range).and(KeyRange { from, below });
         self.ranges = (ranges.len() > 1).then_some(ranges);
+        self.is_listed = false;
     }
 
     /// If the plan has several ranges: those that end after `key`.
@@ -308,6 +327,29 @@ impl Plan {
     /// Whether it picks scattered keys or ranges.
     pub(super) fn is_lookup(&self) -> bool {
         self.only.is_some() || self.ranges.is_some()
+    }
+
+    /// Whether a read of so many `blocks` of one file goes through the cache. A long one would only evict other blocks.
+    pub(super) fn caches(&self, blocks: usize) -> bool {
+        let most = match &self.ranges {
+            Some(ranges) if self.is_listed => ranges.len() * FEW_BLOCKS,
+            _ if self.is_lookup() => usize::MAX,
+            _ => FEW_BLOCKS,
+        };
+        self.is_cached && blocks <= most
+    }
+
+    /// Whether `key` is among the plan's keys.
+    pub(super) fn includes(&self, key: &[u8]) -> bool {
+        let is_picked = match (&self.only, &self.ranges) {
+            (Some(only), _) => only.binary_search_by(|one| one.0[..].cmp(key)).is_ok(),
+            (None, Some(ranges)) => {
+                let next = ranges.partition_point(|range| range.end.0[..] <= *key);
+                ranges.get(next).is_some_and(|range| range.start.0[..] <= *key)
+            }
+            (None, None) => true,
+        };
+        is_picked && self.range.from.0[..] <= *key && self.range.below.as_ref().is_none_or(|below| *key < below.0[..])
     }
 
     /// Whether an input with this time range can have a matching row. True if the range is unknown.
@@ -326,7 +368,9 @@ impl Plan {
 
     /// Whether the plan includes every key in `first..=last`.
     pub(crate) fn covers(&self, first: &Key, last: &Key) -> bool {
-        !self.is_lookup()
+        let spans_both = |range: &Range<Key>| range.start <= *first && *last < range.end;
+        self.only.is_none()
+            && self.ranges_from(first).is_none_or(|ranges| ranges.first().is_some_and(spans_both))
             && self.range.from <= *first
             && self.range.below.as_ref().is_none_or(|below| last < below)
             && self.behind.as_ref().is_none_or(|behind| behind.key < *first)
@@ -394,6 +438,7 @@ pub(crate) struct Filter {
     /// Position in the table.
     pub(crate) column: usize,
     column_type: ColumnType,
+    /// The values of a list ascend.
     pub(crate) condition: Condition,
 }
 
@@ -417,12 +462,13 @@ impl Filter {
             Condition::LtEq(value) => against(value).map(|value| cmp::lt_eq(column, &value)),
             Condition::Gt(value) => against(value).map(|value| cmp::gt(column, &value)),
             Condition::GtEq(value) => against(value).map(|value| cmp::gt_eq(column, &value)),
-            // For a long list, a set is faster. Floats are left out, because their equality differs.
+            // For a long list or few rows, a search is faster. Floats are left out, because their equality differs.
             Condition::In(values)
-                if values.len() > FEW && !matches!(self.column_type, ColumnType::Float32 | ColumnType::Float64) =>
+                if values.len() > FEW.min(column.len())
+                    && !matches!(self.column_type, ColumnType::Float32 | ColumnType::Float64) =>
             {
-                let values: BTreeSet<&Value> = values.iter().collect();
-                return Ok((0..column.len()).map(|row| values.contains(&Value::of_cell(column, row))).collect());
+                let is_listed = |row: usize| values.binary_search(&Value::of_cell(column, row)).is_ok();
+                return Ok((0..column.len()).map(is_listed).collect());
             }
             Condition::In(values) => {
                 let mut any = BooleanBuffer::new_unset(column.len());
@@ -472,59 +518,61 @@ pub(crate) struct KeyRange {
 impl KeyRange {
     /// The narrowest range that the conditions imply: equality on leading key columns, then an order on the next one.
     fn of(conditions: &[(usize, &Condition)], schema: &Schema) -> KeyRange {
-        let mut prefix = Vec::new();
+        let mut prefix = Key::default();
         let mut range = KeyRange::default();
-        for column in schema.key() {
-            let column_type = schema.columns()[column].column_type;
-            let mine = || conditions.iter().filter(|(at, _)| *at == column).map(|(_, condition)| *condition);
-            let key = |value: &Value| {
-                let encoded = encode_key(std::slice::from_ref(value), &[column_type]);
-                Key([&prefix[..], &encoded.0[..]].concat().into())
-            };
-            for condition in mine() {
-                let narrower = match condition {
-                    Condition::Eq(v) if v.fits(column_type) => KeyRange { from: key(v), below: successor(&key(v)) },
-                    Condition::IsNull => KeyRange { from: key(&Value::Null), below: successor(&key(&Value::Null)) },
-                    Condition::Lt(v) if v.fits(column_type) => KeyRange { from: Key::default(), below: Some(key(v)) },
-                    Condition::LtEq(v) if v.fits(column_type) => {
-                        KeyRange { from: Key::default(), below: successor(&key(v)) }
-                    }
-                    Condition::Gt(v) if v.fits(column_type) => match successor(&key(v)) {
-                        Some(from) => KeyRange { from, below: None },
-                        None => continue,
-                    },
-                    Condition::GtEq(v) if v.fits(column_type) => KeyRange { from: key(v), below: None },
-                    Condition::In(values) if !values.is_empty() && values.iter().all(|v| v.fits(column_type)) => {
-                        let keys = || values.iter().map(key);
-                        let last = keys().max().expect("the list is not empty");
-                        KeyRange { from: keys().min().expect("the list is not empty"), below: successor(&last) }
-                    }
-                    _ => continue,
-                };
-                range = range.and(narrower);
-            }
+        for column in key_columns(conditions, schema) {
+            range = range.and(column.range(&prefix));
 
             // Only an equality lets the next key column narrow the range further.
-            let equal = mine().find_map(|condition| match condition {
-                Condition::Eq(value) if value.fits(column_type) => Some(value),
-                Condition::IsNull => Some(&Value::Null),
-                _ => None,
-            });
-            match equal {
-                Some(value) => prefix = key(value).0.to_vec(),
-                None => break,
-            }
+            let Some(value) = column.equal() else { break };
+            prefix = column.key(&prefix, value);
         }
         range
+    }
+
+    /// One range for each combination of the values that the conditions list for the leading key columns. The ranges
+    /// ascend and are disjoint. None: no such column has a list.
+    fn listed(conditions: &[(usize, &Condition)], schema: &Schema) -> Option<Vec<Range<Key>>> {
+        if !conditions.iter().any(|(_, condition)| matches!(condition, Condition::In(_))) {
+            return None;
+        }
+
+        let mut prefixes = vec![Key::default()];
+        let (mut has_list, mut next) = (false, None);
+        for column in key_columns(conditions, schema) {
+            let values = column.equal().map(|value| vec![value]).or_else(|| column.list());
+            let fits = |values: &Vec<&Value>| {
+                !has_list || prefixes.len() * values.len() <= prefixes.len().max(COMBINED_RANGES)
+            };
+            let Some(values) = values.filter(fits) else {
+                next = Some(column);
+                break;
+            };
+            has_list |= column.equal().is_none();
+            let extended = |prefix| values.iter().map(|value| column.key(prefix, value)).collect::<Vec<_>>();
+            prefixes = sorted(prefixes.iter().flat_map(extended));
+        }
+        if !has_list {
+            return None;
+        }
+
+        let ranges = prefixes.into_iter().filter_map(|prefix| {
+            let bounds = next.as_ref().map_or_else(KeyRange::default, |column| column.range(&prefix));
+            let KeyRange { from, below } = bounds.and(KeyRange::starting_with(prefix));
+            let below = below.expect("the first byte of a key is 0 or 1, so it has a successor");
+            (from < below).then_some(from..below)
+        });
+        Some(ranges.collect())
+    }
+
+    fn starting_with(prefix: Key) -> KeyRange {
+        KeyRange { below: successor(&prefix), from: prefix }
     }
 
     /// Narrows the range to the rows after `position`.
     fn after(self, position: Option<&Position>) -> KeyRange {
         match position {
-            // Appending a zero byte gives the next possible key.
-            Some(Position { key, sequence: Sequence(0) }) => {
-                self.and(KeyRange { from: Key([&key.0[..], &[0]].concat().into()), below: None })
-            }
+            Some(Position { key, sequence: Sequence(0) }) => self.and(KeyRange { from: key.next(), below: None }),
             Some(Position { key, .. }) => self.and(KeyRange { from: key.clone(), below: None }),
             None => self,
         }
@@ -536,8 +584,7 @@ impl KeyRange {
             None => self,
             Some([]) => self.and(KeyRange { from: Key::default(), below: Some(Key::default()) }),
             Some([first, .., last] | [first @ last]) => {
-                let behind = Key([&last.0[..], &[0]].concat().into());
-                self.and(KeyRange { from: first.clone(), below: Some(behind) })
+                self.and(KeyRange { from: first.clone(), below: Some(last.next()) })
             }
         }
     }
@@ -563,6 +610,70 @@ impl KeyRange {
     }
 }
 
+/// A key column, and the conditions on it.
+struct KeyColumn<'a> {
+    column_type: ColumnType,
+    is_nullable: bool,
+    conditions: Vec<&'a Condition>,
+}
+
+fn key_columns<'a>(conditions: &[(usize, &'a Condition)], schema: &Schema) -> impl Iterator<Item = KeyColumn<'a>> {
+    schema.key().into_iter().map(move |column| KeyColumn {
+        column_type: schema.columns()[column].column_type,
+        is_nullable: schema.columns()[column].nullable,
+        conditions: conditions.iter().filter(|(at, _)| *at == column).map(|(_, condition)| *condition).collect(),
+    })
+}
+
+impl<'a> KeyColumn<'a> {
+    /// Appends `value` to `prefix`, which has the earlier key columns.
+    fn key(&self, prefix: &Key, value: &Value) -> Key {
+        let encoded = encode_key(std::slice::from_ref(value), &[self.column_type]);
+        Key([&prefix.0[..], &encoded.0[..]].concat().into())
+    }
+
+    /// The one value that the column can have.
+    fn equal(&self) -> Option<&'a Value> {
+        self.conditions.iter().find_map(|condition| match condition {
+            Condition::Eq(value) if value.fits(self.column_type) => Some(value),
+            Condition::IsNull => Some(&Value::Null),
+            _ => None,
+        })
+    }
+
+    /// The shortest list of the values that the column can have.
+    fn list(&self) -> Option<Vec<&'a Value>> {
+        let lists = self.conditions.iter().filter_map(|condition| match condition {
+            Condition::In(values) => Some(Vec::from_iter(values.iter().filter(|value| value.fits(self.column_type)))),
+            _ => None,
+        });
+        lists.min_by_key(Vec::len)
+    }
+
+    /// The range that the comparisons imply for the keys that start with `prefix`.
+    fn range(&self, prefix: &Key) -> KeyRange {
+        let key = |value: &Value| self.key(prefix, value);
+        let fits = |value: &Value| value.fits(self.column_type);
+        let from = |from: Option<Key>| KeyRange { from: from.unwrap_or_default(), below: None };
+        let below = |below: Option<Key>| KeyRange { from: Key::default(), below };
+        let ranges = self.conditions.iter().map(|condition| match condition {
+            Condition::Eq(value) if fits(value) => KeyRange::starting_with(key(value)),
+            Condition::IsNull => KeyRange::starting_with(key(&Value::Null)),
+            Condition::IsNotNull if self.is_nullable => from(successor(&key(&Value::Null))),
+            Condition::Lt(value) if fits(value) => below(Some(key(value))),
+            Condition::LtEq(value) if fits(value) => below(successor(&key(value))),
+            Condition::Gt(value) if fits(value) => from(successor(&key(value))),
+            Condition::GtEq(value) if fits(value) => from(Some(key(value))),
+            Condition::In(values) if values.iter().all(fits) => KeyRange {
+                from: values.iter().min().map(key).unwrap_or_default(),
+                below: values.iter().max().and_then(|last| successor(&key(last))),
+            },
+            _ => KeyRange::default(),
+        });
+        ranges.fold(KeyRange::default(), KeyRange::and)
+    }
+}
+
 /// The least key that is greater than every key that begins with `prefix`.
 fn successor(prefix: &Key) -> Option<Key> {
     let last = prefix.0.iter().rposition(|byte| *byte < 0xFF)?;
@@ -571,11 +682,11 @@ fn successor(prefix: &Key) -> Option<Key> {
     Some(Key(bytes.into()))
 }
 
-fn sorted(columns: impl Iterator<Item = usize>) -> Vec<usize> {
-    let mut columns: Vec<usize> = columns.collect();
-    columns.sort_unstable();
-    columns.dedup();
-    columns
+fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut items: Vec<T> = items.collect();
+    items.sort_unstable();
+    items.dedup();
+    items
 }
 
 /// The position of `column` in the ascending `columns`.
@@ -650,6 +761,34 @@ mod tests {
             assert_eq!(range.within(&keys), (from, to), "{conditions:?} after {after:?}");
             let met: Vec<usize> = (0..keys.len()).filter(|at| range.meets(&keys[*at], &keys[*at])).collect();
             assert_eq!(met, (from..to).collect::<Vec<_>>(), "{conditions:?} after {after:?}");
+        }
+    }
+
+    #[test]
+    fn lists_on_leading_key_columns_give_a_range_for_each_combination() {
+        use Condition::*;
+        let time = |time| Value::Timestamp(time);
+        let all = ["", "a", "a\0", "b"].into_iter().flat_map(|host| (0..3).map(move |ts| [text(host), time(ts)]));
+        let keys: Vec<Key> = all.map(|cells| encode_key(&cells, &[ColumnType::String, TIME])).collect();
+        let (ts, host) = (0, 1);
+        let hosts = || (host, In(vec![text("b"), text("a"), time(1), text("b")]));
+        for (conditions, expected) in [
+            (vec![hosts()], Some(vec![3, 4, 5, 9, 10, 11])),
+            (vec![hosts(), (ts, Gt(time(0)))], Some(vec![4, 5, 10, 11])),
+            (vec![hosts(), (ts, In(vec![time(2), time(0)]))], Some(vec![3, 5, 9, 11])),
+            (vec![hosts(), (host, In(vec![text("a")]))], Some(vec![3, 4, 5])),
+            (vec![(host, Eq(text("a"))), (ts, In(vec![time(2), time(0)]))], Some(vec![3, 5])),
+            // Too many combinations only bound the later column.
+            (vec![hosts(), (ts, In((1..3_000).map(|n| time(2 * n - 2)).collect()))], Some(vec![3, 4, 5, 9, 10, 11])),
+            (vec![(host, In(vec![]))], Some(vec![])),
+            (vec![(ts, In(vec![time(1)]))], None),
+        ] {
+            let borrowed: Vec<_> = conditions.iter().map(|(at, condition)| (*at, condition)).collect();
+            let found = KeyRange::listed(&borrowed, &schema()).map(|ranges| {
+                assert!(ranges.is_sorted_by(|a, b| a.end <= b.start), "{ranges:?}");
+                Vec::from_iter((0..keys.len()).filter(|at| ranges.iter().any(|range| range.contains(&keys[*at]))))
+            });
+            assert_eq!(found, expected, "{conditions:?}");
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod lookup;
 mod modes;
+mod ordered;
 mod overlap;
 mod schemas;
 mod scripts;

@@ -244,36 +244,44 @@ impl Version {
 
     /// The newest version or tombstone of each key at `upto`, unless it is hidden. `keys` may be in any order.
     pub async fn newest(&self, keys: &[Key], upto: Sequence) -> Result<Vec<Option<(Sequence, Op)>>> {
-        let mut found: BTreeMap<&Key, Option<(Sequence, Op)>> = BTreeMap::new();
-        for key in keys {
-            let versions = self.memtables().filter_map(|memtable| memtable.newest(key, upto));
-            found.insert(key, versions.max());
+        let mut sorted = keys.to_vec();
+        sorted.sort_unstable();
+        sorted.dedup();
+        let mut found = vec![None; sorted.len()];
+        for memtable in self.memtables() {
+            for (known, version) in found.iter_mut().zip(memtable.newest(&sorted, upto)) {
+                *known = version.max(*known);
+            }
         }
 
         for sst in self.ssts.values() {
             let meta = sst.meta();
             // Files of different times overlap in their key ranges, so compare the time too.
             let is_of_then = |time: i64| meta.first_time <= time && time <= meta.last_time;
-            let open = |key: &Key, known: &Option<(Sequence, Op)>| {
-                *key >= meta.first_key
-                    && *key <= meta.last_key
-                    && self.time_of(key).is_none_or(is_of_then)
-                    && known.is_none_or(|(sequence, _)| sequence < meta.last_sequence)
+            let is_open = |at: &usize| {
+                self.time_of(&sorted[*at]).is_none_or(is_of_then)
+                    && found[*at].is_none_or(|(sequence, _)| sequence < meta.last_sequence)
             };
-            let wanted: Vec<Key> =
-                found.iter().filter(|(key, known)| open(key, known)).map(|(key, _)| (*key).clone()).collect();
-            if wanted.is_empty() {
+            let first = sorted.partition_point(|key| *key < meta.first_key);
+            let end = sorted.partition_point(|key| *key <= meta.last_key);
+            let open: Vec<usize> = (first..end).filter(is_open).collect();
+            if open.is_empty() {
                 continue;
             }
-            for (key, version) in wanted.iter().zip(sst.newest(&wanted, upto).await?) {
-                let known = found.get_mut(key).expect("it was asked for");
-                *known = (*known).max(version);
+            let wanted: Vec<Key> = open.iter().map(|at| sorted[*at].clone()).collect();
+            for (at, version) in open.into_iter().zip(sst.newest(&wanted, upto).await?) {
+                found[at] = found[at].max(version);
             }
         }
 
         let hidden = self.rules.ranges.upto(upto);
         let is_hidden = |key: &Key, sequence| hidden != Hidden::default() && hidden.hides(sequence, self.time_of(key));
-        Ok(keys.iter().map(|key| found[key].filter(|(sequence, _)| !is_hidden(key, *sequence))).collect())
+        let newest = |(at, key): (usize, &Key)| {
+            // The keys of a large write usually ascend already.
+            let at = if sorted.get(at) == Some(key) { at } else { sorted.partition_point(|other| other < key) };
+            found[at].filter(|(sequence, _)| !is_hidden(key, *sequence))
+        };
+        Ok(keys.iter().enumerate().map(newest).collect())
     }
 
     /// The time in a row key, in the unit of the TIME INDEX.

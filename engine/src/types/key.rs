@@ -37,6 +37,11 @@ impl Key {
         self.0.last_chunk::<8>().map(|time| (u64::from_be_bytes(*time) ^ (1 << 63)) as i64)
     }
 
+    /// The least possible key that is greater.
+    pub(crate) fn next(&self) -> Key {
+        Key([&self.0[..], &[0]].concat().into())
+    }
+
     /// A copy that is kept for long. A clone would keep the keys of its whole batch in memory.
     pub(crate) fn detached(&self) -> Key {
         Key(Bytes::copy_from_slice(&self.0))
@@ -92,6 +97,11 @@ pub enum ReadOrder {
     Slices,
     /// This page goes on in the slice of the times from the first to the second, both included.
     Within(i64, i64),
+    /// By the key of the request's index, or else by the row key, for a reader that stops early. The page's position
+    /// is in that key. A region that cannot use the index starts again with [`ReadOrder::Slices`], and its answer shows that.
+    Ascending,
+    /// The reverse of [`ReadOrder::Ascending`]. A page has the rows *before* the request's position.
+    Descending,
 }
 
 /// Bytes that are no key of the expected columns.

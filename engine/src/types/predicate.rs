@@ -48,6 +48,15 @@ impl Condition {
         }
     }
 
+    /// The only values of which it holds, if it lists them.
+    pub(crate) fn values(&self) -> Option<&[Value]> {
+        match self {
+            Condition::Eq(value) => Some(std::slice::from_ref(value)),
+            Condition::In(values) => Some(values),
+            _ => None,
+        }
+    }
+
     /// Whether it can hold of a cell that is between `min` and `max` (inclusive, none = not known) and is NULL only if
     /// `nulls`. May say yes wrongly, never no: what pruning needs.
     pub fn can_hold(&self, min: Option<&Value>, max: Option<&Value>, nulls: bool) -> bool {

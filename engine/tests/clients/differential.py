@@ -2,7 +2,8 @@
 
 Each seed draws three small tables, then views, queries and writes with subqueries and joins. Both systems must have the
 same rows after each statement. It also draws sorted queries, whose rows must have the same order; some of them read a
-table that is larger than one batch. The generator draws only what the manual allows, so an error of the server is a
+table that is larger than one batch. Small reads by keys and indexes (small_reads.py) run on tables with deleted and unflushed
+rows. The generator draws only what the manual allows, so an error of the server is a
 failure too.
 
 All numbers are multiples of 0.25, which every type adds and compares exactly. The systems differ on purpose in integer
@@ -20,6 +21,7 @@ import unittest
 import duckdb
 import psycopg
 from cluster import Cluster, until
+from small_reads import SmallReads
 
 TABLES = ["a", "b", "c"]
 INTEGERS = {"id": "INT", "k": "INT", "n": "BIGINT"}
@@ -403,8 +405,34 @@ class Run:
             except psycopg.Error as error:
                 self.fail(check, error)
 
+    def play_small_reads(self):
+        """The tables pass through memory, files and a compaction. Some writes are always unflushed."""
+        draw = SmallReads(self.generator)
+        for table in draw.TABLES:
+            create = draw.create(table)
+            self.reference.execute(create)
+            self.on_server(f"{create} WITH (regions = {draw.pick(1, 1, 3)})")
+            self.on_both(draw.load(table))
+            for sql in draw.indexes(table):
+                self.on_server(sql)
+        self.reference.execute(f"CREATE OR REPLACE VIEW totals AS {draw.VIEW}")
+        self.on_server(f"CREATE MATERIALIZED VIEW totals AS {draw.VIEW}")
+        self.on_server("WAIT FOR MATERIALIZED VIEW totals")
+
+        for upkeep in ["FLUSH", "FLUSH", "COMPACT"]:
+            for table in draw.TABLES:
+                if draw.chance(0.8):
+                    self.on_server(f"ADMIN {upkeep} TABLE {table}")
+                for _ in range(2):
+                    self.on_both(draw.write(table))
+                if not self.compare(f"SELECT count(*), sum(id), sum(k), sum(n) FROM {table}"):
+                    return
+            for _ in range(12):
+                sql, is_ordered = draw.query()
+                self.compare(sql, is_ordered=is_ordered)
+
     def clear(self):
-        for table in TABLES:
+        for table in [*TABLES, *SmallReads.TABLES]:
             self.server.execute(f"DROP TABLE IF EXISTS {table} CASCADE")
             self.reference.execute(f"DROP TABLE IF EXISTS {table}")
 
@@ -429,6 +457,7 @@ def compare_seeds(cluster, seeds):
         for seed in seeds:
             run = Run(server, reference, seed)
             run.play()
+            run.play_small_reads()
             if run.failures:
                 failed.append(seed)
             run.clear()

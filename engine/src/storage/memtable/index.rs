@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, btree_map};
 use std::iter::Peekable;
+use std::ops::Bound;
 
 use super::runs::{Place, Runs};
 use crate::types::{Key, Op, Sequence};
@@ -115,6 +116,22 @@ impl Index {
         let of_tree = self.tree.keys().next().into_iter().chain(self.tree.keys().next_back());
         let ends = || self.runs.ends().chain(of_tree.clone().map(|end| end.key.clone()));
         ends().min().zip(ends().max())
+    }
+
+    /// The nearest key that has `count` versions of the tree or of one run between it and `from`.
+    pub(crate) fn after(&self, from: &Key, count: usize) -> Option<Key> {
+        let first = InternalKey::newest(from.next());
+        let in_tree = self.tree.range(&first..).nth(count).map(|(version, _)| version.key.clone());
+        let in_runs = self.runs.within(first.order(), None).filter_map(|run| run.get(count));
+        in_runs.map(|place| self.runs.key(*place)).chain(in_tree).min()
+    }
+
+    /// As [`Index::after`], backwards from `below` or from the end.
+    pub(crate) fn before(&self, below: Option<&Key>, count: usize) -> Option<Key> {
+        let end = below.map_or(Bound::Unbounded, |below| Bound::Excluded(InternalKey::newest(below.clone())));
+        let in_tree = self.tree.range((Bound::Unbounded, end)).nth_back(count).map(|(version, _)| version.key.clone());
+        let in_runs = self.runs.before(below).filter_map(|run| run.iter().nth_back(count));
+        in_runs.map(|place| self.runs.key(*place)).chain(in_tree).max()
     }
 
     /// The versions from `first` on. Those after the key `last` are incomplete.

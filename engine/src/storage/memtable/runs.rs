@@ -139,6 +139,12 @@ impl Runs {
         rests.filter(move |rest| rest.first().is_some_and(is_within))
     }
 
+    /// The part of each run that precedes the key `below`.
+    pub(crate) fn before(&self, below: Option<&Key>) -> impl Iterator<Item = &[Place]> {
+        let is_before = move |place: &Place| below.is_none_or(|below| self.order(*place).0 < &below.0[..]);
+        self.runs.iter().map(move |run| &run[..run.partition_point(is_before)])
+    }
+
     /// Whether a read from `first` to `last` should [merge](Runs::merge) the runs before.
     pub(crate) fn are_scattered(&self, first: Order<'_>, last: Option<&Key>) -> bool {
         self.runs.len() > RUNS_MAX && self.within(first, last).nth(RUNS_MAX).is_some()

@@ -2,15 +2,18 @@
 //!
 //! Only key lookups and short reads use it, because a full scan would evict everything and get no hits. The blocks of a
 //! deleted file stay until they are evicted. A sixteenth of the cache holds [merge orders](super::overlap).
-//! Three sixteenths hold [verified bytes](super::fetch) that the next read is likely to need.
+//! Three sixteenths hold [verified bytes](super::fetch) that the next read is likely to need, and the rows that were last
+//! read of blocks that the cache did not take.
 
 use std::fmt;
 use std::hash::{BuildHasherDefault, DefaultHasher};
-use std::sync::Arc;
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
+use zstd::bulk::Decompressor;
 
 use super::overlap::{MergeOrder, OrderId};
 use crate::storage::rows::Rows;
@@ -22,14 +25,23 @@ const BLOCK_BYTES: u64 = 64 << 10;
 /// A constant, because eviction must not depend on the machine.
 const SHARDS: usize = 8;
 
+/// A full cache takes one in so many missed blocks. A block that is read often soon gets in.
+const MISSES_PER_ADMISSION: u64 = 8;
+
 /// Decoded blocks of a node's files.
 pub struct BlockCache {
     // The hasher has no seed, so eviction is deterministic.
     blocks: Cache<BlockId, Arc<Rows>, Bytes, BuildHasherDefault<DefaultHasher>>,
+    /// Some keys of a block, each with all its versions there.
+    excerpts: Cache<BlockId, Arc<Rows>, Bytes, BuildHasherDefault<DefaultHasher>>,
     orders: Cache<OrderId, Arc<MergeOrder>, Bytes, BuildHasherDefault<DefaultHasher>>,
     spans: Cache<SpanId, bytes::Bytes, Bytes, BuildHasherDefault<DefaultHasher>>,
     /// How many files were opened.
     files: AtomicU64,
+    /// How many blocks were missed while the cache was full.
+    misses: AtomicU64,
+    /// Idle zstd contexts. Creating one costs more than decompressing a page.
+    contexts: Mutex<Vec<Decompressor<'static>>>,
 }
 
 /// Names some columns of a block.
@@ -83,9 +95,12 @@ impl BlockCache {
         let (of_blocks, of_orders) = (options(bytes - bytes / 4, SHARDS), options(bytes / 16, 1));
         let blocks = Cache::with_options(of_blocks, Bytes, BuildHasherDefault::default(), DefaultLifecycle::default());
         let orders = Cache::with_options(of_orders, Bytes, BuildHasherDefault::default(), DefaultLifecycle::default());
-        let of_spans = options(bytes / 16 * 3, 1);
+        let (of_spans, of_excerpts) = (options(bytes / 64 * 11, 1), options(bytes / 64, 1));
+        let excerpts =
+            Cache::with_options(of_excerpts, Bytes, BuildHasherDefault::default(), DefaultLifecycle::default());
         let spans = Cache::with_options(of_spans, Bytes, BuildHasherDefault::default(), DefaultLifecycle::default());
-        Arc::new(BlockCache { blocks, orders, spans, files: AtomicU64::default() })
+        let (files, misses, contexts) = Default::default();
+        Arc::new(BlockCache { blocks, excerpts, orders, spans, files, misses, contexts })
     }
 
     /// Allocates a file number that is unique in this cache.
@@ -99,6 +114,34 @@ impl BlockCache {
 
     pub(super) fn put(&self, id: BlockId, rows: Arc<Rows>) {
         self.blocks.insert(id, rows);
+    }
+
+    pub(super) fn excerpt(&self, id: &BlockId) -> Option<Arc<Rows>> {
+        self.excerpts.get(id)
+    }
+
+    pub(super) fn put_excerpt(&self, id: BlockId, rows: Arc<Rows>) {
+        self.excerpts.insert(id, rows);
+    }
+
+    /// Whether a missed block should be decoded whole for the cache. In a full cache, it would evict another block.
+    pub(super) fn admits(&self) -> bool {
+        // The shards do not fill evenly.
+        let has_room = self.blocks.weight() < self.blocks.capacity() / 8 * 7;
+        has_room || (self.misses.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(MISSES_PER_ADMISSION)
+    }
+
+    /// Decompresses one zstd frame that states its size.
+    pub(super) fn decompress(&self, frame: &[u8]) -> io::Result<Vec<u8>> {
+        let size = zstd::zstd_safe::get_frame_content_size(frame).ok().flatten();
+        let size =
+            size.and_then(|size| i32::try_from(size).ok()).ok_or_else(|| io::Error::other("a page has no size"))?;
+        let contexts = || self.contexts.lock().unwrap_or_else(PoisonError::into_inner);
+        let idle = contexts().pop();
+        let mut context = idle.map_or_else(Decompressor::new, Ok)?;
+        let bytes = context.decompress(frame, size as usize)?;
+        contexts().push(context);
+        Ok(bytes)
     }
 
     pub(super) fn span(&self, id: &SpanId) -> Option<bytes::Bytes> {

@@ -9,9 +9,11 @@
 //!
 //! A file contains neither its id nor its replica's, so a raft snapshot can send it unchanged.
 
+mod blocks;
 mod cache;
 mod fetch;
 mod overlap;
+mod pages;
 mod reader;
 mod stretch;
 mod weigh;

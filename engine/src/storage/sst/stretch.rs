@@ -69,6 +69,23 @@ impl Sst {
         content.index.groups.iter().map(blocks).sum::<usize>() * content.index.block_rows as usize
     }
 
+    /// A key within `range` that has about `rows` rows between it and the range's start, or its end if `is_descending`.
+    /// A read up to it ends with a block. None: the range has no end of a block.
+    pub(crate) fn boundary(&self, range: &KeyRange, rows: usize, is_descending: bool) -> Result<Option<Key>> {
+        let index = &self.content()?.index;
+        let blocks = rows.div_ceil(index.block_rows as usize);
+        let groups = index.groups.iter().filter(|group| range.meets(&group.blocks[0], &group.last_key));
+        let firsts = groups.flat_map(|group| {
+            let (from, to) = range.within(&group.blocks);
+            &group.blocks[from..to]
+        });
+        Ok(match is_descending {
+            // A read from a block's first key would also decode the block before, which may have versions of that key.
+            true => firsts.rev().map(Key::next).filter(|key| Some(key) != range.below.as_ref()).take(blocks).last(),
+            false => firsts.filter(|key| **key > range.from).take(blocks).last().cloned(),
+        })
+    }
+
     /// The rows of a whole block.
     pub(crate) fn block_rows(&self) -> usize {
         self.content().map_or(0, |content| content.index.block_rows as usize)

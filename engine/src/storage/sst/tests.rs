@@ -344,6 +344,49 @@ fn a_read_by_key_fetches_and_checks_only_the_sectors_of_its_block() {
         }
         flip();
     }
-    // The block's values take four sectors. Most of the others hold dictionaries.
-    assert!((4..sectors / 6).contains(&read), "{read} of {sectors}");
+    // The block's values take four sectors. The large dictionaries are not read, because its pages do not use them.
+    assert!((4..=16).contains(&read), "{read} of {sectors}");
+}
+
+#[test]
+fn a_missed_block_has_the_rows_of_a_scan_whether_or_not_the_cache_keeps_it() {
+    let types = samples();
+    let fields = types.iter().zip(2..).map(|((of, ..), id)| column(id, &format!("f{id}"), *of));
+    let columns = fields.chain([column(50, "text", ColumnType::String), column(1, "k", ColumnType::Int64)]).collect();
+    let schema = Arc::new(Schema::new(1, columns, &["k".to_string()], None).unwrap());
+    // The texts outgrow their dictionary within a block, so their later pages do not start with blocks.
+    let row = |k: usize| {
+        let cells =
+            types.iter().enumerate().map(|(at, (_, low, high))| [low, high, &Value::Null][(k / 2 + at) % 3].clone());
+        (Op::Put, cells.chain([Value::String(format!("{k:0>70}")), Value::Int(k as i64)]).collect())
+    };
+    let (disk, memtable) = (disk(), Arc::new(Memtable::new(schema.clone())));
+    put(&memtable, &Vec::from_iter((0..5_000).map(row)), Sequence(1));
+    let meta = flush(&disk, 1, &[memtable], &Options { scan_batch_rows: 700, ..Options::default() }).unwrap();
+
+    let columns = schema.columns().iter().map(|column| column.name.clone()).collect();
+    let scan = Scan { columns, upto: Sequence(5_000), ..Scan::default() };
+    let file = || Merge::visible(&rules(&schema), [], [Arc::new(open(&disk, &meta))], &scan, 700).unwrap();
+    let all = collect(file());
+    // The second cache is full from the start, so it keeps only excerpts.
+    let (full, ballast) = (BlockCache::new(8 << 20), Arc::new(block_on(file().next()).unwrap().unwrap().slice(0, 30)));
+    for block in 0..2_000 {
+        full.put(cache::BlockId { file: u64::MAX, group: 0, block, columns: [].into() }, ballast.clone());
+    }
+    assert!(!full.admits());
+    for (name, cache) in [("no", BlockCache::new(0)), ("a full", full), ("an empty", BlockCache::new(64 << 20))] {
+        let sst = Arc::new(block_on(Sst::open(&*disk, DIR, meta.clone(), &cache)).unwrap());
+        let dense = Vec::from_iter((2_110..2_700).step_by(2));
+        for rows in
+            [vec![0], vec![0, 5], vec![699, 700], vec![1_399, 3_333], vec![4_999], dense, Vec::from_iter(3_400..4_100)]
+        {
+            let expected: Vec<Seen> = rows.iter().map(|row| all[*row].clone()).collect();
+            let keys: Arc<[Key]> = expected.iter().map(|(key, ..)| key.clone()).collect();
+            let lookup = Scan { only: Some(keys.clone()), ..scan.clone() };
+            let found = collect(Merge::visible(&rules(&schema), [], [sst.clone()], &lookup, 700).unwrap());
+            assert!(found == expected, "rows {rows:?} with {name} cache");
+            let newest = expected.iter().map(|(_, sequence, op, _)| Some((*sequence, *op)));
+            assert_eq!(block_on(sst.newest(&keys, Sequence(5_000))).unwrap(), Vec::from_iter(newest));
+        }
+    }
 }

@@ -49,7 +49,7 @@ fn a_read_finds_both_ends_of_bulk_writes() {
     // Each read is the first of its memtable.
     assert_eq!(written().keys(), Some((key(0), key(9_999))));
     for (time, sequence) in [(0, 10_000), (9_999, 1)] {
-        assert_eq!(written().newest(&key(time), Sequence(u64::MAX)), Some((Sequence(sequence), Op::Put)));
+        assert_eq!(written().newest(&[key(time)], Sequence(u64::MAX)), [Some((Sequence(sequence), Op::Put))]);
     }
     let all = collect(Merge::all_versions(&rules(&schema()), [written()], [], 1_000));
     assert!(all.into_iter().map(|(key, ..)| key).eq((0..10_000).map(key)));

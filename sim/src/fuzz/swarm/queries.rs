@@ -194,7 +194,17 @@ impl Walk {
     pub(super) fn any_read(&mut self, relation: &Relation) -> Statement {
         let has_index = !self.catalog.indexes(&relation.name).is_empty();
         let lookups = if has_index { 14 } else { 4 };
-        let shapes = [("all", 2), ("lookup", lookups), ("top", 2), ("grammar", 2), ("self-reference", 4)];
+        let shapes = [
+            ("all", 2),
+            ("lookup", lookups),
+            ("top", 2),
+            ("grammar", 2),
+            ("self-reference", 4),
+            ("page", lookups / 2),
+            ("ends", 1),
+            ("list", 1),
+            ("join by key", 2),
+        ];
         let shape = self.dice.weighted(&shapes);
         self.note("read", shape);
         let (name, terms) = (&relation.name, relation.terms());
@@ -222,6 +232,23 @@ impl Walk {
                     order.join(", ")
                 )
             }
+            "page" => self.page(relation),
+            "ends" => {
+                let (equal, rest) = self.sorted_prefix(relation);
+                let calls = self.dice.pick(&[&["min"][..], &["max"], &["min", "max"]]);
+                let calls: Vec<String> =
+                    calls.iter().map(|call| format!("{call}({}) AS c_{call}", rest[0].sql)).collect();
+                format!("SELECT {} FROM {name}{}", calls.join(", "), self.narrowed(equal, &terms))
+            }
+            "list" => {
+                let mut parts = Vec::new();
+                for term in self.sorted_by(relation).iter().take(self.dice.range(1, 2) as usize) {
+                    let values: Vec<String> = (0..self.dice.spread(1, 40)).map(|_| self.literal(term)).collect();
+                    parts.push(format!("{} IN ({})", term.sql, values.join(", ")));
+                }
+                format!("SELECT {} FROM {name}{}", self.some_names(&terms), self.narrowed(parts, &terms))
+            }
+            "join by key" => self.join_by_key(relation),
             "grammar" => {
                 let query = self.query(relation, false);
                 feeders = query.feeders;
@@ -239,13 +266,74 @@ impl Walk {
         statement.or_if(is_filling || is_fragile, &["view_not_ready"]).or_if(is_fragile, VIEW_FAILED)
     }
 
-    /// A condition on a prefix of an index or of the row key: equalities, and then any comparison.
-    pub(super) fn lookup(&self, relation: &Relation) -> String {
+    /// The columns of one of the relation's indexes, or of its row key. It may have none.
+    fn key_terms(&self, relation: &Relation) -> Vec<Term> {
         let key = relation.columns.iter().filter(|column| column.role != Role::Field).map(|column| column.id);
         let index = self.dice.any(self.catalog.indexes(&relation.name)).filter(|_| self.dice.percent(85));
         let ids = index.unwrap_or_else(|| key.collect());
         let column = |id: &u64| relation.columns.iter().find(|column| column.id == *id);
-        let mut terms: Vec<Term> = ids.iter().filter_map(column).map(|column| column.term.clone()).collect();
+        ids.iter().filter_map(column).map(|column| column.term.clone()).collect()
+    }
+
+    /// As `key_terms`, or else any column.
+    fn sorted_by(&self, relation: &Relation) -> Vec<Term> {
+        let terms = self.key_terms(relation);
+        if terms.is_empty() { vec![self.dice.pick(&relation.terms())] } else { terms }
+    }
+
+    /// Equalities for some leading columns of an index or of the row key, and its other columns. There is at least one.
+    fn sorted_prefix(&self, relation: &Relation) -> (Vec<String>, Vec<Term>) {
+        let mut terms = self.sorted_by(relation);
+        let rest = terms.split_off(self.dice.range(0, terms.len() as u64 - 1) as usize);
+        (terms.iter().map(|term| format!("{} = {}", term.sql, self.literal(term))).collect(), rest)
+    }
+
+    /// ` WHERE ..` with `parts`, and sometimes with any further condition.
+    fn narrowed(&self, mut parts: Vec<String>, terms: &[Term]) -> String {
+        if self.dice.percent(40) {
+            parts.push(self.condition(terms, 1));
+        }
+        if parts.is_empty() { String::new() } else { format!(" WHERE {}", parts.join(" AND ")) }
+    }
+
+    /// The first or last rows by an index or by the row key. Only its sort keys are selected, so ties do not show.
+    fn page(&self, relation: &Relation) -> String {
+        let (mut parts, mut keys) = self.sorted_prefix(relation);
+        if self.dice.percent(30) {
+            parts.push(self.comparison(&keys[0]));
+        }
+        keys.truncate(self.dice.range(1, 3) as usize);
+        let other = self.dice.pick(&relation.terms());
+        if self.dice.percent(50) && keys.iter().all(|key| key.sql != other.sql) {
+            keys.push(other);
+        }
+
+        let usual = self.dice.pick(&["", " DESC"]);
+        let directions = [(usual, 6), (" DESC", 1), (" NULLS FIRST", 1), (" DESC NULLS LAST", 1)];
+        let order: Vec<String> =
+            keys.iter().map(|key| format!("{}{}", key.sql, self.dice.weighted(&directions))).collect();
+        let filter = self.narrowed(parts, &relation.terms());
+        let (limit, offset) = (self.dice.spread(1, 20), self.dice.pick(&[0, 0, 3]));
+        let (shown, name) = (names(&keys), &relation.name);
+        format!("SELECT {shown} FROM {name}{filter} ORDER BY {} LIMIT {limit} OFFSET {offset}", order.join(", "))
+    }
+
+    /// Some rows of the relation, joined with its rows of the same number. Either side may be written first.
+    fn join_by_key(&self, relation: &Relation) -> String {
+        let (name, terms, number) = (&relation.name, relation.terms(), relation.number());
+        let few = format!("(SELECT * FROM {name} WHERE {}) a", self.lookup(relation));
+        let sides = self.dice.shuffled(vec![few, format!("{name} b")]);
+        let join = self.dice.pick(&["JOIN", "JOIN", "LEFT JOIN", "RIGHT JOIN"]);
+        let (first, second) = (self.dice.pick(&terms).sql, self.dice.pick(&terms).sql);
+        format!(
+            "SELECT a.{first} AS c1, b.{second} AS c2 FROM {} {join} {} ON a.{number} = b.{number}",
+            sides[0], sides[1]
+        )
+    }
+
+    /// A condition on a prefix of an index or of the row key: equalities, and then any comparison.
+    pub(super) fn lookup(&self, relation: &Relation) -> String {
+        let mut terms = self.key_terms(relation);
         terms.truncate(self.dice.range(1, 3) as usize);
         let last = terms.pop().unwrap_or_else(|| self.dice.pick(&relation.terms()));
         let mut parts: Vec<String> =
