@@ -111,6 +111,8 @@ pub(crate) struct Health {
     pub(super) reopened: BTreeMap<ReplicaId, Duration>,
     /// The replicas that have reported damage, and have been neither repaired nor reopened since.
     pub(super) broken: BTreeSet<ReplicaId>,
+    /// The replicas that their nodes have given up. A node tries them again only rarely, and meta replaces them.
+    pub(super) lost: BTreeSet<ReplicaId>,
     /// When each replica was closed by a running node.
     closed: BTreeMap<ReplicaId, Duration>,
     /// The term of each replica's last vote.
@@ -215,6 +217,7 @@ impl Health {
             Event::ReplicaOpened { replica, .. } => {
                 self.open.insert(replica, (node, now));
                 self.broken.remove(&replica);
+                self.lost.remove(&replica);
                 if self.terms.contains_key(&replica) {
                     self.reopened.insert(replica, now);
                 }
@@ -226,6 +229,10 @@ impl Health {
             | Event::ReplicaDropping { replica, .. } => {
                 self.open.remove(&replica);
                 self.closed.entry(replica).or_insert(now);
+            }
+            Event::ReplicaLost { replica, .. } => {
+                self.open.remove(&replica);
+                self.lost.insert(replica);
             }
             Event::FileDamaged { replica, .. } => _ = self.broken.insert(replica),
             Event::ReplicaMended { replica, .. } | Event::SnapshotInstalled { replica, .. } => {

@@ -56,6 +56,8 @@ pub(super) struct Steps {
     /// The last entry that each replica has stored.
     stored: BTreeMap<ReplicaId, u64>,
     repairs: BTreeMap<ReplicaId, u32>,
+    /// The snapshots that were sent to each replica since it last installed one.
+    snapshots: BTreeMap<ReplicaId, u32>,
     moves: BTreeMap<ProcedureId, Move>,
     aborted_moves: BTreeMap<RegionId, BTreeSet<ProcedureId>>,
     /// The views that are closed for a switch, and the attempts that each view has aborted.
@@ -89,7 +91,8 @@ pub(super) fn owed(scene: Scene<'_>, health: &Health) -> Vec<Upkeep> {
                 let stored = state.stored.as_ref().and_then(|stored| stored.last).map(|last| last.index);
                 (stored < committed).then_some(Upkeep::CatchUp(*replica))
             };
-            if work.is_some() && !state.is_closed && !health.is_down(*node) && !scene.meta.is_lost((replica, node)) {
+            let is_lost = health.lost.contains(replica) || scene.meta.is_lost((replica, node));
+            if work.is_some() && !state.is_closed && !health.is_down(*node) && !is_lost {
                 owed.extend(work);
             }
         }
@@ -167,9 +170,15 @@ impl Steps {
                 Vec::new()
             }
             Event::ReplicaMended { replica, .. } => vec![Upkeep::Repair(replica)],
-            Event::Durable { replica, upto: last } | Event::SnapshotInstalled { replica, last, .. } => {
+            Event::SnapshotSending { to, .. } => {
+                *self.snapshots.entry(to).or_default() += 1;
+                Vec::new()
+            }
+            Event::SnapshotInstalled { replica, last, .. } => {
+                self.snapshots.remove(&replica);
                 self.follow_copy(scene, health, replica, last)
             }
+            Event::Durable { replica, upto } => self.follow_copy(scene, health, replica, upto),
             Event::Applied { region: RegionId::META, .. } if scene.model.log.new_entry(event).is_some() => {
                 [self.follow_moves(scene), self.follow_switches(scene)].concat()
             }
@@ -263,7 +272,6 @@ impl Stalls {
                 let voters = health.leader(scene.model, region).map(|it| voters_of(scene.model, region, it.replica));
                 needs.wait_if(!voters.into_iter().flatten().any(|set| set.contains(&replica)), Cause::Members);
                 needs.wait_if(health.machines.unsound.contains(&replica), Cause::Disk);
-                needs.backoff_max = SNAPSHOT_BACKOFFS * timers.backoff;
             }
             Upkeep::Move(id) => self.add_move(scene, id, needs),
             Upkeep::Placement(region) => {
@@ -285,6 +293,8 @@ impl Stalls {
 
         let pieces = machines.bytes / timers.chunk_bytes.unwrap_or(PIECE_BYTES).min(PIECE_BYTES);
         needs.allowance += machines.commit.saturating_mul(pieces.try_into().unwrap_or(u32::MAX)) + timers.retry;
+        let failed = self.upkeep.snapshots.get(&replica).map_or(0, |sent| sent - 1);
+        needs.allowance += timers.backoff * ((1 << failed.min(8)) - 1).min(SNAPSHOT_BACKOFFS);
     }
 
     fn add_move(&self, scene: Scene<'_>, id: ProcedureId, needs: &mut Needs) {
