@@ -357,6 +357,7 @@ impl Stalls {
         if let Some(successor) = ready_successor(scene, view) {
             needs.add_table(successor);
             self.add_inputs(scene, successor, needs);
+            needs.wait_if(successor.indexes.values().any(|index| !index.is_ready), Cause::OtherWork);
             needs.wait_if(scene.views.is_in_error(successor), Cause::OtherWork);
             needs.wait_if(self.tracker.failed.contains(&successor.id), Cause::OtherWork);
             // Up to three rehearsals and the switch each wait for all stages.
