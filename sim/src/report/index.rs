@@ -74,6 +74,7 @@ fn data(run: &RunFile, full: &Summary, wall_ms: u64, timelines: &Timelines) -> V
             "what": failure.what,
             "evidence": failure.evidence,
             "stall": failure.stall,
+            "history": failure.history.as_ref().map(|history| [&history.item, &history.verdict]),
             "faults": faults::lines(report, FAULT_LINES),
             "scenario": done.scenario,
             "seed": done.seed,

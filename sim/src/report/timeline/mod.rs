@@ -4,7 +4,8 @@
 //! 1. [`recorded`] reads the recorded `events`, line by line and twice: first to count them.
 //! 2. [`tracks`] makes bars and marks of them, on a track for each region, view, client, and region of a node.
 //! 3. [`fills`] adds the progress of each fill from the report.
-//! 4. [`page`] and [`perfetto`] write them down. The page also draws [`why`], if `sim why` has run. Its scripts are in `scripts/`.
+//! 4. [`page`] and [`perfetto`] write them down. The page also marks the failure's history, and draws [`why`] if
+//!    `sim why` has sampled the run. Its scripts are in `scripts/`.
 //!
 //! Nothing here knows the events that there are, but for leadership and the rounds of a fill. What an event is about is said
 //! by its fields (`region=`, `replica=`, `client=`); what lasts is two events whose names go together (`FlushStarted` and

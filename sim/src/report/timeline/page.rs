@@ -29,6 +29,7 @@ const SCRIPT: &str = concat!(
     include_str!("scripts/why.js"),
     include_str!("scripts/lanes.js"),
     include_str!("scripts/plot.js"),
+    include_str!("scripts/history.js"),
     include_str!("scripts/overview.js"),
     include_str!("scripts/search.js"),
     include_str!("scripts/list.js"),
@@ -121,6 +122,7 @@ fn failure_data(failure: &Failure, why: Option<&Why>, end: u64) -> Value {
         "evidence": failure.evidence,
         "about": failure.about,
         "stall": failure.stall,
+        "history": failure.history,
         "span": [from, to],
     })
 }

@@ -422,6 +422,9 @@ impl<'a> Drawing<'a> {
 
     fn finish(mut self) -> Timeline {
         let end = self.census.end;
+        for one in self.open.values_mut().flatten() {
+            one.bar.text += "\nstill open at the end of the run";
+        }
         self.close(end, |_| true);
         for region in self.leaders.keys().cloned().collect::<Vec<_>>() {
             self.deposed(&region, end, "until the end");

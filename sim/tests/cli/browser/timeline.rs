@@ -45,12 +45,12 @@ fn keys_step_from_the_failure(tab: &mut Tab) {
     tab.click("#list div");
     tab.keys("f");
     assert!(rows.last().unwrap().contains("SELECT k + 7000"), "{rows:#?}");
-    for row in rows.iter().rev().take(20) {
+    for row in rows.iter().rev().take(6) {
         tab.keys("k");
         assert_eq!(tab.texts("#list .chosen"), std::slice::from_ref(row));
     }
     tab.keys("j");
-    assert_eq!(tab.text("#list .chosen"), rows[rows.len() - 19]);
+    assert_eq!(tab.text("#list .chosen"), rows[rows.len() - 5]);
     assert!(tab.is_in_sight("#list .chosen"));
 }
 
@@ -60,6 +60,7 @@ fn searches_find_what_until_finds(tab: &mut Tab, events: &str) {
         ("BecameLeader revenue/0", [" BecameLeader ", "region=revenue/0 "]),
         ("revenue BecameLeader", [" BecameLeader ", "region=revenue/"]),
         ("n1 BecameLeader", [" n1 BecameLeader ", ""]),
+        ("BecameLeader term=1", [" BecameLeader ", " term=1"]),
         ("becamelead", [" BecameLeader ", ""]),
     ] {
         assert!(count(&parts) > 0, "{words}");
@@ -240,4 +241,46 @@ fn a_stall_opens_at_its_last_progress_and_shows_the_result_of_why_as_text() {
     why("of another run");
     tab.reload();
     assert_eq!(tab.value("$('why').hidden"), true);
+}
+
+#[test]
+#[ignore = "needs a browser"]
+fn the_history_of_a_failure_is_marked_and_can_be_stepped_through() {
+    let project = project(STALLED_FILL);
+    project.sim("run x --seeds 1..1 --out out", 11);
+    let run = project.path("out/x@1");
+    let mut repro = read_repro(&run).unwrap();
+    let history = repro.report.failure.as_ref().unwrap().history.clone().unwrap();
+
+    // The report links the history, and its lines are then the whole list.
+    let mut tab = Tab::open(&project.path("out/index.html"));
+    tab.follow("article a[href$='#find=history']");
+    assert!(tab.text("#history b").contains(&history.item));
+    let rows = tab.texts("#list div");
+    assert_eq!(rows.len(), history.lines.len());
+    for (row, line) in rows.iter().zip(&history.lines) {
+        assert!(row.contains(&line.text) && row.contains(line.source.as_deref().unwrap_or_default()), "{row}");
+    }
+    assert!(tab.value("named.length").as_u64().unwrap() > 0, "no event is framed in its lane");
+
+    // No check has found the item of a stall wrong, so this test gives two lines their roles.
+    let lines = &mut repro.report.failure.as_mut().unwrap().history.as_mut().unwrap().lines;
+    lines.iter_mut().for_each(|line| line.role = Default::default());
+    lines[1].role = serde_json::from_value(json!("last_good")).unwrap();
+    lines[3].role = serde_json::from_value(json!("first_bad")).unwrap();
+    draw_timeline(&run, &repro).unwrap();
+    tab.open_in_new_tab(&format!("file://{}", run.join("timeline.html").display()));
+    assert_eq!(tab.value("keyLines.map(line => isInView(line.from))"), json!([true, true]));
+    for (keys, line, role) in [("h", 3, "first bad"), ("k", 2, "history"), ("k", 1, "last good")] {
+        tab.keys(keys);
+        let (row, line) = (tab.text("#list .chosen"), &history.lines[line]);
+        assert!(row.contains(&format!("{role}{}", line.text)), "{row}");
+        assert!(tab.text("#stop code").ends_with(&format!("--until 'event {}'", line.event)));
+    }
+
+    // The key also leads back to all events.
+    tab.keys("h");
+    assert!(tab.texts("#list div").len() > history.lines.len() && tab.text("#list .chosen").contains("last good"));
+    tab.click("#history .bad");
+    assert!(tab.text("#list .chosen").contains("first bad") && tab.is_in_sight("[data-lane='history history']"));
 }

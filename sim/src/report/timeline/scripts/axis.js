@@ -1,4 +1,4 @@
-// Draws the time axis: its ticks, its folds and the flag of the failure.
+// Draws the time axis: its ticks, its folds and the flags of the failure and its history.
 
 // The round times in view, as { at, label }. A fold has them only when it is wide.
 function ticks() {
@@ -24,7 +24,7 @@ function drawFolds(pen, height) {
   }
 }
 
-// Labels that would overlap give way in this order: times, the durations of folds, the failure.
+// Labels that would overlap give way in this order: times, the durations of folds, the failure, its history.
 function drawAxis(ticks) {
   const pen = paper($("axis"), LEFT + width(), 20), taken = [];
   const size = words => pen.measureText(words).width;
@@ -35,11 +35,12 @@ function drawAxis(ticks) {
     pen.fillStyle = colour(name);
     pen.fillText(words, from, 10);
   };
-  const flag = (words, at) => {
-    if (at >= view.from && at <= view.to) label(words, "bad", Math.min(x(at) - size(words) / 2, width() - size(words) - 1));
+  const flag = (words, at, name = "bad") => {
+    if (at >= view.from && at <= view.to) label(words, name, Math.min(x(at) - size(words) / 2, width() - size(words) - 1));
   };
   pen.translate(LEFT, 0);
   drawFolds(pen, 20);
+  for (const line of keyLines.toReversed()) flag(line.role, line.from, toneOfLine(line));
   if (failure) flag("failure", failure.at);
   if (failure?.stall) flag("last progress", failure.stall.since_ms * 1e3);
   for (const stretch of stretches().filter(stretch => stretch.fold)) {

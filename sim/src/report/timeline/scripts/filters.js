@@ -17,6 +17,8 @@ function filters() {
     button.title = `show or hide: ${group.title}`;
     button.ariaPressed = true;
     button.onclick = () => { group.on = !group.on; button.ariaPressed = group.on; lay() };
+    // The history has its buttons in the header.
+    button.hidden = group.name === HISTORY.name;
     return button;
   }));
   document.querySelector("#kinds div").replaceChildren(...kinds.map(kind => {

@@ -36,6 +36,7 @@ function findFolds() {
     ...items.filter(item => item.track.group.name === "run" && item.track.name === "faults").map(item => item.from),
     ...listed.filter(at => !isInFill(at) || leadsToFailure(at)),
     ...failure?.stall ? [failure.stall.since_ms * 1e3] : [],
+    ...historyLines.map(line => line.from),
     ...decisive ? [decisive.from_us, decisive.to_us] : [],
   ];
   return foldsBetween(moments, gap => !curves.length || isInFill(gap.from));

@@ -12,6 +12,7 @@ const KEYS = {
   n: () => query && step(1),
   N: () => query && step(-1),
   f: toFailure,
+  h: toHistory,
   0: whole,
   i: () => $("fold").click(),
   "/": () => { $("kinds").open = false; $("search").focus(); $("search").select() },

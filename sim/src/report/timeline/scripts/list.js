@@ -24,7 +24,9 @@ function entry(item) {
   const words = item.bar ? `${item.bar.label} → ${item.text}` : item.text.replaceAll("\n", " → ");
   const text = words + (duration(item.bar ?? item) ? ` (${span(duration(item.bar ?? item))})` : "");
   const line = make("div", "");
-  line.append(...[time(item.from, 6), distance, node, item.kind.name.replace(/\.begins$/, ""), text].map(cell => make("span", cell)));
+  line.append(...[time(item.from, 6), distance, node, item.role || item.kind.name.replace(/\.begins$/, ""), text].map(cell => make("span", cell)));
+  if (item.source) line.lastChild.append(" ", make("small", item.source));
+  if (isLine(item)) line.classList.add("line", toneOfLine(item));
   line.dataset.event = item.id;
   line.classList.toggle("bad", isBad(item));
   line.classList.toggle("chosen", item === chosen);

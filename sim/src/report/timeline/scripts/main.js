@@ -2,7 +2,7 @@
 
 // The view of an address without a zoom.
 function showOpening() {
-  if (opensAtFailure) frame(...failure.span);
+  if (opensAtFailure) frame(Math.min(failure.span[0], ...keyLines.map(line => line.from)), failure.span[1]);
   else if (interrupted.length) toFills();
   else whole();
 }
@@ -28,6 +28,7 @@ new ResizeObserver(() => {
 // The address must stay until it has been read.
 pauseAddress();
 tell();
+tellHistory();
 legend();
 filters();
 setFolding(true);

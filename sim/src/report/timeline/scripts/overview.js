@@ -14,6 +14,7 @@ function overview() {
   pen.fillStyle = colour("bad");
   for (const item of items) if (item.tone === "bad" && item.track.group.name === "run") pen.fillRect(wide(item.from), 2, Math.max(wide(item.to) - wide(item.from), 1.5), 4);
   if (failure) pen.fillRect(wide(failure.at) - 2, 0, 2, 34);
+  for (const line of [...historyLines, ...keyLines]) dot(pen, toneOfLine(line), wide(line.from), 11, line.role ? 3.5 : 2);
   pen.fillStyle = colour("quiet");
   pen.fillText("whole run", 8, 17);
   pen.strokeStyle = colour("text");

@@ -7,7 +7,7 @@ function drawBars(pen, { track, y, height }, top) {
     const from = Math.max(x(bar.from), -2), length = Math.max(Math.min(x(bar.to), width() + 2) - from, 2);
     const at = y - top + track.top + 2 + bar.layer * BAR;
     pen.fillStyle = colour(bar.tone);
-    pen.globalAlpha = (bar.ground ? .16 : 1) * (matches(bar) ? 1 : .15);
+    pen.globalAlpha = (bar.ground ? .16 : 1) * (isBright(bar) ? 1 : .15);
     if (bar.ground) {
       pen.fillRect(from, y - top, length, height);
     } else {
@@ -36,13 +36,13 @@ function drawMarks(pen, { track, y, height }, top) {
     const from = x(mark.from);
     if (from - last < .7) continue;
     last = from;
-    pen.fillStyle = query && matches(mark) ? colour("hit") : colour("faint");
+    pen.fillStyle = isFading() && matches(mark) ? colour("hit") : colour("faint");
     pen.fillRect(from, at + MARKS - 5, 1, 4);
   }
-  const turns = seen.filter(mark => !mark.kind.quiet && matches(mark));
+  const turns = seen.filter(mark => !mark.kind.quiet && isBright(mark));
   turns.forEach((mark, number) => {
     const from = x(mark.from), next = number + 1 < turns.length ? x(turns[number + 1].from) : width();
-    pen.fillStyle = query ? colour("hit") : isBad(mark) ? colour("bad") : colour("quiet");
+    pen.fillStyle = isFading() ? colour("hit") : isBad(mark) ? colour("bad") : colour("quiet");
     pen.fillRect(from - 1, at, 2.5, MARKS - 1);
     if (next - from > 40) {
       pen.fillStyle = colour(isBad(mark) ? "bad" : "quiet");
@@ -57,9 +57,10 @@ function outline(pen, item, name, top) {
   if (!row || item.to < view.from || item.from > view.to) return;
   const [y, height] = item.ground ? [1, row.height - 3]
     : item.tone ? [track.top + 1 + item.layer * BAR, BAR]
+    : isLine(item) ? [2, row.height - 4]
     : item.event ? [row.height - MARKS - 3, MARKS + 3]
     : [1, track.top - 2];
-  const from = nearX(item.from), margin = item.tone ? 1 : 4;
+  const from = nearX(item.from), margin = item.tone ? 1 : isLine(item) ? 7 : 4;
   Object.assign(pen, { strokeStyle: colour(name), lineWidth: 2 });
   pen.strokeRect(from - margin, row.y - top + y, nearX(item.to) - from + 2 * margin, height);
   pen.lineWidth = 1;
@@ -76,6 +77,7 @@ function lines(pen, height) {
     pen.stroke();
     pen.setLineDash([]);
   };
+  for (const key of keyLines) line(key.from, toneOfLine(key), [1, 3]);
   if (chosen) line(chosen.from, "hit", []);
   if (failure) line(failure.at, "bad", [4, 3]);
   if (failure?.stall) line(failure.stall.since_ms * 1e3, "bad", [1, 3]);
@@ -99,6 +101,8 @@ function drawNow() {
     if (row.group) {
       pen.fillStyle = colour("raised");
       pen.fillRect(0, row.y - top, width(), row.height);
+    } else if (row.track.group.name === HISTORY.name) {
+      drawHistory(pen, row, top);
     } else {
       drawFill(pen, row, top);
       drawBars(pen, row, top);
@@ -109,6 +113,7 @@ function drawNow() {
   }
   drawWindow(pen, height);
   lines(pen, height);
+  markHistory(pen, top);
   if (chosen) outline(pen, chosen.bar ?? chosen, "text", top);
   overview();
   document.body.dataset.drawn = items.length;

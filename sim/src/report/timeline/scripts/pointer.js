@@ -19,7 +19,7 @@ function under(event) {
 
 function hover(event) {
   const item = under(event), lane = item && `${item.track.group.title}: ${item.track.title.replace("\n", " ")}`;
-  showTip(event, item && [item.label ?? item.kind.name, `${time(item.from, 6)}${item.to > item.from ? `, for ${span(item.to - item.from)}` : ""}, ${lane}`, item.text]);
+  showTip(event, item && [item.role || (item.label ?? item.kind.name), `${time(item.from, 6)}${item.to > item.from ? `, for ${span(item.to - item.from)}` : ""}, ${lane}`, [item.text, item.source].filter(Boolean).join("\n")]);
 }
 
 // `lines` are a heading, a place and a text; without them the tip is hidden.

@@ -47,23 +47,38 @@ const groups = run.groups.map(({ name, title, tracks }) => {
   group.tracks = tracks.map(track => decodeTrack(group, track));
   return group;
 });
+
+// The history of the failure's wrong item has a lane of its own, because the page may lack the events that it names.
+const HISTORY = pseudo("history");
+const historyLines = failure?.history?.lines.map(({ at_us: at, event, node, text, source, role }) =>
+  ({ from: at, to: at, event, node, kind: HISTORY, text, source, role: role === "step" ? "" : role.replace("_", " ") })) ?? [];
+if (historyLines.length) {
+  const group = { name: "history", title: "History", on: true, open: true };
+  const track = { ...decodeTrack(group, { name: "history", title: failure.history.item, bars: [], marks: [], busy: [], curves: [] }), marks: historyLines };
+  for (const line of historyLines) line.track = track;
+  historyLines.sort((a, b) => a.from - b.from);
+  groups.push(Object.assign(group, { tracks: [track] }));
+}
+
 // Fills stand right below the faults that hit them.
-const rank = group => ({ run: 0, views: 1, sinks: 2, regions: 3, clients: 4 })[group.name] ?? 5;
+const rank = group => ({ history: -1, run: 0, views: 1, sinks: 2, regions: 3, clients: 4 })[group.name] ?? 5;
 groups.sort((a, b) => rank(a) - rank(b));
 const tracks = groups.flatMap(group => group.tracks), curves = tracks.flatMap(track => track.curves);
 
 // All items in the order of the run. The turns of a fill are no events, and follow those of their microsecond.
 const items = tracks.flatMap(track => [...track.marks, ...track.bars, ...track.answers, ...track.turns]);
+const isLine = item => item.kind === HISTORY;
 const numberOf = item => item.event ?? run.events + 1;
-items.sort((a, b) => a.from - b.from || numberOf(a) - numberOf(b) || !!a.ground - !!b.ground);
+items.sort((a, b) => a.from - b.from || numberOf(a) - numberOf(b) || isLine(a) - isLine(b) || !!a.tone - !!b.tone || !!a.ground - !!b.ground);
 
 // An election is a mark and two bars. The first item of an event stands for it in the list, and the others are its echoes.
 const byEvent = Map.groupBy(items, item => item.event ?? "fill");
 for (const [event, same] of byEvent) {
   same.forEach((item, nth) => {
     item.id = nth ? `${event}.${nth}` : `${event}`;
-    item.isEcho = !!item.event && same.find(other => other.kind === item.kind) !== item;
+    item.isEcho = !!item.event && !isLine(item) && same.find(other => other.kind === item.kind) !== item;
     item.isNotable = !item.kind.quiet || !!item.bar || same.some(other => other.tone);
+    item.lines = same.filter(isLine);
   });
 }
 
@@ -71,7 +86,7 @@ for (const [event, same] of byEvent) {
 const itemsOf = number => (byEvent.get(number) ?? items.filter(item => item.endEvent === number)).filter(item => !item.isEcho);
 
 const isOn = item => item.track.group.on && item.kind.on;
-const isBad = item => (item.bar ?? item).tone === "bad" || (!item.tone && item.kind.bad);
+const isBad = item => (item.bar ?? item).tone === "bad" || (!item.tone && item.kind.bad) || item.role === "first bad";
 
 // The index of the first of the sorted items that begins at `at` or later.
 function firstAt(sorted, at) {

@@ -6,6 +6,10 @@ let query = null;
 // An echo matches if the item that stands for its event does.
 const matches = item => !query || query.hits.has(item.isEcho ? byEvent.get(item.event).find(other => other.kind === item.kind) : item);
 
+// A search fades the other items in the lanes. The history needs its faults and leaders, so its search does not.
+const isFading = () => query && !query.ofHistory;
+const isBright = item => !isFading() || matches(item);
+
 // An event has its kind, each word of its text, the value of each field and the table of each region, as in until.rs.
 function wordsOf(item) {
   return item.words ??= new Set(`${item.kind.name} ${item.text}`.split(/\s+/).flatMap(word => {
@@ -19,11 +23,11 @@ function testFor(word) {
   const has = item => item.kind.name === word || item.text.includes(word) && wordsOf(item).has(word);
   if (items.some(has)) return has;
   const part = word.toLowerCase();
-  return item => (item.lower ??= `${item.kind.name} ${item.label ?? ""} ${item.text} ${item.track.name}`.toLowerCase()).includes(part);
+  return item => (item.lower ??= `${item.kind.name} ${item.label ?? item.role ?? ""} ${item.text} ${item.source ?? ""} ${item.track.name}`.toLowerCase()).includes(part);
 }
 
 function find(text) {
-  const events = items.filter(item => !item.isEcho), partial = kinds.filter(kind => kind.shown < kind.count);
+  const partial = kinds.filter(kind => kind.shown < kind.count);
   const [, number] = text.match(/^event\s+(\d+)$/) ?? [];
   if (number) {
     const hits = new Set(itemsOf(+number));
@@ -31,10 +35,12 @@ function find(text) {
   }
 
   const [, last, rest, nth] = text.match(/^(last\s+)?(.*?)(?:\s+#([1-9]\d*))?$/s), words = rest.split(/\s+/);
-  const tests = words.map(testFor), all = events.filter(item => tests.every(test => test(item)));
-  const named = kinds.filter(kind => words.includes(kind.name));
-  const unsearched = partial.filter(kind => !named.length || named.includes(kind));
-  return { text, hits: new Set(last ? all.slice(-1) : nth ? all.slice(nth - 1, +nth) : all), unsearched };
+  // The lines of the history repeat events, so only a search for `history` has them.
+  const ofHistory = historyLines.length > 0 && words.includes(HISTORY.name), tests = words.map(testFor);
+  const all = items.filter(item => !item.isEcho && isLine(item) === ofHistory && tests.every(test => test(item)));
+  const wanted = [HISTORY, ...kinds].filter(kind => words.includes(kind.name));
+  const unsearched = partial.filter(kind => !wanted.length || wanted.includes(kind));
+  return { text, hits: new Set(last ? all.slice(-1) : nth ? all.slice(nth - 1, +nth) : all), unsearched, ofHistory };
 }
 
 function search(text) {
