@@ -222,7 +222,7 @@ impl Log {
     /// Starts a write that changes nothing, so that the disk can be timed.
     pub(crate) fn probe(&self) {
         // A log that has ended reports that itself.
-        let _ = self.flushed(|core| core.forget(ReplicaId(u64::MAX)));
+        drop(self.flushed(|core| core.forget(ReplicaId(u64::MAX))));
     }
 
     /// Makes a change under the lock and wakes the writer. Fails if the log has ended.

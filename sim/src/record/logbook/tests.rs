@@ -1,6 +1,6 @@
 use bytes::Bytes;
 use engine::protocol::region::Taken;
-use engine::types::{FillPosition, Incarnation, Key, LogId, NodeId, Position, Sequence, TableId};
+use engine::types::{FillPosition, Incarnation, Key, LogId, NodeId, Position, ReplicaId, Sequence, TableId};
 
 use super::*;
 
