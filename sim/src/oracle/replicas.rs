@@ -96,11 +96,12 @@ impl ReplicaOracle {
         self.regions.insert(region, Region { is_forgotten: true, ..Region::default() });
     }
 
-    /// The violation for two replicas with different replicated metadata at the same entry.
+    /// The violation for two replicas with different replicated metadata at the same entry. A run from stored data gets
+    /// only this one. Any other run has failed earlier, in `stored`, which names the fields.
     pub(crate) fn other_side(region: RegionId, one: &ReplicaStatus, other: &ReplicaStatus) -> Violation {
         let a = format!("{} on {}", one.replica, one.node);
         let b = format!("{} on {}", other.replica, other.node);
-        let differs = format!("the replicas {a} and {b} have different sessions, pins, fills or backfills");
+        let differs = format!("the replicas {a} and {b} have different checksums of their metadata");
         let at =
             format!("region {region}, entry {}", one.applied.map_or("none".to_string(), |entry| entry.to_string()));
         let signature = OTHER_SIDE.to_string();

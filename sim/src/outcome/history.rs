@@ -11,6 +11,9 @@ pub struct History {
     pub verdict: String,
     /// Oldest first.
     pub lines: Vec<HistoryLine>,
+    /// The number of lighter events that concern the item too, and that only the file `events` has.
+    #[serde(default)]
+    pub omitted: u64,
 }
 
 /// One event of a [`History`].

@@ -85,6 +85,14 @@ fn record(kept: &Kept, trials: &Trials, plan: &Plan, events: &Path) -> Result<Re
     let watch = Watch::of(&kept.repro.report, true);
     let mut report = trials.run_recorded(kept.setup(plan.clone(), None), watch, events)?;
 
+    // Another build or schedule may find another item, and an older run directory names none.
+    if report.signature == kept.signature()
+        && report.item() != kept.repro.report.item()
+        && let Some(watch) = Watch::of(&report, true)
+    {
+        report = trials.run_recorded(kept.setup(plan.clone(), None), Some(watch), events)?;
+    }
+
     // A worker that aborts reports no faults. A run that stops just before its last event does.
     if report.outcome == Outcome::Panic && report.fingerprint.is_empty() {
         let times = Times::read(events).map_err(Halt::Broken)?;

@@ -5,7 +5,7 @@ use engine::types::NodeId;
 use super::events::clipped;
 use super::screen::{labelled, paragraph};
 use crate::outcome::history::{History, HistoryLine, Role};
-use crate::text::{command, seconds};
+use crate::text::{command, counted, seconds};
 
 /// A history has at most this many lines on the failure screen.
 pub(crate) const HISTORY_LINES: usize = 20;
@@ -21,7 +21,7 @@ pub(crate) fn lines(history: &History, room: usize, directory: Option<&str>) -> 
     }
 
     let shown = history.heaviest(room.saturating_sub(1 + tail.len()));
-    let rest = if shown.len() < history.lines.len() { " (more in story.txt)" } else { "" };
+    let rest = if shown.len() < history.lines.len() || history.omitted > 0 { " (more in story.txt)" } else { "" };
     let mut lines = labelled("history", [format!("of {}{rest}", history.item)]);
     let text = |line: &HistoryLine| clipped(&line.text, if line.role == Role::Step { WIDTH } else { 2 * WIDTH });
     let width = shown.iter().map(|line| line.text.chars().count()).filter(|width| *width <= WIDTH).max().unwrap_or(0);
@@ -33,7 +33,15 @@ pub(crate) fn lines(history: &History, room: usize, directory: Option<&str>) -> 
 /// All lines in full, each with the number of its event.
 pub(crate) fn whole(history: &History) -> Vec<String> {
     let rows = history.lines.iter().map(|line| row(line, &format!("event {:<7}", line.event), &line.text));
-    [format!("history of {}:", history.item)].into_iter().chain(rows).chain([history.verdict.clone()]).collect()
+    let omitted = match history.omitted {
+        0 => String::new(),
+        count => format!(", without {} that only the file `events` has", counted(count, "routine event")),
+    };
+    [format!("history of {}{omitted}:", history.item)]
+        .into_iter()
+        .chain(rows)
+        .chain([history.verdict.clone()])
+        .collect()
 }
 
 fn row(line: &HistoryLine, event: &str, text: &str) -> String {

@@ -101,7 +101,7 @@ impl Explainer<'_> {
         let verbatim = what.find('\n').filter(|_| is_expectation).map(|end| what.split_off(end));
         let of_stall = stall.iter_mut().flat_map(|stall| stall.waits_for.iter_mut().chain([&mut stall.last_progress]));
         let texts = evidence.iter_mut().chain([&mut *what, about]).chain(around.iter_mut().map(|line| &mut line.text));
-        let of_history = history.iter_mut().flat_map(|History { item, verdict, lines }| {
+        let of_history = history.iter_mut().flat_map(|History { item, verdict, lines, .. }| {
             lines.iter_mut().map(|line| &mut line.text).chain([item, verdict])
         });
         texts.chain(of_stall).chain(of_history).for_each(|text| *text = with_region_names(self.model.names(), text));

@@ -93,6 +93,7 @@ pub(crate) fn history(
     let kept =
         heaviest(weights.iter().copied(), LINES - 1).into_iter().filter(|at| weights[*at] >= Concern::Turn as u8);
     let mut lines = Vec::from_iter(kept.map(|at| line(&scope, &moments[*steps[at].0], steps[at].1, weights[at])));
+    let omitted = (steps.len() - lines.len()) as u64;
     if is_early || last.is_none() {
         lines.push(HistoryLine {
             event: end.event,
@@ -104,7 +105,7 @@ pub(crate) fn history(
         });
     }
     let verdict = wording::explanation(&scope, moments).unwrap_or_default();
-    Some(History { item: wording::item_text(&scope, focus), verdict, lines })
+    Some(History { item: wording::item_text(&scope, focus), verdict, lines, omitted })
 }
 
 /// The number of moments up to the failure. The engine shows a replica's metadata just before the event that changed it.
