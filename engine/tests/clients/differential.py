@@ -418,6 +418,8 @@ class Run:
         self.reference.execute(f"CREATE OR REPLACE VIEW totals AS {draw.VIEW}")
         self.on_server(f"CREATE MATERIALIZED VIEW totals AS {draw.VIEW}")
         self.on_server("WAIT FOR MATERIALIZED VIEW totals")
+        self.on_server("CREATE INDEX by_n ON totals (n)")
+        self.on_server("WAIT FOR INDEX by_n ON totals")
 
         for upkeep in ["FLUSH", "FLUSH", "COMPACT"]:
             for table in draw.TABLES:

@@ -109,7 +109,7 @@ class SmallReads:
                 keys = self.pick("id", "part id", "part", "k", "k id", "k n", "k n id", "k f", "n id", "f", "f id", "id k")
                 return self.page(table, keys.split(), self.where("o")), True
             case "view":
-                return self.page("totals", ["k", "n"], self.pick("", " WHERE o.n > 9", " WHERE o.k < 4")), True
+                return self.page("totals", self.pick(["k", "n"], ["n", "k"], ["n"]), self.pick("", " WHERE o.n > 9", " WHERE o.k < 4")), True
             case "ends":
                 column = self.pick(*COLUMNS)
                 calls = self.pick(f"min(o.{column})", f"max(o.{column})", f"min(o.{column}), max(o.{self.pick(column, 'id')})")
