@@ -38,9 +38,14 @@ impl Clock {
         self.counted_until = self.counted_until.max(until);
     }
 
-    pub(crate) fn step(&mut self, now: Duration) {
+    /// The work begins its step again, and gets a new allowance for it.
+    pub(crate) fn renew(&mut self) {
         self.idle = self.stalled();
         self.allowance = Duration::ZERO;
+    }
+
+    pub(crate) fn step(&mut self, now: Duration) {
+        self.renew();
         self.has_crept = !self.idle.is_zero();
         if !self.has_crept {
             self.since = now;

@@ -281,6 +281,10 @@ impl Stalls {
         let fault = excuse.filter(|excuse| excuse.cause.stretches_timeouts());
         let backoff = fault.map_or(Duration::ZERO, |fault| fault.until.saturating_sub(watch.clock.since));
         let allowance = needs.allowance + backoff.min(needs.backoff_max);
+        if matches!(work, Work::Upkeep(_)) && fault.is_some_and(|fault| fault.until >= scene.now) {
+            // A fault that hits only an attempt starts another backoff each time.
+            watch.clock.renew();
+        }
         watch.clock.run(scene.now, excuse.map_or(Duration::ZERO, |excuse| excuse.end), allowance);
         if let Some(excuse) = excuse {
             // After a leader change the work no longer needs the sick part, but a request to it may be in flight.
