@@ -3,6 +3,9 @@
 const ROLES = { "last good": "live", suspect: "suspect", "first bad": "bad" };
 const toneOfLine = line => ROLES[line.role] ?? "history";
 
+// The line that says the most about an item's event, if the history names that event.
+const lineOf = item => item.lines.find(line => line.role) ?? item.lines[0];
+
 // The first line of each role.
 const keyLines = Object.keys(ROLES).flatMap(role => historyLines.find(line => line.role === role) ?? []);
 
@@ -12,10 +15,11 @@ const named = items.filter(item => item.lines.length && !isLine(item) && !item.i
 function tellHistory() {
   $("history").hidden = $("key-h").hidden = !historyLines.length;
   if (!historyLines.length) return;
-  const { item, verdict } = failure.history;
+  const { item, verdict, omitted } = failure.history;
   const jump = line => Object.assign(make("button", `${line.role} at ${reported(line.from)}`, toneOfLine(line)), { onclick: () => choose(line) });
   const all = Object.assign(make("button", `all ${count(historyLines.length, "line")}`), { title: "key h", onclick: toHistory });
   $("history").append(make("b", `History of ${item}${verdict ? ": " : ""}`), verdict, ...keyLines.map(jump), all);
+  if (omitted) $("history").append(` ${count(omitted, "lesser line")} left out`);
 }
 
 // Lists only the history, from its first bad state. A second call lists all events again, around the chosen line.
@@ -41,5 +45,5 @@ function drawHistory(pen, { y, height }, top) {
 
 // Frames the named events in their lanes.
 function markHistory(pen, top) {
-  for (const item of named) if (item.kind.on) outline(pen, item.bar ?? item, toneOfLine(item.lines.find(line => line.role) ?? item.lines[0]), top);
+  for (const item of named) if (item.kind.on) outline(pen, item.bar ?? item, toneOfLine(lineOf(item)), top);
 }

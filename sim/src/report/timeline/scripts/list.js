@@ -25,10 +25,13 @@ function entry(item) {
   const text = words + (duration(item.bar ?? item) ? ` (${span(duration(item.bar ?? item))})` : "");
   const line = make("div", "");
   line.append(...[time(item.from, 6), distance, node, item.role || item.kind.name.replace(/\.begins$/, ""), text].map(cell => make("span", cell)));
-  if (item.source) line.lastChild.append(" ", make("small", item.source));
-  if (isLine(item)) line.classList.add("line", toneOfLine(item));
+  const ofHistory = isLine(item) ? item : lineOf(item);
+  if (ofHistory) {
+    line.classList.add("line", toneOfLine(ofHistory));
+    line.lastChild.append(" ", make("small", [ofHistory !== item && ofHistory.role, ofHistory.source].filter(Boolean).join(", ")));
+  }
   line.dataset.event = item.id;
-  line.classList.toggle("bad", isBad(item));
+  if (isBad(item)) line.classList.add("bad");
   line.classList.toggle("chosen", item === chosen);
   line.onclick = () => choose(item);
   return line;

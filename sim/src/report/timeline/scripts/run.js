@@ -77,8 +77,9 @@ for (const [event, same] of byEvent) {
   same.forEach((item, nth) => {
     item.id = nth ? `${event}.${nth}` : `${event}`;
     item.isEcho = !!item.event && !isLine(item) && same.find(other => other.kind === item.kind) !== item;
-    item.isNotable = !item.kind.quiet || !!item.bar || same.some(other => other.tone);
     item.lines = same.filter(isLine);
+    // The list has each event of the history. A line stands in for an event that the page lacks.
+    item.isNotable = isLine(item) ? same.every(isLine) : !item.kind.quiet || !!item.bar || same.some(other => other.tone || isLine(other));
   });
 }
 
