@@ -197,7 +197,7 @@ pub(super) fn first_event(a: &Path, b: &Path) -> Result<Option<Difference>, Stri
     first_among(a, b, |_| true)
 }
 
-/// The first difference between the lines that `counts` accepts. It has the number of its line in `a`.
+/// The first difference between the lines that `counts` accepts. It has the number of its line in `a`, or in `b` if `a` has ended.
 fn first_among(a: &Path, b: &Path, counts: fn(&str) -> bool) -> Result<Option<Difference>, String> {
     let open = |path: &Path| {
         let file = File::open(path).map_err(|err| format!("{} cannot be read: {err}", path.display()))?;
@@ -206,10 +206,9 @@ fn first_among(a: &Path, b: &Path, counts: fn(&str) -> bool) -> Result<Option<Di
     };
     let (mut a, mut b) = (open(a)?, open(b)?);
     let mut before = std::collections::VecDeque::new();
-    let mut number = 0;
     loop {
         let (a, b) = (a.next(), b.next());
-        number = a.as_ref().map_or(number + 1, |(_, number)| *number);
+        let number = a.as_ref().or(b.as_ref()).map_or(0, |(_, number)| *number);
         let [a, b] = [a, b].map(|line| line.map(|(line, _)| line).transpose().map_err(|err| err.to_string()));
         let (a, b) = (a?, b?);
         match (a, b) {

@@ -59,7 +59,7 @@ pub(crate) fn placed(item: Option<Item>, focus: &Focus, model: &Model) -> Option
         }
         Part::Whole if item.replica.is_none() => {
             item.region = only(regions);
-            item.node = only(focus.nodes.iter().copied());
+            item.node = only(focus.nodes.iter().copied()).filter(|_| focus.regions.is_empty());
         }
         _ => {}
     }

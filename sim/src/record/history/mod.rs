@@ -207,8 +207,7 @@ fn weigh(scope: &Scope<'_>, moments: &[Moment], steps: &Steps, is_in_window: imp
         let region =
             moment.event().and_then(|event| region_of_event(scope.model, event)).filter(|_| !scope.regions.is_empty());
         let is_own = moment.event().is_some_and(|event| scope.is_own(event));
-        let is_by_node =
-            moment.site.is_none() || matches!(scope.item.part, Part::Entry(_)) && step.concern == Concern::Item;
+        let is_by_node = moment.site.is_none() || matches!(scope.item.part, Part::Entry(_));
         let site = moment.site.map(|site| (site.file(), site.line()));
         let is_latest =
             seen.insert((site, region, is_own, is_by_node.then_some(moment.node), step.concern as u8, is_in_window));

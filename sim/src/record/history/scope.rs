@@ -179,6 +179,7 @@ impl<'a> Scope<'a> {
 
         let entry = Entry::of(moment.at, event, before)?;
         let concern = match entry.command() {
+            _ if is_named && !self.is_own(event) => Concern::Turn,
             _ if is_named || self.written_by(&entry).is_some() => Concern::Item,
             Some(Command::Backfill(chunk)) if is_here => match &self.item.part {
                 Part::IndexEntry { key, .. }
@@ -236,7 +237,7 @@ impl<'a> Scope<'a> {
             return None;
         }
         if is_here && self.reaches_entry(event, progress) {
-            return Some(Concern::Item);
+            return Some(if self.is_own(event) { Concern::Item } else { Concern::Turn });
         }
 
         let is_own = self.is_own(event);

@@ -130,7 +130,8 @@ fn command_text(model: &Model, entry: &Entry) -> String {
             let (feeder, source) = (batch.source.feeder, source_text(batch.source));
             let is_taken = entry.batch().is_some_and(|(_, taken)| matches!(taken, Taken::At(at, _) if at == batch.to));
             let refusal = if is_taken { String::new() } else { format!(", but {}", answer(feeder)) };
-            format!("batch of {source} {}{refusal}", span(model, feeder, from, to))
+            let window = batch.from.done.zip(batch.to.upto()).map(|(since, upto)| format!(" for {since}..{upto},"));
+            format!("batch of {source}{} {}{refusal}", window.unwrap_or_default(), span(model, feeder, from, to))
         }
         Some(Command::Greet { source, epoch }) => {
             format!("fence of {} in {}; {}", source_text(*source), epoch_text(*epoch), answer(source.feeder))

@@ -73,5 +73,5 @@ fn conclude(history: &History) -> String {
     };
     let suspect = history.lines.iter().rfind(|line| line.role == Role::Suspect);
     let suspect = suspect.map(|line| format!(" Before that, {} contradicts the model.", place(line)));
-    format!("The first wrong state of {} follows {}.{}", history.item, place(bad), suspect.unwrap_or_default())
+    format!("A check first finds {} wrong after {}.{}", history.item, place(bad), suspect.unwrap_or_default())
 }
