@@ -116,11 +116,11 @@ mod tests {
                 ("'FixedSizeList(1025 x Int32)'".to_string(), Err("query_too_large")),
                 ("'Struct(\"a\": FixedSizeList(64 x FixedSizeBinary(65)))'".to_string(), Err("query_too_large")),
             ] {
-                let call = format!("{function}(NULL, {name}) IS NULL");
+                let call = format!("{function}(NULL, {name})");
                 let query = query_of_text(&format!("SELECT {call}")).unwrap();
                 let planned = planner.plan(&state, &query, &Tables::new(), &Budget::default());
                 assert_eq!(planned.map(drop).map_err(|err| err.code()), expected, "{call}");
-                let folded = planner.evaluator(Timestamp(0)).scalar(&expression(&call).unwrap());
+                let folded = planner.evaluator(Timestamp(0)).scalar(&expression(&format!("{call} IS NULL")).unwrap());
                 assert_eq!(folded.map(drop).map_err(|err| err.code()), expected, "{call}");
             }
         }
