@@ -202,12 +202,6 @@ pub(super) fn sequence_field() -> Field {
     Field::new(SEQUENCE, DataType::UInt64, false)
 }
 
-/// The predicate that selects the visible rows of a view with aggregates.
-fn shown(table: &TableDef) -> Option<Predicate> {
-    table.schema.column(columns::PART)?;
-    Some(Predicate { column: columns::PART.to_string(), condition: Condition::Eq(Value::UInt(0)) })
-}
-
 impl RegionTable {
     fn plan_scan(
         &self,
@@ -241,7 +235,7 @@ impl RegionTable {
     }
 
     fn into_scan(self, schema: SchemaRef, mut predicates: Vec<Predicate>, limit: Option<usize>) -> RegionScan {
-        predicates.extend(shown(&self.table));
+        predicates.extend(columns::shown(&self.table.schema));
         let scan = RegionScan::new(self, schema, predicates, limit);
         scan.regions.iter().for_each(|at| scan.source.snapshot.planned(&scan.source.table, *at));
         scan
