@@ -200,7 +200,8 @@ impl Walk {
         key.truncate(self.dice.pick(&[1, 1, 2]));
         let key = if self.dice.percent(50) { base.number().to_string() } else { key.join(", ") };
         let mut own_key = base.columns.iter().filter(|column| column.role != Role::Field);
-        sink.has_unique_key = !base.is_keyless
+        sink.has_unique_key = !base.is_view()
+            && !base.is_keyless
             && base.merge != Merge::Append
             && own_key.all(|column| key.split(", ").any(|name| name == column.name()));
         sink.keys.extend(key.split(", ").map(str::to_string));
