@@ -10,9 +10,10 @@ use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 
 use super::relations::Relations;
 use super::{State, now};
-use crate::disk::SimDisk;
+use crate::disk::{Class, SimDisk};
 use crate::facts::{Input, Model};
 use crate::oracle::owed::reserve_of;
+use crate::oracle::stalls::Machines;
 use crate::oracle::truth::{Disk, Stored, TRASH, replica_of};
 use crate::oracle::{LAST_COPY, Notice, RaftOracle, excuse, harm, recovered_by};
 use crate::run::space::Space;
@@ -86,6 +87,25 @@ impl Truth<'_> {
 
     pub(in crate::run) fn disks(&self) -> Vec<Disk> {
         self.record.disks.keys().map(|node| self.disk(*node)).collect()
+    }
+
+    /// Adds the damage of a node's files to the survey for the check of stalls.
+    pub(in crate::run) fn add_damage(&self, node: NodeId, machines: &mut Machines) {
+        let Some(disk) = self.record.disks.get(&node) else { return };
+        let (effects, replicas) = (disk.effects(), &self.model.replicas);
+        let was_wiped = replicas.was_wiped_in_part(node);
+        if effects.rotted + effects.misdirected + effects.bad_sectors + effects.lies == 0 && !was_wiped {
+            return;
+        }
+
+        // A damaged SST concerns only its replica.
+        let is_shared = |path: &String| !path.starts_with(TRASH) && Class::of(path) != Class::Sst;
+        if effects.lies > 0 || was_wiped && replicas.is_opening(node) || disk.rotten().iter().any(is_shared) {
+            machines.damaged.insert(node);
+        }
+        let own = replicas.copies().map(|(_, copy)| copy).filter(|copy| copy.node == node && copy.set_aside.is_none());
+        let own = own.map(|copy| copy.replica);
+        machines.unsound.extend(own.filter(|replica| !disk.is_sound(&format!("replicas/{}", replica.0))));
     }
 
     pub(super) fn is_crowded(&self, node: NodeId) -> bool {

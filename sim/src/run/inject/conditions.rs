@@ -7,10 +7,9 @@ use std::time::Duration;
 use engine::types::NodeId;
 
 use super::Injector;
-use crate::disk::{Class, DiskOptions, Effects};
+use crate::disk::{DiskOptions, Effects};
 use crate::net::{Frame, FrameFate};
 use crate::oracle::stalls::{Cause, Machines, Part, SAMPLE_PERIOD};
-use crate::oracle::truth::TRASH;
 use crate::run::cluster::Still;
 use crate::run::hub::now;
 use crate::run::kafka;
@@ -68,7 +67,7 @@ impl Injector {
             machines
                 .stopped
                 .extend((!cluster.is_up(node) || cluster.is_paused_by(node, Still::Paused)).then_some(node));
-            self.add_damage(node, &mut machines);
+            self.hub.state().truth().add_damage(node, &mut machines);
         }
         let ailing = &mut machines.ailing;
         for (from, to) in cluster.net().obstructed() {
@@ -86,24 +85,6 @@ impl Injector {
             ailing.insert(Part::Cluster, Cause::Environment);
         }
         machines
-    }
-
-    fn add_damage(&self, node: NodeId, machines: &mut Machines) {
-        let (disk, state) = (self.cluster.disk(node), self.hub.state());
-        let (effects, replicas) = (disk.effects(), &state.model.replicas);
-        let was_wiped = replicas.was_wiped_in_part(node);
-        if effects.rotted + effects.misdirected + effects.bad_sectors + effects.lies == 0 && !was_wiped {
-            return;
-        }
-
-        // A damaged SST concerns only its replica.
-        let is_shared = |path: &String| !path.starts_with(TRASH) && Class::of(path) != Class::Sst;
-        if effects.lies > 0 || was_wiped && replicas.is_opening(node) || disk.rotten().iter().any(is_shared) {
-            machines.damaged.insert(node);
-        }
-        let own = replicas.copies().map(|(_, copy)| copy).filter(|copy| copy.node == node && copy.set_aside.is_none());
-        let own = own.map(|copy| copy.replica);
-        machines.unsound.extend(own.filter(|replica| !disk.is_sound(&format!("replicas/{}", replica.0))));
     }
 
     fn ailment(&self, node: NodeId) -> Option<Cause> {
