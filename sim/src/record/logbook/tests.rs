@@ -115,7 +115,7 @@ fn the_result_of_an_entry_is_kept_once_however_often_it_is_applied() {
             &Event::BatchAbsorbed { region, replica: ReplicaId(replica), feeder, rows: 1, position },
         );
     }
-    assert_eq!(selected(&run, "replica r5", ms(1), 9), ["1 BatchAbsorbed t2/1 -> t1/0, up to the end of s9"]);
+    assert_eq!(selected(&run, "replica r5", ms(1), 9), ["1 BatchAbsorbed t2/1 -> t1/0, up to s9"]);
 }
 
 #[test]
