@@ -16,7 +16,7 @@ const WIDTH: usize = 100;
 /// At most `room` lines: the item, its heaviest events, the verdict, and the command that stops at the first bad state.
 pub(crate) fn lines(history: &History, room: usize, directory: Option<&str>) -> Vec<String> {
     let mut tail = paragraph("verdict", Some(&history.verdict).filter(|verdict| !verdict.is_empty()), 2);
-    if let Some((bad, directory)) = history.line(Role::FirstBad).zip(directory) {
+    if let Some((bad, directory)) = history.line(Role::FirstBad).or(history.lines.last()).zip(directory) {
         tail.extend(labelled("inspect", [command(&["replay", directory, "--until", &format!("event {}", bad.event)])]));
     }
 

@@ -99,7 +99,6 @@ pub(crate) fn history(
             event: end.event,
             at_us: end.at.as_micros() as u64,
             text: "the run fails".to_string(),
-            role: if is_early || stalled.is_some() { Role::Step } else { Role::FirstBad },
             weight: DECISIVE,
             ..HistoryLine::default()
         });

@@ -48,7 +48,7 @@ pub(super) struct Scope<'a> {
 #[derive(Default)]
 pub(super) struct Progress {
     sequences: BTreeMap<ReplicaId, Sequence>,
-    applied: BTreeMap<RegionId, u64>,
+    applied: BTreeMap<RegionId, LogId>,
     /// The kinds of event with which each replica has reached the item's entry.
     reached: Vec<(ReplicaId, Discriminant<Event>)>,
 }
@@ -164,10 +164,14 @@ impl<'a> Scope<'a> {
     fn of_entry(&self, moment: &Moment, event: &Event, progress: &mut Progress) -> Option<(Concern, Option<Entry>)> {
         let &Event::Applied { region, replica, log_id, sequence, .. } = event else { return None };
         let before = progress.sequences.insert(replica, sequence).unwrap_or_default();
-        let is_first = progress.applied.get(&region) < Some(&log_id.index);
+        let last = progress.applied.get(&region).copied();
+        let is_first = last < Some(log_id);
         if is_first {
-            progress.applied.insert(region, log_id.index);
+            progress.applied.insert(region, log_id);
         }
+
+        // An entry of a later term at an applied index shows that the region has lost entries.
+        let replaces = is_first && last.is_some_and(|last| log_id.index <= last.index);
 
         // The item's replica shows its own entries. Without one, each entry is shown once.
         let is_here = self.is_item_region(region, moment);
@@ -180,7 +184,7 @@ impl<'a> Scope<'a> {
         let entry = Entry::of(moment.at, event, before)?;
         let concern = match entry.command() {
             _ if is_named && !self.is_own(event) => Concern::Turn,
-            _ if is_named || self.written_by(&entry).is_some() => Concern::Item,
+            _ if is_named || replaces || self.written_by(&entry).is_some() => Concern::Item,
             Some(Command::Backfill(chunk)) if is_here => match &self.item.part {
                 Part::IndexEntry { key, .. }
                     if chunk.from.as_ref() < Some(key) && chunk.to.as_ref().is_none_or(|to| key <= to) =>

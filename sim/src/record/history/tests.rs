@@ -120,5 +120,5 @@ fn a_watch_moves_the_first_bad_state_before_the_failed_check() {
     assert!(history.line(Role::FirstBad).unwrap().text.ends_with("finds (7, 1); expected no row"), "{history:#?}");
 
     // The probes of another item say nothing about this one.
-    assert_eq!(marks(&run.history(Part::row(&key(8)))), [(Role::FirstBad, 5)]);
+    assert_eq!(marks(&run.history(Part::row(&key(8)))), []);
 }

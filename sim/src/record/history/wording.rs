@@ -159,5 +159,5 @@ fn command_text(model: &Model, entry: &Entry) -> String {
 /// The watched row after the entry, if the entry writes it.
 fn effect(scope: &Scope<'_>, entry: &Entry) -> String {
     let Some((key, rows)) = scope.written_by(entry).zip(scope.model.region(entry.region)) else { return String::new() };
-    format!(", giving {}", row_text(rows.newest(), rows.row_at(key, entry.sequence).as_ref()))
+    format!("; the model has {}", row_text(rows.newest(), rows.row_at(key, entry.sequence).as_ref()))
 }

@@ -68,7 +68,7 @@ fn conclude(history: &History) -> String {
         let source = line.source.as_ref().map_or(String::new(), |source| format!(" from {source}"));
         format!("event {} at {}{source}", line.event, seconds(line.at_us / 1_000))
     };
-    let Some(bad) = history.line(Role::FirstBad).filter(|bad| bad.source.is_some()) else {
+    let Some(bad) = history.line(Role::FirstBad) else {
         return format!("No event shows when {} went wrong. These events concern it.", history.item);
     };
     let suspect = history.lines.iter().rfind(|line| line.role == Role::Suspect);

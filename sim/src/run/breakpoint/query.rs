@@ -163,11 +163,13 @@ impl Replicas {
         self.only.is_none_or(|only| only == node)
     }
 
-    /// The replica that answers for `region`. The catalog may come from any node, because `only` may lack it or be behind.
+    /// The replica that answers for `region`. The catalog comes from another node if `only` lacks it.
     fn chosen(&self, region: RegionId) -> Option<&ReplicaStatus> {
         let may_answer = |node| self.may_read(node) || region == RegionId::META;
         let replicas = self.open.iter().filter(|replica| replica.region == region && may_answer(replica.node));
-        replicas.max_by_key(|replica| (replica.applied.map(|entry| entry.index), replica.is_leader, replica.term))
+        replicas.max_by_key(|replica| {
+            (self.may_read(replica.node), replica.applied.map(|entry| entry.index), replica.is_leader, replica.term)
+        })
     }
 
     /// Why the nodes that the query may read cannot all be read.
