@@ -137,7 +137,7 @@ fn a_diff_reads_the_leaders_and_positions_of_an_older_run_from_its_events() {
         "scenarios/x.toml",
         &std::fs::read_to_string(project.path("scenarios/x.toml")).unwrap().replace("50%", "25%"),
     );
-    project.sim("replay x --seed 1 --out b", 0);
+    project.sim("replay x --seed 2 --out b", 0);
     let compared = project.sim("diff a b", 1);
     assert!(compared.contains("leaders of t/0") && compared.contains("resumes: moves from"), "{compared}");
 
