@@ -370,7 +370,7 @@ mod tests {
 
     use super::*;
 
-    /// The kinds that `every_random_fault_has_its_effect` cannot have. `tests/cli/faults.rs` shows their effects.
+    /// The kinds that `every_random_fault_has_its_effect` cannot have, each with the reason.
     const EXCUSED: &[(StormKind, &str)] = &[
         (StormKind::LyingDisk, "it loses acknowledged rows"),
         (StormKind::Crowd, "it makes a correct engine refuse the load"),

@@ -219,10 +219,11 @@ impl<F: Framing> SimNet<F> {
         self.shared.with(|wire, _| wire.effective_link(from, to))
     }
 
-    /// The directions that an obstacle blocks or slows now, each as its sender and its receiver.
+    /// The directions that an obstacle blocks or slows now, each as its sender and its receiver. The queue of a narrow
+    /// link outlasts its obstacle.
     pub fn obstructed(&self) -> Vec<(NodeId, NodeId)> {
         // This delivers nothing that is due, so a call does not change the schedule.
-        self.shared.wire.lock().unwrap_or_else(PoisonError::into_inner).obstructed()
+        self.shared.wire.lock().unwrap_or_else(PoisonError::into_inner).obstructed(self.shared.time.elapsed())
     }
 
     /// Resets every connection between two hosts, and returns their number. Bytes in flight are lost.

@@ -78,6 +78,8 @@ struct Link {
     usual: Profile,
     /// When the queued segments will have left.
     free_at: At,
+    /// When the last segment that a narrow link has slowed will have left.
+    slowed_until: At,
     /// The number of connections opened in this direction. It is part of their names.
     connections: u64,
 }
@@ -446,6 +448,7 @@ impl Wire {
             profile,
             usual: profile,
             free_at: Duration::ZERO,
+            slowed_until: Duration::ZERO,
             connections: 0,
         })
     }

@@ -49,8 +49,9 @@ impl Wire {
         (link.profile, link.usual) = (profile, profile);
     }
 
-    pub(in crate::net) fn obstructed(&self) -> Vec<(NodeId, NodeId)> {
-        self.obstacles.values().flat_map(|obstacle| obstacle.ways.iter().copied()).collect()
+    pub(in crate::net) fn obstructed(&self, now: At) -> Vec<(NodeId, NodeId)> {
+        let queued = self.links.iter().filter(|(_, link)| link.slowed_until > now).map(|(way, _)| *way);
+        self.obstacles.values().flat_map(|obstacle| obstacle.ways.iter().copied()).chain(queued).collect()
     }
 
     /// The direction's profile with its slowdowns. None: a partition or a clog blocks it.

@@ -25,6 +25,9 @@ impl Wire {
         let transfer = Duration::from_nanos(nanos.try_into().unwrap_or(u64::MAX));
         let left = link.free_at.max(now) + transfer;
         link.free_at = left;
+        if is_narrower {
+            link.slowed_until = left;
+        }
         let Connection { name, ways, .. } = self.connections.get_mut(&id.connection).expect("it sends");
         let way = &mut ways[id.end];
         way.segments += 1;
