@@ -1,5 +1,6 @@
 //! Writes the [`Chronicle`] of a run.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::protocol::region::Taken;
@@ -41,12 +42,17 @@ fn positions(model: &Model, id: FillId, fill: &Fill, region: RegionId) -> Option
     let (Subject::View(leg), Some((_, last))) = (id.subject, fill.last_stored.get(&region)) else { return None };
     let text = |position: &FillPosition| position_text(schema_of(model, id.source), position);
     let stored = fill.course.batches.iter().filter(|batch| batch.destination == region);
+    // The course counts rows, so only a batch's entry has the side of its key.
+    let logged = model.log.entries(region).filter_map(|entry| Some(((entry.id.index, entry.at), &entry.batch()?.0.to)));
+    let ends = BTreeMap::from_iter(logged);
+    let end =
+        |entry, time, rows| ends.get(&(entry, time)).map_or_else(|| fill.course.place(rows), |end| (*end).clone());
     let rejected = fill.rejections.iter().filter(|(_, destination, _)| *destination == region);
     Some(Positions {
         region: region.to_string(),
         feeder: id.source.to_string(),
         leg: leg.leg,
-        stored: stored.map(|batch| (micros(batch.time), text(&fill.course.place(batch.to)))).collect(),
+        stored: stored.map(|batch| (micros(batch.time), text(&end(batch.entry, batch.time, batch.to)))).collect(),
         rejected: rejected.map(|(at, _, answer)| (micros(*at), reason(answer))).collect(),
         last: text(last),
     })

@@ -117,8 +117,8 @@ fn events_and_diffs_name_messages_tables_and_positions() {
     for text in [
         "faults: the same",
         "leaders of orders/0",
-        "- fault 1 at just after version s4 of key (4) of s8",
-        "+ fault 1 at just after version s2 of key (2) of s8",
+        "- fault 1 at just after key (4) of s8",
+        "+ fault 1 at just after key (2) of s8",
     ] {
         assert!(diff.contains(text), "{text}\n{diff}");
     }
