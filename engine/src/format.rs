@@ -6,6 +6,45 @@
 //!   give up replicas, which would turn the start of the wrong program into a loss of data.
 //! * A stored value is decoded to its last byte. postcard ignores trailing bytes, and a field added by a later release is such bytes.
 //!
+//! # Where each format is defined
+//!
+//! A format without a version of its own has the store's.
+//!
+//! | What | Defined in | Own version |
+//! |---|---|---|
+//! | `identity`, `incarnation`, `dropped`, `scrubbed` | `server/identity.rs` | |
+//! | `opened-N`: an empty file that shows that the log was created. `N` is the lowest id that a replica of the node may have. | `server/store/open.rs` | |
+//! | `roster`; `label` and `entries-*` in the trash | `protocol/roster.rs`, `protocol/trash.rs`, `server/store/aside.rs` | |
+//! | log record | `log/record.rs` | 4, in the first record of a segment |
+//! | kind of an entry, membership | `raft/types.rs` | |
+//! | region `Command` | `region/command.rs` | |
+//! | entries that only earlier releases wrote | `region/legacy.rs`, `meta/state/legacy.rs` | |
+//! | rows in an entry | `types/batch.rs` | an Arrow IPC record batch message |
+//! | meta `Entry`, `MetaState`; the file `catalog` | `meta/command.rs`; `server/meta_replica.rs` | 7, in the first byte |
+//! | users, placement, successors, health, lineages of sinks, recoveries, due fences, stopped nodes: sections after `MetaState`, absent while empty | `meta/state/sections.rs` | meta's |
+//! | manifest: `CURRENT`, checkpoint, delta | `storage/manifest.rs` | `SBM2`, `SBK4`, `SBD4` |
+//! | the level of a file in a manifest | `storage/sst/mod.rs` | 0 from a flush, 1 from a compaction, 2 from `ADMIN COMPACT TABLE t STRICT WINDOW` |
+//! | `TableDef` and `Side` in a manifest | `catalog.rs`, `region/side.rs` | |
+//! | a source's definition and offsets | `types/source.rs`, `protocol/source.rs` | |
+//! | the offsets and files that a restore gives a region | `protocol/intake.rs` | |
+//! | a sink's definition, epoch, tails and entries | `types/sink.rs`, `protocol/sink.rs` | |
+//! | the key of a sink's message, and its partition | `sink/json.rs`, `kafka/producer.rs` | never changes |
+//! | SST: Parquet with an index in its footer | `storage/sst/mod.rs` | 4, at the start of the index. Without the key `seedbed.sectors`, whole column chunks are read. |
+//! | aggregate state in a view's rows | `view/group.rs`, `view/packed.rs`, `view/rank.rs` | |
+//! | notes in a batch; chunks; rows of joins and top-Ns | `view/entry.rs`, `view/keyed/` | |
+//! | a view's definition and stages | `catalog/view.rs`, `catalog/stack.rs` | its plan number |
+//! | ingest checksum | `frontend/file_checksum.rs` | both kinds are tried |
+//! | backup | `bin/seedbed/backup/manifest.rs` | 3, in `manifest.json`. Format 2 added sinks. Format 3 added the rows and offsets of sources, and ingested files. In its statements, FLOAT has 64 bits. |
+//! | row keys, hash partitioning | `types/key.rs`, `frontend/partition.rs` | |
+//!
+//! `Error` and `Invalid` are stored too, in sessions and procedures. `rpc/frame.rs` has the one-byte version of the
+//! wire protocol, and `Release`, that of raft's messages.
+//!
+//! # Upgrades
+//!
+//! An upgrade rewrites `identity` and then writes `format`, each atomically. It rewrites no rows, logs or manifests. A
+//! program of format 1 stops at the new `identity`, before it writes anything.
+//!
 //! Not here: the file that holds the number (`server::identity`).
 
 #[cfg(test)]

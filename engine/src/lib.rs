@@ -58,6 +58,29 @@
 //! This tour follows five statements through the code. Names without a link are internal. The header of `fill/mod.rs` has the
 //! protocol that fills a view.
 //!
+//! ## A node
+//!
+//! Every node runs every role. Each table is split into regions. Each region is a raft group, and each of its replicas
+//! is an LSM tree. DataFusion runs the SQL. The regions follow GreptimeDB's mito engine, and its issue
+//! [1869](https://github.com/GreptimeTeam/greptimedb/issues/1869).
+//!
+//! ```text
+//!                  SQL
+//!                   |
+//!    +--------------v--------------- node ------------------------------+
+//!    | frontend     parses, plans, splits rows by region, finds leaders |
+//!    |    |                                                             |
+//!    | rpc  <----------------------------------------------------------------> other nodes
+//!    |    |                                                             |
+//!    |    +--> meta         raft group 0: catalog and procedures        |
+//!    |    +--> flights/0    raft group: memtable, SSTs, manifest --+    |
+//!    |    +--> flights/1    raft group: memtable, SSTs, manifest   |    |
+//!    |    +--> delays/0     raft group of a view <------ fill -----+    |
+//!    |                                                                  |
+//!    | log          one write-ahead log for all groups, group commit    |
+//!    +------------------------------------------------------------------+
+//! ```
+//!
 //! ## A write
 //!
 //! `INSERT INTO flights VALUES (..)`, from the client to the files.
@@ -171,6 +194,44 @@
 //!     then marks the index as ready.
 //! 28. A query can then name the index in its scans (`frontend::index`). Regions look up keys in it, and read those rows as in
 //!     step 17.
+//!
+//! ## Design decisions
+//!
+//! * **The raft log is the write-ahead log, and all groups of a node share it.** Two logs would need two truncation
+//!   rules. One log lets all regions share an fsync.
+//! * **A flush is raft's snapshot.** The SSTs and the manifest already have the state. They are streamed as files.
+//! * **Sequences are assigned at apply, one for each row, and SSTs store them per row.** All replicas agree on them,
+//!   and a fill can read the exact changes between two sequences.
+//! * **Every change of logical content is a log entry. Flush and compaction are local.** Replicas may have different
+//!   files, but they have equal rows at each log index.
+//! * **Pins are replicated state.** A pin in the leader's memory would be lost with the leader, along with the versions
+//!   that a fill needs.
+//! * **The initial fill, catch-up, failover and live maintenance are one loop.** Four mechanisms would have to agree at
+//!   every transition.
+//! * **A view's region stores its position in the same entry as the rows.** A new sender can end its batches anywhere,
+//!   and no batch counter can go wrong.
+//! * **Aggregates run when the view's region applies a batch. Their state is stored as rows.** State and input have one
+//!   order, and there is no cache on the leader to go stale.
+//! * **An index lives in the region of its rows.** One entry updates the row and the index, so no switchover is needed.
+//! * **A lock of an UPDATE is only a lease in the leader's memory.** Each write names the versions that it replaces, so
+//!   a lost lock costs only another attempt.
+//! * **A node serves only under a lease.** Meta can then drop a table whose nodes are silent, and reuse its name.
+//! * **The catalog is raft group 0 of the same cluster.** The cluster needs no external service.
+//! * **Ids of tables, views, indexes and replicas are never reused.** A late message cannot affect a newer object. A
+//!   rebuilt replica is not bound by its predecessor's votes.
+//! * **A replica that leaves its region goes to a trash.** Damage can come between any check and a deletion.
+//! * **Raft handles failover. Meta handles placement, replica replacement and DDL.** Electing a region's leader does
+//!   not depend on meta.
+//! * **Two nodes exchange one heartbeat for all their groups.** An idle group then runs no task. The first write after
+//!   a pause needs one more round trip.
+//! * **A leader hands over only to a better node.** A fixed limit would depose every leader of a cluster that is slow
+//!   as a whole.
+//! * **Meta has one view of health, and logs only its lasting changes. A pure planner decides from it.** Repairs and
+//!   placement cannot disagree about a node, a new leader goes on counting, and an idle cluster writes nothing.
+//! * **Consensus is openraft 0.10, pinned to one release.** It has leader transfer, pre-vote and asynchronous log
+//!   flushes, which 0.9 lacks.
+//! * **Nodes exchange checksummed frames over `Net`, without gRPC.** The simulator carries the same bytes as
+//!   production, so it tests the encoding too.
 //!
 //! ## Modules, bottom up
 //!

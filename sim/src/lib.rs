@@ -26,6 +26,21 @@
 //!
 //! # The path of one seed
 //!
+//! ```text
+//!  scenario + seed --> plan --> actors: steps, workloads, faults, probes, endings
+//!                                 |  SQL and faults       |  replies         ^
+//!                                 v                       |  and scans       |  a rule fires
+//!    cluster: the server's nodes, on a simulated          |                  |
+//!    disk, network, clock and broker                      |                  |
+//!                                 |  events               |                  |
+//!                                 v                       v                  |
+//!    +---------------------------------- hub --------------------------------+---+
+//!    | fingerprint --> model --> records --> oracles --> claims and rules        |
+//!    +-----------------------------|------------|--------------|-----------------+
+//!                                  v            v              v
+//!                    snapshots, timeline       account of checks --> outcome
+//! ```
+//!
 //! 1. `Scenario::of_file` in `scenario/file.rs` decodes the TOML file, or reports the line and column of each mistake.
 //! 2. `Plan::resolve` in `plan/model.rs` draws the seed's faults and workload. The plan is plain data.
 //! 3. `run_cases` in `sweep/batch.rs` gives the plan to a worker process (`sweep::process`). Each seed has its own process.

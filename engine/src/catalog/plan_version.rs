@@ -1,5 +1,11 @@
 //! The versions of a view's plan, and a name for each difference between them.
 //!
+//! A view is stored as SQL text, and planned again at each open. A leading comment such as `/* plan 15 */` gives the
+//! version, by default 1. From version 5 on, the comment also holds `heal` and the stages.
+//!
+//! `ADMIN CHECK` compares a view of version 4 to 13 with its query in version 13, and so reports the rows that an older
+//! plan gets wrong. The expression of a column's DEFAULT has no version, so it always behaves as in the newest one.
+//!
 //! Not here: how a stored view is planned under its version (`sql::view::version`).
 
 use std::fmt;

@@ -5,6 +5,10 @@
 //! | One row | [`UNLOCKED_ATTEMPTS`] without a lock, and then as below |
 //! | Several rows | One with a lock on these rows, and then with a lock on the region |
 //!
+//! A write of over 4,096 rows locks the region at once. A lock ends with its attempt. It lapses after `rpc_timeout_ms`
+//! if its frontend dies, or if the attempt takes over twice as long as the last one. Each further lock of the region
+//! lasts `rpc_timeout_ms` longer. A new leader has no locks, so the statement is refused again and takes a new one.
+//!
 //! The region is locked because other rows may match each time. A statement has at most one lock while it waits for a
 //! region, so locks cannot deadlock. Not here: how the leader grants a lock (`region::locks`).
 

@@ -3,6 +3,8 @@
 //! Regions store it, so it must be the same in every release. It covers the names of the columns and the values of the cells. It does
 //! not depend on the order of the columns, on Arrow's layout, or on the width or unit of a type.
 //!
+//! The values of a file's partition folders and of a pandas range index are part of its checksum.
+//!
 //! Store format 1 used a checksum of the Arrow IPC encoding. A region does not know which kind it holds: the frontend sends the
 //! checksum of values, and the one of format 1 if the region refuses that.
 

@@ -3,6 +3,9 @@
 //! A query is planned and run on a thread of its own, so it cannot starve raft. The statement's task only waits. It
 //! therefore notices a cancel, the deadline or the client's departure at once, and drops the query's [`StopOnDrop`].
 //! The thread then fails at its next check: in the planner, in a function, or at a [`checkpoint`](super::checkpoint).
+//!
+//! The simulator has only one thread. There, every 512 batches of an operator take 20 ms of virtual time, so that an
+//! endless query reaches its deadline.
 
 use std::any::Any;
 use std::future::poll_fn;

@@ -9,6 +9,21 @@
 //!
 //! A request is checked once, after it has arrived. If the node then pauses, the request still began before the name
 //! was free.
+//!
+//! # Counting nodes
+//!
+//! "Most nodes" counts the addresses in the node's configuration, without removed nodes. So each configuration must
+//! list a node before it joins. Exactly half of the nodes can renew each other's leases, if none of them has joined or
+//! rejoined after the bootstrap. [`tally`] counts the answers, and `model` checks the rule for up to six nodes.
+//!
+//! # Counting time
+//!
+//! A renewal needs an answer within `rpc_timeout_ms` or `election_min_ms`, whichever is longer. A node that asks
+//! from the middle of its lease on keeps it only if the answer takes less than 5 s.
+//!
+//! Meta waits a tenth longer than the lease, so the timers of two nodes must run within 10 % of each other. A wrong
+//! wall clock can only shorten a lease. After a pause of a whole host, either its timers or its wall clock must show
+//! that time. The simulator never changes a timer's rate.
 
 #[cfg(test)]
 mod model;

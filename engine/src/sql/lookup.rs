@@ -3,6 +3,12 @@
 //!
 //! Planning takes many times as long as reading one row. This module accepts only what the planner would run in the same way, with the
 //! same columns and types. Everything else, and every mistake, is left to the planner.
+//!
+//! The key columns must be integers, texts, booleans, dates or timestamps. A SELECT of plain columns may leave out the
+//! TIME INDEX. A statement is planned as usual if it has:
+//!
+//! * a subquery, an aggregate, ORDER BY, `random()`, or `now()` inside an expression;
+//! * more than 256 operators and operands, or expressions on a table in append mode.
 
 mod shape;
 

@@ -6,6 +6,26 @@
 //! 4. [`report`] counts.
 //!
 //! This crate links neither the engine nor the simulator, so it can measure an earlier revision.
+//!
+//! # Kinds of hunts
+//!
+//! | `--hunts` | Method | Cost |
+//! |---|---|---|
+//! | `own` | A hunt for each mutant, up to its first failure | A whole hunt for each miss |
+//! | `diff` | The same, with the mutant's first line as `--diff` | The same |
+//! | `shared` | One hunt without mutants. Each run is repeated with the mutants that it reached. | A few hunts in all |
+//! | `scenarios` | The written scenarios, repeated in the same way | A few sweeps |
+//!
+//! `shared` estimates `own`: a mutant's time is the hunt's CPU time up to the run that fails with it. That hunt cannot
+//! react to coverage that a mutant changes. `--diff` cannot aim at a dependency, so `diff` equals `own` for openraft.
+//!
+//! # What counts
+//!
+//! All mutants are equally likely. A failure does not count if it also occurs without the mutant. `own` and `diff`
+//! cannot check that for a hang or an abort. They keep a folder for each mutant, with a `sim` that has it switched on.
+//!
+//! A mutant is *equivalent* if it cannot change an answer, stored data or whether an operation ends. `equivalent.txt`
+//! lists those, and only `shared` still tries them. Every other mutant counts, even if no run reaches it.
 
 #![expect(clippy::print_stderr, reason = "progress goes to the terminal")]
 

@@ -3,6 +3,10 @@
 //! * Callers share the next attempt, never the running one. That may lack a write that was acknowledged meanwhile.
 //! * One attempt runs at a time. After its lease another may start beside it, so a stuck one delays callers only once.
 //! * Each attempt learns from the last one whether it must stop the regions, and for how long.
+//!
+//! Pauses and holds are leases, so a frontend that dies leaves nothing behind. A pause lasts about three times the last
+//! round, between `retry_min_ms` and `rpc_timeout_ms`. A hold lasts twice the time of the last cut, between
+//! `rpc_timeout_ms` and half of `statement_timeout_ms`. Both leases grow after an attempt in which a region has moved.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,6 +5,23 @@
 //!
 //! The removal of a node and the drop of a view on dead nodes lose no write, so they end before their fence. Meta logs
 //! that the fence is due, and only a later owner of a name waits for it.
+//!
+//! # Why
+//!
+//! A client keeps its route to a table for as long as that route answers. So a name may get a new table or view only
+//! when the old regions cannot answer. Usually a majority of each old region confirms its drop, or closes for a
+//! replacement. A fence is needed only otherwise. While most nodes are silent, no fence can complete.
+//!
+//! # The wait
+//!
+//! A lease lasts 10 s, and meta waits 11 s. The wait starts at the last request from a node without the roster to a
+//! node with it, because that request may have renewed a lease. It starts later in these cases:
+//!
+//! | Case | The wait starts |
+//! |---|---|
+//! | The nodes with the roster lack a majority of meta. | When they have stored the roster |
+//! | One of those nodes has restarted since that request. | At the restart |
+//! | The cluster's nodes or meta's replicas have changed since that request. | At the change |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;

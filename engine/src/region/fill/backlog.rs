@@ -1,4 +1,11 @@
 //! The [`Backlog`](crate::view::Backlog) of a view's region: `Settle` entries, and waiting for them.
+//!
+//! A batch can store work as hidden rows, in the entry that moves its position. The region's leader then logs `Settle`
+//! entries until that backlog is done. The backlog is replicated, so a new leader continues it. Each entry is limited
+//! to `fill_chunk_rows`, but at least 8, and to 32 MiB.
+//!
+//! A join answers no batch and no fence until its earlier backlog is done. So a sender never logs progress for
+//! unwritten pairs, and `FLUSH` covers them.
 
 use bytes::Bytes;
 

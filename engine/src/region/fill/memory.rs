@@ -2,6 +2,10 @@
 //!
 //! A sender reserves memory before it reads a batch, and keeps what the batch needs until the view has applied it. A
 //! sender never waits while it holds memory for a batch that it has not sent, so the senders cannot deadlock.
+//!
+//! Short live windows need no reservation, so a large fill does not delay a ready view. The decoders of overlapping
+//! files are not counted either. A batch that is abandoned after it was proposed no longer counts as write memory,
+//! although it may still be applied.
 
 use std::sync::Arc;
 

@@ -2,6 +2,10 @@
 //!
 //! DataFusion searches a list from its start for each of its members, so a list takes time by the square of its length. Wildcards
 //! can double a list in each subquery. The lengths are therefore worked out from the syntax tree, before anything expands them.
+//!
+//! The bound covers SELECT, VALUES, GROUP BY, ORDER BY, DISTINCT ON, the keys of a window, and the calls of aggregate
+//! and window functions. Each list counts by the square of its length, and a statement may have the equal of four of
+//! the longest lists.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

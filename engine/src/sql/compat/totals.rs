@@ -3,6 +3,12 @@
 //! For an outer row without matches, such a subquery still has its total. DataFusion makes the subquery a join, which
 //! loses that row. The lost row is a constant: counts are 0, and all else is NULL. So it is computed here, and a query
 //! is refused only if that row could change its result.
+//!
+//! So a total is allowed in these cases:
+//!
+//! * HAVING would remove the lost row.
+//! * The lost row is NULL, and the subquery follows IN or LEFT JOIN LATERAL.
+//! * The subquery follows EXISTS, has no DISTINCT, and ends with that GROUP BY.
 
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, JoinType};

@@ -6,6 +6,15 @@
 //! 4. A filter on a join key is copied to the other side, see [`transfer`].
 //! 5. If either step has found something, the joins are rebuilt. Their number stays the same.
 //!
+//! The written order is that of the FROM clause, with each table postponed until it has an equality with those before
+//! it. So `FROM a, b, c WHERE a.x = c.x AND b.y = c.y` joins `a` with `c`, and then with `b`. That order stays if:
+//!
+//! * no other order is estimated to save more than a fifth of the rows that pass between joins;
+//! * a key or a condition between tables can fail, such as `a.n / b.n > 1`;
+//! * `PARTITION ON COLUMNS` names a key that only the last written join has.
+//!
+//! No join moves into or out of an aggregate, a UNION, a top-N, or the padded side of an outer join.
+//!
 //! The result depends only on the query and on the keys of its tables. An expression that [can fail](fallible) sees no
 //! row that the written order hides from it. Any change here, also of a guess, needs a new plan version.
 

@@ -5,6 +5,11 @@
 //! `Settle` entry merges the first chunks. It folds the groups that no later chunk can have, and stores the rest again.
 //!
 //! A small batch is stored too where it meets the deferred groups. Otherwise it could retract a row that is not folded yet.
+//!
+//! A view with MIN, MAX or DISTINCT cannot defer its batches.
+//!
+//! The merge writes each part of the view in key order, and a flush of such bulk writes gives each part its own file.
+//! The files of successive flushes then do not overlap, so compaction rarely rewrites them.
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
