@@ -8,6 +8,16 @@
 //! 5. The statement returns when no view can be read that may have lost rows, and no TRUNCATE can remove later rows.
 //!
 //! The statement can be repeated after any failure.
+//!
+//! The preview opens no closed replica, and the recovery does. So the recovery may save more rows than the preview
+//! said. The preview fails with `busy` where a closed replica could make the result worse than it says: if the survivor
+//! is damaged, or if only the closed replica can show whether the region has a majority.
+//!
+//! A replica that cannot open has no vote. The statement waits for it for a limited time, and then goes on without it,
+//! unless such replicas may be a majority that no open log knows.
+//!
+//! A delayed request cannot undo a recovery or start another. A region refuses to be recovered if its lost nodes have
+//! returned since the statement began.
 
 mod preview;
 mod survey;

@@ -8,6 +8,9 @@
 //! * A good moment does not clear the count. Time without a flaw takes twice as much off it.
 //! * No time counts while the replica could do no better: an operator has closed it, or its region has no leader.
 //!
+//! Meta surveys the replicas ten times in `node_dead_ms`. It can miss a replica that falls behind and catches up
+//! between two surveys.
+//!
 //! Not here: silent nodes, whose time [`health`](super::health) counts. A new leader of meta starts all counts again.
 
 use std::collections::{BTreeMap, BTreeSet};

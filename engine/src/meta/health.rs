@@ -9,6 +9,17 @@
 //! * The leader counts time only while a majority of meta's nodes answers it, because otherwise it may be cut off itself.
 //! * A good moment does not clear the count toward `node_dead_ms`. Usable time takes twice as much off it.
 //! * No wall clock decides anything.
+//!
+//! # Thresholds
+//!
+//! | A node has been unusable for | Meta |
+//! |---|---|
+//! | `election_min_ms`, or the grace period if that is shorter | Places new tables elsewhere. |
+//! | The *grace period* | Logs the trouble, and replans the steps that wait for the node. |
+//! | `node_dead_ms` | Declares the node dead, and rebuilds its replicas. |
+//!
+//! The grace period is three times the sum of `election_max_ms` and `rpc_timeout_ms`, and at most half of
+//! `node_dead_ms`. A restart of all nodes sets a node's unusable time back by up to a tenth of `node_dead_ms`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

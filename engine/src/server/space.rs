@@ -9,6 +9,13 @@
 //!
 //! Followers refuse such requests too, which tells a frontend whether another leader would help. Raft admits its own
 //! messages (`raft::room`).
+//!
+//! Flushes, compactions, a voter's replication and the removal of a view's rows may use a part of the reserve. New
+//! files end at about the reserve's size, so the sweep of one file has room. A pin adds twice the largest pinned file
+//! to the reserve, up to a quarter of the disk or 2 GiB.
+//!
+//! A node that is into its reserve keeps its replicas, but leads only as a last resort. A hand-over prefers any voter
+//! with room, and the node stands for election one election timeout after those voters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,4 +1,17 @@
 //! Step 1: takes the next producer epoch of the sink's lineage, and decides how its keys are spread over the topic.
+//!
+//! Each key stays in its partition, even if the topic gains partitions. The keys are spread anew only over a topic that
+//! was created again.
+//!
+//! A sink takes a new producer id in these cases, and the topic's messages then count as those of other producers:
+//!
+//! * The topic is in another Kafka cluster.
+//! * The topic has a new id and the sink has `reuse_topic`, unless the sink recognizes one of its messages there. Such
+//!   a message has the sink's producer id and first key column, and is no newer than its last acknowledged batch.
+//!
+//! A sink also takes a new id after 32,767 epochs, and after its topic is created again unless the broker's next id is
+//! higher than its own. Each broker has its own block of ids, so that can happen with several brokers. A new id does
+//! not fence the late batches of the old one.
 
 use std::collections::BTreeMap;
 

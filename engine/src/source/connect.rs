@@ -2,6 +2,10 @@
 //!
 //! Each becomes plain text, which then converts like any other. The message's schema gives the unit or the scale. If
 //! the message has no schema, the column does.
+//!
+//! An integer column gets the count of a date or a time. With a schema, a STRING column gets `infinity` or `-infinity`
+//! for an infinite time. With `decimals = 'base64'` and no schema, an integer column reads a decimal with scale 0, and
+//! a float column refuses it.
 
 use std::rc::Rc;
 

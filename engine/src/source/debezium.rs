@@ -1,4 +1,14 @@
 //! The envelope of a Debezium change event, as Kafka Connect's JSON converter writes it. Pure.
+//!
+//! | Message | Effect |
+//! |---|---|
+//! | `op` is `c`, `r` or `u` | Writes the row. If `before` has another key, that row is deleted. |
+//! | `op` is `d` | Deletes the row. Its key comes from `before`, or else from the message's key. |
+//! | `op` is `t` | An error. |
+//! | A null value | Deletes the row if the message's key names one. |
+//! | A row without an envelope | Writes the row, or deletes it if `__deleted` is true. |
+//!
+//! A key like `Struct{id=1}` can name integers, and strings without a comma.
 
 use super::connect::Typed;
 use super::json::Document;

@@ -2,6 +2,9 @@
 //!
 //! An unclean election truncates the log, and new messages then reuse the offsets. A region stores the leader epoch of
 //! its last message. If that epoch ends before the region's offset in the leader's log, the messages between are lost.
+//!
+//! A truncation goes unnoticed if retention has moved the start of the log exactly to the stored offset. A source from
+//! store format 3 has no epoch for a partition until its next message.
 
 use std::collections::BTreeMap;
 

@@ -5,6 +5,13 @@
 //! Or several rows may get one key, and the sink sends only one of them.
 //!
 //! These checks can race with other statements. So a sink checks its key again when it follows, and reports duplicates.
+//!
+//! To find duplicates, the statement runs the new query once, for up to half of its timeout. If that fails or returns
+//! no row, only a query with finer groups is refused.
+//!
+//! A key may also get other bytes if the sink's own topic was created again and is still empty. Deleting all rows is
+//! not enough, because a reader can get the deletion of an old key after the new value. A label must be in the view's
+//! own SELECT list, and later replacements need one too. A BINARY key cannot get a label.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,14 @@
 //!
 //! Each region changes by one replica at a time. Tables come first, then meta, then the removal of empty nodes, and
 //! rebalancing last.
+//!
+//! Before a voter leaves, another replica must have the earlier entries and verify its files. When a count shrinks,
+//! unreachable, closed and damaged replicas leave first. After a view's replacement, the removal of a node waits up to
+//! `version_keep_ms` for scans of the old view.
+//!
+//! A change waits for an unusable node for the grace period, and then gets another target. A rebalancing ends without
+//! that node, and without the moves that fit no disk. Meta itself grows by one replica at a time. If a node dies in
+//! between, meta stays at two replicas, and needs both, until a third node answers.
 
 use std::cmp::Reverse;
 

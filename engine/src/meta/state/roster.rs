@@ -1,4 +1,9 @@
 //! What meta has ended, and which nodes must know that before a name gets a new owner.
+//!
+//! `ADMIN REMOVE NODE` pings the node for up to half of `rpc_timeout_ms`. If the ping fails, the removal counts as the
+//! operator's word that the node has stopped. That word ends when the node answers again or rejoins, or with `ADMIN
+//! KEEP NODE`. Without it, a fence counts a removed node on the silent side, until that node or enough others know of
+//! the removal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -3,6 +3,20 @@
 //! By default PostgreSQL logs only the key of an old row. One event cannot show whether the missing values matter: a
 //! creation time never changes, and a modification time does. So a doubt never skips a message. It stops a source with
 //! `on_error = 'stop'`. Any other source applies the event and reports the doubt.
+//!
+//! Unless the upstream table has `REPLICA IDENTITY FULL`, these events are in doubt:
+//!
+//! * An update lacks the old value of a key column outside the message's key. If that column has changed, the old row
+//!   stays.
+//! * A deletion has null, zero or the schema's default in such a column. If Debezium has made that value up, the right
+//!   row stays.
+//! * With `last_non_null`, an update changes the key and omits a large unchanged value. The column becomes NULL.
+//!
+//! A deletion is not in doubt if the connector is not PostgreSQL's, or if a schema and another old value show that the
+//! row is whole. If a message has no key, the source's PRIMARY KEY counts as the upstream key.
+//!
+//! One message cannot reveal three other losses: a default other than zero without a schema, a deletion that is only a
+//! null value, and an update without an envelope or `__op`.
 
 use super::{Decoder, Parts};
 use crate::source::connect::Typed;

@@ -11,6 +11,17 @@
 //! key order is not written again.
 //!
 //! The latest window is *active*, and so is any that is being written. Any other window has a fixed limit of runs.
+//!
+//! | Parts | Are merged when there are | And their sum is |
+//! |---|---|---|
+//! | The runs of an active window | More than `compaction_active_runs` | 3 times the largest |
+//! | The runs of another window | More than `compaction_inactive_runs` | Any size |
+//! | Adjacent files, except large flushes | `compaction_small_files` | 7 times the largest |
+//! | Any adjacent files | 8 times `compaction_small_files` | 7 times the largest |
+//! | Adjacent windows, up to 8 MiB | `compaction_small_files` | 7 times the largest |
+//!
+//! A flush is large from 1 MiB or 65,536 rows, or from two row groups if that is less. A table without a TIME INDEX has
+//! one window. Windows share no file if the table sets `compaction_window`, or after a strict compaction.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

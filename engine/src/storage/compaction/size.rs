@@ -1,4 +1,8 @@
 //! Amounts of stored data, in versions and in bytes.
+//!
+//! Versions are counted exactly. Bytes are estimated: a version's share of a compressed column follows the length of
+//! its cell. So the bound on garbage leaves out each file's footer of about 1 KiB, and that a file of fewer than 1,000
+//! versions is not compressed.
 
 use std::iter::Sum;
 use std::ops::Add;
