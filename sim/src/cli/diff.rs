@@ -1,4 +1,7 @@
 //! `sim diff`: exit code 0 if two runs are the same, 1 if they differ.
+//!
+//! Runs of two builds differ in many events. So their exit code says only whether outcomes, snapshots or decisions
+//! differ.
 
 mod course;
 

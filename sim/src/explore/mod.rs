@@ -6,6 +6,19 @@
 //! 4. [`queue`] orders the trials, so that an exploration that is cut short has tried as many classes of points as it could.
 //! 5. Each trial runs in a fork of the run without a fault, made at its first point. A fresh worker confirms a failure.
 //! 6. At depth 2, the run of each trial lists its points too. Those of its recovery get a second fault.
+//!
+//! A run without a fill is explored whole. Forks need Linux, and a different fingerprint in the fresh worker is an
+//! error. A fork that aborts or exceeds `--wall` runs again, so a hang takes twice `--wall`.
+//!
+//! | fault | at a point |
+//! |---|---|
+//! | `power_loss`, `crash` | The point's node dies exactly there. |
+//! | `transfer_leader` | A moment later, the leader of the point's region hands over. |
+//! | `hung_disk`, `slow_link`, `cut_link` | The fault stays, and fills must finish beside it. |
+//! | A kind of storm | The fault hits the point's node with a drawn strength. It damages only what replicas can repair. |
+//!
+//! If a scenario destroys durable data, one more fault may lose rows for good. `sim explore` warns of it, and hunts do
+//! not explore it.
 
 pub(crate) mod cost;
 mod points;

@@ -1,6 +1,21 @@
 //! Generated scenarios: a seed is a whole scenario.
 //!
 //! Both generators build a [`Scenario`]. It is printed and parsed again before it runs, so the file is the run.
+//!
+//! The short generator, `swarm`, writes a few dozen statements on few rows, and aims its faults at them. The long one,
+//! `fuzz`, has hundreds of rows, workloads and storms. In both, each feature is absent from some runs and dominates
+//! others, so that no feature hides the bugs of another.
+//!
+//! # What is not generated
+//!
+//! * Timeouts shorter than a message, an fsync or a page of reads takes, and query memory below 16 MiB. They are legal,
+//!   but a run could not finish.
+//! * The request `ingest`, which only `seedbed ingest` sends.
+//! * Runaway queries, and on the PostgreSQL port TLS, parameters, COPY and cancellation. Other tests cover them.
+//! * An environment in a long scenario.
+//! * Ingested files of more than a few dozen rows, and the limits on the size of statements and the number of
+//!   connections.
+//! * A disk that lies, except under `--profile lying`.
 
 mod long;
 pub(crate) mod swarm;

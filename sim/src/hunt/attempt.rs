@@ -1,4 +1,7 @@
 //! One run of a hunt: it is prepared, run, checked, learned from, and kept if it failed.
+//!
+//! A vacuous or inconclusive run passes. A run that takes too much of the hunt's time is stopped and reported, and it
+//! fails if its virtual time stands still. A stopped run that has missed a bound runs again with all of `--wall`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -3,6 +3,9 @@
 //! Each source has a weight. A small part of the time goes to the sources in proportion to their recent yield: new coverage per
 //! CPU second. The shares are kept as in weighted fair queueing: a source pays for a run with its cost divided by its share, and
 //! the source that has paid least runs next. So a source of long runs starts later and runs less often.
+//!
+//! Fresh short seeds get about two thirds of the time. A hunt that generates no scenarios gives that share to the
+//! variations. The source `shrink` runs with `--corpus` or from `--for 10m` on, but never with `--diff`.
 
 use std::collections::BTreeMap;
 

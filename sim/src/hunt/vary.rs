@@ -1,4 +1,10 @@
 //! Variations of a corpus entry. A correct engine passes each of them. Pure.
+//!
+//! A variation has the settings of `sim run --vary`, other options, a company or a new ending. Or it adds a fault or a
+//! statement at a rare or changed line. A run that damages disks gets no further fault, and a slow run is not varied.
+//!
+//! Relaxed variations set `image_percent`, as short generated scenarios do. That turns on the probes of
+//! `run::inject::reads`.
 
 use std::cell::Cell;
 use std::sync::Arc;

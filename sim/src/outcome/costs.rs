@@ -1,4 +1,15 @@
 //! The work that a cluster did in one phase of a run.
+//!
+//! | cost | counts |
+//! |---|---|
+//! | fsyncs, bytes written, bytes read | The calls to all disks |
+//! | requests, bytes sent | The messages between nodes. The bytes include replies. |
+//! | log entries | The commands that replicas applied, once for each replica |
+//! | elections | New leaders, also of new regions |
+//! | rows read | The rows that regions gave to fills and to statements |
+//! | peak bytes of memory | The most that one node had in its write buffer, fill buffer and queries, sampled every 2 ms |
+//! | ms of a median write | INSERT, UPDATE and DELETE, as their clients see them |
+//! | bytes stored | What the disks hold at the end of the phase: in SSTs, and in other files outside the log |
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,12 @@
 //!
 //! They change how long things take, which events occur, and which regions a fault hits. They do not change the rows
 //! that a statement writes, so more expectations remain than under an [added fault](super::tolerance).
+//!
+//! Expected rows are compared unless a write may be lost, a table has a TTL, or a rule without `fill` sends SQL. The
+//! rows of a query that reads the cluster's state or the clock are never compared.
+//!
+//! Fills, topics and workloads advance in the background. With one of them, comparing stops at a sleep, a wait or a
+//! fault. It resumes at the next FLUSH, WAIT FOR, or wait for a ready view.
 
 use super::Plan;
 use super::tolerance::{depends_on_timing, must_succeed, relax_and_tell, sets_ttl};

@@ -9,6 +9,9 @@
 //!    forks of the failed run. Fresh workers confirm the failures that the answer cites.
 //! 3. `earlier` tests the faults before the cause.
 //! 4. [`explain`] writes the [`Answer`] and the plans of some probes into the run directory.
+//!
+//! Sampling works for `safety`, `liveness` and `panic`. The jump that it finds can be where the failure became sure to
+//! be noticed, which is later than the bug. The answer can vary with `--jobs`.
 
 mod answer;
 mod earlier;

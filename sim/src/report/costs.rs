@@ -2,6 +2,8 @@
 //!
 //! Costs differ between schedules. So a reviewed number stays while the new one is near it, and small changes add up
 //! until they show.
+//!
+//! A reviewed file without the stored bytes stays so until it is deleted.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! The gaps of a sweep: which states of its victims each kind of fault has hit, and which features never met in one run.
+//!
+//! A fault that lasts counts at its start. Of the states, `just voted` lasts 100 ms and `just restarted` 1 s.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

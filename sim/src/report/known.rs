@@ -1,4 +1,7 @@
 //! A project's list of known failures. Until its last day, a listed signature does not fail a sweep.
+//!
+//! A known failure does not trigger `--fail-fast`, and is not shrunk. `sim merge` uses the list that each shard ran
+//! with.
 
 use std::path::Path;
 use std::time::UNIX_EPOCH;

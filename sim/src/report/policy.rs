@@ -1,6 +1,15 @@
 //! Vacuous seeds and missing snapshots: the warnings and errors that `--allow` and `--deny` make of them.
 //!
 //! A policy changes no seed's outcome. It applies to the totals of a scenario, so a merge of shards can apply it again.
+//!
+//! | command | differs from `sim run` in that it |
+//! |---|---|
+//! | `--shard` | Leaves skipped checks and snapshots without a scenario to `sim merge`. A shard without a seed passes. |
+//! | `--vary`, `--real`, `sim upgrade` | Needs only the snapshots that it compares, and writes no pending file. |
+//! | `--failed` | Needs only the snapshots of its seeds. It passes if nothing had failed. |
+//! | `--update-snapshots` | Only warns of missing and unused files. |
+//! | `sim replay` | Ends as its seed does, and compares the snapshots that exist. |
+//! | `sim fuzz`, `sim hunt`, `sim explore` | Needs no snapshot. |
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,10 @@
 //! Which of the changed lines a hunt has reached.
+//!
+//! The counts come from optimized code, so a line has `no counter` if the compiler removed or moved it. A counter has
+//! eight bits, so a run that executes a line an exact multiple of 256 times does not count for it. `.ci/coverage` is
+//! exact.
+//!
+//! In JSON, the line of type `diff` has `reached`, `unreached` and `unmeasured`.
 
 use serde_json::{Value, json};
 

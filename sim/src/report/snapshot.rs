@@ -11,6 +11,13 @@
 //!
 //! The header of a fill or a result names its format. A file without that line is of format 1. A file of an earlier
 //! format passes if it has the text that the run gives in that format.
+//!
+//! An update rewrites such a file, which can reorder rows, quote texts, and replace a digest by its rows. Comparisons
+//! ignore line endings, byte order marks and trailing spaces.
+//!
+//! The folders of `snapshots/` mirror those of `scenarios/`, unless a scenario's files already exist in a folder above.
+//! The files of `scenarios/regressions/` go to `snapshots/` until `snapshots/regressions/` exists. A scenario outside
+//! `scenarios/` has no snapshots.
 
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;

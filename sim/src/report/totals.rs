@@ -143,6 +143,10 @@ pub(crate) const LISTED_SCENARIOS: usize = 12;
 const LISTED_EXEMPTIONS: usize = 4;
 
 /// `{"v":1,"type":"seed",..}`
+///
+/// Each demand in `checks` has `kind`, `name`, `place`, `need`, `checked`, `failed`, and `skipped` by reason. A slow
+/// seed has `overruns`, each with `what`, `unit`, `figure`, `bound` and `limit`. A hunt adds `source` and `faults`. A
+/// run that was cut off has no line.
 #[derive(Debug, Serialize)]
 struct SeedLine<'a> {
     v: u32,
@@ -177,6 +181,13 @@ struct FailureFields<'a> {
 }
 
 /// `{"v":1,"type":"summary",..}`
+///
+/// `more` adds these fields:
+///
+/// * `checks`: as for a seed. Each demand also has `scenario`, `cell`, `runs` and `runs_skipped`.
+/// * `resumed`: `runs` counts the runs that resumed a fill, and `half_done` those that resumed one after its first row.
+/// * `slow` and `cut_off`: the number of `runs`, and the worst 100 as `listed`.
+/// * `new`, `known` and `expired`, if the project lists known failures.
 #[derive(Debug, Serialize)]
 struct SummaryLine<'a> {
     v: u32,

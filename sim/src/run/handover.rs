@@ -1,6 +1,9 @@
 //! What one release of the simulator leaves to another in `sim upgrade`: `handover.json` beside the disks.
 //!
 //! Later releases read this format. It is JSON with the names of events and fields, which never change.
+//!
+//! `v` is 1, and `at` is the virtual time. `history` lists the events, the kills, and the clients' reads of the
+//! catalog.
 
 use std::io;
 use std::path::Path;

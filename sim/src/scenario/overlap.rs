@@ -7,6 +7,8 @@
 //! | An entry between its proposal and its apply | What a hunt can add to a stored run |
 //!
 //! The lists come from the engine's statements and from the kinds of `Fault`. No pair is left out.
+//!
+//! A sweep's `index.html`, and `coverage.overlaps` in its JSON, list the pairs that never really overlapped.
 
 use std::fmt;
 use std::str::FromStr;

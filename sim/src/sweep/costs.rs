@@ -1,6 +1,8 @@
 //! Measures the phases of a scenario, and compares them with its cost snapshot.
 //!
 //! The snapshot always comes from the same seeds, whichever seeds the sweep runs.
+//!
+//! The oracles' reads are off in these runs. Only the first shard of `sim run` measures them, and `--real` does not.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,4 +1,14 @@
 //! Which runs of a sweep may be slow, and which may be cut off at their limit of real time. Pure.
+//!
+//! | bound | overtime under `--allow slow` |
+//! |---|---|
+//! | Serving, healing, resting, convergence, the scrub, a remedy, the steps of an ending, the queries of checks | Yes |
+//! | A stall, and the rows and batches that a fill repeats or logs out of order | Yes. A bound of no rows gets ten pages. |
+//! | `budget`, the work budget, and the timeout of a step that waits or reads | As `plan::slack` decides |
+//! | A fill's rate limit, and the timeout of a step that writes | No |
+//!
+//! A replay without the flag fails where the bound is missed, with evidence. For a stall, it fails when the stall ends.
+//! The plan of a run directory keeps its overtime until `[slack]` is removed from `plan.toml`.
 
 use super::worker::WALL_LIMIT;
 use super::{Case, Sweep};

@@ -16,6 +16,7 @@ runs:
       id: seedbed
       shell: bash
       # A seed repeats with the same commit and Rust version. To upgrade, copy both from `sim --version`.
+      # A nightly or beta Rust needs its date.
       # Write the values here: pull requests from forks get no repository variables.
       env:
         SEEDBED_GIT: __URL__

@@ -5,6 +5,12 @@
 //!
 //! The duration of a resume counts from the interruption. It excludes the time for which a breakpoint held the fill. A
 //! resume continues the work of some node, and is attributed to the fault that hit that node.
+//!
+//! Two faults share a resume if no row is stored between them, unless each removes a different leader of the feeder.
+//!
+//! If the leader may survive a rule's fault, the figures describe the longest pause between two batches after that
+//! fault. Claims bound that pause too, but it does not satisfy `a fill was resumed`. For a fault that no `progress`
+//! rule injected, the time counts from the leader's death, or else from the last batch before the next election.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};

@@ -2,6 +2,9 @@
 //!
 //! A storm that begins with the first step mostly hits the first CREATE TABLE, and may destroy a cluster without rows.
 //! So in most runs a rule interrupts this fill, and everything else waits for that rule.
+//!
+//! Eleven of twelve runs have a backdrop. It is a view that stores one page a second. A crash, a power loss or a leader
+//! transfer interrupts it at 10 to 50 % of its first round.
 
 use super::tables::{CLIENTS, Table};
 use super::views::{self, View};

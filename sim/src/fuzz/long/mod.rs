@@ -3,6 +3,9 @@
 //! Each option, fault, workload, view and statement has its own coin, and the seed also draws the bias of the coins.
 //! A bug that one feature hides then shows in a run without that feature.
 //! Every choice is drawn by name, so a new feature moves no other choice.
+//!
+//! A scenario has up to three tables with views and indexes, and up to two storms. Its rules may fire from the first
+//! statement on.
 
 mod backdrop;
 mod changes;

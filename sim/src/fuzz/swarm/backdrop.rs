@@ -4,6 +4,17 @@
 //! ordinary view or index of the catalog, so any action may pause, move or drop it.
 //!
 //! The walk cannot see how far a fill is, and estimates that from its own sleeps. No legal answer depends on the estimate.
+//!
+//! | the seed may draw | what happens |
+//! |---|---|
+//! | A later round | Rows are written during round 1. The other steps begin in round 2. |
+//! | An interruption | At 45 to 75 % of the round, the feeder's leader dies or hands over. |
+//! | A merge | The view defers its batches. A fault hits its leader in the merge, and an action runs while an entry of the merge is held. |
+//! | A snapshot | A follower misses the start of the fill and gets a snapshot. It then compacts, and leads the fill. |
+//! | A restart or a new replica | That replica compacts, and leads the fill. |
+//!
+//! A long fault may outlast the fill. The rate limit is lifted before the endings. A run with a backdrop draws fewer
+//! other fills and fewer endings, which offsets its cost.
 
 use super::ages::AGE;
 use super::catalog::{Job, Merge, Relation};

@@ -27,6 +27,32 @@
 //! | `tables`, `writes`, `by_key`, `contention`, `fills`, `sources`, `admin`, `postgres`, `episodes`, `view_episodes` | the actions |
 //! | `expressions`, `queries` | the grammar of reads and views |
 //! | `faults`, `kinds`, `rules`, `stutter`, `topics` | which faults are injected, and when |
+//!
+//! # The mix
+//!
+//! * In about half of the runs, most regions have one replica. That is cheaper, and no peer can hide a loss.
+//! * About half have tiny row groups, which scale the thresholds of flushes, compactions, files and snapshots down to a
+//!   few rows.
+//! * A quarter are loose runs for the table of overlaps, on up to seven nodes.
+//! * About one in twenty crosses a size threshold at its full value, and one in 3,500 reaches the largest, 32 MiB.
+//! * About one in forty ages a table through 20 flushes or more.
+//! * A fifth of the walks that end with a view then index it.
+//! * Any 600 consecutive seeds include every drill.
+//!
+//! # Extending the generator
+//!
+//! `cargo test --workspace --lib fuzz:: -- --include-ignored` fails if some statement, option, message or fault is
+//! never generated. It draws thousands of scenarios, so it runs only on request. engine/docs/contributing.md has the
+//! steps for a new fault.
+//!
+//! | to add | change |
+//! |---|---|
+//! | A statement | Write an action and list it in `actions`. Give it an `Operation` in `scenario::overlap`. |
+//! | A background activity | Add it to `Activity`. |
+//! | A constant that selects a code path | Pass it through `Options::scale`, unless it decides what an entry writes. List it in `sizes::SIZES`. |
+//! | An option | Give it a range in `options::RANGES`. |
+//! | A part of the engine that needs its own mix | Add a focus in `focus`. |
+//! | An event, a message or a file that faults should aim at | List it in `topics`, under the work that causes it. |
 
 mod actions;
 mod activities;

@@ -4,6 +4,22 @@
 //! writes and column changes, a further index and view, and writes at places in each of these fills.
 //!
 //! A company changes rows and timing. So no expectation of the scenario applies, and the oracles check the run.
+//!
+//! | when | what is drawn |
+//! |---|---|
+//! | At `CREATE TABLE` | The merge mode `last_non_null` or `append` |
+//! | Before the fill | Writes and flushes. A column is replaced, widened or renamed, or one is added and dropped. |
+//! | Before, with or in the middle of the fill | A further index, and a further view |
+//! | At places in each of these fills | An INSERT of old or new keys, an UPDATE or a DELETE. A compaction may follow. |
+//!
+//! A failure's `plan.toml` has these as steps, and as the rules `company 1`, `company 2` and so on. The run continues
+//! after a failed step. A view may fail if its rows give it a cause.
+//!
+//! A scenario with a workload gets only the index and the view. A scenario gets no company if it:
+//!
+//! * alters or drops a table, recovers a region, damages a disk or lacks disk space;
+//! * has more than 5,000 rows, or small limits on sessions;
+//! * has only fills that read sources.
 
 mod table;
 #[cfg(test)]

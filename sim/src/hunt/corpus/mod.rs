@@ -1,4 +1,16 @@
 //! The corpus: runs that are worth repeating, each with its cost and the features that it reached.
+//!
+//! A hunt keeps a run that reaches a new feature, or a rare one clearly more cheaply than any entry does. Features are:
+//!
+//! * the lines and branches of the engine and of openraft, also combined with states such as a merge mode or a paused
+//!   view;
+//! * each power of two that writes, batches and files exceeded in rows or KiB;
+//! * how the terms and logs of two replicas compare at each vote, truncation, purge and change of members;
+//! * each kind of command that a recovery loses, and the states of the replicas when a repair is due;
+//! * the cells of the table of overlaps, marks, events, commands, endings, and faults by the state of their victim.
+//!
+//! Entries are ranked by the coverage that each adds, per CPU second. Lines are stored by file, function and text, so
+//! entries outlive edits.
 
 mod conditions;
 mod features;

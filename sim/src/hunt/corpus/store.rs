@@ -3,6 +3,9 @@
 //! A file starts with [`FORMAT`]. Each other line is a CRC-32 and a JSON value, so damage costs only the lines that it
 //! hits. The first value lists the names of the features. Each further one is an entry: its recipe, its CPU
 //! milliseconds, and a bitmap over those names. The best entry is first.
+//!
+//! `--corpus DIR` reads all `*.corpus` files below `DIR`. The hunt replaces them by one file at its end, also after
+//! Ctrl-C. It renames damaged files to `*.damaged`, ignores other formats, and drops entries that can no longer run.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -282,7 +285,7 @@ mod tests {
                 missing.insert(module);
             }
         }
-        assert!(missing.is_empty(), "no entry reaches {missing:?}; sim/docs/search.md says how to renew the corpus");
+        assert!(missing.is_empty(), "no entry reaches {missing:?}; see engine/docs/contributing.md#renew-the-corpus");
     }
 
     #[test]

@@ -1,4 +1,7 @@
 //! What `--diff` aims at: the changed lines of the engine, and how close each other line is to them.
+//!
+//! A hunt prefers the entries that reach rare lines near the change. A changed constant stands for the lines that use
+//! it.
 
 mod patch;
 

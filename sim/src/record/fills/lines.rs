@@ -2,6 +2,13 @@
 //!
 //! A snapshot is one file for all seeds. So the plan decides whether a fact is exact, a bound, or left out, and the lines
 //! say why it is not exact. The facts come from the run, so a wrong fill gives other lines.
+//!
+//! | the line says | after |
+//! |---|---|
+//! | `resumed` | A death or a transfer of the feeder's or the view's leader, or its pause or isolation for longer than `election_max_ms` |
+//! | `resumed by another node` | The only fault, if it must move the leader: a transfer, or an outage of at least three times `election_max_ms` |
+//! | `went on or resumed` | Any other fault, or a statement that may move a leader |
+//! | `went on` | Another statement, a setting, or any rule at the end of a round |
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,12 @@
 //! The order of a plan's writes and fills, and what it fixes about a fill under every schedule. Pure.
+//!
+//! These may race with the start of a fill:
+//!
+//! * a workload, a write between CREATE and WAIT FOR, a write that may fail, and a TTL;
+//! * a topic without a `WAIT FOR SOURCE` after its last message;
+//! * a write that a feeding view has not received yet, unless FLUSH follows it.
+//!
+//! Writes that a rule starts in that fill do not. `fills` in `[expect]` overrides all this.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,6 +7,20 @@
 //!    engine once before it shows a repeat.
 //!
 //! Not here: any check. A history never changes the outcome or the fingerprint of a run.
+//!
+//! | item | checked after | its events |
+//! |---|---|---|
+//! | A group or row of a view | Each batch | The feeder's write, pages, fences, batches and leaders |
+//! | An entry of a fill, source or sink | Each entry | The same |
+//! | A stored row | Each write of it, flush, compaction and snapshot, and the first entry after a restart | Those, with restarts |
+//! | An index entry | Only the oracle's own scans | The row's writes, the backfill's page and chunk, flushes and snapshots |
+//! | A log entry | Each event of the log | Its append, sync, commit and apply on each replica |
+//! | A field of a replica | Each entry, restart and snapshot | The replica's entries, flushes and snapshots |
+//! | A disk | The oracle's samples | The node's log, and the replica's flushes |
+//! | Any other region, replica or node | Nothing | The latest event of each kind there |
+//!
+//! `sim why` also checks a row after every entry, and a disk after each write that its node reports. A wrong result of
+//! a statement names only its regions, and no row.
 
 mod item;
 mod pages;

@@ -3,6 +3,9 @@
 //! ```text
 //! 3.104512000 n2 FlushStarted 6f2c01d9a0b7e344 region=t5/0 replica=r12 upto=1.36 rows=40
 //! ```
+//!
+//! A line has the virtual time, the node, the kind, a digest and a text. `call` pairs a reply with its request. The
+//! final ids distinguish tables of one name. Kafka and PostgreSQL traffic is not decoded.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -2,6 +2,9 @@
 //!
 //! The engine's own frontend plans and runs a query. [`Replicas`] takes the place of its network, and passes each
 //! request to the replica that has applied the most. Files are read from a copy of the disk, without its armed faults.
+//!
+//! A query never uses an index. If the chosen node has no catalog, another supplies it. `sys.metrics` lacks the gauges
+//! of the log and the write buffer, and `sys.sources` lacks the ends of the topics.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

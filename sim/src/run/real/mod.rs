@@ -3,6 +3,9 @@
 //! The rest of the run is the usual one: steps, clients, rules and oracles stay in the simulation, whose clock is paced
 //! to real time. Each simulated machine stands in for its process. It passes on the process's events (`process`), and
 //! relays its connections through the simulated network (`relay`).
+//!
+//! A server waits for the simulator at each event, so a rule can kill it at an exact row of a fill. No process outlives
+//! the run. A machine that stalls for `election_min_ms` can cause an election, and so a vacuous run.
 
 mod process;
 mod relay;

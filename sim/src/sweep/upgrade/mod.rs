@@ -2,6 +2,10 @@
 //!
 //! The second half is an ordinary plan that starts from an archive of stores. So a failure replays without the old
 //! program.
+//!
+//! The upgrade ends the faults in effect, and comes after the last statement of any rule. Rules on messages and durable
+//! steps apply only to the first half. The digest of a replica covers stored error texts, so a release that rewords one
+//! may fail the oracle `replicas`.
 
 mod cut;
 mod old;

@@ -1,4 +1,8 @@
 //! Draws what a scenario's file leaves open: the options of the storage, and the first leaders. Pure.
+//!
+//! Sizes grow with the scenario's rows. One extreme sets `version_keep_ms` to an hour, so meta keeps a replaced view
+//! for that long. The run waits until meta drops the view. That wait counts toward neither the time to converge nor the
+//! `budget`.
 
 use toml::{Table, Value};
 
