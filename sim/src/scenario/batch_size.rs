@@ -3,6 +3,18 @@
 //! The size comes from the rows that a [census](crate::run::census) has counted, and becomes part of the plan. It only
 //! separates the rules' places from each other and from the end. The run then holds the fill until each rule has taken
 //! effect.
+//!
+//! | Case | Picked |
+//! |---|---|
+//! | The view's filter drops the rows at a rule's place | Smaller batches; `fill_silent_pages = 0` if one row is too many |
+//! | A rule is in a later round | Also `fill_live_rows = 1`; the size suits the rows that steps and rules change |
+//! | An `event` rule creates the view | Nothing |
+//! | Only workloads fill the table | Batches of one row |
+//! | The steps may write over 2,000,000 rows | Batches of 1,024 rows, without a census |
+//! | The scenario has `may_idle`, or must fail | Nothing |
+//!
+//! A rule with a drawn place sets `fill_silent_pages = 0`, unless the file sets that option. `sim check` warns if two
+//! rules share a batch, or if the size gives another, larger region very many batches.
 
 use std::fmt;
 use std::ops::Range;

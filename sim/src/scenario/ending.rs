@@ -1,6 +1,13 @@
 //! Endings: steps that run after a scenario's own checks, and use state that nothing else would have read.
 //!
 //! An ending names no table and no node, so it fits any scenario. `run::ending` carries it out.
+//!
+//! `outlast`, `lose_another` and `faults_stay` run before the calm, so their events count for snapshots and claims. The
+//! others count for no snapshot, claim or `budget`. After each of those, the cluster must converge without leaks.
+//!
+//! An ending's statement is skipped if the engine refuses it as invalid. `storage_full` is accepted only if a majority
+//! lacks room, and `view_failed` only if a view has an error. Small disks are enlarged after `outlast`, and before each
+//! later ending except `idle` and `settle`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,32 +23,38 @@ use crate::outcome::line::Line;
 words! {
     /// One step of an ending.
     Ending("an ending") {
-        /// A minority stays broken at the calm, until the others have finished writes and the running fills.
+        /// Before the calm, breaks a minority of the nodes and lifts the faults of the others. Those must serve, take a
+        /// write and finish the running fills.
         FaultsStay = "faults_stay",
-        /// Only the check for leaks, which every ending has.
+        /// Only checks for leaks, as every ending does.
         Idle = "idle",
-        /// A minority breaks, and the others must finish writes and new fills.
+        /// Starts the fills of a view and an index, breaks a minority of the nodes, and makes the checks of `settle`.
         LoseMinority = "lose_minority",
-        /// Every replica flushes and compacts.
+        /// Every replica flushes and compacts, and must then hold no garbage. Meta writes its catalog.
         Compact = "compact",
-        /// Every node loses power or crashes, and starts again.
+        /// All nodes lose power or crash at once, and start again.
         Restart = "restart",
-        /// The replicas of one node are built again from their peers.
+        /// Erases one node's disk, so that its peers rebuild its replicas. If a majority needs those replicas, it moves
+        /// them away instead.
         Rebuild = "rebuild",
-        /// Each replica leads in turn, and takes a write.
+        /// Each node in turn leads all its regions. The regions take writes, and the views must follow.
         Lead = "lead",
-        /// Every field becomes NULL, and then every row is deleted.
+        /// Sets the fields to NULL, and then empties one table after the other. The views are checked in between.
         Retract = "retract",
-        /// Every table, source and view is dropped.
+        /// Drops every view, table and source.
         Drop = "drop",
-        /// A minority gets any fault that can last. The others must read, write, fill, and change tables and the cluster.
+        /// Starts fills, and gives one or two nodes a lasting fault. The other nodes must read, write, finish the
+        /// fills, run DDL and change the cluster. Meta must not make a region depend on a node that cannot store an
+        /// entry.
         SickMinority = "sick_minority",
-        /// Nodes lose their disks amid other work, while a survivor lags. `ADMIN RECOVER` may lose only what its preview says.
+        /// Erases disks while clients change the catalog and a survivor lags. Then it runs `ADMIN RECOVER`, which may
+        /// lose only what its preview announces.
         LoseMajority = "lose_majority",
-        /// The faults without an end stay before the calm, until each region has got what it is owed. A step that they
-        /// block ends the steps.
+        /// Makes the checks of `settle` before the calm, beside the faults of nodes, links and disks that have no end.
+        /// It lifts the faults of messages, brokers and CPUs. It also demands a write, unless that could change
+        /// `result` or `holds`.
         Outlast = "outlast",
-        /// Each region must serve, have its replicas, and come to rest.
+        /// Each region must serve, have all its replicas, and come to rest: no more elections, transfers or snapshots.
         Settle = "settle",
         /// One table is emptied, or loses a column, its indexes, its views or itself. Old and new sessions then use the
         /// same keys, files, names and topics again.

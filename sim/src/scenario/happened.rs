@@ -1,6 +1,9 @@
 //! What a scenario claims to have hit: a closed set of sentences, and the count that proves them.
 //!
 //! A sentence that stays unproved makes the run vacuous: nothing was shown.
+//!
+//! A statement that is refused with `storage_full` proves `a disk was full`. An upper bound on that claim counts only
+//! failed disk operations.
 
 mod limit;
 

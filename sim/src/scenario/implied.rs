@@ -1,4 +1,7 @@
 //! What follows from a rule with `fill`: a wait for the end of that fill, and a snapshot of the view's rows. Pure.
+//!
+//! A fill gets neither if its last wait expects `view_failed`, or if a later step or a rule may drop or cancel it. Any
+//! `DROP .. CASCADE` counts, even that of an unrelated table.
 
 use engine::error::Invalid;
 use engine::sql::{JobVerb, Statement, WaitFor, quote_name};

@@ -90,7 +90,7 @@ words! {
     }
     /// What a [`BrokerFault`] does.
     BrokerEffect("an effect on the brokers") {
-        /// Each partition gets the next broker as its leader.
+        /// Each partition gets the next broker as its leader, in a new epoch.
         MoveLeaders = "move_leaders",
         /// The next requests are never answered.
         LoseAnswers = "lose_answers",
@@ -100,23 +100,26 @@ words! {
         Down = "down",
         /// Retention deletes the messages that every source has stored.
         Expire = "expire",
-        /// Retention deletes all messages, also those that no source has read.
+        /// Retention deletes all messages. A source that had not read them must stop, and a sink must report its
+        /// missing keys. With `accept_retention`, `WAIT FOR SINK` must still succeed.
         ExpireAll = "expire_all",
         /// The topic gets one more partition.
         AddPartition = "add_partition",
-        /// The topic gets another id, as if it was deleted and created again.
+        /// The topic gets a new id, and keeps its messages. Its sources must stop.
         ChangeId = "change_id",
         /// Brokers accept connections and answer nothing.
         Silent = "silent",
-        /// Brokers lose their controller. Their partitions get new leaders, and they keep serving their old state.
+        /// Brokers lose their controller. Their partitions get new leaders, while they keep serving their old metadata
+        /// and logs.
         Stale = "stale",
-        /// Each partition gets a leader that lacks the last batches.
+        /// Each partition gets a leader that lacks the last `times` batches or transactions. A source that had read
+        /// them must stop, and a sink that had written them must repair the topic.
         UncleanElection = "unclean_election",
-        /// The next fetch exceeds a quota, and its connection is ignored for a time.
+        /// The next Fetch or Produce request gets a throttle time, and its connection is ignored for that long.
         Throttle = "throttle",
         /// Compaction removes each message whose key has a later one.
         Compact = "compact",
-        /// The topic is deleted and created again, empty.
+        /// The topic is deleted and created again, empty and with a new id. Its sources must stop.
         Recreate = "recreate",
         /// The open transactions commit.
         CommitOpen = "commit_open",

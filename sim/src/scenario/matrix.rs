@@ -4,6 +4,9 @@
 //! runs one. Cells take turns by seed, so that consecutive seeds run each equally often.
 //!
 //! The words are replaced in the text, before anything is read; places of problems are those of the file as it is.
+//!
+//! `sim check` and `sim run` refuse a mistake in any cell. `sim replay` and `sim doctor` read only the first cell and
+//! those that they run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -4,6 +4,15 @@
 //! a total order, so rules that wait only for earlier ones cannot wait in a circle.
 //!
 //! Not here: what only a run shows, such as a paused fill or the region that a rule watches by default (`run::hub::turns`).
+//!
+//! The order of the file is impossible if the earlier rule's fill cannot begin until the later rule's fill has ended:
+//!
+//! * A view on a view begins when its feeder is ready.
+//! * A region fills its indexes in the order of their creation.
+//! * A step may wait for one view before it creates the next.
+//!
+//! The run's summary then says `against the order of the file`. `sim check` warns too, unless the order depends on the
+//! number of rows.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,9 @@
 //!
 //! The defaults are tiny, so that a few thousand rows are flushed and compacted. A large load would spend its time on
 //! hundreds of flushes. A scenario keeps the defaults if any part of it could depend on the storage's work.
+//!
+//! The scaling begins at 40,000 rows. It applies only to a scenario that just kills, stalls or deposes nodes in its
+//! fills, has no claims, and sets no option besides `fill_*`.
 
 use super::batch_size::Picked;
 use super::fault::properties::{Meets, Role};

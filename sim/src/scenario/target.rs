@@ -1,4 +1,25 @@
 //! Whom a fault hits, in the words of a scenario: `n2`, `leader of flights/1`, `random replica of it`.
+//!
+//! A role such as `follower of t/0` is resolved to the fittest nodes (`run::inject::roles`). They are the first of
+//! these groups that is not empty:
+//!
+//! * Voters that run, reach the leader and a majority, and keep up.
+//! * Voters that need a snapshot or have over 32 entries left to apply, and then those that are starting.
+//! * Voters that are cut off, and then those that are paused. These receive no leader transfer.
+//!
+//! A replica that is down, wiped, removed, closed or no voter is not chosen. These uses of a role differ:
+//!
+//! * `restart`, `wait.up` and `wait.down` prefer a follower that is down, unless it was hit as the leader. `restart`
+//!   also prefers an `old leader` that is down.
+//! * `resume` prefers a follower or an `old leader` that is paused.
+//! * A crash, pause or isolation without an end prefers a follower that is already paused or cut off without an end, if
+//!   another victim would cost the region its majority.
+//! * A fault that destroys stored data, such as `wipe`, also takes a node that is down, if no other is left.
+//! * The `node` of a statement also takes a follower that is behind or cut off.
+//! * A storm, or a fault that a search adds, takes any replica in any state.
+//!
+//! For `old leader`, a step prefers the last leader that a step has hit, and a rule prefers the last one that it has
+//! hit itself.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,6 @@
 //! What `sim check` says about a well-formed scenario whose runs will probably not pass.
+//!
+//! It warns of a missing wait, and of a load that would exceed `--wall` at 0.1 ms a row.
 
 use std::collections::BTreeSet;
 

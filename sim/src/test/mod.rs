@@ -48,6 +48,7 @@ pub struct Run {
 
 impl Simulation {
     /// A scenario in TOML. Its data files are relative to the working directory, which Cargo sets to the package's folder.
+    /// The text needs no leading comment.
     pub fn text(scenario: impl Into<String>) -> Simulation {
         Simulation::of(Source::Text(scenario.into()))
     }
@@ -69,6 +70,8 @@ impl Simulation {
     }
 
     /// Adds an invariant. `check` sees each event and then the end of the run. If it panics, the run fails with `safety`.
+    ///
+    /// That failure counts whatever `outcome` the scenario expects. An invariant that holds does not change the fingerprint.
     ///
     /// It runs in the seed's process. So its state starts afresh for each seed, and the rest of the test cannot read it.
     pub fn invariant(mut self, name: &str, check: impl FnMut(Moment<'_>) + Send + 'static) -> Simulation {

@@ -1,6 +1,6 @@
-//! Generates the tables of the reasons for a skip, and of the requests that travel under another kind.
+//! Generates the table of the requests that travel under another kind.
 //!
-//! A test can neither name those reasons nor build those requests, so it reads their declarations.
+//! A test cannot build those requests, so it reads their declarations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,68 +9,19 @@ use proc_macro2::{TokenStream, TokenTree};
 use quote::ToTokens;
 use syn::{Expr, ImplItem, Item, Lit, Stmt};
 
-use crate::page::{Page, cell, read, table};
+use crate::page::{Page, read, table};
 
-fn items(path: &str) -> Vec<Item> {
+pub fn items(path: &str) -> Vec<Item> {
     syn::parse_file(&read(path)).unwrap().items
 }
 
 /// The arguments of each call of the macro `name`.
-fn calls(items: &[Item], name: &str) -> Vec<TokenStream> {
+pub fn calls(items: &[Item], name: &str) -> Vec<TokenStream> {
     let arguments = |item: &Item| match item {
         Item::Macro(call) if call.mac.path.is_ident(name) => Some(call.mac.tokens.clone()),
         _ => None,
     };
     items.iter().filter_map(arguments).collect()
-}
-
-/// Each name with its text, from a list like `#[attribute] A | B = "text", ..`.
-fn worded(list: TokenStream) -> Vec<(String, String)> {
-    let (mut entries, mut names) = (Vec::new(), Vec::new());
-    for token in list {
-        match token {
-            TokenTree::Ident(name) => names.push(name.to_string()),
-            TokenTree::Literal(text) => {
-                let Lit::Str(text) = Lit::new(text) else { panic!("{names:?} has no text") };
-                entries.extend(names.drain(..).map(|name| (name, text.value())));
-            }
-            TokenTree::Punct(_) | TokenTree::Group(_) => {}
-        }
-    }
-    assert!(names.is_empty(), "{names:?} has no text");
-    entries
-}
-
-/// The name that serde gives a variant.
-fn snake_case(variant: &str) -> String {
-    let parted = variant.chars().flat_map(|c| c.is_uppercase().then_some('_').into_iter().chain(c.to_lowercase()));
-    parted.skip(1).collect()
-}
-
-/// The source has only the words and the name of each reason, so its rule is kept from the page.
-#[test]
-fn the_reasons_for_a_skip_are_current() {
-    let of_skip = |call: TokenStream| match &Vec::from_iter(call)[..] {
-        [.., TokenTree::Ident(name), TokenTree::Group(list)] if name == "Skip" => Some(list.stream()),
-        _ => None,
-    };
-    let declared = calls(&items("sim/src/outcome/account.rs"), "worded").into_iter().find_map(of_skip);
-    let reasons = worded(declared.expect("account.rs declares `Skip`"));
-
-    let page = Page::read("sim/docs/account.md");
-    let (_, old, _) = page.around_generated();
-    let mut rows = Vec::new();
-    for (variant, words) in &reasons {
-        let name = format!("`{}`", snake_case(variant));
-        let name_cell = format!(" | {name} |");
-        let old_row = old.lines().find_map(|row| row.split_once(name_cell.as_str()));
-        let rule = old_row.map_or("", |(_, rest)| rest.trim_end_matches('|').trim());
-        rows.push([cell(words), name, rule.to_string()]);
-    }
-
-    // A reader has seen the words, and looks them up.
-    rows.sort();
-    page.assert_generated(&table(["Printed", "In JSON", "Rule"], rows));
 }
 
 /// The variants of the enum `name` that `code` has outside brackets.
@@ -115,8 +66,8 @@ fn arms_of_kind(items: &[Item]) -> &[syn::Arm] {
     panic!("`Request::kind` is not a single `match`")
 }
 
-#[test]
-fn the_requests_that_travel_under_another_kind_are_current() {
+/// The table of the requests that travel under another kind, for the scenario reference.
+pub fn carried_requests() -> String {
     let items = items("engine/src/protocol/kind.rs");
     let subkinds = BTreeMap::from_iter(calls(&items, "subkinds").into_iter().flat_map(subkinds_of_requests));
 
@@ -137,5 +88,5 @@ fn the_requests_that_travel_under_another_kind_are_current() {
     let row = |(class, kinds): (&str, BTreeSet<&str>)| {
         [format!("`{class}`"), format!("`{}`", Vec::from_iter(kinds).join("`, `"))]
     };
-    Page::read("sim/docs/faults.md").assert_generated(&table(["Kind", "Also hits"], carried.into_iter().map(row)));
+    table(["Kind", "Also hits"], carried.into_iter().map(row))
 }

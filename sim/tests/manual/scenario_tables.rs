@@ -1,15 +1,88 @@
-//! Generates the reference of scenario keys from the JSON schema.
+//! Generates the reference of scenario keys from the JSON schema, and the tables of values from their doc comments.
+
+use std::sync::LazyLock;
 
 use engine::error::Error;
+use proc_macro2::TokenTree;
 use serde_json::{Value, json};
 use sim::internal::Happened;
+use syn::Lit;
 
+use crate::declared_tables::{calls, carried_requests, items};
 use crate::page::{Page, cell, table};
 
 const EVENTS: &str = "../../engine/docs/events.md";
 /// How the schema's description of an event's field begins.
 const EVENT_FIELD: &str = "Only events whose field";
 const REGIONS: &str = "`REGIONS` is `flights/1`, `flights/*`, `meta`, or `each region of flights`.";
+const CARRIED: &str =
+    "A fault or a rule on a kind in this table [also hits](faults.md#messages) the requests beside it.";
+
+static VOCABULARIES: LazyLock<[Vocabulary; 4]> = LazyLock::new(|| {
+    [
+        Vocabulary::read("Endings", "ending", "ending.rs", "Ending"),
+        Vocabulary::read("Activities", "activity", "fault/hold.rs", "Activity"),
+        Vocabulary::read("Effects on disks", "effect", "fault/disk.rs", "DiskEffect"),
+        Vocabulary::read("Effects on brokers", "effect", "kafka.rs", "BrokerEffect"),
+    ]
+});
+
+/// The values of a key that have a section of their own.
+struct Vocabulary {
+    heading: &'static str,
+    /// The text of a link to the section.
+    noun: &'static str,
+    /// Each word with its doc comment, in the order of the declaration.
+    words: Vec<(String, String)>,
+}
+
+impl Vocabulary {
+    /// Reads the type `name` from a call like `words! { Name("what") { Variant = "word", .. } }`.
+    fn read(heading: &'static str, noun: &'static str, file: &str, name: &str) -> Vocabulary {
+        let declarations = calls(&items(&format!("sim/src/scenario/{file}")), "words");
+        let tokens: Vec<TokenTree> = declarations.into_iter().flatten().collect();
+        let variants = tokens.windows(3).find_map(|declaration| match declaration {
+            [TokenTree::Ident(own), _, TokenTree::Group(variants)] if own == name => Some(variants.stream()),
+            _ => None,
+        });
+
+        // Each line of a doc comment is a group, `[doc = "line"]`.
+        let mut words = Vec::new();
+        let mut lines: Vec<String> = Vec::new();
+        for token in variants.unwrap_or_else(|| panic!("{file} does not declare {name}")) {
+            if let TokenTree::Group(attribute) = token {
+                lines.extend(attribute.stream().into_iter().filter_map(trimmed_string));
+            } else if let Some(word) = trimmed_string(token) {
+                assert!(!lines.is_empty(), "{file}: `{word}` has no doc comment");
+                words.push((word, lines.join(" ")));
+                lines.clear();
+            }
+        }
+        Vocabulary { heading, noun, words }
+    }
+
+    fn has_exactly(&self, words: &[&str]) -> bool {
+        self.words.iter().map(|(word, _)| word.as_str()).eq(words.iter().copied())
+    }
+
+    fn link(&self) -> String {
+        format!("[{}](#{})", self.noun, self.heading.to_lowercase().replace(' ', "-"))
+    }
+
+    fn section(&self) -> String {
+        let mut words = self.words.clone();
+        words.sort();
+        let rows = words.iter().map(|(word, meaning)| [format!("`{word}`"), cell(meaning)]);
+        format!("\n## {}\n\n{}", self.heading, table(["Value", "Meaning"], rows))
+    }
+}
+
+/// The value of a string literal. None for any other token.
+fn trimmed_string(token: TokenTree) -> Option<String> {
+    let TokenTree::Literal(literal) = token else { return None };
+    let Lit::Str(text) = Lit::new(literal) else { return None };
+    Some(text.value().trim().to_string())
+}
 
 /// The keys of a TOML table, or of each table of an array, in alphabetical order.
 fn keys(schema: &Value) -> Vec<(&String, &Value)> {
@@ -29,7 +102,7 @@ fn requests() -> Vec<String> {
 fn values(schema: &Value) -> String {
     if let Some(reference) = schema["$ref"].as_str() {
         return match reference.trim_start_matches("#/$defs/") {
-            "time" => "[duration](language.md#durations)".to_string(),
+            "time" => "[duration](#durations)".to_string(),
             name @ ("target" | "regions") => format!("[{name}](faults.md#targets)"),
             name => name.to_string(),
         };
@@ -42,6 +115,8 @@ fn values(schema: &Value) -> String {
             format!("[event]({EVENTS})")
         } else if words == requests() {
             "[request](#requests)".to_string()
+        } else if let Some(vocabulary) = VOCABULARIES.iter().find(|vocabulary| vocabulary.has_exactly(&words)) {
+            vocabulary.link()
         } else {
             format!("`{}`", words.join("`, `"))
         };
@@ -125,7 +200,9 @@ impl Reference {
 fn the_scenario_reference_is_current() {
     let Reference { text, undescribed } = Reference::of(&sim::internal::schema());
     let claims: String = Happened::forms().iter().map(|form| format!("- `{form}`\n")).collect();
-    let text = format!("{text}\n## Requests\n\n`{}`\n", requests().join("`, `"));
+    let vocabularies: String = VOCABULARIES.iter().map(Vocabulary::section).collect();
+    let text = format!("{text}{vocabularies}\n## Requests\n\n`{}`\n", requests().join("`, `"));
+    let text = format!("{text}\n{CARRIED}\n\n{}", carried_requests());
     let text = format!("{text}\n## Claims\n\nThese are the sentences of `happened`. {REGIONS}\n\n{claims}\n");
     Page::read("sim/docs/reference.md").assert_generated(&text);
     assert!(undescribed.is_empty(), "the schema has no description of: {}", undescribed.join(", "));

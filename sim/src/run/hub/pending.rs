@@ -5,6 +5,32 @@
 //! The rules of other fills wait for their [turns](super::turns).
 //!
 //! Not here: what a fault awaits (`inject::awaited`), and how a page is held (`inject::held_pages`).
+//!
+//! | The rule | Has taken effect when |
+//! |---|---|
+//! | Kills, stops, pauses or isolates a leader of the fill | A new leader exists, the node is back, or no majority is left |
+//! | Transfers a leadership | The new leader has taken over |
+//! | Stops any other node | The node has exited |
+//! | Has a `rolling_restart` | The last node is back |
+//! | Restarts or resumes a node, or heals the network | The replicas of the fill's regions follow their leaders again |
+//! | Adds or removes a node | The node has joined, or has handed over its regions of the fill |
+//! | Has `sql` | The statements have returned, or one of them waits for the fill |
+//! | Starts a workload | The workload has written |
+//! | Injects any other fault | The fault has begun |
+//!
+//! After a transfer with `back_after` the fill goes on, but the next rule and the end of the round wait for the
+//! hand-back.
+//!
+//! A rule times out at its *bound*: 20 s or 10 × `election_max_ms`, whichever is longer, plus its `after` and
+//! `back_after`.
+//!
+//! A rule may also wait for the *victim* of an earlier rule, if that rule's `for` or `restart_after` is shorter than
+//! the bound. The fill may end before the last victim is back.
+//!
+//! * A rule that kills, stops, pauses or isolates a node waits until the victim of an earlier `stop`, or of a rule with
+//!   `each`, is back and has caught up.
+//! * A rule that pauses or isolates a leader with `for` waits for any earlier victim, if the region needs both nodes
+//!   for its majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

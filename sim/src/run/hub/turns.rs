@@ -5,6 +5,11 @@
 //! [held](super::progress) before its place meanwhile.
 //!
 //! Not here: the order within one fill, which the places decide.
+//!
+//! The rule after one with `each` waits for the last region, unless it has an earlier place in one of those regions.
+//!
+//! A turn stops waiting for an earlier rule if that rule's view has failed or was dropped, or if no fill has stored a
+//! row for the length of the bound.
 
 use std::collections::BTreeSet;
 
@@ -220,7 +225,10 @@ impl State {
                 None => "its fill could not be held",
             };
             let line = armed[overtaken].rule.line;
-            let remark = format!("it acted before the rule on line {line}, against the order of the file: {why}");
+            let remark = format!(
+                "it acted before the rule on line {line}, against the order of the file: {why}. List the rules in an \
+                 order that the fills allow"
+            );
             self.account.entry(&Demand::new(Kind::Rule, &armed[*rule].rule.name)).remark = Some(remark);
         }
     }

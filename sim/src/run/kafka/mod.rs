@@ -11,6 +11,12 @@
 //! | `exchanges` | the requests that this broker and Apache Kafka must answer alike |
 //! | `faults` | the `broker` fault |
 //! | `rows` | the message that a row of a source comes from; pure |
+//!
+//! Brokers with an even number report no topic ids, as during an upgrade. Any fetch may end in the middle of a batch.
+//! The seed splits transactions into batches and interleaves them, so a fetch can begin inside a transaction.
+//!
+//! Not modelled: TLS and SASL. The brokers use the same codec library as the client. An election loses a transaction
+//! whole or not at all. Compaction keeps tombstones. A producer id is never given out twice.
 
 #[cfg(test)]
 mod exchanges;

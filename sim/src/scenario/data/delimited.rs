@@ -1,4 +1,7 @@
 //! Splits CSV and TSV. The header is the first line that names the most columns of the table, and it decides the delimiter.
+//!
+//! Lines end with LF, CRLF or CR, and a quoted field can contain them. Title lines, a byte order mark, empty rows,
+//! trailing delimiters and spaces around unquoted fields are ignored.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! Decodes the bytes of a user's text file.
+//!
+//! A byte order mark takes precedence over the key `encoding`. Bytes that do not decode are refused with their line,
+//! and so is a NUL in the first line.
 
 use encoding_rs::{DecoderResult, UTF_8};
 

@@ -7,6 +7,9 @@
 //!
 //! An ambiguous value such as `03/04/2024` or `1,234` is decided by the other values of its column. If they do not decide it, the
 //! file is refused, and the message names the key of [`Dialect`] that does. No value is rounded or dropped without such a key.
+//!
+//! The limit on the decoded size counts only the loaded rows and columns, with the defaults of the columns that the
+//! file lacks. Each element of a list counts 32 bytes more than its value.
 
 mod cells;
 mod columns;

@@ -66,36 +66,39 @@ words! {
     }
     /// What a fault does to an operation of a disk.
     DiskEffect("an effect on a disk") {
-        /// It fails; after a failed sync the page is lost.
+        /// The operation fails. After a failed fsync, the page is lost. In a storm: `failing_disk`.
         Eio = "eio",
-        /// It fails for lack of space.
+        /// The operation fails for lack of space. In a storm: `full_disk`.
         Full = "full",
-        /// It takes `delay` longer.
+        /// The operation takes `delay` longer. In a storm: `slow_disk`.
         Slow = "slow",
-        /// It does not end before the fault does.
+        /// The operation hangs until the fault ends. In a storm: `stalled_disk`.
         Stall = "stall",
-        /// One byte that is read changes for good.
+        /// One byte that is read changes for good. In a storm: `rot`.
         Rot = "rot",
-        /// A sector of what is read cannot be read until it is written again, or until the fault ends.
+        /// A sector that is read stays unreadable until it is written again, or the fault ends. In a storm:
+        /// `bad_sector`.
         BadSector = "bad_sector",
-        /// What is written lands elsewhere in the file.
+        /// A write lands at the wrong offset of its file. With `files = "sst"`, it also hits the files of an incoming
+        /// snapshot. In a storm: `misdirected_write`.
         Misdirect = "misdirect",
-        /// A sync reports success, but makes nothing durable.
+        /// An fsync reports success, but makes nothing durable. In a storm: `lying_disk`.
         Lie = "lie",
-        /// The power goes just before it.
+        /// The node loses power just before the operation. In a storm: `dying_disk`.
         PowerLossBefore = "power_loss_before",
-        /// The power goes just after it, before anyone hears of it.
+        /// The node loses power just after the operation, before the engine sees the result. In a storm: `dying_disk`.
         PowerLossAfter = "power_loss_after",
-        /// The process dies just before it.
+        /// The process dies just before the operation. In a storm: `dying_disk`.
         CrashBefore = "crash_before",
-        /// The process dies just after it, before anyone hears of it.
+        /// The process dies just after the operation, before the engine sees the result. In a storm: `dying_disk`.
         CrashAfter = "crash_after",
     }
 }
 
 #[rustfmt::skip]
 pub(super) fn verb() -> Key {
-    table("disk", "Makes disk operations fail, stall or damage data.", vec![
+    table("disk", "Makes disk operations fail, stall or damage data. A write finishes even if its caller is \
+        cancelled.", vec![
         target("node", "The nodes whose disks are affected.").required(""),
         word("files", is::<FileClass>, FileClass::WORDS, "The class of files that is affected.").or("any"),
         word("op", is::<DiskOp>, DiskOp::WORDS, "The operation that is affected.").or("any"),

@@ -11,7 +11,7 @@ use crate::scenario::raw::{Key, Node};
 #[rustfmt::skip]
 pub(super) fn verbs() -> Vec<Key> {
     vec![
-        table("clock", "Makes the wall clock of nodes wrong.", vec![
+        table("clock", "Makes the wall clock of nodes wrong. Timers are not affected.", vec![
             target("node", "The nodes whose clocks are affected.").required(""),
             parsed("offset", is::<Offset>, "The clock jumps by this duration. A minus sign sets it back.")
                 .with("pattern", format!("^-?{TIME}$")).implied("0s"),
@@ -22,8 +22,8 @@ pub(super) fn verbs() -> Vec<Key> {
             time("for", "The clock is corrected after this time, or at an earlier calm. Default: at the calm."),
         ]).checked(check_clock),
         table("broker", "Injects a fault into the Kafka cluster.", vec![
-            word("effect", is::<BrokerEffect>, BrokerEffect::WORDS, "What happens. The page on simulated Kafka \
-                describes each effect.").required(""),
+            word("effect", is::<BrokerEffect>, BrokerEffect::WORDS, "What happens. `sim help reference \
+                effects-on-brokers` describes each effect.").required(""),
             text("topic", "For the effects on a topic: the topic. Default: all."),
             count("number", 1, i64::MAX, "For `down`, `silent` and `stale`: the broker. Default: all."),
             count("times", 1, MANY, "For `lose_answers` and `cut_answers`: the number of answers. For \

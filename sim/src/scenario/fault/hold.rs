@@ -37,53 +37,53 @@ pub struct Hold {
 words! {
     /// Work of the engine that has several steps.
     Activity("an activity") {
-        /// A write between its frontend and its region. An UPDATE or DELETE has read its rows by then.
+        /// Delays a request of a write, or its answer. An UPDATE or DELETE has read its rows by then.
         Write = "write",
-        /// Entries that are appended to a log, and not yet durable.
+        /// Stalls an fsync of the log. The appended entries are not durable yet.
         Commit = "commit",
-        /// A query between two of its requests.
+        /// Delays a request of a query, or its answer.
         Scan = "scan",
-        /// A leader's read of an SST.
+        /// Stalls a leader's read of an SST.
         Read = "read",
-        /// A flush of a memtable.
+        /// Stalls the creation, fsync or rename of a file by a replica that flushes its memtable.
         Flush = "flush",
-        /// A compaction.
+        /// Stalls the creation, fsync or rename of a file by a replica that compacts.
         Compaction = "compaction",
-        /// The opening of a replica after a start of its node.
+        /// Stalls a disk operation of a replica that is opened after a restart.
         Recovery = "recovery",
-        /// A page of a view's fill, between its read and its batch.
+        /// Stalls a read of an SST by a leader that feeds a view's fill.
         ViewPage = "view page",
-        /// A chunk of an index backfill, between its read and its entry.
+        /// Stalls a read of an SST by a leader that fills an index.
         IndexChunk = "index chunk",
-        /// A batch between a feeder and a view.
+        /// Delays a batch on its way from a feeder to a view, or its answer.
         Batch = "batch",
-        /// The statement FLUSH, while it asks for the positions of views.
+        /// Delays a request of the statement FLUSH, or its answer.
         ViewFlush = "view flush",
-        /// The requests that attach a view to its feeders, and make it ready.
+        /// Loses a request that attaches a view to its feeders or makes it ready, or its answer. Retries are lost too.
         Attach = "attach",
-        /// The procedure that creates a table or a view.
+        /// Loses a request of the procedure that creates a table or a view, or its answer. Retries are lost too.
         Create = "create",
-        /// The procedure that drops a table or a view.
+        /// Loses a request of the procedure that drops a table or a view, or its answer. Retries are lost too.
         Drop = "drop",
-        /// The procedure that alters a table.
+        /// Loses a request of the procedure that alters a table, or its answer. Retries are lost too.
         Alter = "alter",
-        /// The procedure that truncates a table.
+        /// Loses a request of the procedure that truncates a table, or its answer. Retries are lost too.
         Truncate = "truncate",
-        /// The procedure that moves a replica.
+        /// Loses a request of the procedure that moves a replica, or its answer. Retries are lost too.
         Move = "move",
-        /// An election.
+        /// Delays a vote.
         Election = "election",
-        /// The replication to a follower, which falls behind.
+        /// Loses the entries and snapshots for a follower, which falls behind.
         Replication = "replication",
-        /// A raft snapshot between two of its messages.
+        /// Delays a piece of a raft snapshot.
         Snapshot = "snapshot",
-        /// A raft snapshot while its receiver stores it.
+        /// Stalls the creation, fsync or rename of a file by a replica that receives a raft snapshot.
         Install = "install",
-        /// The repair of a damaged replica from a peer.
+        /// Delays a piece of the files that a damaged replica fetches from a peer.
         Repair = "repair",
-        /// A broker's answer to a source's fetch.
+        /// Delays a broker's answer to a source's fetch.
         Fetch = "fetch",
-        /// Rows between a source's reader and its regions.
+        /// Delays rows on their way from a source's reader to its regions, or the answer.
         Delivery = "delivery",
     }
 }
@@ -100,11 +100,13 @@ fn is_command(text: &str) -> Result<(), String> {
 #[rustfmt::skip]
 pub(super) fn verb() -> Key {
     table("hold", "Waits for an activity of the engine and holds it open. The next steps run meanwhile.", vec![
-        word("activity", is::<Activity>, Activity::WORDS, "The activity. The page on faults describes each one.")
+        word("activity", is::<Activity>, Activity::WORDS, "The activity. `sim help reference activities` describes \
+            each one.")
             .required(""),
         word("command", is_command, &commands(), "Holds only while such a command is proposed and not yet applied."),
         target("node", "Only the disks of these nodes and the requests to them count. Default: all."),
-        count("nth", 1, MANY, "The disk operation or message of the activity that is held.").or(1),
+        count("nth", 1, MANY, "The disk operation or message of the activity that is held. Each replica and each link \
+            counts its own.").or(1),
         time("for", "It is held for this time, or until an earlier calm.").or("500ms"),
         time("within", "How long the step waits for the activity. After that the fault has no effect.").or("5s"),
     ])

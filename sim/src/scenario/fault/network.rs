@@ -224,12 +224,13 @@ pub(super) fn verbs() -> Vec<Key> {
             word("effect", is::<MessageEffect>, MessageEffect::WORDS, "What happens to a request: it is lost, its \
                 answer is lost, it arrives after its connection broke, or it succeeds and arrives again.")
                 .required(&MessageEffect::WORDS.join(", ")),
-            list("kinds", "The kinds of request. Default: all. `sql` is never repeated.", kind("", ""))
+            list("kinds", "The kinds of request. Default: all. A refused request is never repeated, and neither is \
+                `sql`, which has no request id.", kind("", ""))
                 .with("minItems", 1),
             percent("percent", 100, "The chance that a message is affected.").or(100),
             count("times", 1, MANY, "The most messages of each kind that are affected.").or(1),
             time("delay", "For `late` and `repeat`: the request arrives after this time, or when the faults are \
-                lifted."),
+                lifted. It outlives restarts of its sender and its receiver, but not a `wipe` or `wipe_log`."),
             time("for", "No message is affected after this time, or after the calm."),
         ]).checked(check_messages),
     ]

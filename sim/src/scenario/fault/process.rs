@@ -46,10 +46,12 @@ pub(super) fn verbs() -> Vec<Key> {
         death("power_loss", "Powers these nodes off. Unsynced writes may be lost, and peers are not notified."),
         death("crash", "Kills the process on these nodes. The page cache survives, and peers see closed connections."),
         target("restart", "Starts these nodes. A running node is crashed first."),
-        death("stop", "Stops these nodes cleanly, as SIGTERM does. It returns when they have drained and exited, and with \
-            `restart_after` when they start again."),
-        death("rolling_restart", "Stops these nodes cleanly and starts them again, one by one. It runs `WAIT FOR CLUSTER` \
-            after each. A node starts at once, or after `restart_after`."),
+        death("stop", "Stops these nodes cleanly, as SIGTERM does. It returns when they have drained and exited, and \
+            with `restart_after` when they start again. The nodes drain at the same time. A `progress` rule does not \
+            wait for their start. A paused node is killed 5 s after `drain_timeout_ms`."),
+        death("rolling_restart", "Stops these nodes cleanly and starts them again, one by one. It runs `WAIT FOR \
+            CLUSTER` after each. A node starts at once, or after `restart_after`. It skips a node that is down, and \
+            ends if a wait takes over 60 s."),
         target("crash_loop", "Kills the process on these nodes repeatedly, each time soon after it starts.")
             .beside(&["times", "every"]),
         death("wipe", "Powers these nodes off and erases their disks. Without `restart_after` they never \
@@ -57,17 +59,21 @@ pub(super) fn verbs() -> Vec<Key> {
         death("wipe_replica", "Powers these nodes off and erases one replica: of the named region, or a random \
             one."),
         death("wipe_log", "Powers these nodes off and erases their write-ahead log."),
-        death("lose_log_end", "Powers these nodes off and removes acknowledged entries from the end of their \
-            log. It removes only entries that a node holds as a follower and that all other replicas, at least two, \
-            have durably."),
+        death("lose_log_end", "Powers these nodes off and removes acknowledged entries from the end of their log. It \
+            removes only entries that a node holds as a follower and that all other replicas, at least two, have \
+            durably. It removes up to 4 KiB, and no vote. If the log ends with anything else, the fault is a plain \
+            power loss; claim `the end of a log was lost` to require the removal."),
         target("pause", "Suspends these nodes without killing them.").beside(&["for"]),
         target("resume", "Lets these paused nodes continue."),
         target("slow", "Slows these nodes down with many short pauses.").beside(&["percent", "for"]),
         target("add_node", "Makes this node, such as n4, join the cluster. It is one of `nodes`, and is off until then."),
-        target("remove_node", "Sends `ADMIN REMOVE NODE` for these nodes. Their replicas move in the background."),
+        target("remove_node", "Sends `ADMIN REMOVE NODE` for these nodes. Their replicas move in the background. The \
+            fault first waits for joining nodes. The calm waits for all changes, and starts each removed node, which \
+            must stop by itself."),
         key("transfer_leader", Shape::Regions(|text| Regions::led_by(text).map(drop)), json!({ "type": "string" }),
-            "Asks a leader to hand over: of this region (TABLE/N, meta), or of a random one (TABLE/*, *). \
-            `leader of TABLE/N`, `leader of it` and `meta leader` work too.")
+            "Asks a leader to hand over: of this region (TABLE/N, meta), or of a random one (TABLE/*, *). `leader of \
+            TABLE/N`, `leader of it` and `meta leader` work too. A step does not wait for the result, but waits for \
+            the region's previous transfer.")
             .beside(&["to", "back_after"]),
     ]
 }

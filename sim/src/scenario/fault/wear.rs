@@ -67,7 +67,9 @@ words! {
 #[rustfmt::skip]
 pub(super) fn verbs() -> Vec<Key> {
     vec![
-        table("corrupt", "Flips one bit of a stored file. The seed draws the file.", vec![
+        table("corrupt", "Flips one bit of a stored file. The seed draws the file. The last batch of the log is \
+            spared, because damage there looks like a torn write. In a rule whose target names `it`, the SST or \
+            manifest belongs to the trigger's region.", vec![
             target("node", "The nodes whose disks are affected.").required(""),
             word("file", is::<StoredFile>, StoredFile::WORDS, "The kind of file. `index` is an SST of an index. \
                 `small` is `identity`, `incarnation` or `dropped`; the calm restores such a file.").required(&StoredFile::WORDS.join(", ")),
@@ -77,12 +79,14 @@ pub(super) fn verbs() -> Vec<Key> {
             target("node", "The nodes whose disks are affected.").required(""),
             count("room", 0, ROOM_BYTES_MAX as i64, "The bytes that stay free above the node's reserve.")
                 .required("the bytes that stay free above the node's reserve"),
-            count("reserve_percent", 0, 100, "The share of the reserve that stays free. Default: 100."),
+            count("reserve_percent", 0, 100, "The share of the reserve that stays free. Below 50, meta treats the disk \
+                as full. Default: 100."),
             time("for", "The files are removed after this time, or at an earlier calm. Default: they stay, even then."),
         ]),
         table("slow_cpu", "Makes the work on rows take time: applies, pages of fills, flushes and compactions.", vec![
             target("node", "The nodes whose CPUs are affected.").required(""),
-            time("per_row", "The time for each row.").required("the time for each row"),
+            time("per_row", "The time for each row. Of several such faults on one node, the slowest applies. A start \
+                pays for the rows that it replays.").required("the time for each row"),
             time("for", "The fault ends after this time, or at an earlier calm. Default: at the calm."),
         ]),
     ]

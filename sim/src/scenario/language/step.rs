@@ -47,11 +47,12 @@ pub(super) fn steps(name: &'static str, help: &str) -> Key {
 fn verbs() -> Vec<Key> {
     vec![
         text("sql", "Runs a statement, several with semicolons between them, or a `.sql` file. Each must succeed, \
-            unless `error` or `one_of` says otherwise.")
+            unless `error` or `one_of` says otherwise. A job can be named by its view or index, as in `PAUSE JOB OF \
+            delays`.")
             .beside(&["error", "rows", "returns", "one_of", "client", "node", "within", "unknown", "start"]),
         load().beside(&["client", "within", "unknown", "start"]),
         table("produce", "Appends messages to a topic, as one record batch in each partition. It takes no virtual \
-            time.", vec![
+            time. No fault affects it.", vec![
             text("topic", "The topic.").required(""),
             count("partition", 0, MANY, "The partition. Default: each key chooses among the partitions that the topic \
                 started with."),
@@ -83,9 +84,9 @@ fn verbs() -> Vec<Key> {
             and workloads have ended."),
         text("check", "Runs a query that must return no row."),
         time("sleep", "Lets virtual time pass."),
-        word("ending", is::<Ending>, Ending::WORDS, "Brings hidden damage out, after all other steps and the workloads. \
-            `outlast`, `lose_another` and `faults_stay` run before the calm and `[expect]`, and the others after them. \
-            A run with an ending is also checked for leaks."),
+        word("ending", is::<Ending>, Ending::WORDS, "A last test of the cluster, after all other steps and the \
+            workloads. `outlast`, `lose_another` and `faults_stay` run before the calm and `[expect]`, and the others \
+            after them. A run with an ending is also checked for leaks."),
         count("repeat", 1, MANY, "Runs `steps` this many times, at most 1000000.").beside(&["steps", "counter"]),
     ]
 }
@@ -93,13 +94,19 @@ fn verbs() -> Vec<Key> {
 #[rustfmt::skip]
 fn load() -> Key {
     table("load", "Inserts the rows of a data file. Columns are matched by name, ignoring letter case, spaces and \
-        punctuation.", vec![
+        punctuation. The file's other columns are ignored. A column that the file lacks gets its constant DEFAULT, or \
+        NULL; from Parquet, a nullable one always gets NULL. The file is refused if the missing column is NOT NULL, or \
+        if an unused column has a similar name.", vec![
         parsed("table", |name| table_name(name).map(drop), "The table that gets the rows. For a source, each batch is \
-            produced to its topic, 50ms after the last.")
+            produced to its topic, 50ms after the last. Each cell then goes where its column's FROM looks for it, and \
+            a `debezium` source gets change events.")
             .required("the table that gets the rows"),
-        text("file", "A CSV, TSV, JSON Lines or Parquet file, relative to the scenario.")
+        text("file", "A CSV, TSV, JSON Lines or Parquet file, relative to the scenario or else to `scenarios/`. A text \
+            file can have 64 MiB, 5,000,000 values, 4 MiB in a CSV line and 10,000 JSON keys. Parquet can have 1 GiB \
+            and 100,000,000 values. The loaded rows can take 1 GiB when decoded.")
             .required("a CSV, TSV, JSON Lines or Parquet file, relative to the scenario"),
-        count("rows", 1, i64::MAX, "Loads only the first rows. The file must have at least this many. Default: all."),
+        count("rows", 1, i64::MAX, "Loads only the first rows. The file must have at least this many. Use it to omit a \
+            last row that starts with `Total`, which is refused. Default: all."),
         count("batch", 1, MANY, "The rows of one INSERT.").or(USUAL_BATCH),
         text("ingest", "Ingests each batch as a file with this name and a number, so that no batch is written twice."),
         flag("pieces", "True ingests all rows as one file, with a piece for each batch, as `seedbed ingest` does. The \
@@ -109,20 +116,22 @@ fn load() -> Key {
         text("content", "The text of the file, written into the scenario. `file` then only names it."),
         word("format", is::<Format>, Format::WORDS, "The format of the file. Default: by its first bytes and its \
             extension."),
-        parsed("encoding", is::<Charset>, "The encoding of a text file, like \"shift_jis\". A byte order mark overrides \
-            it. Default: UTF-8."),
+        parsed("encoding", is::<Charset>, "The encoding of a text file, like \"shift_jis\". Excel's plain CSV from a \
+            Western Windows needs \"windows-1252\". A byte order mark overrides it. Default: UTF-8."),
         parsed("delimiter", is::<Delimiter>, "The character between the fields of a CSV file. Default: a comma, \
-            semicolon, tab or bar, as the header shows."),
-        flag("header", "False says that a CSV file has no header, and has the table's columns in order. Default: \
-            true."),
-        word("decimal", is::<DecimalMark>, &[".", ","], "The decimal mark. Default: as the values of each column \
-            show."),
+            semicolon, tab or bar, as the header or a `sep=` line shows."),
+        flag("header", "False says that a CSV file has no header, and has the table's columns in order. Otherwise the \
+            header is the line among the first 100 that names the most columns, and the lines above it are ignored. \
+            Default: true."),
+        word("decimal", is::<DecimalMark>, &[".", ","], "The decimal mark. A column needs it if all its values are \
+            like `1,234`, or like `1.234` in a file with semicolons. Default: as the values of each column show."),
         parsed("date_format", is::<DateFormat>, "\"day first\", \"month first\", \"unix seconds\", \"unix \
-            milliseconds\", \"spreadsheet\", or a strftime pattern like \"%d/%m/%y\". Default: as the values of each \
-            column show."),
+            milliseconds\", \"spreadsheet\", or a strftime pattern like \"%d/%m/%y\". Two-digit years need a pattern. \
+            Default: as the values of each column show."),
         any("null", json!({ "type": ["string", "array"], "items": { "type": "string" } }),
             "The text, or the texts, that stand for NULL. Default: an unquoted empty field and \\N. In a column that \
-            is not text, an empty field, NULL, NA, N/A and None always do."),
+            is not text, an empty field, NULL, NA, N/A and None always do. A bare NULL in a text column is refused \
+            without this key. \"\" is the empty string, except in a file that quotes every field, where it is NULL."),
         map("columns", "COLUMN = \"NAME\": the name that a column of the table has in the file. \"\" says that the \
             file lacks it.", text("", "")),
     ])
@@ -138,7 +147,8 @@ fn answer() -> Vec<Key> {
         count("rows", 0, i64::MAX, "The statement must return or write this many rows."),
         any("returns", json!({ "type": "array", "items": { "type": "array" } }),
             "The query must return these rows, like [[\"DE\", 2], [\"SE\", 1]]. {} is NULL. Their order counts only as \
-            far as ORDER BY fixes it."),
+            far as ORDER BY fixes it. A value is read as its column's type, and a string works for any type. A DOUBLE \
+            or a quotient of DECIMALs is compared to 12 significant digits, and a REAL to 6."),
     ]
 }
 
@@ -153,10 +163,16 @@ fn modifiers() -> Vec<Key> {
         target("node", "Sends the statement to this node's SQL frontend."),
         time("within", "The timeout. Default: 60s, or 30m with `unknown = \"retry\"`."),
         unknown("What the client does when the outcome is unknown: fail the step, retry under the same request id, or \
-            ignore it. Default: the file's `unknown`.").implied("fail"),
+            ignore it. A step with `node` cannot retry. With `ignore`, the statement may have been applied in part. \
+            Under a file-wide `ignore`, a `load` retries. A client also resends a statement that an injected read \
+            error has failed; `ignore` lets it give up at its timeout. Default: the file's \
+            `unknown`.").implied("fail"),
         text("start", "Runs the step in the background under this name, until a `join`."),
         steps("steps", "The steps to repeat."),
-        text("counter", "A name for the number of the round, which counts from 1. The steps get it as `$NAME`."),
+        text("counter", "A name for the number of the round, which counts from 1. The steps get it as `$NAME`. It is \
+            replaced in SQL, names, `returns` and messages. It is not replaced in a SQL file, or in a key that takes a \
+            number, a duration, a target or an event. The name must differ from those of outer counters and of the \
+            matrix. All counters together may expand to 30,000 steps and values, and 4 MiB of text."),
         time("restart_after", "The nodes start again after this time, or at an earlier calm. Default: at `restart` or the calm."),
         count("times", 1, 1_000, "The number of crashes.").or(5),
         time("every", "The time from each start to the next crash.").or("300ms"),
