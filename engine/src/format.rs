@@ -1,6 +1,6 @@
 //! The store's format number, and what a reader does with bytes of a format that it does not know.
 //!
-//! `docs/formats.md` lists each stored format and says how to change one. Two rules hold for all of them:
+//! `docs/formats.md` lists the format numbers and says how to change a format. Two rules hold for all formats:
 //!
 //! * Bytes whose checksum is right are never damage. If they cannot be decoded, another release wrote them. Damage makes a node
 //!   give up replicas, which would turn the start of the wrong program into a loss of data.
