@@ -4,6 +4,12 @@
 //! Until the next control, it stores no batch if it is paused, and no more rows than its limit allows.
 //!
 //! The other part is `owed`, whose demands `run::ending::judge` checks.
+//!
+//! `availability/serves`, `/heals` and `/rests` count each check of a region. `availability/regions` counts a region
+//! once, as checked if one ending checked all three demands without an excuse. `availability/regions_beside_faults`
+//! counts only checks that began while a node or a link was not usable.
+//!
+//! Does not check: the files of a removed node.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,6 +1,11 @@
 //! No step of the cluster gives up the last intact copy of a row. These are checks of the oracle `availability`. Pure.
 //!
 //! They do not ask why the engine acts. `copies` are the replicas of one region that the engine has not erased.
+//!
+//! Each replica that leaves its group or is erased is checked, and so is each entry that a recovery loses. An intact
+//! copy of each row must remain, unless an [excuse](super::excuse) applies. A `DROP` gives up its table. `ADMIN RECOVER
+//! .. ACCEPT DATA LOSS` gives up the replicas that its nodes have when it begins. The account calls these checks
+//! `availability/last_copy`.
 
 use engine::types::RegionId;
 

@@ -11,6 +11,8 @@
 //! * A changed byte before the log's last batch is reported as damage, and not cut off as a torn tail.
 //! * A node discards replicas only after a fault has damaged its disk.
 //!
+//! An image counts as skipped if damage kept any part of it from its check. The rest of the image is still checked.
+//!
 //! Does not check: the rows in the files (`replicas_scan`), or a replica whose drop is durable.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -13,6 +13,9 @@
 //! * The files of each tree hold little garbage ([`space`]). Runs without an ending check that too.
 //! * Each log shrinks after the writes end ([`log`]). Runs without an ending check that if they have rested.
 //!
+//! Each node is checked at the end, and before each step of an ending that kills a process or drops a table. A finding
+//! must outlast the time for which a node may keep a snapshot for a peer.
+//!
 //! Does not check: memory that no budget counts, empty folders, or the tasks of connections. A view that pins old
 //! versions fails earlier, because the cluster does not converge.
 

@@ -7,6 +7,17 @@
 //! * A statement has no effect after its success. One with an unknown outcome may have its effect at any later time.
 //! * A dropped table acknowledges no row.
 //!
+//! The ledger reads each table at the calm, before each ending that removes rows, and after the last ending. It also
+//! checks runs from stored data.
+//!
+//! A row is *decided* if it is found, if a statement or its TTL removed it, or if its loss has a proof. A proof covers
+//! the earlier writes of the keys that a recovery has lost. If the table has no key, or is lost as a whole, it covers
+//! that number of rows. Any other row fails the run, unless it is skipped:
+//!
+//! * `given_up`, `no_history` or `beyond_repair`: damage or a recovery may have lost it.
+//! * `uncomputable`: its key depends on a table, a default, time or chance, or its INSERT ran beside a change of the
+//!   columns. Or it is missing, and only the counts of DELETEs show that they may have removed it.
+//!
 //! Does not check: views, sources, rows that come back after a TRUNCATE or a DROP, and cells that are NULL, omitted,
 //! computed by an UPDATE, or older than an INSERT with unknown keys. The comparisons with the model check those.
 

@@ -11,6 +11,10 @@
 //! * It counts each check in its [`checks::Checks`], as held, excused or broken.
 //! * An oracle that applies to a run and checks nothing makes the run vacuous.
 //!
+//! The oracles follow the loss of an `ADMIN RECOVER`. If a second recovery restores entries that the first one lost,
+//! the oracles in [`NEED_HISTORY`] stop. The account keeps their earlier checks, and adds the skip `no_history`. The
+//! ledger goes on.
+//!
 //! Each module lists what it does not check. *At calm* means after all faults are lifted. `engine::fill` defines the
 //! terms of fills.
 

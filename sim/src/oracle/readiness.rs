@@ -8,6 +8,8 @@
 //! has had a setback meanwhile. A recent fault of the node, or of its link to the statement's host, may also make it look
 //! down. That never excuses the node that ran the statement.
 //!
+//! In an environment, only the node that ran the statement can fail the check.
+//!
 //! Does not check: `/health`, real processes, and the entry that gives a replica its vote, apart from the other entries.
 
 use std::collections::{BTreeMap, BTreeSet};

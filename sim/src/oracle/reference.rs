@@ -14,6 +14,21 @@
 //! | differs | differs | wrong |
 //!
 //! A wrong result is excused if [ties] in a sort leave it open. Whatever cannot be decided is a [`Skip`], and is counted.
+//!
+//! The engine's planner decides a query that is not portable, and no bug of the planner is found there.
+//!
+//! # Skipped queries
+//!
+//! * `too_large`: more than 8 KiB of SQL, 2,000 keys in a table, 100,000 pairs in a join, or 10,000 rows in the result.
+//!   Also a query that may have seen over 32 combinations of its regions' versions, if neither the oldest nor the
+//!   newest gives its result.
+//! * `over_budget`: the run's comparisons have read 400,000 rows. Each plan counts as 100.
+//! * `unordered`: DISTINCT ON and `array_agg`. Without ORDER BY, also LIMIT in a subquery, `row_number`, `lag` and ROWS
+//!   frames.
+//! * `unordered`, only if the result differs: an inner LIMIT or a window meets [ties], or its sort names outer columns.
+//!   So does a `sum`, `avg` or `stddev` of floats, unless the inputs add up exactly.
+//! * `volatile`: `now()` and `random()`.
+//! * `uncomputable`: recursive queries, and expressions that fail in some state.
 
 pub(crate) mod rows;
 #[cfg(test)]

@@ -1,4 +1,10 @@
 //! Chooses what an operator does next for a cluster that does not converge. Pure.
+//!
+//! The engine first gets its usual time to converge. Only an operator can help a closed replica or an erased majority,
+//! so then the remedy comes after three election timeouts. One such run in ten still waits the whole time, which
+//! exposes the broken cluster to its slow timers.
+//!
+//! Not here: the waits and the statements (`run::ending::operator`).
 
 use super::owed::World;
 

@@ -10,6 +10,11 @@
 //! * After a truncation no older file is read, unless a sequence was pinned.
 //!
 //! An empty scan of an empty region does not count as a check.
+//!
+//! A large region is scanned less often. With `scan_percent`, a run can fail long after its first wrong state. A sweep
+//! repeats such a failure with all scans, in a directory that ends in `all-scans`.
+//!
+//! Does not check: a view that is filling or has failed, and so refuses the scan.
 
 use std::collections::BTreeSet;
 

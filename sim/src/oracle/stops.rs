@@ -6,6 +6,9 @@
 //!
 //! The injector decides whether the cluster is healthy. Regions with fewer than three replicas are not checked, because
 //! they lose their majority.
+//!
+//! A stop is skipped beside or shortly after another fault, while a peer is down, in an environment, and on crowded
+//! disks. Only regions that are in the catalog and have two other fit replicas are checked.
 
 use std::time::Duration;
 

@@ -2,6 +2,9 @@
 //!
 //! The count of a window begins again only when something may have interrupted its reader: a new leader, a fault, a
 //! pause or a new rate limit. So a fill that drops what it reads fails, and so does one that gives up without cause.
+//!
+//! A fill may read [`SPARE_PAGES`] more than it has to store, and one more page for each region of its view. A view
+//! that combines pages may read its rows twice.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

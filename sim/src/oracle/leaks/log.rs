@@ -4,6 +4,14 @@
 //!
 //! * At rest and with all replicas running, a log has at most [`SEGMENTS_AT_REST`] segments, whatever the options.
 //!
+//! The account has one check for each simulated node that has started a third segment. A run with an ending waits for a
+//! long log to shrink. A run without one waits only if no node has appended an entry for [`SHRINK_TIME`]. The run fails
+//! if the log is still long after twice that time without an entry, plus the time to converge.
+//!
+//! A long log is skipped if the cluster keeps appending entries, or if any replica is damaged or does not run. It is
+//! also skipped on a node without replicas, on a nearly full disk, in a harsh environment, and after damage that may be
+//! beyond repair.
+//!
 //! Does not check: the size of a segment, which one large batch may exceed.
 
 use std::time::Duration;

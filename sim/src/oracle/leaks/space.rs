@@ -7,6 +7,10 @@
 //!
 //! A tree needs its rows as of the oldest pin, and the files with later versions.
 //!
+//! The check runs before and after an ending. Any other run checks, at its end, each replica that has not flushed for
+//! twice `version_keep_ms`. A finding must outlast `version_keep_ms` and the backoff of a failed compaction. A replica
+//! is skipped if it is damaged, if it was written meanwhile, or if its disk has no room for its largest file.
+//!
 //! Does not check: the bytes of dead versions, which depend on compression, or a large view that is still being filled.
 
 use engine::types::NodeId;

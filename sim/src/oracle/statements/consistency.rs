@@ -2,6 +2,8 @@
 //!
 //! A session at a node loses its settings with its connection. So it must read consistently only if the node's option
 //! says so, and no client of that node has asked for anything else.
+//!
+//! A workload's query is compared with a cut if it reads a view or combines rows of several regions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
