@@ -120,11 +120,7 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
     ),
     (
         "help",
-        &[
-            ("help tutorial", "a page"),
-            ("help vacuous a-rule-missed", "one section"),
-            ("help run", "a command's flags"),
-        ],
+        &[("help tutorial", "a page"), ("help oracles vacuous-runs", "one section"), ("help run", "a command's flags")],
         "Exit codes: 0 success, 2 there is no such command, page or section.",
     ),
     ("show", &[("show", "the last run"), ("show target/sim/3/SCENARIO@7", "one seed of an earlier run")], PLAIN_CODES),

@@ -1,7 +1,10 @@
 //! Every reason for which damage or a loss lets a run pass without a check. Pure.
 //!
-//! An excuse gets [facts](super::truth), and returns the reason that the account counts. Its first doc line is its row
-//! in `oracle-rules.md`. It needs two tests: a case that it covers, and the nearest one that it does not.
+//! An excuse gets [facts](super::truth), and returns the reason that the account counts. Its first doc line is its
+//! rule. It needs two tests: a case that it covers, and the nearest one that it does not.
+//!
+//! A replica is *intact* if no fault has erased or damaged its files or its log. The record of damage follows a file
+//! through its renames.
 //!
 //! Not here: what a region is [owed](super::owed) beside a sick node, and the limits of the reference.
 

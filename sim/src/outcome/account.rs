@@ -8,13 +8,15 @@
 //! * A demand that nothing reports is skipped. So a path that forgets its check cannot pass.
 //! * Only a listed demand can be reported.
 //!
-//! Not here: which demands a plan has (`plan::demands`), and the sum over a sweep (`report::ledger`).
+//! Not here: which demands a plan has (`plan::demands`), the sum over a sweep (`report::ledger`), and the edit that
+//! ends a skip (`edits`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::edits::with_edits;
 use super::effect::{Effect, Effects, Unit};
 use super::help;
 use super::wording::{Wording, is_numbered};
@@ -66,19 +68,28 @@ worded! {
 }
 
 worded! {
-    /// Why a check did not run. An alias is a reason in the files of earlier releases.
+    /// Why a check did not run. JSON has the name of the variant in snake case.
+    ///
+    /// An alias is a reason in the files of earlier releases. `oracle::owed` defines *owed* and *usable*.
     Skip {
+        /// For the ledger: the run ended without a read of the row's table.
         NotReached = "the run did not reach it",
         EarlierFailure = "the run failed before it",
         Stopped = "the run was stopped before it",
         NotSelected = "the sweep has no seed for it",
         #[serde(alias = "no_table")]
         NothingToCheck = "the run had nothing for it to check",
+        /// The oracle is exempt, or the fault is muted.
         Exempt = "it is exempt",
+        /// A search or an upgrade has relaxed the scenario.
         Relaxed = "an added fault may legally break it",
+        /// `--vary` has relaxed the scenario.
         Varied = "it depends on drawn settings",
+        /// Only with `--allow slow`.
         Slow = "it missed its bound, and the run is listed as slow",
         OtherMode = "this kind of run does not check it",
+        /// A region need not serve or heal if half of its replicas or more are damaged. Rows may be missing after a
+        /// disk has lied and lost power. `oracle::excuse` has the other cases.
         BeyondRepair = "the damage may be beyond repair",
         DidNotHappen = "it did not happen",
         TooLate = "it missed its fill",
@@ -89,7 +100,10 @@ worded! {
         Unused = "the scenario no longer produces it",
 
         // Statements.
+        /// A statement or a probe timed out. Or a row is missing, and a statement with an unknown outcome may have
+        /// removed it.
         NoAnswer = "no answer arrived in time",
+        /// For example, a probe of an index that is filling.
         Refused = "the engine refused the statement",
         ViewNotReady = "the client got view_not_ready after its first answer",
         UnknownTable = "the client got unknown_table after its first answer",
@@ -99,57 +113,101 @@ worded! {
         Unmoved = "it has moved no row",
 
         // Endings.
+        /// `outlast` needs such a fault, or one that has destroyed data.
         NoLastingFault = "no fault of a node, a link or a disk is left to outlast",
+        /// The region is owed nothing. `sim check` names the key of `environment` and its limit.
         HarshEnvironment = "the environment exceeds the limits of a usable link or disk",
+        /// No majority has room above its reserve, or no free node has room for the files and the log of all regions.
+        /// The region is then owed no writes, fills, DDL or healing. An ending that adds rows is skipped if a disk has
+        /// over 64 MiB of files.
         NoRoom = "the disks have too little room",
+        /// Above ten minutes, `leaks` skips a finding of garbage.
         LongKeep = "version_keep_ms is too long to wait for",
+        /// `leaks` skips a long log while entries are appended. A run without an ending does not wait for a rest.
         NoRest = "the cluster had not rested for long enough",
+        /// An ending that breaks a minority has fewer than three nodes. Or `rebuild` can spare no node and move no
+        /// replica.
         #[serde(alias = "no_whole_node")]
         NoSpareNode = "the cluster cannot do without a node",
+        /// No majority is on usable nodes that reach each other. The region is owed nothing.
         #[serde(alias = "still_responds")]
         #[serde(alias = "open_change")]
         ReliesOnSickNode = "a region needs the sick node for its majority",
+        /// Some checks of progress and of clean stops need a healthy cluster.
         OtherFaults = "other faults were in effect",
+        /// That time does not count toward a stall. A statement without a known bound, such as `ADMIN`, has this reason
+        /// too.
         Waiting = "the work was paused or held, or waited for other work",
+        /// `availability/stops` needs at least 5 s.
         ShortDrain = "drain_timeout_ms was too short for the node's work",
 
         // What a region is not owed.
+        /// Meta has no majority on usable nodes, or that majority and the region's do not reach each other. The region
+        /// is owed no writes, fills, DDL or healing. If its majority does not reach most nodes either, it need not
+        /// serve.
         #[serde(alias = "apart_from_meta")]
         NoMeta = "it reaches no usable majority of meta",
+        /// Each usable node has a replica already. The region need not heal.
         NoFreeNode = "no usable node is free for another replica",
+        /// The region need not heal.
         Closed = "an operator has closed one of its replicas",
+        /// The ending's read of the replica hangs, the node has no open store, or it cannot rewrite its manifest or log
+        /// yet. No statement reads the file of meta. The region need not heal.
         LatentDamage = "no read has met its damage",
+        /// With `node_dead_ms` at 0 or above five minutes, the region need not heal.
         #[serde(alias = "scrub_is_late")]
         RepairIsLate = "node_dead_ms or scrub_period_ms is 0, or too long to wait for",
 
         // Damage and losses.
+        /// One of the rules in `oracle::excuse` applies.
         Damaged = "a fault has damaged what it reads",
+        /// A remedy gave the rows up, or a recovery passed over their replica.
         GivenUp = "a recovery has given up its rows",
+        /// The run starts from stored data, or the model cannot follow a recovery.
         NoHistory = "the model lacks a part of the history",
+        /// A view, an index or a replica relies on lost entries.
         Invalidated = "a recovery has invalidated what it reads",
         Reconciling = "a recovered meta did not yet agree with the regions",
+        /// A probe's read has failed, or a file may stay after a fault of its disk.
         DiskError = "a call of the disk has failed",
         Emptied = "a TRUNCATE or a DROP removed the row before any read",
 
         // Probes.
+        /// A probe is left out, also if the replica is gone.
         Unavailable = "the replica was stopped, busy or without a leader",
+        /// An ALTER, a compaction, an election or a new entry has overtaken a probe. Or a view failed or was dropped
+        /// during a `FLUSH`. Or a recovery or a TRUNCATE removed ingested pieces.
         Overtaken = "a later change has overtaken it",
         UnexpectedError = "the replica answered with an unexpected error",
 
         // The oracles' own queries.
+        /// A query uses `now()` or `random()`. Or a row is missing from a table with a TTL, and a clock has been wrong.
         Volatile = "it depends on time or chance",
+        /// The result is not unique. `oracle::reference` lists such queries.
         #[serde(alias = "rounding")]
         Unordered = "it depends on the order of rows",
         LostByBroker = "a broker or a recovery has lost what the sink relies on",
+        /// System tables and dropped tables.
         NotInModel = "its table is not in the model",
+        /// A table was altered during the statement. Or a probe read one column, or used a filter, on a replica that
+        /// lacks the last ALTER.
         Redefined = "its table was redefined meanwhile",
+        /// A query is beyond the limits of `oracle::reference`, or a write in pieces is above `write_batch_bytes`.
         #[serde(alias = "too_many_states")]
         TooLarge = "it is too large",
+        /// The comparisons have used up the budget of `oracle::reference`, or scans have used up `scan_percent`.
         OverBudget = "the run's budget is used up",
+        /// Recursive queries, and expressions that fail in some state. `oracle::ledger` has its own cases.
         Uncomputable = "the reference cannot compute it",
+        /// Several statements with `node` on one table are open or have an unknown outcome. Or a recovery lost entries
+        /// during the statement. Or a write in pieces has continued in another session.
         Unattributed = "its writes cannot be identified",
+        /// A row of `SHOW JOBS` is not checked.
         Ambiguous = "several tables have had its name",
+        /// The view is not checked as a whole. Each batch still checks the errors.
         InError = "its view reports an error, and so refuses reads",
+        /// A region that is a stage, is partitioned by a hidden column, or has a backlog is not checked as a whole.
+        /// Each of its batches is.
         NotShown = "the query's result does not show the rows of its region",
     }
 }
@@ -413,19 +471,22 @@ impl Account {
         skipped.for_each(|(_, entry)| entry.need = Need::Optional);
     }
 
-    /// A sentence for each demand that makes the run vacuous, and the links to their edits. None if all are met.
+    /// A sentence for each demand that makes the run vacuous, with its edit. None if all are met.
     pub(crate) fn why_vacuous(&self, wording: &Wording) -> Option<String> {
         let unmet = Vec::from_iter(self.iter().filter(|(_, entry)| entry.need == Need::EachRun && entry.is_zero()));
         if unmet.is_empty() {
             return None;
         }
 
-        let sentence = |(demand, entry): &(&Demand, &Entry)| {
-            entry.detail.clone().unwrap_or_else(|| format!("{demand} was not checked: {}", entry.reasons()))
+        let sentence = |(demand, entry): &(&Demand, &Entry)| match &entry.detail {
+            Some(detail) => detail.clone(),
+            None => {
+                let what = format!("{demand} was not checked: {}", entry.reasons());
+                with_edits(&what, demand, entry.skipped.keys().copied())
+            }
         };
         let sentences = Vec::from_iter(unmet.iter().map(sentence));
-        let links = BTreeSet::from_iter(unmet.iter().map(|(demand, _)| help::command(demand.kind.help())));
-        Some(format!("{}. See {}", wording.plain(&sentences.join("; ")), Vec::from_iter(links).join(" and ")))
+        Some(help::linked(&wording.plain(&sentences.join("; ")), help::VACUOUS))
     }
 
     /// Demands a check of some oracle, if nothing has checked anything.
@@ -434,7 +495,8 @@ impl Account {
         // The parts of an exempt oracle still count their comparisons.
         let is_part = |demand: &Demand| demand.kind == Kind::Oracle && demand.name.contains('/');
         if self.iter().all(|(demand, entry)| !is_check(demand.kind) || is_part(demand) || entry.is_zero()) {
-            self.list(Demand::oracle(""), Need::EachRun).detail = Some("no oracle checked anything".to_string());
+            let why = "no oracle checked anything. Remove an exemption, or add a check such as `holds`";
+            self.list(Demand::oracle(""), Need::EachRun).detail = Some(why.to_string());
         }
     }
 

@@ -54,6 +54,19 @@ pub(crate) struct Effect {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Effects(Vec<Effect>);
 
+impl Unit {
+    /// The edit that ends a shortfall, for an effect without a hint of its own.
+    fn edit(self) -> Option<&'static str> {
+        match self {
+            Unit::Rows => Some("give it rows to change (a step may expect `rows = 0`)"),
+            Unit::Writes => Some("vary its keys, or lower `repeat` or `times`"),
+            Unit::DrawnWrites => Some("draw its keys with `value_of`"),
+            Unit::ViewRows => Some("write a row that its query returns"),
+            _ => None,
+        }
+    }
+}
+
 impl Effect {
     pub(crate) fn new(unit: Unit, done: u64) -> Effect {
         Effect { unit, part: None, done, asked: None, hint: None }
@@ -112,7 +125,10 @@ impl fmt::Display for Effect {
             Unit::Hits => write!(f, "it was lifted after {}", share("hit")),
             Unit::Crashes => write!(f, "it was lifted after {done} of {asked} crashes"),
         }?;
-        self.hint.iter().try_for_each(|hint| write!(f, ": {hint}"))
+        match self.hint.as_deref().or(self.unit.edit()) {
+            Some(hint) if self.hint.is_some() || self.falls_short() => write!(f, ": {hint}"),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -180,15 +196,20 @@ mod tests {
     #[test]
     fn a_sweep_shows_a_stated_number_that_one_run_misses_and_an_effect_that_all_lack() {
         let rows = |done| Effect::new(Unit::Rows, done);
+        let second = Effect { part: Some("statement 2".into()), ..rows(0) };
         let crashes = |done| Effect::new(Unit::Injections, done).of(5);
         let writes = |done| Effect::new(Unit::Writes, done).of(5);
         let drawn = |done| Effect::new(Unit::DrawnWrites, done).of(5);
         for (runs, falls_short, text) in [
-            ([rows(0), rows(0)], true, "it changed no row"),
+            ([rows(0), rows(0)], true, "it changed no row: give it rows to change (a step may expect `rows = 0`)"),
             ([rows(0), rows(3)], false, "it changed 3 rows"),
-            ([Effect { part: Some("statement 2".into()), ..rows(0) }, rows(3)], true, "statement 2 changed no row"),
-            ([writes(5), writes(4)], true, "it changed a row 4 of 5 times"),
-            ([drawn(1), drawn(2)], true, "it changed a row 2 of 5 times"),
+            ([second.or_else("a hint"), rows(3)], true, "statement 2 changed no row: a hint"),
+            (
+                [writes(5), writes(4)],
+                true,
+                "it changed a row 4 of 5 times: vary its keys, or lower `repeat` or `times`",
+            ),
+            ([drawn(1), drawn(2)], true, "it changed a row 2 of 5 times: draw its keys with `value_of`"),
             ([drawn(1), drawn(3)], false, "it changed a row 3 of 5 times"),
             ([crashes(5), crashes(4)], true, "4 of 5 injections had an effect"),
             ([crashes(5), crashes(5)], false, "5 of 5 injections had an effect"),

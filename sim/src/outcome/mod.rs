@@ -5,6 +5,7 @@ pub(crate) mod cause;
 pub(crate) mod chronicle;
 pub(crate) mod costs;
 pub(crate) mod curve;
+pub(crate) mod edits;
 pub(crate) mod effect;
 pub(crate) mod help;
 pub(crate) mod history;

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use crate::oracle::{LAST_COPY, READS, REGIONS, REGIONS_BESIDE_FAULTS, ledger};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Entry, Kind, Need, Skip};
+use crate::outcome::edits::with_edits;
 use crate::outcome::effect::{Effect, Effects};
-use crate::outcome::help::linked;
 use crate::outcome::wording::Wording;
 use crate::text::{counted, printable_line};
 
@@ -125,9 +125,11 @@ impl Ledger {
                 continue;
             }
             let reasons = match &sum.detail {
-                _ if why == Why::NotSelected => Skip::NotSelected.to_string(),
-                Some(detail) if key.demand.kind == Kind::Snapshot => detail.clone(),
-                _ => sum.reasons(),
+                Some(detail) if key.demand.kind == Kind::Snapshot && why != Why::NotSelected => detail.clone(),
+                _ => {
+                    let entry = totals.entry();
+                    with_edits(&entry.reasons(), &key.demand, entry.skipped.keys().copied())
+                }
             };
             let outcome = if sum.skipped.contains_key(&Skip::Unused) { Outcome::Snapshot } else { Outcome::Vacuous };
             let what = match &sum.detail {
@@ -136,7 +138,6 @@ impl Ledger {
                 _ => format!("no seed checked {}: {reasons}", totals.named(&key.demand)),
             };
             let message = printable_line(&format!("{}: {what}", key.subject()));
-            let message = linked(&message, key.demand.kind.help());
             zeros.push(Zero { scenario, why, outcome, message });
         }
         zeros
@@ -148,7 +149,11 @@ impl Ledger {
         let sums = [REGIONS, REGIONS_BESIDE_FAULTS].map(Demand::oracle);
         let written = self.0.iter().filter(|(key, _)| key.scenario.is_some() && !sums.contains(&key.demand));
         let notable = written.filter(|(key, totals)| is_notable(key.demand.kind, &totals.sum, is_varied));
-        notable.map(line).collect()
+        let note = |(key, totals): (&Key, &Sum)| {
+            let skips = totals.sum.skipped.keys().copied().filter(|skip| can_be_ended(*skip, is_varied));
+            with_edits(&line((key, totals)), &key.demand, skips)
+        };
+        notable.map(note).collect()
     }
 
     /// For each check of a search that was skipped: the share of runs for each reason.
@@ -253,9 +258,12 @@ impl Sum {
     }
 }
 
+/// `--vary` itself limits the scans, and no edit of the file ends that.
+fn can_be_ended(skip: Skip, is_varied: bool) -> bool {
+    NOTABLE.contains(&skip) && !(is_varied && skip == Skip::OverBudget)
+}
+
 fn is_notable(kind: Kind, sum: &Entry, is_varied: bool) -> bool {
-    // `--vary` itself limits the scans, and no edit of the file ends that.
-    let can_be_ended = |skip: &Skip| NOTABLE.contains(skip) && !(is_varied && *skip == Skip::OverBudget);
     // A single run may miss such a demand. If all runs do, the file tests less than it says.
     let is_idle = sum.need == Need::Optional && sum.is_zero() && !sum.skipped.keys().all(|skip| skip.is_excuse());
     let is_written = matches!(
@@ -272,7 +280,7 @@ fn is_notable(kind: Kind, sum: &Entry, is_varied: bool) -> bool {
         || never_held
         || lacks_answers
         || sum.remark.is_some()
-        || sum.skipped.keys().any(can_be_ended)
+        || sum.skipped.keys().any(|skip| can_be_ended(*skip, is_varied))
 }
 
 fn line((key, totals): (&Key, &Sum)) -> String {

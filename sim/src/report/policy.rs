@@ -81,7 +81,7 @@ impl Policy {
                 None if one.is_too_vacuous() => (format!("all {} seeds", one.seeds()), example),
                 None => (format!("{} of {}", one.vacuous(), counted(one.seeds(), "seed")), example),
             };
-            let help = help::command(help::SOME_SEEDS);
+            let help = help::command(help::VACUOUS);
             let message = format!("{name} is vacuous at {seeds} (see {help}); to see why: {}", example.replay);
             findings.push(finding(one.is_too_vacuous(), Outcome::Vacuous, message));
         }

@@ -12,11 +12,11 @@ use super::search::{self, Explored, Hunted};
 use super::text::FailureScreen;
 use super::verdict::Tally;
 use crate::fuzz;
+use crate::outcome::Outcome;
 use crate::outcome::account::Account;
 use crate::outcome::overrun::Overrun;
 use crate::outcome::report::{DRAWN, Report};
 use crate::outcome::resumed::Resumed;
-use crate::outcome::{Outcome, help};
 use crate::scenario::Scenario;
 
 /// One seed that is over.
@@ -550,9 +550,9 @@ impl Totals {
             lines.push(format!("{} did not run", super::text::counted(self.unrun, "seed")));
         }
         if self.is_idle_exploration() {
-            let why =
-                "vacuous: no added fault met work. Faults end with the last step, so end the file with a WAIT FOR";
-            lines.push(help::linked(why, help::OTHER_RUNS));
+            let why = "vacuous: no added fault met work. Faults end with the last step, so end the file with a WAIT FOR, \
+                       or choose other `--faults`";
+            lines.push(why.to_string());
         }
         lines.extend(self.gaps.iter().map(|gap| format!("missing: {gap}")));
         lines

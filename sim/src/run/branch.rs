@@ -152,7 +152,11 @@ impl Branches {
                 At::Event(_) => At::Event(events),
                 At::Point(_) => At::Point(state.points_passed),
             };
-            let why = format!("branch {number} at {} was not reached: the run ended after {last}", branch.at);
+            let why = format!(
+                "branch {number} at {} was not reached: the run ended after {last}. These numbers change with the \
+                 build, so choose the branch again",
+                branch.at
+            );
             account.void(&demand, Skip::NotReached, why);
         }
     }

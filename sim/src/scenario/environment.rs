@@ -124,8 +124,8 @@ impl Cluster {
     /// Why a key of the environment can have no effect in this cluster.
     pub(crate) fn why_unreached(&self, key: Hardship) -> Option<String> {
         let needs_link = matches!(key, Hardship::RoundTrip | Hardship::Loss);
-        (needs_link && self.nodes < 2)
-            .then(|| format!("the environment's `{key}` reaches nothing: one node has no link to another site"))
+        let why = "one node has no link to another site. Add a node";
+        (needs_link && self.nodes < 2).then(|| format!("the environment's `{key}` reaches nothing: {why}"))
     }
 
     /// The key of the environment that makes disks or links [unusable](crate::oracle::owed), and a sentence with its limit.

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use crate::outcome::Outcome;
 use crate::outcome::account::{Need, Skip};
 use crate::outcome::report::{FailedCheck, Report};
-use crate::outcome::{Outcome, help};
 use crate::plan::Plan;
 use crate::report::diff::{bounded, diff, is_same};
 use crate::report::snapshot::{self, Kind, Snapshot, Stored};
@@ -135,8 +135,11 @@ fn canary(report: Report, expected: Outcome) -> Report {
             Report { outcome: Outcome::Pass, signature: String::new(), cause: None, ..report }
         }
         Outcome::Pass => {
-            let what = format!("the scenario must fail with {expected}, but it passed: no oracle saw the failure");
-            report.turned(Outcome::Vacuous, "vacuous: the canary lives", help::linked(&what, help::OTHER_RUNS))
+            let what = format!(
+                "the scenario must fail with {expected}, but it passed: no oracle saw the failure. Strengthen the \
+                 fault, or remove `expect.outcome`"
+            );
+            report.turned(Outcome::Vacuous, "vacuous: the canary lives", what)
         }
         _ => report,
     }

@@ -10,8 +10,8 @@ use super::judge::{judge_only, judge_totals};
 use super::mode::Mode;
 use super::project::absolute;
 use super::{Case, Sweep};
+use crate::outcome::Outcome;
 use crate::outcome::report::Effect;
-use crate::outcome::{Outcome, help};
 use crate::plan::Plan;
 use crate::report::snapshot::Kind;
 use crate::report::totals::Done;
@@ -80,9 +80,10 @@ impl Sweep<'_> {
             if is_exact { by_totals } else { judge_only(report, scenario, plan.seed, &[Kind::Fill, Kind::Result]) };
         let stall_ms = report.stall_ms.unwrap_or(0);
         if report.outcome == Outcome::Snapshot && is_result_right && stall_ms >= plan.cluster.options.election_min_ms {
-            let what =
-                format!("the fill differs, but the machine stalled for {stall_ms} ms, which can cause an election");
-            let what = help::linked(&what, help::OTHER_RUNS);
+            let what = format!(
+                "the fill differs, but the machine stalled for {stall_ms} ms, which can cause an election. Run it \
+                 again on a quieter machine"
+            );
             report = report.turned(Outcome::Vacuous, "vacuous: the machine stalled", what);
         }
 

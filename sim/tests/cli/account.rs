@@ -119,7 +119,7 @@ fn shards_add_up_and_every_report_names_a_zero() {
     }
     let output = project.sim("merge part-1 part-2 --allow vacuous --junit all.xml --html all.html", 14);
     assert!(output.contains("error: x: no seed checked ending sick_minority (line 4): the cluster cannot"), "{output}");
-    assert!(output.contains("See `sim help vacuous an-ending-was-skipped`"), "{output}");
+    assert!(output.contains("without a node. Add nodes"), "{output}");
     for file in ["all.xml", "all.html"] {
         assert!(
             read(&project, file).contains("ending sick_minority (line 4): checked 0 times, skipped 2 times"),
@@ -195,7 +195,8 @@ fn a_check_sees_the_loaded_rows_and_the_last_ones() {
 fn skipped_results_and_the_skips_of_a_search_are_printed() {
     let project =
         project(&[&TABLE.replace("40", "2100")], &[r#"workload = [{ ops = 2, sql = "SELECT count(*) FROM t" }]"#]);
-    assert!(project.sim("run x --seeds 1..1", 0).contains("it is too large"));
+    let output = project.sim("run x --seeds 1..1", 0);
+    assert!(output.contains("it is too large") && output.contains(". Use fewer rows"), "{output}");
     // This shard has only the first point.
     let output = project.sim("explore x --seed 1 --shard 1/1000 --faults crash --verbose", 0);
     assert!(

@@ -39,7 +39,7 @@ fn parts_add_up_to_the_whole_sweep_wherever_they_are_copied() {
     let (cut_short, rest) = text.split_once('\n').unwrap();
     assert!(cut_short.starts_with("  two: fault \"storm 1\""), "{text}");
     let (unchecked, total) = rest.split_once('\n').unwrap();
-    let (unchecked, _link) = unchecked.split_once(". See ").unwrap();
+    let (unchecked, _edit) = unchecked.split_once(". Leave out `--seeds`").unwrap();
     assert_eq!(unchecked, "  one: no seed checked snapshot story (seed 8123): the sweep has no seed for it");
     assert!(total.lines().last().unwrap().starts_with("12 seeds in "), "{text}");
     assert!(text.contains("2 failed in this way"), "{text}");

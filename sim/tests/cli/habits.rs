@@ -118,14 +118,14 @@ fn help_has_every_page_its_sections_and_the_commands() {
         }
     }
 
-    let page = project.sim("help vacuous", 0);
-    assert!(page.contains("(`sim help ci`)") && !page.contains("<!--"), "{page}");
-    let section = project.sim("help vacuous a-rule-missed", 0);
-    assert!(section.starts_with("## A rule missed\n") && !section.contains("\n## "), "{section}");
-    assert_eq!(project.sim("help sim/docs/vacuous.md#a-rule-missed", 0), section);
+    let page = project.sim("help oracles", 0);
+    assert!(page.contains("(`sim help events`)") && !page.contains("<!--"), "{page}");
+    let section = project.sim("help oracles vacuous-runs", 0);
+    assert!(section.starts_with("## Vacuous runs\n") && !section.contains("\n## "), "{section}");
+    assert_eq!(project.sim("help sim/docs/oracles.md#vacuous-runs", 0), section);
     assert_eq!(project.sim("help run", 0), project.sim("run --help", 0));
-    assert!(project.refusal("help vacous").contains("did you mean \"vacuous\""));
-    assert!(project.refusal("help vacuous nothing").contains("a-rule-missed"));
+    assert!(project.refusal("help oracels").contains("did you mean \"oracles\""));
+    assert!(project.refusal("help oracles vacous-runs").contains("vacuous-runs"));
     assert!(all(&project.command("").output().unwrap()).contains("Run tests:"));
 }
 

@@ -1,7 +1,8 @@
-//! The links of pages and of messages resolve, and an index lists every page.
+//! The links of pages and of messages resolve, `sim help` finds each topic, and the README lists every page.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use crate::page::{Page, files, root};
 
@@ -48,28 +49,57 @@ fn every_relative_link_resolves() {
 
 #[test]
 fn a_missing_file_or_anchor_is_found() {
-    let text = "# The `sim` tool, v2\n[a](#the-sim-tool-v2) [b](../README.md#install) [`c`](src) `[d](code)`\n\
+    let text = "# The `sim` tool, v2\n[a](#the-sim-tool-v2) [b](docs/oracles.md#stalls) [`c`](src) `[d](code)`\n\
                 ```\n# Comment [e](block)\n```\n[f](#comment) ![g](no.png) [h](../README.md#no) [i](https://x.y)\n";
     let broken = broken_links(&Page { name: "sim/x.md".to_string(), text: text.to_string() });
     assert_eq!(broken, ["sim/x.md:6: #comment", "sim/x.md:6: no.png", "sim/x.md:6: ../README.md#no"]);
 }
 
-/// The pages below `folder` that no table of the page `index` links to.
-fn unlisted(index: &str, folder: &str) -> Vec<String> {
-    let mut index = Page::read(index);
-    index.text = index.text.lines().filter(|line| line.starts_with('|')).collect::<Vec<_>>().join("\n");
-    let listed: Vec<PathBuf> = links(&index).iter().map(|(_, target)| resolve(&index, target)).collect();
-    let names = Page::all().into_iter().map(|page| page.name);
-    names.filter(|name| name.starts_with(folder) && !listed.contains(&root().join(name))).collect()
+/// The pages that a user reads with `sim help`.
+fn manual() -> Vec<Page> {
+    let is_of_manual =
+        |page: &Page| ["engine/docs", "sim/docs", "sim/world"].iter().any(|it| page.name.starts_with(it));
+    Page::all().into_iter().filter(is_of_manual).collect()
 }
 
 #[test]
-fn every_page_is_in_an_index() {
-    for folder in ["engine/docs", "sim/docs", "sim/world"] {
-        let not_of_server = unlisted("engine/README.md", folder);
-        let mut unlisted = unlisted("README.md", folder);
-        unlisted.retain(|page| not_of_server.contains(page));
-        assert!(unlisted.is_empty(), "no table of README.md or engine/README.md lists {unlisted:?}");
+fn the_readmes_table_lists_every_page() {
+    let mut index = Page::read("README.md");
+    index.text = index.text.lines().filter(|line| line.starts_with('|')).collect::<Vec<_>>().join("\n");
+    let listed: Vec<PathBuf> = links(&index).iter().map(|(_, target)| resolve(&index, target)).collect();
+    let names = manual().into_iter().map(|page| page.name);
+    let unlisted: Vec<String> = names.filter(|name| !listed.contains(&root().join(name))).collect();
+    assert!(unlisted.is_empty(), "no table of README.md lists {unlisted:?}");
+}
+
+#[test]
+fn sim_help_finds_each_page_and_each_topic_that_a_text_names() {
+    let mut topics = BTreeSet::from_iter(manual().into_iter().map(|page| page.name));
+    let mut texts = Vec::from_iter(manual().into_iter().chain([Page::read("README.md")]).map(|page| page.text));
+    let sources = ["sim/src/**/*.rs", "sim/template/**/*"].into_iter().flat_map(files);
+    texts.extend(sources.filter_map(|path| std::fs::read_to_string(path).ok()));
+    for text in &texts {
+        let named = text.split("`sim help ").skip(1).filter_map(|rest| Some(rest.split_once('`')?.0));
+        // The others are placeholders, such as `TOPIC` and `{page}`.
+        let is_literal = |words: &&str| words.chars().all(|c| c.is_ascii_lowercase() || " -_".contains(c));
+        topics.extend(named.filter(is_literal).map(String::from));
+    }
+    assert!(topics.contains("ci"), "no command was found");
+
+    for topic in topics {
+        let output = Command::new(env!("CARGO_BIN_EXE_sim")).arg("help").args(topic.split(' ')).output().unwrap();
+        assert!(output.status.success(), "sim help {topic}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+/// `every_relative_link_resolves` checks that these modules exist.
+#[test]
+fn each_oracle_has_modules_to_suspect() {
+    let page = Page::read("sim/docs/oracles.md");
+    for oracle in sim::internal::ORACLES {
+        let start = format!("| `{oracle}`");
+        let has_row = page.text.lines().any(|row| row.starts_with(&start) && row.contains("](../../engine/src/"));
+        assert!(has_row, "{} names no module for {oracle}", page.name);
     }
 }
 
@@ -83,7 +113,7 @@ fn every_page_that_the_simulators_code_names_exists_with_its_section() {
             text += &format!("[]({})\n", link.trim_end_matches('.'));
         }
     }
-    assert!(text.contains("vacuous.md#"), "no link was found");
+    assert!(text.contains("oracles.md#"), "no link was found");
 
     let broken = broken_links(&Page { name: "code".to_string(), text });
     assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));

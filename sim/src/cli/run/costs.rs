@@ -68,7 +68,8 @@ impl Run {
             Err(failure) if failure.1.outcome == Outcome::Vacuous => {
                 let (seed, why) = (failure.0, failure.1.failure.unwrap_or_default().what);
                 entry.skip(Skip::Vacuous, 1);
-                entry.detail = Some(format!("it is measured at seed {seed}, which is vacuous: {why}"));
+                let edit = "Each measured seed must meet the scenario's demands";
+                entry.detail = Some(format!("it is measured at seed {seed}, which is vacuous: {why}. {edit}"));
                 return Ok(());
             }
             Err(failure) => {

@@ -112,11 +112,11 @@ cases! {
         but not [(&[Disk::default()], false, true), (&[corrupted(SST)], true, false)];
 }
 
-/// The name of each excuse, and its source from the first line of its doc comment on.
-fn excuses() -> Vec<(&'static str, &'static str)> {
+/// The name of each excuse.
+fn excuses() -> Vec<&'static str> {
     let excuse = |item: &'static str| {
-        let name = item.split_once("\npub(crate) fn ")?.1.split_once('(')?.0;
-        Some((name, item.strip_prefix("/// ")?))
+        let signature = item.strip_prefix("/// ")?.split_once("\npub(crate) fn ")?.1;
+        Some(signature.split_once('(')?.0)
     };
     let source = include_str!("../excuse.rs");
     let all = Vec::from_iter(source.split("\n\n").filter_map(excuse));
@@ -126,38 +126,7 @@ fn excuses() -> Vec<(&'static str, &'static str)> {
 
 #[test]
 fn each_excuse_has_both_cases() {
-    assert_eq!(Vec::from_iter(excuses().into_iter().map(|(name, _)| name)), TESTED);
-}
-
-/// An excuse's rule, and the reasons that it names, as JSON has them.
-fn row(source: &str) -> String {
-    let reason = |rest: &str| {
-        let mut name = String::new();
-        for letter in rest.chars().take_while(char::is_ascii_alphabetic) {
-            if letter.is_uppercase() && !name.is_empty() {
-                name.push('_');
-            }
-            name.push(letter.to_ascii_lowercase());
-        }
-        format!("`{name}`")
-    };
-    let reasons = Vec::from_iter(BTreeSet::from_iter(source.split("Skip::").skip(1).map(reason)));
-    let reasons = if reasons.is_empty() { "[By its cause](#the-ledger)".to_string() } else { reasons.join(", ") };
-    format!("| {} | {reasons} |", source.lines().next().unwrap())
-}
-
-#[test]
-fn the_manual_lists_each_excuse() {
-    const HEAD: &str = "| Rule | Reason |\n|---|---|\n";
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../", "sim/docs/oracle-rules.md");
-    let page = std::fs::read_to_string(path).unwrap();
-    let (before, rest) = page.split_once(HEAD).unwrap();
-    let rows = Vec::from_iter(excuses().iter().map(|(_, source)| row(source))).join("\n");
-    let wanted = format!("{before}{HEAD}{rows}\n\n{}", rest.split_once("\n\n").unwrap().1);
-    if std::env::var_os("UPDATE_MANUAL").is_some() {
-        return std::fs::write(path, wanted).unwrap();
-    }
-    assert!(page == wanted, "the table of excuses is out of date: run this test with UPDATE_MANUAL=1");
+    assert_eq!(excuses(), TESTED);
 }
 
 #[test]

@@ -298,7 +298,8 @@ impl Journal {
         let mut missed = self.missed.iter().filter(|(_, name)| *name == rule.name).map(|(id, _)| model.fills.get(*id));
         let fill = missed.find(|fill| fill.interruption(&rule.name).is_none())?;
         Some(format!(
-            "rule \"{}\" reached its place in the fill of {}, but its fault hit nothing",
+            "rule \"{}\" reached its place in the fill of {}, but its fault hit nothing. Choose another target, or \
+             give an earlier fault a `restart_after`",
             rule.name, fill.name
         ))
     }

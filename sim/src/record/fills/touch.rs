@@ -61,7 +61,7 @@ impl Journal {
 
         let has_changed = |table: &&TableDef| self.has_changed.get(&(rule.name.clone(), table.name.clone()));
         if tables.iter().filter_map(has_changed).max() == Some(&false) {
-            return Some("its statements changed no row that the fill reads");
+            return Some("its statements changed no row that the fill reads. Aim them at rows of its tables");
         }
 
         // A rule at the end aims past the rows.
@@ -77,7 +77,7 @@ impl Journal {
             hosted.any(|table| model.replicas.has_hosted(table, NodeId(*node)))
         };
         (victims.map(is_host).max() == Some(false))
-            .then_some("its fault hit no node with a replica that the fill needs")
+            .then_some("its fault hit no node with a replica that the fill needs. Choose another target")
     }
 }
 

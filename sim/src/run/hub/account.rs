@@ -55,7 +55,8 @@ impl State {
                 account.list(demand, Need::Optional).skip(Skip::Exempt, checks.ran(part).max(1));
             } else if idle.iter().any(|name| name == part) {
                 entry.add_counts(&checks.entry(part));
-                account.void(&demand, Skip::NotReached, format!("the oracle {part} checked nothing"));
+                let edit = "Insert a row, and wait for each view and index";
+                account.void(&demand, Skip::NotReached, format!("the oracle {part} checked nothing. {edit}"));
             } else {
                 entry.add_counts(&checks.entry(part));
                 if entry.is_zero() {

@@ -176,7 +176,12 @@ impl Trouble<'_> {
             _ => self.events[0].to_string(),
         };
         let subject = if kind == Kind::View { String::new() } else { format!("{kind} {name} ") };
-        format!("{subject}{}. If that is intended, add \"{claim}\" to `happened`", self.what)
+        let edit = match (self.skip, kind) {
+            (Skip::Unmoved, Kind::Source) => format!("end the steps with `WAIT FOR SOURCE {name}`"),
+            (Skip::Unmoved, _) => format!("end the steps with `WAIT FOR SINK {name}`"),
+            _ => "correct the data or the steps".to_string(),
+        };
+        format!("{subject}{}. If that is intended, add \"{claim}\" to `happened`. Otherwise {edit}", self.what)
     }
 
     fn concerns(&self, name: &str) -> bool {

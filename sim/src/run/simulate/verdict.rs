@@ -7,6 +7,7 @@ use crate::oracle::{LIVENESS, READS, excuse, images};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::cause::Cause;
+use crate::outcome::edits::how_to_cause;
 use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::injected::{InjectedFault, Source};
 use crate::outcome::report::{Effect as Did, FailedCheck, Failure, Report};
@@ -15,8 +16,11 @@ use crate::record::fills::AIM_AT_THE_FILL;
 use crate::run::hub::State;
 use crate::run::inject::{WAIT_FOR_IT, rule_label, step_label};
 use crate::run::steps::Failed;
+use crate::scenario::condition::Condition;
 use crate::scenario::environment::Hardship;
+use crate::scenario::happened::Claim;
 use crate::scenario::steps::{all_steps, fault_of};
+use crate::scenario::trigger::Trigger;
 
 /// The faults that take data away and leave no damaged file.
 const LOSSES: [Did; 4] = [Did::DisksWiped, Did::ReplicasWiped, Did::LogsWiped, Did::LogEndsLost];
@@ -86,7 +90,8 @@ impl Run {
             for claim in &plan.expect.happened {
                 let entry = account.entry(&Demand::new(Kind::Claim, claim));
                 if entry.is_zero() {
-                    entry.remark = Some("the profile unbounded lets the run pass without it".to_string());
+                    let remark = "the profile unbounded lets the run pass without it, so run without the profile too";
+                    entry.remark = Some(remark.to_string());
                 }
             }
             // The oracles do not know the rows of a stored cluster.
@@ -97,7 +102,9 @@ impl Run {
                 let reads = account.entry(&Demand::oracle(READS));
                 if reads.is_zero() {
                     reads.need = Need::EachRun;
-                    reads.detail = Some("no row was checked, neither in a table nor in a replica".to_string());
+                    let why = "no row was checked, neither in a table nor in a replica. Start the storm after the \
+                               first rows, with `from` or `after_rule`";
+                    reads.detail = Some(why.to_string());
                 }
             }
         } else {
@@ -169,7 +176,9 @@ fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: Report) 
         match shortfall {
             Some(why) if excess.is_empty() => {
                 let edit = "Add the work or the fault that causes it";
-                state.account.void(&demand, Skip::DidNotHappen, format!("{why}. {edit}"))
+                let how =
+                    if let Claim::Event(condition) = &claim.claim { how_to_meet(condition) } else { String::new() };
+                state.account.void(&demand, Skip::DidNotHappen, format!("{why}. {edit}{how}"))
             }
             // Other seeds may resume. The sweep says so if none does.
             None if excess.is_empty() && claim.lacks_a_resume(&report.resumes) => {
@@ -248,7 +257,8 @@ fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(S
         state.account.void(&demand, Skip::NoEffect, format!("{why}{aim}"));
         idle_rules.extend(rule.cloned());
     }
-    let unfired_edit = ". Add the work that leads to it, or choose another trigger";
+    let unfired_edit = ". Add the work that leads to it, or choose another trigger. If the steps end too early, end \
+                        them with `wait = { fired = \"NAME\" }`";
     let late_edit = if parts.cluster.real().is_some() { ". On real processes a rule cannot hold its fill" } else { "" };
     let unfired = state.rules.unfired(&state.model);
     for (skip, rules, edit) in [(Skip::DidNotHappen, unfired, unfired_edit), (Skip::TooLate, too_late, late_edit)] {
@@ -260,10 +270,21 @@ fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(S
                     state.account.void(&demand, Skip::NoEffect, cause);
                     idle_rules.insert(name);
                 }
-                None => state.account.void(&demand, skip, format!("{why}{edit}")),
+                None => {
+                    let how = match plan.rules.iter().find(|rule| rule.name == name).map(|rule| &rule.on) {
+                        Some(Trigger::Event(condition)) if skip == Skip::DidNotHappen => how_to_meet(condition),
+                        _ => String::new(),
+                    };
+                    state.account.void(&demand, skip, format!("{why}{edit}{how}"));
+                }
             }
         }
     }
+}
+
+/// A further sentence for a message, if the condition's event needs special work.
+fn how_to_meet(condition: &Condition) -> String {
+    how_to_cause(&condition.event).map(|how| format!(". {how}")).unwrap_or_default()
 }
 
 /// Reports each kind of fault in a storm, and each storm that the calm has ended before its last fault.
@@ -295,7 +316,7 @@ fn settle_environment(plan: &Plan, state: &mut State) {
         let demand = Demand::new(Kind::Environment, key);
         let unreached = match key {
             Hardship::Cpu if state.knows_history() && state.rows() == 0 => {
-                Some(format!("the environment's `{key}` reaches nothing: no row was written"))
+                Some(format!("the environment's `{key}` reaches nothing: no row was written. Insert one"))
             }
             _ => plan.cluster.why_unreached(key),
         };

@@ -22,8 +22,8 @@ use super::mode::Mode;
 use super::project::absolute;
 use super::{Case, Sweep};
 use crate::draw::Draws;
+use crate::outcome::Outcome;
 use crate::outcome::report::Report;
-use crate::outcome::{Outcome, help};
 use crate::plan::Plan;
 use crate::report::totals::Done;
 
@@ -64,10 +64,7 @@ impl Sweep<'_> {
                 let (done, kept) = self.conclude(&case, report, keeper, stop);
                 return (if done.directory.is_some() { done } else { Done { replay, ..done } }, kept);
             }
-            Ok(None) => {
-                let what = help::linked(cut::NONE, help::OTHER_RUNS);
-                Report::failed(Outcome::Vacuous, "vacuous: no point for an upgrade", what)
-            }
+            Ok(None) => Report::failed(Outcome::Vacuous, "vacuous: no point for an upgrade", cut::NONE.to_string()),
             Err(what) => Report::failed(Outcome::Harness, "harness: the old simulator fails", what),
         };
         let listed = self.list(&Failed::of(self.project, &case, report.outcome, None));
@@ -96,8 +93,10 @@ impl Sweep<'_> {
 fn check(case: &Case<'_>, report: Report) -> Report {
     if case.plan.is_inconclusive(&report) && report.outcome != Outcome::Harness {
         let what = report.failure.as_ref().map_or("", |failure| &failure.what);
-        let what =
-            help::linked(&format!("a step relies on timing that the upgrade has changed: {what}"), help::OTHER_RUNS);
+        let what = format!(
+            "a step relies on timing that the upgrade has changed: {what}. Remove the step that expects an error or \
+             waits for an event"
+        );
         return report.turned(Outcome::Vacuous, format!("vacuous: {}", case.plan.scenario), what);
     }
     judge_totals(report, &case.scenario, case.plan.seed)
