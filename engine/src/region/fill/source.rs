@@ -63,17 +63,12 @@ impl Region {
     }
 
     /// The part of `reached` that the log does not have yet: for each leg an epoch and a sequence, as in
-    /// [`Command::Advance`](crate::region::command::Command::Advance). With `again`, it also has the legs whose logged
-    /// progress is the region's newest sequence. Logging those again renews their timestamp.
-    pub(crate) fn unlogged(
-        &self,
-        reached: &BTreeMap<LegId, Progress>,
-        again: bool,
-    ) -> BTreeMap<LegId, (u64, Sequence)> {
+    /// [`Command::Advance`](crate::region::command::Command::Advance).
+    pub(crate) fn unlogged(&self, reached: &BTreeMap<LegId, Progress>) -> BTreeMap<LegId, (u64, Sequence)> {
         let state = self.state.lock().expect("no panic holds the lock");
         let is_new = |(id, Progress { epoch, done, .. }): &(&LegId, &Progress)| {
             let leg = state.side.legs.get(*id).filter(|leg| leg.epoch == *epoch && leg.is_live && leg.failed.is_none());
-            leg.is_some_and(|leg| Some(*done) > leg.done || (again && *done == state.side.sequence))
+            leg.is_some_and(|leg| Some(*done) > leg.done)
         };
         reached.iter().filter(is_new).map(|(id, reached)| (*id, (reached.epoch, reached.done))).collect()
     }
