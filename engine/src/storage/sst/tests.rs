@@ -103,6 +103,23 @@ fn a_block_of_large_binary_cells_ends_its_row_group() {
     assert_eq!(groups, [4_100, 4, 2]);
 }
 
+/// The keys of a top-N contain the columns that it sorts by.
+#[test]
+fn the_index_of_long_keys_is_smaller_than_the_rows_and_in_memory_once() {
+    const KEY_BYTES: usize = 512 << 10;
+    let columns = vec![column(1, "k", ColumnType::Binary)];
+    let (schema, disk) = (Arc::new(Schema::new(1, columns, &["k".to_string()], None).unwrap()), disk());
+    let memtable = Arc::new(Memtable::new(schema));
+    let row = |byte: u8| (Op::Put, vec![Value::Binary(vec![byte; KEY_BYTES])]);
+    put(&memtable, &(2..11).map(row).collect::<Vec<_>>(), Sequence(1));
+    let sst = open(&disk, &flush(&disk, 1, &[memtable], &Options::default()).unwrap());
+
+    assert!(u64::from(sst.meta().footer_bytes) < sst.meta().bytes / 2);
+    let footer = &sst.content().unwrap().footer;
+    assert!(footer.metadata().memory_size() < KEY_BYTES);
+    assert!(!footer.schema().metadata().contains_key(INDEX_KEY));
+}
+
 #[test]
 fn every_type_comes_back_as_it_was_written() {
     let (schema, rows) = table_of_all_types();

@@ -34,6 +34,10 @@ const BLOCK_ROWS: usize = 2_048;
 /// and would otherwise decode megabytes of each file for them.
 const BLOCK_BINARY_BYTES: u64 = 512 << 10;
 
+/// With long keys, such a block ends only at the size of this many keys. The index has two keys of each row group, so it
+/// would otherwise be as large as the rows.
+const BLOCK_KEYS: u64 = 8;
+
 /// Approximate size limit of a row group. A scan fetches whole column chunks.
 const GROUP_BYTES: u64 = 8 << 20;
 
@@ -248,7 +252,8 @@ impl Encoder {
         let last = at.zip(places).position(|(row, place)| {
             let bytes: usize = columns.iter().map(|column| column.value(row).len()).sum();
             self.binary_bytes = bytes + if place == 0 { 0 } else { self.binary_bytes };
-            self.binary_bytes as u64 >= self.scale.bytes(BLOCK_BINARY_BYTES)
+            let limit = BLOCK_BINARY_BYTES.max(BLOCK_KEYS * rows.keys[row].0.len() as u64);
+            self.binary_bytes as u64 >= self.scale.bytes(limit)
         });
         last.map(|last| last + 1)
     }
