@@ -12,15 +12,11 @@ macro_rules! pages {
 const MANUAL: &[(&str, &str)] = pages! {
     "": ["README"]
     "sim/": ["CHANGELOG"]
-    "sim/docs/": [
-        "account" "ci" "data" "debug-tools" "debugging" "endings" "faults" "generated" "hunting" "kafka" "language"
-        "oracle-rules" "oracles" "other-runs" "recipes" "reference" "rust" "scenarios" "search" "snapshots" "sweeps"
-        "testing" "tutorial" "vacuous" "workloads"
-    ]
+    "sim/docs/": ["tutorial" "scenarios" "faults" "recipes" "rust" "snapshots" "ci" "debugging" "oracles" "reference"]
     "sim/world/": ["README"]
     "engine/docs/": [
-        "architecture" "connecting" "contributing" "errors" "events" "fill" "formats" "glossary" "limits" "metrics"
-        "operations" "options" "performance" "repair" "sinks" "sources" "sql"
+        "fill" "operations" "repair" "connecting" "sql" "kafka" "limits" "performance"
+        "options" "events" "metrics" "errors" "glossary" "contributing" "formats"
     ]
 };
 
