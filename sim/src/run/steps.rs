@@ -493,7 +493,8 @@ async fn run_statement(
     let client = statement.client.as_deref().unwrap_or(STEPS);
     let within = deadline_of(&clients, client, statement.within, statement.unknown);
     let deadline = now() + within;
-    let statement = Statement { sql: hub.with_job_id(&statement.sql, within).await, ..statement.clone() };
+    let named = &statement.sql;
+    let mut statement = Statement { sql: hub.with_job_id(named, within).await, ..statement.clone() };
     let mut within = deadline.saturating_sub(now());
     let before = Before::now(&clients);
     let truncated = hub.state().relations().rows_to_truncate(&statement.sql);
@@ -507,6 +508,11 @@ async fn run_statement(
             None => clients.execute(client, sql, timeout).await,
             Some(node) => clients.execute_at(client, node, sql, timeout).await,
         };
+        if let Some(later) = hub.with_later_job_id(named, sql, answer.as_ref().err()) {
+            statement.sql = later;
+            continue;
+        }
+
         // If the statement timed out while a breakpoint held a fill, repeat it for as long as that hold lasted.
         let is_late = answer.as_ref().is_err_and(has_timed_out);
         if is_late && hub.held_time() > held && must_see_fills_end(&statement) {

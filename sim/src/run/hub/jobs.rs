@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use engine::catalog::TableDef;
+use engine::error::{Error, Invalid};
 use engine::meta::ProcedureState;
 
 use super::relations::Relations;
@@ -20,6 +21,14 @@ impl Hub {
             let _ = madsim::time::timeout(timeout, started).await;
         }
         self.state().with_job_id(sql)
+    }
+
+    /// The statement to send next, if the engine refused `sent` because a refill replaced the job while it was on its
+    /// way. `named` is the statement with the job's name.
+    pub(crate) fn with_later_job_id(&self, named: &str, sent: &str, refusal: Option<&Error>) -> Option<String> {
+        let Some(Error::Invalid { code: Invalid::OutOfRange, .. }) = refusal else { return None };
+        let now = self.state().with_job_id(named);
+        (now != sent).then_some(now)
     }
 }
 

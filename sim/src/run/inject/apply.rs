@@ -322,16 +322,24 @@ impl Injector {
     }
 
     pub(super) async fn send_statement(self, source: Source, label: String, sql: String) -> Result<Output, Failed> {
-        let sql = self.hub.with_job_id(&sql, PATIENCE).await;
+        let named = sql;
+        let mut sql = self.hub.with_job_id(&named, PATIENCE).await;
         let of_source = |failed| match &source {
             Source::Rule(name) => Failed { cause: Cause::Rule(name.clone()), ..failed },
             Source::Branch(_) => Failed { cause: Cause::Branch, ..failed },
             Source::Step(_) | Source::Storm(_) => failed,
         };
-        let wrong = |err| failed(&err, format!("{label}: {sql}: {err}"));
         let before = crate::run::refusal::Before::now(&self.clients);
+        let answer = loop {
+            let answer = self.clients.execute(&label, &sql, PATIENCE).await;
+            match self.hub.with_later_job_id(&named, &sql, answer.as_ref().err()) {
+                Some(later) => sql = later,
+                None => break answer,
+            }
+        };
+        let wrong = |err| failed(&err, format!("{label}: {sql}: {err}"));
         let refused = |err| before.failure(&self.clients, &sql, &err, format!("{label}: {sql}: {err}"));
-        let output = self.clients.execute(&label, &sql, PATIENCE).await.map_err(refused).map_err(of_source)?;
+        let output = answer.map_err(refused).map_err(of_source)?;
         if let Source::Rule(rule) = &source {
             self.hub.state().journal.answered(rule, &sql, &output);
         }
