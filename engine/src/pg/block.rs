@@ -5,6 +5,10 @@
 //!
 //! After an error, a block refuses all statements until it ends, as in PostgreSQL: scripts rely on that to skip the statements that
 //! depend on the failed one.
+//!
+//! A ROLLBACK outside a block fails too, if a statement has written since the last BEGIN, COMMIT or ROLLBACK. ROLLBACK
+//! TO fails if a statement has written since the savepoint. The COMMIT of a failed block acts as ROLLBACK. READ
+//! UNCOMMITTED acts as READ COMMITTED, and a BEGIN with a higher level leaves a failed block.
 
 use std::collections::VecDeque;
 

@@ -2,6 +2,10 @@
 //!
 //! Integers and texts become plain literals, so a prepared statement takes the same fast paths as one with
 //! constants. The type of a constant follows from that of its parameter, so that all executions have the same columns.
+//!
+//! A `numeric` is a DECIMAL even if it is whole. If the statement takes no DECIMAL there, as in `round(x, $1)`, all its
+//! whole `numeric` parameters become integers. A binary infinity is the start of the year 1 or the end of 9999, because
+//! asyncpg sends Python's `min` and `max` in that way.
 
 use arrow::datatypes::DataType;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};

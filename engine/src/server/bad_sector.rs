@@ -1,6 +1,9 @@
 //! Decides when a log that the disk cannot read counts as damaged. This is pure: the caller passes the time.
 //!
 //! A bad sector and a fault of a cable give the same error. Only time tells them apart.
+//!
+//! A read that fails with EIO, EBADMSG or EUCLEAN counts as a bad sector. Any other error never counts as damage. A
+//! node keeps trying the segment until it can rejoin, and a rejoin needs a readable file `identity`.
 
 use std::time::Duration;
 

@@ -11,6 +11,8 @@
 //! After a crash before step 4, the next start finds the damage again. After one during step 4, the remaining segments
 //! are either damaged too, or they open and forget the old replicas. An old replica's files stay until meta drops it.
 //!
+//! The old files stay beside the new ones, so the disk needs room for `node_repairs` extra replicas.
+//!
 //! Not here: damage that loses no vote (`repair`), or only that of one replica (`store::open`).
 
 use std::time::Duration;

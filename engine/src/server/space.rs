@@ -16,6 +16,9 @@
 //!
 //! A node that is into its reserve keeps its replicas, but leads only as a last resort. A hand-over prefers any voter
 //! with room, and the node stands for election one election timeout after those voters.
+//!
+//! The log frees only whole segments, so a disk needs room for several of `log_segment_bytes`. A view follows a
+//! TRUNCATE row by row. On a full disk, the keys that it deletes must fit into half of the reserve.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -3,6 +3,9 @@
 //! The reader completes the row before it enters a chunk, so regions, indexes and views see only whole rows. The stored
 //! row is the last one of its key in the chunk, or else the one that the table has now. A region that is ahead of the
 //! reader may return a later row. That is harmless: the chunk then replays every message up to that row.
+//!
+//! It is an error if the source lacks the row, as after a change of its key. A real NULL beside the placeholder is
+//! stored. So `merge_mode = last_non_null` is not needed, and would ignore an upstream `SET x = NULL`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

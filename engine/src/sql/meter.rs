@@ -6,6 +6,8 @@
 //!
 //! DataFusion passes no context to an expression, so the meter is a task-local value. Expressions outside the scope of
 //! a meter have no bounds: the rows of a view must not depend on a node's options or load.
+//!
+//! The concatenation of literals is not counted. Constants in `INSERT .. VALUES` obey the timeout, but not a cancel.
 
 mod functions;
 mod operators;

@@ -9,6 +9,9 @@
 //!
 //! The client keeps no state. Each region stores which pieces it has, in the same log entry as their rows.
 //!
+//! A file is one piece if it fits `rpc_frame_bytes`, its rows fit `query_memory_bytes`, and those of each region fit
+//! half a frame. The pieces of a larger file have up to 4 MiB. `Session::ingest_parquet` takes only files of one piece.
+//!
 //! Not here: finding files in folders, naming them, and the progress bar. Those are in the program `seedbed`.
 
 mod columns;

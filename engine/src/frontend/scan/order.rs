@@ -2,6 +2,9 @@
 //!
 //! The sort or the aggregate stays in the plan. The scan below it [walks](super::walk) each region from one end, and
 //! stops when enough rows have passed the filters between them. So it returns a superset of the first rows.
+//!
+//! OFFSET adds to the rows that a walk needs, and further sort keys add the ties of the last row. The key's order is
+//! not used if WHERE narrows another key more.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! A property: all seeds of a generated mid-fill scenario give one fill snapshot.
 //!
-//! `FILL_CASES=200 FILL_SEEDS=10 cargo test --workspace --test cli all_seeds` runs more. `FILL_FIRST` is the first case.
+//! `FILL_CASES=200 FILL_SEEDS=10 cargo test --workspace --test cli all_seeds -- --ignored` runs more.
+//! `FILL_FIRST` is the first case.
 
 use sim::internal::Draws;
 
