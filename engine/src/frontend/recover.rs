@@ -317,7 +317,7 @@ fn fate_of(region: RegionId, findings: &Findings) -> Fate {
 async fn fail_views(routes: &Routes, deadline: Deadline) -> Result<()> {
     let by = ProcedureRef { procedure: ProcedureId::default(), step: 0, term: 0 };
     for status in routes.views(deadline).await? {
-        let Some(reason) = &status.failed else { continue };
+        let Some(reason) = status.failure() else { continue };
         for def in &status.view.regions {
             let fail = Request::View { region: def.id, change: ViewChange::Fail { reason: reason.clone() }, by };
             match routes.region(def, &fail, deadline).await.result {

@@ -385,7 +385,7 @@ impl Sink {
     fn failure(&self, shipping: Option<&Shipping>) -> Option<String> {
         let is_stopped = shipping.is_some_and(|shipping| shipping.is_stopped) && !self.status.is_following();
         let stop = is_stopped.then(|| format!("topic {:?} was deleted and created again", self.def.topic));
-        stop.or_else(|| self.status.failed.clone())
+        stop.or_else(|| self.status.failure().cloned())
     }
 
     fn check_alive(&self, shipping: Option<&Shipping>) -> Result<()> {

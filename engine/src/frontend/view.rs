@@ -309,7 +309,7 @@ impl Frontend {
                 Err(err) => error = Some(err.to_string()),
             }
         }
-        if error.is_none() && (status.failed.is_none() || status.state == ViewPhase::Ready) {
+        if error.is_none() && status.failure().is_none() {
             error = self.check_health(&status.view, deadline).await.err().map(|err| err.to_string());
         }
         Fill { regions: [(status.view.id, status.view.regions.len())].into(), status, legs, total, positions, error }

@@ -215,6 +215,11 @@ impl ViewStatus {
     /// The step of a failed view that meta will refill, because its feeder has changed. Its state is `filling`.
     pub(crate) const FOLLOWING: &str = "following";
 
+    /// Why the view itself has failed. None for a ready view, even if its successor was dropped.
+    pub(crate) fn failure(&self) -> Option<&String> {
+        if self.state == ViewPhase::Failed { self.failed.as_ref() } else { None }
+    }
+
     pub(crate) fn is_following(&self) -> bool {
         self.step.as_deref() == Some(ViewStatus::FOLLOWING)
     }

@@ -114,7 +114,7 @@ impl Frontend {
         let feeder = sink.view.as_ref().and_then(|def| def.legs.first());
         let Some(LegDef { name, .. }) = feeder.filter(|leg| leg.reads_view()) else { return Ok(()) };
         let views = self.routes().views(self.usual_deadline()).boxed().await?;
-        for next in views.iter().filter(|status| status.view.name == *name && status.failed.is_none()) {
+        for next in views.iter().filter(|status| status.view.name == *name && status.failure().is_none()) {
             let mut key = sink.schema.sink().into_iter().flat_map(|def| &def.key);
             if let Some(column) = key.find(|column| is_respelled_in(column, &sink.schema, &next.view.schema)) {
                 let message =
