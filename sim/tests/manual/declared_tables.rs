@@ -9,7 +9,7 @@ use proc_macro2::{TokenStream, TokenTree};
 use quote::ToTokens;
 use syn::{Expr, ImplItem, Item, Lit, Stmt};
 
-use crate::page::{Page, read, table};
+use crate::page::{read, table};
 
 pub fn items(path: &str) -> Vec<Item> {
     syn::parse_file(&read(path)).unwrap().items
