@@ -170,7 +170,7 @@ pub enum Command {
         /// Timeout of each request to the cluster: 90s, 5min, or a number of seconds.
         #[arg(long, value_name = "TIME", default_value = "30s", value_parser = timeout)]
         timeout: Duration,
-        /// Do not wait until the views and indexes are filled.
+        /// Do not wait until the views and indexes are filled. Only then does a view's `fill_rate_limit` apply.
         #[arg(long)]
         no_wait: bool,
         /// Do not create the backup's users.

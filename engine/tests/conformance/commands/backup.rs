@@ -144,6 +144,33 @@ fn a_restored_view_keeps_its_meaning_after_its_tables_have_changed() {
 }
 
 #[test]
+fn a_restore_that_waits_lifts_the_rate_limits_of_its_own_fills() {
+    let local = Local::started(1);
+    let define = |table: &str| {
+        local.csv(&format!(
+            "CREATE TABLE {table} (k INT PRIMARY KEY); INSERT INTO {table} SELECT * FROM generate_series(1, 300);
+             CREATE MATERIALIZED VIEW of_{table} WITH (fill_rate_limit = 1) AS SELECT k FROM {table}"
+        ))
+    };
+    let restore = |options: &[&str]| {
+        local.csv("DROP MATERIALIZED VIEW of_saved; DROP TABLE saved");
+        local.run(&[&["restore", "copy"], options].concat()).ok();
+    };
+    let jobs = || local.csv("SELECT object, state, rate_limit FROM sys.fills ORDER BY 1");
+    let both_limited = "object,state,rate_limit\nof_other,filling,1\nof_saved,filling,1\n";
+    define("saved");
+    local.run(&["backup", "copy"]).ok();
+    define("other");
+
+    restore(&["--no-wait"]);
+    assert_eq!(jobs(), both_limited);
+    restore(&[]);
+    assert_eq!(jobs(), "object,state,rate_limit\nof_other,filling,1\nof_saved,ready,\n");
+    local.csv("REFILL MATERIALIZED VIEW of_saved");
+    assert_eq!(jobs(), both_limited);
+}
+
+#[test]
 fn a_backup_of_format_1_restores_and_a_newer_one_is_refused() {
     let local = Local::started(1);
     local.write("manifest.json", r#"{"format": 4}"#);

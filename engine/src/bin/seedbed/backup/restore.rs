@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use engine::error::{Error, Invalid, Result};
-use engine::frontend::Frontend;
+use engine::frontend::{Frontend, Output};
 use engine::protocol::meta::{MetaAnswer, MetaRequest};
 use engine::sql::{self, Planner, SinkStatement, SinkVerb, Statement, quote_name};
 use seedbed_io::runtime::sleep;
@@ -16,15 +16,15 @@ use seedbed_io::runtime::sleep;
 use super::load::Load;
 use super::manifest::{Definition, Manifest, Table};
 use super::{catalog, rows};
-use crate::client::Client;
+use crate::client::{Client, unexpected_answer};
 use crate::console::{self, count};
-use crate::sql::Session;
+use crate::sql::{Session, cells};
 
 /// The settings of a restore.
 pub struct Restore {
     /// The timeout of each request.
     pub within: Duration,
-    /// Whether it waits for the fills.
+    /// Whether it waits for the fills. Those of views then run without their rate limits.
     pub waits: bool,
     pub has_users: bool,
     pub has_sources: bool,
@@ -224,6 +224,11 @@ impl Run<'_> {
         for view in &manifest.views {
             created.push((format!("MATERIALIZED VIEW {}", quote_name(&view.name)), self.create(view).await));
         }
+        if self.settings.waits
+            && let Err(err) = self.lift_rate_limits(&manifest.views).await
+        {
+            console::warn(format!("a view may still be filled at its fill_rate_limit: {err}"));
+        }
         for index in &manifest.indexes {
             let what = format!("INDEX {} ON {}", quote_name(&index.name), quote_name(&index.table));
             created.push((what, self.execute(&index.statement).await));
@@ -251,6 +256,29 @@ impl Run<'_> {
             console::note("all tables were restored; the first failure was:");
             Err(first)
         })
+    }
+
+    /// A view's `fill_rate_limit` protects the clients of its tables, and restored tables have none yet. Only the job loses
+    /// the limit. The definition keeps it for a later REFILL.
+    async fn lift_rate_limits(&self, views: &[Definition]) -> Result<()> {
+        let limited = "SELECT job_id, object FROM sys.fills \
+                       WHERE kind = 'materialized view' AND state = 'filling' AND rate_limit IS NOT NULL";
+        let answer = self.frontend.session().execute_within(limited, self.settings.within).await?;
+        let Output::Rows { batches, .. } = answer else { return Err(unexpected_answer()) };
+
+        for batch in &batches {
+            for row in cells(batch)? {
+                let [Some(job), Some(name)] = &row[..] else { return Err(unexpected_answer()) };
+                // The cluster may have views of its own.
+                if views.iter().any(|view| view.name == *name) {
+                    self.execute(&format!("ALTER JOB {job} UNSET rate_limit")).await?;
+                    console::note(format!(
+                        "view {name} is filled without its fill_rate_limit; --no-wait keeps the limit"
+                    ));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// A fill may take any time. The wait ends early only if the cluster stops answering.

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use engine::error::{Error, Result};
 
 pub use self::output::Printer;
+pub use self::rows::cells;
 use self::script::split_statements;
 pub use self::session::Session;
 use crate::{console, text};
