@@ -6,6 +6,7 @@
 )]
 
 use std::fmt::Write as _;
+use std::fs::File;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -15,7 +16,7 @@ use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray};
 use nix::sys::signal::Signal;
 use parquet::arrow::ArrowWriter;
 
-use crate::commands::{signal, until};
+use crate::commands::{show_after_failure, signal, until};
 
 struct Cluster {
     folder: tempfile::TempDir,
@@ -28,6 +29,7 @@ impl Drop for Cluster {
             let _ = child.kill();
             let _ = child.wait();
         }
+        (1..=self.nodes.len()).for_each(|node| show_after_failure(&self.log(node)));
     }
 }
 
@@ -65,12 +67,18 @@ impl Cluster {
         self.folder.path().join(format!("n{node}.toml"))
     }
 
+    /// It has the standard error of all starts of the node.
+    fn log(&self, node: usize) -> PathBuf {
+        self.folder.path().join(format!("n{node}.log"))
+    }
+
     fn serve(&mut self, node: usize) {
+        let log = File::options().create(true).append(true).open(self.log(node)).unwrap();
         let child = program()
             .args(["serve", "--config"])
             .arg(self.config(node))
             .stdout(Stdio::null())
-            .stderr(Stdio::inherit())
+            .stderr(log)
             .spawn()
             .unwrap();
         self.nodes[node - 1] = Some(child);
@@ -111,6 +119,11 @@ impl Cluster {
             let output = seedbed(&["sql", "--node", &node.to_string(), "--config"], &self.config(node), &[sql]);
             output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
         })
+    }
+
+    /// Runs the statements once, in one session of node 1.
+    fn csv(&self, statements: &[&str]) -> Output {
+        seedbed(&["sql", "--format", "csv", "--config"], &self.config(1), statements)
     }
 }
 
@@ -177,7 +190,7 @@ fn a_file_is_ingested_once() {
     let numbers: ArrayRef = Arc::new(Int64Array::from(vec![1, 2]));
     let rows = RecordBatch::try_from_iter([("k", keys), ("n", numbers)]).unwrap();
     let file = cluster.folder.path().join("rows.parquet");
-    let mut writer = ArrowWriter::try_new(std::fs::File::create(&file).unwrap(), rows.schema(), None).unwrap();
+    let mut writer = ArrowWriter::try_new(File::create(&file).unwrap(), rows.schema(), None).unwrap();
     writer.write(&rows).unwrap();
     writer.close().unwrap();
     for _ in 0..2 {
@@ -200,7 +213,7 @@ fn a_folder_is_ingested_with_its_partitions() {
             .unwrap();
         let path = data.join(format!("year={year}/{name}"));
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        let mut writer = ArrowWriter::try_new(std::fs::File::create(path).unwrap(), rows.schema(), None).unwrap();
+        let mut writer = ArrowWriter::try_new(File::create(path).unwrap(), rows.schema(), None).unwrap();
         writer.write(&rows).unwrap();
         writer.close().unwrap();
     }
@@ -367,7 +380,6 @@ fn the_store_and_the_backup_of_8e8143ae_give_their_answers() {
     check_release("store-8e8143ae", 27641, &[("half", 30)]);
 }
 
-/// `expected-*.txt` is a transcript: each statement follows `> `, and its rows follow it. The logins at its end need psql.
 /// `paused` names the paused fills, and the rows that each has at least.
 fn check_release(name: &str, first_port: u16, paused: &[(&str, u64)]) {
     let (count, nodes) = if name == "store-7a75f323" { (4, "four") } else { (3, "three") };
@@ -404,44 +416,73 @@ fn check_release(name: &str, first_port: u16, paused: &[(&str, u64)]) {
     let sinks = if matches!(name, "store-7b4d0f3d" | "store-7a75f323") { 3 } else { 2 };
     stored.sql(1, &format!("SELECT 1 / (count(unsent_keys) >= least(count(*), {sinks}))::INT FROM sys.sinks"));
 
+    check_transcript(&stored, name, &folder.join("expected-store.txt"), paused);
+    // Idle nodes use CPU too. The folder stays, because it has the backup.
+    (1..=usize::from(count)).for_each(|node| stored.kill(node));
+
     let restored = Cluster::start_with(1, &format!("[brokers.main]\naddresses = [\"{broker}\"]\n"));
     done(&seedbed(&["restore", "--config"], &restored.config(1), &[folder.join("backup").to_str().unwrap()]));
+    check_transcript(&restored, name, &folder.join("expected-backup.txt"), paused);
+}
 
-    for (cluster, transcript) in [(stored, "expected-store.txt"), (restored, "expected-backup.txt")].iter() {
-        let run = |sql: &str| seedbed(&["sql", "--format", "csv", "--config"], &cluster.config(1), &[sql]);
-        let csv = |sql: &str| {
-            let output = run(sql);
-            done(&output);
-            String::from_utf8(output.stdout).unwrap()
-        };
-        let mut transcript = std::fs::read_to_string(folder.join(transcript)).unwrap();
-        for (fill, _) in paused {
+/// In a transcript, each statement follows `> `, and its rows follow it. The logins at its end need psql.
+fn check_transcript(cluster: &Cluster, release: &str, file: &Path, paused: &[(&str, u64)]) {
+    let last_line = |sql: &str| {
+        let output = cluster.csv(&[sql]);
+        done(&output);
+        String::from_utf8(output.stdout).unwrap().lines().last().unwrap_or_default().to_owned()
+    };
+    let mut transcript = std::fs::read_to_string(file).unwrap();
+    for (fill, _) in paused {
+        let mark = format!("@{fill}");
+        if transcript.contains(&mark) {
             // A view that is being replaced has two jobs.
-            let jobs = csv(&format!("SELECT job_id FROM sys.fills WHERE object = '{fill}' ORDER BY job_id"));
-            transcript = transcript.replace(&format!("@{fill}"), jobs.lines().last().unwrap_or_default());
-        }
-        if transcript.contains("@trash") {
-            let moved = csv("SELECT max(replica) FROM sys.trash WHERE node = 1 AND table_name = 'moved'");
-            transcript = transcript.replace("@trash", moved.lines().last().unwrap_or_default());
-        }
-        // Steps in lower case are no statements.
-        let steps = transcript[2..].split("\n> ").take_while(|step| !step.starts_with("as "));
-        for step in steps.filter(|step| !step.starts_with(char::is_lowercase)) {
-            let (sql, expected) = step.split_once('\n').unwrap_or((step, ""));
-            if let Some(code) = expected.strip_prefix("FAILED\n") {
-                let output = run(sql);
-                assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(code), "{sql}");
-                continue;
-            }
-            let found = csv(sql);
-            // The views above a replaced one follow it by themselves.
-            if name == "store-d87cb937" && sql.starts_with("WAIT FOR MATERIALIZED VIEW shares") {
-                cluster.sql(1, "SELECT count(*) FROM large");
-                cluster.sql(1, "SELECT count(*) FROM chained");
-            }
-            // A region is named without its table's id, which a restore changes.
-            let found: Vec<&str> = found.lines().filter_map(|line| line.rsplit('/').next()).collect();
-            assert_eq!(found.join("\n"), expected, "{sql}");
+            let job = last_line(&format!("SELECT max(job_id) FROM sys.fills WHERE object = '{fill}'"));
+            transcript = transcript.replace(&mark, &job);
         }
     }
+    if transcript.contains("@trash") {
+        let moved = last_line("SELECT max(replica) FROM sys.trash WHERE node = 1 AND table_name = 'moved'");
+        transcript = transcript.replace("@trash", &moved);
+    }
+
+    // Steps in lower case are no statements.
+    let steps = transcript[2..].split("\n> ").take_while(|step| !step.starts_with("as "));
+    let mut pending = Vec::new();
+    for step in steps.filter(|step| !step.starts_with(char::is_lowercase)) {
+        if let Some((sql, code)) = step.split_once("\nFAILED\n") {
+            check_steps(cluster, &std::mem::take(&mut pending));
+            let output = cluster.csv(&[sql]);
+            assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(code), "{sql}");
+            continue;
+        }
+        pending.push(step);
+        // The views above a replaced one follow it by themselves.
+        if release == "store-d87cb937" && step.starts_with("WAIT FOR MATERIALIZED VIEW shares") {
+            check_steps(cluster, &std::mem::take(&mut pending));
+            cluster.sql(1, "SELECT count(*) FROM large");
+            cluster.sql(1, "SELECT count(*) FROM chained");
+        }
+    }
+    check_steps(cluster, &pending);
+}
+
+/// Each step is a statement and the lines of its answer. One process runs them all, because its start costs more than most.
+fn check_steps(cluster: &Cluster, steps: &[&str]) {
+    if steps.is_empty() {
+        return;
+    }
+    let steps = Vec::from_iter(steps.iter().map(|step| Vec::from_iter(step.split('\n'))));
+    let output = cluster.csv(&Vec::from_iter(steps.iter().map(|step| step[0])));
+    let [out, err] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+
+    // A region is named without its table's id, which a restore changes.
+    let mut lines = out.lines().filter_map(|line| line.rsplit('/').next());
+    for step in &steps {
+        let (sql, expected) = (step[0], &step[1..]);
+        let found = Vec::from_iter(lines.by_ref().take(expected.len()));
+        assert_eq!(found, expected, "{sql}, or the statement before it\n{err}");
+    }
+    assert_eq!(lines.next(), None, "the last answer has more rows");
+    done(&output);
 }

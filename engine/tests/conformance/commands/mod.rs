@@ -64,6 +64,7 @@ struct Local {
 impl Drop for Local {
     fn drop(&mut self) {
         self.kill();
+        show_after_failure(&self.path("server.err"));
     }
 }
 
@@ -177,6 +178,16 @@ impl Local {
         let text = self.read(from);
         assert!(text.contains(old), "{text}");
         self.write(to, text.replace(old, new));
+    }
+}
+
+/// Adds a server's log to the output of a test that is failing.
+#[expect(clippy::print_stderr, reason = "the harness prints it with the test's failure")]
+pub fn show_after_failure(log: &Path) {
+    if std::thread::panicking()
+        && let Ok(text) = fs::read(log)
+    {
+        eprintln!("---- {}\n{}", log.display(), String::from_utf8_lossy(&text));
     }
 }
 
