@@ -4,13 +4,15 @@
 //! `cargo sim review` or `cargo insta review` shows what changed.
 //!
 //! A test decodes only its own cell of a matrix, and the first. `cargo sim check` checks all. A few fixed seeds of the short
-//! generator are tests too. With the variable `ONLY_FILLS`, which `cargo test-quick` sets, only those and the
-//! [quick](is_quick) scenarios run.
+//! generator are tests too. With the variable `ONLY_QUICK`, which `cargo test-quick` sets, the only tests are those and
+//! the [quick](quick_files) scenarios, and none is ignored.
 //!
 //! The ignored tests run the other cells of a large matrix, and repeat runs. `REPEATS_SHARD=3/8` selects a part of them.
 //! The repeats show that the files record the product and not the scheduler:
 //! every story and fill again under another schedule, one scenario against its snapshots at 20 seeds, and at 17 with `--vary`,
 //! and one that gives every client the same answers under all drawn options.
+
+mod states;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -60,14 +62,27 @@ fn may_select(filter: &str, file: &Path) -> bool {
     stem.contains(before_seed) || format!("seed-{STIRRED}").contains(&filter.replace(|c: char| c.is_ascii_digit(), ""))
 }
 
-/// The quick tests have the scenarios of the README's table of inherited states, and those with a fill snapshot that do
-/// not only repeat a state.
-fn is_quick(name: &str, has_fill: bool) -> bool {
-    let (_, states) = README.split_once("## What a new leader inherits").expect("the README has the table of states");
-    states.contains(&format!("/{name}.toml)")) || has_fill && !REPEATS.contains(&name)
-}
+/// The quick tests have the scenarios that interrupt the [states], and those with a fill snapshot that do not only
+/// repeat a state. File names decide, so that no other scenario has to be read.
+fn quick_files(project: &Project) -> Result<Vec<PathBuf>, String> {
+    let stem = |file: &Path| {
+        let name = file.file_name().unwrap_or_default().to_string_lossy();
+        name.split(['@', '.']).next().unwrap_or_default().to_string()
+    };
+    let snapshots = glob::Pattern::escape(&project.snapshots().to_string_lossy());
+    let fills = glob::glob(&format!("{snapshots}/**/*.fill.snap")).map_err(|err| err.to_string())?;
+    let with_fill = BTreeSet::from_iter(fills.flatten().map(|file| stem(&file)));
 
-const README: &str = include_str!("../scenarios/README.md");
+    let mut files = project.files()?;
+    let names = BTreeSet::from_iter(files.iter().map(|file| stem(file)));
+    if let Some(gone) = states::SCENARIOS.iter().find(|name| !names.contains(**name)) {
+        return Err(format!("snapshots/states.rs names the scenario {gone}, which does not exist"));
+    }
+    let is_quick =
+        |name: &str| states::SCENARIOS.contains(&name) || with_fill.contains(name) && !REPEATS.contains(&name);
+    files.retain(|file| is_quick(&stem(file)));
+    Ok(files)
+}
 
 /// These interrupt a state that another quick scenario has. They differ in the query, the fault or the place.
 const REPEATS: &[&str] = &[
@@ -114,12 +129,8 @@ fn read(project: &Project, file: &Path, seeds: &[u64]) -> Result<Scenario, Strin
 
 fn tests_of_file(project: &Project, file: &Path) -> Result<Vec<Trial>, String> {
     let scenario = &read(project, file, &[])?;
-    let seeds = seeds(project, scenario);
-    let has_fill = seeds.iter().any(|(_, has_fill)| *has_fill);
-    let is_left_out = std::env::var_os("ONLY_FILLS").is_some() && !is_quick(&scenario.name, has_fill);
-
     let mut tests = Vec::new();
-    for (seed, has_fill) in seeds {
+    for (seed, has_fill) in seeds(project, scenario) {
         let name = format!("{}@seed-{seed}", scenario.name);
         if has_fill || Kind::Story.path(&project.snapshots(), scenario, seed).is_some() {
             let (project, scenario) = (project.clone(), scenario.name.clone());
@@ -127,15 +138,17 @@ fn tests_of_file(project: &Project, file: &Path) -> Result<Vec<Trial>, String> {
             tests.push(repeat.with_ignored_flag(true));
         }
         let (project, file): (Project, PathBuf) = (project.clone(), file.into());
-        let is_ignored = is_left_out || !is_sampled(scenario, seed);
+        let is_ignored = !is_sampled(scenario, seed);
         tests.push(Trial::test(name, move || test(&project, &file, seed)).with_ignored_flag(is_ignored));
     }
     Ok(tests)
 }
 
 fn tests(project: &Project, arguments: &Arguments) -> Result<Vec<Trial>, String> {
+    let is_quick = std::env::var_os("ONLY_QUICK").is_some();
+    let files = if is_quick { quick_files(project)? } else { project.files()? };
     let mut tests = Vec::new();
-    for file in project.files()? {
+    for file in files {
         if arguments.filter.as_ref().is_none_or(|filter| may_select(filter, &file)) {
             tests.extend(tests_of_file(project, &file)?);
         }
@@ -146,6 +159,11 @@ fn tests(project: &Project, arguments: &Arguments) -> Result<Vec<Trial>, String>
     let name = "the_result_is_one_for_every_seed_and_every_set_of_options";
     tests
         .push(Trial::test(name, move || one_result(&project, "leader_power_loss_during_load")).with_ignored_flag(true));
+
+    // The quick tests list only what they run.
+    if is_quick && !arguments.ignored && !arguments.include_ignored {
+        tests.retain(|test| !test.has_ignored_flag());
+    }
     Ok(tests)
 }
 

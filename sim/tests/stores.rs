@@ -2,6 +2,8 @@
 //!
 //! `scenarios/data/store-vN.tar.gz` holds a one-node and a three-node cluster, `queries.sql`, and the answers in `expected.txt`.
 //! Faults during the upgrade are the scenario `stores_of_format_1_upgrade_through_a_power_loss`.
+//!
+//! With the variable `ONLY_QUICK`, which `cargo test-quick` sets, only the first and the current format run on three nodes.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,10 +20,42 @@ use engine::protocol::{Request, Response};
 use engine::server::{Node, NodeConfig, Seams, print_rows};
 use engine::storage::manifest::Manifest;
 use engine::types::NodeId;
+use libtest_mimic::{Arguments, Trial};
+use madsim::runtime::Runtime;
 use madsim::time::sleep;
 use sim::internal::{Archive, Cluster, Plan, SimDisk};
 
 const N1: NodeId = NodeId(1);
+
+fn main() {
+    let is_quick = std::env::var_os("ONLY_QUICK").is_some();
+    let mut tests = Vec::new();
+    for format in 1..=STORE_FORMAT {
+        let name = format!("the_golden_store_of_format_{format}_opens_resumes_and_takes_writes");
+        tests.push(trial(format!("{name}_on_one_node"), move || simulate(gives_its_answers(format, 1))));
+        if !is_quick || format == 1 || format == STORE_FORMAT {
+            tests.push(trial(format!("{name}_on_three_nodes"), move || simulate(gives_its_answers(format, 3))));
+        }
+    }
+    tests.extend([
+        trial("each_view_of_the_golden_stores_encodes_to_its_old_bytes", views_encode_to_their_old_bytes),
+        trial("a_store_of_a_newer_format_is_refused_and_no_byte_of_it_changes", || simulate(newer_store_is_refused())),
+        trial("a_file_of_a_later_version_stops_the_node_and_costs_no_replica", later_file_stops_the_node),
+    ]);
+    libtest_mimic::run(&Arguments::from_args(), tests).exit();
+}
+
+/// The test gets a thread of its own, because `RUST_MIN_STACK` does not apply to the main thread.
+fn trial(name: impl Into<String>, test: impl FnOnce() + Send + 'static) -> Trial {
+    Trial::test(name, move || match std::thread::spawn(test).join() {
+        Ok(()) => Ok(()),
+        Err(panic) => std::panic::resume_unwind(panic),
+    })
+}
+
+fn simulate<T>(test: impl Future<Output = T>) -> T {
+    Runtime::new().block_on(test)
+}
 
 fn data() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/data")
@@ -115,19 +149,9 @@ async fn gives_its_answers(format: u32, nodes: u32) {
     }
 }
 
-#[test]
-fn the_golden_store_of_each_format_opens_resumes_and_takes_writes() {
-    for format in 1..=STORE_FORMAT {
-        for nodes in [1, 3] {
-            madsim::runtime::Runtime::new().block_on(gives_its_answers(format, nodes));
-        }
-    }
-}
-
 /// A view's version and stages are fields in memory, and a comment before its query on disk.
-#[test]
-fn each_view_of_the_golden_stores_encodes_to_its_old_bytes() {
-    let views = (1..=STORE_FORMAT).flat_map(|format| madsim::runtime::Runtime::new().block_on(stored_views(format)));
+fn views_encode_to_their_old_bytes() {
+    let views = (1..=STORE_FORMAT).flat_map(|format| simulate(stored_views(format)));
     let mut found = Vec::new();
     for (table, bytes) in views {
         assert!(postcard::to_vec(&table).unwrap() == bytes, "view {} has other bytes", table.name);
@@ -174,8 +198,7 @@ async fn start_changed(path: &str, change: impl FnOnce(&mut Vec<u8>)) -> (Cluste
     (cluster, before)
 }
 
-#[tokio::test]
-async fn a_store_of_a_newer_format_is_refused_and_no_byte_of_it_changes() {
+async fn newer_store_is_refused() {
     let newer = STORE_FORMAT + 1;
     let (cluster, before) = start_changed("format", |bytes| *bytes = format!("{newer}\n").into()).await;
     let [(N1, stop)] = &cluster.stopped()[..] else { panic!("n1 runs") };
@@ -192,8 +215,7 @@ async fn a_store_of_a_newer_format_is_refused_and_no_byte_of_it_changes() {
     assert!(files(cluster.disk(N1)).await == before, "a file has changed");
 }
 
-#[test]
-fn a_file_of_a_later_version_stops_the_node_and_costs_no_replica() {
+fn later_file_stops_the_node() {
     fn next_catalog(bytes: &mut Vec<u8>) {
         bytes.truncate(bytes.len() - 4);
         let (_, machine) =
@@ -209,7 +231,7 @@ fn a_file_of_a_later_version_stops_the_node_and_costs_no_replica() {
         ("replicas/8/manifest/00000000000000000002.delta", next_magic),
         ("replicas/1/catalog", next_catalog as fn(&mut Vec<u8>)),
     ] {
-        madsim::runtime::Runtime::new().block_on(async {
+        simulate(async {
             let (cluster, before) = start_changed(path, change).await;
             let [(N1, stop)] = &cluster.stopped()[..] else { panic!("n1 runs with another version of {path}") };
             assert!(stop.0.code() == "mismatch" && stop.0.to_string().contains("is of another format"), "{stop}");
