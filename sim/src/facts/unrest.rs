@@ -73,3 +73,24 @@ impl Disturbances {
         self.regions.get(&region).map_or(&[], Vec::as_slice)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use engine::types::LogId;
+
+    use super::*;
+
+    #[test]
+    fn only_the_first_repair_of_each_replica_is_no_unrest() {
+        let disturbed_by = |repaired: &[u64]| {
+            let (mut unrest, region) = (Disturbances::default(), RegionId::META);
+            for replica in repaired.iter().copied().map(ReplicaId) {
+                let event = Event::ReplicaMended { region, replica, from: NodeId(3), last: LogId::default() };
+                unrest.receive(Duration::ZERO, Input::Event(NodeId(replica.0), &event), &Replicas::default());
+            }
+            Vec::from_iter(unrest.of(region).iter().map(|one| (one.kind, one.replica)))
+        };
+        assert!(disturbed_by(&[1, 2]).is_empty());
+        assert_eq!(disturbed_by(&[1, 2, 1]), [(Unrest::Repair, Some(ReplicaId(1)))]);
+    }
+}

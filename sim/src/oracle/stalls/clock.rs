@@ -4,6 +4,7 @@
 //!
 //! * An excuse stops the clock, and never takes time back.
 //! * A step takes back only the time that a step may take. So many short waits add up to a stall.
+//! * A fault that interrupts an attempt takes back as much as a step does, however long it lasts.
 
 use std::time::Duration;
 
@@ -19,16 +20,21 @@ pub(super) struct Clock {
     counted_until: Duration,
     /// The longest time that the next step was allowed to take.
     allowance: Duration,
+    /// Whether any time has counted since the last step or interruption.
+    has_run: bool,
 }
 
 impl Clock {
     pub(crate) fn new(now: Duration) -> Clock {
-        Clock { since: now, has_crept: false, idle: Duration::ZERO, counted_until: now, allowance: Duration::ZERO }
+        let (idle, allowance) = (Duration::ZERO, Duration::ZERO);
+        Clock { since: now, has_crept: false, idle, counted_until: now, allowance, has_run: false }
     }
 
     /// Counts the time up to `now`, except that before `excused_until`.
     pub(crate) fn run(&mut self, now: Duration, excused_until: Duration, allowance: Duration) {
-        self.idle += now.saturating_sub(self.counted_until.max(excused_until));
+        let counted = now.saturating_sub(self.counted_until.max(excused_until));
+        self.idle += counted;
+        self.has_run |= !counted.is_zero();
         self.allowance = self.allowance.max(allowance);
         self.hold(now);
     }
@@ -38,10 +44,11 @@ impl Clock {
         self.counted_until = self.counted_until.max(until);
     }
 
-    /// The work begins its step again, and gets a new allowance for it.
-    pub(crate) fn renew(&mut self) {
-        self.idle = self.stalled();
-        self.allowance = Duration::ZERO;
+    /// A fault is in effect, so the work may have to begin its step again. The new attempt gets a new allowance.
+    pub(crate) fn interrupt(&mut self) {
+        if self.has_run {
+            self.renew();
+        }
     }
 
     pub(crate) fn step(&mut self, now: Duration) {
@@ -61,6 +68,13 @@ impl Clock {
     /// Takes over the stall of an earlier attempt at the same work.
     pub(crate) fn inherit(&mut self, earlier: &Clock) {
         (self.since, self.idle) = (earlier.since, earlier.stalled());
+    }
+
+    /// Takes back the time that the last attempt was allowed to take.
+    fn renew(&mut self) {
+        self.idle = self.stalled();
+        self.allowance = Duration::ZERO;
+        self.has_run = false;
     }
 }
 

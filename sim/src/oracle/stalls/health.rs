@@ -4,6 +4,16 @@
 //! nodes without a fault. A fault of any other replica excuses nothing, as in the liveness mode of TigerBeetle's VOPR.
 //!
 //! The simulator reports its own faults. Events tell of elections and replicas. Nothing here asks a node for its opinion.
+//!
+//! An excuse outlasts its cause by the engine's backoff. With a scenario's default timers, that takes:
+//!
+//! | After | Time that does not count |
+//! |---|---|
+//! | A crash or an election | 3 s |
+//! | A paused node, or a fault of a disk, a CPU or a link | 3 to 6 s, by the length of the fault |
+//! | A half-open connection or a late answer | Up to 5 s. It grows with `heartbeat_ms` and `election_min_ms`, after which Raft closes a silent connection. |
+//! | A fault of a broker | 13 s |
+//! | A fault that may have deposed a leader, such as a lost majority | Up to 15 s |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,7 @@
-//! The one check of progress: work that is owed must not stand still while everything that it needs is well.
+//! The check `liveness/stalls`: owed work must not stand still while no node, link or region that it needs has a fault.
+//!
+//! The bound is twice the sum of `rpc_timeout_ms` and `retry_max_ms`, by default 6 s. Short waits of the same work add
+//! up. Each step of the work, such as a stored batch, counts as one check in the account.
 //!
 //! 1. [`work`] lists what is owed, from the rounds of a fill to the statements of clients. [`upkeep`] adds what the
 //!    cluster owes itself: [`elections`], open and current replicas, repairs, moves and switches.
@@ -12,7 +15,14 @@
 //! * Time counts only while the model can show that the work could go on. A step beside an excuse counts as skipped.
 //! * Only a fault excuses work without end. Any other excuse is itself owed work, or has a fixed length.
 //!
-//! Does not check: the hand-over from a leader that is only slow, and how long a node takes to notice erased files.
+//! # Does not check
+//!
+//! * A delay that meets no work, or that ends within the bound after the [backoff](health) that follows a fault.
+//! * DDL while any node or link has a fault. After a fault, DDL other than `CREATE TABLE` gets 10 s more for a lease.
+//! * `ADMIN` and `SHOW` statements, and a PostgreSQL client that is refused because others hold all `pg_connections`.
+//! * The hand-over from a leader that is only slow.
+//! * How long a node takes to notice erased files, and how long meta takes to learn of a lost replica.
+//! * Runs from stored data, and runs on real processes.
 
 mod clock;
 mod elections;
@@ -174,6 +184,10 @@ impl Stalls {
                 self.step_definitions(scene);
             } else if let Event::RegionRecovered { .. } = event {
                 self.health.touch(Part::Cluster, Cause::Members, now, now);
+            } else if let Event::ReplicaLost { .. } = event {
+                // Its node no longer owes its opening or its repair.
+                let skip = self.is_off(scene).unwrap_or(Skip::Unavailable);
+                self.checks.excused(STALLS, skip);
             }
         }
         for work in self.tracker.follow(scene, input) {
@@ -283,7 +297,7 @@ impl Stalls {
         let allowance = needs.allowance + backoff.min(needs.backoff_max);
         if matches!(work, Work::Upkeep(_)) && fault.is_some_and(|fault| fault.until >= scene.now) {
             // A fault that hits only an attempt starts another backoff each time.
-            watch.clock.renew();
+            watch.clock.interrupt();
         }
         watch.clock.run(scene.now, excuse.map_or(Duration::ZERO, |excuse| excuse.end), allowance);
         if let Some(excuse) = excuse {

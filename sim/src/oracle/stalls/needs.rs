@@ -1,4 +1,11 @@
 //! What each piece of work needs, and how long one of its steps may take. Pure.
+//!
+//! That time is the step's *allowance*, and only the time beyond it counts toward a stall. The allowance is the time of
+//! 20 commits, and 2 s more under a rate limit. Each running node with a fault adds `rpc_timeout_ms` and `retry_max_ms`,
+//! because a request may try that node first.
+//!
+//! With a small `fill_buffer_bytes` or `rpc_window`, unrelated work competes for memory or for a connection. A fault of
+//! any region then excuses all work.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -50,11 +50,41 @@ impl Bench {
         self.hear(node, Event::BecameLeader { region: RegionId::META, replica: ReplicaId(node.0), term });
     }
 
+    /// Puts meta's replicas into the catalog, so that the cluster owes their upkeep.
+    fn with_catalog() -> Bench {
+        let mut bench = Bench::new();
+        let members = BTreeMap::from(NODES.map(|node| (ReplicaId(node.0), node)));
+        let voters = vec![Vec::from_iter(members.keys().copied())];
+        for (replica, node) in members.clone() {
+            bench.hear(node, Event::MembershipEffective { replica, log_id: LogId::default(), voters: voters.clone() });
+        }
+        bench.meta.apply(Command::Bootstrap { nodes: NODES.into(), members, limits: Limits::of(&Options::default()) });
+        bench
+    }
+
+    /// The replica on n2 has stopped. Its node may take 3 s to open it again.
+    fn with_stopped_replica() -> Bench {
+        let mut bench = Bench::with_catalog();
+        let (region, replica, reason) = (RegionId::META, ReplicaId(2), "a write has failed".to_string());
+        bench.hear(NODES[1], Event::ReplicaReopening { region, replica, reason });
+        bench
+    }
+
+    /// The signatures of the stalls since the last call.
+    fn found(&mut self) -> Vec<String> {
+        Vec::from_iter(self.stalls.take_findings().iter().map(|finding| finding.violation().signature))
+    }
+
     /// Lets time pass while the nodes with these numbers are down.
     fn wait(&mut self, seconds: u64, down: &[u64]) {
+        self.wait_beside(seconds, down, Cause::Down);
+    }
+
+    /// Lets time pass while the nodes with these numbers have this fault.
+    fn wait_beside(&mut self, seconds: u64, sick: &[u64], cause: Cause) {
         for _ in 0..seconds {
             self.now += 1;
-            let ailing = down.iter().map(|node| (Part::Node(NodeId(*node)), Cause::Down)).collect();
+            let ailing = sick.iter().map(|node| (Part::Node(NodeId(*node)), cause)).collect();
             let machines = Machines { members: NODES.to_vec(), ailing, ..Machines::default() };
             self.with(|stalls, scene| stalls.sample(scene, machines));
         }
@@ -126,17 +156,60 @@ fn a_silent_connection_excuses_a_wait_until_raft_gives_it_up() {
 #[test]
 fn an_election_is_owed_while_a_majority_is_well() {
     let stalls = |seconds, down: &[u64]| {
-        let mut bench = Bench::new();
-        let members = BTreeMap::from(NODES.map(|node| (ReplicaId(node.0), node)));
-        let voters = vec![Vec::from_iter(members.keys().copied())];
-        for (replica, node) in members.clone() {
-            bench.hear(node, Event::MembershipEffective { replica, log_id: LogId::default(), voters: voters.clone() });
-        }
-        bench.meta.apply(Command::Bootstrap { nodes: NODES.into(), members, limits: Limits::of(&Options::default()) });
+        let mut bench = Bench::with_catalog();
         bench.model.receive(Duration::from_secs(bench.now), Input::Crash { node: NODES[0], power: false });
         bench.wait(seconds, down);
-        Vec::from_iter(bench.stalls.take_findings().iter().map(|finding| finding.violation().signature))
+        bench.found()
     };
     assert_eq!([stalls(9, &[1]).len(), stalls(60, &[1, 2]).len()], [0, 0]);
     assert_eq!(stalls(10, &[1]), ["an election idles"]);
+}
+
+#[test]
+fn a_stopped_replica_is_owed_its_opening_unless_it_is_lost() {
+    let lost = |replica: u64| {
+        let mut bench = Bench::with_stopped_replica();
+        bench.hear(NodeId(replica), Event::ReplicaLost { replica: ReplicaId(replica), file: "CURRENT".to_string() });
+        bench.wait(15, &[]);
+        assert_eq!(bench.stalls.checks.entry(STALLS).skipped.get(&Skip::Unavailable), Some(&1));
+        bench
+    };
+    assert!(lost(2).found().is_empty());
+    assert_eq!(lost(3).found(), ["a replica idles"]);
+
+    // A replica that has opened again is no longer lost.
+    let (mut bench, region, replica) = (lost(2), RegionId::META, ReplicaId(2));
+    let (flushed, flushed_sequence) = (Some(LogId::default()), Sequence(0));
+    bench.hear(NODES[1], Event::ReplicaOpened { region, replica, flushed, flushed_sequence });
+    bench.hear(NODES[1], Event::ReplicaReopening { region, replica, reason: "a write has failed".to_string() });
+    bench.wait(15, &[]);
+    assert_eq!(bench.found(), ["a replica idles"]);
+}
+
+#[test]
+fn upkeep_gets_new_allowances_only_while_faults_hit_what_it_needs() {
+    let hit_six_times = |node: u64| {
+        let mut bench = Bench::with_stopped_replica();
+        for _ in 0..6 {
+            bench.wait_beside(1, &[node], Cause::Disk);
+            bench.wait(9, &[]);
+        }
+        bench
+    };
+    assert!(!hit_six_times(3).found().is_empty());
+
+    let mut bench = hit_six_times(2);
+    assert!(bench.found().is_empty());
+    bench.wait(15, &[]);
+    assert_eq!(bench.found(), ["a replica idles"]);
+}
+
+#[test]
+fn a_long_fault_does_not_erase_the_stall_before_it() {
+    let mut bench = Bench::with_stopped_replica();
+    bench.stalls.has_overtime = true;
+    bench.wait(20, &[]);
+    bench.wait_beside(10, &[2], Cause::Disk);
+    bench.with(|stalls, scene| stalls.close(scene));
+    assert_eq!(bench.found(), ["a replica idles"]);
 }

@@ -1,6 +1,17 @@
 //! The work that the cluster owes itself, its steps, and what it needs. Pure.
 //!
 //! Such work excuses the fills and statements that wait for it, so it must have a bound of its own.
+//!
+//! | Work | Is owed while |
+//! |---|---|
+//! | An election | The region's leader is dead, deposed, paused or cut off, and a majority is well. One attempt may take `election_max_ms`. |
+//! | The opening and the catch-up of a replica | Its node runs, and the replica is neither lost nor closed by an operator. |
+//! | A repair | A replica has reported damage, and its peers are intact. |
+//! | A move and its start | A replica is lost, dead, missing or on a node that leaves, and another node can take it. |
+//! | A view's switch | Its successor is ready. |
+//!
+//! A fault of a part that the work needs may end an attempt, so the next attempt gets a new allowance. The work must
+//! make a step within one allowance and the bound after the backoff of the last such fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

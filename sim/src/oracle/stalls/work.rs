@@ -1,4 +1,10 @@
 //! The work that the cluster owes, and the entries and events that are its steps. Pure.
+//!
+//! | Work | Is owed while |
+//! |---|---|
+//! | A fill, and a view's backlog | The view or index is not ready. |
+//! | A ready view, a source or a sink | It is behind its feeder or its topic. |
+//! | A statement | Its client waits. |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
