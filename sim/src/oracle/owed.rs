@@ -1,16 +1,31 @@
 //! What the cluster owes each region, given its nodes, links and disks. Pure.
 //!
-//! | demand | owed when |
-//! |---|---|
-//! | serves | A majority of intact replicas is on usable nodes that reach each other, and meta or most nodes. |
-//! | works: writes, fills and DDL | That majority is in the *core*, and has room. |
-//! | heals | It has a majority in the core or on full disks, and a node of the core has room for each replica that is gone, behind or unreadable. |
-//! | rests | It serves, or would without its damage. Lossy links and retries get a rate. |
+//! A region is *owed* the progress that a correct engine can make beside the current faults. The endings check it.
 //!
-//! The core is one set of usable nodes that all reach each other, with a majority of meta. Work between regions needs it.
+//! | Demand | Is owed when | Is met when |
+//! |---|---|---|
+//! | serves | A majority of intact replicas is on usable nodes that reach each other, and meta or most nodes. | A leader confirms its majority, and each node of the core has opened its store. |
+//! | works | That majority is in the core, and has room. | Writes, fills and DDL advance. |
+//! | heals | It has a majority in the core or on full disks, and a node of the core has room for each replica that is gone, behind or unreadable. | It has its number of replicas on nodes that answer. Each is intact and readable, and keeps up with steady writes. |
+//! | rests | It serves, or would without its damage. | A window of time passes without an election, a transfer, a snapshot, a new replica or a repeated repair. |
+//!
+//! A node is *usable* if it runs, no call of its disk keeps failing or hanging, and an fsync is well within the timeouts
+//! of elections and requests. A node that has lost its log cannot rejoin while one of its regions has no majority, so it
+//! is not usable until then. A link is usable if it loses few packets, is not very narrow, and carries a vote in time.
+//!
+//! The *core* is one set of usable nodes that all reach each other, with a majority of meta. Work between regions needs
+//! it. A current replica on a full disk still votes, so it counts for the majority that a repair needs.
+//!
+//! Each demand has a bound, which follows from the engine's timeouts and the time of a commit on these disks and links.
+//! A fill's bound starts again whenever its position advances. Healing also gets the time to declare a node dead and to
+//! copy the data. Under `--allow slow`, each bound gets [overtime](super::bounds).
+//!
+//! The window of rest covers the engine's timers that start work, except the slowest ones. Lossy links allow a few
+//! elections in it, in proportion to the loss. Any other event may repeat at the pace of a retry. During the window, a
+//! client reads from each leader that has a sick disk or latent damage.
 //!
 //! The [`World`] has what the simulator did to the cluster, and where the catalog puts the replicas. It has nothing of
-//! the engine's opinion on a node. An excuse covers one region.
+//! the engine's opinion on a node. An *excuse* frees one region from a demand that is impossible or not promised.
 //!
 //! Not here: the waits and the probes (`run::ending::judge`), and the harm that is never allowed (`harm`).
 

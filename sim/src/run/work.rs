@@ -2,6 +2,13 @@
 //!
 //! Such a run would reach a timeout of virtual time too, but may need hours of real time for that. Events are the same
 //! in every replay, so this failure replays and shrinks.
+//!
+//! The run fails with `liveness` after 100,000 such events for each ten minutes of its `budget`. Progress is a finished
+//! step, a stored batch, a compaction, or a replica that opens or installs a snapshot. An answer to a client is progress
+//! too, unless the running step waits for the cluster. Each answer then allows 200 more events.
+//!
+//! Heartbeats do not count, nor do the events during a `sleep` or an ending. While a node or a link is down, each replica
+//! gets an allowance for its retries. An exemption of `liveness` turns the budget off.
 
 use engine::event::Event;
 use tokio::sync::oneshot;
