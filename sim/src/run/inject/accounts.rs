@@ -150,7 +150,13 @@ impl Injector {
         for (label, account) in &shared.accounts {
             if !self.has_met(label, account) && !is_excused(label) && !has_needless(account) {
                 let edit = "Add that work after the fault, or give the fault another target or a later end";
-                idle.push((label.clone(), format!("{}. {edit}", account.idle_sentence(&shared.misses))));
+                let how = match account.meets {
+                    Meets::FileRead => ". Flush the table first, so that it has a file",
+                    Meets::DiskCall => ". A read reaches the disk only if its rows are in files and not in a cache",
+                    Meets::Leader => ". After a crash, first add the step `wait = { leader = \"REGION\" }`",
+                    _ => "",
+                };
+                idle.push((label.clone(), format!("{}. {edit}{how}", account.idle_sentence(&shared.misses))));
             }
         }
         let declared = planned.iter().map(PlannedFault::label).chain(met.iter().map(String::as_str));
