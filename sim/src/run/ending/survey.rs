@@ -165,10 +165,7 @@ impl Finale {
             dead_after: (least(|it| it.node_dead_ms) > 0).then(|| most(|it| it.node_dead_ms)),
             periods: [most(|it| it.balance_interval_ms), most(|it| it.node_dead_ms), most(|it| it.scrub_period_ms)],
             retry: Duration::from_millis(least(|it| {
-                // An idle feeder logs the progress of its views again at this interval.
-                let advance_ms = (it.fill_stale_ms / 8).max(it.fill_advance_ms);
-                let advance_ms = if it.fill_stale_ms == 0 { u64::MAX } else { advance_ms };
-                it.retry_max_ms.min(it.expire_interval_ms).min(it.flush_interval_ms).min(advance_ms)
+                it.retry_max_ms.min(it.expire_interval_ms).min(it.flush_interval_ms)
             })),
             snapshot_chunk_bytes: least(|it| it.snapshot_chunk_bytes).max(1),
         }
