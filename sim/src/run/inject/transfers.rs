@@ -1,4 +1,15 @@
 //! Leader transfers: the choice of the region and the receiver, the request, and the way back.
+//!
+//! | `to` | The receiver |
+//! |---|---|
+//! | None, or a random follower or replica of the region | A drawn follower that can take over. One with a hung disk is the last choice. |
+//! | Another role, such as `old leader` | That node, if it can take over |
+//! | `n2` | That node, in any state |
+//! | `random node`, and in a storm | Any other replica, in any state |
+//!
+//! In the first two cases, the transfer waits for a working leader and a receiver. Unlike `ADMIN TRANSFER LEADER`, it does
+//! not wait until the receiver has caught up. A leader that hands over to a dead node accepts no write until the next
+//! election, but still sends the batches of a fill.
 
 use std::time::Duration;
 
