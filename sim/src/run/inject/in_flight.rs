@@ -2,6 +2,10 @@
 //!
 //! The seed draws a [`Fate`] for each rule and fill. Only a batch that crosses the network can be intercepted. So it stays
 //! unsent if it belongs to an index, or if a leader of the view is on the reader's node.
+//!
+//! A batch is intercepted only if the fault ends the feeder's attempt, or kills or cuts off a leader of the view. It can
+//! arrive late only in the first case, because only a new attempt sends a fence. An isolated or paused leader may still
+//! send the unsent batches after the fault, without effect.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
