@@ -3,6 +3,9 @@
 //! Sizes grow with the scenario's rows. One extreme sets `version_keep_ms` to an hour, so meta keeps a replaced view
 //! for that long. The run waits until meta drops the view. That wait counts toward neither the time to converge nor the
 //! `budget`.
+//!
+//! A third of the seeds each leave the first leaders to meta, put them all on one node, or draw a node for each table and
+//! view. They are not drawn if the faults name both a node, such as `n1`, and a role, such as `leader of it`.
 
 use toml::{Table, Value};
 
