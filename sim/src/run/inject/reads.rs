@@ -4,6 +4,10 @@
 //! * A replica completes an index. Later steps may remove a wrong entry, or the index.
 //!
 //! These probes change the schedule. So they run only where `image_percent` asks for sampled checks.
+//!
+//! A new leader is asked for its first rows until it serves, or for a second. Its answer must have each write that any
+//! replica had applied. It and then its peers are also asked for a read index, which the oracle `raft` checks. A run with
+//! a `measure` step is only asked for read indexes.
 
 use std::time::Duration;
 
