@@ -2,6 +2,8 @@
 //!
 //! The engine has no hook for this. A hold recognizes an activity by its kind of message, or by the files of a replica
 //! whose events show that it is at that work. So it may stop another operation on the same files instead.
+//!
+//! A delayed message also delays those after it on its connection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
