@@ -6,6 +6,8 @@
 //!
 //! A line has the virtual time, the node, the kind, a digest and a text. `call` pairs a reply with its request. The
 //! final ids distinguish tables of one name. Kafka and PostgreSQL traffic is not decoded.
+//!
+//! A `disk.write` lists the records that it adds to a log, or the parts of a manifest's edit.
 
 use std::collections::BTreeMap;
 use std::fs::File;
