@@ -1,4 +1,7 @@
 //! `sim replay`
+//!
+//! A replay of a run directory uses its copies of the inputs if the project has changed. Without the recorded data, or
+//! with an edited plan, it compares no fingerprints.
 
 mod bisect;
 mod debugger;
