@@ -3,6 +3,16 @@
 //! Such a fault legally delays statements, loses their answers, moves leaders and changes how often events occur.
 //! [`relax`] removes the expectations that depend on that. [`is_inconclusive`] recognizes the failures of the steps that remain.
 //! Neither weakens an oracle.
+//!
+//! | In the scenario | With `--vary` | With an added fault |
+//! |---|---|---|
+//! | Timeouts | 3 more minutes for a step, and 10 for the run | The same |
+//! | `happened` | Only reported | Not checked |
+//! | `rows`, `returns`, `check` | Compared, unless timing may change the rows | Not compared |
+//! | `holds` | Checked, unless timing may change the rows | The same |
+//! | The result snapshot | Compared, unless timing may change the rows | Compared only by `sim upgrade` |
+//! | Other snapshots | Not compared | Not compared |
+//! | A step that depends on timing, such as one that expects an error | If it fails, the run reports that and continues. | If it fails in a hunt or an exploration, the run is counted as *inconclusive*, and passes. |
 
 use std::collections::BTreeSet;
 
