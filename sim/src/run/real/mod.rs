@@ -6,6 +6,15 @@
 //!
 //! A server waits for the simulator at each event, so a rule can kill it at an exact row of a fill. No process outlives
 //! the run. A machine that stalls for `election_min_ms` can cause an election, and so a vacuous run.
+//!
+//! | Fault | On real processes |
+//! |---|---|
+//! | `crash`, `crash_loop`, `restart` | SIGKILL |
+//! | `stop`, `rolling_restart` | SIGTERM |
+//! | `power_loss` | SIGKILL, and peers see silence. Unsynced data survives. |
+//! | `pause`, `slow` | The server waits. |
+//! | `wipe`, `add_node` | The node joins with a new folder. |
+//! | Links, messages, `clock`, `transfer_leader`, `remove_node`, `option` | As in the simulation |
 
 mod process;
 mod relay;
