@@ -339,17 +339,18 @@ impl Plan {
         self.is_cached && blocks <= most
     }
 
-    /// Whether `key` is among the plan's keys.
-    pub(super) fn includes(&self, key: &[u8]) -> bool {
-        let is_picked = match (&self.only, &self.ranges) {
-            (Some(only), _) => only.binary_search_by(|one| one.0[..].cmp(key)).is_ok(),
+    /// The least bound from `key` on that may be among the plan's keys. It is `key` only if that is among them.
+    pub(super) fn seek<'a>(&'a self, key: &'a [u8]) -> Option<&'a [u8]> {
+        let key = key.max(&self.range.from.0[..]);
+        let bound = match (&self.only, &self.ranges) {
+            (Some(only), _) => &only.get(only.partition_point(|one| one.0[..] < *key))?.0[..],
             (None, Some(ranges)) => {
-                let next = ranges.partition_point(|range| range.end.0[..] <= *key);
-                ranges.get(next).is_some_and(|range| range.start.0[..] <= *key)
+                let range = ranges.get(ranges.partition_point(|range| range.end.0[..] <= *key))?;
+                key.max(&range.start.0[..])
             }
-            (None, None) => true,
+            (None, None) => key,
         };
-        is_picked && self.range.from.0[..] <= *key && self.range.below.as_ref().is_none_or(|below| *key < below.0[..])
+        self.range.below.as_ref().is_none_or(|below| *bound < below.0[..]).then_some(bound)
     }
 
     /// Whether an input with this time range can have a matching row. True if the range is unknown.

@@ -153,12 +153,7 @@ impl FlatKeys {
         let mut starts = Vec::with_capacity(rows + 1);
         starts.push(0);
         for row in 0..rows {
-            for column in &columns {
-                match column.nulls {
-                    Some(nulls) if nulls.is_null(row) => bytes.push(NULL),
-                    _ => (column.put)(&mut bytes, row),
-                }
-            }
+            put_key(&columns, &mut bytes, row);
             starts.push(bytes.len());
         }
         // Memtables and the cache do not count spare capacity.
@@ -202,6 +197,22 @@ impl FlatKeys {
 impl From<&[Key]> for FlatKeys {
     fn from(keys: &[Key]) -> FlatKeys {
         FlatKeys::copy_of(keys.iter().map(|key| &key.0[..]))
+    }
+}
+
+/// A function that appends the key of a row. The arguments are those of [`encode_keys`].
+pub(crate) fn key_encoder<'a>(batch: &'a RecordBatch, key: &[usize]) -> impl Fn(&mut Vec<u8>, usize) + use<'a> {
+    let columns: Vec<Cells> = key.iter().map(|at| Cells::of(batch.column(*at))).collect();
+    move |bytes, row| put_key(&columns, bytes, row)
+}
+
+#[inline]
+fn put_key(columns: &[Cells], bytes: &mut Vec<u8>, row: usize) {
+    for column in columns {
+        match column.nulls {
+            Some(nulls) if nulls.is_null(row) => bytes.push(NULL),
+            _ => (column.put)(bytes, row),
+        }
     }
 }
 

@@ -32,7 +32,7 @@ pub use id::{
     Incarnation, IndexId, LogId, NodeId, Op, ProcedureId, RegionId, ReplicaId, RequestId, Sequence, SessionId, TableId,
     Timestamp, Vote,
 };
-pub(crate) use key::{FlatKeys, decode_columns};
+pub(crate) use key::{FlatKeys, decode_columns, key_encoder};
 pub use key::{Key, Position, ReadOrder, decode_key, encode_key, encode_keys};
 pub(crate) use options::OptionError;
 pub use options::{MergeMode, TableOptions};

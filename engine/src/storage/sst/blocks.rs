@@ -1,25 +1,50 @@
 //! Reads a file block by block, through the cache.
 //!
 //! Missed blocks share one decoder if they are many, or if their row group is small. Otherwise each is read from its own
-//! [pages](super::pages). If the cache will not keep such a block, only its key columns are decoded whole.
+//! [pages](super::pages). If the cache will not keep such a block, only its key columns are decoded whole. Its other
+//! columns are not even decompressed if it has no wanted row.
 //!
-//! An UPDATE reads whole rows, and then the region looks up some of their columns. Such a lookup uses the cached whole rows.
+//! An UPDATE reads rows, and then the region looks up some of their columns again. So a read of a few rows leaves them in
+//! the cache as an [`Excerpt`]. A lookup also uses a cached block that has all columns.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use arrow::array::{RecordBatch, UInt32Array};
+use arrow::compute::take_record_batch;
 use arrow::datatypes::SchemaRef;
+use bytes::Bytes;
 use parquet::arrow::push_decoder::ParquetPushDecoder;
 
-use super::cache::BlockId;
+use super::cache::{BlockId, Excerpt};
 use super::fetch::{Access, CACHED_GROUP_ROWS};
 use super::pages::Pages;
 use super::reader::{Content, Span};
+use super::wanted::Wanted;
 use super::{damaged, unreadable};
 use crate::error::Result;
 use crate::storage::rows::{self, Rows};
 use crate::storage::scan::FEW_BLOCKS;
-use crate::types::{FlatKeys, Key};
+use crate::types::{Key, key_encoder};
+
+/// The most rows of an excerpt.
+const EXCERPT_ROWS: usize = 128;
+
+/// At least the wanted rows of a block.
+pub(super) struct Block {
+    pub(super) rows: Arc<Rows>,
+    /// The number of versions that were examined for them.
+    pub(super) examined: usize,
+    /// The block's last key, which shows a scan's progress.
+    pub(super) last: Key,
+}
+
+impl Block {
+    /// `rows` must end with the block's last row.
+    pub(super) fn whole(rows: Arc<Rows>) -> Block {
+        Block { examined: rows.len(), last: rows.keys.last().cloned().unwrap_or_default(), rows }
+    }
+}
 
 pub(super) struct Blocks {
     /// The remaining blocks.
@@ -30,19 +55,19 @@ pub(super) struct Blocks {
 
 /// Where the rows of a block come from.
 enum Source {
-    Cache(Arc<Rows>),
+    Cache(Block),
     Decoder,
     Pages,
 }
 
 impl Blocks {
-    /// Prepares to read the ascending `columns` of `spans`. `keys` ascend, and are the only wanted ones if they are given.
+    /// Prepares to read the ascending `columns` of `spans`.
     pub(super) fn new(
         content: &Content,
         columns: &[usize],
         schema: &SchemaRef,
         spans: &[Span],
-        keys: Option<&[Key]>,
+        wanted: Wanted,
     ) -> Result<Blocks> {
         let (cache, file) = &content.cache;
         let columns: Arc<[usize]> = columns.into();
@@ -51,9 +76,9 @@ impl Blocks {
         for Span { group, blocks } in spans {
             for block in blocks.clone() {
                 let id = BlockId { file: *file, group: *group, block, columns: columns.clone() };
-                let cached = match (cache.get(&id), keys) {
-                    (None, Some(keys)) if is_large(content, *group) => from_whole_rows(content, &id, keys, schema)?,
-                    (cached, _) => cached,
+                let cached = match (cache.get(&id), wanted.listed()) {
+                    (None, Some(keys)) if is_large(content, *group) => from_wider_rows(content, &id, keys, schema)?,
+                    (cached, _) => cached.map(Block::whole),
                 };
                 if cached.is_none() {
                     *misses.entry(*group).or_default() += 1;
@@ -78,19 +103,11 @@ impl Blocks {
         Ok(Blocks { left, decoder, schema: schema.clone() })
     }
 
-    /// Rows of the next block, and the number examined. They include those whose key `is_wanted`, and the last one.
-    pub(super) async fn next(
-        &mut self,
-        content: &Content,
-        is_wanted: &(dyn Fn(&[u8]) -> bool + Sync),
-    ) -> Result<Option<(Arc<Rows>, usize)>> {
+    pub(super) async fn next(&mut self, content: &Content, wanted: Wanted<'_>) -> Result<Option<Block>> {
         let Some((id, source)) = self.left.pop_front() else { return Ok(None) };
         let cache = &content.cache.0;
         let batch = match source {
-            Source::Cache(rows) => {
-                let count = rows.len();
-                return Ok(Some((rows, count)));
-            }
+            Source::Cache(block) => return Ok(Some(block)),
             Source::Decoder => {
                 let decoder = self.decoder.as_mut().expect("it was made for these blocks");
                 let batch = content.decode_as(decoder, Access::Lookup).await?;
@@ -98,26 +115,45 @@ impl Blocks {
             }
             Source::Pages => {
                 let columns = content.with_versions(&id.columns);
-                let pages = Pages::read(content, id.group, id.block, &columns).await?;
+                let mut pages = Pages::read(content, id.group, id.block, &columns).await?;
                 if !cache.admits()
-                    && let Some(picked) = few_wanted(content, &pages, is_wanted)?
+                    && let Some(block) = self.few_rows(content, &id, &mut pages, wanted)?
                 {
-                    let rows = content.with_keys(&pages.decode(&columns, Some(&picked))?, &id.columns, &self.schema)?;
-                    let rows = Arc::new(rows);
-                    if id.columns.len() == content.index.schema.columns().len() {
-                        cache.put_excerpt(id, rows.clone());
-                    }
-                    return Ok(Some((rows, pages.rows())));
+                    keep_excerpt(content, &id, &block, wanted)?;
+                    return Ok(Some(block));
                 }
                 pages.decode(&columns, None)?
             }
         };
 
-        let rows = Arc::new(content.with_keys(&batch, &id.columns, &self.schema)?);
-        let block = &content.index.groups[id.group].blocks[id.block];
-        assert_eq!(rows.keys.first(), Some(block), "a batch does not match the expected block");
-        cache.put(id, rows.clone());
-        Ok(Some((rows, batch.num_rows())))
+        let block = Block::whole(Arc::new(content.with_keys(&batch, &id.columns, &self.schema)?));
+        let first = &content.index.groups[id.group].blocks[id.block];
+        assert_eq!(block.rows.keys.first(), Some(first), "a batch does not match the expected block");
+        if is_large(content, id.group) && id.columns.len() < content.index.schema.columns().len() {
+            keep_excerpt(content, &id, &block, wanted)?;
+        }
+        cache.put(id, block.rows.clone());
+        Ok(Some(block))
+    }
+
+    /// Decodes only the wanted rows of `pages`. None: most rows are wanted.
+    fn few_rows(&self, content: &Content, id: &BlockId, pages: &mut Pages, wanted: Wanted) -> Result<Option<Block>> {
+        let mut key = content.index.schema.key();
+        key.sort_unstable();
+        let (keys, examined) = (pages.decode(&key, None)?, pages.rows());
+        let put_key = key_encoder(&keys, &content.key_in(&key));
+        let Some(picked) = wanted.among(examined, examined / 2, &put_key) else { return Ok(None) };
+        let mut last = Vec::new();
+        put_key(&mut last, examined - 1);
+
+        let rows = if picked.is_empty() {
+            let batch = RecordBatch::new_empty(self.schema.clone());
+            Rows { batch, keys: Vec::new(), sequences: Vec::new(), ops: Vec::new() }
+        } else {
+            let batch = pages.decode(&content.with_versions(&id.columns), Some(&picked))?;
+            content.with_keys(&batch, &id.columns, &self.schema)?
+        };
+        Ok(Some(Block { rows: Arc::new(rows), examined, last: Key(last.into()) }))
     }
 }
 
@@ -126,36 +162,52 @@ fn is_large(content: &Content, group: usize) -> bool {
     content.sectors.is_some() && content.index.groups[group].rows >= CACHED_GROUP_ROWS
 }
 
-/// The rows of `keys` in the block `id`, and its last row, if the cache has them with all columns.
-fn from_whole_rows(content: &Content, id: &BlockId, keys: &[Key], schema: &SchemaRef) -> Result<Option<Arc<Rows>>> {
+/// Caches the wanted rows of `block`, if they are few.
+fn keep_excerpt(content: &Content, id: &BlockId, block: &Block, wanted: Wanted) -> Result<()> {
+    let put_key = |key: &mut Vec<u8>, row: usize| key.extend_from_slice(&block.rows.keys[row].0);
+    let picked = wanted.among(block.rows.len(), EXCERPT_ROWS, put_key).unwrap_or_default();
+    if picked.is_empty() {
+        return Ok(());
+    }
+
+    // Copy the cells and keys. Slices would keep the buffers of the whole block alive.
+    let copy = |key: &Key| Key(Bytes::copy_from_slice(&key.0));
+    let positions = UInt32Array::from_iter_values(picked.iter().map(|row| *row as u32));
+    let rows = Rows {
+        batch: take_record_batch(&block.rows.batch, &positions).map_err(|err| unreadable(&content.path, err))?,
+        keys: picked.iter().map(|row| copy(&block.rows.keys[*row])).collect(),
+        sequences: picked.iter().map(|row| block.rows.sequences[*row]).collect(),
+        ops: picked.iter().map(|row| block.rows.ops[*row]).collect(),
+    };
+    content.cache.0.put_excerpt(id, Excerpt { columns: id.columns.clone(), rows, last: copy(&block.last) });
+    Ok(())
+}
+
+/// The rows of `keys` in the block `id`, if the cache has them among more columns or keys.
+fn from_wider_rows(content: &Content, id: &BlockId, keys: &[Key], schema: &SchemaRef) -> Result<Option<Block>> {
     let (cache, group) = (&content.cache.0, &content.index.groups[id.group]);
     let (first, last) = (&group.blocks[id.block], group.blocks.get(id.block + 1).unwrap_or(&group.last_key));
     let keys = &keys[keys.partition_point(|key| key < first)..keys.partition_point(|key| key <= last)];
 
+    let narrowed = |rows: &Rows, columns: &[usize], last: &Key| {
+        let places: Option<Vec<usize>> = id.columns.iter().map(|at| columns.binary_search(at).ok()).collect();
+        let Some(places) = places else { return Ok(None) };
+        let picked: Vec<usize> = rows.of(keys).map(|(_, row)| row).collect();
+        let broken = |err| unreadable(&content.path, err);
+        let found = rows.picked(&picked).map_err(broken)?;
+        let cells = places.iter().map(|at| found.batch.column(*at).clone()).collect();
+        let batch = rows::batch(schema.clone(), cells, picked.len()).map_err(broken)?;
+        // The last row counts as examined too, so that a page without rows still ends.
+        Ok(Some(Block { rows: Arc::new(Rows { batch, ..found }), examined: picked.len() + 1, last: last.clone() }))
+    };
+
     let whole = BlockId { columns: (0..content.index.schema.columns().len()).collect(), ..id.clone() };
-    let has_keys = |excerpt: &Arc<Rows>| keys.iter().all(|key| excerpt.keys.binary_search(key).is_ok());
-    let Some(cached) = cache.get(&whole).or_else(|| cache.excerpt(&whole).filter(has_keys)) else { return Ok(None) };
-
-    let mut picked: Vec<usize> = cached.of(keys).map(|(_, row)| row).chain([cached.len() - 1]).collect();
-    picked.dedup();
-    let broken = |err| unreadable(&content.path, err);
-    let found = cached.picked(&picked).map_err(broken)?;
-    let cells = id.columns.iter().map(|at| found.batch.column(*at).clone()).collect();
-    let batch = rows::batch(schema.clone(), cells, picked.len()).map_err(broken)?;
-    Ok(Some(Arc::new(Rows { batch, ..found })))
-}
-
-/// The positions of the wanted rows, and of the last key, which shows the scan's progress. None: most rows are wanted.
-fn few_wanted(
-    content: &Content,
-    pages: &Pages<'_>,
-    is_wanted: &(dyn Fn(&[u8]) -> bool + Sync),
-) -> Result<Option<Vec<usize>>> {
-    let mut columns = content.index.schema.key();
-    columns.sort_unstable();
-    let keys = FlatKeys::of(&pages.decode(&columns, None)?, &content.key_in(&columns));
-    let last = keys.get(keys.len() - 1);
-    let picked: Vec<usize> =
-        (0..keys.len()).filter(|row| is_wanted(keys.get(*row)) || keys.get(*row) == last).collect();
-    Ok((picked.len() <= keys.len() / 2).then_some(picked))
+    if let Some(Block { rows, last, .. }) = cache.get(&whole).map(Block::whole) {
+        return narrowed(&rows, &whole.columns, &last);
+    }
+    let has_keys = |excerpt: &Arc<Excerpt>| keys.iter().all(|key| excerpt.rows.keys.binary_search(key).is_ok());
+    match cache.excerpt(id).filter(has_keys) {
+        Some(excerpt) => narrowed(&excerpt.rows, &excerpt.columns, &excerpt.last),
+        None => Ok(None),
+    }
 }

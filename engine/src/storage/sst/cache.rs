@@ -3,7 +3,7 @@
 //! Only key lookups and short reads use it, because a full scan would evict everything and get no hits. The blocks of a
 //! deleted file stay until they are evicted. A sixteenth of the cache holds [merge orders](super::overlap).
 //! Three sixteenths hold [verified bytes](super::fetch) that the next read is likely to need, and the rows that were last
-//! read of blocks that the cache did not take.
+//! read of missed blocks.
 
 use std::fmt;
 use std::hash::{BuildHasherDefault, DefaultHasher};
@@ -22,6 +22,9 @@ use crate::types::Key;
 /// Typical size of a block, to estimate the number of entries.
 const BLOCK_BYTES: u64 = 64 << 10;
 
+/// About the memory of an Arrow array without its cells.
+const ARRAY_BYTES: usize = 256;
+
 /// A constant, because eviction must not depend on the machine.
 const SHARDS: usize = 8;
 
@@ -32,8 +35,7 @@ const MISSES_PER_ADMISSION: u64 = 8;
 pub struct BlockCache {
     // The hasher has no seed, so eviction is deterministic.
     blocks: Cache<BlockId, Arc<Rows>, Bytes, BuildHasherDefault<DefaultHasher>>,
-    /// Some keys of a block, each with all its versions there.
-    excerpts: Cache<BlockId, Arc<Rows>, Bytes, BuildHasherDefault<DefaultHasher>>,
+    excerpts: Cache<Place, Arc<Excerpt>, Bytes, BuildHasherDefault<DefaultHasher>>,
     orders: Cache<OrderId, Arc<MergeOrder>, Bytes, BuildHasherDefault<DefaultHasher>>,
     spans: Cache<SpanId, bytes::Bytes, Bytes, BuildHasherDefault<DefaultHasher>>,
     /// How many files were opened.
@@ -55,6 +57,18 @@ pub(super) struct BlockId {
     pub(super) columns: Arc<[usize]>,
 }
 
+/// The file, row group and number of a block.
+type Place = (u64, usize, usize);
+
+/// Some columns and keys of a block. Each key has all its versions there.
+pub(super) struct Excerpt {
+    /// Positions in the file.
+    pub(super) columns: Arc<[usize]>,
+    pub(super) rows: Rows,
+    /// The block's last key.
+    pub(super) last: Key,
+}
+
 /// A file's number, and some of its bytes.
 type SpanId = (u64, std::ops::Range<u64>);
 
@@ -64,9 +78,20 @@ struct Bytes;
 
 impl Weighter<BlockId, Arc<Rows>> for Bytes {
     fn weight(&self, _: &BlockId, rows: &Arc<Rows>) -> u64 {
-        let keys: usize = rows.keys.iter().map(|key| key.0.len() + size_of::<Key>()).sum();
-        (size_of::<Rows>() + rows.bytes() + keys + rows.len() * 9) as u64
+        weight_of(rows)
     }
+}
+
+impl Weighter<Place, Arc<Excerpt>> for Bytes {
+    fn weight(&self, _: &Place, excerpt: &Arc<Excerpt>) -> u64 {
+        // With few rows, the arrays themselves take more than their cells.
+        weight_of(&excerpt.rows) + (excerpt.last.0.len() + excerpt.columns.len() * ARRAY_BYTES) as u64
+    }
+}
+
+fn weight_of(rows: &Rows) -> u64 {
+    let keys: usize = rows.keys.iter().map(|key| key.0.len() + size_of::<Key>()).sum();
+    (size_of::<Rows>() + rows.bytes() + keys + rows.len() * 9) as u64
 }
 
 impl Weighter<OrderId, Arc<MergeOrder>> for Bytes {
@@ -116,12 +141,13 @@ impl BlockCache {
         self.blocks.insert(id, rows);
     }
 
-    pub(super) fn excerpt(&self, id: &BlockId) -> Option<Arc<Rows>> {
-        self.excerpts.get(id)
+    pub(super) fn excerpt(&self, id: &BlockId) -> Option<Arc<Excerpt>> {
+        self.excerpts.get(&(id.file, id.group, id.block))
     }
 
-    pub(super) fn put_excerpt(&self, id: BlockId, rows: Arc<Rows>) {
-        self.excerpts.insert(id, rows);
+    /// Replaces the block's excerpt, whatever columns that has.
+    pub(super) fn put_excerpt(&self, id: &BlockId, excerpt: Excerpt) {
+        self.excerpts.insert((id.file, id.group, id.block), Arc::new(excerpt));
     }
 
     /// Whether a missed block should be decoded whole for the cache. In a full cache, it would evict another block.

@@ -16,6 +16,7 @@ mod overlap;
 mod pages;
 mod reader;
 mod stretch;
+mod wanted;
 mod weigh;
 mod writer;
 

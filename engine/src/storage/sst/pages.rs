@@ -4,7 +4,7 @@
 //! the wanted pages do not use it. For one block, that costs more than the rows do. So the pages are fetched and
 //! decompressed here, and Parquet only turns them into arrays.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use super::reader::Content;
 use super::{damaged, unreadable};
 use crate::error::Result;
 
-/// The decompressed pages that have the rows of one block.
+/// The pages that have the rows of one block. A column is decompressed when it is first decoded.
 pub(super) struct Pages<'a> {
     content: &'a Content,
     group: usize,
@@ -31,6 +31,7 @@ pub(super) struct Pages<'a> {
     rows: Range<usize>,
     /// By the column's position in the file: the dictionary if it is used, a [`gap`], and the pages.
     columns: BTreeMap<usize, VecDeque<Page>>,
+    decompressed: BTreeSet<usize>,
 }
 
 impl<'a> Pages<'a> {
@@ -38,7 +39,7 @@ impl<'a> Pages<'a> {
     pub(super) async fn read(content: &'a Content, group: usize, block: usize, columns: &[usize]) -> Result<Pages<'a>> {
         let block_rows = content.index.block_rows as usize;
         let rows = block * block_rows..((block + 1) * block_rows).min(content.index.groups[group].rows as usize);
-        let mut pages = Pages { content, group, rows, columns: BTreeMap::new() };
+        let mut pages = Pages { content, group, rows, columns: BTreeMap::new(), decompressed: BTreeSet::new() };
 
         let located: Option<Vec<_>> = columns.iter().map(|column| pages.locate(*column)).collect();
         let located = located.ok_or_else(|| damaged(&content.path, "its offset index lacks a page"))?;
@@ -71,7 +72,11 @@ impl<'a> Pages<'a> {
     }
 
     /// Decodes the ascending `columns` of all rows of the block, or of those at the ascending positions `picked`.
-    pub(super) fn decode(&self, columns: &[usize], picked: Option<&[usize]>) -> Result<RecordBatch> {
+    pub(super) fn decode(&mut self, columns: &[usize], picked: Option<&[usize]>) -> Result<RecordBatch> {
+        for column in columns {
+            self.decompress(*column).map_err(|err| unreadable(&self.content.path, err))?;
+        }
+
         let Range { start, end } = self.rows;
         let ranges: Vec<Range<usize>> = match picked {
             Some(picked) => picked.iter().map(|row| start + row..start + row + 1).collect(),
@@ -84,7 +89,7 @@ impl<'a> Pages<'a> {
         let decoded = || -> Result<RecordBatch, ParquetError> {
             let mask = ProjectionMask::roots(footer.parquet_schema(), columns.iter().copied());
             let levels = parquet_to_arrow_field_levels(footer.parquet_schema(), mask, Some(footer.schema().fields()))?;
-            let reader = ParquetRecordBatchReader::try_new_with_row_groups(&levels, self, count, Some(selection))?;
+            let reader = ParquetRecordBatchReader::try_new_with_row_groups(&levels, &*self, count, Some(selection))?;
             let schema = reader.schema();
             Ok(concat_batches(&schema, &reader.collect::<Result<Vec<_>, _>>()?)?)
         };
@@ -108,7 +113,7 @@ impl<'a> Pages<'a> {
         Some((bytes, first.first_row_index as u32))
     }
 
-    /// Splits `bytes` into pages, and decompresses them.
+    /// Splits `bytes` into pages.
     fn parse(&self, column: usize, bytes: Bytes) -> Result<VecDeque<Page>, ParquetError> {
         // Without a codec, the page reader returns each page as it is stored.
         let chunk = self.chunk(column);
@@ -117,11 +122,18 @@ impl<'a> Pages<'a> {
             .set_data_page_offset(0)
             .set_total_compressed_size(bytes.len() as i64)
             .build()?;
-        let mut pages: VecDeque<Page> =
-            SerializedPageReader::new(Arc::new(bytes), &stored, self.num_rows(), None)?.collect::<Result<_, _>>()?;
+        SerializedPageReader::new(Arc::new(bytes), &stored, self.num_rows(), None)?.collect()
+    }
 
-        for page in &mut pages {
-            match (page, chunk.compression()) {
+    fn decompress(&mut self, column: usize) -> Result<(), ParquetError> {
+        if !self.decompressed.insert(column) {
+            return Ok(());
+        }
+        let compression = self.chunk(column).compression();
+        let pages = self.columns.get_mut(&column).expect("only columns that were read are decoded");
+        // A gap has no bytes.
+        for page in pages.iter_mut().filter(|page| !page.buffer().is_empty()) {
+            match (page, compression) {
                 (_, Compression::UNCOMPRESSED) => {}
                 (Page::DataPage { buf, .. } | Page::DictionaryPage { buf, .. }, Compression::ZSTD(_)) => {
                     *buf = self.content.cache.0.decompress(buf)?.into();
@@ -129,7 +141,7 @@ impl<'a> Pages<'a> {
                 _ => return Err(ParquetError::General("a page has a format that no SST has".into())),
             }
         }
-        Ok(pages)
+        Ok(())
     }
 }
 

@@ -407,3 +407,22 @@ fn a_missed_block_has_the_rows_of_a_scan_whether_or_not_the_cache_keeps_it() {
         }
     }
 }
+
+#[test]
+fn a_lookup_of_rows_that_were_just_read_needs_no_disk() {
+    let columns = ["k", "a", "b"].into_iter().zip(1..).map(|(name, id)| column(id, name, ColumnType::Int64)).collect();
+    let schema = Arc::new(Schema::new(1, columns, &["k".to_string()], None).unwrap());
+    let (disk, memtable) = (disk(), Arc::new(Memtable::new(schema.clone())));
+    let row = |k: i64| (Op::Put, vec![Value::Int(2 * k), Value::Int(-k), Value::Int(k)]);
+    put(&memtable, &Vec::from_iter((0..50_000).map(row)), Sequence(1));
+    let meta = flush(&disk, 1, &[memtable], &Options::default()).unwrap();
+    let sst = Arc::new(block_on(Sst::open(&*disk, DIR, meta.clone(), &BlockCache::new(64 << 20))).unwrap());
+
+    // As an UPDATE of `b` does, read the other columns first.
+    let keys = Arc::from([crate::types::encode_key(&[Value::Int(60_000)], &[ColumnType::Int64])]);
+    let scan = Scan { columns: vec!["a".to_string()], upto: Sequence(50_000), only: Some(keys), ..Scan::default() };
+    assert_eq!(collect(Merge::visible(&rules(&schema), [], [sst.clone()], &scan, 16).unwrap()).len(), 1);
+    disk.damage(&path(DIR, meta.id), |bytes| bytes.fill(0));
+    let newest = block_on(sst.newest(scan.only.as_deref().unwrap(), Sequence(50_000)));
+    assert_eq!(newest.unwrap(), [Some((Sequence(30_001), Op::Put))]);
+}
