@@ -65,6 +65,7 @@ use engine::types::{NodeId, RegionId};
 use crate::facts::Model;
 pub(crate) use crate::facts::input::{Notice, Promise, Rewind};
 pub(crate) use crate::facts::rows::is_shown;
+pub(crate) use crate::outcome::account::RESULTS;
 use crate::outcome::item::Item;
 use checks::Checks;
 pub(crate) use clients::ClientOracle;
@@ -98,8 +99,6 @@ pub const NAMES: &[&str] = &[
     views::NAME,
 ];
 
-/// The comparison of statements and small views with the reference.
-pub(crate) const RESULTS: &str = "clients/results";
 /// The demand that a statement has one entry in each region.
 pub(crate) const WHOLE: &str = "clients/whole";
 /// The comparison of each view of a cut with its query.

@@ -27,10 +27,10 @@ use super::evidence::{first_difference, key_text, list, row_text, rows_diff, sch
 use super::{Context, Notice, Oracle, Violation, fail, indexes, violation};
 use crate::facts::Model;
 use crate::facts::rows::{RegionModel, Row};
-use crate::outcome::account::Skip;
+use crate::outcome::account::{SCANS, Skip};
 use crate::outcome::item::{Item, Part};
 
-pub(crate) const NAME: &str = "replicas_scan";
+pub(crate) const NAME: &str = SCANS;
 
 /// See the module.
 #[derive(Debug, Default)]

@@ -22,6 +22,12 @@ use super::help;
 use super::wording::{Wording, is_numbered};
 use crate::text::{counted, without_numbers};
 
+/// The check that compares statements and small views with the reference.
+pub(crate) const RESULTS: &str = "clients/results";
+
+/// The oracle that compares the rows of replicas.
+pub(crate) const SCANS: &str = "replicas_scan";
+
 /// Declares an enum whose variants have words for people, and their names in JSON.
 macro_rules! worded {
     ($(#[$doc:meta])* $name:ident { $($(#[$alias:meta])* $variant:ident = $words:literal,)* }) => {

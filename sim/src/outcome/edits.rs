@@ -2,8 +2,7 @@
 //!
 //! Not here: a message that has the run's own numbers. It names its edit where it is made.
 
-use super::account::{Demand, Kind, Skip};
-use crate::oracle::{RESULTS, SCANS};
+use super::account::{Demand, Kind, RESULTS, SCANS, Skip};
 
 /// The `reasons` of a demand's skips, followed by a sentence for each of `skips` that an edit can end.
 pub(crate) fn with_edits(reasons: &str, demand: &Demand, skips: impl IntoIterator<Item = Skip>) -> String {
