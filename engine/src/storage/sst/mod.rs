@@ -16,7 +16,6 @@ mod overlap;
 mod pages;
 mod reader;
 mod stretch;
-mod wanted;
 mod weigh;
 mod writer;
 
