@@ -419,7 +419,7 @@ fn a_lookup_of_rows_that_were_just_read_needs_no_disk() {
     let sst = Arc::new(block_on(Sst::open(&*disk, DIR, meta.clone(), &BlockCache::new(64 << 20))).unwrap());
 
     // As an UPDATE of `b` does, read the other columns first.
-    let keys = Arc::from([crate::types::encode_key(&[Value::Int(60_000)], &[ColumnType::Int64])]);
+    let keys = Arc::from([encode_key(&[Value::Int(60_000)], &[ColumnType::Int64])]);
     let scan = Scan { columns: vec!["a".to_string()], upto: Sequence(50_000), only: Some(keys), ..Scan::default() };
     assert_eq!(collect(Merge::visible(&rules(&schema), [], [sst.clone()], &scan, 16).unwrap()).len(), 1);
     disk.damage(&path(DIR, meta.id), |bytes| bytes.fill(0));
