@@ -50,7 +50,11 @@ impl Health {
             let of_voter = |voter: &ReplicaId| {
                 let peer = self.host(*voter).and_then(|host| self.of_peer(node, host, now));
                 let refusal = self.present(Part::Replica(candidate), Cause::CatchUp, now);
-                latest([peer, self.of_replica(*voter, now), (last(*voter) > last(candidate)).then_some(refusal)])
+                let refusal = (last(*voter) > last(candidate)).then_some(refusal);
+                // No event tells that a running node has closed its store, which damage may keep from opening again.
+                let damaged = self.host(*voter).filter(|host| self.machines.damaged.contains(host));
+                let damage = damaged.map(|host| self.present(Part::Node(host), Cause::Disk, now));
+                latest([peer, self.of_replica(*voter, now), refusal, damage])
             };
             let majorities = sets.iter().map(|set| of_majority(set.iter().map(of_voter)));
             let is_voter = sets.iter().all(|set| set.contains(&candidate));
