@@ -60,8 +60,8 @@ pub(super) struct Retry {
     slow: BTreeSet<NodeId>,
     /// Hints that were followed since the last pause.
     hops: usize,
-    /// Number of consecutive answers that said that the asked node has no replica of the region.
-    missing: usize,
+    /// Consecutive attempts that skipped their node, or found no replica of the region there.
+    misses: usize,
     /// An answer was lost before its timeout.
     has_failed_early: bool,
     has_asked_back: bool,
@@ -125,7 +125,7 @@ pub(super) struct Failure<'a> {
 /// What an error means, and so what follows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
-    /// The attempt was skipped as [`Caution::HandedOver`]. Ask the next node at once.
+    /// The attempt was skipped as [`Caution::HandedOver`]. Ask the next node at once, unless a full circle found no replica.
     Skipped,
     /// The error is due to a full disk. The module `full_disks` has chosen the next step.
     FullDisk(Step),
@@ -195,7 +195,7 @@ impl Retry {
             in_vain: 0,
             slow: BTreeSet::new(),
             hops: 0,
-            missing: 0,
+            misses: 0,
             has_failed_early: false,
             has_asked_back: false,
             held_by: None,
@@ -307,8 +307,9 @@ impl Retry {
         assert_eq!(failure.attempt.node, self.node, "the failure is not that of the current attempt");
 
         // The rule may name the next node, and decides whether to pause.
+        self.misses = if matches!(rule, Rule::Skipped | Rule::Missing) { self.misses + 1 } else { 0 };
         let (named, must_wait) = match *rule {
-            Rule::Skipped => (None, false),
+            Rule::Skipped => (None, self.misses > count),
             Rule::FullDisk(_) | Rule::NotApplied => (None, true),
             Rule::FollowHint(leader) => {
                 self.hops += 1;
@@ -320,9 +321,8 @@ impl Retry {
             }
             Rule::LostAnswer => (None, self.record_lost_answer(failure)),
             Rule::Missing => {
-                self.missing += 1;
                 self.in_vain = IN_VAIN * count;
-                (None, self.missing > count)
+                (None, self.misses > count)
             }
             Rule::GiveUp => unreachable!("no attempt follows a final answer"),
         };
@@ -331,9 +331,6 @@ impl Retry {
         self.in_vain += 1;
         if *rule != Rule::MoreTime && failure.took.is_some_and(|took| took >= self.timeout_min / 2) {
             self.slow.insert(self.node);
-        }
-        if *rule != Rule::Missing {
-            self.missing = 0;
         }
         let lease_wait = self.timeout_min / 8..self.timeout_min;
         if matches!(failure.error, Error::Busy { .. }) && failure.took.is_some_and(|took| lease_wait.contains(&took)) {

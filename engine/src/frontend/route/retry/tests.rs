@@ -69,6 +69,27 @@ fn a_hint_is_followed_at_once_until_it_leads_in_a_circle() {
 }
 
 #[test]
+fn no_mix_of_quick_failures_retries_without_pauses() {
+    let sick = Health { is_sick: true, ..WELL };
+    let missing = Error::RegionNotFound { region: region() };
+    let errors = [missing, busy(), lost(), led_by(1), led_by(2), led_by(3)];
+    let kinds = Vec::from_iter(errors.iter().flat_map(|error| [(WELL, error), (sick, error)]));
+    for number in 0..kinds.len().pow(3) {
+        let mix = [0, 1, 2].map(|node| kinds[number / kinds.len().pow(node) % kinds.len()]);
+        let mut retry = retry(region(), write());
+        let waits = [(); 60].map(|()| {
+            if retry.begin_refresh(None) {
+                retry.reroute(nodes([1, 2, 3]));
+            }
+            let (health, error) = mix[retry.node().0 as usize - 1];
+            fail_on(&mut retry, health, error, 1).2
+        });
+        let longest = waits.split(|wait| *wait > 0).map(<[_]>::len).max();
+        assert!(longest <= Some(12), "{longest:?} attempts without a pause: {mix:?}");
+    }
+}
+
+#[test]
 fn a_leader_that_ran_out_of_time_for_a_write_gets_twice_as_much() {
     let (mut retry, late) = (retry(region(), write()), Error::Deadline { waiting_for: String::new() });
     assert_eq!(fail(&mut retry, &late, 1_800), (Rule::MoreTime, 1, 10));
