@@ -166,6 +166,22 @@ fn an_election_is_owed_while_a_majority_is_well() {
 }
 
 #[test]
+fn only_damage_within_the_remaining_majority_excuses_an_election() {
+    let stalls = |damaged: NodeId| {
+        let mut bench = Bench::with_catalog();
+        bench.model.receive(Duration::from_secs(bench.now), Input::Crash { node: NODES[0], power: false });
+        for _ in 0..10 {
+            bench.now += 1;
+            let (ailing, damaged) = ([(Part::Node(NODES[0]), Cause::Down)].into(), [damaged].into());
+            let machines = Machines { members: NODES.to_vec(), ailing, damaged, ..Machines::default() };
+            bench.with(|stalls, scene| stalls.sample(scene, machines));
+        }
+        bench.found()
+    };
+    assert_eq!([stalls(NODES[0]), stalls(NODES[1])], [vec!["an election idles"], vec![]]);
+}
+
+#[test]
 fn a_stopped_replica_is_owed_its_opening_unless_it_is_lost() {
     let lost = |replica: u64| {
         let mut bench = Bench::with_stopped_replica();
