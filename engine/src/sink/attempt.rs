@@ -1,7 +1,7 @@
 //! Step 1: takes the next producer epoch of the sink's lineage, and decides how its keys are spread over the topic.
 //!
-//! Each key stays in its partition, even if the topic gains partitions. The keys are spread anew only over a topic that
-//! was created again.
+//! Each key stays in its partition, even if the topic gains partitions. Keys get new partitions only if the topic is
+//! deleted and created again.
 //!
 //! A sink takes a new producer id in these cases, and the topic's messages then count as those of other producers:
 //!
