@@ -33,7 +33,7 @@ pub(super) struct Traits {
     pub replaces_rows: bool,
     /// It may read a whole region, and starts again at each attempt.
     pub is_large: bool,
-    /// A batch of a fill, which waits behind the earlier ones.
+    /// A batch or a fence of a fill. It waits in the log behind the earlier ones, and each repeat lengthens that queue.
     pub is_batch: bool,
     /// The bytes that it adds. None: a node with a full disk accepts it.
     pub added_bytes: Option<usize>,
@@ -160,7 +160,7 @@ impl Traits {
             is_write: matches!(request, Request::Write { .. }),
             replaces_rows: matches!(request, Request::Write { .. } | Request::Feed { .. }),
             is_large: matches!(request, Request::CheckIndex { .. } | Request::Scan { .. }),
-            is_batch: matches!(request, Request::Retract { .. } | Request::Absorb { .. }),
+            is_batch: matches!(request, Request::Greet { .. } | Request::Retract { .. } | Request::Absorb { .. }),
             added_bytes: added_bytes(request),
         }
     }
