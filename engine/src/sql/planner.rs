@@ -51,7 +51,7 @@ use super::compat::literals::with_all_digits;
 use super::compat::namesakes::told_apart;
 use super::compat::sealed::seal_operators;
 use super::compat::subquery::is_misjoined;
-use super::compat::type_names::with_bounded_types;
+use super::compat::type_names::{BoundedStructs, with_bounded_types};
 use super::compat::{conversions, optimizer, using, wide};
 use super::error::invalid;
 use super::meter::{Meter, metered, metered_if_costly};
@@ -320,6 +320,7 @@ fn session(version: PlanVersion, is_metered: bool) -> SessionState {
     rules.push(Arc::new(CheckedArithmetic));
     rules.push(Arc::new(OnePartition));
     let mut planners = SessionStateDefaults::default_expr_planners();
+    planners.insert(0, Arc::new(BoundedStructs));
     if version.has_postgres_values() {
         planners.push(Arc::new(LongProducts));
     }

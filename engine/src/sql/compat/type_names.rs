@@ -1,12 +1,17 @@
-//! Bounds the type that `arrow_cast` and `arrow_try_cast` take as text.
+//! Bounds the types that a statement makes: by a name in `arrow_cast` and `arrow_try_cast`, or by building a struct.
 //!
 //! Arrow's parser of type names recurses without a limit, and a stack overflow ends the process. A name can also ask for values of
 //! gigabytes, which even a NULL takes. The functions themselves check the name, because it may be folded from an expression.
+//!
+//! A struct can hold its input many times, so its type can grow exponentially with the depth of subqueries.
 
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, FieldRef};
+use datafusion::common::DFSchema;
 use datafusion::error::Result;
+use datafusion::functions::core::planner::CoreFunctionPlanner;
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawDictionaryExpr};
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
@@ -20,20 +25,49 @@ use crate::error::Invalid;
 const PARENTHESES: usize = 64;
 /// The most bytes that each value of a type takes. A batch has thousands of them.
 const VALUE_BYTES: u64 = 4 << 10;
+/// The same for a struct that a statement builds. Planning hashes and compares its whole type many times.
+const STRUCT_BYTES: u64 = 32 << 10;
 
-/// Guards a function that takes a type's name. Returns any other function as it is.
+/// Guards a function that makes a type. Returns any other function as it is.
 pub(in crate::sql) fn with_bounded_types(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     match function.name() {
-        "arrow_cast" | "arrow_try_cast" => Arc::new(Bounded(function).into()),
+        "arrow_cast" | "arrow_try_cast" | "struct" | "named_struct" => Arc::new(Bounded(function).into()),
         _ => function,
     }
 }
 
-/// The name is the second argument.
+/// Guards the structs that have a syntax of their own, such as `(a, b)` and `{a: 1}`.
+#[derive(Debug)]
+pub(in crate::sql) struct BoundedStructs;
+
+impl ExprPlanner for BoundedStructs {
+    fn plan_struct_literal(&self, args: Vec<Expr>, is_named: bool) -> Result<PlannerResult<Vec<Expr>>> {
+        CoreFunctionPlanner::default().plan_struct_literal(args, is_named).map(guarded)
+    }
+
+    fn plan_dictionary_literal(
+        &self,
+        fields: RawDictionaryExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawDictionaryExpr>> {
+        CoreFunctionPlanner::default().plan_dictionary_literal(fields, schema).map(guarded)
+    }
+}
+
+fn guarded<T>(planned: PlannerResult<T>) -> PlannerResult<T> {
+    let PlannerResult::Planned(Expr::ScalarFunction(call)) = planned else { return planned };
+    PlannerResult::Planned(with_bounded_types(call.func).call(call.args))
+}
+
+/// A cast, whose second argument is a type's name, or a function that builds a struct.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Bounded(Arc<ScalarUDF>);
 
 impl Bounded {
+    fn builds_struct(&self) -> bool {
+        matches!(self.name(), "struct" | "named_struct")
+    }
+
     fn check(&self, name: Option<&ScalarValue>) -> Result<()> {
         let Some(name) = name.and_then(|name| name.try_as_str().flatten()) else { return Ok(()) };
         let function = self.name();
@@ -51,17 +85,28 @@ impl Bounded {
 
 impl ScalarUDFImpl for Bounded {
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
-        self.check(args.scalar_arguments.get(1).copied().flatten())?;
+        match self.builds_struct() {
+            true => check_struct(args.arg_fields)?,
+            false => self.check(args.scalar_arguments.get(1).copied().flatten())?,
+        }
         self.0.return_field_from_args(args)
     }
 
     fn simplify(&self, args: Vec<Expr>, context: &SimplifyContext) -> Result<ExprSimplifyResult> {
+        // The struct is checked by now, and DataFusion's rules only know its own function.
+        if self.builds_struct() {
+            return Ok(ExprSimplifyResult::Simplified(self.0.call(args)));
+        }
         self.check(args.get(1).and_then(Expr::as_literal))?;
         self.0.simplify(args, context)
     }
 
     fn name(&self) -> &str {
         self.0.name()
+    }
+
+    fn aliases(&self) -> &[String] {
+        self.0.aliases()
     }
 
     fn signature(&self) -> &Signature {
@@ -75,6 +120,14 @@ impl ScalarUDFImpl for Bounded {
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         self.0.invoke_with_args(call)
     }
+}
+
+fn check_struct(fields: &[FieldRef]) -> Result<()> {
+    if fields.iter().try_fold(STRUCT_BYTES, |left, field| left.checked_sub(value_bytes(field.data_type()))).is_none() {
+        let message = format!("a struct is too large: its fixed size can be {STRUCT_BYTES} bytes");
+        return Err(refused(Invalid::QueryTooLarge, message));
+    }
+    Ok(())
 }
 
 /// About the bytes that a value of the type takes whatever it holds. A list counts with one element.
@@ -101,6 +154,20 @@ mod tests {
     use crate::sql::parser::{expression, query_of_text};
     use crate::sql::{Budget, Planner, Tables};
     use crate::types::Timestamp;
+
+    #[test]
+    fn a_struct_cannot_double_without_end() {
+        let planner = Planner::new();
+        let state = planner.at(Timestamp(0));
+        for pair in ["struct(x, x)", "row(x, x)", "(x, x)", "named_struct('a', x, 'b', x)", "{'a': x, 'b': x}"] {
+            let plan = |depth: usize| {
+                let sql = format!("SELECT {pair} AS x FROM (").repeat(depth) + "SELECT 1 AS x" + &")".repeat(depth);
+                let planned = planner.plan(&state, &query_of_text(&sql).unwrap(), &Tables::new(), &Budget::default());
+                planned.map(drop).map_err(|err| err.code())
+            };
+            assert_eq!([plan(3), plan(15)], [Ok(()), Err("query_too_large")], "{pair}");
+        }
+    }
 
     #[test]
     fn a_type_is_bounded_in_queries_and_in_constants() {
