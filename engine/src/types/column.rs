@@ -485,7 +485,8 @@ impl Schema {
         self.options.sink.as_ref()
     }
 
-    pub(crate) fn sink_mut(&mut self) -> Option<&mut SinkDef> {
+    /// As [`Schema::sink`], to change its options.
+    pub fn sink_mut(&mut self) -> Option<&mut SinkDef> {
         self.options.sink.as_mut()
     }
 

@@ -108,7 +108,7 @@ impl History {
                 Some(ViewDef { legs: Vec::new(), chunk_rows: None, rate_limit: None, ..view })
             };
             same("the schema's version", &schema.version, &table.schema.version)?;
-            same("the schema", schema, &table.schema)?;
+            same("the schema", &of_region(schema), &of_region(&table.schema))?;
             same("the view's query", &query(view), &query(&table.view))?;
         }
 
@@ -143,6 +143,16 @@ impl Expected {
             _ => {}
         }
     }
+}
+
+/// The schema without the options that ALTER SINK changes only in the catalog. A new replica copies their values from there,
+/// and no replica reads them.
+fn of_region(schema: &Schema) -> Schema {
+    let mut schema = schema.clone();
+    if let Some(sink) = schema.sink_mut() {
+        (sink.accepts_retention, sink.accepts_duplicates) = (false, false);
+    }
+    schema
 }
 
 fn same_fields((first, expected): &(ReplicaId, Checksums), found: &Checksums) -> Result<(), String> {
