@@ -105,6 +105,10 @@ impl Cluster {
             }
             state.store = Store::Joins;
         }
+        // A process that was started on the empty disk may hang there. It would never join.
+        if self.is_up(node) {
+            self.kill(node, false);
+        }
         self.boot(node);
         true
     }
