@@ -58,6 +58,7 @@ use super::reference::{Reference, Skip, Sums, Tally, Verdict};
 use super::{Context, Notice, Oracle, Violation, excuse, fail, is_shown, violation};
 use crate::facts::Model;
 use crate::facts::rows::{Frontier, Row};
+use crate::statement::facts;
 use absorbed::Absorbed;
 pub(crate) use absorbed::rows_routed_to;
 pub(crate) use cuts::Cut;
@@ -311,24 +312,26 @@ impl ViewOracle {
         Ok(())
     }
 
-    /// Checks that a successful SELECT read no view before it was READY.
-    pub(crate) fn judge_select(&mut self, model: &Model, sql: &str) -> Result<(), Violation> {
+    /// Checks that a SELECT which has returned `rows` rows read no view before it was READY.
+    pub(crate) fn judge_select(&mut self, model: &Model, sql: &str, rows: u64) -> Result<(), Violation> {
         let Ok(Statement::Query(query)) = parse(sql) else { return Ok(()) };
-        for name in Planner::tables(&query).unwrap_or_default() {
+        let is_ready = |region: RegionId| self.regions.get(&region).is_some_and(|judged| judged.is_ready);
+        let is_unready = |table: &TableDef| table.view.is_some() && !table.regions.iter().any(|it| is_ready(it.id));
+        let names = Planner::tables(&query).unwrap_or_default();
+        let unready = Vec::from_iter(names.iter().filter(|name| {
             // Several tables may have had this name.
-            let mut tables = model.tables().filter(|table| table.name == name).peekable();
-            if tables.peek().is_none() {
-                continue;
-            }
-            let ready = |region: RegionId| self.regions.get(&region).is_some_and(|judged| judged.is_ready);
-            let mut can_be_read =
-                tables.map(|table| table.view.is_none() || table.regions.iter().any(|region| ready(region.id)));
-            if !can_be_read.any(|can| can) {
-                let evidence = vec![format!("no region of {name} is READY"), sql.to_string()];
-                return fail(NAME, "a view was read before it was READY", evidence);
-            }
+            let mut tables = model.tables().filter(|table| table.name == **name).peekable();
+            tables.peek().is_some() && tables.all(is_unready)
+        }));
+        let Some(name) = unready.first() else { return Ok(()) };
+
+        // The planner does not read an input whose condition is never true. The rows may then come from another input, as
+        // in a UNION, and an aggregate has one row without any.
+        let has_condition = facts(sql).is_some_and(|facts| facts.clauses.has_condition);
+        if has_condition && (rows <= 1 || unready.len() < names.len()) {
+            return Ok(());
         }
-        Ok(())
+        fail(NAME, "a view was read before it was READY", [format!("no region of {name} is READY"), sql.to_string()])
     }
 
     /// At calm: compares a view that has caught up with its query.

@@ -42,7 +42,7 @@ use crate::plan::Plan;
 use crate::run::cluster::{CLIENTS, Cluster};
 use crate::scenario::fault::properties::Meets;
 use crate::scenario::{Load, data};
-use crate::statement::{Kind, facts, kind};
+use crate::statement::{Kind, kind};
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -281,11 +281,7 @@ impl Clients {
 
     /// A client got rows.
     fn selected(&self, sql: &str, rows: u64) {
-        // The planner answers a condition that is never true without reading anything. An aggregate then still has one row.
-        if rows <= 1 && facts(sql).is_some_and(|facts| facts.clauses.has_condition) {
-            return;
-        }
-        self.hub.check(|state| state.oracles.views.judge_select(&state.model, sql));
+        self.hub.check(|state| state.oracles.views.judge_select(&state.model, sql, rows));
     }
 
     /// Tells the hub which tables there are now.

@@ -298,14 +298,18 @@ fn what_select_returns_is_held_against_what_is_there() {
 #[test]
 fn a_view_is_not_read_before_it_is_ready() {
     let mut logs = Logs::begun(ROWS);
-    let early = logs.views.judge_select(&logs.model, "SELECT count(*) FROM t, v").unwrap_err();
+    let early = logs.views.judge_select(&logs.model, "SELECT count(*) FROM t, v", 1).unwrap_err();
     assert_eq!(early.signature, "a view was read before it was READY");
-    logs.views.judge_select(&logs.model, "SELECT count(*) FROM t").unwrap();
+    logs.views.judge_select(&logs.model, "SELECT count(*) FROM t", 1).unwrap();
+    let mut passes = |sql: &str, rows: u64| logs.views.judge_select(&logs.model, sql, rows).is_ok();
+    assert_eq!([1, 2].map(|rows| passes("SELECT k FROM v WHERE k > 0", rows)), [true, false]);
+    let union = "SELECT k FROM t UNION ALL SELECT k FROM v";
+    assert_eq!([passes(union, 2), passes(&format!("{union} WHERE false"), 2)], [false, true]);
     logs.batch(at(4), &[(1, Some(9)), (3, Some(7)), (4, Some(6))]).unwrap();
     logs.views
         .check_event(&logs.model, &logs.fills, &Event::ViewReady { region: PLACE, replica: ReplicaId(1) })
         .unwrap();
-    logs.views.judge_select(&logs.model, "SELECT count(*) FROM t, v").unwrap();
+    logs.views.judge_select(&logs.model, "SELECT count(*) FROM t, v", 1).unwrap();
 }
 
 #[test]
