@@ -23,9 +23,19 @@ pub(super) fn recovery_time(cluster: &Cluster) -> Duration {
     let options = cluster.options();
     let replacing = if has_lost { 2 * options.node_dead_ms.min(probes::REPLACED_WITHIN_MS) } else { 0 };
     let timers = 10 * options.election_max_ms + 10 * options.retry_max_ms + 5 * options.rpc_timeout_ms;
+    Duration::from_millis(timers + 60_000 + replacing) + procedure_time(cluster)
+}
+
+fn procedure_time(cluster: &Cluster) -> Duration {
     let environment = cluster.environment();
-    let commit = environment.round_trip_time() + 2 * environment.fsync_time() + environment.apply_time();
-    Duration::from_millis(timers + 60_000 + replacing) + COMMITS_OF_A_COPY * commit
+    COMMITS_OF_A_COPY * (environment.round_trip_time() + 2 * environment.fsync_time() + environment.apply_time())
+}
+
+/// The time to reach the replica counts that statements have set. Meta may add or remove one replica at a time.
+fn reshaping_time(cluster: &Cluster, hub: &Hub) -> Duration {
+    let meta = &hub.state().meta;
+    let changes: usize = meta.regions().map(|def| meta.wanted_replicas(def).abs_diff(def.replicas.len())).sum();
+    procedure_time(cluster) * changes as u32
 }
 
 /// The time to copy the replicas of the fullest node, with one round trip for each chunk of a snapshot.
@@ -79,7 +89,7 @@ impl Retention {
 
 /// Waits until no procedure runs, the replicas agree, and the views have caught up.
 pub(super) async fn converge(cluster: &Cluster, hub: &Hub) -> Result<(), Failed> {
-    let bound = recovery_time(cluster) + copy_time(cluster) + repair_backoff(cluster);
+    let bound = recovery_time(cluster) + copy_time(cluster) + reshaping_time(cluster, hub) + repair_backoff(cluster);
     let mut deadline = Deadline::new(hub, "the time to converge", bound);
     let is_over = |postponed| {
         deadline.postpone(postponed);
