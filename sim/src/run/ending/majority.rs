@@ -160,7 +160,11 @@ impl Finale {
         sleep(Duration::from_millis(self.draw(4_000) as u64)).await;
 
         self.hub.state().losses.begin_recovery(false);
+        let previewed = self.regions_on(survives);
         let preview = preview(&self.insist(&format!("{recover} WITH EMPTY REGIONS")).await?);
+        // A DROP that was in flight may erase a survivor that the preview has already listed.
+        let left = self.regions_on(survives);
+        let is_erased = |region: RegionId| previewed.contains(&region) && !left.contains(&region);
         let accept = format!("{recover} ACCEPT DATA LOSS");
         match self.draw(4) {
             0 => drop(self.insist(&accept).await?),
@@ -179,11 +183,18 @@ impl Finale {
         let losses = self.hub.state().losses.take_accepted();
         self.note(if losses.is_empty() { "recovery without a loss" } else { "recovery with a loss" });
         // The preview does not know a table whose creation was in flight. Its empty regions have nothing to lose.
-        for loss in losses.iter().filter(|loss| loss.region == RegionId::META || written.contains(&loss.region)) {
+        let has_rows = |region: RegionId| region == RegionId::META || written.contains(&region);
+        for loss in losses.iter().filter(|loss| has_rows(loss.region) && !is_erased(loss.region)) {
             self.hub.check(|_| check_loss(loss, &preview));
         }
         self.check_doomed_views().await;
         Ok(())
+    }
+
+    /// The regions that have a replica on the disk of such a node.
+    fn regions_on(&self, is_wanted: impl Fn(&NodeId) -> bool) -> BTreeSet<RegionId> {
+        let replicas = &self.hub.state().model.replicas;
+        replicas.copies().filter(|(_, copy)| is_wanted(&copy.node)).map(|(region, _)| region).collect()
     }
 
     /// The regions that have had a row.
