@@ -65,6 +65,8 @@ pub(super) struct Retry {
     /// An answer was lost before its timeout.
     has_failed_early: bool,
     has_asked_back: bool,
+    /// Meta has not answered an earlier refresh.
+    has_missed_meta: bool,
     /// The last node that answered `Busy` only after a delay. A node does that while it waits in vain for its lease to
     /// serve requests.
     held_by: Option<NodeId>,
@@ -198,6 +200,7 @@ impl Retry {
             misses: 0,
             has_failed_early: false,
             has_asked_back: false,
+            has_missed_meta: false,
             held_by: None,
             disks: FullDisks::default(),
         })
@@ -225,6 +228,14 @@ impl Retry {
             self.slow.clear();
         }
         is_due
+    }
+
+    /// Meta has not answered the refresh. One silent node is enough for that, and the next refresh avoids that node. So the
+    /// first such refresh is repeated after one more attempt at each replica.
+    pub(crate) fn fail_refresh(&mut self) {
+        if !std::mem::replace(&mut self.has_missed_meta, true) {
+            self.in_vain = (IN_VAIN - 1) * self.turns.nodes.len() + 1;
+        }
     }
 
     /// Takes meta's answer. A node that has lost its replica is not asked next, and a new node is asked before the old ones.

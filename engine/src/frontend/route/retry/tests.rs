@@ -179,6 +179,20 @@ fn the_route_is_refreshed_when_all_nodes_were_asked_in_vain() {
 }
 
 #[test]
+fn only_the_first_refresh_without_an_answer_is_repeated_after_one_round() {
+    let mut retry = retry(region(), write());
+    let attempts = [(); 3].map(|()| {
+        let attempts = (1..).find(|_| {
+            fail(&mut retry, &busy(), 1);
+            retry.begin_refresh(None)
+        });
+        retry.fail_refresh();
+        attempts.unwrap()
+    });
+    assert_eq!(attempts, [13, 3, 13]);
+}
+
+#[test]
 fn a_silent_node_is_skipped_for_one_election_and_a_sick_one_for_one_round() {
     let mut retry = retry(region(), write());
     let caution = |age| retry.plan(Health { is_silent: true, ..WELL }, Duration::from_secs(age), MINUTE).caution;
