@@ -199,6 +199,8 @@ impl Stalls {
             let has_waited = |other: &Work| match (work, other.destination()) {
                 (Work::Backlog(region), Some(view)) => view == region.table(),
                 (Work::Indexes(_), Some(_)) => self.health.timers.is_cramped,
+                // A wait for a sink also lasts while an audit corrects keys, which have no marks.
+                (Work::Sink(_), _) => self.statement_of(*other).is_some_and(Statement::waits_for_topics),
                 _ => is_cramped && (other.destination().is_some() || matches!(other, Work::Indexes(_))),
             };
             for other in Vec::from_iter(self.owed.iter().copied().filter(has_waited)) {
@@ -332,6 +334,10 @@ impl Stalls {
         watch.has_stepped = true;
     }
 
+    fn statement_of(&self, work: Work) -> Option<&Statement> {
+        if let Work::Statement(number) = work { self.statements.get(number) } else { None }
+    }
+
     /// Reports the stall of `work` and forgets it, if it has exceeded the bound.
     fn end_if_overdue(&mut self, scene: Scene<'_>, work: Work, mut end: End) {
         let bound = self.health.timers.bound();
@@ -343,7 +349,7 @@ impl Stalls {
             *cause = self.needs(scene, work).excuse(scene, &self.health).filter(|excuse| excuse.end >= scene.now);
         }
         let Watch { clock, election, .. } = self.watches.remove(&work).expect("it is overdue");
-        let statement = if let Work::Statement(number) = work { self.statements.get(number) } else { None };
+        let statement = self.statement_of(work);
         let name = name_of(scene, work, statement);
         let (since, has_crept, until, stalled) = (clock.since, clock.has_crept, scene.now, clock.stalled());
         self.findings.push(Finding { work, name, since, until, has_crept, stalled, bound, election, end });

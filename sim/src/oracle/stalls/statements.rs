@@ -94,6 +94,10 @@ impl Statement {
         })
     }
 
+    pub(crate) fn waits_for_topics(&self) -> bool {
+        *self.class() == Class::Wait { needs_topics: true }
+    }
+
     fn is_check(&self) -> bool {
         let Sent::Sql(sql) = &self.what else { return false };
         let may_be_admin = kind_by_verb(sql).is_none();

@@ -92,7 +92,11 @@ impl Bench {
 
     /// The evidence against a query that takes as long as `meanwhile`. It is empty if the query has passed.
     fn query(&mut self, has_succeeded: bool, meanwhile: impl FnOnce(&mut Bench)) -> Vec<String> {
-        let sent = Sent::Sql("SELECT 1".to_string());
+        self.statement("SELECT 1", has_succeeded, meanwhile)
+    }
+
+    fn statement(&mut self, sql: &str, has_succeeded: bool, meanwhile: impl FnOnce(&mut Bench)) -> Vec<String> {
+        let sent = Sent::Sql(sql.to_string());
         let waiting = self.with(|stalls, scene| stalls.begin_statement(scene, "a", sent, (CLIENT, None)));
         meanwhile(self);
         self.with(|stalls, scene| stalls.end_statement(scene, waiting, has_succeeded));
@@ -151,6 +155,21 @@ fn a_silent_connection_excuses_a_wait_until_raft_gives_it_up() {
     };
     assert_eq!([fails(20_000, Duration::MAX, 20), fails(20_000, Duration::MAX, 40)], [false, true]);
     assert_eq!([fails(20_000, Duration::from_secs(1), 20), fails(3_000, Duration::MAX, 20)], [true, true]);
+}
+
+#[test]
+fn a_batch_of_a_sink_is_a_step_only_of_a_wait_for_a_sink() {
+    let fails = |sql: &str, seconds_between: u64| {
+        let ship = |bench: &mut Bench| {
+            for _ in 0..20 / seconds_between {
+                bench.wait(seconds_between, &[]);
+                bench.hear(NODES[0], Event::SinkAcknowledged { region: RegionId::new(TableId(1), 0), keys: 1 });
+            }
+        };
+        !Bench::new().statement(sql, true, ship).is_empty()
+    };
+    let wait = "WAIT FOR SINK s";
+    assert_eq!([fails(wait, 1), fails(wait, 20), fails("SELECT 1", 1)], [false, true, true]);
 }
 
 #[test]
