@@ -273,7 +273,8 @@ impl Walk {
         let Some(job) = self.job_of(&view.name) else { return false };
         self.aim(&topics::VIEW_FILL, &view.name);
         self.faults.created(&view);
-        self.catalog.put_job(Job { is_ready: false, since: self.steps.len(), ..job });
+        // The rate limit of the definition applies again.
+        self.catalog.put_job(Job { is_ready: false, is_limited: true, since: self.steps.len(), ..job });
         let mut statement = Statement::new(format!("REFILL MATERIALIZED VIEW {}", view.name));
         // The regions that other steps name must remain. A view with ranges refuses a count.
         if view.regions > 1 && self.dice.percent(50) {
