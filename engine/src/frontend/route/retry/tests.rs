@@ -85,7 +85,8 @@ fn no_mix_of_quick_failures_retries_without_pauses() {
             fail_on(&mut retry, health, error, 1).2
         });
         let longest = waits.split(|wait| *wait > 0).map(<[_]>::len).max();
-        assert!(longest <= Some(12), "{longest:?} attempts without a pause: {mix:?}");
+        // Three hints and one lost answer need no pause. Nor do three misses before each of them, and after the last.
+        assert!(longest <= Some(4 + 5 * 3), "{longest:?} attempts without a pause: {mix:?}");
     }
 }
 
