@@ -164,7 +164,7 @@ impl Finale {
         let preview = preview(&self.insist(&format!("{recover} WITH EMPTY REGIONS")).await?);
         // A DROP that was in flight may erase a survivor that the preview has already listed.
         let left = self.regions_on(survives);
-        let is_erased = |region: RegionId| previewed.contains(&region) && !left.contains(&region);
+        let is_dropped = |region: RegionId| previewed.contains(&region) && !left.contains(&region);
         let accept = format!("{recover} ACCEPT DATA LOSS");
         match self.draw(4) {
             0 => drop(self.insist(&accept).await?),
@@ -184,7 +184,7 @@ impl Finale {
         self.note(if losses.is_empty() { "recovery without a loss" } else { "recovery with a loss" });
         // The preview does not know a table whose creation was in flight. Its empty regions have nothing to lose.
         let has_rows = |region: RegionId| region == RegionId::META || written.contains(&region);
-        for loss in losses.iter().filter(|loss| has_rows(loss.region) && !is_erased(loss.region)) {
+        for loss in losses.iter().filter(|loss| has_rows(loss.region) && !is_dropped(loss.region)) {
             self.hub.check(|_| check_loss(loss, &preview));
         }
         self.check_doomed_views().await;
