@@ -325,10 +325,11 @@ impl ViewOracle {
         }));
         let Some(name) = unready.first() else { return Ok(()) };
 
-        // The planner does not read an input whose condition is never true. The rows may then come from another input, as
+        // The planner does not read an input whose condition is never true. The rows may then come from another SELECT, as
         // in a UNION, and an aggregate has one row without any.
-        let has_condition = facts(sql).is_some_and(|facts| facts.clauses.has_condition);
-        if has_condition && (rows <= 1 || unready.len() < names.len()) {
+        let clauses = facts(sql).map(|facts| facts.clauses).unwrap_or_default();
+        let has_other_input = clauses.selects > 1 && unready.len() < names.len();
+        if clauses.has_condition && (rows <= 1 || has_other_input) {
             return Ok(());
         }
         fail(NAME, "a view was read before it was READY", [format!("no region of {name} is READY"), sql.to_string()])

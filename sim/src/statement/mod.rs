@@ -56,7 +56,7 @@ pub(crate) struct Clauses {
     /// WHERE or HAVING, in a SELECT.
     pub has_condition: bool,
     calls: BTreeSet<String>,
-    selects: usize,
+    pub selects: usize,
     has_limit: bool,
     has_order: bool,
     /// Whether one row decides on another: a join, EXCEPT, HAVING, OFFSET or a window.

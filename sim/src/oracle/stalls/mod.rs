@@ -200,7 +200,10 @@ impl Stalls {
                 (Work::Backlog(region), Some(view)) => view == region.table(),
                 (Work::Indexes(_), Some(_)) => self.health.timers.is_cramped,
                 // A wait for a sink also lasts while an audit corrects keys, which have no marks.
-                (Work::Sink(_), _) => self.statement_of(*other).is_some_and(Statement::waits_for_topics),
+                (Work::Sink(sink), _) => {
+                    let awaited = self.statement_of(*other).and_then(Statement::awaited_sink);
+                    awaited.is_some() && awaited == scene.model.name(sink.0)
+                }
                 _ => is_cramped && (other.destination().is_some() || matches!(other, Work::Indexes(_))),
             };
             for other in Vec::from_iter(self.owed.iter().copied().filter(has_waited)) {

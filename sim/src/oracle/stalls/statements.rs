@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use engine::types::{NodeId, ProcedureId, RegionId};
 
-use crate::statement::{Kind, facts, kind_by_verb};
+use crate::statement::{Kind, facts, kind_by_verb, parse_sink};
 
 /// What a client has sent.
 pub(crate) enum Sent {
@@ -94,8 +94,10 @@ impl Statement {
         })
     }
 
-    pub(crate) fn waits_for_topics(&self) -> bool {
-        *self.class() == Class::Wait { needs_topics: true }
+    /// The name in a `WAIT FOR SINK`.
+    pub(crate) fn awaited_sink(&self) -> Option<String> {
+        let (Sent::Sql(sql), Class::Wait { .. }) = (&self.what, self.class()) else { return None };
+        parse_sink(sql).map(|statement| statement.name)
     }
 
     fn is_check(&self) -> bool {

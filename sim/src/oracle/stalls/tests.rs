@@ -158,18 +158,20 @@ fn a_silent_connection_excuses_a_wait_until_raft_gives_it_up() {
 }
 
 #[test]
-fn a_batch_of_a_sink_is_a_step_only_of_a_wait_for_a_sink() {
+fn a_batch_of_a_sink_is_a_step_only_of_a_wait_for_that_sink() {
+    let sink = crate::facts::testing::view();
     let fails = |sql: &str, seconds_between: u64| {
         let ship = |bench: &mut Bench| {
+            bench.model.learn(&sink);
             for _ in 0..20 / seconds_between {
                 bench.wait(seconds_between, &[]);
-                bench.hear(NODES[0], Event::SinkAcknowledged { region: RegionId::new(TableId(1), 0), keys: 1 });
+                bench.hear(NODES[0], Event::SinkAcknowledged { region: sink.regions[0].id, keys: 1 });
             }
         };
         !Bench::new().statement(sql, true, ship).is_empty()
     };
-    let wait = "WAIT FOR SINK s";
-    assert_eq!([fails(wait, 1), fails(wait, 20), fails("SELECT 1", 1)], [false, true, true]);
+    assert_eq!([fails("WAIT FOR SINK v", 1), fails("WAIT FOR SINK v", 20)], [false, true]);
+    assert_eq!(["WAIT FOR SINK w", "WAIT FOR SOURCE v", "SELECT 1"].map(|sql| fails(sql, 1)), [true; 3]);
 }
 
 #[test]

@@ -303,6 +303,7 @@ fn a_view_is_not_read_before_it_is_ready() {
     logs.views.judge_select(&logs.model, "SELECT count(*) FROM t", 1).unwrap();
     let mut passes = |sql: &str, rows: u64| logs.views.judge_select(&logs.model, sql, rows).is_ok();
     assert_eq!([1, 2].map(|rows| passes("SELECT k FROM v WHERE k > 0", rows)), [true, false]);
+    assert!(!passes("SELECT t.k FROM t JOIN v ON t.k = v.k WHERE t.k > 0", 2));
     let union = "SELECT k FROM t UNION ALL SELECT k FROM v";
     assert_eq!([passes(union, 2), passes(&format!("{union} WHERE false"), 2)], [false, true]);
     logs.batch(at(4), &[(1, Some(9)), (3, Some(7)), (4, Some(6))]).unwrap();

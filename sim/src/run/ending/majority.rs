@@ -163,8 +163,8 @@ impl Finale {
         let previewed = self.regions_on(survives);
         let preview = preview(&self.insist(&format!("{recover} WITH EMPTY REGIONS")).await?);
         // A DROP that was in flight may erase a survivor that the preview has already listed.
-        let left = self.regions_on(survives);
-        let is_dropped = |region: RegionId| previewed.contains(&region) && !left.contains(&region);
+        let mut dropped = &previewed - &self.regions_on(survives);
+        dropped.retain(|region| self.hub.state().meta.regions().all(|def| def.id != *region));
         let accept = format!("{recover} ACCEPT DATA LOSS");
         match self.draw(4) {
             0 => drop(self.insist(&accept).await?),
@@ -184,7 +184,7 @@ impl Finale {
         self.note(if losses.is_empty() { "recovery without a loss" } else { "recovery with a loss" });
         // The preview does not know a table whose creation was in flight. Its empty regions have nothing to lose.
         let has_rows = |region: RegionId| region == RegionId::META || written.contains(&region);
-        for loss in losses.iter().filter(|loss| has_rows(loss.region) && !is_dropped(loss.region)) {
+        for loss in losses.iter().filter(|loss| has_rows(loss.region) && !dropped.contains(&loss.region)) {
             self.hub.check(|_| check_loss(loss, &preview));
         }
         self.check_doomed_views().await;
