@@ -124,7 +124,7 @@ try_release() {
     rm -rf "$work/new"
 }
 
-# Not `cargo install --git`: that ignores the folder .cargo, which gives hunts their line coverage.
+# Not `cargo install --git`: that ignores the folder .cargo, which has the flags of the build.
 check_out() {
     need git "a build"
     checkout=${XDG_CACHE_HOME:-$HOME/.cache}/seedbed
@@ -157,7 +157,7 @@ build() (
     if [[ -x .ci/pack ]]; then .ci/pack "$work/new" "$program"; else cp "$program" "$work/new/bin"; fi
 )
 
-# Replaces the installed folder by $work/new. The programs stay in it, because a hunt reads the sources beside them.
+# Replaces the installed folder by $work/new. The programs stay in it, and get links.
 put_in_place() {
     local name version
     version=$("$work/new/bin/sim" --version)

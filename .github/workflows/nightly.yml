@@ -51,7 +51,6 @@ jobs:
           chmod +x target/default/sim
           from=$((GITHUB_RUN_NUMBER * 100000))
           .ci/fingerprints target/{default,sweep}/sim
-          .ci/fingerprints target/{default,sweep}/sim fuzz --seeds "$from..$((from + 19))" --wall 15m
           .ci/fingerprints target/{default,sweep}/sim run --seeds "$from..$from" --wall 15m
 
   # The `rust-version` of Cargo.toml.
@@ -185,4 +184,4 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: dev
-      - run: cargo sim planted --shard ${{ matrix.shard }}/4
+      - run: cargo sim-planted --shard ${{ matrix.shard }}/4

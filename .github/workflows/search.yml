@@ -13,7 +13,6 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 permissions:
-  actions: read
   contents: read
 
 env:
@@ -21,7 +20,7 @@ env:
 
 # Each timeout allows for a build without a cache, as in ci.yml. The run's number gives each night other seeds.
 jobs:
-  # Aims a hunt at the lines that a pull request changes. Its checkout is a merge commit, whose first parent is the base.
+  # A hunt that prefers the scenarios that a pull request changes. Its checkout is a merge commit, whose first parent is the base.
   changes:
     if: github.event_name == 'pull_request'
     runs-on: ubuntu-24.04
@@ -33,8 +32,7 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: dev
-      - uses: ./.github/actions/corpus
-      - run: cargo sim hunt --diff HEAD^1 --for 5m --seed git --corpus target/corpus --format github --out hunt
+      - run: cargo sim hunt --diff HEAD^1 --for 5m --seed git --format github --out hunt
       - uses: actions/upload-artifact@v7
         if: failure()
         with:
@@ -54,16 +52,17 @@ jobs:
           cache: dev
       # A prime factor gives each night another cell of a matrix.
       - run: echo "FROM=$((GITHUB_RUN_NUMBER * 100003))" >> "$GITHUB_ENV"
-      - name: Short generated scenarios
+      - name: Generated scenarios
         if: ${{ !cancelled() && env.FROM != '' }}
-        run: cargo sim fuzz --short --seeds "$FROM..$((FROM + 1999))" --allow vacuous --shrink --format github --out found/short
-      - name: Long generated scenarios
+        run: cargo sim fuzz --seeds "$FROM..$((FROM + 1999))" --allow vacuous --shrink --format github --out found/generated
+      - run: echo "STORMS=$(git grep --files-with-matches -E '^(\[\[storm\]\]|storm =)' -- 'scenarios/*.toml' | xargs)" >> "$GITHUB_ENV"
+      - name: Written storms
         if: ${{ !cancelled() && env.FROM != '' }}
-        run: cargo sim fuzz --seeds "$FROM..$((FROM + 39))" --allow vacuous --shrink --format github --out found/long
+        run: cargo sim run $STORMS --allow unchecked --seeds "$FROM..$((FROM + 4))" --allow vacuous --shrink --format github --out found/storms
       # Much is refused then, and nothing may be wrong.
       - name: Damage beyond repair
         if: ${{ !cancelled() && env.FROM != '' }}
-        run: cargo sim fuzz --profile unbounded --seeds "$FROM..$((FROM + 39))" --allow vacuous --shrink --format github --out found/unbounded
+        run: cargo sim run $STORMS --profile unbounded --allow unchecked --seeds "$FROM..$((FROM + 4))" --allow vacuous --shrink --format github --out found/unbounded
       # One seed cannot make every check of a scenario. The gate demands those.
       - name: Written scenarios
         if: ${{ !cancelled() && env.FROM != '' }}
@@ -78,7 +77,7 @@ jobs:
           path: found
           if-no-files-found: ignore
 
-  # Divides its time over the scenarios, both generators and exploration, and grows the corpus.
+  # Takes generated, written, varied and explored runs in turn.
   hunt:
     if: github.event_name != 'pull_request'
     runs-on: ubuntu-24.04
@@ -88,26 +87,13 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: dev
-      - uses: ./.github/actions/corpus
       - run: |
-          cargo sim hunt --for 20m --jobs 2 --seed "$GITHUB_RUN_NUMBER" --corpus target/corpus --format github --out hunt
+          cargo sim hunt --for 20m --jobs 2 --seed "$GITHUB_RUN_NUMBER" --format github --out hunt
       - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: hunt
           path: hunt
-          if-no-files-found: ignore
-      - uses: actions/cache/save@v6
-        if: ${{ !cancelled() && hashFiles('target/corpus/**') != '' }}
-        with:
-          path: target/corpus
-          key: corpus-${{ github.run_id }}-${{ github.run_attempt }}
-      - uses: actions/upload-artifact@v7
-        if: ${{ !cancelled() }}
-        with:
-          name: corpus
-          path: target/corpus
-          overwrite: true
           if-no-files-found: ignore
 
   # The optimized server against DuckDB and PostgreSQL, with other seeds every night. The log has the statements of a failed seed.

@@ -57,13 +57,9 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 mod archive;
-mod bits;
 mod cli;
 mod disk;
-mod explore;
 mod facts;
-mod fuzz;
-mod hunt;
 #[doc(hidden)]
 pub mod internal;
 mod net;
@@ -75,6 +71,7 @@ mod reduce;
 mod report;
 mod run;
 mod scenario;
+mod search;
 mod statement;
 mod sweep;
 pub mod test;

@@ -6,13 +6,18 @@
 
 mod branch;
 mod demands;
+mod leeway;
 mod model;
+mod origin;
+pub(crate) mod relax;
 pub(crate) mod slack;
+mod stored;
 mod storm;
-pub(crate) mod tolerance;
 mod varied;
 
 pub(crate) use self::branch::{At, Mute};
+pub(crate) use self::leeway::Leeway;
 pub use self::model::Plan;
 use self::model::check_share;
 pub(crate) use self::model::{Branch, PlannedFault, PlannedWorkload};
+pub use self::origin::Origin;

@@ -1,7 +1,7 @@
 //! Builds one `sim` with a switch for each mutant, in a copy of a commit.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
@@ -9,11 +9,29 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::files;
-use crate::mutant::{Mutant, switched};
+use crate::mutant::{Mutant, hash, switched};
 use crate::subject::Subject;
 
 pub const SWITCH: &str = include_str!("../inject/switch.rs");
 const RECORDER: &str = include_str!("../inject/recorder.rs");
+
+/// Creates the folder for copies of the repository at `root`: the `named` one, or one for temporary files.
+pub fn scratch_folder(root: &Path, named: Option<&Path>) -> Result<PathBuf> {
+    let usual = || env::temp_dir().join(format!("mutants-{:08x}", hash(&root.to_string_lossy()) >> 32));
+    let out = named.map_or_else(usual, Path::to_path_buf);
+    fs::create_dir_all(&out).with_context(|| format!("{} cannot be created", out.display()))?;
+    let out = out.canonicalize()?;
+    ensure!(!out.starts_with(root), "--out must be outside the repository, or Cargo reads its configuration twice");
+    Ok(out)
+}
+
+pub fn warn_of_uncommitted_changes(root: &Path) -> Result<()> {
+    let status = ["status", "--porcelain", "--untracked-files=no"];
+    if !files::output(Command::new("git").args(status).current_dir(root))?.is_empty() {
+        eprintln!("note: the copy does not have your uncommitted changes");
+    }
+    Ok(())
+}
 
 /// Copies `commit` of the repository at `root` to `tree`.
 pub fn check_out(root: &Path, commit: &str, tree: &Path) -> Result<()> {

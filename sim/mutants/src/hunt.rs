@@ -46,11 +46,6 @@ struct Baseline {
 struct Running(Child);
 
 impl Hunts {
-    /// Whether this revision's hunt has `--diff`.
-    pub fn can_aim(&self) -> Result<bool> {
-        Ok(files::output(Command::new(&self.program).args(["hunt", "--help"]))?.contains("--diff"))
-    }
-
     /// Records one hunt without mutants, and repeats its runs with the mutants that they reach.
     pub fn shared(&self, mutants: &[&Mutant]) -> Result<Vec<Verdict>> {
         let folder = self.folder.join("shared");
@@ -110,16 +105,11 @@ impl Hunts {
     }
 
     /// Hunts for one mutant until the first failure that the mutant causes.
-    pub fn own(&self, mutant: &Mutant, with_diff: bool) -> Result<Verdict> {
-        let folder = self.folder.join(if with_diff { "diff" } else { "own" }).join(&mutant.id);
+    pub fn own(&self, mutant: &Mutant) -> Result<Verdict> {
+        let folder = self.folder.join("own").join(&mutant.id);
         files::cached(&folder.with_extension("json"), || {
-            eprintln!("hunting for {}{}", mutant.id, if with_diff { " with --diff" } else { "" });
-            let mut command = self.hunt(&folder, &mutant.id)?;
-            if with_diff {
-                let patch = folder.join("mutant.patch");
-                files::write(&patch, &mutant.patch(&files::read(&self.tree.join(&mutant.file))?))?;
-                command.arg("--diff").arg(patch);
-            }
+            eprintln!("hunting for {}", mutant.id);
+            let command = self.hunt(&folder, &mutant.id)?;
 
             let mut found = None;
             self.follow(command, &folder, self.budget_ms, &mut |line, cpu_ms| {

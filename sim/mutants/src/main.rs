@@ -5,24 +5,23 @@
 //! 3. [`hunt`] runs that program. For the scenarios and the shared hunt, [`search`] chooses the runs that [`worker`] repeats.
 //! 4. [`report`] counts.
 //!
-//! This crate links neither the engine nor the simulator, so it can measure an earlier revision.
+//! This crate links neither the engine nor the simulator, so it can measure an earlier revision. Its subcommand
+//! [`planted`] tries the patches of `sim/planted`.
 //!
 //! # Kinds of hunts
 //!
 //! | `--hunts` | Method | Cost |
 //! |---|---|---|
 //! | `own` | A hunt for each mutant, up to its first failure | A whole hunt for each miss |
-//! | `diff` | The same, with the mutant's first line as `--diff` | The same |
 //! | `shared` | One hunt without mutants. Each run is repeated with the mutants that it reached. | A few hunts in all |
 //! | `scenarios` | The written scenarios, repeated in the same way | A few sweeps |
 //!
-//! `shared` estimates `own`: a mutant's time is the hunt's CPU time up to the run that fails with it. That hunt cannot
-//! react to coverage that a mutant changes. `--diff` cannot aim at a dependency, so `diff` equals `own` for openraft.
+//! `shared` estimates `own`: a mutant's time is the hunt's CPU time up to the run that fails with it.
 //!
 //! # What counts
 //!
-//! All mutants are equally likely. A failure does not count if it also occurs without the mutant. `own` and `diff`
-//! cannot check that for a hang or an abort. They keep a folder for each mutant, with a `sim` that has it switched on.
+//! All mutants are equally likely. A failure does not count if it also occurs without the mutant. `own`
+//! cannot check that for a hang or an abort. It keeps a folder for each mutant, with a `sim` that has it switched on.
 //!
 //! A mutant is *equivalent* if it cannot change an answer, stored data or whether an operation ends. `equivalent.txt`
 //! lists those, and only `shared` still tries them. Every other mutant counts, even if no run reaches it.
@@ -34,6 +33,7 @@ mod files;
 mod hunt;
 mod mutant;
 mod operators;
+mod planted;
 mod report;
 mod search;
 mod subject;
@@ -45,7 +45,7 @@ use std::path::{self, Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result, ensure};
-use clap::{Parser, ValueEnum, value_parser};
+use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
 
 use self::hunt::Hunts;
 use self::mutant::Mutant;
@@ -59,7 +59,21 @@ const SCENARIOS: &str = "scenarios";
 
 /// Measures how many mutants of the engine and of openraft the scenarios and a hunt find. Run it again to resume.
 #[derive(Parser)]
-#[command(bin_name = "cargo sim-mutants")]
+#[command(bin_name = "cargo sim-mutants", args_conflicts_with_subcommands = true)]
+struct Cli {
+    #[command(subcommand)]
+    other: Option<Other>,
+    #[command(flatten)]
+    mutants: Option<Arguments>,
+}
+
+#[derive(Subcommand)]
+enum Other {
+    /// Apply each bug of sim/planted to a copy of the engine, and report what finds it. `cargo sim-planted` is short for this.
+    Planted(planted::Planted),
+}
+
+#[derive(Args)]
 struct Arguments {
     /// The seed of the sample and of the hunts.
     #[arg(long)]
@@ -77,7 +91,7 @@ struct Arguments {
     #[arg(long, default_value = "HEAD")]
     rev: String,
     /// The kinds of hunts, separated by commas.
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "scenarios,shared,diff")]
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "scenarios,shared")]
     hunts: Vec<Kind>,
     /// Run only these written scenarios or folders, separated by commas, and only at --seed [default: all].
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
@@ -110,32 +124,45 @@ enum Kind {
     Shared,
     /// A hunt for each mutant.
     Own,
-    /// A hunt with --diff for each mutant.
-    Diff,
 }
 
 fn main() -> ExitCode {
-    let Err(err) = Arguments::parse().run() else { return ExitCode::SUCCESS };
-    eprintln!("error: {err:#}");
-    ExitCode::from(2)
+    match Cli::parse().run() {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(err) => {
+            eprintln!("error: {err:#}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+impl Cli {
+    /// False: a planted bug was missed, or cannot be refreshed.
+    fn run(self) -> Result<bool> {
+        let root = PathBuf::from(files::output(Command::new("git").args(["rev-parse", "--show-toplevel"]))?);
+        match self.other {
+            Some(Other::Planted(planted)) => planted.run(&root),
+            None => self.mutants.context("--seed is missing")?.run(&root).map(|()| true),
+        }
+    }
 }
 
 impl Arguments {
-    fn run(&self) -> Result<()> {
+    fn run(&self, root: &Path) -> Result<()> {
         ensure!(self.count + self.openraft > 0, "--count or --openraft must be at least 1");
-        let git = |arguments: &[&str]| files::output(Command::new("git").args(arguments));
-        let root = PathBuf::from(git(&["rev-parse", "--show-toplevel"])?);
-        let commit = git(&["rev-parse", "--verify", "--short=12", &format!("{}^{{commit}}", self.rev)])?;
-        if self.rev == "HEAD" && !git(&["status", "--porcelain", "--untracked-files=no"])?.is_empty() {
-            eprintln!("note: the copy does not have your uncommitted changes");
+        let revision = format!("{}^{{commit}}", self.rev);
+        let commit = files::output(Command::new("git").args(["rev-parse", "--verify", "--short=12", &revision]))?;
+        if self.rev == "HEAD" {
+            build::warn_of_uncommitted_changes(root)?;
         }
         let list = files::read(&root.join(EQUIVALENT))?;
         let equivalent = report::equivalent(&list).context(EQUIVALENT)?;
 
-        let out = self.out(&root)?;
+        let out = build::scratch_folder(root, self.out.as_deref())?;
         let folder = out.join(format!("{commit}-seed-{}", self.label()));
         if self.list {
-            let mutants = self.candidates(&root, &commit, &folder.join("listed"))?;
+            let mutants = self.candidates(root, &commit, &folder.join("listed"))?;
             return Ok(mutants.iter().try_for_each(|mutant| writeln!(io::stdout(), "{}", report::describe(mutant)))?);
         }
 
@@ -148,7 +175,7 @@ impl Arguments {
             budget_ms: u64::from(self.seconds) * 1000,
             real_ms: u64::from(real_seconds) * 1000,
         };
-        let sample = files::cached(&folder.join("mutants.json"), || self.build(&root, &commit, &out, &hunts))?;
+        let sample = files::cached(&folder.join("mutants.json"), || self.build(root, &commit, &out, &hunts))?;
         let count = self.count + self.openraft;
         writeln!(io::stdout(), "{commit} has {} of the {count} mutants of seed {}", sample.len(), self.seed)?;
         self.measure(&hunts, &sample, &equivalent)?;
@@ -167,15 +194,6 @@ impl Arguments {
         let second = if self.openraft > 0 { format!("-and-{}", self.openraft) } else { String::new() };
         let parts = BTreeSet::from_iter(&self.parts).into_iter().map(|part| format!("-{part:?}").to_lowercase());
         format!("{}-of-{}{}{second}", self.seed, self.count, parts.collect::<String>())
-    }
-
-    fn out(&self, root: &Path) -> Result<PathBuf> {
-        let name = format!("mutants-{:08x}", mutant::hash(&root.to_string_lossy()) >> 32);
-        let out = self.out.clone().unwrap_or_else(|| std::env::temp_dir().join(name));
-        std::fs::create_dir_all(&out).with_context(|| format!("{} cannot be created", out.display()))?;
-        let out = out.canonicalize()?;
-        ensure!(!out.starts_with(root), "--out must be outside the repository, or Cargo reads its configuration twice");
-        Ok(out)
     }
 
     /// Copies the commit to `tree`, and returns its mutants in the seed's order.
@@ -220,16 +238,7 @@ impl Arguments {
         let mutants: Vec<_> = sample.iter().filter(|one| self.only.is_empty() || self.only.contains(&one.id)).collect();
         let is_equivalent = |mutant: &&Mutant| equivalent.contains(mutant.id.as_str());
         // Only the scenarios and the shared hunt try the equivalent mutants, because there they cost little.
-        let each = |with_diff| -> Result<Vec<Verdict>> {
-            let hunt = |mutant| {
-                if is_equivalent(mutant) {
-                    Ok(Verdict::default())
-                } else {
-                    hunts.own(mutant, with_diff && Subject::Engine.has(mutant))
-                }
-            };
-            mutants.iter().map(hunt).collect()
-        };
+        let own = |mutant: &&Mutant| if is_equivalent(mutant) { Ok(Verdict::default()) } else { hunts.own(mutant) };
 
         let mut results: Vec<(&str, Vec<Verdict>)> = Vec::new();
         let mut totals = Vec::new();
@@ -237,9 +246,7 @@ impl Arguments {
             match kind {
                 Kind::Scenarios => results.push((SCENARIOS, hunts.scenarios(&mutants, &self.scenarios)?)),
                 Kind::Shared => results.push(("shared", hunts.shared(&mutants)?)),
-                Kind::Own => results.push(("own", each(false)?)),
-                Kind::Diff if hunts.can_aim()? => results.push(("diff", each(true)?)),
-                Kind::Diff => totals.push("diff: the hunt of this commit has no --diff".to_string()),
+                Kind::Own => results.push(("own", mutants.iter().map(own).collect::<Result<_>>()?)),
             }
         }
 

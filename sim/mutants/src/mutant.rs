@@ -26,16 +26,6 @@ pub struct Mutant {
     pub after: String,
 }
 
-impl Mutant {
-    /// A patch that changes the mutant's first line, which `source` has.
-    pub fn patch(&self, source: &str) -> String {
-        let file = &self.file;
-        let number = self.lines.start();
-        let line = source.lines().nth(number - 1).unwrap_or_default();
-        format!("diff --git a/{file} b/{file}\n--- a/{file}\n+++ b/{file}\n@@ -{number},1 +{number},1 @@\n-\n+{line}\n")
-    }
-}
-
 /// FNV-1a with a final mix. Ids are stored, and the standard library's hash may change.
 pub fn hash(text: &str) -> u64 {
     let sum =

@@ -55,8 +55,8 @@ impl Recorded {
             (None, _) => Checks::Demands,
             (Some("explore"), _) => Checks::Oracles,
             (Some("scenarios"), _) => Checks::Snapshots,
-            (_, Some("swarm" | "fuzz")) if has_additions => Checks::Stalls,
-            (_, Some("swarm" | "fuzz")) => Checks::Steps,
+            (_, Some("swarm")) if has_additions => Checks::Stalls,
+            (_, Some("swarm")) => Checks::Steps,
             _ if may_idle || has_additions => Checks::Oracles,
             _ => Checks::Snapshots,
         }

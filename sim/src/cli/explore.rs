@@ -11,12 +11,13 @@ use serde_json::json;
 use super::search::{Deny, Reporter, outcome};
 use super::shrink::AfterSweep;
 use super::{AllowSlow, Ended, Failure, Work, here, note, project_for, report_file, stop_on_signals};
-use crate::explore::trial::{Explorer, Settings, TrialFault};
-use crate::explore::{Exploration, cost, list_points, tolerance};
-use crate::fuzz::Generator;
 use crate::outcome::Outcome;
+use crate::plan::relax::dropped_checks;
 use crate::scenario::Cluster;
 use crate::scenario::period::Period;
+use crate::search::explore::trial::{Explorer, Settings, TrialFault};
+use crate::search::explore::{Exploration, cost, list_points};
+use crate::search::generate;
 use crate::sweep::Sweep;
 use crate::sweep::batch::Snapshots;
 use crate::sweep::case::Keeper;
@@ -26,7 +27,7 @@ use crate::text::counted;
 #[derive(Debug, Args)]
 #[command(mut_arg("jobs", |arg| arg.help("Runs at a time [default: one per core]")))]
 pub(super) struct Explore {
-    /// A scenario by name or by path. `swarm` and `fuzz` are the generated ones.
+    /// A scenario by name or by path. `swarm` is the generated one.
     #[arg(value_name = "SCENARIO")]
     scenario: String,
     /// The seed whose run is explored [default: the first pinned seed, or 1].
@@ -94,10 +95,10 @@ impl Named {
 
 impl Explore {
     pub(super) fn run(self) -> Ended {
-        let generator = Generator::named(&self.scenario);
+        let is_generated = self.scenario == generate::NAME;
         let project = project_for(std::slice::from_ref(&self.scenario));
-        let project = project.or_else(|none| if generator.is_some() { here() } else { Err(none) })?;
-        let scenarios = if generator.is_some() { Vec::new() } else { vec![super::scenario(&project, &self.scenario)?] };
+        let project = project.or_else(|none| if is_generated { here() } else { Err(none) })?;
+        let scenarios = if is_generated { Vec::new() } else { vec![super::scenario(&project, &self.scenario)?] };
         if let Some(canary) = scenarios.iter().find(|scenario| scenario.expect.outcome != Outcome::Pass) {
             let (name, expected) = (&canary.name, canary.expect.outcome);
             return Err(Failure::usage(format!(
@@ -109,14 +110,14 @@ impl Explore {
         let stop = stop_on_signals()?;
         let directory = self.work.directory(&project)?;
         let sweep = Sweep { allows_slow: self.allow.is_set(), ..self.work.sweep(&project, &scenarios, &directory)? };
-        let base = match generator {
-            Some(generator) => sweep.generate(generator, seed).map_err(Failure::harness)?,
-            None => sweep.case(&scenarios[0], seed, Snapshots::Ignore),
+        let base = match is_generated {
+            true => sweep.generate(seed).map_err(Failure::harness)?,
+            false => sweep.case(&scenarios[0], seed, Snapshots::Ignore),
         };
         let name = base.scenario.name.clone();
         let faults = self.faults_for(&base.plan.cluster)?;
-        if base.generator.is_none() {
-            tolerance::dropped_checks(&base.scenario).iter().for_each(|check| note(format!("note: {check}")));
+        if !is_generated {
+            dropped_checks(&base.scenario).iter().for_each(|check| note(format!("note: {check}")));
         }
         if base.plan.damages_disks() {
             note(format!(

@@ -4,8 +4,8 @@ use clap::Args;
 
 use super::run::Run;
 use super::{Ended, Failure, say};
-use crate::fuzz::Generator;
 use crate::outcome::Outcome;
+use crate::search::generate;
 use crate::sweep::seeds::{END, Wanted};
 
 /// Scenarios without `--seeds` and `--for`.
@@ -24,8 +24,8 @@ pub(super) struct Fuzz {
     /// Print the scenario of this seed and run nothing.
     #[arg(long, value_name = "SEED", value_parser = clap::value_parser!(u64).range(..END))]
     print: Option<u64>,
-    /// Generate short scenarios: a few dozen statements of every kind on a few keys, with tiny limits.
-    #[arg(long)]
+    /// Changes nothing: there is one generator.
+    #[arg(long, hide = true)]
     short: bool,
     #[command(flatten)]
     run: Run,
@@ -33,8 +33,7 @@ pub(super) struct Fuzz {
 
 impl Fuzz {
     pub(super) fn run(self) -> Ended {
-        let Fuzz { print, short, mut run } = self;
-        let generator = if short { Generator::Short } else { Generator::Long };
+        let Fuzz { print, short: _, mut run } = self;
         let has_names = !run.scenarios.is_empty() || !run.exclude.is_empty();
         if has_names || run.pinned || run.update_snapshots || run.real.is_some() {
             return Err(Failure::usage(
@@ -45,13 +44,13 @@ impl Fuzz {
             return Err(Failure::usage(DRAWS_ITS_OPTIONS));
         }
         if let Some(seed) = print {
-            say(generator.file_text(seed).trim_end());
+            say(generate::file_text(seed).trim_end());
             return Ok(Outcome::Pass);
         }
         if run.seeds.is_none() && run.seed.is_empty() && run.time.is_none() {
             run.seeds = Some(Wanted::Fresh(SOME));
         }
-        run.generator = Some(generator);
+        run.is_generated = true;
         run.run()
     }
 }

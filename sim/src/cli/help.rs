@@ -36,8 +36,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Write scenarios", &["init", "check", "list", "schema", "help"]),
     ("Study a failure", &["show", "keep", "shrink", "why", "diff"]),
     ("Search for bugs", &["hunt", "fuzz", "explore", "upgrade"]),
-    ("Maintain CI", &["merge", "corpus", "doctor"]),
-    ("In a checkout of Seedbed", &["planted"]),
+    ("Maintain CI", &["merge", "doctor"]),
 ];
 
 /// By command: its examples, and its exit codes.
@@ -69,18 +68,10 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
          read or written.",
     ),
     (
-        "corpus",
-        &[
-            ("corpus --list", "list the shipped corpus"),
-            ("corpus part-1 part-2 --out all", "merge those of two shards"),
-        ],
-        PLAIN_CODES,
-    ),
-    (
         "fuzz",
         &[
             ("fuzz --for 10m", "run generated scenarios for ten minutes"),
-            ("fuzz --short --seeds 500", "run 500 short ones"),
+            ("fuzz --seeds 500", "run 500 of them"),
             ("fuzz --for 1h --allow slow", "for CI: list the slow runs, and fail for wrong and stuck ones"),
             ("fuzz --print 7", "print the one of seed 7"),
         ],
@@ -128,7 +119,7 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
         "shrink",
         &[
             ("shrink target/sim/3/SCENARIO@7", "write shrunk.toml into that run directory"),
-            ("shrink target/sim/3/fuzz@41 --out scenarios/regressions/lost_write.toml", "write a regression test"),
+            ("shrink target/sim/3/swarm@41 --out scenarios/regressions/lost_write.toml", "write a regression test"),
         ],
         "Exit codes: 0 the file is written, 2 the command is wrong or the run has no failure that this build repeats, 16 a \
          worker or a file failed, 130 Ctrl-C (the best result so far is written).",
@@ -149,9 +140,8 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
             ("hunt --for 2m", "on your machine"),
             ("hunt --no-generated --allow slow", "for a project's gate: only its own scenarios, varied"),
             ("hunt --diff main --seed git --format github", "for a pull request"),
-            ("hunt --for 1h --corpus target/corpus", "keep what it learns for the next hunt"),
             ("hunt --for 1h --seed 7 --shard 1/4 --out part-1", "on one of four machines; `merge` adds up the parts"),
-            ("hunt --sources swarm,explore --fail-fast", "two strategies, until the first failure"),
+            ("hunt --sources swarm,explore --fail-fast", "two kinds of run, until the first failure"),
         ],
         EXIT_CODES,
     ),
@@ -171,11 +161,6 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
     ("list", &[("list", "every scenario"), ("list 'fill_*'", "those that match")], PLAIN_CODES),
     ("check", &[("check", "every scenario"), ("check scenarios/new.toml", "one file")], PLAIN_CODES),
     ("schema", &[("schema > scenario.schema.json", "update the schema that editors use")], PLAIN_CODES),
-    (
-        "planted",
-        &[("planted", "try every patch"), ("planted --check", "only check that each patch applies")],
-        "Exit codes: 0 every bug was found, 10 one was missed, 2 the command is wrong, 16 a patch does not apply or build.",
-    ),
 ];
 
 /// The grammar with the examples and exit codes of each command.

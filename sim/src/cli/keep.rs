@@ -8,9 +8,8 @@ use clap::Args;
 use super::reduce::Limits;
 use super::shrink::Shrink;
 use super::{Ended, Failure, note, project, project_for, say, scenario, show};
-use crate::fuzz::Generator;
 use crate::outcome::Outcome;
-use crate::plan::Plan;
+use crate::plan::{Origin, Plan};
 use crate::report::directory::{PLAN, Repro, only_seed, read_repro};
 use crate::report::known;
 use crate::report::snapshot::Kind;
@@ -19,6 +18,7 @@ use crate::scenario::fault::Profile;
 use crate::scenario::folders::{REGRESSIONS, SCENARIOS};
 use crate::scenario::period::Period;
 use crate::scenario::pin::with_seed;
+use crate::search::generate;
 use crate::sweep::inputs;
 use crate::sweep::project::{Project, absolute};
 use crate::sweep::seeds::END;
@@ -48,7 +48,7 @@ impl Keep {
             if found.root.join(SCENARIOS).is_dir() { Ok(found) } else { Err(none) }
         })?;
         if let Some(seed) = self.seed {
-            if Generator::named(&self.what).is_some() {
+            if self.what == generate::NAME {
                 let replay = command(&["replay", &self.what, "--seed", &seed.to_string()]);
                 return Err(Failure::usage(format!("name the seed's run directory; `{replay}` writes one")));
             }
@@ -84,7 +84,7 @@ fn repeating_scenario(project: &Project, directory: &Path, repro: &Repro) -> Res
         matches!(repro.report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Panic | Outcome::Snapshot);
     // Real processes, upgrades and tests in Rust are repeated by other commands.
     let is_simulated = without_program(&repro.command).starts_with("replay ");
-    let is_plain = !plan.varied && plan.profile == Profile::Default && plan.stir == 0;
+    let is_plain = plan.origin != Origin::Varied && plan.profile == Profile::Default && plan.stir == 0;
     let is_own = file.is_file() && file.starts_with(project.root.join(SCENARIOS));
     if !(has_failed && is_simulated && is_plain && is_own) {
         return Ok(None);

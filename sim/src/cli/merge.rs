@@ -14,7 +14,7 @@ use crate::report::program::Program;
 use crate::report::summary::Summary;
 use crate::report::totals::Totals;
 use crate::sweep::seeds::Shard;
-use crate::text::{quoted, recalled};
+use crate::text::recalled;
 
 #[derive(Debug, Args)]
 pub(super) struct Merge {
@@ -46,7 +46,7 @@ struct Part {
     path: PathBuf,
     run: RunFile,
     program: Program,
-    /// Its command without `--shard`, `--corpus`, `--allow` and `--deny`, and with the present name of the program.
+    /// Its command without `--shard`, `--allow` and `--deny`, and with the present name of the program.
     /// It is the same for all parts of a sweep.
     whole: String,
     shard: Shard,
@@ -91,6 +91,7 @@ impl Merge {
         };
         let run = RunFile {
             v: 1,
+            part: None,
             command: of(|part| &part.whole).join(" && "),
             build: of(|part| &part.run.build).join(", "),
             commit: of(|part| &part.run.commit).join(", "),
@@ -121,19 +122,8 @@ impl Part {
     fn read(path: PathBuf) -> Result<Part, String> {
         let file = path.join(RUN);
         let run = read_run(&path).ok_or_else(|| format!("{} is not the report of a run", file.display()))?;
-        let words = shlex::split(&run.command).unwrap_or_default();
-        let flags = words.windows(2).filter(|pair| matches!(pair[0].as_str(), "--allow" | "--deny" | "--corpus"));
-        let without =
-            |command: String, pair: &[String]| command.replace(&format!(" {} {}", pair[0], quoted(&pair[1])), "");
-        let command = flags.fold(recalled(&run.command), without);
-        let (whole, shard) = match command.split_once(" --shard ") {
-            None => (command.clone(), Shard { part: 1, of: 1 }),
-            Some((before, after)) => {
-                let (shard, after) =
-                    after.split_once(' ').map_or((after, String::new()), |(shard, after)| (shard, format!(" {after}")));
-                (format!("{before}{after}"), shard.parse().map_err(|err| format!("{}: {err}", file.display()))?)
-            }
-        };
+        let part = run.part().map_err(|err| format!("{}: {err}", file.display()))?;
+        let (whole, shard) = (recalled(&part.whole), part.shard);
         Ok(Part { path, run, program: Program::that_wrote(&file).unwrap_or_default(), whole, shard })
     }
 
@@ -265,7 +255,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let commit = build.split(['+', '-']).next().unwrap().to_string();
         let summary = Some(serde_json::Value::Null);
-        let run = RunFile { v: 1, command: command.into(), build: build.into(), commit, interrupted: false, summary };
+        let run = RunFile { summary, ..RunFile::new(command.into(), build.into(), commit) };
         fs::write(directory.path().join(RUN), serde_json::to_string(&run).unwrap()).unwrap();
         let read = Part::read(directory.path().to_path_buf()).unwrap();
         // A summary that is null is none.

@@ -1,7 +1,6 @@
 //! The command line. Each command is a file; what they share (formats, the way to fail, Ctrl-C) is here.
 
 mod check;
-mod corpus;
 mod diff;
 mod doctor;
 mod explore;
@@ -12,8 +11,8 @@ mod init;
 mod keep;
 mod manual;
 mod merge;
-mod planted;
 mod reduce;
+mod removed;
 mod replay;
 mod review;
 mod run;
@@ -83,10 +82,8 @@ enum Command {
     Explore(explore::Explore),
     /// Begin each run with the simulator of an earlier release, and finish its fills with this one.
     Upgrade(upgrade::Upgrade),
-    /// Search for bugs for a given time with a corpus, scenarios, generated runs and exploration, and shrink what fails.
+    /// Search for bugs for a given time in generated, written, varied and explored runs, and shrink what fails.
     Hunt(hunt::Hunt),
-    /// Describe, merge or distil the corpora that hunts have grown.
-    Corpus(corpus::Corpus),
     /// Run one seed again, and record everything.
     Replay(replay::Replay),
     /// Show what failed in an earlier run, and how to replay it.
@@ -109,8 +106,6 @@ enum Command {
     Check(check::Check),
     /// Print the JSON schema of scenario files, for editors.
     Schema,
-    /// Apply each bug of sim/planted to a copy of the engine, and report what finds it.
-    Planted(planted::Planted),
     /// Print a page of the manual, or the help of a command.
     Help(manual::Help),
 }
@@ -280,7 +275,10 @@ pub fn main(pages: &[(&str, &str)]) -> ExitCode {
         Ok(cli) => cli,
         // clap repeats the argument that it refuses, and a shell may have taken that from a file's name.
         Err(err) if err.use_stderr() && has_control_characters() => return exit(Err(Failure::usage(err))),
-        Err(err) => err.exit(),
+        Err(err) => match removed::advice(&err) {
+            Some(advice) => return exit(Err(Failure::usage(advice))),
+            None => err.exit(),
+        },
     };
     let ended = match cli.command {
         Command::Init(init) => init.run(),
@@ -290,7 +288,6 @@ pub fn main(pages: &[(&str, &str)]) -> ExitCode {
         Command::Explore(explore) => explore.run(),
         Command::Upgrade(upgrade) => upgrade.run(),
         Command::Hunt(hunt) => hunt.run(),
-        Command::Corpus(corpus) => corpus.run(),
         Command::Replay(replay) if replay.bisects() => return ExitCode::from(replay.bisect()),
         Command::Replay(replay) => replay.run(),
         Command::Show(show) => show.run(),
@@ -303,7 +300,6 @@ pub fn main(pages: &[(&str, &str)]) -> ExitCode {
         Command::List(list) => list.run(),
         Command::Check(check) => check.run(),
         Command::Schema => check::schema(),
-        Command::Planted(planted) => planted.run(),
         Command::Help(help) => help.run(pages),
     };
     exit(ended.map(Outcome::exit_code))
@@ -416,7 +412,8 @@ fn scenario(project: &Project, name: &str) -> Result<Scenario, Failure> {
 }
 
 fn cells_of_scenario(project: &Project, name: &str, cells: Cells<'_>) -> Result<Scenario, Failure> {
-    let files = scenario_files(project, &[name.to_string()], &[])?;
+    let files = scenario_files(project, &[name.to_string()], &[]);
+    let files = files.map_err(|none| if name == removed::LONG { removed::long_generator() } else { none })?;
     if files.len() > 1 {
         let (many, first) = (files.len(), files[0].file_stem().unwrap_or_default().display());
         return Err(Failure::usage(format!("\"{name}\" matches {many} scenarios, such as {first}: name one")));

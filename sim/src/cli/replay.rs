@@ -16,12 +16,11 @@ use clap::{ArgGroup, Args};
 use self::debugger::Debugger;
 use self::prefix::{Reference, Runner, check_checkpoints};
 use self::until::{Found, Until};
-use super::{AllowSlow, Ended, Failure, Format, Work, here, note, project_for, say, show, stop_on_signals};
-use crate::fuzz;
+use super::{AllowSlow, Ended, Failure, Format, Work, here, note, project_for, removed, say, show, stop_on_signals};
 use crate::outcome::Outcome;
 use crate::outcome::report::Report;
-use crate::plan::Plan;
-use crate::report::directory::{LOG, PLAN, Repro, RunFile, only_seed, read_repro, write};
+use crate::plan::{Origin, Plan};
+use crate::report::directory::{LOG, PLAN, Repro, only_seed, read_repro, write};
 use crate::report::policy::Scope;
 use crate::report::summary::Summary;
 use crate::report::text::{counted, seconds};
@@ -35,17 +34,18 @@ use crate::scenario::fault::Profile;
 use crate::scenario::file::Cells;
 use crate::scenario::folders::data_file;
 use crate::scenario::target::Target;
+use crate::search::{generate, vary};
 use crate::sweep::batch::{Recording, argument, compared};
 use crate::sweep::judge::{judge_alone, judge_plan};
 use crate::sweep::log::node_file;
 use crate::sweep::project::{Project, absolute};
-use crate::sweep::{inputs, slow, vary};
+use crate::sweep::{inputs, slow};
 use crate::text::{command, near, quoted};
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("of_nodes").args(["trace", "sql"]).multiple(true)))]
 pub(super) struct Replay {
-    /// A run directory, a plan (a TOML file), or a scenario with --seed. `fuzz` and `swarm` are the generated ones.
+    /// A run directory, a plan (a TOML file), or a scenario with --seed. `swarm` is the generated one.
     what: String,
     /// The seed of a scenario.
     #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(..crate::sweep::seeds::END))]
@@ -121,7 +121,8 @@ impl Replay {
     pub(super) fn run(self) -> Ended {
         let project = match project_for(std::slice::from_ref(&self.what)) {
             // A generated scenario needs no project.
-            Err(_) if fuzz::Generator::named(&self.what).is_some() => here()?,
+            Err(_) if self.what == generate::NAME => here()?,
+            Err(_) if self.what == removed::LONG && self.seed.is_some() => return Err(removed::long_generator()),
             found => found?,
         };
         self.check_flags()?;
@@ -214,14 +215,7 @@ impl Replay {
             Some(moment) => sql::print(answers, moment, &kept, self.work.format),
             None => Ok(()),
         };
-        let run = RunFile {
-            v: 1,
-            command: subject.command.clone(),
-            build: sweep.build.clone(),
-            commit: sweep.commit.clone(),
-            interrupted: false,
-            summary: None,
-        };
+        let run = sweep.run_file(subject.command.clone());
         // A replay is no sweep, so it ends as its seed does.
         let mut summary = Summary::from(Totals::default());
         summary.unchecked = Scope::Nothing;
@@ -249,7 +243,7 @@ impl Replay {
         if self.seed.is_none() && self.allow.is_set() {
             return Err(Failure::usage("--allow slow needs --seed: a plan has its own `slack`"));
         }
-        if self.vary && fuzz::Generator::named(&self.what).is_some() {
+        if self.vary && self.what == generate::NAME {
             return Err(Failure::usage(super::fuzz::DRAWS_ITS_OPTIONS));
         }
         self.sql.iter().try_for_each(|query| sql::check(query))
@@ -367,19 +361,21 @@ impl Replay {
     }
 
     fn of_scenario(&self, project: &Project, seed: u64) -> Result<Subject, Failure> {
-        let generator = fuzz::Generator::named(&self.what);
-        let scenario = match generator {
-            Some(generator) => generator.generate(seed, &project.root).map_err(Failure::harness)?,
-            None => super::cells_of_scenario(project, &self.what, Cells::OfSeeds(&[seed]))?,
+        let is_generated = self.what == generate::NAME;
+        let (scenario, mut plan) = if is_generated {
+            generate::generate(seed, &project.root, self.work.profile).map_err(Failure::harness)?
+        } else {
+            let scenario = super::cells_of_scenario(project, &self.what, Cells::OfSeeds(&[seed]))?;
+            let plan = vary::resolve(&scenario, seed, self.work.profile, self.vary);
+            (scenario, plan)
         };
         scenario.of_seed(seed).0.picked_options().iter().for_each(note);
-        let name = if generator.is_some() { scenario.name.clone() } else { project.selector(&scenario) };
-        let mut plan = vary::resolve(&scenario, seed, self.work.profile, self.vary);
+        let name = if is_generated { scenario.name.clone() } else { project.selector(&scenario) };
         if self.allow.is_set() && slow::is_drawn(&plan) {
             slow::allow(&mut plan, &scenario);
         }
         Ok(Subject {
-            text: generator.map(|generator| generator.file_text(seed)),
+            text: is_generated.then(|| generate::file_text(seed)),
             data: scenario.directory.clone(),
             source: project.shown(&scenario.directory.join(format!("{}.toml", scenario.name))),
             command: command(&["replay", &name, "--seed", &seed.to_string()])
@@ -416,7 +412,7 @@ impl Replay {
         let found = inputs::find(project, &directory, &repro, &plan).map_err(Failure::usage)?;
         found.changed.iter().for_each(note);
 
-        let is_generated = fuzz::Generator::named(&plan.scenario).is_some();
+        let is_generated = plan.origin == Origin::Generated;
         let is_in_project = found.scenario.as_ref().is_some_and(|one| !one.directory.starts_with(absolute(&directory)));
         let is_only_copy = absolute(&project.locate(&repro.source)).starts_with(absolute(&directory));
         if !is_in_project && !is_generated && !is_only_copy {

@@ -17,11 +17,10 @@ use super::{
     Allowed, Ended, Failure, Format, Strictness, Work, empty_summary, here, note, project_for, report_file, say,
     scenarios_without, stop_on_signals, write_junit,
 };
-use crate::fuzz;
 use crate::outcome::Outcome;
 use crate::plan::Plan;
-use crate::plan::tolerance::dropped_checks;
-use crate::report::directory::RunFile;
+use crate::plan::relax::dropped_checks;
+use crate::report::directory::{Part, RunFile, WHOLE};
 use crate::report::known;
 use crate::report::progress::Progress;
 use crate::report::summary::Summary;
@@ -30,13 +29,14 @@ use crate::report::totals::Done;
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
+use crate::search::{generate, vary};
 use crate::sweep::batch::{self, Snapshots};
 use crate::sweep::mode::Mode;
 use crate::sweep::process::total_cpu_ms;
 use crate::sweep::project::{Project, absolute};
 use crate::sweep::seeds::{self, Seeds, Shard, Wanted};
 use crate::sweep::update::{Destination, uncompared};
-use crate::sweep::{Sweep, orphans, vary};
+use crate::sweep::{Sweep, orphans};
 use crate::text::{command, near};
 
 #[derive(Debug, Args)]
@@ -100,7 +100,7 @@ pub(super) struct Run {
     work: Work,
     /// Each seed is a scenario of its own.
     #[arg(skip)]
-    pub(super) generator: Option<fuzz::Generator>,
+    pub(super) is_generated: bool,
 }
 
 /// Seeds of one scenario that are listed one by one at most.
@@ -131,11 +131,12 @@ impl Run {
             return self.repeat(named);
         }
         let project =
-            project_for(&self.scenarios).or_else(|none| if self.generator.is_some() { here() } else { Err(none) })?;
-        let scenarios = match self.generator {
+            project_for(&self.scenarios).or_else(|none| if self.is_generated { here() } else { Err(none) })?;
+        let scenarios = if self.is_generated {
             // What all of them have in common.
-            Some(generator) => vec![generator.generate(0, &project.root).map_err(Failure::harness)?],
-            None => self.runnable(scenarios_without(&project, &self.scenarios, &self.exclude)?)?,
+            vec![generate::generate(0, &project.root, self.work.profile).map_err(Failure::harness)?.0]
+        } else {
+            self.runnable(scenarios_without(&project, &self.scenarios, &self.exclude)?)?
         };
         let choice = self.choose(&project, &scenarios)?;
         self.sweep(project, scenarios, &choice, None)
@@ -162,8 +163,7 @@ impl Run {
         if matches!(self.mode, Mode::Upgrade(_)) {
             runnable.iter().flat_map(dropped_checks).for_each(|check| note(format!("note: {check}")));
         }
-        let has_generated = runnable.iter().any(|scenario| fuzz::Generator::named(&scenario.name).is_some());
-        if self.strictness.allows_slow() && !self.vary && !has_generated {
+        if self.strictness.allows_slow() && !self.vary {
             note("note: --allow slow changes nothing without --vary: a scenario that runs as written keeps all bounds");
         }
         if self.vary {
@@ -192,7 +192,7 @@ impl Run {
             (false, _) => note(format!("warning: {lost}")),
         }
 
-        self.generator = None;
+        self.is_generated = false;
         self.vary = again.failures.iter().any(|(failed, _)| failed.varied);
         if again.failures.iter().any(|(failed, _)| failed.allows_slow) {
             self.strictness.allow.push(Allowed::Slow);
@@ -228,7 +228,7 @@ impl Run {
             true => (Snapshots::Ignore, Destination::Reviewed),
             false => (Snapshots::Compare, Destination::Pending),
         };
-        let writes_snapshots = self.generator.is_none() && matches!(self.mode, Mode::Simulated);
+        let writes_snapshots = !self.is_generated && matches!(self.mode, Mode::Simulated);
         let mut collector = Collector::new(&project, if writes_snapshots { &scenarios } else { &[] }, destination);
         collector.check().map_err(Failure::usage)?;
         // An update must not pass without the snapshots of a scenario that failed.
@@ -239,17 +239,16 @@ impl Run {
         let stop = stop_on_signals()?;
         let directory = self.work.directory(&project)?;
         let sweep = Sweep {
-            generated: self.generator.is_some(),
+            generated: self.is_generated,
             allows_slow: self.strictness.allows_slow(),
             ..self.work.sweep(&project, &scenarios, &directory)?
         };
+        let whole = self.command(choice, None, &[]);
+        let part =
+            Part { whole, shard: self.shard.unwrap_or(WHOLE), allows_vacuous: self.strictness.policy().allow_vacuous };
         let run = RunFile {
-            v: 1,
-            command: self.command(choice),
-            build: sweep.build.clone(),
-            commit: sweep.commit.clone(),
-            interrupted: false,
-            summary: None,
+            part: Some(part),
+            ..sweep.run_file(self.command(choice, self.shard, &self.strictness.arguments()))
         };
         sweep.begin(&run).map_err(Failure::harness)?;
         let format = self.work.format;
@@ -258,7 +257,7 @@ impl Run {
             let count = total.map_or_else(|| "seeds".to_string(), |total| counted(total, "seed"));
             let of = match again {
                 Some(again) => near(&again.sweep),
-                None if self.generator.is_some() => "generated scenarios".to_string(),
+                None if self.is_generated => "generated scenarios".to_string(),
                 None => counted(scenarios.len() as u64, "scenario"),
             };
             say(format!("{count} of {of}; to repeat: {}", run.command));
@@ -269,7 +268,7 @@ impl Run {
         let cases = seeds::cases(&choice.seeds, self.shard, self.time.is_some());
         let mut cases = cases.take_while(move |_| deadline.is_none_or(|deadline| Instant::now() < deadline));
         let case = |index: usize, seed: u64| match again.map(|again| &again.failures[index]) {
-            Some((failed, origin)) => sweep.repeat(failed, origin),
+            Some((failed, repeat)) => sweep.repeat(failed, repeat),
             None if self.vary => Ok(sweep.varied_case(&scenarios[index], seed)),
             None => sweep.case_at(index, seed, snapshots),
         };
@@ -294,7 +293,7 @@ impl Run {
                 return summary.add(done);
             }
             let done = collector.add(done);
-            if self.generator.is_none()
+            if !self.is_generated
                 && let Some(scenario) = scenarios.iter().find(|scenario| scenario.name == done.scenario)
             {
                 let files = uncompared(scenario, done.seed, &done.report);
@@ -331,7 +330,7 @@ impl Run {
         let may_write = !run.interrupted && ran.is_ok() && self.work.profile == Profile::Default && !self.vary;
         let mut files = collector.finish(&mut summary, policy, may_write);
         files.lines = [picked, collector.remarks(&summary.resumes, self.work.verbose), files.lines].concat();
-        if self.generator.is_none() && (writes_snapshots || summary.denies_unused()) {
+        if !self.is_generated && (writes_snapshots || summary.denies_unused()) {
             summary.unused = orphans::messages(&project, &scenarios);
         }
         let has_stopped = self.fail_fast && summary.decisive().failed() > 0;
@@ -461,11 +460,8 @@ impl Run {
     }
 
     /// The command that runs the same seeds.
-    fn command(&self, choice: &Choice) -> String {
-        let mut words = match self.generator {
-            Some(generator) => generator.command().iter().map(ToString::to_string).collect(),
-            None => self.mode.words(),
-        };
+    fn command(&self, choice: &Choice, shard: Option<Shard>, strictness: &[String]) -> String {
+        let mut words = if self.is_generated { vec!["fuzz".to_string()] } else { self.mode.words() };
         words.extend(self.scenarios.iter().cloned());
         words.extend(self.exclude.iter().flat_map(|name| ["--exclude".to_string(), name.clone()]));
         words.extend([choice.option.0.to_string(), choice.option.1.clone()]);
@@ -473,13 +469,11 @@ impl Run {
         words.extend(choice.cells.then(|| "--cells".to_string()));
         words.extend((self.vary && self.failed.is_none()).then(|| "--vary".to_string()));
         words.extend(self.time.iter().flat_map(|time| ["--for".to_string(), time.to_string()]));
-        words.extend(
-            self.shard.iter().flat_map(|shard| ["--shard".to_string(), format!("{}/{}", shard.part, shard.of)]),
-        );
+        words.extend(shard.iter().flat_map(|shard| ["--shard".to_string(), format!("{}/{}", shard.part, shard.of)]));
         words.extend((self.stir_costs > 0).then(|| format!("--stir-costs={}", self.stir_costs)));
         words.extend(self.fail_fast.then(|| "--fail-fast".to_string()));
         words.extend(self.update_snapshots.then(|| "--update-snapshots".to_string()));
-        words.extend(self.strictness.arguments());
+        words.extend_from_slice(strictness);
         // The failures of a sweep bring their profile.
         let profile = if self.failed.is_some() { Profile::Default } else { self.work.profile };
         command(&words) + &batch::argument(profile) + &self.work.self_test.clone().unwrap_or_default().argument()

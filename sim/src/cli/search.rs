@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use super::{ALLOW_SLOW, DENY_KNOWN, Failure, Format, Verdict, Work, empty_summary, note, say, write_junit};
 use crate::outcome::Outcome;
-use crate::report::directory::RunFile;
+use crate::report::directory::{Part, RunFile, WHOLE};
 use crate::report::progress::Progress;
 use crate::report::summary::Summary;
 use crate::report::text::seconds;
@@ -54,6 +54,8 @@ impl<'a> Reporter<'a> {
     ) -> Result<Reporter<'a>, Failure> {
         let mut summary = empty_summary(sweep.project, &sweep.scenarios, deny.deny.is_some())?;
         summary.is_search = true;
+        let line = |words: &[String]| command(words) + &argument(work.profile) + &sweep.self_tests.argument();
+        let part = Part { whole: line(&words), shard: shard.unwrap_or(WHOLE), allows_vacuous: false };
         if summary.denies_known {
             words.extend(DENY_KNOWN.map(String::from));
         }
@@ -61,14 +63,7 @@ impl<'a> Reporter<'a> {
             words.extend(ALLOW_SLOW.map(String::from));
         }
         words.extend(shard.iter().flat_map(|shard| ["--shard".to_string(), format!("{}/{}", shard.part, shard.of)]));
-        let run = RunFile {
-            v: 1,
-            command: command(&words) + &argument(work.profile) + &sweep.self_tests.argument(),
-            build: sweep.build.clone(),
-            commit: sweep.commit.clone(),
-            interrupted: false,
-            summary: None,
-        };
+        let run = RunFile { part: Some(part), ..sweep.run_file(line(&words)) };
         sweep.begin(&run).map_err(Failure::harness)?;
         let progress = Progress::new(None, true);
         Ok(Reporter { summary, work, sweep, run, junit, started: Instant::now(), progress, announced: BTreeSet::new() })
@@ -85,11 +80,6 @@ impl<'a> Reporter<'a> {
     /// Prints a line on the standard error.
     pub(super) fn note(&self, line: &str) {
         self.progress.suspend(|| note(line));
-    }
-
-    /// Hides the progress while `print` runs.
-    pub(super) fn suspend(&self, print: impl FnOnce()) {
-        self.progress.suspend(print);
     }
 
     /// Adds the cells and pinned seeds of a scenario that was read after the start.

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::{Ended, Failure, here, project_for, say};
-use crate::fuzz;
 use crate::outcome::Outcome;
 use crate::report::directory::{REPRO, RunFile, read_outcome, read_repro, read_run, seed_directories};
 use crate::report::index::INDEX;
 use crate::report::text::{FailureScreen, outcomes, seconds};
 use crate::report::timeline::TIMELINE;
 use crate::run::invariant;
+use crate::search::generate;
 use crate::sweep::project::{Project, absolute};
 use crate::text::{command, near, recalled, without_program};
 
@@ -84,7 +84,8 @@ pub(super) fn replay(stored: &str, scenario: &str, directory: &Path) -> String {
     let words = shlex::split(without_program(stored)).unwrap_or_default();
     let is_at_home = || Project::of_run(directory).is_some_and(|project| project.is_current());
     let works = |what: &String| {
-        fuzz::Generator::named(what).is_some() || ((what == scenario || Path::new(what).exists()) && is_at_home())
+        let is_known = what == scenario && what != super::removed::LONG || Path::new(what).exists();
+        what == generate::NAME || is_known && is_at_home()
     };
     match words.get(1).is_some_and(works) {
         true => recalled(stored),

@@ -110,9 +110,7 @@ fn shrink_to(
     tell(format!("shrinking {} with seed {}: {}", kept.repro.scenario, kept.repro.seed, kept.signature()));
     // A generated scenario lies in the run directory, wherever that was copied to.
     let sources = [
-        kept.directory.join(
-            crate::fuzz::Generator::named(&kept.repro.scenario).map_or(crate::fuzz::FILE, crate::fuzz::Generator::file),
-        ),
+        kept.directory.join(format!("{}.toml", kept.plan.scenario)),
         kept.data.join(format!("{}.toml", kept.plan.scenario)),
         project.locate(&kept.repro.source),
     ];

@@ -49,6 +49,8 @@ impl<'a> Input<'a> {
 pub(crate) enum Notice<'a> {
     /// A process starts on the node, with this disk.
     Started(NodeId, &'a SimDisk),
+    /// The node has stopped by itself, with this error.
+    Stopped(NodeId, &'a engine::Error),
     /// A fault of any kind was injected.
     Fault,
     /// The node's whole disk is gone.

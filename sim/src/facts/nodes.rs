@@ -81,11 +81,6 @@ impl Nodes {
         self.halted.contains(&node)
     }
 
-    /// The number of nodes that were killed and have not started again.
-    pub(crate) fn killed(&self) -> usize {
-        self.outages.values().filter(|outage| outage.is_killed).count()
-    }
-
     /// The node's first crash or power loss from the time `since` on.
     pub(crate) fn next_death(&self, node: NodeId, since: Duration) -> Option<Duration> {
         self.deaths.iter().find(|(at, dead)| *dead == node && *at >= since).map(|(at, _)| *at)

@@ -25,6 +25,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use engine::Error;
+use engine::error::Invalid;
 use engine::event::Event;
 use engine::meta::{Command, MetaState};
 use engine::types::{NodeId, ReplicaId};
@@ -51,7 +53,7 @@ enum Report<'a> {
     Rejoined(&'a str),
     Repaired(ReplicaId),
     Reopening(ReplicaId, &'a str),
-    Stopped(&'a str),
+    Stopped(&'a Error),
 }
 
 /// Compares reports of damage with the faults that hit each disk.
@@ -69,6 +71,33 @@ pub(crate) struct Damage {
 }
 
 impl Damage {
+    /// Checks that a fault of the node's disk explains its report.
+    fn check_report(&mut self, context: &Context<'_>, node: NodeId, report: Report<'_>) -> Result<(), Violation> {
+        let Some(disk) = self.disks.get(&node) else { return Ok(()) };
+        let effects = disk.effects();
+        let harms = disk.harms();
+        let is_explained = |by: Harm| harms.iter().any(|(path, harm)| *harm == by && report.follows(path, by));
+        if is_explained(Harm::Changed) || is_explained(Harm::Failed) {
+            return Ok(());
+        }
+        if self.checks.excuses(NAME, excuse::damage_report(&Disk::of(disk))) {
+            return Ok(());
+        }
+        let is_recent = self.old_read_errors.get(&node) < Some(&effects.reads_failed);
+        let is_damage = matches!(report, Report::Damaged(_) | Report::Repaired(_) | Report::Rejoined(_));
+        let has_lasted = self.log_tried_since.get(&node).is_some_and(|since| context.at >= *since + UNREADABLE_MIN);
+        let is_hasty = matches!(report, Report::Rejoined(_)) && !has_lasted;
+        if !is_explained(Harm::Unreadable) || is_damage && !is_recent || is_hasty {
+            return self.checks.broken(NAME, report.unexplained(node, &harms));
+        }
+
+        if let (Report::Damaged(file), Some(images)) = (report, context.earlier::<DiskImageOracle>()) {
+            let suspect = Suspect { node, file: file.to_string(), disk: disk.copy(), promises: images.promises(node) };
+            self.suspects.insert((node, file.to_string()), suspect);
+        }
+        Ok(())
+    }
+
     /// Checks a file that the node has replaced from its memory. A read error may have made it look damaged.
     fn check_rewritten(&mut self, node: NodeId, file: &str) -> Result<(), Violation> {
         let Some(disk) = self.disks.get(&node) else { return Ok(()) };
@@ -108,42 +137,12 @@ impl Oracle for Damage {
             Event::LogOpened { rotten: 1.., .. } => Report::Damaged("log"),
             Event::ReplicaMended { replica, .. } => Report::Repaired(*replica),
             Event::ReplicaReopening { replica, reason, .. } => Report::Reopening(*replica, reason),
-            Event::NodeStopped { .. } if context.earlier::<Placement>().is_some_and(|of| of.is_removed(node)) => {
-                return Ok(());
-            }
-            // A scenario may give a node options that it refuses.
-            Event::NodeStopped { reason } if reason.starts_with('[') && !reason.starts_with("[option]") => {
-                Report::Stopped(reason)
-            }
             _ => return Ok(()),
         };
-
-        let Some(disk) = self.disks.get(&node) else { return Ok(()) };
-        let effects = disk.effects();
-        let harms = disk.harms();
-        let is_explained = |by: Harm| harms.iter().any(|(path, harm)| *harm == by && report.follows(path, by));
-        if is_explained(Harm::Changed) || is_explained(Harm::Failed) {
-            return Ok(());
-        }
-        if self.checks.excuses(NAME, excuse::damage_report(&Disk::of(disk))) {
-            return Ok(());
-        }
-        let is_recent = self.old_read_errors.get(&node) < Some(&effects.reads_failed);
-        let is_damage = matches!(report, Report::Damaged(_) | Report::Repaired(_) | Report::Rejoined(_));
-        let has_lasted = self.log_tried_since.get(&node).is_some_and(|since| context.at >= *since + UNREADABLE_MIN);
-        let is_hasty = matches!(report, Report::Rejoined(_)) && !has_lasted;
-        if !is_explained(Harm::Unreadable) || is_damage && !is_recent || is_hasty {
-            return self.checks.broken(NAME, report.unexplained(node, &harms));
-        }
-
-        if let (Report::Damaged(file), Some(images)) = (report, context.earlier::<DiskImageOracle>()) {
-            let suspect = Suspect { node, file: file.to_string(), disk: disk.copy(), promises: images.promises(node) };
-            self.suspects.insert((node, file.to_string()), suspect);
-        }
-        Ok(())
+        self.check_report(context, node, report)
     }
 
-    fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+    fn on_notice(&mut self, context: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         let is_unharmed = || !self.has_faults && self.disks.values().all(|disk| disk.harms().is_empty());
         match notice {
             Notice::MetaApplied(Command::StartRepair { from, .. }, ..) if is_unharmed() => {
@@ -154,6 +153,10 @@ impl Oracle for Damage {
                 self.disks.insert(node, disk.clone());
                 self.old_read_errors.insert(node, disk.effects().reads_failed);
             }
+            // A scenario may give a node options that it refuses.
+            Notice::Stopped(_, Error::Invalid { code: Invalid::Option, .. }) => {}
+            Notice::Stopped(node, _) if context.earlier::<Placement>().is_some_and(|of| of.is_removed(node)) => {}
+            Notice::Stopped(node, err) => return self.check_report(context, node, Report::Stopped(err)),
             Notice::Fault => self.has_faults = true,
             _ => {}
         }
@@ -184,7 +187,7 @@ impl Report<'_> {
             Report::Damaged(file) => replica_of(file).is_some_and(is_of) && Class::of(path) != Class::Sst,
             Report::Repaired(replica) => is_log || is_of(replica),
             Report::Reopening(replica, _) => is_of(replica) || replica_of(path).is_none() && !path.is_empty(),
-            Report::Stopped(reason) => harm != Harm::Failed || !reason.starts_with("[damaged]"),
+            Report::Stopped(err) => harm != Harm::Failed || !matches!(err, Error::Damaged { .. }),
         }
     }
 
@@ -229,6 +232,7 @@ mod tests {
     fn a_fault_explains_only_its_own_damage() {
         let (sst, other_sst) = ("replicas/4/sst/7.parquet", "replicas/4/sst/8.parquet");
         let (manifest, segment) = ("replicas/4/manifest/3.delta", "log/00000000000000000002.seg");
+        let damage = Error::Damaged { file: "log".to_string(), message: "a wrong checksum".to_string() };
         for (report, path, harm, is_explained) in [
             (Report::Damaged(sst), sst, Harm::Unreadable, true),
             (Report::Damaged(manifest), manifest, Harm::Unreadable, false),
@@ -249,8 +253,8 @@ mod tests {
             (Report::Repaired(ReplicaId(5)), sst, Harm::Changed, false),
             (Report::Reopening(ReplicaId(5), ""), segment, Harm::Failed, true),
             (Report::Reopening(ReplicaId(5), ""), sst, Harm::Failed, false),
-            (Report::Stopped("[damaged] log"), segment, Harm::Failed, false),
-            (Report::Stopped("[damaged] identity"), "", Harm::Changed, true),
+            (Report::Stopped(&damage), segment, Harm::Failed, false),
+            (Report::Stopped(&damage), "", Harm::Changed, true),
         ] {
             assert_eq!(report.follows(path, harm), is_explained, "{report:?} after {harm:?} of {path:?}");
         }

@@ -61,13 +61,13 @@ pub(crate) struct World {
     /// By both ends, the lower one first. A link that is cut in either direction is absent.
     pub links: BTreeMap<(NodeId, NodeId), Link>,
     pub regions: BTreeMap<RegionId, Group>,
-    pub timers: Timers,
+    pub timers: Timeouts,
     /// The size of the largest log of a node.
     pub log_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Health {
+pub(crate) enum Fitness {
     Works,
     /// Its disk refuses new rows, and still stores votes and small entries.
     Full,
@@ -79,7 +79,7 @@ pub(crate) enum Health {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Machine {
-    pub health: Health,
+    pub health: Fitness,
     pub fsync: Duration,
     /// The time to apply an entry.
     pub apply: Duration,
@@ -123,7 +123,7 @@ pub(crate) enum Replica {
 
 /// The options of the nodes. Where nodes differ, each has the value that demands the least.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Timers {
+pub(crate) struct Timeouts {
     pub heartbeat: Duration,
     pub election_min: Duration,
     pub election_max: Duration,
@@ -179,7 +179,7 @@ pub(crate) fn reserve_of(total_bytes: u64) -> u64 {
     (total_bytes / 16).min(256 << 20)
 }
 
-/// The longest fsync of a usable node. `timeout` is [`Timers::shortest_timeout`].
+/// The longest fsync of a usable node. `timeout` is [`Timeouts::shortest_timeout`].
 pub(crate) fn fsync_max(timeout: Duration) -> Duration {
     timeout / 3
 }
@@ -223,7 +223,7 @@ pub(crate) fn owed(world: &World) -> Owed {
     Owed { bound, core, regions }
 }
 
-impl Timers {
+impl Timeouts {
     /// A replica that keeps up has each entry within this time. It is twice the grace period of the manual.
     pub(crate) fn lag_max(&self) -> Duration {
         (6 * self.attempt).min(self.dead_after.unwrap_or(Duration::MAX))
@@ -237,15 +237,15 @@ impl World {
         let blocks = |node: &NodeId, group: &Group| group.replicas.contains_key(node) && self.serves(group).is_err();
         let waiting = Vec::from_iter(nodes.iter().filter(|node| self.regions.values().any(|it| blocks(node, it))));
         for (_, machine) in self.nodes.iter_mut().filter(|(node, _)| waiting.contains(node)) {
-            if machine.health != Health::Silent {
-                machine.health = Health::Impaired;
+            if machine.health != Fitness::Silent {
+                machine.health = Fitness::Impaired;
             }
         }
     }
 
     /// The regions whose intact replicas are no majority. A closed replica can vote again.
     pub(crate) fn without_majority(&self) -> Vec<RegionId> {
-        let is_there = |node: &NodeId| self.nodes[node].health != Health::Silent;
+        let is_there = |node: &NodeId| self.nodes[node].health != Fitness::Silent;
         let nodes = self.nodes.keys().copied().filter(is_there).collect();
         let is_lost = |group: &Group| !group.with_intact(|replica| replica == Replica::Closed).has_majority_in(&nodes);
         self.regions.iter().filter(|(_, group)| is_lost(group)).map(|(region, _)| *region).collect()
@@ -281,7 +281,7 @@ impl World {
     /// Whether a replica of the region is on a disk whose fsyncs may add up to more than the allowed lag.
     pub(crate) fn has_slow_disk(&self, region: RegionId) -> bool {
         let mut machines = self.regions[&region].replicas.keys().filter_map(|node| self.nodes.get(node));
-        machines.any(|machine| machine.health != Health::Silent && 2 * machine.fsync > self.timers.lag_max())
+        machines.any(|machine| machine.health != Fitness::Silent && 2 * machine.fsync > self.timers.lag_max())
     }
 
     /// All regions may want the same node, and a copy has its log and its files at once.
@@ -298,7 +298,7 @@ impl World {
     fn can_change_members(&self, group: &Group, core: &BTreeSet<NodeId>) -> bool {
         let votes = |(node, machine): &(&NodeId, &Machine)| {
             let is_fast = machine.fsync <= fsync_max(self.timers.shortest_timeout);
-            machine.health == Health::Full
+            machine.health == Fitness::Full
                 && is_fast
                 && !group.behind.contains(*node)
                 && core.iter().all(|other| self.has_usable_link(**node, *other))
@@ -310,13 +310,13 @@ impl World {
     /// Whether the node works, and stores an entry well within the timeouts.
     pub(crate) fn is_usable(&self, node: NodeId) -> bool {
         let is_fast = |machine: &Machine| machine.fsync <= fsync_max(self.timers.shortest_timeout);
-        self.nodes.get(&node).is_some_and(|machine| machine.health == Health::Works && is_fast(machine))
+        self.nodes.get(&node).is_some_and(|machine| machine.health == Fitness::Works && is_fast(machine))
     }
 
     /// Whether no node of `core` gets an answer from the node.
     pub(crate) fn is_silent(&self, node: NodeId, core: &BTreeSet<NodeId>) -> bool {
         let is_cut_off = !core.contains(&node) && core.iter().all(|other| self.link(node, *other).is_none());
-        is_cut_off || self.nodes.get(&node).is_none_or(|machine| machine.health == Health::Silent)
+        is_cut_off || self.nodes.get(&node).is_none_or(|machine| machine.health == Fitness::Silent)
     }
 
     /// Whether every node is usable, and reaches every other.
@@ -390,7 +390,7 @@ impl World {
     /// A node needs no disk to vouch for a lease.
     fn hears_most_nodes(&self, clique: &BTreeSet<NodeId>) -> bool {
         let vouches = |(node, machine): &(&NodeId, &Machine)| {
-            machine.health != Health::Silent
+            machine.health != Fitness::Silent
                 && clique.iter().all(|other| other == *node || self.has_usable_link(**node, *other))
         };
         2 * self.nodes.iter().filter(vouches).count() > self.nodes.len()
@@ -401,7 +401,7 @@ impl World {
         let is_sound = |(node, replica): &(&NodeId, &Replica)| {
             **replica == Replica::Intact
                 && !group.behind.contains(*node)
-                && self.nodes.get(*node).is_some_and(|machine| machine.health != Health::Silent)
+                && self.nodes.get(*node).is_some_and(|machine| machine.health != Fitness::Silent)
                 && !core.is_ok_and(|core| self.is_silent(**node, core))
         };
         let has = group.replicas.iter().filter(is_sound).count();
@@ -454,7 +454,7 @@ impl World {
     }
 
     fn rests(&self, group: &Group) -> Rests {
-        let Timers { heartbeat, election_min, election_max, periods, retry, .. } = self.timers;
+        let Timeouts { heartbeat, election_min, election_max, periods, retry, .. } = self.timers;
         // Only unevenness gives a leader a reason to move, and it may take several election timeouts to act on it.
         let is_even = self.is_sound() && 10 * self.commit_time() < self.timers.shortest_timeout;
         let longest = heartbeat * PERIOD_BEATS_MAX[usize::from(self.is_sound())];

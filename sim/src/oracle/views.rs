@@ -74,9 +74,6 @@ const STRIDE: u64 = 64;
 const WHOLE_ROWS_PER_BATCH: u64 = 128;
 /// A view whose sources have more keys is not compared with the plain plan.
 const PLAIN_KEYS: usize = 5_000;
-/// Parts of the valid reasons for a view to fail: a row or group that cannot be computed, lag, or an oversized row.
-const CAUSES: [&str; 5] =
-    [" was recovered ", " cannot be computed ", " of group ", "stale: ", "does not fit in a frame"];
 /// The signature of a region with a wrong row.
 const WRONG: &str = "a region of a view is not what its query gives";
 /// The relative difference up to which floats count as equal.
@@ -247,11 +244,7 @@ impl ViewOracle {
                 }
             }
             Event::ViewFailed { region, reason, .. } => {
-                let heals =
-                    model.table(region.table()).and_then(|table| table.view.as_ref()).is_some_and(|def| def.heals);
-                let is_own_error = !reason.starts_with("it reads ") && reason.contains(" cannot be computed for ");
-                let may_fail =
-                    self.may_fail_for(reason) && !(heals && is_own_error) || self.is_outdated(region.table());
+                let may_fail = self.may_fail() || self.is_outdated(region.table());
                 self.owed.remove(region);
                 let judged = self.regions.entry(*region).or_default();
                 match std::mem::replace(&mut judged.has_failed, true) || may_fail {
@@ -259,7 +252,7 @@ impl ViewOracle {
                     false => fail(NAME, "a view has failed", [format!("region {region}: {reason}")]),
                 }
             }
-            Event::LegFailed { region, view, reason, .. } if !self.may_fail_for(reason) => {
+            Event::LegFailed { region, view, reason, .. } if !self.may_fail() => {
                 // A replaced feeder stays for a while, and learns from a refused batch that its sink has left.
                 let has_left = |sink: &TableDef| sink.name == *view && sink.reads(region.table());
                 if model.tables().any(|sink| has_left(sink) && self.is_outdated(sink.id)) {
@@ -368,9 +361,9 @@ impl ViewOracle {
         &self.queries.reference
     }
 
-    fn may_fail_for(&self, reason: &str) -> bool {
-        self.causes.has_recovered() && reason.contains(CAUSES[0])
-            || self.may_fail && CAUSES.iter().any(|cause| reason.contains(cause))
+    /// Whether the run expects failed views at all. [`causes`] demands a cause for each.
+    fn may_fail(&self) -> bool {
+        self.may_fail || self.causes.has_recovered()
     }
 
     fn plain_verdict(&self, model: &Model, view: &TableDef, tally: &mut Tally) -> Verdict {

@@ -77,11 +77,6 @@ impl Cause {
     }
 }
 
-/// Whether the signature begins with these whole clauses, like the name of an oracle or of an outcome.
-pub(crate) fn begins_with(signature: &str, clauses: &str) -> bool {
-    signature.strip_prefix(clauses).is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
-}
-
 /// The first clause of a message.
 pub(crate) fn headline(message: &str) -> &str {
     message.split([':', '\n']).next().unwrap_or_default()

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::command_kind::CommandKind;
 use serde::{Deserialize, Serialize};
 
 use super::Outcome;
@@ -17,7 +16,6 @@ use super::item::Item;
 use super::overrun::Overrun;
 use super::resumed::Resumed;
 use super::wording::Wording;
-use crate::bits::Bits;
 use crate::draw::Decision;
 
 /// The family of the decisions that are drawn settings, as in `drawn/memtable_rows`.
@@ -135,12 +133,6 @@ pub struct Report {
     /// The result in the query's order and with ambiguous cells quoted, if that differs from `result`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) quoted_result: Option<Vec<ResultRows>>,
-    /// The engine's blocks that the run reached, on request.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) blocks: Option<Bits>,
-    /// Some points at which each kind of command was proposed. They are listed with the blocks.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) proposals: Vec<(CommandKind, Point)>,
     /// The system calls that left the simulation, on request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) escapes: Vec<String>,

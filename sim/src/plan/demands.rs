@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::Plan;
+use super::{Origin, Plan};
 use crate::oracle::{NAMES, PARTS, ledger};
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::line::Line;
@@ -44,7 +44,7 @@ impl Plan {
         for demand in &self.dropped {
             account
                 .list(demand.clone(), Need::Optional)
-                .skip(if self.varied { Skip::Varied } else { Skip::Relaxed }, 1);
+                .skip(if self.origin == Origin::Varied { Skip::Varied } else { Skip::Relaxed }, 1);
         }
         let mut list = |demand, need| _ = account.list(demand, need);
 

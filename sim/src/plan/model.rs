@@ -7,7 +7,7 @@ use engine::types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::slack::Slack;
-use super::{At, Mute, storm};
+use super::{At, Mute, Origin, stored, storm};
 use crate::draw::Draws;
 use crate::oracle::NEED_HISTORY;
 use crate::outcome::account::Demand;
@@ -31,6 +31,9 @@ pub struct Plan {
     pub scenario: String,
     /// Its title.
     pub title: String,
+    /// Who has chosen its steps, settings and faults.
+    #[serde(default)]
+    pub origin: Origin,
     /// The seed: of task order, and of whatever the run draws by name.
     pub seed: u64,
     /// So many numbers are drawn from the scheduler's stream before the run: it schedules otherwise then, with the same
@@ -48,9 +51,6 @@ pub struct Plan {
     /// Rows that the simulator's remedy gives up do not make the run vacuous.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accept_data_loss: bool,
-    /// Claims, and steps that depend on drawn settings, cannot fail the run. See [`Plan::loosen`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub varied: bool,
     /// A hunt has added statements on the scenario's tables, so the run passes over any step that fails.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_company: bool,
@@ -243,7 +243,7 @@ impl Plan {
             faults,
             mutes: Vec::new(),
             dropped: Vec::new(),
-            varied: false,
+            origin: Origin::Written,
             has_company: false,
             slack: None,
             drawn: Vec::new(),
@@ -264,7 +264,7 @@ impl Plan {
     /// Reads what [`Plan::to_toml`] printed, maybe edited since.
     pub fn read(text: &str, shown: &str) -> Result<Plan, Problems> {
         crate::scenario::within_limit(text.len(), shown, "plan", PLAN_BYTES_MAX)?;
-        let plan: Plan = toml::from_str(text).map_err(|err| toml_problems(shown, text, &[], &err))?;
+        let plan = stored::parse(text).map_err(|err| toml_problems(shown, text, &[], &err))?;
         plan.check().map_err(|message| Problems(vec![Problem::of_file(shown, message)]))?;
         Ok(plan)
     }
@@ -614,10 +614,26 @@ exempt = [{ oracle = "liveness", reason = "a storm" }]
     }
 
     #[test]
+    fn only_a_plan_of_an_earlier_release_takes_its_origin_from_its_name() {
+        let text = plan(STORM, 7).to_toml().unwrap();
+        for (name, key, origin) in [
+            ("swarm", "origin = \"written\"", Origin::Written),
+            ("swarm", "", Origin::Generated),
+            ("fuzz", "", Origin::Generated),
+            ("storm", "", Origin::Written),
+            ("storm", "varied = true", Origin::Varied),
+        ] {
+            let text = text.replace("scenario = \"storm\"", &format!("scenario = \"{name}\""));
+            let read = Plan::read(&text.replace("origin = \"written\"", key), "plan.toml").unwrap();
+            assert_eq!(read.origin, origin, "{name}, {key}");
+        }
+    }
+
+    #[test]
     fn an_edited_plan_is_checked() {
         let text = plan(STORM, 7).to_toml().unwrap();
         for (from, to, hint) in [
-            ("seed = 7", "sede = 7", "plan.toml:4:1: expected a key"),
+            ("seed = 7", "sede = 7", "plan.toml:5:1: expected a key"),
             ("nodes = 3", "nodes = 0", "expected 1 to 99"),
             ("for = \"2s\"", "for = \"2x\"", "expected a time"),
             ("heartbeat_ms = 1000", "heartbeat_ms = 9000", "election_min_ms"),

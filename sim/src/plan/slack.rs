@@ -8,11 +8,8 @@ use std::time::Duration;
 use engine::sql;
 use serde::{Deserialize, Serialize};
 
-use super::Plan;
-use crate::outcome::Outcome;
-use crate::outcome::cause::Cause;
+use super::{Leeway, Plan};
 use crate::outcome::line::Line;
-use crate::outcome::report::Report;
 use crate::scenario::answer::{DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
 use crate::scenario::clients::{Clients, STEPS, settings};
 use crate::scenario::period::Period;
@@ -42,12 +39,9 @@ impl Slack {
     /// For a variation of a `written` scenario. A value that equals its default counts as not written.
     pub(crate) fn of_varied(plan: &Plan, written: &Scenario) -> Slack {
         // A step that a correct engine may never finish would use up its overtime, only to be passed over.
-        if plan.has_fragile_steps() {
+        if Leeway(plan).has_fragile_steps() {
             return Slack::default();
         }
-        let may_never_end = |line: u32| {
-            plan.is_inconclusive(&Report::default().blamed(Outcome::Liveness, Cause::Step(line), &plan.scenario, ""))
-        };
 
         let budget = written.budget == Scenario::USUAL_BUDGET;
         let is_written = |step: &&Step| match step.line {
@@ -57,7 +51,7 @@ impl Slack {
         let bounded = BTreeSet::from_iter(all_steps(&written.steps).into_iter().filter(is_written).map(Step::id));
 
         let mut steps = Slack::of_generated(plan).steps;
-        steps.retain(|line| !bounded.contains(line) && !may_never_end(*line));
+        steps.retain(|line| !bounded.contains(line) && !Leeway(plan).may_not_end(*line));
         Slack { budget, steps }
     }
 

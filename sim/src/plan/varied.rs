@@ -1,7 +1,7 @@
 //! What a written scenario can still demand under drawn options and leaders. Pure.
 //!
 //! They change how long things take, which events occur, and which regions a fault hits. They do not change the rows
-//! that a statement writes, so more expectations remain than under an [added fault](super::tolerance).
+//! that a statement writes, so more expectations remain than under an [added fault](super::relax).
 //!
 //! Expected rows are compared unless a write may be lost, a table has a TTL, or a rule without `fill` sends SQL. The
 //! rows of a query that reads the cluster's state or the clock are never compared.
@@ -9,8 +9,8 @@
 //! Fills, topics and workloads advance in the background. With one of them, comparing stops at a sleep, a wait or a
 //! fault. It resumes at the next FLUSH, WAIT FOR, or wait for a ready view.
 
-use super::Plan;
-use super::tolerance::{depends_on_timing, must_succeed, relax_and_tell, sets_ttl};
+use super::relax::{depends_on_timing, relax_and_tell, sets_ttl};
+use super::{Origin, Plan};
 use crate::scenario::answer::{DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
 use crate::scenario::fault::properties::Role;
 use crate::scenario::steps::{all_steps, each_step};
@@ -20,18 +20,6 @@ use crate::statement::{Kind, kind};
 
 /// Drawn options may swap files every few milliseconds. Scans after each swap would take most of the run.
 const SCAN_PERCENT: u64 = 10;
-
-impl Step {
-    /// Whether drawn values may make a correct engine fail this step of a loosened plan.
-    pub(crate) fn is_fragile(&self) -> bool {
-        match &self.action {
-            Action::Sql(one) if kind(&one.sql).is_some_and(|kind| kind.is_check() || kind == Kind::Flush) => {
-                one.answers().iter().any(|answer| answer.error.is_some())
-            }
-            _ => !must_succeed(self),
-        }
-    }
-}
 
 impl Plan {
     /// Lets the batches in flight race each rule in a fill.
@@ -46,7 +34,7 @@ impl Plan {
         let written = self.clone();
         relax_and_tell(self);
         self.allow_for_retention();
-        self.varied = true;
+        self.origin = Origin::Varied;
         self.free_the_races();
         self.expect.scan_percent.get_or_insert(SCAN_PERCENT);
 
@@ -74,15 +62,6 @@ impl Plan {
         let is_timed =
             |rule: &Rule| rule.fault.properties().role == Role::Statement && !matches!(rule.on, Trigger::Fill(_));
         all_steps(&self.steps).into_iter().any(is_open) || self.rules.iter().any(is_timed)
-    }
-
-    /// Whether drawn values may make a correct engine fail any step.
-    pub(crate) fn has_fragile_steps(&self) -> bool {
-        let lacks_room = self.cluster.disks.capacity.is_some()
-            || self.all_faults().any(|fault| fault.properties().refuses_statements);
-        // The fault may now begin after the step that ends it.
-        let may_stay = |rule: &Rule| rule.fault.properties().awaits.is_some() && !matches!(rule.on, Trigger::Fill(_));
-        self.rows_may_differ() || self.damages_disks() || lacks_room || self.rules.iter().any(may_stay)
     }
 
     /// The name and the value of each drawn setting.

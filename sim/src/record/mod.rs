@@ -10,7 +10,6 @@
 //! | [`logbook`], [`failure`] | The events that a failure shows, and what a stalled run waited for |
 //! | [`history`] | What happened to the wrong item of a failure |
 //! | [`marks`] | The situations that a sweep should reach |
-//! | [`states`], [`magnitudes`] | The features for which the corpus keeps a run |
 
 pub(crate) mod cells;
 pub(crate) mod chronicle;
@@ -19,7 +18,5 @@ pub(crate) mod failure;
 pub(crate) mod fills;
 pub(crate) mod history;
 pub(crate) mod logbook;
-pub(crate) mod magnitudes;
 pub(crate) mod marks;
-pub(crate) mod states;
 pub(crate) mod story;

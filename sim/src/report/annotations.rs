@@ -28,12 +28,6 @@ fn annotation(file: &str, screen: &FailureScreen<'_>) -> String {
     format!("::error file={}{line},title={}::{}", property(file), property(&title), message(&lines.join("\n")))
 }
 
-/// A warning at some lines of a source file.
-pub(crate) fn at_lines(file: &str, first: usize, last: usize, text: &str) -> String {
-    let file = property(&crate::text::in_repository(file));
-    format!("::warning file={file},line={first},endLine={last}::{}", message(text))
-}
-
 /// A warning that belongs to no file.
 pub(crate) fn warning(text: &str) -> String {
     format!("::warning::{}", message(text))

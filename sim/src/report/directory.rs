@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use seedbed_world::sweep::seeds::Shard;
 use serde::{Deserialize, Serialize};
 
 use super::program::{self, Program};
@@ -29,6 +30,9 @@ pub(crate) struct RunFile {
     pub v: u32,
     /// The command that repeats it.
     pub command: String,
+    /// None: the command is not split into shards, or an earlier release wrote the file. See [`RunFile::part`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub part: Option<Part>,
     /// What the fingerprints belong to.
     pub build: String,
     /// The commit of the project. The file has Seedbed's under the key `seedbed`.
@@ -38,6 +42,38 @@ pub(crate) struct RunFile {
     pub interrupted: bool,
     /// How it ended, once it has: the summary line of `--format json`.
     pub summary: Option<serde_json::Value>,
+}
+
+/// The shard of a sweep that is not split.
+pub(crate) const WHOLE: Shard = Shard { part: 1, of: 1 };
+
+/// One machine's part of a sweep.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Part {
+    /// The command without `--shard`, `--allow` and `--deny`. It is the same for all parts of the sweep.
+    pub whole: String,
+    #[serde(with = "ShardFields")]
+    pub shard: Shard,
+    pub allows_vacuous: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Shard")]
+struct ShardFields {
+    part: u64,
+    of: u64,
+}
+
+impl RunFile {
+    /// The file of a sweep that has not begun.
+    pub(crate) fn new(command: String, build: String, commit: String) -> RunFile {
+        RunFile { v: 1, command, part: None, build, commit, interrupted: false, summary: None }
+    }
+
+    /// Which part of which sweep this is.
+    pub(crate) fn part(&self) -> Result<Part, String> {
+        self.part.clone().map_or_else(|| super::stored::part_of(&self.command), Ok)
+    }
 }
 
 /// All that a sweep adds up to, for `sim merge`: `summary.json`.

@@ -137,6 +137,7 @@ mod tests {
     fn run() -> RunFile {
         RunFile {
             v: 1,
+            part: None,
             command: "cargo sim run --seeds 1..9".into(),
             build: "b".into(),
             commit: "c".into(),

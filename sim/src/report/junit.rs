@@ -169,6 +169,7 @@ mod tests {
         summary.gaps.push("part 2/2 of cargo sim run --seeds 1..9".into());
         let run = RunFile {
             v: 1,
+            part: None,
             command: "cargo sim run --seeds 1..9".into(),
             build: "b".into(),
             commit: "c".into(),

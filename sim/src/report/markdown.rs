@@ -118,7 +118,7 @@ mod tests {
 
     fn run() -> RunFile {
         let (command, build, commit) = ("cargo sim run a_b".to_string(), "b".to_string(), "c".to_string());
-        RunFile { v: 1, command, build, commit, interrupted: false, summary: None }
+        RunFile::new(command, build, commit)
     }
 
     #[test]

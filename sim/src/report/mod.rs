@@ -1,5 +1,6 @@
 //! What people and machines get to read.
 
+pub(crate) mod accounts;
 pub(crate) mod annotations;
 pub(crate) mod costs;
 pub(crate) mod coverage;
@@ -11,12 +12,10 @@ pub(crate) mod history;
 pub(crate) mod index;
 pub(crate) mod junit;
 pub(crate) mod known;
-pub(crate) mod ledger;
 pub(crate) mod markdown;
 pub(crate) mod policy;
 pub(crate) mod program;
 pub(crate) mod progress;
-pub(crate) mod reach;
 pub(crate) mod resumes;
 pub(crate) mod screen;
 pub(crate) mod search;

@@ -40,8 +40,6 @@ pub(crate) struct Hunted {
     pub cut_off: u64,
     /// The CPU time of all of them.
     pub cpu_ms: u64,
-    /// The items of coverage that it was the first to reach.
-    pub new_coverage: u64,
 }
 
 impl Explored {
@@ -65,7 +63,6 @@ impl Hunted {
         self.vacuous += other.vacuous;
         self.cut_off += other.cut_off;
         self.cpu_ms += other.cpu_ms;
-        self.new_coverage += other.new_coverage;
     }
 }
 
@@ -88,10 +85,9 @@ pub(crate) fn lines(explored: &[Explored], hunted: &BTreeMap<String, Hunted>) ->
     }
     for (source, one) in hunted {
         lines.push(format!(
-            "{source}: {} in {:.1} CPU s, {} new to the coverage{}",
+            "{source}: {} in {:.1} CPU s{}",
             counted(one.runs, "run"),
             one.cpu_ms as f64 / 1000.0,
-            counted(one.new_coverage, "item"),
             some(&[(one.failed, "failed"), (one.vacuous, "vacuous"), (one.cut_off, "more stopped early")]),
         ));
     }

@@ -9,13 +9,29 @@ use std::path::Path;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use super::directory::{Part, WHOLE};
 use super::summary::Summary;
 use super::totals::Totals;
 use crate::outcome::injected::Source;
 use crate::outcome::report::Report;
+use crate::text::quoted;
 
 /// Earlier releases kept some observations among the decisions, as JSON. Their names begin with this.
 const OBSERVED: &str = "observed/";
+
+/// An earlier `run.json` has the part of its sweep only in its command.
+pub(super) fn part_of(command: &str) -> Result<Part, String> {
+    let mut part = Part { whole: command.to_string(), shard: WHOLE, allows_vacuous: false };
+    for [flag, value] in shlex::split(command).unwrap_or_default().array_windows() {
+        match flag.as_str() {
+            "--shard" => part.shard = value.parse()?,
+            "--allow" | "--deny" | "--corpus" => part.allows_vacuous |= flag == "--allow" && value == "vacuous",
+            _ => continue,
+        }
+        part.whole = part.whole.replace(&format!(" {flag} {}", quoted(value)), "");
+    }
+    Ok(part)
+}
 
 /// The `summary.json` of any release.
 #[derive(Deserialize)]

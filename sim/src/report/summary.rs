@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::accounts::{Accounts, Why};
 use super::known::{self, Entry, FILE};
-use super::ledger::{Ledger, Why};
 use super::policy::{Finding, Scope};
 use super::program::Program;
 use super::resumes::{ResumedRuns, Resumes};
@@ -27,7 +27,7 @@ pub(crate) struct Summary {
     known: Vec<Known>,
     /// The entries whose last day is over. Their failures are new again.
     expired: Vec<Entry>,
-    pub ledger: Ledger,
+    pub ledger: Accounts,
     /// None until a run has had a fill.
     resumed: Option<ResumedRuns>,
     /// Where the fills of written scenarios resumed.

@@ -11,7 +11,6 @@ use super::policy::{Finding, Policy};
 use super::search::{self, Explored, Hunted};
 use super::text::FailureScreen;
 use super::verdict::Tally;
-use crate::fuzz;
 use crate::outcome::Outcome;
 use crate::outcome::account::Account;
 use crate::outcome::overrun::Overrun;
@@ -65,6 +64,9 @@ pub(crate) struct Totals {
     pub explored: Vec<Explored>,
     /// The totals of a hunt, by source.
     pub hunted: BTreeMap<String, Hunted>,
+    /// Whether each seed has its own, generated scenario.
+    #[serde(default)]
+    pub has_generated: bool,
     /// Virtual time.
     pub virtual_ms: u64,
     /// Time of processor.
@@ -313,6 +315,7 @@ impl Totals {
     /// Adds what another machine has summed up.
     pub(crate) fn merge(&mut self, other: Totals) {
         self.seeds += other.seeds;
+        self.has_generated |= other.has_generated;
         add(&mut self.outcomes, &other.outcomes);
         for (scenario, part) in other.scenarios {
             self.scenarios.entry(scenario).or_default().merge(part);
@@ -532,8 +535,7 @@ impl Totals {
             lines.extend(cell_lines(scenario, cells));
         }
         // Only a sweep of several scenarios that reaches some can be blamed for not reaching others.
-        let is_of_several =
-            self.scenarios.len() > 1 || self.scenarios.keys().any(|name| fuzz::Generator::named(name).is_some());
+        let is_of_several = self.scenarios.len() > 1 || self.has_generated;
         if is_of_several && self.marks.values().any(|count| *count > 0) {
             let never = self.marks.iter().filter(|(_, count)| **count == 0);
             let never: Vec<&str> = never.map(|(mark, _)| mark.as_str()).collect();
@@ -647,8 +649,6 @@ fn for_screen(mut report: Report) -> Report {
         overruns: Vec::new(),
         chronicle: None,
         phases: Vec::new(),
-        blocks: None,
-        proposals: Vec::new(),
         ..report
     }
 }

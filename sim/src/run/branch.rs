@@ -6,7 +6,6 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use engine::command_kind::CommandKind;
 use engine::types::NodeId;
 use madsim::runtime::Handle;
 
@@ -45,7 +44,6 @@ struct State {
     mutes_later: bool,
     points_passed: u64,
     points: Vec<Point>,
-    proposals: Vec<(CommandKind, Point)>,
     /// The point of a trunk's next pause.
     pause_point: Option<u64>,
 }
@@ -56,9 +54,7 @@ impl Branches {
         let first_pause = trunk.as_ref().map(|trunk| trunk.first);
         let mut places = plan.branches.iter().map(|branch| branch.at).chain(first_pause);
         let branches = Branches(Arc::new(Shared {
-            needs_points: plan.list_points
-                || super::blocks::are_watched()
-                || places.any(|at| matches!(at, At::Point(_))),
+            needs_points: plan.list_points || places.any(|at| matches!(at, At::Point(_))),
             draws: draws.clone(),
             trace: trace.clone(),
             trunk,
@@ -92,7 +88,7 @@ impl Branches {
 
         let mut state = self.state();
         state.points_passed = number;
-        if state.lists_points || super::blocks::select_point() {
+        if state.lists_points {
             let at_us = now().as_micros() as u64;
             state.points.push(Point { number, at_us, node: node.0, what: what.to_string(), scene: scene() });
         }
@@ -121,20 +117,6 @@ impl Branches {
     /// The points so far, if the plan lists them.
     pub(crate) fn points(&self) -> Vec<Point> {
         self.state().points.clone()
-    }
-
-    /// In a hunt: notes that `node` proposes a command for `regions` just before the next point.
-    pub(super) fn list_proposal(&self, kind: CommandKind, node: NodeId, regions: Vec<String>) {
-        if super::blocks::are_watched() {
-            let mut state = self.state();
-            let scene = Scene { regions, ..Scene::default() };
-            let (number, at_us) = (state.points_passed + 1, now().as_micros() as u64);
-            state.proposals.push((kind, Point { number, at_us, node: node.0, what: String::new(), scene }));
-        }
-    }
-
-    pub(super) fn proposals(&self) -> Vec<(CommandKind, Point)> {
-        self.state().proposals.clone()
     }
 
     /// Reports which branches the run has taken.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use engine::meta::ProcedureState;
 use engine::types::{NodeId, ProcedureId};
 
+use super::clients::Clients;
 use super::cluster::Cluster;
 use super::deadline::Deadline;
 use super::hub::{Hub, now};
@@ -164,6 +165,23 @@ pub(super) async fn check_replicas(cluster: &Cluster, hub: &Hub, versions: Versi
         let checked = images::check_suspect(suspect, &options).await;
         hub.check(|state| state.checks.conclude(images::NAME, checked));
     }
+}
+
+/// Reads the catalog, as soon as the replicas of meta have reopened.
+pub(super) async fn read_catalog(cluster: &Cluster, clients: &Clients) -> Result<(), Failed> {
+    let reopened_by = now() + repair_backoff(cluster);
+    loop {
+        let is_last = now() >= reopened_by;
+        match clients.learn().await {
+            Err(_) if !is_last => madsim::time::sleep(Duration::from_secs(1)).await,
+            read => return read.map_err(|err| unreadable(Part::Catalog, "the catalog", &err)),
+        }
+    }
+}
+
+pub(super) fn unreadable(part: Part, name: &str, err: &engine::Error) -> Failed {
+    let what = format!("{name} cannot be read after the faults are over: {err}");
+    Failed { outcome: Outcome::Liveness, cause: Cause::Convergence(part), what }
 }
 
 /// The `liveness` violation for a timeout.

@@ -38,7 +38,7 @@ use crate::oracle::stalls::{Sent, Waiting};
 use crate::oracle::stops::Unanswered;
 use crate::oracle::{Job, SILENT, ViewOracle, judge_checksums};
 use crate::outcome::account::Skip;
-use crate::plan::Plan;
+use crate::plan::{Origin, Plan};
 use crate::run::cluster::{CLIENTS, Cluster};
 use crate::scenario::fault::properties::Meets;
 use crate::scenario::{Load, data};
@@ -91,8 +91,7 @@ struct Asked<'a> {
 impl Clients {
     /// Clients of `cluster`, whose data files are in `directory`.
     pub(crate) fn new(cluster: Cluster, hub: Hub, directory: PathBuf, plan: &Plan) -> Clients {
-        let written_scenario =
-            crate::fuzz::Generator::named(&plan.scenario).is_none().then(|| format!("{}.toml", plan.scenario));
+        let written_scenario = (plan.origin != Origin::Generated).then(|| format!("{}.toml", plan.scenario));
         let shared = Shared { sessions: Sessions::new(plan.cluster.clients.clone()), ..Shared::default() };
         Clients { cluster, hub, directory, written_scenario, shared: Arc::new(Mutex::new(shared)) }
     }

@@ -488,11 +488,12 @@ impl Cluster {
                 state.node = Some(handle);
             }
         });
-        tokio::select! {
+        let ended = tokio::select! {
             biased;
             ended = ended => ended,
             never = serve_postgres(node, net, running), if has_postgres => match never {},
-        }
+        };
+        ended.inspect_err(|Stop(err)| self.0.hub.notify(crate::oracle::Notice::Stopped(node, err)))
     }
 
     /// Stops all writes and sends of the process at once. A task cannot kill its own machine, so [`Cluster::kill`]

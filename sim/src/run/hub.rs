@@ -54,7 +54,6 @@ use crate::facts::{Input, Model};
 use crate::net::Frame;
 use crate::oracle::bounds::Bounds;
 use crate::oracle::checks::Checks;
-use crate::oracle::owed::{World, owed};
 use crate::oracle::{Notice, Violation};
 use crate::outcome::account::{Account, Skip};
 use crate::outcome::report::FailedCheck;
@@ -64,7 +63,6 @@ use crate::record::fills::{Journal, Misses};
 use crate::record::history::Tape;
 use crate::record::logbook::Logbook;
 use crate::record::marks::Marks;
-use crate::record::states::States;
 use crate::record::story::Story;
 use crate::scenario::Step;
 use crate::scenario::durable::Seen;
@@ -153,7 +151,6 @@ pub(super) struct Progress {
     /// The time of the first check that views are up to date, and the sequences that their feeders had then.
     due: Option<(Duration, BTreeMap<RegionId, Sequence>)>,
     marks: Marks,
-    states: States,
 }
 
 impl Hub {
@@ -271,7 +268,7 @@ impl Hub {
         checked.map_err(|violation| self.fail(violation)).is_ok()
     }
 
-    fn notify(&self, notice: Notice<'_>) {
+    pub(super) fn notify(&self, notice: Notice<'_>) {
         self.receive(Input::Notice(notice));
     }
 
@@ -305,16 +302,6 @@ impl Hub {
     /// Queues `strike` for the injector's task.
     pub(crate) fn enqueue(&self, strike: Firing) {
         (self.0.queue)(strike);
-    }
-
-    /// An ending starts to judge this `world`.
-    pub(super) fn note_demands(&self, world: &World) {
-        self.state().progress.states.on_demands(world, &owed(world));
-    }
-
-    /// The states that events have met, as features for the corpus.
-    pub(super) fn state_features(&self) -> Vec<String> {
-        self.state().progress.states.features().collect()
     }
 
     /// Records that a node's disk was wiped.

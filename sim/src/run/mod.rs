@@ -1,4 +1,4 @@
-//! Runs one plan and returns its report. Start reading at `simulate`, which lists the phases of a run.
+//! Runs one plan and returns its report. Start reading at `phases`, which has a function for each phase of a run.
 //!
 //! `simulate_plan` is called once per process, on a fresh thread. It reads no environment, no real clock, and no file
 //! except the plan's data. Only a run on `real` processes does.
@@ -9,17 +9,19 @@
 //! | Group | Job | Modules |
 //! |---|---|---|
 //! | Cluster | Runs the system under test | [`cluster`], [`kafka`], `cpu`, `first_leaders`, `real`, `handover` |
-//! | Actors | Send statements, inject faults and check answers | `steps`, `leeway`, `workload`, `clients`, `answers`, `refusal`, `inject`, `exposure`, `branch`, `calm`, `ending`, `deadline` |
+//! | Actors | Send statements, inject faults and check answers | `actors`, `steps`, `skips`, `workload`, `clients`, `answers`, `refusal`, `inject`, `exposure`, `branch`, `calm`, `checks`, `ending`, `budget`, `deadline` |
 //! | Hub | Gives events, disks and replicas to the oracles | [`hub`], [`probes`], `scans`, `scrub`, `space`, `work`, `invariant` |
-//! | Logs | Write what the run does, and measure it | [`script`], [`log`], `meter`, `blocks` |
-//! | Process | Connects the run to its worker, and tests that link | [`live`], [`message`], `fork`, `breakpoint`, `watch`, `census`, `escapes`, `self_test`, [`leak`] |
+//! | Logs | Write what the run does, and measure it | [`script`], [`log`], `meter` |
+//! | Process | Connects the run to its worker, and tests that link | [`live`], [`message`], `fork`, `breakpoint`, `watch`, `census`, `escapes`, `self_test`, [`nondeterminism`] |
 
+mod actors;
 mod answers;
-pub(crate) mod blocks;
 mod branch;
 pub(crate) mod breakpoint;
+mod budget;
 mod calm;
 pub(crate) mod census;
+mod checks;
 mod clients;
 pub(crate) mod cluster;
 mod cpu;
@@ -33,12 +35,12 @@ pub(crate) mod hub;
 mod inject;
 pub(crate) mod invariant;
 pub(crate) mod kafka;
-pub(crate) mod leak;
-mod leeway;
 pub(crate) mod live;
 pub(crate) mod log;
 pub(crate) mod message;
 mod meter;
+pub(crate) mod nondeterminism;
+mod phases;
 pub(crate) mod probes;
 pub(crate) mod real;
 mod refusal;
@@ -47,6 +49,7 @@ pub(crate) mod script;
 mod scrub;
 mod self_test;
 mod simulate;
+mod skips;
 mod space;
 mod steps;
 pub(crate) mod watch;
@@ -58,7 +61,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bits::Bits;
 use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::scenario::period::Period;
@@ -85,8 +87,6 @@ pub struct Setup {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Requests {
-    /// Report the blocks that the run reaches, and list the points that follow these blocks.
-    pub(crate) blocks: Option<Bits>,
     pub(crate) breakpoint: Option<breakpoint::Breakpoint>,
     /// Report the system calls that leave the simulation.
     pub(crate) escapes: bool,

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::hub::Hub;
-use super::leak::{Before, Leak};
+use super::nondeterminism::{Before, Nondeterminism};
 use super::{Escape, Setup};
 use crate::oracle::Violation;
 use crate::outcome::Outcome;
@@ -51,7 +51,7 @@ pub enum SelfTest {
     /// An event has a payload that no seed decides.
     Flaky,
     /// As [`SelfTest::Flaky`], through a realistic mistake.
-    Leak(Leak),
+    Nondeterminism(Nondeterminism),
     /// A call leaves the simulation.
     Escape(Escape),
 }
@@ -88,15 +88,15 @@ impl SelfTest {
 
     /// All, by their names.
     fn words() -> impl Iterator<Item = (&'static str, SelfTest)> {
-        let leaks = Leak::ALL.iter().map(|(word, leak)| (*word, SelfTest::Leak(*leak)));
-        SelfTest::WORDS.iter().copied().chain(leaks)
+        let sources = Nondeterminism::ALL.iter().map(|(word, source)| (*word, SelfTest::Nondeterminism(*source)));
+        SelfTest::WORDS.iter().copied().chain(sources)
     }
 }
 
 impl Trial {
     /// Prepares `test`. Call it just before the simulation starts.
     pub(crate) fn of(test: SelfTest) -> Trial {
-        let before = if let SelfTest::Leak(leak) = test { Some(leak.before()) } else { None };
+        let before = if let SelfTest::Nondeterminism(source) = test { Some(source.before()) } else { None };
         Trial { test, before }
     }
 }
@@ -191,7 +191,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         faults: Vec::new(),
         mutes: Vec::new(),
         dropped: Vec::new(),
-        varied: false,
+        origin: crate::plan::Origin::Written,
         slack: None,
         has_company: false,
         drawn: Vec::new(),
@@ -251,9 +251,9 @@ pub(super) async fn misbehave(trial: Trial, seed: u64, hub: Hub) {
         }),
         SelfTest::Escape(escape) => escape.call(),
         SelfTest::Flaky => hub.note("flaky", &format!("process {}", std::process::id())),
-        SelfTest::Leak(leak) => {
+        SelfTest::Nondeterminism(source) => {
             if let Some(before) = trial.before {
-                hub.note("leak", &leak.seen(before).await);
+                hub.note("leak", &source.seen(before).await);
             }
         }
     }

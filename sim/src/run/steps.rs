@@ -17,9 +17,9 @@ use super::clients::Clients;
 use super::deadline::Deadline;
 use super::hub::{Hub, It, State, now};
 use super::inject::{Injector, Seek};
-use super::leeway::Leeway;
 use super::probes;
 use super::refusal::Before;
+use super::skips::Skips;
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Skip};
 pub(super) use crate::outcome::cause::Failed;
@@ -101,7 +101,7 @@ pub(crate) struct Steps {
     clients: Clients,
     injector: Injector,
     beside: Beside,
-    leeway: Leeway,
+    skips: Skips,
     slack: Slack,
     started: BTreeMap<String, JoinHandle<Result<(), Failed>>>,
     /// How many events of each condition earlier waits have used up.
@@ -118,7 +118,7 @@ impl Steps {
         clients: Clients,
         injector: Injector,
         beside: Beside,
-        leeway: Leeway,
+        skips: Skips,
         slack: Slack,
     ) -> Steps {
         Steps {
@@ -127,7 +127,7 @@ impl Steps {
             clients,
             injector,
             beside,
-            leeway,
+            skips,
             slack,
             started: BTreeMap::new(),
             waited: BTreeMap::new(),
@@ -193,7 +193,7 @@ impl Steps {
             }
             Action::Wait(wait) => {
                 let waited = self.wait_with_overtime(step, wait).await.map_err(at_line);
-                self.leeway.excuse(step, waited)?;
+                self.skips.pass_over(Some(step), waited)?;
             }
             Action::Check(sql) => {
                 let checked = check_as(&self.clients, self.checker, sql).await.map_err(at_line);
@@ -241,7 +241,7 @@ impl Steps {
         let node = statement.node.as_ref().and_then(|target| self.nodes("sql", target, Seek::Running).first().copied());
         if statement.node.is_some() && node.is_none() {
             let failed = wrong("`node` matches no node at this time".to_string()).at_line(&step.line);
-            return self.leeway.excuse(step, Err(failed));
+            return self.skips.pass_over(Some(step), Err(failed));
         }
         let (line, demand, sent) = (step.line.clone(), step.demand(), statement.clone());
         let has_overtime = self.has_overtime(step);
@@ -268,11 +268,11 @@ impl Steps {
         task: impl Future<Output = Result<(), Failed>> + Send + 'static,
     ) -> Result<(), Failed> {
         let (injector, since) = (self.injector.clone(), now());
-        let (leeway, step) = (self.leeway.clone(), step.clone());
+        let (skips, step) = (self.skips.clone(), step.clone());
         let task = async move {
             let ended = task.await;
             injector.operated(operation, since);
-            leeway.excuse(&step, ended)
+            skips.pass_over(Some(&step), ended)
         };
         let Some(name) = start else { return task.await };
 
@@ -288,7 +288,7 @@ impl Steps {
 
     /// A step that a varied run may pass over gets none.
     fn has_overtime(&self, step: &Step) -> bool {
-        self.slack.covers(step) && !self.leeway.is_used()
+        self.slack.covers(step) && !self.skips.has_any()
     }
 
     async fn wait_with_overtime(&mut self, step: &Step, wait: &Wait) -> Result<(), Failed> {

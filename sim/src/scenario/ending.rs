@@ -18,7 +18,6 @@ use super::position::one_of;
 use super::steps::all_steps;
 use super::{Action, Step};
 use crate::draw::Draws;
-use crate::outcome::line::Line;
 
 words! {
     /// One step of an ending.
@@ -114,21 +113,6 @@ pub(crate) fn steps(steps: &[Step]) -> Vec<(&Step, Ending)> {
 /// The ending among `steps`.
 pub(crate) fn of(steps: &[Step]) -> Vec<Ending> {
     self::steps(steps).into_iter().map(|(_, part)| part).collect()
-}
-
-/// Replaces the ending. Its steps get the lines after the last one, unless the steps have no lines yet.
-pub(crate) fn set(steps: &mut Vec<Step>, ending: &[Ending]) {
-    steps.retain(|step| !matches!(step.action, Action::Ending(_)));
-    let mut line = all_steps(steps)
-        .iter()
-        .filter_map(|step| if let Line::Own(line) = step.line { Some(line) } else { None })
-        .max()
-        .unwrap_or_default();
-    line += u32::from(line == 0 && steps.iter().any(|step| step.id() > 0));
-    for part in ending {
-        line += u32::from(line > 0);
-        steps.push(Step::at(line, Action::Ending(*part)));
-    }
 }
 
 #[cfg(test)]

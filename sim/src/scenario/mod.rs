@@ -62,8 +62,6 @@ use sql_type::SqlType;
 use target::{Regions, Target};
 
 pub(crate) use file::{PLAN_BYTES_MAX, SCENARIO_BYTES_MAX, read_text, within_limit};
-#[cfg(test)]
-pub(crate) use language::WORKLOADS;
 pub use model::{Action, Scenario};
 pub(crate) use model::{Cluster, DrawnRule, FirstLeaders, Rule, Step, Storm, Workload, WorkloadKind};
 

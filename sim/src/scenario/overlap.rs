@@ -200,11 +200,6 @@ impl Row {
     }
 }
 
-/// The feature of a run that proposes such a command.
-pub(crate) fn proposed(kind: CommandKind) -> String {
-    format!("command:{}", kind.name())
-}
-
 /// All cells, row by row.
 pub(crate) fn table() -> Vec<(Row, &'static str)> {
     let operations = Operation::ALL.iter().copied().map(Row::Operation);

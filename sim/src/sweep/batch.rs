@@ -12,7 +12,6 @@ use super::case::Keeper;
 use super::mode::Mode;
 use super::process::{Keep, Workers};
 use super::{Case, Job, Sweep, Work, pool, project, slow};
-use crate::fuzz::Generator;
 use crate::outcome::Outcome;
 use crate::outcome::report::Report;
 use crate::plan::Plan;
@@ -61,11 +60,7 @@ pub(crate) struct SelfTests(Vec<(SelfTest, Option<u64>)>);
 impl Sweep<'_> {
     /// The case of a seed of the sweep's scenario with this index.
     pub(crate) fn case_at(&self, scenario: usize, seed: u64, snapshots: Snapshots) -> Result<Case<'_>, String> {
-        let scenario = &self.scenarios[scenario];
-        match self.generated {
-            true => self.generate(Generator::named(&scenario.name).unwrap_or(Generator::Long), seed),
-            false => Ok(self.case(scenario, seed, snapshots)),
-        }
+        if self.generated { self.generate(seed) } else { Ok(self.case(&self.scenarios[scenario], seed, snapshots)) }
     }
 
     /// Runs the `case` of each index and seed. `goes_on` gets each index with its result, on the thread that ran it.

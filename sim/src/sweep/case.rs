@@ -11,8 +11,7 @@ use super::batch::{Recording, Snapshots, TRACE, argument, compared};
 use super::failed::Failed;
 use super::judge::{judge_alone, judge_kinds, judge_plan};
 use super::process::NO_WORKER;
-use super::{Case, Sweep, inputs, slow, vary};
-use crate::fuzz::Generator;
+use super::{Case, Sweep, inputs, slow};
 use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
 use crate::outcome::report::Report;
@@ -22,6 +21,7 @@ use crate::report::totals::{Done, SIGNATURES};
 use crate::run::Requests;
 use crate::run::watch::Watch;
 use crate::scenario::Scenario;
+use crate::search::{generate, vary};
 use crate::text::command;
 
 /// The variant of a run that is repeated without `scan_percent`.
@@ -59,21 +59,31 @@ impl Sweep<'_> {
     /// The case of a written scenario.
     pub(crate) fn case<'s>(&self, scenario: &'s Scenario, seed: u64, snapshots: Snapshots) -> Case<'s> {
         let plan = Plan::resolve_as(scenario, seed, self.profile);
-        Case { scenario: Cow::Borrowed(scenario), generator: None, plan, variant: None, snapshots }
+        Case { scenario: Cow::Borrowed(scenario), is_generated: false, plan, variant: None, snapshots }
     }
 
     /// The case of a written scenario under `--vary`.
     pub(crate) fn varied_case<'s>(&self, scenario: &'s Scenario, seed: u64) -> Case<'s> {
         let plan = vary::resolve(scenario, seed, self.profile, true);
-        Case { scenario: Cow::Borrowed(scenario), generator: None, plan, variant: None, snapshots: Snapshots::Compare }
+        Case {
+            scenario: Cow::Borrowed(scenario),
+            is_generated: false,
+            plan,
+            variant: None,
+            snapshots: Snapshots::Compare,
+        }
     }
 
-    /// The case that `generator` gives for `seed`.
-    pub(crate) fn generate<'s>(&self, generator: Generator, seed: u64) -> Result<Case<'s>, String> {
-        let scenario = generator.generate(seed, &self.directory.place(generator.name(), seed))?;
-        let plan = Plan::resolve_as(&scenario, seed, self.profile);
-        let (scenario, generator) = (Cow::Owned(scenario), Some(generator));
-        Ok(Case { scenario, generator, plan, variant: None, snapshots: Snapshots::Ignore })
+    /// The case of the generated scenario of `seed`.
+    pub(crate) fn generate<'s>(&self, seed: u64) -> Result<Case<'s>, String> {
+        let (scenario, plan) = generate::generate(seed, &self.directory.place(generate::NAME, seed), self.profile)?;
+        Ok(Case {
+            scenario: Cow::Owned(scenario),
+            is_generated: true,
+            plan,
+            variant: None,
+            snapshots: Snapshots::Ignore,
+        })
     }
 
     /// Runs a case, and checks it against its expected outcome and its snapshots.
@@ -85,13 +95,15 @@ impl Sweep<'_> {
 
     /// Checks a worker's report of a case against its expected outcome and its snapshots.
     pub(crate) fn checked(&self, case: &Case<'_>, mut report: Report) -> Report {
-        // A drawn fault may hit nothing, so only the run's own report lists faults.
-        let drawn = case.generator.into_iter().flat_map(|generator| generator.features(case.plan.seed));
-        report.features.extend(drawn.filter(|feature| !feature.starts_with("fault:")));
+        if case.is_generated {
+            // A drawn fault may hit nothing, so only the run's own report lists faults.
+            let drawn = generate::features(case.plan.seed).into_iter();
+            report.features.extend(drawn.filter(|feature| !feature.starts_with("fault:")));
+        }
         match case.snapshots {
             Snapshots::Compare => judge_plan(report, &case.scenario, &case.plan),
             // A scenario without a file has no snapshots.
-            Snapshots::Ignore if case.generator.is_none() && case.scenario.file().exists() => {
+            Snapshots::Ignore if !case.is_generated && case.scenario.file().exists() => {
                 judge_kinds(report, &case.scenario, case.plan.seed, None, &[])
             }
             Snapshots::Ignore => judge_alone(report, case.scenario.expect.outcome),
@@ -161,10 +173,7 @@ impl Sweep<'_> {
         if let Some(host) = self.host {
             return host.replay(case.plan.seed);
         }
-        let name = match case.generator {
-            Some(generator) => generator.name().to_string(),
-            None => self.project.selector(&case.scenario),
-        };
+        let name = if case.is_generated { generate::NAME.to_string() } else { self.project.selector(&case.scenario) };
         let seed = case.plan.seed.to_string();
         let of_seed = |verb: &str| command(&[verb, &name, "--seed", &seed]) + &argument(self.profile);
         let (varied, slow) = (vary::argument(&case.plan), slow::argument(&case.plan));
@@ -208,10 +217,10 @@ impl Sweep<'_> {
         stop: &AtomicBool,
     ) -> Result<PathBuf, String> {
         let data = &case.scenario.directory;
-        let written = case.generator.is_none().then_some(&*case.scenario);
+        let written = (!case.is_generated).then_some(&*case.scenario);
         let directory = inputs::seed_directory(self.directory, &case.plan, case.variant.as_deref(), data, written)?;
-        if let Some(generator) = case.generator {
-            write(&directory.join(generator.file()), &generator.file_text(case.plan.seed))?;
+        if case.is_generated {
+            write(&directory.join(generate::FILE), &generate::file_text(case.plan.seed))?;
         }
 
         // If the data has changed, only a second run shows that the copy gives this failure.
@@ -243,12 +252,12 @@ impl Sweep<'_> {
     }
 
     fn file(&self, case: &Case<'_>, directory: Option<&Path>) -> String {
-        match (case.generator, directory) {
-            (Some(generator), Some(directory)) => {
-                self.project.shown(&super::project::absolute(&directory.join(generator.file())))
+        match directory {
+            Some(directory) if case.is_generated => {
+                self.project.shown(&super::project::absolute(&directory.join(generate::FILE)))
             }
             // A test has given its scenario as text.
-            (None, Some(directory)) if self.host.is_some() && !case.scenario.file().exists() => {
+            Some(directory) if self.host.is_some() && !case.scenario.file().exists() => {
                 self.project.shown(&inputs::scenario_copy(directory, &case.scenario.name))
             }
             _ => self.source(&case.scenario),

@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 use super::batch::Snapshots;
 use super::project::{Project, absolute};
 use super::{Case, Sweep, inputs};
-use crate::fuzz::Generator;
 use crate::outcome::Outcome;
-use crate::plan::Plan;
+use crate::plan::{Origin, Plan};
 use crate::report::directory::{PLAN, RunFile, read_repro, read_run, read_summary, write};
 use crate::report::policy::Policy;
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::folders::SCENARIOS;
+use crate::search::generate;
 use crate::text::near;
 
 /// The list in a sweep's directory, with one [`Failed`] in each line.
@@ -31,7 +31,7 @@ pub(crate) struct Failed {
     pub scenario: String,
     pub seed: u64,
     pub profile: Profile,
-    /// See [`Plan::varied`].
+    /// It ran under `--vary`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub varied: bool,
     /// It ran under `--allow slow`.
@@ -48,15 +48,20 @@ pub(crate) struct Failed {
 
 /// Where the plan of a repeated failure comes from.
 #[derive(Debug)]
-pub(crate) enum Origin {
+pub(crate) enum Repeat {
     /// The project's scenario file, as it is now.
     File(PathBuf),
-    Generator(Generator),
+    Generated,
     /// The run directory: the plan is a variant, or its scenario is gone.
     Kept(PathBuf),
 }
 
 impl Sweep<'_> {
+    /// The `run.json` of this sweep before it begins. `command` repeats it.
+    pub(crate) fn run_file(&self, command: String) -> RunFile {
+        RunFile::new(command, self.build.clone(), self.commit.clone())
+    }
+
     /// Prepares the sweep's directory, and makes this the project's last sweep.
     pub(crate) fn begin(&self, run: &RunFile) -> Result<(), String> {
         self.directory.clear()?;
@@ -81,11 +86,11 @@ impl Sweep<'_> {
         written.map_err(|err| format!("{} cannot be written: {err}", path.display()))
     }
 
-    /// The case that repeats a failure. The sweep must have the scenario of an [`Origin::File`].
-    pub(crate) fn repeat(&self, failed: &Failed, origin: &Origin) -> Result<Case<'_>, String> {
-        let directory = match origin {
-            Origin::Generator(generator) => return self.generate(*generator, failed.seed),
-            Origin::File(file) => {
+    /// The case that repeats a failure. The sweep must have the scenario of a [`Repeat::File`].
+    pub(crate) fn repeat(&self, failed: &Failed, repeat: &Repeat) -> Result<Case<'_>, String> {
+        let directory = match repeat {
+            Repeat::Generated => return self.generate(failed.seed),
+            Repeat::File(file) => {
                 let scenario = self.scenarios.iter().find(|scenario| scenario.name == failed.scenario);
                 let scenario = scenario.ok_or_else(|| format!("{} is not {}", near(file), failed.scenario))?;
                 if failed.varied {
@@ -93,7 +98,7 @@ impl Sweep<'_> {
                 }
                 return Ok(self.case(scenario, failed.seed, Snapshots::Compare));
             }
-            Origin::Kept(directory) => directory,
+            Repeat::Kept(directory) => directory,
         };
 
         let plan = Plan::open(&directory.join(PLAN)).map_err(|problems| problems.to_string())?;
@@ -105,7 +110,13 @@ impl Sweep<'_> {
             expect: plan.expect.clone(),
             ..Scenario::blank(1)
         });
-        Ok(Case { scenario: Cow::Owned(scenario), generator: None, plan, variant: failed.variant.clone(), snapshots })
+        Ok(Case {
+            scenario: Cow::Owned(scenario),
+            is_generated: false,
+            plan,
+            variant: failed.variant.clone(),
+            snapshots,
+        })
     }
 }
 
@@ -115,10 +126,10 @@ impl Failed {
             scenario: case.scenario.name.clone(),
             seed: case.plan.seed,
             profile: case.plan.profile,
-            varied: case.plan.varied,
+            varied: case.plan.origin == Origin::Varied,
             allows_slow: case.plan.slack.is_some(),
             outcome,
-            source: case.generator.is_none().then(|| project.relative(&case.scenario.file())),
+            source: (!case.is_generated).then(|| project.relative(&case.scenario.file())),
             variant: case.variant.clone(),
             directory: directory.and_then(Path::file_name).map(|name| name.to_string_lossy().into_owned()),
         }
@@ -131,13 +142,13 @@ impl Failed {
     }
 
     /// The source of this failure's plan. None if it needs a run directory and has none.
-    pub(crate) fn origin(&self, project: &Project) -> Option<Origin> {
+    pub(crate) fn repeat(&self, project: &Project) -> Option<Repeat> {
         let by_seed = match &self.source {
             _ if self.variant.is_some() => None,
-            Some(source) => Some(project.locate(source)).filter(|file| file.is_file()).map(Origin::File),
-            None => Generator::named(&self.scenario).map(Origin::Generator),
+            Some(source) => Some(project.locate(source)).filter(|file| file.is_file()).map(Repeat::File),
+            None => (self.scenario == generate::NAME).then_some(Repeat::Generated),
         };
-        by_seed.or_else(|| self.directory.as_ref().map(PathBuf::from).filter(|path| path.is_dir()).map(Origin::Kept))
+        by_seed.or_else(|| self.directory.as_ref().map(PathBuf::from).filter(|path| path.is_dir()).map(Repeat::Kept))
     }
 }
 
@@ -159,7 +170,7 @@ pub(crate) fn read(directory: &Path) -> Result<Vec<Failed>, String> {
         all.push(Failed { directory: kept, ..failed });
     }
 
-    let allow_vacuous = read_run(directory).is_some_and(|run| run.command.contains(" --allow vacuous"));
+    let allow_vacuous = read_run(directory).is_some_and(|run| run.part().is_ok_and(|part| part.allows_vacuous));
     let policy = Policy { allow_vacuous, ..Policy::default() };
     let totals = read_summary(directory).map(|(summary, _)| summary.all().scenarios).unwrap_or_default();
     let allows = |scenario: &str| totals.get(scenario).map_or(allow_vacuous, |totals| policy.allows_vacuous(totals));

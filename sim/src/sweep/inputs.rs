@@ -86,7 +86,7 @@ pub(crate) fn find(project: &Project, directory: &Path, repro: &Repro, plan: &Pl
     let sources = (is_home_intact || data == home).then_some(&source).into_iter().chain([&copy]);
     let scenario = sources
         .filter_map(|file| Scenario::read_cells(file, &repro.source, Check::Syntax, Cells::OfSeeds(&[plan.seed])).ok())
-        .find(|scenario| super::vary::resolve_like(scenario, plan).is_stored_as(plan));
+        .find(|scenario| crate::search::vary::resolve_like(scenario, plan).is_stored_as(plan));
     let original = (is_home_intact && home.is_dir()).then(|| home.to_path_buf());
     Ok(Inputs { data: data.to_path_buf(), scenario, changed, original })
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::outcome::Outcome;
 use crate::outcome::account::{Need, Skip};
 use crate::outcome::report::{FailedCheck, Report};
-use crate::plan::Plan;
+use crate::plan::{Origin, Plan};
 use crate::report::diff::{bounded, diff, is_same};
 use crate::report::snapshot::{self, Kind, Snapshot, Stored};
 use crate::run::invariant;
@@ -23,10 +23,10 @@ pub(crate) fn judge_seed(report: Report, scenario: &Scenario, seed: u64, profile
 
 /// [`judge_seed`] for a plan of the scenario, which may be varied.
 pub(crate) fn judge_plan(report: Report, scenario: &Scenario, plan: &Plan) -> Report {
-    if !plan.varied || plan.profile == Profile::Unbounded {
+    if plan.origin != Origin::Varied || plan.profile == Profile::Unbounded {
         return judge_seed(report, scenario, plan.seed, plan.profile);
     }
-    let kinds: &[Kind] = if super::vary::has_same_result(plan, &report) { &[Kind::Result] } else { &[] };
+    let kinds: &[Kind] = if crate::search::vary::has_same_result(plan, &report) { &[Kind::Result] } else { &[] };
     judge_only(report, scenario, plan.seed, kinds)
 }
 

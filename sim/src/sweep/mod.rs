@@ -3,7 +3,6 @@
 //! | step | modules |
 //! |---|---|
 //! | Find the scenarios, and choose their seeds | [`project`], `reviewed`, [`seeds`] |
-//! | Draw other settings, on request | `vary` |
 //! | Give each seed to a thread | [`batch`], [`pool`] |
 //! | Run it in a process | [`process`] in the runner, [`worker`] in the child, [`log`] |
 //! | Or run it in another way | `mode`, `real`, `upgrade`, `forks` |
@@ -30,7 +29,6 @@ pub(crate) mod real;
 pub(crate) mod slow;
 pub(crate) mod update;
 pub(crate) mod upgrade;
-pub(crate) mod vary;
 pub(crate) mod worker;
 
 pub(crate) use model::{Case, Sweep};

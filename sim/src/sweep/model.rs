@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use super::batch::{SelfTests, Snapshots};
 use super::process::Workers;
 use super::project::Project;
-use crate::fuzz::Generator;
 use crate::plan::Plan;
 use crate::report::directory::RunDirectory;
 use crate::run::{SelfTest, Setup};
@@ -22,7 +21,7 @@ pub(crate) struct Sweep<'a> {
     pub project: &'a Project,
     /// The scenarios.
     pub scenarios: Cow<'a, [Scenario]>,
-    /// Each seed runs a generated scenario. The names of `scenarios` then choose the [`Generator`].
+    /// Each seed runs a generated scenario.
     pub generated: bool,
     /// The settings of the worker processes.
     pub workers: Workers,
@@ -51,8 +50,8 @@ pub(crate) struct Sweep<'a> {
 pub(crate) struct Case<'a> {
     /// The scenario.
     pub scenario: Cow<'a, Scenario>,
-    /// The generator of the scenario, if it has no file.
-    pub generator: Option<Generator>,
+    /// The scenario has no file: the generator draws it from the seed.
+    pub is_generated: bool,
     /// The plan to run.
     pub plan: Plan,
     /// A suffix for the run directory's name. It is set if the plan differs from the scenario's plan for this seed.

@@ -266,12 +266,7 @@ fn shared_profile(pattern: &str) -> PathBuf {
     std::path::absolute(&pattern).unwrap_or_else(|_| pattern.into())
 }
 
-/// Runs a program. After `time`, kills its process group and returns none.
-pub(crate) fn run_within(command: &mut Command, time: Duration) -> Result<Option<ExitStatus>, String> {
-    run_until(command, time, &AtomicBool::new(false))
-}
-
-/// As [`run_within`]. The program is also killed when `stop` is set.
+/// Runs a program. After `time`, or when `stop` is set, kills its process group and returns none.
 pub(super) fn run_until(
     command: &mut Command,
     time: Duration,

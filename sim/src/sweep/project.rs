@@ -200,7 +200,7 @@ impl Project {
     /// The argument that selects the scenario from the working directory: its name, or else its path.
     pub(crate) fn selector(&self, scenario: &Scenario) -> String {
         let (name, file) = (&scenario.name, scenario.file());
-        let is_plain = !name.starts_with('-') && crate::fuzz::Generator::named(name).is_none();
+        let is_plain = !name.starts_with('-') && name != crate::search::generate::NAME;
         let is_listed = files_below(&self.root.join(SCENARIOS), "toml").is_ok_and(|files| {
             files.contains(&file) && !files.iter().any(|other| other.file_name() == file.file_name() && *other != file)
         });

@@ -12,11 +12,10 @@
 
 use super::worker::WALL_LIMIT;
 use super::{Case, Sweep};
-use crate::fuzz::Generator;
 use crate::outcome::Outcome;
 use crate::outcome::report::Report;
-use crate::plan::Plan;
 use crate::plan::slack::Slack;
+use crate::plan::{Origin, Plan};
 use crate::scenario::Scenario;
 
 /// The flag in a command that repeats a run with overtime.
@@ -41,12 +40,11 @@ pub(crate) fn allow(plan: &mut Plan, scenario: &Scenario) {
 
 /// Whether the seed has generated the plan's scenario, or has drawn its settings.
 pub(crate) fn is_drawn(plan: &Plan) -> bool {
-    is_generated(plan) || plan.varied
+    matches!(plan.origin, Origin::Generated | Origin::Varied)
 }
 
-/// A printed scenario keeps the name of its generator.
 fn is_generated(plan: &Plan) -> bool {
-    Generator::named(&plan.scenario).is_some()
+    plan.origin == Origin::Generated
 }
 
 /// The flag that repeats the plan from its scenario; empty if it allows no slow run.
@@ -70,15 +68,15 @@ mod tests {
 
     #[test]
     fn only_a_drawn_run_that_advances_within_its_bounds_is_cut_off() {
-        let is = |name: &str, stood_still, overruns: &[Overrun]| {
-            let plan = Plan::resolve(&Scenario { name: name.to_string(), ..Scenario::blank(1) }, 1);
+        let is = |origin, stood_still, overruns: &[Overrun]| {
+            let plan = Plan { origin, ..Plan::resolve(&Scenario::blank(1), 1) };
             let mut report = Report::failed(Outcome::Harness, WALL_LIMIT, "");
             (report.stood_still, report.overruns) = (stood_still, overruns.to_vec());
             is_cut_off(&plan, &report)
         };
-        assert!(is("fuzz", Some(false), &[]));
-        assert!(!is("written", Some(false), &[]));
-        assert!(!is("fuzz", Some(true), &[]) && !is("fuzz", None, &[]));
-        assert!(!is("fuzz", Some(false), &[Overrun::of_work("x", 2, 1, 1)]));
+        assert!(is(Origin::Generated, Some(false), &[]));
+        assert!(!is(Origin::Written, Some(false), &[]));
+        assert!(!is(Origin::Generated, Some(true), &[]) && !is(Origin::Generated, None, &[]));
+        assert!(!is(Origin::Generated, Some(false), &[Overrun::of_work("x", 2, 1, 1)]));
     }
 }

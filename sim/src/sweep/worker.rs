@@ -105,9 +105,6 @@ fn work(invariants: Option<Invariants>) -> Result<(), String> {
     let record = if job.record { Some(messages.try_clone().map_err(|err| err.to_string())?) } else { None };
     let live = Live::new(record.map(|file| Box::new(file) as Box<dyn Write + Send>));
     let live = Arc::new(live.with_invariants(invariants.unwrap_or_default()));
-    if let Some(blocks) = &requests.blocks {
-        crate::run::blocks::watch(blocks);
-    }
     let heard = live.clone();
     let work = job.work;
     let is_real = requests.servers.is_some();
@@ -173,7 +170,6 @@ fn send_report(report: Option<Report>, heard: &Live, mut messages: &File) -> Res
     let usage = getrusage(UsageWho::RUSAGE_SELF).map_err(|err| format!("the resource usage cannot be read: {err}"))?;
     report.cpu_ms = crate::sweep::process::cpu_ms(&usage);
     report.peak_memory_kb = usage.max_rss().unsigned_abs() / RSS_UNITS_PER_KB;
-    report.blocks = crate::run::blocks::reached();
     report.escapes = escapes::found();
     heard.hush();
     Message::Report(Box::new(report)).write(&mut messages).map_err(|err| format!("the report cannot be sent: {err}"))

@@ -10,7 +10,6 @@ on:
   workflow_dispatch:
 
 permissions:
-  actions: read
   contents: read
 
 defaults:
@@ -33,47 +32,16 @@ jobs:
         with:
           token: ${{ secrets.SEEDBED_TOKEN }}
           variables: ${{ toJSON(vars) }}
-      - uses: actions/cache/restore@v6
-        id: corpus
-        with:
-          path: ~/corpus
-          key: corpus/__NAME__/${{ github.run_id }}-${{ github.run_attempt }}
-          restore-keys: corpus/__NAME__/
-      # GitHub evicts a cache after seven idle days, or when the quota is full.
-      - name: Fall back on the last uploaded corpus
-        if: steps.corpus.outputs.cache-matched-key == ''
-        continue-on-error: true
-        env:
-          GH_TOKEN: ${{ github.token }}
-          ARTIFACT: corpus-__NAME__
-        run: |
-          echo "::warning::The cache has no corpus. Looking for the last uploaded one."
-          run=$(gh api --method GET "repos/$GITHUB_REPOSITORY/actions/artifacts" --raw-field "name=$ARTIFACT" --jq \
-            '[.artifacts[] | select(.expired | not) | .workflow_run | select(.head_repository_id == .repository_id) | .id] | max // empty')
-          [ -z "$run" ] || gh run download "$run" --name "$ARTIFACT" --dir ~/corpus
       - name: Hunt in the changes
         if: github.event_name == 'pull_request'
-        run: sim hunt --diff HEAD^1 --for 2m --seed git --corpus ~/corpus --no-generated --allow slow --format github
+        run: sim hunt --diff HEAD^1 --for 2m --seed git --no-generated --allow slow --format github
       - name: Run fresh seeds
         id: fresh
         if: github.event_name != 'pull_request'
         run: sim run --seeds 20 --allow unchecked --allow vacuous --format github
-      - name: Hunt, and grow the corpus
-        id: nightly
+      - name: Hunt
         if: ${{ !cancelled() && steps.fresh.outcome != 'skipped' }}
-        run: sim hunt --for 20m --corpus ~/corpus --no-generated --allow slow --format github
-      - uses: actions/cache/save@v6
-        if: ${{ !cancelled() && steps.nightly.outcome != 'skipped' }}
-        with:
-          path: ~/corpus
-          key: ${{ steps.corpus.outputs.cache-primary-key }}
-      - uses: actions/upload-artifact@v7
-        if: ${{ !cancelled() && steps.nightly.outcome != 'skipped' }}
-        with:
-          name: corpus-__NAME__
-          path: ~/corpus
-          overwrite: true
-          if-no-files-found: ignore
+        run: sim hunt --for 20m --no-generated --allow slow --format github
       - uses: actions/upload-artifact@v7
         if: failure()
         with:

@@ -321,10 +321,10 @@ fn a_generated_scenario_is_printed_and_runs_by_itself_as_the_same() {
     let (seeds, summary) = project.json("fuzz --seeds 4..4", 0);
     assert_eq!(summary["command"], "cargo sim fuzz --seeds 4..4");
     let text = project.sim("fuzz --print 4", 0);
-    project.write("elsewhere/fuzz.toml", &text);
-    project.sim("check elsewhere/fuzz.toml", 0);
-    let (by_itself, _) = project.json("run elsewhere/fuzz.toml --seeds 4..4", 0);
-    let (replayed, _) = project.json("replay fuzz --seed 4 --out kept", 0);
+    project.write("elsewhere/swarm.toml", &text);
+    project.sim("check elsewhere/swarm.toml", 0);
+    let (by_itself, _) = project.json("run elsewhere/swarm.toml --seeds 4..4", 0);
+    let (replayed, _) = project.json("replay swarm --seed 4 --out kept", 0);
     let (again, _) = project.json("replay kept", 0);
     for same in [&by_itself, &replayed, &again] {
         assert_eq!(same[0]["fingerprint"], seeds[0]["fingerprint"]);
@@ -333,11 +333,11 @@ fn a_generated_scenario_is_printed_and_runs_by_itself_as_the_same() {
     let (failed, _) = project.json("fuzz --seeds 5..6 --self-test safety@5,safety@6", 10);
     assert_eq!(failed.len(), 2);
     for line in failed {
-        let kept = project.path(line["run_dir"].as_str().unwrap()).join("fuzz.toml");
+        let kept = project.path(line["run_dir"].as_str().unwrap()).join("swarm.toml");
         assert_eq!(std::fs::read_to_string(kept).unwrap(), project.sim(&format!("fuzz --print {}", line["seed"]), 0));
         assert_eq!(
             line["replay"].as_str().unwrap().split(" --self-test").next().unwrap(),
-            format!("cargo sim replay fuzz --seed {}", line["seed"])
+            format!("cargo sim replay swarm --seed {}", line["seed"])
         );
     }
     assert!(project.command("fuzz one").output().unwrap().status.code() == Some(2));

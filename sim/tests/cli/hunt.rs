@@ -1,5 +1,9 @@
 //! `sim explore`, `sim hunt` and the gaps of a sweep, on failures that need no bug in the engine.
 
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
 use serde_json::Value;
 
 use super::command::{Project, all};
@@ -155,40 +159,64 @@ fn an_invalid_scenario_fails_a_hunt_that_is_too_short_to_run_it() {
 }
 
 #[test]
-#[ignore = "repeat: a rare tool"]
-fn a_corpus_keeps_what_a_hunt_has_run_and_survives_damage() {
-    let project = Project::new();
-    project.sim("hunt one --sources scenarios --for 300ms --jobs 1 --corpus kept/part", 0);
-    project.write("kept/torn.corpus", "seedbed corpus 1\n0 [");
-    project.write("kept/later.corpus", "seedbed corpus 2\n");
-
-    let told = all(&project.command("corpus --out kept --list").output().unwrap());
-    for text in [" one@", "skipped 1 damaged line, starting at line 2", "another version"] {
-        assert!(told.contains(text), "{text}\n{told}");
-    }
-    assert!(project.path("kept/torn.damaged").is_file() && project.path("kept/later.corpus").is_file());
-    assert_eq!(std::fs::read_dir(project.path("kept/part")).unwrap().count(), 0, "the part is merged");
+fn one_seed_gives_the_same_runs_with_one_job_and_with_two() {
+    let project = with("impatient", IMPATIENT);
+    let first_runs = |jobs| {
+        // The self-test replaces what each run does, so that it takes no time.
+        let mut hunt =
+            project.command(&format!("hunt --seed 7 --for 1h --jobs {jobs} --self-test vacuous --format json"));
+        let mut hunt = hunt.stdout(Stdio::piped()).spawn().unwrap();
+        let lines = BufReader::new(hunt.stdout.take().unwrap()).lines();
+        let runs = lines.map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap());
+        let first = runs.filter(|run| run["number"].as_u64().unwrap() < 24).take(24);
+        let first = BTreeSet::from_iter(
+            first.map(|run| ["number", "source", "scenario", "seed"].map(|key| run[key].to_string())),
+        );
+        hunt.kill().and_then(|()| hunt.wait()).unwrap();
+        first
+    };
+    let runs = first_runs(1);
+    assert_eq!(BTreeSet::from_iter(runs.iter().map(|run| &run[1])).len(), 4, "{runs:?}");
+    assert_eq!(runs, first_runs(2));
 }
 
 #[test]
-#[cfg(target_os = "linux")]
-fn a_diff_annotates_the_changed_lines_that_no_run_reached() {
-    // Every node opens its store, but the changed scenario reads no Kafka.
-    let mut patch = "+++ b/scenarios/one.toml\n@@ -0,0 +1 @@\n+# Goal\n".to_string();
-    let mut number = 0;
-    for (file, code) in [("server/node.rs", "Event::NodeStarted"), ("kafka/records.rs", "messages.retain(")] {
-        let text = std::fs::read_to_string(format!("../engine/src/{file}")).unwrap();
-        let line;
-        (number, line) = (1..).zip(text.lines()).find(|(_, line)| line.contains(code)).unwrap();
-        patch += &format!("+++ b/engine/src/{file}\n@@ -{number},0 +{number} @@\n+{line}\n");
+fn a_diff_gives_the_first_turn_to_a_changed_scenario() {
+    let project = with("wrong", &IMPATIENT.replace("k < 0", "k = 2"));
+    for number in 0..30 {
+        project.write(&format!("scenarios/valid_{number}.toml"), IMPATIENT);
     }
+    project.write("change.patch", "+++ b/scenarios/wrong.toml\n@@ -0,0 +1 @@\n+# Goal\n");
+    let (runs, _) =
+        project.json("hunt --diff change.patch --no-generated --seed 1 --jobs 1 --fail-fast --no-shrink", 10);
+    assert_eq!((runs.len(), &runs[0]["scenario"]), (1, &Value::from("wrong")));
+}
 
-    // The scenario fails, so it is the only run.
-    let project = with("one", &IMPATIENT.replace("k < 0", "k = 2"));
-    project.write("change.patch", &patch);
-    let told = project.sim("hunt --diff change.patch --jobs 1 --fail-fast --no-shrink --format github", 10);
-    assert!(told.contains("2 changed lines: 1 reached, 1 not reached"), "{told}");
-    assert!(told.contains(&format!("::warning file=engine/src/kafka/records.rs,line={number},")), "{told}");
+#[test]
+fn a_failure_of_a_varied_run_replays_from_its_run_directory() {
+    // A company may excuse the query, so the scenario has no fill.
+    let project = with("wrong", "# Goal.\nsql = 'CREATE TABLE t (k INT)'\nexpect.holds = ['SELECT 1']");
+    let (runs, _) = project.json("hunt wrong --sources vary --seed 1 --jobs 1 --fail-fast --no-shrink", 10);
+    let (again, _) = project.json(runs[0]["replay"].as_str().unwrap().strip_prefix("cargo sim ").unwrap(), 10);
+    assert_eq!(again[0]["fingerprint"], runs[0]["fingerprint"]);
+}
+
+#[test]
+fn the_name_of_a_scenario_does_not_change_its_verdict() {
+    let text = r#"# The only replica is damaged, so the simulator's remedy gives up acknowledged rows.
+unknown = "retry"
+cluster = { nodes = 1, options.block_cache_bytes = 0 }
+step = [
+    { sql = "CREATE TABLE t (k INT PRIMARY KEY)" },
+    { sql = "INSERT INTO t SELECT value FROM generate_series(1, 40)" },
+    { sql = "ADMIN FLUSH TABLE t" },
+    { corrupt = { node = "n1", file = "sst" } },
+    { ending = "lead" },
+]
+expect.happened = ["RegionRecovered"]
+"#;
+    let told = with("swarm", text).sim("run scenarios/swarm.toml --seeds 1..1 --allow unreviewed", 14);
+    assert!(told.contains("accept_data_loss"), "{told}");
 }
 
 #[test]
@@ -202,10 +230,15 @@ fn wrong_arguments_are_refused_with_their_cause() {
         ("hunt --shard 1/2", "--seed"),
         ("hunt --seed soon", "\"git\""),
         ("hunt --for 0s", "above zero"),
-        ("hunt --sources diff", "--diff"),
+        ("hunt --sources swarm,diff", "remove the other values"),
         ("hunt --diff nowhere", "expected a patch file or a commit"),
         ("hunt --diff scenarios/one.toml", "expected a unified diff"),
-        ("hunt --corpus scenarios/one.toml", "no writable folder"),
+        ("hunt --for 20m --corpus kept --no-generated", "remove `--corpus DIR`"),
+        ("hunt --corpus=kept", "remove `--corpus DIR`"),
+        ("corpus --list", "remove this command"),
+        ("planted --check", "cargo sim-planted"),
+        ("replay fuzz --seed 1", "long generator"),
+        ("explore fuzz", "long generator"),
     ] {
         assert!(refusal(&project, arguments).contains(cause), "{arguments}");
     }

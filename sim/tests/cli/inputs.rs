@@ -118,19 +118,6 @@ fn a_file_past_its_limit_is_refused() {
 }
 
 #[test]
-fn generated_scenarios_pass_the_dry_run() {
-    for seed in 1..=10 {
-        let checked = sim::internal::Scenario::dry_run(
-            &sim::internal::Generator::Long.file_text(seed),
-            "fuzz.toml",
-            "fuzz",
-            std::path::Path::new("."),
-        );
-        checked.unwrap_or_else(|problems| panic!("seed {seed}: {problems}"));
-    }
-}
-
-#[test]
 fn a_scenario_that_is_too_deep_or_too_long_is_refused_at_its_line() {
     let project = Project::new();
     let check = |steps: String, code| {

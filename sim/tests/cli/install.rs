@@ -23,9 +23,8 @@ publish() { tar czf "$release/$archive" packed; (cd "$release"; sha256sum "$arch
 
 /// A repository whose last commit follows its release.
 const SITE: &str = r#"
-mkdir -p "$release" site/{.cargo,.ci,engine/src,releases/latest,sim} .cargo/registry/src/a/openraft-1/src tools
-touch site/{LICENSE,engine/src/lib.rs} .cargo/registry/src/a/openraft-1/{Cargo.toml,src/lib.rs}
-printf 'name = "openraft"\nversion = "1"\n' > site/Cargo.lock
+mkdir -p "$release" site/{.cargo,.ci,releases/latest,sim} tools
+touch site/LICENSE
 cp "$ROOT"/.ci/{pack,jobs} site/.ci
 cp "$ROOT/.cargo/memory" site/.cargo
 cp "$ROOT/sim/install.sh" site/sim
@@ -166,7 +165,7 @@ fn the_simulator_is_built_with_its_sources_if_no_release_fits() {
         home.expect(&format!("install site; {change}"), 0, "");
         home.expect(&format!("install --no-build {arguments} site"), 1, why);
         home.expect(&format!("RUSTFLAGS=-g install {arguments} site"), 0, &format!("built {built}\n"));
-        home.expect("ls .local/lib/seedbed/{engine,openraft}/src/lib.rs; test $(ls .local/bin) = sim", 0, "");
+        home.expect("test $(ls .local/bin) = sim", 0, "");
     }
 
     let home = Home::new();

@@ -1,16 +1,13 @@
-//! The planted bugs stay few, cover every oracle and every kind of fault, and follow code that moves.
+//! The planted bugs stay few, and cover every oracle and every kind of fault.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::Value;
 use sim::internal::{Fault, Plan, Scenario};
 
-use super::command::{Project, all};
-
-/// Each patch costs a build in `sim planted`, and an edit when its code changes.
+/// Each patch costs a build in `cargo sim-planted`, and an edit when its code changes.
 const PATCHES_MAX: usize = 86;
 
 /// Variants of [`Fault`] that end a fault or are none.
@@ -59,36 +56,4 @@ fn the_patches_are_few_and_cover_each_oracle_and_each_kind_of_fault() {
     assert!(uncovered.iter().any(|kind| kind == "power_loss"), "{uncovered:?}");
     uncovered.retain(|kind| !planned.contains(kind));
     assert!(uncovered.is_empty(), "no scenario of a patch injects {uncovered:?}");
-}
-
-#[test]
-fn a_refresh_carries_a_patch_over_moved_code_and_names_one_that_it_cannot() {
-    let project = Project::new();
-    let git = |arguments: &[&str]| {
-        let mut git = Command::new("git");
-        git.args(["-c", "user.name=test", "-c", "user.email=test@example.org", "-c", "commit.gpgsign=false"]);
-        let output = git.args(arguments).current_dir(project.path("")).output().unwrap();
-        assert!(output.status.success(), "git {arguments:?}: {}", all(&output));
-    };
-    let header = "# what: no sync\n# scenarios: one\n";
-    let patch = format!("{header}--- a/old.rs\n+++ b/old.rs\n@@ -1,3 +1,2 @@\n write();\n-sync();\n answer();\n");
-    project.write("sim/planted/moved.patch", &patch);
-    project.write("sim/planted/gone.patch", &patch.replace("sync();", "flush();"));
-    project.write("sim/foldhash/README.md", "");
-    project.write("log/new.rs", "fn append() {\n    write();\n    sync();\n    answer();\n}\n");
-    git(&["init", "--quiet"]);
-    git(&["add", "."]);
-    git(&["commit", "--quiet", "--message", "move the code"]);
-
-    let told = all(&project.command("planted moved --check --copy copy").output().unwrap());
-    assert!(told.contains("moved does not apply any more") && told.contains("--refresh"), "{told}");
-    let told = project.sim("planted --refresh", 16);
-    assert!(told.contains("moved: refreshed, in log/new.rs"), "{told}");
-    assert!(told.contains("gone: not refreshed: the code around `flush();` in old.rs has changed"), "{told}");
-    assert!(fs::read_to_string(project.path("sim/planted/moved.patch")).unwrap().starts_with(header));
-    project.sim("planted moved --check --copy copy", 0);
-    assert!(project.sim("planted moved --refresh", 0).contains("0 refreshed"));
-    git(&["apply", "sim/planted/moved.patch"]);
-    let patched = fs::read_to_string(project.path("log/new.rs")).unwrap();
-    assert_eq!(patched, "fn append() {\n    write();\n    answer();\n}\n");
 }

@@ -56,9 +56,6 @@ fn the_files_of_8e8143ae_open() {
         assert_eq!(summary[key], expected[key], "{key}");
     }
     assert_eq!(summary["known"][0]["runs"], 2);
-
-    let listed = installed(&project.path(""), &["corpus", "corpus", "--list"], 0);
-    assert!(listed.contains(" resume@") && listed.contains(" story@") && !listed.contains("warning"), "{listed}");
 }
 
 #[test]
@@ -86,4 +83,15 @@ fn an_older_plan_replays() {
 
     let plan: toml::Table = read(&project, "out/older@1/plan.toml").parse().unwrap();
     assert_eq!(plan["workloads"][0]["kind"]["script"]["sql"].as_str(), Some("SELECT :op"));
+}
+
+#[test]
+fn the_plans_of_the_searches_of_f008a996_replay() {
+    let project = unpacked(&["plans-f008a996.tar.gz"]);
+    for (name, origin) in [("long", "generated"), ("company", "written"), ("statement", "generated")] {
+        let (runs, _) = project.json(&format!("replay {name}.toml --out {name}"), 0);
+        let plan =
+            read(&project, &format!("{name}/{}@{}/plan.toml", runs[0]["scenario"].as_str().unwrap(), runs[0]["seed"]));
+        assert_eq!(plan.parse::<toml::Table>().unwrap()["origin"].as_str(), Some(origin), "{name}");
+    }
 }

@@ -77,9 +77,9 @@ fn the_scans_that_a_varied_run_leaves_out_are_listed_only_on_request() {
     assert!(!project.sim("run x --vary --seeds 1..1", 0).contains("skipped"));
 }
 
-/// A hunt counts the points of each run, and the recording of a failure does not.
+/// An exploration counts the points of its run, and the recording of a failure does not.
 #[test]
 fn a_failure_of_a_hunt_repeats_under_first_leaders() {
-    let project = with("cluster.first_leaders = { '*' = 'n3' }\nstep = [{ sql = 'SELECT k FROM t', returns = [[2]] }]");
-    project.sim("hunt x --sources scenarios --fail-fast --jobs 1 --no-shrink", 10);
+    let project = with("cluster.first_leaders = { '*' = 'n3' }\nexpect.holds = ['SELECT 1']");
+    project.sim("hunt x --sources explore --no-generated --fail-fast --jobs 1 --no-shrink", 10);
 }

@@ -27,18 +27,20 @@ const WORLD: Layers = &[
 const FROM_WORLD: &[&str] = &["clock", "determinism", "draw", "hash", "trace"];
 
 const SIM: Layers = &[
-    &["archive", "bits", "disk", "net", "statement", "text"],
+    &["archive", "disk", "net", "statement", "text"],
     &["outcome"],
     &["facts"],
     &["oracle"],
     &["scenario"],
     &["plan"],
-    &["fuzz", "record"],
+    &["search::generate", "record"],
+    &["search::vary"],
     &["run"],
     &["report"],
     &["sweep"],
-    &["explore", "reduce"],
-    &["hunt"],
+    &["search::explore", "reduce"],
+    &["search::hunt"],
+    &["search"],
     &["cli", "test"],
     &["internal"],
 ];
@@ -46,16 +48,24 @@ const SIM: Layers = &[
 /// Describes each upward import, and each difference between the table and the modules that exist.
 fn violations(sources: &[Source], layers: Layers, re_exports: &[&str]) -> BTreeSet<String> {
     let layer_of = |module: &str| layers.iter().position(|layer| layer.contains(&module));
+    // The table may list the modules of a folder one by one.
+    let unit = |path: &[String]| {
+        let inner = path[..path.len().min(2)].join("::");
+        if layer_of(&inner).is_some() { inner } else { path[0].clone() }
+    };
     let mut found = BTreeSet::new();
     for source in sources {
-        let own = &source.module[0];
+        let own = &unit(&source.module);
         let Some(own_layer) = layer_of(own) else {
             found.insert(format!("the module {own} is not in the table"));
             continue;
         };
         for import in uses(&source.text, &source.module).iter().filter(|import| import.is_inner) {
-            let used = import.path[0].as_str();
-            if used != own && !re_exports.contains(&used) && layer_of(used).is_none_or(|layer| layer >= own_layer) {
+            let used = &unit(&import.path);
+            if used != own
+                && !re_exports.contains(&used.as_str())
+                && layer_of(used).is_none_or(|layer| layer >= own_layer)
+            {
                 found.insert(format!(
                     "{}:{}: {used} is not in a layer below {own}",
                     source.file.display(),
@@ -65,7 +75,7 @@ fn violations(sources: &[Source], layers: Layers, re_exports: &[&str]) -> BTreeS
         }
     }
     for listed in layers.concat() {
-        if !sources.iter().any(|source| source.module[0] == listed) {
+        if !sources.iter().any(|source| unit(&source.module) == listed) {
             found.insert(format!("the table lists {listed}, which does not exist"));
         }
     }

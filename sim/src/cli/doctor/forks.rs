@@ -3,13 +3,13 @@
 use std::sync::atomic::AtomicBool;
 
 use crate::draw::Draws;
-use crate::explore::list_points;
-use crate::explore::trial::{Explorer, Settings};
 use crate::outcome::Outcome;
 use crate::outcome::report::Report;
 use crate::plan::{At, Branch};
 use crate::run::fork::Fork;
 use crate::scenario::Scenario;
+use crate::search::explore::list_points;
+use crate::search::explore::trial::{Explorer, Settings};
 use crate::sweep::Sweep;
 use crate::sweep::batch::{Recording, Snapshots};
 use crate::sweep::forks::{Forks, confirmed};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::cli::show;
 use crate::outcome::Outcome;
 use crate::report::directory::{read_outcome, read_run};
-use crate::sweep::failed::{self, Failed, Origin};
+use crate::sweep::failed::{self, Failed, Repeat};
 use crate::sweep::project::Project;
 use crate::text::near;
 
@@ -15,7 +15,7 @@ use crate::text::near;
 pub(super) struct Again {
     /// The directory of the earlier sweep.
     pub(super) sweep: PathBuf,
-    pub(super) failures: Vec<(Failed, Origin)>,
+    pub(super) failures: Vec<(Failed, Repeat)>,
     /// The number of failures whose plan is neither in a run directory nor given by a scenario.
     pub(super) lost: u64,
 }
@@ -37,11 +37,11 @@ impl Again {
                 "{sweep} failed as a whole ({outcome}), and has no seed to repeat; run it again{command}"
             ));
         }
-        let failures: Vec<_> = all.iter().filter_map(|one| Some((one.clone(), one.origin(project)?))).collect();
+        let failures: Vec<_> = all.iter().filter_map(|one| Some((one.clone(), one.repeat(project)?))).collect();
 
         let out = out.and_then(|out| fs::canonicalize(out).ok());
-        for (_, origin) in &failures {
-            if let (Origin::Kept(kept), Some(out)) = (origin, &out)
+        for (_, repeat) in &failures {
+            if let (Repeat::Kept(kept), Some(out)) = (repeat, &out)
                 && fs::canonicalize(kept).is_ok_and(|kept| kept.parent() == Some(out.as_path()))
             {
                 return Err(format!("--out would remove {}, the only copy of its plan", near(kept)));
@@ -52,9 +52,9 @@ impl Again {
 
     /// The scenario files that the failures need.
     pub(super) fn files(&self) -> Vec<PathBuf> {
-        let files = self.failures.iter().filter_map(|(_, origin)| match origin {
-            Origin::File(file) => Some(file.clone()),
-            Origin::Generator(_) | Origin::Kept(_) => None,
+        let files = self.failures.iter().filter_map(|(_, repeat)| match repeat {
+            Repeat::File(file) => Some(file.clone()),
+            Repeat::Generated | Repeat::Kept(_) => None,
         });
         Vec::from_iter(BTreeSet::from_iter(files))
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::{Mode, Profile, Project, Run, Scenario, Summary, costs};
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::wording::Wording;
-use crate::report::ledger::{Key, Ledger};
+use crate::report::accounts::{Accounts, Key};
 use crate::report::policy::Scope;
 use crate::report::snapshot;
 use crate::scenario::fault::storm::StormKind;
@@ -23,7 +23,8 @@ impl Run {
             scope => scope,
         };
         summary.is_shard = self.shard.is_some_and(|shard| shard.of > 1);
-        summary.is_search = self.generator.is_some();
+        summary.is_search = self.is_generated;
+        summary.totals.has_generated = self.is_generated;
         summary.is_varied = self.vary;
         if summary.is_search || self.failed.is_some() {
             return;
@@ -62,7 +63,7 @@ impl Run {
 }
 
 /// No plan has a storm's lying disks, except under their profile.
-fn list_unplanned_kinds(scenario: &Scenario, profile: Profile, ledger: &mut Ledger) {
+fn list_unplanned_kinds(scenario: &Scenario, profile: Profile, ledger: &mut Accounts) {
     let kind = StormKind::LyingDisk;
     let storms = scenario.seeds_of_cells().flat_map(|seed| &scenario.of_seed(seed).0.storms);
     let mut account = Account::default();
@@ -74,7 +75,7 @@ fn list_unplanned_kinds(scenario: &Scenario, profile: Profile, ledger: &mut Ledg
 }
 
 /// A reviewed file is a demand, also if an edit has made its scenario stop producing it.
-fn list_unused_files(scenarios: &[Scenario], ledger: &mut Ledger) {
+fn list_unused_files(scenarios: &[Scenario], ledger: &mut Accounts) {
     let mut projects: BTreeMap<PathBuf, (Project, Vec<&Scenario>)> = BTreeMap::new();
     for (scenario, project) in scenarios.iter().filter_map(|scenario| Some((scenario, scenario.project()?))) {
         projects.entry(project.root.clone()).or_insert((project, Vec::new())).1.push(scenario);

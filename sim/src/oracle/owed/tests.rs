@@ -21,7 +21,7 @@ fn world(nodes: u64, tables: &[&[u64]]) -> World {
         behind: BTreeSet::new(),
         bytes: 1_000,
     };
-    let machine = Machine { health: Health::Works, fsync: ms(3), apply: ms(0), room: 1 << 30, is_leaving: false };
+    let machine = Machine { health: Fitness::Works, fsync: ms(3), apply: ms(0), room: 1 << 30, is_leaving: false };
     let link = Link { round_trip: ms(10), loss: 0.0, bytes_per_second: 1 << 30 };
     let ends = all.iter().flat_map(|a| (a + 1..=nodes).map(|b| (NodeId(*a), NodeId(b))));
     let of_tables = (1..).zip(tables).map(|(number, nodes)| (table(number), group(nodes)));
@@ -30,7 +30,7 @@ fn world(nodes: u64, tables: &[&[u64]]) -> World {
         links: ends.map(|ends| (ends, link)).collect(),
         regions: of_tables.chain([(RegionId::META, group(&all))]).collect(),
         log_bytes: 100,
-        timers: Timers {
+        timers: Timeouts {
             heartbeat: ms(200),
             election_min: ms(1_000),
             election_max: ms(2_000),
@@ -64,13 +64,13 @@ impl World {
 
 #[test]
 fn a_lone_replica_of_meta_is_owed_two_more_or_none() {
-    let goal = |third: Health| {
+    let goal = |third: Fitness| {
         let mut world = world(3, &[]);
         world.regions.get_mut(&RegionId::META).unwrap().replicas.retain(|node, _| *node == NodeId(1));
         world.node(3).health = third;
         owed(&world).regions[&RegionId::META].heals.map(|heals| heals.goal)
     };
-    assert_eq!([Health::Works, Health::Impaired].map(goal), [Ok(3), Err(Skip::NoFreeNode)]);
+    assert_eq!([Fitness::Works, Fitness::Impaired].map(goal), [Ok(3), Err(Skip::NoFreeNode)]);
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn a_node_without_its_log_is_owed_replicas_only_if_it_can_rejoin() {
             .values_mut()
             .filter_map(|it| it.replicas.get_mut(&NodeId(1)))
             .for_each(|it| *it = Replica::Broken);
-        world.node(dead).health = Health::Silent;
+        world.node(dead).health = Fitness::Silent;
         world.note_rejoining(&BTreeSet::from([NodeId(1)]));
         world.goal()
     };
@@ -93,11 +93,11 @@ fn a_node_without_its_log_is_owed_replicas_only_if_it_can_rejoin() {
 #[test]
 fn an_excuse_covers_only_its_region() {
     let mut world = world(3, &[&[1, 2, 3], &[3], &[1]]);
-    world.node(3).health = Health::Silent;
+    world.node(3).health = Fitness::Silent;
     assert_eq!([1, 2, 3].map(|table| world.of(table).serves), [Ok(()), Err(Skip::ReliesOnSickNode), Ok(())]);
 
     // Without meta, a region still serves and rests.
-    world.node(2).health = Health::Impaired;
+    world.node(2).health = Fitness::Impaired;
     let Demands { serves, works, heals, rests } = world.of(3);
     assert_eq!((serves, works, heals.is_ok(), rests.is_ok()), (Ok(()), Err(Skip::NoMeta), true, true));
 }
@@ -105,7 +105,7 @@ fn an_excuse_covers_only_its_region() {
 #[test]
 fn a_node_that_hears_no_other_need_not_serve() {
     let mut world = world(3, &[&[1]]);
-    world.node(3).health = Health::Silent;
+    world.node(3).health = Fitness::Silent;
     world.links.remove(&(NodeId(1), NodeId(2)));
     assert_eq!(world.of(1).serves, Err(Skip::NoMeta));
 }
@@ -122,7 +122,7 @@ fn a_cut_link_excuses_only_the_work_across_it() {
 #[test]
 fn a_silent_node_is_replaced_where_there_is_room() {
     let mut world = world(4, &[&[1, 2, 3]]);
-    world.node(3).health = Health::Impaired;
+    world.node(3).health = Fitness::Impaired;
     assert_eq!(world.goal(), Ok((3, 3)));
     world.links.retain(|(a, b), _| ![a, b].contains(&&NodeId(3)));
     assert_eq!(world.goal(), Ok((2, 3)));
@@ -157,7 +157,7 @@ fn a_replica_that_stays_behind_catches_up_or_is_replaced() {
 
     world.node(3).room = 0;
     assert!(world.of(1).heals.unwrap().within >= in_place + ms(60_000));
-    world.node(3).health = Health::Impaired;
+    world.node(3).health = Fitness::Impaired;
     assert_eq!(world.goal(), Ok((2, 3)));
     world.node(4).room = 0;
     assert_eq!(world.goal(), Err(Skip::NoRoom));
@@ -166,7 +166,7 @@ fn a_replica_that_stays_behind_catches_up_or_is_replaced() {
 #[test]
 fn a_broken_replica_on_a_node_that_responds_is_replaced() {
     let mut world = world(4, &[&[1, 2, 3]]);
-    world.node(3).health = Health::Impaired;
+    world.node(3).health = Fitness::Impaired;
     world.set(3, Replica::Broken);
     assert_eq!(world.goal(), Ok((2, 3)));
     world.set(3, Replica::Closed);
@@ -176,8 +176,8 @@ fn a_broken_replica_on_a_node_that_responds_is_replaced() {
 #[test]
 fn a_current_replica_on_a_full_disk_votes_for_a_repair() {
     let mut world = world(5, &[&[1, 2, 3]]);
-    world.node(2).health = Health::Full;
-    world.node(3).health = Health::Silent;
+    world.node(2).health = Fitness::Full;
+    world.node(3).health = Fitness::Silent;
     assert_eq!((world.of(1).serves, world.goal()), (Err(Skip::ReliesOnSickNode), Ok((2, 3))));
     world.regions.get_mut(&table(1)).unwrap().behind.insert(NodeId(2));
     assert_eq!(world.goal(), Err(Skip::ReliesOnSickNode));
@@ -188,7 +188,7 @@ fn rest_is_watched_for_two_periods_of_a_timer() {
     let mut world = world(3, &[&[1, 2, 3]]);
     world.timers.periods[0] = ms(25_000);
     assert_eq!(world.of(1).rests.unwrap().window, ms(6_000));
-    world.node(3).health = Health::Impaired;
+    world.node(3).health = Fitness::Impaired;
     assert_eq!(world.of(1).rests.unwrap().window, ms(50_000));
 }
 
@@ -207,7 +207,7 @@ fn only_lost_majorities_and_missing_room_need_an_operator() {
 #[test]
 fn a_change_of_members_needs_both_majorities() {
     let mut world = world(3, &[&[1]]);
-    world.node(2).health = Health::Silent;
+    world.node(2).health = Fitness::Silent;
     world.regions.get_mut(&table(1)).unwrap().other_voters.push([NodeId(2)].into());
     assert_eq!(world.of(1).serves, Err(Skip::ReliesOnSickNode));
 }

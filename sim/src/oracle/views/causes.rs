@@ -1,6 +1,6 @@
 //! Demands a cause for each view that fails. The causes come from the model and the options, not from the engine's reason.
 //!
-//! A view may fail if its own query fails, if it lags beyond a limit, if a row may not fit in a frame, or if a recovery
+//! A view may fail if its own query fails and it does not heal, if it lags beyond a limit, if a row may not fit in a frame, or if a recovery
 //! may have lost its rows. It may also fail with a feeder or a stage that has such a cause.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,7 +127,7 @@ impl ViewOracle {
             };
             let ends = fills.ends_from(feeder, since.unwrap_or_default());
             let states = ends.map(|end| all.iter().map(|source| (*source, frontier(*source, end))).collect());
-            self.has_error(model, view, region.id, states)
+            self.has_fatal_error(model, view, region.id, states)
         })
     }
 
@@ -138,14 +138,17 @@ impl ViewOracle {
     }
 
     /// Whether a row or a group of the region cannot be computed at one of these `states` of its sources. If the oracle's own
-    /// query fails, the check is skipped, and the view is not blamed.
-    fn has_error(
+    /// query fails, the check is skipped, and the view is not blamed. A view that heals outlives each such error.
+    fn has_fatal_error(
         &mut self,
         model: &Model,
         view: &TableDef,
         region: RegionId,
         mut states: impl Iterator<Item = Vec<(Source, Frontier)>>,
     ) -> bool {
+        if view.view.as_ref().is_some_and(|def| def.heals) {
+            return false;
+        }
         let found = Absorbed::new(view, region).ok().and_then(|mut absorbed| {
             while absorbed.errors() == 0
                 && let Some(frontiers) = states.next()
@@ -170,7 +173,7 @@ impl ViewOracle {
             }
             _ => (source, fills.frontier(region, source)),
         });
-        if self.has_error(model, view, region, std::iter::once(frontiers.collect())) {
+        if self.has_fatal_error(model, view, region, std::iter::once(frontiers.collect())) {
             self.causes.own.insert(view.id);
         }
     }

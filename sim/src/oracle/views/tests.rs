@@ -324,11 +324,6 @@ fn a_view_that_fails_is_seen_unless_the_scenario_says_so() {
         logs.views = ViewOracle::new(true);
         logs.hear(&event).unwrap();
     }
-    let mut logs = Logs::begun(ROWS);
-    logs.views = ViewOracle::new(true);
-    let reason = "region 2/0 is at 5, but the current window ends at 7".to_string();
-    let broken = Event::ViewFailed { region: PLACE, replica: ReplicaId(1), reason };
-    assert_eq!(logs.hear(&broken).unwrap_err(), "a view has failed", "no claim excuses a broken fill");
 }
 
 #[test]

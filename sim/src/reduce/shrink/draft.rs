@@ -5,13 +5,13 @@ use super::parts::free_line;
 use super::passes::expand_storms;
 use super::search::Seen;
 use crate::outcome::line::Line;
-use crate::plan::Plan;
+use crate::plan::{Origin, Plan};
 use crate::reduce::Kept;
 use crate::scenario::answer::{Answer, DEADLINE, UNKNOWN_OUTCOME};
 use crate::scenario::build::statement;
 use crate::scenario::steps::{all_steps, each_step};
 use crate::scenario::{Action, DrawnRule, Scenario, Statement, Step, Unknown, Workload};
-use crate::sweep::vary::resolve_like;
+use crate::search::vary::resolve_like;
 
 /// The scenario, and whether it runs exactly as the seed's plan did.
 pub(crate) fn draft(
@@ -62,7 +62,7 @@ pub(crate) fn draft(
     drop_claims(&mut draft, goal);
     let is_exact = cell.is_some() && !keep_last_query(&mut draft, plan, goal, seen);
     // A varied run may have passed over a step, which a scenario cannot.
-    Ok((draft, is_exact && !plan.varied))
+    Ok((draft, is_exact && plan.origin != Origin::Varied))
 }
 
 /// The search names steps by their lines. If several steps or `holds` queries share the line that failed, this gives a

@@ -13,7 +13,7 @@ use futures::future::{join, join_all};
 use super::work::Work;
 use super::{ASK, Finale, late};
 use crate::facts::unrest::Unrest;
-use crate::oracle::owed::{Health, Machine, Owed, Replica, World, owed};
+use crate::oracle::owed::{Fitness, Machine, Owed, Replica, World, owed};
 use crate::oracle::{HEALS, REGIONS, REGIONS_BESIDE_FAULTS, RESTS, SERVES, availability, excuse};
 use crate::outcome::account::Skip;
 use crate::outcome::cause::Cause;
@@ -97,9 +97,7 @@ impl Finale {
         writes: bool,
         work: impl Future<Output = Result<(), Failed>>,
     ) -> Result<Result<(), Skip>, Failed> {
-        let world = self.survey();
-        self.hub.note_demands(&world);
-        let is_beside_faults = !world.is_sound();
+        let is_beside_faults = !self.survey().is_sound();
         let serves = self.serve(work).await?;
         let heals = self.until_healed(writes).await?;
         self.goals.take();
@@ -281,7 +279,7 @@ impl Finale {
 
     /// Reads a page of each replica of the `regions` whose disk is impaired, and notes those that fail.
     async fn read_sick_replicas(&self, watch: &Watch, regions: &[RegionId]) {
-        let impaired = watch.world.nodes.iter().filter(|(_, machine)| machine.health == Health::Impaired);
+        let impaired = watch.world.nodes.iter().filter(|(_, machine)| machine.health == Fitness::Impaired);
         let replicas = impaired.flat_map(|(node, _)| self.replicas_on(*node));
         let replicas = replicas.filter(|(_, region, _)| regions.contains(region) && *region != RegionId::META);
         let reads = replicas.map(|(node, region, replica)| async move {
@@ -297,7 +295,7 @@ impl Finale {
         let mut reads = Vec::new();
         for region in regions.iter().filter(|region| **region != RegionId::META) {
             let Some(leader) = self.hub.state().leader(*region) else { continue };
-            let is_impaired = watch.world.nodes.get(&leader).is_some_and(|it| it.health == Health::Impaired);
+            let is_impaired = watch.world.nodes.get(&leader).is_some_and(|it| it.health == Fitness::Impaired);
             if is_impaired || watch.world.regions[region].replicas.get(&leader) == Some(&Replica::Latent) {
                 reads.push(probes::is_readable(&self.cluster, &self.hub, leader, *region, watch.world.timers.attempt));
             }
@@ -367,12 +365,12 @@ impl Finale {
         let verb = if watch.owed.core.len() == 1 { "is" } else { "are" };
         let mut lines = vec![format!("{claim} while {core} {verb} well")];
         for (node, machine) in watch.world.nodes.iter().filter(|(node, _)| !watch.owed.core.contains(*node)) {
-            let state = if watch.world.is_silent(*node, &watch.owed.core) { Health::Silent } else { machine.health };
+            let state = if watch.world.is_silent(*node, &watch.owed.core) { Fitness::Silent } else { machine.health };
             lines.push(match state {
-                Health::Silent => format!("sick: {node} is silent"),
-                Health::Impaired => format!("sick: the disk of {node} fails, hangs, is full or has no store"),
-                Health::Full => format!("sick: the disk of {node} is full"),
-                Health::Works => format!("sick: {node} has a poor link or a slow disk"),
+                Fitness::Silent => format!("sick: {node} is silent"),
+                Fitness::Impaired => format!("sick: the disk of {node} fails, hangs, is full or has no store"),
+                Fitness::Full => format!("sick: the disk of {node} is full"),
+                Fitness::Works => format!("sick: {node} has a poor link or a slow disk"),
             });
         }
         lines.extend([format!("bound: {}", in_seconds(bound)), failed.what]);

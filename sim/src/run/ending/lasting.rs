@@ -9,11 +9,8 @@ use super::judge::{Watch, any_owed};
 use super::work::Work;
 use super::{Finale, Ran, late};
 use crate::oracle::owed::Replica;
-use crate::outcome::Outcome;
 use crate::outcome::account::Skip;
-use crate::outcome::cause::Cause;
-use crate::outcome::report::Report;
-use crate::plan::Plan;
+use crate::plan::{Leeway, Plan};
 use crate::run::hub::now;
 use crate::run::inject::Outage;
 use crate::run::steps::Failed;
@@ -199,9 +196,7 @@ impl Finale {
 
     fn needs_only_majorities(&self, plan: &Plan, step: &Step) -> bool {
         // A written step may rely on the timing that its author planned.
-        let signature = Cause::Step(step.id()).signature(Outcome::Liveness, &plan.scenario);
-        let report = Report::failed(Outcome::Liveness, signature, "");
-        if self.clients.written_scenario().is_some() && plan.is_inconclusive(&report) {
+        if Leeway(plan).may_not_end(step.id()) {
             return false;
         }
         let is_free = |client: &Option<String>| {

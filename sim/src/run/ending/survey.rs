@@ -10,7 +10,7 @@ use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 
 use super::Finale;
 use crate::disk::{Effect, FileInfo, Op, Rule};
-use crate::oracle::owed::{Group, Health, Link, Machine, Replica, Timers, World};
+use crate::oracle::owed::{Fitness, Group, Link, Machine, Replica, Timeouts, World};
 use crate::run::space::Space;
 
 /// A rule that may hit more operations than this does not end by itself.
@@ -51,32 +51,32 @@ impl Finale {
 
     fn machine(&self, node: NodeId) -> Machine {
         let disk = self.cluster.disk(node);
-        let (mut health, mut fsync) = (Health::Works, disk.options().sync_max);
+        let (mut health, mut fsync) = (Fitness::Works, disk.options().sync_max);
         for rule in disk.armed() {
             match rule.effect {
-                Effect::Stall(None) if hits_everything(&rule) => health = Health::Silent,
-                _ if health == Health::Silent => {}
-                Effect::Stall(None) => health = Health::Impaired,
+                Effect::Stall(None) if hits_everything(&rule) => health = Fitness::Silent,
+                _ if health == Fitness::Silent => {}
+                Effect::Stall(None) => health = Fitness::Impaired,
                 _ if rule.times <= FEW_OPERATIONS => {}
                 Effect::Stall(Some(delay)) if rule.ops == [Op::Sync, Op::SyncDir] => fsync += delay,
-                _ => health = Health::Impaired,
+                _ => health = Fitness::Impaired,
             }
         }
 
         // A follower may use up its reserve for the writes of clients, and for nothing else.
         let Space { free, reserve, room } = Space::of(disk);
         let is_exhausted = free < reserve / 2 && !self.hub.state().record.is_filled_by_copies(node, reserve);
-        if is_exhausted && health == Health::Works {
-            health = if free >= reserve / 4 { Health::Full } else { Health::Impaired };
+        if is_exhausted && health == Fitness::Works {
+            health = if free >= reserve / 4 { Fitness::Full } else { Fitness::Impaired };
         }
 
         // A process that stops by itself is started again. Only damage excuses it.
         let stop = self.cluster.stopped().into_iter().find(|(stopped, _)| *stopped == node);
         let may_start = stop.is_some_and(|(_, stop)| !matches!(stop.0, engine::Error::Damaged { .. }));
         if self.cluster.is_paused(node) || !self.cluster.is_up(node) && !may_start {
-            health = Health::Silent;
-        } else if self.cluster.is_joining(node) && health != Health::Silent {
-            health = Health::Impaired;
+            health = Fitness::Silent;
+        } else if self.cluster.is_joining(node) && health != Fitness::Silent {
+            health = Fitness::Impaired;
         }
 
         let is_leaving = self.hub.state().meta.node_state(node) != Some(NodeState::Active);
@@ -151,12 +151,12 @@ impl Finale {
         !self.hub.state().truth().disk(node).corrupted.is_empty()
     }
 
-    fn timers(&self, members: &[NodeId]) -> Timers {
+    fn timers(&self, members: &[NodeId]) -> Timeouts {
         let mut all = Vec::from_iter(members.iter().map(|node| self.cluster.options_of(*node)));
         all.push(self.cluster.options().clone());
         let least = |of: fn(&Options) -> u64| all.iter().map(of).min().unwrap_or(0);
         let most = |of: fn(&Options) -> u64| Duration::from_millis(all.iter().map(of).max().unwrap_or(0));
-        Timers {
+        Timeouts {
             heartbeat: most(|it| it.heartbeat_ms),
             election_min: Duration::from_millis(least(|it| it.election_min_ms)),
             election_max: most(|it| it.election_max_ms),

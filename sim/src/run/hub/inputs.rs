@@ -169,7 +169,6 @@ impl State {
             }
             _ => {}
         }
-        self.progress.states.on_event(event, &self.model, &self.meta);
         self.story.hear(node, event, &|table| self.model.name(table));
     }
 

@@ -12,7 +12,7 @@ use crate::clock::START_MS;
 use crate::oracle::ledger::{NAME, Pending, Reading, Tick};
 use crate::oracle::{Violation, excuse};
 use crate::outcome::account::{Account, Demand, Kind as Demanded, Need, Skip};
-use crate::plan::Plan;
+use crate::plan::{Origin, Plan};
 use crate::statement::rows::Rows;
 use crate::statement::{self, Kind};
 use crate::text::counted;
@@ -80,7 +80,7 @@ impl Losses {
         let unread = entry.skipped.remove(&Skip::NotReached).unwrap_or(0);
         entry.skip(if self.has_lost_all { Skip::GivenUp } else { Skip::NotReached }, unread);
 
-        let is_as_written = crate::fuzz::Generator::named(&plan.scenario).is_none() && plan.branches.is_empty();
+        let is_as_written = plan.origin != Origin::Generated && plan.branches.is_empty();
         if is_as_written && !plan.accept_data_loss {
             (entry.need, entry.checked) = (Need::EachRun, 0);
             entry.detail = Some(format!("{what}: keep an intact majority, or add `accept_data_loss = true`"));

@@ -133,7 +133,6 @@ impl State {
         }
 
         // Each oracle forgets the rest itself.
-        self.progress.states.on_loss(&lost);
         let rewind = Rewind { region, first, sequence, lost: &lost };
         let violations = self.check(at, Input::Notice(Notice::EntriesLost(&rewind)));
         violations.into_iter().for_each(|violation| self.fail(at, violation));

@@ -13,9 +13,7 @@ use crate::facts::Input;
 use crate::outcome::injected::{Anchor, InjectedFault};
 use crate::outcome::wording::Wording;
 use crate::plan::Plan;
-use crate::record::magnitudes::Magnitudes;
 use crate::run::hub::now;
-use crate::scenario::overlap;
 
 /// The injections of one run, in order. Clones share them.
 #[derive(Clone, Default)]
@@ -27,10 +25,8 @@ struct State {
     wording: Wording,
     /// The number of the engine's events so far, by name and node.
     counts: BTreeMap<&'static str, BTreeMap<NodeId, u64>>,
-    proposals: BTreeMap<CommandKind, u64>,
     last: Option<LastEvent>,
     activity: Activity,
-    magnitudes: Magnitudes,
     /// The cells of the table of overlaps that the run has filled.
     overlaps: BTreeSet<String>,
     pairs: Pairs,
@@ -62,16 +58,14 @@ impl History {
         self.state().wording.clone()
     }
 
-    /// The kinds of events, commands, procedures, faults, overlaps and magnitudes so far, as `family:name`.
+    /// The kinds of events, procedures, faults and overlaps so far, as `family:name`.
     pub(crate) fn features(&self) -> BTreeSet<String> {
         let state = self.state();
         let faults = state.faults.iter().filter(|fault| fault.hit && fault.disrupts);
         (faults.map(|fault| format!("fault:{}", fault.verb)))
             .chain(state.counts.keys().map(|name| format!("event:{name}")))
             .chain(state.activity.procedures.iter().map(|kind| format!("procedure:{kind}")))
-            .chain(state.proposals.keys().copied().map(overlap::proposed))
             .chain(state.overlaps.iter().cloned())
-            .chain(state.magnitudes.features())
             .collect()
     }
 
@@ -88,11 +82,8 @@ impl History {
         read(&self.state().activity)
     }
 
-    /// Returns how many commands of this kind have been proposed.
-    pub(super) fn on_proposal(&self, node: NodeId, region: RegionId, kind: CommandKind) -> u64 {
-        let mut state = self.state();
-        state.activity.on_proposal(node, region, kind);
-        *state.proposals.entry(kind).and_modify(|count| *count += 1).or_insert(1)
+    pub(super) fn on_proposal(&self, node: NodeId, region: RegionId, kind: CommandKind) {
+        self.state().activity.on_proposal(node, region, kind);
     }
 
     pub(super) fn receive(&self, input: Input<'_>) {
@@ -103,7 +94,6 @@ impl History {
         let name = event.name();
         *state.counts.entry(name).or_default().entry(node).or_default() += 1;
         state.activity.on_event(now(), node, event);
-        state.magnitudes.on_event(event);
         state.last = Some(LastEvent { name, node, region: event.region(), at_us: now().as_micros() as u64 });
     }
 

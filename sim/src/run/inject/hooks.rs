@@ -125,15 +125,7 @@ impl Listen for Listener {
 
     fn on_proposal(&self, node: NodeId, region: RegionId, command: &[u8]) {
         let Some(kind) = CommandKind::of(region, command) else { return };
-        let nth = self.history.on_proposal(node, region, kind);
-        // A few of each kind are enough to aim at.
-        if nth.is_power_of_two()
-            && let Some(injector) = self.injector.get()
-            && !injector.shared().calm
-        {
-            let regions = Vec::from_iter(self.hub.state().model.region_name(region));
-            injector.branches.list_proposal(kind, node, regions);
-        }
+        self.history.on_proposal(node, region, kind);
     }
 }
 

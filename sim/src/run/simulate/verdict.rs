@@ -11,7 +11,7 @@ use crate::outcome::edits::how_to_cause;
 use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::injected::{InjectedFault, Source};
 use crate::outcome::report::{Effect as Did, FailedCheck, Failure, Report};
-use crate::plan::Plan;
+use crate::plan::{Origin, Plan};
 use crate::record::fills::AIM_AT_THE_FILL;
 use crate::run::hub::State;
 use crate::run::inject::{WAIT_FOR_IT, rule_label, step_label};
@@ -111,7 +111,7 @@ impl Run {
             // Nothing failed. The run passes if it has checked what it demands.
             account.demand_any_check();
             account.close(Skip::NotReached);
-            if plan.varied {
+            if plan.origin == Origin::Varied {
                 account.waive();
             }
         }
@@ -168,7 +168,9 @@ fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: Report) 
         let demand = Demand::new(Kind::Claim, claim);
         let excess = state.tally.excess(claim, &effects);
         let shortfall = state.tally.shortfall(claim, &regions_of, &proofs);
-        let waiver = plan.varied.then_some(Skip::Varied).or(state.is_beyond_repair().then_some(Skip::DidNotHappen));
+        let waiver = (plan.origin == Origin::Varied)
+            .then_some(Skip::Varied)
+            .or(state.is_beyond_repair().then_some(Skip::DidNotHappen));
         if let Some((waiver, why)) = waiver.zip(excess.first().or(shortfall.as_ref())) {
             state.account.void(&demand, waiver, why.clone());
             continue;

@@ -2,7 +2,7 @@
 
 use engine::frontend::Output;
 
-use super::overtime::Allowed;
+use super::encore::Allowed;
 use super::{Client, PATIENCE, check_forbidden, unfit, wrong};
 use crate::outcome::account::{Demand, Kind, Skip};
 use crate::outcome::cause::CHECK_FAILED;

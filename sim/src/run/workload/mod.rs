@@ -5,11 +5,11 @@
 
 mod check;
 mod ddl;
+mod encore;
 mod increment;
 mod metrics;
 mod mutate;
 mod nexmark;
-mod overtime;
 mod pace;
 mod produce;
 mod rows;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use engine::frontend::Output;
 
-use super::overtime::Allowed;
+use super::encore::Allowed;
 use super::{Client, unfit};
 use crate::outcome::effect::Unit;
 use crate::run::answers::changed;

@@ -91,7 +91,7 @@ impl Sweep<'_> {
 
 /// The upgrade is one more interruption, so only the totals of the fill snapshot apply.
 fn check(case: &Case<'_>, report: Report) -> Report {
-    if case.plan.is_inconclusive(&report) && report.outcome != Outcome::Harness {
+    if crate::plan::Leeway(&case.plan).is_inconclusive(&report) && report.outcome != Outcome::Harness {
         let what = report.failure.as_ref().map_or("", |failure| &failure.what);
         let what = format!(
             "a step relies on timing that the upgrade has changed: {what}. Remove the step that expects an error or \

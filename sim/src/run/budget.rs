@@ -1,0 +1,74 @@
+//! Ends a run that has used up its `budget` of virtual time.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::branch::Branches;
+use super::hub::{Hub, now};
+use crate::outcome::Outcome;
+use crate::outcome::cause::{Cause, Failed};
+use crate::outcome::overrun::Overrun;
+use crate::outcome::report::Report;
+use crate::plan::Plan;
+use crate::scenario::Scenario;
+use crate::scenario::fault::Profile;
+
+/// The interval at which a run checks the overtime of its budget.
+const BUDGET_POLL: Duration = Duration::from_secs(1);
+
+/// The failure of a run that used up its virtual time. It names the work in flight.
+pub(super) fn budget_failure(plan: &Plan, hub: &Hub) -> Failed {
+    let waits = Vec::from_iter(hub.state().under_way.iter().cloned()).join(", ");
+    let what = format!("the budget of {} of virtual time is used up: it waits for {waits}", plan.budget);
+    Failed { outcome: Outcome::Liveness, cause: Cause::Budget(plan.budget.to_string()), what }
+}
+
+/// Ready when the budget is used up, unless the ending has begun. Its steps have their own timeouts.
+///
+/// Beside a lasting fault or under the profile `unbounded`, `steps` ends the steps instead, so that the run checks what is left.
+pub(super) async fn out_of_budget(
+    plan: &Plan,
+    hub: &Hub,
+    verdict: &OnceLock<Report>,
+    (branches, is_judging): (&Branches, &AtomicBool),
+    steps: oneshot::Sender<()>,
+) {
+    // The run gets back the time that breakpoints have taken.
+    let (mut left, mut returned) = (plan.budget.duration(), Duration::ZERO);
+    loop {
+        sleep_in_a_task(left).await;
+        left = hub.delayed_time() - returned;
+        returned += left;
+        if left.is_zero() {
+            break;
+        }
+    }
+    if plan.profile == Profile::Unbounded || branches.has_lasting_fault() || is_judging.load(Ordering::Relaxed) {
+        let _ = steps.send(());
+        sleep_in_a_task(2 * plan.budget.duration().max(Scenario::USUAL_BUDGET.duration())).await;
+    }
+    while let Some(postponed) = hub.take_postponed() {
+        sleep_in_a_task(postponed).await;
+    }
+    let bound = now();
+    while verdict.get().is_none() {
+        if !has_slack(plan) || !hub.tolerates(Overrun::of_time("the time of the run", now(), bound)) {
+            return;
+        }
+        sleep_in_a_task(BUDGET_POLL).await;
+    }
+    std::future::pending::<()>().await;
+}
+
+/// Whether the budget gets overtime.
+pub(super) fn has_slack(plan: &Plan) -> bool {
+    plan.slack.as_ref().is_some_and(|slack| slack.budget)
+}
+
+/// Sleeps in a task of its own: each event wakes the caller, and madsim keeps a timer for each poll of a `Sleep`.
+async fn sleep_in_a_task(time: Duration) {
+    drop(madsim::task::spawn(madsim::time::sleep(time)).await);
+}
