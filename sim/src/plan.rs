@@ -5,12 +5,12 @@
 //! comes) is not here; the run puts it down as it is decided.
 
 mod branch;
+pub(crate) mod deadline;
 mod demands;
 mod leeway;
 mod model;
 mod origin;
 pub(crate) mod relax;
-pub(crate) mod slack;
 mod stored;
 mod storm;
 mod varied;

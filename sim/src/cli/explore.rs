@@ -127,7 +127,7 @@ impl Explore {
         let mut reporter = Reporter::open(&self.work, &sweep, self.words(seed), self.shard, junit, &self.deny)?;
 
         let started = Instant::now();
-        let explorer = Explorer::of(base, self.settings(faults)).with_slack_of(&sweep);
+        let explorer = Explorer::of(base, self.settings(faults)).with_overtime_of(&sweep);
         let base = explorer.case_of(None);
         let (report, points) = list_points(&sweep, &base, &stop);
         let ran = match report.outcome {

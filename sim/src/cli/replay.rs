@@ -241,7 +241,7 @@ impl Replay {
             return Err(Failure::usage("--profile needs --seed: a plan has its own profile"));
         }
         if self.seed.is_none() && self.allow.is_set() {
-            return Err(Failure::usage("--allow slow needs --seed: a plan has its own `slack`"));
+            return Err(Failure::usage("--allow slow needs --seed: a plan has its own `allows_slow`"));
         }
         if self.vary && self.what == generate::NAME {
             return Err(Failure::usage(super::fuzz::DRAWS_ITS_OPTIONS));
@@ -372,7 +372,7 @@ impl Replay {
         scenario.of_seed(seed).0.picked_options().iter().for_each(note);
         let name = if is_generated { scenario.name.clone() } else { project.selector(&scenario) };
         if self.allow.is_set() && slow::is_drawn(&plan) {
-            slow::allow(&mut plan, &scenario);
+            slow::allow(&mut plan);
         }
         Ok(Subject {
             text: is_generated.then(|| generate::file_text(seed)),

@@ -37,11 +37,6 @@ impl Bounds {
         goes_on
     }
 
-    /// Takes back the overrun of a demand that has turned out not to be owed.
-    pub(crate) fn forget(&mut self, what: &str) {
-        self.missed.remove(what);
-    }
-
     pub(crate) fn missed(&self) -> impl Iterator<Item = &Overrun> {
         self.missed.values()
     }

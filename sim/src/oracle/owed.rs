@@ -40,7 +40,7 @@ use engine::types::{NodeId, RegionId};
 use crate::outcome::account::Skip;
 
 /// A procedure or the copy of a small replica takes at most this many commits, one after the other.
-pub(crate) const COMMITS_OF_A_COPY: u32 = 100;
+const COMMITS_OF_A_COPY: u32 = 100;
 
 /// A link that loses more is not usable.
 pub(crate) const MILD_LOSS: f64 = 0.05;

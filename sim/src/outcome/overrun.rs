@@ -12,7 +12,7 @@ const OVERTIME: u64 = 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Overrun {
-    /// What was measured, such as `the time to converge`.
+    /// What was measured, such as `the time of a pass of the scrub`.
     pub what: String,
     pub unit: Unit,
     pub figure: u64,

@@ -6,7 +6,6 @@ use std::path::Path;
 use engine::types::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::slack::Slack;
 use super::{At, Mute, Origin, stored, storm};
 use crate::draw::Draws;
 use crate::oracle::NEED_HISTORY;
@@ -57,9 +56,9 @@ pub struct Plan {
     /// The options and other keys of `cluster` whose values were drawn. A failure prints them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub drawn: Vec<String>,
-    /// Set by `--allow slow`: the run goes on after it has missed a bound.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) slack: Option<Slack>,
+    /// Set by `--allow slow`: the run goes on after a stall, or after it has missed a bound on work.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) allows_slow: bool,
     /// The nodes.
     pub cluster: Cluster,
     /// What must be true.
@@ -245,7 +244,7 @@ impl Plan {
             dropped: Vec::new(),
             origin: Origin::Written,
             has_company: false,
-            slack: None,
+            allows_slow: false,
             drawn: Vec::new(),
             branches: Vec::new(),
             list_points: false,

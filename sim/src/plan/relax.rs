@@ -6,7 +6,8 @@
 //!
 //! | In the scenario | With `--vary` | With an added fault |
 //! |---|---|---|
-//! | Timeouts | 3 more minutes for a step, and 10 for the run | The same |
+//! | A timeout or `budget` that is set | 3 more minutes for a step, and 10 for the run | The same |
+//! | Other timeouts | The [deadline](super::deadline), or 3 more minutes if the step may never end | The same |
 //! | `happened` | Only reported | Not checked |
 //! | `rows`, `returns`, `check` | Compared, unless timing may change the rows | Not compared |
 //! | `holds` | Checked, unless timing may change the rows | The same |
@@ -20,6 +21,7 @@ use engine::sql;
 
 use crate::outcome::Outcome;
 use crate::outcome::account::Account;
+use crate::plan::deadline::DEADLINE as DEADLINE_OF_A_WAIT;
 use crate::plan::{Origin, Plan};
 use crate::scenario::answer::{DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
 use crate::scenario::clients::{STEPS, of_checks};
@@ -33,10 +35,10 @@ use crate::statement::{Kind, facts, kind, parse_on_storage, without_timeout};
 
 /// The time that a step without `within` has, unless it retries.
 const USUAL_MS: u64 = 60_000;
-/// The time that it has if it retries.
-const RETRY_MS: u64 = 1_800_000;
 /// The time that each step gets in addition. It covers many elections and retries.
 const STEP_EXTRA_MS: u64 = 180_000;
+/// The time of a relaxed step that may never end.
+pub(crate) const FRAGILE_STEP: Period = Period::ms(USUAL_MS + STEP_EXTRA_MS);
 /// The time that the run gets in addition.
 const RUN_EXTRA_MS: u64 = 600_000;
 
@@ -74,10 +76,11 @@ impl Plan {
 
     /// Makes the steps patient, and removes the claims that another fault may legally break.
     pub(crate) fn relax(&mut self) {
-        let before = self.demands();
+        let written = self.clone();
         relax_and_tell(self);
         self.origin = Origin::Disturbed;
-        self.note_dropped(&before);
+        self.flatten_timeouts(&written);
+        self.note_dropped(&written.demands());
     }
 
     pub(super) fn note_dropped(&mut self, before: &Account) {
@@ -187,7 +190,7 @@ fn relax_statement(statement: &mut Statement, can_retry: &impl Fn(&Statement) ->
 }
 
 fn extended(within: Option<Period>, unknown: Unknown) -> Option<Period> {
-    let usual_ms = if unknown == Unknown::Retry { RETRY_MS } else { USUAL_MS };
+    let usual_ms = if unknown == Unknown::Retry { DEADLINE_OF_A_WAIT.ms } else { USUAL_MS };
     Some(Period::ms(within.map_or(usual_ms, |within| within.ms).saturating_add(STEP_EXTRA_MS)))
 }
 

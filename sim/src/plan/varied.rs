@@ -33,8 +33,9 @@ impl Plan {
     pub(crate) fn loosen(&mut self) {
         let written = self.clone();
         relax_and_tell(self);
-        self.allow_for_retention();
         self.origin = Origin::Varied;
+        self.flatten_timeouts(&written);
+        self.allow_for_retention();
         self.free_the_races();
         self.expect.scan_percent.get_or_insert(SCAN_PERCENT);
 

@@ -83,7 +83,7 @@ fn only_slow(repro: &Repro, directory: &Path) -> String {
     let replay = recalled(command);
     let how = match replay.rsplit_once(slow::ARGUMENT) {
         Some((before, after)) => format!("replay it without{}: {before}{after}", slow::ARGUMENT),
-        None => format!("remove `[slack]` from {}, and replay it: {replay}", near(&directory.join(PLAN))),
+        None => format!("remove `allows_slow` from {}, and replay it: {replay}", near(&directory.join(PLAN))),
     };
     format!(
         "{scenario} with seed {seed} was only slow. To make it fail at its bound, {how}\n\

@@ -35,15 +35,8 @@ impl<'a> Actors<'a> {
         let (hub, injector) = (clients.hub().clone(), injector.clone());
         let (beside, failures) = Beside::new();
         let workloads = spawn_workloads(plan, &hub, clients, &beside);
-        let mut steps = Steps::new(
-            cluster.clone(),
-            hub.clone(),
-            clients.clone(),
-            injector.clone(),
-            beside.clone(),
-            skips.clone(),
-            plan.slack.clone().unwrap_or_default(),
-        );
+        let mut steps =
+            Steps::new(cluster.clone(), hub.clone(), clients.clone(), injector.clone(), beside.clone(), skips.clone());
         let ended = Box::pin(async move { run_actors(plan, &hub, &injector, &mut steps, workloads).await });
         Actors { ended, failures, beside }
     }

@@ -7,20 +7,19 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::branch::Branches;
-use super::hub::{Hub, now};
+use super::hub::Hub;
 use crate::outcome::Outcome;
 use crate::outcome::cause::{Cause, Failed};
-use crate::outcome::overrun::Overrun;
 use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 
-/// The interval at which a run checks the overtime of its budget.
-const BUDGET_POLL: Duration = Duration::from_secs(1);
-
 /// The failure of a run that used up its virtual time. It names the work in flight.
 pub(super) fn budget_failure(plan: &Plan, hub: &Hub) -> Failed {
+    if let Some(failed) = hub.state().unconverged.take() {
+        return failed;
+    }
     let waits = Vec::from_iter(hub.state().under_way.iter().cloned()).join(", ");
     let what = format!("the budget of {} of virtual time is used up: it waits for {waits}", plan.budget);
     Failed { outcome: Outcome::Liveness, cause: Cause::Budget(plan.budget.to_string()), what }
@@ -53,19 +52,9 @@ pub(super) async fn out_of_budget(
     while let Some(postponed) = hub.take_postponed() {
         sleep_in_a_task(postponed).await;
     }
-    let bound = now();
-    while verdict.get().is_none() {
-        if !has_slack(plan) || !hub.tolerates(Overrun::of_time("the time of the run", now(), bound)) {
-            return;
-        }
-        sleep_in_a_task(BUDGET_POLL).await;
+    if verdict.get().is_some() {
+        std::future::pending::<()>().await;
     }
-    std::future::pending::<()>().await;
-}
-
-/// Whether the budget gets overtime.
-pub(super) fn has_slack(plan: &Plan) -> bool {
-    plan.slack.as_ref().is_some_and(|slack| slack.budget)
 }
 
 /// Sleeps in a task of its own: each event wakes the caller, and madsim keeps a timer for each poll of a `Sleep`.

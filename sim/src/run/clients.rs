@@ -242,16 +242,18 @@ impl Clients {
 
     /// Runs a query of the checks, whose timeout no scenario sets.
     pub(super) async fn query(&self, client: &str, sql: &str) -> Result<Output> {
-        self.with_overtime(|within| self.execute(client, sql, within)).await
+        self.until_answered(|within| self.execute(client, sql, within)).await
     }
 
-    async fn with_overtime<F: Future<Output = Result<Output>>>(&self, send: impl Fn(Duration) -> F) -> Result<Output> {
-        let mut deadline = Deadline::new(&self.hub, "the time of a check's query", QUERY_TIMEOUT);
+    async fn until_answered<F: Future<Output = Result<Output>>>(&self, send: impl Fn(Duration) -> F) -> Result<Output> {
+        let deadline = Deadline::start(&self.hub);
         loop {
-            let output = send(deadline.timeout(QUERY_TIMEOUT)).await;
-            if !deadline.repeats(output.as_ref().is_err_and(has_timed_out)) {
+            let output = send(QUERY_TIMEOUT).await;
+            // Beside faults, no answer is owed.
+            if !output.as_ref().is_err_and(has_timed_out) || !self.hub.state().is_calm() || deadline.is_over() {
                 return output;
             }
+            deadline.pause(Duration::from_millis(100)).await;
         }
     }
 
@@ -262,7 +264,7 @@ impl Clients {
     /// Runs a statement of the harness. Its answer depends on timing, so it stays out of the clients' history.
     async fn look(&self, sql: &str) -> Result<Output> {
         let session = self.session("oracle");
-        let output = self.with_overtime(|within| session.execute_within(sql, within)).await;
+        let output = self.until_answered(|within| session.execute_within(sql, within)).await;
         if let (Ok(Output::Rows { batches, .. }), Ok(Statement::ShowJobs)) = (&output, parse(sql)) {
             self.told_of_jobs(batches);
         }

@@ -109,6 +109,8 @@ pub(crate) struct State {
     pub(super) tape: Option<Tape>,
     /// What the scenario is doing now. A run that does not end reports it.
     pub under_way: BTreeSet<String>,
+    /// Why the cluster has not converged, while the run waits for that. It is the failure if the budget ends first.
+    pub unconverged: Option<crate::outcome::cause::Failed>,
     /// The step that runs now.
     pub(super) step: Option<Step>,
     /// What has become of each demand so far.
@@ -178,6 +180,7 @@ impl Hub {
             logbook: Logbook::default(),
             tape: trace.is_heard().then(|| Tape::new(trace.clone())),
             under_way: BTreeSet::new(),
+            unconverged: None,
             step: None,
             account: plan.demands(),
             checks: Checks::default(),
@@ -198,7 +201,7 @@ impl Hub {
             spares,
             is_recorded: trace.is_heard(),
         };
-        state.allow_slow(plan.slack.is_some());
+        state.allow_slow(plan.allows_slow);
         let pulse = watch::Sender::new(0);
         let draws = Draws::new(plan.seed);
         let shared = Shared {

@@ -2,10 +2,12 @@
 //!
 //! The order in which tasks are spawned is part of the schedule: changing it changes every fingerprint.
 
+use std::future::poll_fn;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
 use engine::event::Listen;
@@ -14,14 +16,14 @@ use madsim::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 use super::actors::{Actors, excuse_timeout};
-use super::budget::{budget_failure, has_slack};
+use super::budget::budget_failure;
 use super::clients::Clients;
 use super::cluster::Cluster;
 use super::ending::{Catalog, Finale};
 use super::hub::{Firing, Hub, now};
 use super::inject::{Injector, Listener};
 use super::simulate::{Ended, Parts, Run};
-use super::steps::{Failed, excuse_running_step};
+use super::steps::Failed;
 use super::watch::Recorder;
 use super::{calm, checks, meter, probes, scans, scrub, work};
 use crate::draw::Draws;
@@ -29,7 +31,6 @@ use crate::oracle::LIVENESS;
 use crate::oracle::leaks::space::Bound;
 use crate::outcome::Outcome;
 use crate::outcome::account::Skip;
-use crate::outcome::overrun::Overrun;
 use crate::plan::Plan;
 use crate::scenario::ending::{self, Ending};
 use crate::scenario::fault::Profile;
@@ -168,28 +169,23 @@ impl Run {
     ) -> Acted {
         let (hub, Parts { cluster, injector, .. }) = (&self.hub, self.parts());
         let mut out_of_work = pin!(work::until_used_up(plan, hub, injector));
-        let mut blocked = pin!(finale.until_blocked(plan));
-        let outlasts = outlasts(plan);
-        let (mut is_stuck, mut is_in_overtime) = (false, false);
+        let (outlasts, branches) = (outlasts(plan), &self.records.branches);
+        let mut blocked = pin!(async {
+            // Each event polls this, and a branch is taken at an event or just before one.
+            poll_fn(|_| if outlasts || branches.has_lasting_fault() { Poll::Ready(()) } else { Poll::Pending }).await;
+            finale.until_blocked(plan).await
+        });
+        let mut is_stuck = false;
         let ended = loop {
             tokio::select! {
                 biased;
                 ended = &mut actors.ended => break ended,
                 failed = &mut out_of_work => break Err(failed),
-                _ = &mut is_over_budget, if !is_in_overtime => {
-                    if plan.profile == Profile::Unbounded {
-                        break excuse_timeout(hub, Err(budget_failure(plan, hub)));
-                    }
-                    // Beside an outage the steps may never end, and the run checks the cluster instead.
-                    let has_outage = || finale.has_outage() || self.records.branches.has_lasting_fault();
-                    let may_end = || finale.has_overdue_step() || !has_outage();
-                    let overrun = Overrun::of_time("the time of the steps", now(), plan.budget.duration());
-                    is_in_overtime = has_slack(plan) && may_end() && hub.tolerates(overrun);
-                    if !is_in_overtime {
-                        break Err(budget_failure(plan, hub));
-                    }
+                _ = &mut is_over_budget => {
+                    let failed = budget_failure(plan, hub);
+                    break if plan.profile == Profile::Unbounded { excuse_timeout(hub, Err(failed)) } else { Err(failed) };
                 }
-                is_late = &mut blocked, if outlasts => {
+                is_late = &mut blocked => {
                     is_stuck = is_late;
                     break Ok(false);
                 }
@@ -220,7 +216,7 @@ impl Run {
         is_stuck |= is_late && finale.has_overdue_step();
         if !outlasts && self.records.branches.has_lasting_fault() && (is_late || ended.is_ok()) {
             finale.beside_added_fault().await?;
-            is_stuck = is_late;
+            is_stuck |= is_late;
         }
         if is_stuck && !self.hub.state().is_exempt(LIVENESS) {
             finale.check_late_step(plan).await?;
@@ -237,7 +233,6 @@ impl Run {
             }
             ended => ended? && !self.skips.has_any(),
         };
-        excuse_running_step(&self.hub);
 
         let endings = ending::of(&plan.steps);
         if is_whole && !endings.is_empty() || outlasts {
@@ -270,7 +265,7 @@ impl Run {
     /// Waits until the cluster converges. The inner error says that the catalog cannot be read.
     async fn converge(&self) -> Result<Result<(), Failed>, Failed> {
         let Parts { cluster, clients, .. } = self.parts();
-        let catalog = self.defer_if_unbounded(calm::read_catalog(cluster, clients).await)?;
+        let catalog = self.defer_if_unbounded(calm::read_catalog(clients).await)?;
         calm::converge(cluster, &self.hub).await?;
         Ok(catalog)
     }

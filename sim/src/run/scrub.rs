@@ -11,7 +11,6 @@ use std::time::Duration;
 use engine::options::Options;
 use engine::types::NodeId;
 
-use super::calm::recovery_time;
 use super::cluster::Cluster;
 use super::deadline::Deadline;
 use super::hub::{Hub, now};
@@ -58,7 +57,7 @@ pub(super) async fn check(cluster: &Cluster, hub: &Hub) {
             madsim::time::sleep(POLL).await;
         }
 
-        let mut deadline = Deadline::new(hub, "the time of a repair after the scrub", recovery_time(cluster));
+        let deadline = Deadline::start(hub);
         loop {
             let image = disk.power_failure_image();
             let promises = hub.state().oracles.images.promises(node);
@@ -68,7 +67,7 @@ pub(super) async fn check(cluster: &Cluster, hub: &Hub) {
                 Err(found) if deadline.is_over() => {
                     return fail(hub, [vec![found.signature], found.evidence].concat());
                 }
-                Err(_) => madsim::time::sleep(4 * POLL).await,
+                Err(_) => deadline.pause(4 * POLL).await,
             }
         }
     }

@@ -10,6 +10,7 @@ use super::nondeterminism::{Before, Nondeterminism};
 use super::{Escape, Setup};
 use crate::oracle::Violation;
 use crate::outcome::Outcome;
+use crate::outcome::overrun::Overrun;
 use crate::outcome::report::Effect;
 use crate::plan::Plan;
 use crate::scenario::fault::Profile;
@@ -46,6 +47,8 @@ pub enum SelfTest {
     Safety,
     /// The virtual budget ends.
     Liveness,
+    /// The run misses a bound, and goes on. Without `--allow slow`, it is [`SelfTest::Liveness`].
+    Slow,
     /// The run is vacuous.
     Vacuous,
     /// An event has a payload that no seed decides.
@@ -78,6 +81,7 @@ impl SelfTest {
         ("chatter", SelfTest::Chatter),
         ("safety", SelfTest::Safety),
         ("liveness", SelfTest::Liveness),
+        ("slow", SelfTest::Slow),
         ("vacuous", SelfTest::Vacuous),
         ("flaky", SelfTest::Flaky),
         ("real_file", SelfTest::Escape(Escape::File)),
@@ -192,7 +196,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         mutes: Vec::new(),
         dropped: Vec::new(),
         origin: crate::plan::Origin::Written,
-        slack: None,
+        allows_slow: test == SelfTest::Slow,
         has_company: false,
         drawn: Vec::new(),
         branches: Vec::new(),
@@ -208,6 +212,7 @@ pub(super) async fn misbehave(trial: Trial, seed: u64, hub: Hub) {
     }
     match trial.test {
         SelfTest::Quiet | SelfTest::Liveness | SelfTest::Vacuous => {}
+        SelfTest::Slow => assert!(hub.tolerates(Overrun::of_work("the work of a self-test", 8, 7, 1))),
         SelfTest::Panic => panic!("seed {seed} panics on purpose"),
         SelfTest::CaughtPanic => {
             let caught = std::panic::catch_unwind(|| panic!("seed {seed} panics and is caught"));

@@ -14,7 +14,6 @@ use tokio::sync::{mpsc, watch};
 
 use super::answers::{self, one_line};
 use super::clients::Clients;
-use super::deadline::Deadline;
 use super::hub::{Hub, It, State, now};
 use super::inject::{Injector, Seek};
 use super::probes;
@@ -25,7 +24,7 @@ use crate::outcome::account::{Demand, Skip};
 pub(super) use crate::outcome::cause::Failed;
 use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::line::Line;
-use crate::plan::slack::{Slack, timeout_of};
+use crate::plan::relax::FRAGILE_STEP;
 use crate::run::cluster::Cluster;
 use crate::scenario::answer::{Answer, DEADLINE, UNKNOWN_OUTCOME};
 use crate::scenario::clients::{CHECK, STEPS, of_checks};
@@ -40,7 +39,7 @@ use crate::text::counted;
 /// The timeout of a statement that sets none.
 const WITHIN: Duration = Duration::from_secs(60);
 /// The same with `unknown = "retry"`.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1_800);
+pub(super) const PATIENCE: Duration = crate::plan::deadline::DEADLINE.duration();
 
 /// The tasks that run beside the steps. The first one that fails ends the run.
 #[derive(Clone)]
@@ -102,7 +101,6 @@ pub(crate) struct Steps {
     injector: Injector,
     beside: Beside,
     skips: Skips,
-    slack: Slack,
     started: BTreeMap<String, JoinHandle<Result<(), Failed>>>,
     /// How many events of each condition earlier waits have used up.
     waited: BTreeMap<usize, u64>,
@@ -119,7 +117,6 @@ impl Steps {
         injector: Injector,
         beside: Beside,
         skips: Skips,
-        slack: Slack,
     ) -> Steps {
         Steps {
             cluster,
@@ -128,7 +125,6 @@ impl Steps {
             injector,
             beside,
             skips,
-            slack,
             started: BTreeMap::new(),
             waited: BTreeMap::new(),
             checker: CHECK,
@@ -192,7 +188,7 @@ impl Steps {
                 self.join(name, started).await?;
             }
             Action::Wait(wait) => {
-                let waited = self.wait_with_overtime(step, wait).await.map_err(at_line);
+                let waited = self.wait_beside_holds(wait).await.map_err(at_line);
                 self.skips.pass_over(Some(step), waited)?;
             }
             Action::Check(sql) => {
@@ -243,10 +239,10 @@ impl Steps {
             let failed = wrong("`node` matches no node at this time".to_string()).at_line(&step.line);
             return self.skips.pass_over(Some(step), Err(failed));
         }
-        let (line, demand, sent) = (step.line.clone(), step.demand(), statement.clone());
-        let has_overtime = self.has_overtime(step);
+        let (line, demand) = (step.line.clone(), step.demand());
+        let sent = Statement { within: statement.within.map(|within| self.time_of(within)), ..statement.clone() };
         let task = async move {
-            let checked = run_statement(clients, hub.clone(), &line, &sent, node, has_overtime).await;
+            let checked = run_statement(clients, hub.clone(), &line, &sent, node).await;
             account_for(&hub, demand, &sent.sql, checked.map_err(|failed| failed.at_line(&line)))
         };
         self.run_or_start(step, statement.start.as_ref(), operation, task).await
@@ -286,25 +282,22 @@ impl Steps {
         self.injector.seeking(seek).nodes(name, target, It::default())
     }
 
-    /// A step that a varied run may pass over gets none.
-    fn has_overtime(&self, step: &Step) -> bool {
-        self.slack.covers(step) && !self.skips.has_any()
+    /// After a step was passed over, a later one may never end. It then gets the short time of such a step.
+    fn time_of(&self, within: Period) -> Period {
+        if within.duration() == PATIENCE && self.skips.has_any() { FRAGILE_STEP } else { within }
     }
 
-    async fn wait_with_overtime(&mut self, step: &Step, wait: &Wait) -> Result<(), Failed> {
-        let (hub, what) = (self.hub.clone(), time_of(&step.line));
-        let mut deadline = Deadline::new(&hub, &what, wait.within.duration());
+    /// The step gets back the time that a breakpoint has taken.
+    async fn wait_beside_holds(&mut self, wait: &Wait) -> Result<(), Failed> {
+        let wait = &Wait { within: self.time_of(wait.within), ..wait.clone() };
         let mut within = wait.within.duration();
         loop {
-            let held = hub.held_time();
+            let held = self.hub.held_time();
             let waited = self.wait(wait, within).await;
-            // The step gets back the time that a breakpoint has taken.
-            if waited.is_err() && hub.held_time() > held {
-                within = (hub.held_time() - held).max(RETURNED_MIN);
-                deadline = Deadline::new(&hub, &what, within);
-            } else if !(self.has_overtime(step) && deadline.repeats(waited.is_err())) {
+            if waited.is_ok() || self.hub.held_time() == held {
                 return waited;
             }
+            within = (self.hub.held_time() - held).max(RETURNED_MIN);
         }
     }
 
@@ -434,20 +427,6 @@ fn must_see_fills_end(statement: &Statement) -> bool {
     !may_time_out && kind(&statement.sql).is_some_and(Kind::waits_for_fills)
 }
 
-/// The name of a step's time in the list of slow runs.
-fn time_of(line: &Line) -> String {
-    format!("the time of the step of {line}")
-}
-
-/// A step that the run gives up without a failure was not owed, so it has missed no bound.
-pub(super) fn excuse_running_step(hub: &Hub) {
-    let mut state = hub.state();
-    let what = state.step.as_ref().map(|step| time_of(&step.line));
-    if let Some(what) = what {
-        state.bounds.forget(&what);
-    }
-}
-
 /// Whether the statement, or a part of it, got no answer in time.
 pub(super) fn has_timed_out(err: &Error) -> bool {
     match err {
@@ -488,7 +467,6 @@ async fn run_statement(
     line: &Line,
     statement: &Statement,
     node: Option<NodeId>,
-    has_overtime: bool,
 ) -> Result<Result<(), Skip>, Failed> {
     let client = statement.client.as_deref().unwrap_or(STEPS);
     let within = deadline_of(&clients, client, statement.within, statement.unknown);
@@ -498,11 +476,8 @@ async fn run_statement(
     let mut within = deadline.saturating_sub(now());
     let before = Before::now(&clients);
     let truncated = hub.state().relations().rows_to_truncate(&statement.sql);
-    let what = time_of(line);
-    let timeout = if has_overtime { timeout_of(&statement) } else { None };
-    let mut deadline = Deadline::new(&hub, &what, timeout.map_or(within, |timeout| timeout.min(within)));
     let answer = loop {
-        let (sql, timeout, held) = (&statement.sql, deadline.timeout(within), hub.held_time());
+        let (sql, timeout, held) = (&statement.sql, within, hub.held_time());
         let answer = match node {
             _ if clients.uses_postgres(client) => clients.execute_by_postgres(client, node, sql, timeout).await,
             None => clients.execute(client, sql, timeout).await,
@@ -515,12 +490,10 @@ async fn run_statement(
 
         // If the statement timed out while a breakpoint held a fill, repeat it for as long as that hold lasted.
         let is_late = answer.as_ref().is_err_and(has_timed_out);
-        if is_late && hub.held_time() > held && must_see_fills_end(&statement) {
-            within = (hub.held_time() - held).max(RETURNED_MIN);
-            deadline = Deadline::new(&hub, &what, within);
-        } else if !(has_overtime && deadline.repeats(is_late)) {
+        if !(is_late && hub.held_time() > held && must_see_fills_end(&statement)) {
             break answer;
         }
+        within = (hub.held_time() - held).max(RETURNED_MIN);
     };
     let told = match answer.as_ref().map(answers::count) {
         Ok(rows) => format!("{}: {}", head(&statement.sql), rows.map_or("done".into(), |rows| counted(rows, "row"))),

@@ -3,8 +3,9 @@
 //! Such a run would reach a timeout of virtual time too, but may need hours of real time for that. Events are the same
 //! in every replay, so this failure replays and shrinks.
 //!
-//! The run fails with `liveness` after 100,000 such events for each ten minutes of its `budget`. Progress is a finished
-//! step, a stored batch, a compaction, or a replica that opens or installs a snapshot. An answer to a client is progress
+//! The run fails with `liveness` after 100,000 such events for each ten minutes of its `budget`, or after 300,000 if
+//! nobody wrote that. Progress is a finished step,
+//! a stored batch, a compaction, or a replica that opens or installs a snapshot. An answer to a client is progress
 //! too, unless the running step waits for the cluster. Each answer then allows 200 more events.
 //!
 //! Heartbeats do not count, nor do the events during a `sleep` or an ending. While a node or a link is down, each replica
@@ -26,6 +27,8 @@ use crate::statement::kind;
 
 /// The limit for a scenario with the default `budget`. It grows with that.
 const EVENTS_MAX: u64 = 100_000;
+/// A run whose budget nobody wrote gets this many times that limit.
+const FLAT_PERIODS: u64 = 3;
 /// Progress is checked after this many events.
 const STRETCH: u64 = 20_000;
 /// A heartbeat and its answer are each sent and delivered.
@@ -66,10 +69,12 @@ fn waits_for_the_cluster(step: &Step) -> bool {
 /// Returns when the budget is used up. Heartbeats, other clients and retries during an outage get an allowance. The time
 /// of a sleep does not count.
 pub(super) async fn until_used_up(plan: &Plan, hub: &Hub, injector: &Injector) -> Failed {
-    let limit = EVENTS_MAX * plan.budget.ms.div_ceil(Scenario::USUAL_BUDGET.ms).max(1);
+    let periods =
+        if plan.has_flat_budget() { FLAT_PERIODS } else { plan.budget.ms.div_ceil(Scenario::USUAL_BUDGET.ms) };
+    let limit = EVENTS_MAX * periods.max(1);
     let nodes = u64::from(plan.cluster.nodes);
     let mut wasted = 0;
-    let has_overtime = plan.slack.as_ref().is_some_and(|slack| slack.budget);
+    let has_overtime = plan.has_flat_budget();
     let overrun = |wasted| Overrun::of_work("the number of events without progress", wasted, limit, 1);
     while wasted < limit || has_overtime && hub.tolerates(overrun(wasted)) {
         let (progress, answers, since) = (hub.progress(), hub.answers(), now());

@@ -29,7 +29,7 @@ impl Period {
     }
 
     /// For timers.
-    pub(crate) fn duration(self) -> Duration {
+    pub(crate) const fn duration(self) -> Duration {
         Duration::from_millis(self.ms)
     }
 }

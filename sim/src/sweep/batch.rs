@@ -150,6 +150,7 @@ impl Sweep<'_> {
     /// The plan as a worker gets it, or the self-test that replaces it.
     pub(crate) fn work_of(&self, plan: Plan, directory: &Path, recording: &Recording<'_>) -> Work {
         match self.self_tests.of(plan.seed) {
+            Some(SelfTest::Slow) if !plan.allows_slow => Work::SelfTest { test: SelfTest::Liveness, seed: plan.seed },
             Some(test) => Work::SelfTest { test, seed: plan.seed },
             None => self.work(plan, directory, recording),
         }

@@ -127,7 +127,7 @@ impl Failed {
             seed: case.plan.seed,
             profile: case.plan.profile,
             varied: case.plan.origin == Origin::Varied,
-            allows_slow: case.plan.slack.is_some(),
+            allows_slow: case.plan.allows_slow,
             outcome,
             source: (!case.is_generated).then(|| project.relative(&case.scenario.file())),
             variant: case.variant.clone(),

@@ -2,21 +2,19 @@
 //!
 //! | bound | overtime under `--allow slow` |
 //! |---|---|
-//! | Serving, healing, resting, convergence, the scrub, a remedy, the steps of an ending, the queries of checks | Yes |
+//! | Serving, healing, resting, a pass of the scrub, and a step beside an outage | Yes |
 //! | A stall, and the rows and batches that a fill repeats or logs out of order | Yes. A bound of no rows gets ten pages. |
-//! | `budget`, the work budget, and the timeout of a step that waits or reads | As `plan::slack` decides |
-//! | A fill's rate limit, and the timeout of a step that writes | No |
+//! | The work budget | Yes, unless the scenario sets `budget` |
+//! | A fill's rate limit, `budget`, a step's timeout, and the [deadline](crate::plan::deadline) | No |
 //!
 //! A replay without the flag fails where the bound is missed, with evidence. For a stall, it fails when the stall ends.
-//! The plan of a run directory keeps its overtime until `[slack]` is removed from `plan.toml`.
+//! The plan of a run directory keeps its overtime until `allows_slow` is removed from `plan.toml`.
 
 use super::worker::WALL_LIMIT;
 use super::{Case, Sweep};
 use crate::outcome::Outcome;
 use crate::outcome::report::Report;
-use crate::plan::slack::Slack;
 use crate::plan::{Origin, Plan};
-use crate::scenario::Scenario;
 
 /// The flag in a command that repeats a run with overtime.
 pub(crate) const ARGUMENT: &str = " --allow slow";
@@ -25,17 +23,14 @@ impl Sweep<'_> {
     /// Applies `--allow slow` to a case, unless it is a written scenario as it is.
     pub(crate) fn allow_slow(&self, case: &mut Case<'_>) {
         if self.allows_slow && (is_drawn(&case.plan) || case.variant.is_some()) {
-            allow(&mut case.plan, &case.scenario);
+            allow(&mut case.plan);
         }
     }
 }
 
-/// Lets a generated or varied plan of `scenario` go on after a missed bound. A run that must fail keeps its bounds.
-pub(crate) fn allow(plan: &mut Plan, scenario: &Scenario) {
-    if plan.slack.is_none() && plan.expect.outcome == Outcome::Pass {
-        let written = scenario.of_seed(plan.seed).0;
-        plan.slack = Some(if is_generated(plan) { Slack::of_generated(plan) } else { Slack::of_varied(plan, written) });
-    }
+/// Lets a generated or varied plan go on after a missed bound. A run that must fail keeps its bounds.
+pub(crate) fn allow(plan: &mut Plan) {
+    plan.allows_slow |= plan.expect.outcome == Outcome::Pass;
 }
 
 /// Whether the seed has generated the plan's scenario, or has drawn its settings.
@@ -43,13 +38,9 @@ pub(crate) fn is_drawn(plan: &Plan) -> bool {
     matches!(plan.origin, Origin::Generated | Origin::Varied)
 }
 
-fn is_generated(plan: &Plan) -> bool {
-    plan.origin == Origin::Generated
-}
-
 /// The flag that repeats the plan from its scenario; empty if it allows no slow run.
 pub(crate) fn argument(plan: &Plan) -> &'static str {
-    if plan.slack.is_some() { ARGUMENT } else { "" }
+    if plan.allows_slow { ARGUMENT } else { "" }
 }
 
 /// Whether the run only lacked real time. Nobody chose the size of a drawn run, so that is no failure.
@@ -57,7 +48,7 @@ pub(crate) fn argument(plan: &Plan) -> &'static str {
 /// A run that has missed a bound may be stuck, and its limit of real time must not hide that.
 pub(crate) fn is_cut_off(plan: &Plan, report: &Report) -> bool {
     let advances = report.signature == WALL_LIMIT && report.stood_still == Some(false);
-    advances && report.overruns.is_empty() && (is_generated(plan) || plan.slack.is_some())
+    advances && report.overruns.is_empty() && (plan.origin == Origin::Generated || plan.allows_slow)
 }
 
 #[cfg(test)]
@@ -65,6 +56,7 @@ mod tests {
     use super::*;
     use crate::outcome::overrun::Overrun;
     use crate::outcome::report::Report;
+    use crate::scenario::Scenario;
 
     #[test]
     fn only_a_drawn_run_that_advances_within_its_bounds_is_cut_off() {

@@ -89,11 +89,9 @@ pub(crate) fn write(
     let parsed = parsed.map_err(unread)?;
     let line = goal.line.and_then(|line| Some(lines(&parsed)[lines(&scenario).iter().position(|own| *own == line)?]));
     let profile = goal.profile;
-    // The file has other lines than the plan.
-    let moved = lines(&scenario).into_iter().zip(lines(&parsed));
-    let slack = lab.kept.plan.slack.as_ref().map(|slack| slack.renumbered(moved));
+    let allows_slow = lab.kept.plan.allows_slow;
     let run = |scenario: &Scenario, seed| {
-        let setup = lab.kept.setup(Plan { slack: slack.clone(), ..Plan::resolve_as(scenario, seed, profile) }, None);
+        let setup = lab.kept.setup(Plan { allows_slow, ..Plan::resolve_as(scenario, seed, profile) }, None);
         Setup { directory: parsed.directory.clone(), ..setup }
     };
 

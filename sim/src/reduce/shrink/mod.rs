@@ -133,8 +133,8 @@ impl Lab<'_> {
     }
 
     fn plan(&self, scenario: &Scenario, seed: u64) -> Plan {
-        // Without the slack, a stuck run could shrink to one that is only slow.
-        Plan { slack: self.kept.plan.slack.clone(), ..Plan::resolve_as(scenario, seed, self.goal.profile) }
+        // Without overtime, a stuck run could shrink to one that is only slow.
+        Plan { allows_slow: self.kept.plan.allows_slow, ..Plan::resolve_as(scenario, seed, self.goal.profile) }
     }
 
     fn run(&self, plan: Plan, until: Option<Period>) -> Result<(Report, Seen), Halt> {

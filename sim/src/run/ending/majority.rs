@@ -20,7 +20,7 @@ use engine::types::{LogId, NodeId, RegionId};
 use futures::future::{join, join_all};
 use madsim::time::sleep;
 
-use super::statements::{STATEMENT, kind_of, refill};
+use super::statements::{kind_of, refill};
 use super::{Finale, Ran};
 use crate::oracle::{ClientOracle, Loss, Violation};
 use crate::outcome::account::Skip;
@@ -249,18 +249,15 @@ impl Finale {
 
     /// Sends the statement until it succeeds. Only the options of a scenario may refuse a query.
     async fn insist(&self, sql: &str) -> Result<Output, Failed> {
-        let mut deadline = Deadline::new(&self.hub, STATEMENT, self.timeout());
+        let deadline = Deadline::start(&self.hub);
         loop {
-            match self.clients.execute(OPERATOR, sql, deadline.timeout(self.timeout())).await {
-                Ok(output) => {
-                    deadline.met();
-                    return Ok(output);
-                }
+            match self.clients.execute(OPERATOR, sql, self.timeout()).await {
+                Ok(output) => return Ok(output),
                 Err(engine::Error::Invalid { code: Invalid::QueryTooLarge, .. }) if sql.starts_with("SELECT") => {
                     return Ok(Output::Done);
                 }
                 Err(err) if deadline.is_over() => return Err(failed(&err, format!("{sql}: {err}"))),
-                Err(_) => sleep(Duration::from_millis(200)).await,
+                Err(_) => deadline.pause(Duration::from_millis(200)).await,
             }
         }
     }

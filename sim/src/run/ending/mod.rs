@@ -33,7 +33,7 @@ use futures::future::try_join_all;
 pub(super) use self::operator::Catalog;
 use super::clients::{Clients, quoted};
 use super::cluster::Cluster;
-use super::deadline::Deadline;
+use super::deadline::{ATTEMPT, Deadline};
 use super::hub::{Hub, now};
 use super::inject::Injector;
 use super::probes::{self, Versions};
@@ -71,7 +71,7 @@ pub(super) struct Finale {
     hub: Hub,
     /// The running step and the number of its draws. They name the next draw, so no step changes those of another.
     turn: Cell<(Ending, u64)>,
-    /// Replaces the usual timeout while a minority is sick.
+    /// Replaces the usual time of an attempt while work is demanded beside faults.
     bound: Cell<Option<Duration>>,
     /// The tables that need a sick node for a majority, and the views that read them. No work is demanded of those.
     excused: RefCell<BTreeSet<TableId>>,
@@ -293,14 +293,14 @@ impl Finale {
 
     /// Asks the leaders of the region to hand over, until the replica has led.
     async fn elect(&self, (node, region, replica): (NodeId, RegionId, ReplicaId)) -> Result<(), Failed> {
-        let mut deadline = Deadline::new(&self.hub, "the time of a leader transfer", self.timeout());
+        let deadline = Deadline::start(&self.hub);
         let mut again = now();
         loop {
             let leader = self.hub.state().leader(region);
             if leader == Some(node) || !self.exists(replica) {
                 return Ok(());
             }
-            if deadline.is_over() {
+            if self.gives_up(&deadline) {
                 return Err(late(format!("replica {replica} of {region} on {node} does not become the leader")));
             }
             if let Some(leader) = leader.filter(|_| now() >= again)
@@ -309,7 +309,7 @@ impl Finale {
             {
                 again = now() + Duration::from_millis(self.cluster.options().election_max_ms);
             }
-            madsim::time::sleep(POLL).await;
+            deadline.pause(POLL).await;
         }
     }
 
@@ -320,12 +320,12 @@ impl Finale {
 
     /// Waits until `open` names nothing.
     async fn until(&self, open: &dyn Fn() -> Option<String>) -> Result<(), Failed> {
-        let mut deadline = Deadline::new(&self.hub, "the time of an ending's wait", self.timeout());
+        let deadline = Deadline::start(&self.hub);
         while let Some(why) = open() {
-            if deadline.is_over() {
+            if self.gives_up(&deadline) {
                 return Err(late(why));
             }
-            madsim::time::sleep(POLL).await;
+            deadline.pause(POLL).await;
         }
         Ok(())
     }
@@ -404,8 +404,14 @@ impl Finale {
         }
     }
 
+    /// The time of one attempt.
     fn timeout(&self) -> Duration {
-        self.bound.get().unwrap_or_else(|| calm::recovery_time(&self.cluster))
+        self.bound.get().unwrap_or(ATTEMPT)
+    }
+
+    /// Whether a wait ends unmet: at its deadline, or after one attempt if its work is no longer owed.
+    fn gives_up(&self, deadline: &Deadline) -> bool {
+        deadline.is_over() || deadline.waited() > self.timeout() && self.has_lost_its_premise()
     }
 
     /// The nodes that have a disk.

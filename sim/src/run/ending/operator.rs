@@ -28,7 +28,7 @@ use crate::oracle::remedy::{self, Remedy};
 use crate::outcome::account::Demand;
 use crate::run::calm;
 use crate::run::clients::quoted;
-use crate::run::deadline::Deadline;
+use crate::run::deadline::{ATTEMPT, Deadline};
 use crate::run::hub::now;
 use crate::run::steps::{Failed, failed};
 
@@ -127,14 +127,13 @@ impl Finale {
 
     /// The time that the engine gets before a remedy.
     fn time_alone(&self) -> Duration {
-        let whole = calm::recovery_time(&self.cluster);
         // A procedure may still drop or move the region.
         let is_hopeless = self.hub.state().meta.procedures().next().is_none()
             && self.survey().regions.values().any(|group| self.needs_operator(group));
         if !is_hopeless || self.hub.draws().range(format_args!("calm/patience"), 0..PATIENT_RUNS) == 0 {
-            return whole;
+            return ATTEMPT;
         }
-        whole.min(3 * Duration::from_millis(self.cluster.options().election_max_ms))
+        ATTEMPT.min(3 * Duration::from_millis(self.cluster.options().election_max_ms))
     }
 
     /// Whether a replica is closed, or a majority is erased. Damaged files may still be repaired.
@@ -150,7 +149,7 @@ impl Finale {
         let mut deadline = now() + self.time_alone();
         let mut has_read = false;
         loop {
-            let is_over = |postponed| {
+            let is_over = |_: &str, postponed| {
                 deadline += postponed;
                 now() > deadline
             };
@@ -231,10 +230,9 @@ impl Finale {
     }
 
     async fn repeat_recovery(&self, sql: &str) -> Result<Catalog, Failed> {
-        let mut deadline = Deadline::new(&self.hub, "the time of the operator's recovery", 2 * self.timeout());
+        let deadline = Deadline::start(&self.hub);
         loop {
-            let Err(err) = self.clients.execute(OPERATOR, sql, deadline.timeout(self.timeout())).await else {
-                deadline.met();
+            let Err(err) = self.clients.execute(OPERATOR, sql, self.timeout()).await else {
                 return Ok(Catalog::Kept);
             };
             let is_refused = matches!(err, Error::Invalid { code: Invalid::OutOfRange, .. });

@@ -10,7 +10,6 @@ use super::work::Work;
 use super::{Finale, Ran};
 use crate::outcome::Outcome;
 use crate::outcome::account::Skip;
-use crate::run::calm;
 use crate::run::clients::quoted;
 use crate::run::hub::now;
 use crate::run::steps::Failed;
@@ -151,7 +150,6 @@ impl Finale {
                 step.map(|one| format!("{} of {} is at {}", one.kind(), one.subject.name(), one.state.step().name()));
             step.or(state.meta.is_reshaping().then(|| "meta starts no step".to_string()))
         };
-        let placement = || Vec::from_iter(self.hub.state().meta.regions().cloned());
         // An emptied node still serves the running scans of a replaced view, for `version_keep_ms`.
         let kept_until = now() + Duration::from_millis(self.cluster.options().version_keep_ms);
         let serves_scans = || {
@@ -160,8 +158,13 @@ impl Finale {
                 && self.replicas_on(minority.nodes[0]).is_empty()
                 && self.hub.state().meta.procedures().any(|one| one.kind() == "drop_view")
         };
-        self.bound.set(Some(self.timeout() + calm::copy_time(&self.cluster)));
-        let changed = self.while_advancing(&open, &|| (placement(), serves_scans().then(now))).await;
+        let changed = async {
+            while self.until(&|| open().filter(|_| !serves_scans())).await.map(|()| open())?.is_some() {
+                madsim::time::sleep(Duration::from_secs(1)).await;
+            }
+            Ok(())
+        };
+        let changed = changed.await;
         if minority.is_grave && !is_safe() {
             return Err(Failed::new(Outcome::Safety, "the well nodes have lost the majority of a region".to_string()));
         }

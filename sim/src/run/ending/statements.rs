@@ -22,9 +22,6 @@ use crate::text::in_seconds;
 
 const CLIENT: &str = "ending";
 
-/// The name of a statement's time in the list of slow runs.
-pub(super) const STATEMENT: &str = "the time of an ending's statement";
-
 /// The time before a statement is sent again.
 const BACKOFF: Duration = Duration::from_millis(200);
 
@@ -123,34 +120,31 @@ impl Finale {
         what: &str,
         mut send: impl AsyncFnMut(Duration) -> engine::Result<T>,
     ) -> Result<engine::Result<T>, Failed> {
-        let mut deadline = Deadline::new(&self.hub, STATEMENT, self.timeout());
+        let deadline = Deadline::start(&self.hub);
         let of_others = self.undecided();
-        let mut at_the_bound: Option<(Duration, Error)> = None;
+        let mut first_late: Option<(Duration, Error)> = None;
         loop {
-            let answer = send(deadline.timeout(self.timeout())).await;
+            let answer = send(self.timeout()).await;
             let Err(err) = &answer else {
-                deadline.met();
                 self.account(Ok(()));
                 return Ok(answer);
             };
             let cause: &Error = if let Error::Partial { cause, .. } = err { cause } else { err };
             // The attempt that timed out may be stuck in its procedure, and make the engine refuse the later ones.
-            let may_be_stuck = deadline.is_missed() && !self.undecided().is_subset(&of_others);
+            let may_be_stuck = first_late.is_some() && !self.undecided().is_subset(&of_others);
             if !may_be_stuck && let Some(skip) = self.excuse(cause) {
-                deadline.met();
                 self.account(Err(skip));
                 self.note(&format!("refused with {}", cause.code()));
                 return Ok(answer);
             }
 
-            let is_over = deadline.is_over();
-            if deadline.is_missed() {
-                let (at, first) = at_the_bound.get_or_insert_with(|| (now(), err.clone()));
-                if is_over || self.has_lost_its_premise() {
+            if deadline.waited() >= self.timeout() {
+                let (at, first) = first_late.get_or_insert_with(|| (now(), err.clone()));
+                if self.gives_up(&deadline) {
                     return Err(stuck(what, err, *at, first));
                 }
             }
-            madsim::time::sleep(BACKOFF).await;
+            deadline.pause(BACKOFF).await;
         }
     }
 
@@ -193,7 +187,7 @@ impl Finale {
 fn stuck(what: &str, latest: &Error, at: Duration, first: &Error) -> Failed {
     let mut text = format!("{what}: {latest}");
     if latest != first {
-        text += &format!("\nat its bound, at {}: {first}", in_seconds(at));
+        text += &format!("\nat its first timeout, at {}: {first}", in_seconds(at));
     }
     failed(first, text)
 }

@@ -13,6 +13,7 @@ use crate::net::FrameFate;
 use crate::oracle::bounds::Bounds;
 use crate::oracle::stalls;
 use crate::outcome::overrun::Overrun;
+use crate::plan::deadline::DEADLINE;
 use crate::run::branch::Branches;
 use crate::run::inject::{History, Listener};
 use crate::scenario::Scenario;
@@ -157,11 +158,11 @@ fn a_region_that_serves_late_is_slow_and_one_that_never_does_is_stuck() {
 }
 
 #[test]
-fn a_statement_that_ends_late_is_slow_and_one_that_never_does_is_stuck() {
-    for (bounds, is_stuck) in [(2, false), (12, true)] {
-        with_overtime(is_stuck, async move |finale, bound| {
-            silence(finale, bounds * bound);
-            finale.demand(Work::Read).await
+fn a_statement_may_take_longer_than_an_attempt_but_not_than_the_deadline() {
+    for (time, is_met) in [(DEADLINE.duration() / 4, true), (2 * DEADLINE.duration(), false)] {
+        with_cluster(1, async move |finale, _| {
+            silence(finale, time);
+            assert_eq!(finale.demand(Work::Read).await.is_ok(), is_met);
         });
     }
 }
@@ -178,7 +179,6 @@ fn duplicate() -> engine::Error {
 
 /// Sends a request whose `first` attempt outlasts its bound, and whose later ones are refused.
 async fn refused_after(finale: &Finale, first: impl AsyncFn()) -> Result<engine::Result<()>, Failed> {
-    finale.hub.state().bounds = Bounds::new(true);
     let mut is_first = true;
     let send = async |within| {
         if !std::mem::take(&mut is_first) {
@@ -192,12 +192,11 @@ async fn refused_after(finale: &Finale, first: impl AsyncFn()) -> Result<engine:
 }
 
 #[test]
-fn a_late_statement_is_slow_beside_the_open_procedure_of_another() {
+fn a_late_statement_may_be_refused_beside_the_open_procedure_of_another() {
     with_cluster(1, async |finale, _| {
         hold_a_truncate(finale).await;
         assert_eq!(refused_after(finale, async || {}).await.unwrap(), Err(duplicate()));
         assert_eq!(finale.hub.state().meta.procedures().count(), 1);
-        assert_eq!(Vec::from_iter(finale.hub.state().overruns().iter().map(Overrun::is_stuck)), [false]);
     });
 }
 
@@ -207,6 +206,6 @@ fn a_statement_whose_own_procedure_stays_open_is_stuck_and_shows_its_latest_erro
         let failed = refused_after(finale, async || hold_a_truncate(finale).await).await.unwrap_err();
         let (latest, first) = failed.what.split_once('\n').unwrap();
         assert_eq!((failed.outcome, latest), (Outcome::Liveness, &*format!("the statement: {}", duplicate())));
-        assert!(first.starts_with("at its bound, at ") && first.contains("[deadline]"), "{first}");
+        assert!(first.starts_with("at its first timeout, at ") && first.contains("[deadline]"), "{first}");
     });
 }

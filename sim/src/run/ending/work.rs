@@ -210,7 +210,7 @@ impl Finale {
                 (seen, since) = (progress(), now());
             }
             let (waited, bound) = (now() - since, self.timeout());
-            let what = "the time between two steps of a fill or a change";
+            let what = "the time between two steps of a fill";
             let goes_on = || self.hub.tolerates(Overrun::of_time(what, waited, bound)) && !self.has_lost_its_premise();
             if waited > bound && !goes_on() {
                 return Err(late(why));

@@ -187,8 +187,8 @@ impl<'a> Explorer<'a> {
         Explorer { base, settings }
     }
 
-    /// Applies the sweep's `--allow slow`. Only the relaxed plan shows which steps must end.
-    pub(crate) fn with_slack_of(mut self, sweep: &Sweep<'_>) -> Explorer<'a> {
+    /// Applies the sweep's `--allow slow`.
+    pub(crate) fn with_overtime_of(mut self, sweep: &Sweep<'_>) -> Explorer<'a> {
         sweep.allow_slow(&mut self.base);
         self
     }

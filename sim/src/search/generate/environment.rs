@@ -40,11 +40,6 @@ pub(super) fn draw(dice: &Dice, deal: Deal, nodes: u64) -> Environment {
     environment
 }
 
-/// The factor for the limits of virtual time in a run.
-pub(super) fn slowdown(environment: Environment) -> u64 {
-    if environment.is_usual() { 1 } else { 3 }
-}
-
 /// Raises the timeouts that are shorter than one vote takes. They are legal, but no election would end.
 pub(super) fn raise_timeouts(settings: &mut Settings, environment: Environment) {
     if environment.is_usual() {
@@ -106,7 +101,7 @@ impl Walk {
         let join = |level: u64| format!(" JOIN {table} AS t{level} ON t{}.n + 1 = t{level}.k", level - 1);
         let joins: String = (1..=self.dice.range(3, 7)).map(join).collect();
         let query = format!("SELECT t0.n, count(*) AS c FROM {table} AS t0{joins} GROUP BY t0.n");
-        let wait = format!("WAIT FOR MATERIALIZED VIEW {view} TIMEOUT '8m'");
+        let wait = format!("WAIT FOR MATERIALIZED VIEW {view}");
         for sql in [
             format!("CREATE MATERIALIZED VIEW {view} {options} AS {query}"),
             wait.clone(),

@@ -16,7 +16,6 @@ use crate::scenario::build;
 use crate::scenario::fault::{
     Activity, Cutoff, DiskEffect::*, DiskFault, DiskOp, DiskOp::*, Fault, FileClass, FileClass::*, MessageEffect,
 };
-use crate::scenario::period::Period;
 use crate::scenario::target::{Region, Regions, Target};
 use crate::scenario::{Action, Until, Wait};
 
@@ -362,12 +361,13 @@ impl Walk {
         }
         self.faults.has_damaged = true;
         let node = self.target();
-        // A copy takes a round trip for each chunk, so the wait grows as the run's budget does.
-        let within = Period::ms(240_000 * super::environment::slowdown(self.scenario.cluster.environment));
         for _ in 0..2 {
             let how = self.dice.pick(&[Fault::Wipe, Fault::Wipe, Fault::WipeLog, Fault::WipeReplica][..]);
             self.inject(build::kill(how, node.clone(), 100));
-            self.steps.push(Action::Wait(Wait { until: Until::Converged(Regions::All), within }));
+            self.steps.push(Action::Wait(Wait {
+                until: Until::Converged(Regions::All),
+                within: crate::plan::deadline::DEADLINE,
+            }));
             self.act(true);
         }
         true

@@ -343,7 +343,7 @@ impl Walk {
                 self.control(Job { is_limited: false, ..limited }, "ALTER", " UNSET rate_limit");
             }
         }
-        let statement = Statement::new(format!("WAIT FOR {} TIMEOUT '8m'", job.object()));
+        let statement = Statement::new(format!("WAIT FOR {}", job.object()));
         let statement = statement.or_if(self.is_fragile(job), VIEW_FAILED);
         self.catalog.put_job(Job { is_ready: true, is_paused: false, ..job.clone() });
         self.push(statement);

@@ -124,6 +124,7 @@ use std::path::Path;
 use self::actions::Feature;
 pub(crate) use self::cost::bound_options;
 use self::walk::Walk;
+use crate::plan::deadline::FLAT_BUDGET;
 use crate::plan::{Origin, Plan};
 use crate::scenario::build::{self, millis, named};
 use crate::scenario::fault::{Fault, Profile};
@@ -153,7 +154,9 @@ pub(crate) fn generate(seed: u64, directory: &Path, profile: Profile) -> Result<
         let print = command(&["fuzz", "--print", &seed.to_string()]);
         format!("the generated scenario of seed {seed} is invalid (`{print}` shows it)\n{err}")
     })?;
-    let plan = Plan { origin: Origin::Generated, ..Plan::resolve_as(&scenario, seed, profile) };
+    // No timeout fails a run of this profile, so a long wait is useless.
+    let budget = if profile == Profile::Unbounded { Scenario::USUAL_BUDGET } else { scenario.budget };
+    let plan = Plan { origin: Origin::Generated, budget, ..Plan::resolve_as(&scenario, seed, profile) };
     Ok((scenario, plan))
 }
 
@@ -169,8 +172,7 @@ fn finish(walk: Walk) -> Scenario {
     let has_latent_damage = steps.iter().any(|step| matches!(step, Action::Fault(Fault::Corrupt(_))));
     scenario.steps = build::steps(steps);
     scenario.cluster.options = options::with_settings(&scenario.cluster.options, &settings.first);
-
-    scenario.budget.ms *= environment::slowdown(scenario.cluster.environment);
+    scenario.budget = FLAT_BUDGET;
 
     let disks = &mut scenario.cluster.disks;
     disks.sector_bytes = dice.percent(40).then(|| dice.pick(&[8, 64, 4_096]));

@@ -5,7 +5,6 @@ use super::script::{JOB_FAILED, VIEW_FAILED};
 use super::topics;
 use super::walk::Walk;
 use crate::scenario::build::named;
-use crate::scenario::period::Period;
 use crate::scenario::{Action, Statement, Until, Wait};
 
 impl Walk {
@@ -25,7 +24,7 @@ impl Walk {
         let loses_successor = !either.is_fragile && self.dice.percent(20);
         if loses_successor {
             let until = Until::Event(named("ProcedureStep with step = closing"));
-            self.steps.push(Action::Wait(Wait { until, within: Period::ms(480_000) }));
+            self.steps.push(Action::Wait(Wait { until, within: crate::plan::deadline::DEADLINE }));
             self.push(Statement::new(format!("CANCEL JOB OF {}", old.name)).or(&["unsupported"]));
             self.read_either(1, &either);
             self.catalog.put_job(job.clone());

@@ -190,7 +190,7 @@ impl Walk {
 
     fn wait_for_filter(&mut self, sink: &Sink) {
         self.write_to_feeder(sink);
-        self.send_to_sink(sink, format!("WAIT FOR MATERIALIZED VIEW {} TIMEOUT '8m'", sink.feeder()));
+        self.send_to_sink(sink, format!("WAIT FOR MATERIALIZED VIEW {}", sink.feeder()));
     }
 
     fn create_sink(&mut self, sink: &mut Sink) {
@@ -519,7 +519,7 @@ impl Walk {
         let may_refuse = sink.has_new_topic && !sink.reuses_topic;
         let may_last = may_refuse || !sink.has_unique_key && !sink.accepts_duplicates;
         let wait =
-            Statement::new(format!("WAIT FOR SINK {} TIMEOUT '{}'", sink.name, if may_last { "20s" } else { "8m" }));
+            Statement::new(format!("WAIT FOR SINK {}{}", sink.name, if may_last { " TIMEOUT '20s'" } else { "" }));
         let may_fail = sink.may_have_expired && !sink.accepts_retention;
         self.push_to_sink(sink, wait.or_if(may_fail, &["view_failed"]).or_if(may_last, &["deadline"]));
     }

@@ -390,7 +390,7 @@ impl Walk {
         if must_skip || restarts || source.is_paused {
             self.resume_source(source);
         }
-        let statement = Statement::new(format!("WAIT FOR SOURCE {} TIMEOUT '8m'", source.name));
+        let statement = Statement::new(format!("WAIT FOR SOURCE {}", source.name));
         self.push(statement.or_if(source.may_have_gap, &["source_stopped"]));
     }
 

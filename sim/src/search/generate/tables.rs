@@ -333,7 +333,7 @@ impl Walk {
             self.define(Statement::new(drop.clone()).or(&["has_dependants"]));
             self.join_all();
             // If both succeeded, the fill would never end.
-            let wait = format!("WAIT FOR {} TIMEOUT '8m'", object.replace("IF EXISTS ", ""));
+            let wait = format!("WAIT FOR {}", object.replace("IF EXISTS ", ""));
             let wait = Statement::new(wait).or(&["unknown_table", "unknown_index"]);
             self.push(wait.or_if(self.settings.fail_views(), &["view_failed"]));
             self.define(Statement::new(format!("DROP {object}")));

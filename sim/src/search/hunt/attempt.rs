@@ -93,7 +93,7 @@ impl<'a> Hunt<'a> {
     /// Runs `base` to list its points, and then one drawn trial. If `base` fails or has no point, it is the result.
     fn explore(&self, turn: &Turn<'_>, base: Case<'a>) -> Result<Attempt<'a>, Unfinished> {
         let settings = Settings { whole_run: base.is_generated, ..Settings::default() };
-        let explorer = Explorer::of(base, settings).with_slack_of(self.sweep);
+        let explorer = Explorer::of(base, settings).with_overtime_of(self.sweep);
         let base = explorer.case_of(None);
         let mut report = self.run(turn, &base, true)?;
         let points = std::mem::take(&mut report.points);
