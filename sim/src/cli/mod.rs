@@ -183,7 +183,7 @@ enum Allowed {
     Unreviewed,
     /// No scenario uses a snapshot file, as after a scenario was renamed or lost.
     Unused,
-    /// A generated or varied run misses a bound on time or work, and meets the demand within ten times that bound more.
+    /// A generated or varied run stalls or misses a bound on work, and meets the demand within ten times that bound more.
     /// Too many such runs still fail, and so does a bound that a scenario sets.
     Slow,
 }
@@ -191,7 +191,7 @@ enum Allowed {
 /// The only value of `--allow` for a search or a replay.
 #[derive(Debug, Args)]
 struct AllowSlow {
-    /// Let a generated or varied run that misses a bound on time or work go on, for ten times that bound. If it then meets
+    /// Let a generated or varied run that stalls or misses a bound on work go on, for ten times that bound. If it then meets
     /// the demand, it is only listed as slow.
     #[arg(long, value_name = "WHAT", value_parser = ["slow"])]
     allow: Option<String>,

@@ -1,13 +1,13 @@
 //! The one deadline of every wait whose time no user has chosen. Pure.
 //!
-//! The [check of stalls](crate::oracle::stalls) is the only tight bound on progress. A total time would have to predict
+//! The [check of stalls](crate::oracle::stalls) bounds each step of the work. A total time would have to predict
 //! how much work remains, so the deadline is flat: it only ends a run whose work goes on for ever.
 
 use std::collections::BTreeSet;
 
 use engine::sql;
 
-use super::{Leeway, Origin, Plan};
+use super::{Leeway, Plan};
 use crate::outcome::line::Line;
 use crate::scenario::answer::{DEADLINE as TIMED_OUT, PARTIAL, UNKNOWN_OUTCOME};
 use crate::scenario::clients::{Clients, STEPS, settings};
@@ -25,10 +25,25 @@ pub(crate) const FLAT_BUDGET: Period = Period::ms(2 * DEADLINE.ms);
 /// The timeout of a `wait` that sets none.
 const USUAL_WAIT: Period = Period::ms(60_000);
 
+impl Step {
+    /// Whether it may take until the deadline.
+    pub(crate) fn has_deadline(&self) -> bool {
+        let is_deadline =
+            |within: Option<Period>, unknown| within.map_or(unknown == Unknown::Retry, |time| time == DEADLINE);
+        match &self.action {
+            Action::Wait(wait) => wait.within == DEADLINE,
+            Action::Sql(one) => is_deadline(one.within, one.unknown) && !has_timeout_clause(&one.sql),
+            Action::Load(load) => is_deadline(load.within, load.unknown),
+            _ => false,
+        }
+    }
+}
+
 impl Plan {
-    /// Whether no user has chosen the budget.
-    pub(crate) fn has_flat_budget(&self) -> bool {
-        self.origin != Origin::Written && self.budget == FLAT_BUDGET
+    /// Replaces a budget that no user has chosen.
+    pub(crate) fn flatten_budget(&mut self) {
+        self.budget = self.budget.max(FLAT_BUDGET);
+        self.has_flat_budget = true;
     }
 
     /// Gives the deadline to each step of a relaxed plan that must end, unless the `written` plan sets its timeout.
@@ -49,7 +64,7 @@ impl Plan {
 
         self.give_deadline(&|line| !kept.contains(&line));
         if !has_own_budget {
-            self.budget = FLAT_BUDGET;
+            self.flatten_budget();
         }
     }
 
@@ -112,12 +127,7 @@ step = [
 
     /// Whether the budget is flat, and the lines of the steps that have the deadline.
     fn flat(plan: &Plan) -> (bool, Vec<u32>) {
-        let has_deadline = |step: &&Step| match &step.action {
-            Action::Wait(wait) => wait.within == DEADLINE,
-            Action::Sql(one) => one.within == Some(DEADLINE) && !has_timeout_clause(&one.sql),
-            _ => false,
-        };
-        (plan.has_flat_budget(), plan.steps.iter().filter(has_deadline).map(Step::id).collect())
+        (plan.has_flat_budget, plan.steps.iter().filter(|step| step.has_deadline()).map(Step::id).collect())
     }
 
     #[test]
@@ -139,7 +149,7 @@ step = [
 
     #[test]
     fn the_overtime_of_a_stored_plan_becomes_the_deadline() {
-        let text = Plan { origin: Origin::Generated, ..plan("") }.to_toml().unwrap();
+        let text = plan("").to_toml().unwrap();
         let read = Plan::read(&format!("{text}\n[slack]\nbudget = true\nsteps = [7, 9]\n"), "plan.toml").unwrap();
         assert_eq!((read.allows_slow, flat(&read)), (true, (true, vec![7, 9])));
     }

@@ -44,6 +44,9 @@ pub struct Plan {
     pub profile: Profile,
     /// Virtual time after which the run has failed.
     pub budget: Period,
+    /// No user has chosen the budget, so the work budget does not grow with it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_flat_budget: bool,
     /// The calm waits for the written ends of the faults.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wait_for_faults: bool,
@@ -244,6 +247,7 @@ impl Plan {
             dropped: Vec::new(),
             origin: Origin::Written,
             has_company: false,
+            has_flat_budget: false,
             allows_slow: false,
             drawn: Vec::new(),
             branches: Vec::new(),

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use toml::de::{DeTable, Deserializer, Error, ValueDeserializer};
 
-use super::deadline::FLAT_BUDGET;
 use super::{Origin, Plan};
 
 /// Before plans had an origin, these names meant the two generators.
@@ -38,7 +37,7 @@ pub(super) fn parse(text: &str) -> Result<Plan, Error> {
         plan.allows_slow = true;
         plan.give_deadline(&|line| slack.steps.contains(&line));
         if slack.budget {
-            plan.budget = plan.budget.max(FLAT_BUDGET);
+            plan.flatten_budget();
         }
     }
     Ok(plan)

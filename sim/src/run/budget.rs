@@ -12,17 +12,27 @@ use crate::outcome::Outcome;
 use crate::outcome::cause::{Cause, Failed};
 use crate::outcome::report::Report;
 use crate::plan::Plan;
+use crate::plan::deadline::DEADLINE;
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 
 /// The failure of a run that used up its virtual time. It names the work in flight.
 pub(super) fn budget_failure(plan: &Plan, hub: &Hub) -> Failed {
-    if let Some(failed) = hub.state().unconverged.take() {
-        return failed;
-    }
     let waits = Vec::from_iter(hub.state().under_way.iter().cloned()).join(", ");
     let what = format!("the budget of {} of virtual time is used up: it waits for {waits}", plan.budget);
     Failed { outcome: Outcome::Liveness, cause: Cause::Budget(plan.budget.to_string()), what }
+}
+
+/// Fails a run whose budget has ended during the checks. A wait that has given up for that reason keeps its own failure.
+pub(super) fn within_budget<T>(plan: &Plan, hub: &Hub, checked: Result<T, Failed>) -> Result<T, Failed> {
+    if !hub.state().is_over_budget {
+        return checked;
+    }
+    let used_up = budget_failure(plan, hub);
+    Err(match checked {
+        Ok(_) => used_up,
+        Err(failed) => Failed { what: format!("{}\n{}", failed.what, used_up.what), ..failed },
+    })
 }
 
 /// Ready when the budget is used up, unless the ending has begun. Its steps have their own timeouts.
@@ -55,9 +65,15 @@ pub(super) async fn out_of_budget(
     if verdict.get().is_some() {
         std::future::pending::<()>().await;
     }
+
+    // A wait of the simulator knows better what is missing. Its attempt in flight gets the time to end.
+    if hub.state().is_calm() || is_judging.load(Ordering::Relaxed) {
+        hub.state().is_over_budget = true;
+        sleep_in_a_task(DEADLINE.duration() / 2).await;
+    }
 }
 
 /// Sleeps in a task of its own: each event wakes the caller, and madsim keeps a timer for each poll of a `Sleep`.
-async fn sleep_in_a_task(time: Duration) {
+pub(super) async fn sleep_in_a_task(time: Duration) {
     drop(madsim::task::spawn(madsim::time::sleep(time)).await);
 }

@@ -46,29 +46,26 @@ impl Retention {
 /// Waits until no procedure runs, the replicas agree, and the views have caught up.
 pub(super) async fn converge(cluster: &Cluster, hub: &Hub) -> Result<(), Failed> {
     let mut deadline = Deadline::start(hub);
-    let is_over = |why: &str, postponed| {
+    let is_over = |postponed| {
         deadline.postpone(postponed);
-        let what = format!("not converged {} s after the faults were lifted: {why}", deadline.waited().as_secs());
-        let open = Failed { outcome: Outcome::Liveness, cause: Cause::Convergence(Part::Replicas), what };
-        hub.state().unconverged = Some(open);
         deadline.is_over()
     };
-    let ended = until_converged(cluster, hub, is_over).await;
-    let open = hub.state().unconverged.take();
-    match open.filter(|_| ended.is_err()) {
-        // With an exemption, the other oracles still check the state.
-        Some(failed) if !hub.state().excuse(&late(&failed.what)) => Err(failed),
-        _ => Ok(()),
+    let Err(why) = until_converged(cluster, hub, is_over).await else { return Ok(()) };
+    let what = format!("not converged {} s after the faults were lifted: {why}", deadline.waited().as_secs());
+    // With an exemption, the other oracles still check the state.
+    if hub.state().excuse(&late(&what)) {
+        return Ok(());
     }
+    Err(Failed { outcome: Outcome::Liveness, cause: Cause::Convergence(Part::Replicas), what })
 }
 
 /// The error says what is still open when the time `is_over`.
 ///
-/// The time for which an option puts work off counts toward no bound. `is_over` gets what is open, and that time since its last call.
+/// The time for which an option puts work off counts toward no bound. `is_over` gets that time since its last call.
 pub(super) async fn until_converged(
     cluster: &Cluster,
     hub: &Hub,
-    mut is_over: impl FnMut(&str, Duration) -> bool,
+    mut is_over: impl FnMut(Duration) -> bool,
 ) -> Result<(), String> {
     let lost = lost(cluster);
     let started = now();
@@ -89,7 +86,7 @@ pub(super) async fn until_converged(
         // Most clusters converge within seconds. A long wait backs off.
         let pause = ((now() - started) / 50).clamp(Duration::from_millis(200), Duration::from_secs(1));
         let is_postponed = retention.goes_on(cluster, hub);
-        if is_over(&why, if is_postponed { pause } else { Duration::ZERO }) {
+        if is_over(if is_postponed { pause } else { Duration::ZERO }) {
             return Err(why);
         }
         if is_postponed {
@@ -126,15 +123,12 @@ pub(super) async fn check_replicas(cluster: &Cluster, hub: &Hub, versions: Versi
 
 /// Reads the catalog, as soon as the replicas of meta have reopened.
 pub(super) async fn read_catalog(clients: &Clients) -> Result<(), Failed> {
-    let hub = clients.hub();
-    let deadline = Deadline::start(hub);
+    let deadline = Deadline::start(clients.hub());
     loop {
         let read = clients.learn().await.map_err(|err| unreadable(Part::Catalog, "the catalog", &err));
         if read.is_ok() || deadline.is_over() {
-            hub.state().unconverged = None;
             return read;
         }
-        hub.state().unconverged = read.err();
         deadline.pause(Duration::from_secs(1)).await;
     }
 }

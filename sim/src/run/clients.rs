@@ -248,7 +248,7 @@ impl Clients {
     async fn until_answered<F: Future<Output = Result<Output>>>(&self, send: impl Fn(Duration) -> F) -> Result<Output> {
         let deadline = Deadline::start(&self.hub);
         loop {
-            let output = send(QUERY_TIMEOUT).await;
+            let output = send(deadline.attempt(QUERY_TIMEOUT)).await;
             // Beside faults, no answer is owed.
             if !output.as_ref().is_err_and(has_timed_out) || !self.hub.state().is_calm() || deadline.is_over() {
                 return output;

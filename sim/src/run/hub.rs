@@ -109,8 +109,8 @@ pub(crate) struct State {
     pub(super) tape: Option<Tape>,
     /// What the scenario is doing now. A run that does not end reports it.
     pub under_way: BTreeSet<String>,
-    /// Why the cluster has not converged, while the run waits for that. It is the failure if the budget ends first.
-    pub unconverged: Option<crate::outcome::cause::Failed>,
+    /// The budget has ended during a wait of the simulator. That wait gives up at its next probe.
+    pub is_over_budget: bool,
     /// The step that runs now.
     pub(super) step: Option<Step>,
     /// What has become of each demand so far.
@@ -180,7 +180,7 @@ impl Hub {
             logbook: Logbook::default(),
             tape: trace.is_heard().then(|| Tape::new(trace.clone())),
             under_way: BTreeSet::new(),
-            unconverged: None,
+            is_over_budget: false,
             step: None,
             account: plan.demands(),
             checks: Checks::default(),

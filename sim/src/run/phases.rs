@@ -16,7 +16,7 @@ use madsim::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 use super::actors::{Actors, excuse_timeout};
-use super::budget::budget_failure;
+use super::budget::{budget_failure, within_budget};
 use super::clients::Clients;
 use super::cluster::Cluster;
 use super::ending::{Catalog, Finale};
@@ -69,10 +69,10 @@ impl Run {
         // The calm has a work budget too.
         let catalog = tokio::select! {
             biased;
-            checked = self.calm_and_check(plan, &finale, is_whole) => checked?,
-            failed = work::until_used_up(plan, &hub, &injector) => return Err(failed),
+            checked = self.calm_and_check(plan, &finale, is_whole) => checked,
+            failed = work::until_used_up(plan, &hub, &injector) => Err(failed),
         };
-        if catalog == Catalog::Lost {
+        if within_budget(plan, &hub, catalog)? == Catalog::Lost {
             return Ok(false);
         }
 
@@ -169,12 +169,14 @@ impl Run {
     ) -> Acted {
         let (hub, Parts { cluster, injector, .. }) = (&self.hub, self.parts());
         let mut out_of_work = pin!(work::until_used_up(plan, hub, injector));
-        let (outlasts, branches) = (outlasts(plan), &self.records.branches);
-        let mut blocked = pin!(async {
+        let mut blocked = pin!(finale.until_blocked(plan));
+        let mut unowed = pin!(async {
             // Each event polls this, and a branch is taken at an event or just before one.
-            poll_fn(|_| if outlasts || branches.has_lasting_fault() { Poll::Ready(()) } else { Poll::Pending }).await;
-            finale.until_blocked(plan).await
+            let branches = &self.records.branches;
+            poll_fn(|_| if branches.has_lasting_fault() { Poll::Ready(()) } else { Poll::Pending }).await;
+            finale.until_step_is_not_owed(plan).await
         });
+        let outlasts = outlasts(plan);
         let mut is_stuck = false;
         let ended = loop {
             tokio::select! {
@@ -185,7 +187,8 @@ impl Run {
                     let failed = budget_failure(plan, hub);
                     break if plan.profile == Profile::Unbounded { excuse_timeout(hub, Err(failed)) } else { Err(failed) };
                 }
-                is_late = &mut blocked => {
+                failed = &mut unowed, if !outlasts => break Err(failed),
+                is_late = &mut blocked, if outlasts => {
                     is_stuck = is_late;
                     break Ok(false);
                 }
@@ -216,7 +219,7 @@ impl Run {
         is_stuck |= is_late && finale.has_overdue_step();
         if !outlasts && self.records.branches.has_lasting_fault() && (is_late || ended.is_ok()) {
             finale.beside_added_fault().await?;
-            is_stuck |= is_late;
+            is_stuck = is_late;
         }
         if is_stuck && !self.hub.state().is_exempt(LIVENESS) {
             finale.check_late_step(plan).await?;

@@ -197,6 +197,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         dropped: Vec::new(),
         origin: crate::plan::Origin::Written,
         allows_slow: test == SelfTest::Slow,
+        has_flat_budget: false,
         has_company: false,
         drawn: Vec::new(),
         branches: Vec::new(),

@@ -69,12 +69,11 @@ fn waits_for_the_cluster(step: &Step) -> bool {
 /// Returns when the budget is used up. Heartbeats, other clients and retries during an outage get an allowance. The time
 /// of a sleep does not count.
 pub(super) async fn until_used_up(plan: &Plan, hub: &Hub, injector: &Injector) -> Failed {
-    let periods =
-        if plan.has_flat_budget() { FLAT_PERIODS } else { plan.budget.ms.div_ceil(Scenario::USUAL_BUDGET.ms) };
+    let periods = if plan.has_flat_budget { FLAT_PERIODS } else { plan.budget.ms.div_ceil(Scenario::USUAL_BUDGET.ms) };
     let limit = EVENTS_MAX * periods.max(1);
     let nodes = u64::from(plan.cluster.nodes);
     let mut wasted = 0;
-    let has_overtime = plan.has_flat_budget();
+    let has_overtime = plan.has_flat_budget;
     let overrun = |wasted| Overrun::of_work("the number of events without progress", wasted, limit, 1);
     while wasted < limit || has_overtime && hub.tolerates(overrun(wasted)) {
         let (progress, answers, since) = (hub.progress(), hub.answers(), now());

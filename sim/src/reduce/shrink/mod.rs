@@ -31,7 +31,7 @@ use super::trials::{Halt, Trials};
 use crate::oracle::{LIVENESS, NAMES};
 use crate::outcome::Outcome;
 use crate::outcome::report::Report;
-use crate::plan::Plan;
+use crate::plan::{Origin, Plan};
 use crate::run::script::{self, Script};
 use crate::scenario::period::Period;
 use crate::scenario::{self, Exempt, Scenario};
@@ -134,7 +134,9 @@ impl Lab<'_> {
 
     fn plan(&self, scenario: &Scenario, seed: u64) -> Plan {
         // Without overtime, a stuck run could shrink to one that is only slow.
-        Plan { allows_slow: self.kept.plan.allows_slow, ..Plan::resolve_as(scenario, seed, self.goal.profile) }
+        let Plan { allows_slow, has_flat_budget, origin, .. } = self.kept.plan;
+        let origin = if origin == Origin::Generated { origin } else { Origin::Written };
+        Plan { allows_slow, has_flat_budget, origin, ..Plan::resolve_as(scenario, seed, self.goal.profile) }
     }
 
     fn run(&self, plan: Plan, until: Option<Period>) -> Result<(Report, Seen), Halt> {

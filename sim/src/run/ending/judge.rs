@@ -67,7 +67,7 @@ impl Watch {
         now() > self.since + time
     }
 
-    /// As [`Deadline::is_over`](crate::run::deadline::Deadline::is_over), for a bound that starts again with each change.
+    /// Whether the bound is missed, and under `--allow slow` its overtime too. The bound starts again with each change.
     pub(crate) fn is_overdue(&self, hub: &Hub, what: &str, bound: Duration) -> bool {
         self.has_waited(bound) && !hub.tolerates(Overrun::of_time(what, now() - self.since, bound))
     }

@@ -11,6 +11,8 @@ use super::{Finale, Ran, late};
 use crate::oracle::owed::Replica;
 use crate::outcome::account::Skip;
 use crate::plan::{Leeway, Plan};
+use crate::run::budget::sleep_in_a_task;
+use crate::run::deadline::ATTEMPT;
 use crate::run::hub::now;
 use crate::run::inject::Outage;
 use crate::run::steps::Failed;
@@ -154,14 +156,27 @@ impl Finale {
         false
     }
 
+    /// Ready when a step that has the deadline has waited for an attempt, and may need the sick node. It may never end.
+    pub(in crate::run) async fn until_step_is_not_owed(&self, plan: &Plan) -> Failed {
+        loop {
+            let before = self.hub.state().step.clone();
+            sleep_in_a_task(ATTEMPT).await;
+            let running = self.hub.state().step.clone();
+            if let Some(step) = running.filter(|step| step.has_deadline() && before.as_ref() == Some(step))
+                && !(self.is_all_owed(&Watch::new(self)) && self.needs_only_majorities(plan, &step))
+            {
+                return late("the step waits beside a fault that has no end".to_string()).at_line(&step.line);
+            }
+        }
+    }
+
     /// Whether [`Finale::until_blocked`] gives the running step overtime. A timeout then ends it as stuck.
     pub(in crate::run) fn has_overdue_step(&self) -> bool {
         self.has_overdue_step.get()
     }
 
     async fn watch_steps(&self, watch: &mut Watch, seen: &mut (Option<u32>, u64)) {
-        // The caller is polled at each event, and madsim keeps a timer for each poll of a `Sleep`.
-        drop(madsim::task::spawn(madsim::time::sleep(Duration::from_secs(2))).await);
+        sleep_in_a_task(Duration::from_secs(2)).await;
         watch.refresh(self);
         let is_asleep = self.hub.state().step.as_ref().is_some_and(|step| matches!(step.action, Action::Sleep(_)));
         if std::mem::replace(seen, self.position()) != *seen || is_asleep || now() < self.hub.end_of_sleep() {

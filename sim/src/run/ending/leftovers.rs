@@ -18,6 +18,7 @@ use crate::disk::SimDisk;
 use crate::oracle::checks::Checked;
 use crate::oracle::leaks;
 use crate::outcome::account::Skip;
+use crate::run::deadline::RELEASE;
 use crate::run::hub::now;
 
 /// The longest lease of the engine, in `rpc_timeout_ms`: that of a snapshot whose sender may still lead.
@@ -30,7 +31,7 @@ impl Finale {
     /// Waits until no node holds anything that it does not need. Reports a leak if that never happens.
     pub(super) async fn check_leaks(&self) {
         let leases = LONGEST_LEASE * self.cluster.options().rpc_timeout_ms;
-        let deadline = now() + self.timeout() + Duration::from_millis(leases);
+        let deadline = now() + RELEASE + Duration::from_millis(leases);
         for node in self.nodes() {
             let mut pause = Duration::from_millis(50);
             let mut checked = loop {

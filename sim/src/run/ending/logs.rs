@@ -10,6 +10,7 @@ use crate::oracle::checks::{Checked, HELD};
 use crate::oracle::leaks;
 use crate::oracle::leaks::log::{self, SHRINK_TIME, Segments};
 use crate::outcome::account::Skip;
+use crate::run::deadline::RELEASE;
 use crate::run::hub::now;
 
 /// The interval at which the segments are counted.
@@ -46,7 +47,7 @@ impl Finale {
         }
 
         // The records of a purge may make a small log look busy for one more round, and a flush takes its time.
-        let patience = 2 * SHRINK_TIME + self.timeout();
+        let patience = 2 * SHRINK_TIME + RELEASE;
         let (mut since, mut restarts) = (now(), 0);
         loop {
             madsim::time::sleep(RECOUNT).await;

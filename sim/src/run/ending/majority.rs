@@ -251,7 +251,7 @@ impl Finale {
     async fn insist(&self, sql: &str) -> Result<Output, Failed> {
         let deadline = Deadline::start(&self.hub);
         loop {
-            match self.clients.execute(OPERATOR, sql, self.timeout()).await {
+            match self.clients.execute(OPERATOR, sql, deadline.attempt(self.timeout())).await {
                 Ok(output) => return Ok(output),
                 Err(engine::Error::Invalid { code: Invalid::QueryTooLarge, .. }) if sql.starts_with("SELECT") => {
                     return Ok(Output::Done);

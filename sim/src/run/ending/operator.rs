@@ -149,7 +149,7 @@ impl Finale {
         let mut deadline = now() + self.time_alone();
         let mut has_read = false;
         loop {
-            let is_over = |_: &str, postponed| {
+            let is_over = |postponed| {
                 deadline += postponed;
                 now() > deadline
             };
@@ -232,7 +232,7 @@ impl Finale {
     async fn repeat_recovery(&self, sql: &str) -> Result<Catalog, Failed> {
         let deadline = Deadline::start(&self.hub);
         loop {
-            let Err(err) = self.clients.execute(OPERATOR, sql, self.timeout()).await else {
+            let Err(err) = self.clients.execute(OPERATOR, sql, deadline.attempt(self.timeout())).await else {
                 return Ok(Catalog::Kept);
             };
             let is_refused = matches!(err, Error::Invalid { code: Invalid::OutOfRange, .. });

@@ -14,6 +14,7 @@ use crate::oracle::leaks;
 use crate::oracle::leaks::space::{self, Bound};
 use crate::outcome::account::Skip;
 use crate::run::calm::version_keep;
+use crate::run::deadline::RELEASE;
 use crate::run::hub::now;
 use crate::run::steps::Failed;
 
@@ -51,7 +52,7 @@ impl Finale {
     /// Waits until each tree is within `bound`. Reports a leak if that never happens.
     pub(in crate::run) async fn check_space(&self, bound: Bound) -> Result<(), Failed> {
         let keep = version_keep(&self.cluster);
-        let deadline = now() + 3 * keep + BACKOFF_MAX + self.timeout();
+        let deadline = now() + 3 * keep + BACKOFF_MAX + RELEASE;
         let first = self.measure_space(bound, &|_| true).await;
         let mut findings = first.clone();
 

@@ -124,7 +124,7 @@ impl Finale {
         let of_others = self.undecided();
         let mut first_late: Option<(Duration, Error)> = None;
         loop {
-            let answer = send(self.timeout()).await;
+            let answer = send(deadline.attempt(self.timeout())).await;
             let Err(err) = &answer else {
                 self.account(Ok(()));
                 return Ok(answer);

@@ -156,7 +156,8 @@ pub(crate) fn generate(seed: u64, directory: &Path, profile: Profile) -> Result<
     })?;
     // No timeout fails a run of this profile, so a long wait is useless.
     let budget = if profile == Profile::Unbounded { Scenario::USUAL_BUDGET } else { scenario.budget };
-    let plan = Plan { origin: Origin::Generated, budget, ..Plan::resolve_as(&scenario, seed, profile) };
+    let plan =
+        Plan { origin: Origin::Generated, budget, has_flat_budget: true, ..Plan::resolve_as(&scenario, seed, profile) };
     Ok((scenario, plan))
 }
 

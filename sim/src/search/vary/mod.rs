@@ -64,10 +64,16 @@ pub(crate) fn resolve_for_a_hunt(scenario: &Scenario, seed: u64, profile: Profil
 
 /// What the scenario gives now for the seed and the flags of `plan`.
 pub(crate) fn resolve_like(scenario: &Scenario, plan: &Plan) -> Plan {
-    let like = resolve(scenario, plan.seed, plan.profile, plan.origin == Origin::Varied);
-    let (origin, budget) =
-        if plan.origin == Origin::Generated { (plan.origin, plan.budget) } else { (like.origin, like.budget) };
-    Plan { origin, budget, allows_slow: plan.allows_slow, ..like }
+    let like = Plan {
+        allows_slow: plan.allows_slow,
+        ..resolve(scenario, plan.seed, plan.profile, plan.origin == Origin::Varied)
+    };
+    match plan.origin {
+        Origin::Generated => {
+            Plan { origin: plan.origin, budget: plan.budget, has_flat_budget: plan.has_flat_budget, ..like }
+        }
+        _ => like,
+    }
 }
 
 /// Why the plan runs as written.
