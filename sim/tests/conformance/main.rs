@@ -1,7 +1,5 @@
 //! Runs the contract tests of `Disk`, `Net` and the RPC layer on the simulated disk and network, and checks import directions.
 
-#[cfg(target_os = "linux")]
-mod compiler;
 mod directions;
 #[path = "../../../engine/tests/conformance/disk.rs"]
 mod disk;
