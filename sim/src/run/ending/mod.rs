@@ -44,6 +44,7 @@ use crate::oracle::{LIVENESS, PROGRESS, excuse};
 use crate::outcome::Outcome;
 use crate::outcome::account::Skip;
 use crate::outcome::cause::Cause;
+use crate::outcome::overrun::Overrun;
 use crate::plan::Plan;
 use crate::scenario::Step;
 use crate::scenario::ending::{self, Ending};
@@ -409,9 +410,29 @@ impl Finale {
         self.bound.get().unwrap_or(ATTEMPT)
     }
 
-    /// Whether a wait ends unmet: at its deadline, or after one attempt if its work is no longer owed.
+    /// Whether a wait ends unmet.
+    ///
+    /// Demanded work has a bound besides the deadline. The check of stalls excuses what a fault touches, so it cannot
+    /// tell that a well majority waits for a sick node.
     fn gives_up(&self, deadline: &Deadline) -> bool {
-        deadline.is_over() || deadline.waited() > self.timeout() && self.has_lost_its_premise()
+        deadline.is_over() || self.bound.get().is_some() && self.misses_its_bound(deadline.waited())
+    }
+
+    /// Whether demanded work that has `waited` so long gets no more time. Overtime is only for work that is still owed.
+    fn misses_its_bound(&self, waited: Duration) -> bool {
+        waited >= self.timeout() && (!self.hub.tolerates(self.overrun(waited)) || self.has_lost_its_premise())
+    }
+
+    fn overrun(&self, waited: Duration) -> Overrun {
+        Overrun::of_time("the time of a step of demanded work", waited, self.timeout())
+    }
+
+    /// The timeout of the next request. That of demanded work ends with its overtime.
+    fn attempt(&self, deadline: &Deadline) -> Duration {
+        let usual = deadline.attempt(self.timeout());
+        let Overrun { figure, limit, .. } = self.overrun(deadline.waited());
+        let rest = Duration::from_millis(limit.saturating_sub(figure)).max(ASK);
+        if self.bound.get().is_some() { usual.min(rest) } else { usual }
     }
 
     /// The nodes that have a disk.

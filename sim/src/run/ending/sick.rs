@@ -8,9 +8,11 @@ use engine::types::{NodeId, RegionId};
 use super::judge::Watch;
 use super::work::Work;
 use super::{Finale, Ran};
+use crate::oracle::truth::replica_of;
 use crate::outcome::Outcome;
 use crate::outcome::account::Skip;
 use crate::run::clients::quoted;
+use crate::run::cluster::Cluster;
 use crate::run::hub::now;
 use crate::run::steps::Failed;
 use crate::scenario::fault::lasting;
@@ -150,6 +152,7 @@ impl Finale {
                 step.map(|one| format!("{} of {} is at {}", one.kind(), one.subject.name(), one.state.step().name()));
             step.or(state.meta.is_reshaping().then(|| "meta starts no step".to_string()))
         };
+        let placement = || Vec::from_iter(self.hub.state().meta.regions().cloned());
         // An emptied node still serves the running scans of a replaced view, for `version_keep_ms`.
         let kept_until = now() + Duration::from_millis(self.cluster.options().version_keep_ms);
         let serves_scans = || {
@@ -158,13 +161,9 @@ impl Finale {
                 && self.replicas_on(minority.nodes[0]).is_empty()
                 && self.hub.state().meta.procedures().any(|one| one.kind() == "drop_view")
         };
-        let changed = async {
-            while self.until(&|| open().filter(|_| !serves_scans())).await.map(|()| open())?.is_some() {
-                madsim::time::sleep(Duration::from_secs(1)).await;
-            }
-            Ok(())
-        };
-        let changed = changed.await;
+        // The check of stalls excuses a move that involves the sick node. So each move has a bound here.
+        self.bound.set(Some(self.timeout() + copy_time(&self.cluster)));
+        let changed = self.while_advancing(&open, &|| (placement(), serves_scans().then(now))).await;
         if minority.is_grave && !is_safe() {
             return Err(Failed::new(Outcome::Safety, "the well nodes have lost the majority of a region".to_string()));
         }
@@ -175,4 +174,20 @@ impl Finale {
         let kind = if table.view.is_some() { "MATERIALIZED VIEW" } else { "TABLE" };
         self.execute(&format!("ALTER {kind} {} SET (replicas = {count})", quoted(&table.name))).await.map(drop)
     }
+}
+
+/// The time to copy the replicas of the fullest node, with one round trip for each chunk of a snapshot.
+///
+/// Meta aborts a copy that outlasts `move_patience_ms`, and doubles that timeout for its target. So each other node may
+/// first use up twice the time of the copy.
+fn copy_time(cluster: &Cluster) -> Duration {
+    let (options, nodes) = (cluster.options(), cluster.members());
+    let chunks_on = |node: &NodeId| {
+        let files = cluster.disk(*node).files().into_iter().filter(|file| replica_of(&file.path).is_some());
+        files.map(|file| file.len.div_ceil(options.snapshot_chunk_bytes.max(1))).sum::<u64>()
+    };
+    let chunks = nodes.iter().map(chunks_on).max().unwrap_or(0);
+    let once = cluster.environment().round_trip_time().saturating_mul(chunks.try_into().unwrap_or(u32::MAX));
+    let is_aborted = once > Duration::from_millis(options.move_patience_ms);
+    once.saturating_mul(if is_aborted { 2 * nodes.len() as u32 } else { 1 })
 }

@@ -124,8 +124,11 @@ impl Finale {
         let of_others = self.undecided();
         let mut first_late: Option<(Duration, Error)> = None;
         loop {
-            let answer = send(deadline.attempt(self.timeout())).await;
+            let answer = send(self.attempt(&deadline)).await;
             let Err(err) = &answer else {
+                if first_late.is_some() && self.bound.get().is_some() {
+                    self.hub.tolerates(self.overrun(deadline.waited()));
+                }
                 self.account(Ok(()));
                 return Ok(answer);
             };

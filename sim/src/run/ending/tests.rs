@@ -162,7 +162,17 @@ fn a_statement_may_take_longer_than_an_attempt_but_not_than_the_deadline() {
     for (time, is_met) in [(DEADLINE.duration() / 4, true), (2 * DEADLINE.duration(), false)] {
         with_cluster(1, async move |finale, _| {
             silence(finale, time);
-            assert_eq!(finale.demand(Work::Read).await.is_ok(), is_met);
+            assert_eq!(finale.execute("SELECT * FROM t").await.is_ok(), is_met);
+        });
+    }
+}
+
+#[test]
+fn demanded_work_that_ends_late_is_slow_and_work_that_never_does_is_stuck() {
+    for (bounds, is_stuck) in [(2, false), (12, true)] {
+        with_overtime(is_stuck, async move |finale, bound| {
+            silence(finale, bounds * bound);
+            finale.demand(Work::Read).await
         });
     }
 }

@@ -14,7 +14,6 @@ use super::{Finale, POLL, late};
 use crate::oracle::availability;
 use crate::outcome::Outcome;
 use crate::outcome::account::Skip;
-use crate::outcome::overrun::Overrun;
 use crate::run::clients::quoted;
 use crate::run::hub::now;
 use crate::run::steps::Failed;
@@ -209,10 +208,7 @@ impl Finale {
             if seen != progress() {
                 (seen, since) = (progress(), now());
             }
-            let (waited, bound) = (now() - since, self.timeout());
-            let what = "the time between two steps of a fill";
-            let goes_on = || self.hub.tolerates(Overrun::of_time(what, waited, bound)) && !self.has_lost_its_premise();
-            if waited > bound && !goes_on() {
+            if self.misses_its_bound(now() - since) {
                 return Err(late(why));
             }
             madsim::time::sleep(4 * POLL).await;
