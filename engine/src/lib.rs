@@ -300,6 +300,7 @@ mod sink;
 pub mod source;
 #[cfg_attr(doc, doc(hidden))]
 pub mod sql;
+mod state_lock;
 #[cfg_attr(doc, doc(hidden))]
 pub mod storage;
 mod task;

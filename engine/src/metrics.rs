@@ -13,8 +13,8 @@ mod zeros;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 #[cfg(doc)]
@@ -187,7 +187,7 @@ impl Metrics {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 
@@ -379,7 +379,7 @@ seedbed_write_stall_seconds_count{node=\"1\",region=\"t1/0\"} 3
         let events = Events::heard_by(NodeId(1), other.clone()).counted_by(metrics);
         events.detail(committed);
         events.emit(elected);
-        assert_eq!(*other.0.lock().unwrap(), ["Committed", "BecameLeader"]);
+        assert_eq!(*other.0.lock(), ["Committed", "BecameLeader"]);
     }
 
     #[derive(Default)]
@@ -387,7 +387,7 @@ seedbed_write_stall_seconds_count{node=\"1\",region=\"t1/0\"} 3
 
     impl Listen for Heard {
         fn on_event(&self, _: NodeId, event: &Event) {
-            self.0.lock().unwrap().push(event.name());
+            self.0.lock().push(event.name());
         }
     }
 }

@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{Disk, File, Open, parent};
@@ -73,10 +74,10 @@ impl Faults {
 impl MemoryDisk {
     /// Everything that was not synced is gone. Files opened before must not be used any more.
     pub(crate) fn lose_power(&self) {
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.0.lock();
         let names = state.durable_names.clone();
         for node in names.values() {
-            let mut node = node.lock().unwrap();
+            let mut node = node.lock();
             node.content = node.durable.clone();
         }
         state.names = names;
@@ -94,14 +95,14 @@ impl MemoryDisk {
 
     /// Names of all files, with their lengths.
     pub(crate) fn files(&self) -> Vec<(String, usize)> {
-        let state = self.0.lock().unwrap();
-        state.names.iter().map(|(name, node)| (name.clone(), node.lock().unwrap().content.len())).collect()
+        let state = self.0.lock();
+        state.names.iter().map(|(name, node)| (name.clone(), node.lock().content.len())).collect()
     }
 
     /// Changes the stored bytes of a file, as damage would.
     pub(crate) fn damage(&self, path: &str, change: impl FnOnce(&mut Vec<u8>)) {
-        let state = self.0.lock().unwrap();
-        let mut node = state.names[path].lock().unwrap();
+        let state = self.0.lock();
+        let mut node = state.names[path].lock();
         change(&mut node.content);
         node.durable = node.content.clone();
     }
@@ -114,7 +115,7 @@ fn not_found(path: &str) -> io::Error {
 #[async_trait]
 impl Disk for MemoryDisk {
     async fn open(&self, path: &str, how: Open) -> io::Result<Arc<dyn File>> {
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.0.lock();
         match (state.names.get(path), how) {
             (Some(_), Open::Create) => Err(io::ErrorKind::AlreadyExists.into()),
             (None, Open::Read | Open::Write) => Err(not_found(path)),
@@ -128,7 +129,7 @@ impl Disk for MemoryDisk {
     }
 
     async fn list(&self, path: &str) -> io::Result<Vec<String>> {
-        let state = self.0.lock().unwrap();
+        let state = self.0.lock();
         if !path.is_empty() && !state.folders.contains(path) {
             return Err(not_found(path));
         }
@@ -142,14 +143,14 @@ impl Disk for MemoryDisk {
     async fn create_dir(&self, path: &str) -> io::Result<()> {
         let mut path = path;
         while !path.is_empty() {
-            self.0.lock().unwrap().folders.insert(path.to_string());
+            self.0.lock().folders.insert(path.to_string());
             path = parent(path);
         }
         Ok(())
     }
 
     async fn sync_dir(&self, path: &str) -> io::Result<()> {
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.0.lock();
         let State { names, durable_names, .. } = &mut *state;
         durable_names.retain(|name, _| parent(name) != path);
         durable_names.extend(
@@ -164,18 +165,18 @@ impl Disk for MemoryDisk {
     }
 
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.0.lock();
         let node = state.names.remove(from).ok_or_else(|| not_found(from))?;
         state.names.insert(to.to_string(), node);
         Ok(())
     }
 
     async fn remove_file(&self, path: &str) -> io::Result<()> {
-        self.0.lock().unwrap().names.remove(path).map(drop).ok_or_else(|| not_found(path))
+        self.0.lock().names.remove(path).map(drop).ok_or_else(|| not_found(path))
     }
 
     async fn remove_dir(&self, path: &str) -> io::Result<()> {
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.0.lock();
         // Folders come and go durably here; what was in one goes with it.
         state.durable_names.retain(|name, _| parent(name) != path);
         if state.folders.remove(path) { Ok(()) } else { Err(not_found(path)) }
@@ -189,7 +190,7 @@ struct MemoryFile(Arc<Mutex<Node>>, String, Faults);
 impl File for MemoryFile {
     async fn read_at(&self, offset: u64, len: usize) -> io::Result<Bytes> {
         self.2.pass(&self.1, false).await?;
-        let node = self.0.lock().unwrap();
+        let node = self.0.lock();
         let from = node.content.len().min(offset as usize);
         let to = node.content.len().min(from + len);
         Ok(Bytes::copy_from_slice(&node.content[from..to]))
@@ -197,7 +198,7 @@ impl File for MemoryFile {
 
     async fn write_at(&self, offset: u64, bytes: Bytes) -> io::Result<()> {
         self.2.pass(&self.1, false).await?;
-        let mut node = self.0.lock().unwrap();
+        let mut node = self.0.lock();
         let end = offset as usize + bytes.len();
         if node.content.len() < end {
             node.content.resize(end, 0);
@@ -207,17 +208,17 @@ impl File for MemoryFile {
     }
 
     async fn len(&self) -> io::Result<u64> {
-        Ok(self.0.lock().unwrap().content.len() as u64)
+        Ok(self.0.lock().content.len() as u64)
     }
 
     async fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.lock().unwrap().content.resize(len as usize, 0);
+        self.0.lock().content.resize(len as usize, 0);
         Ok(())
     }
 
     async fn sync(&self) -> io::Result<()> {
         self.2.pass(&self.1, true).await?;
-        let mut node = self.0.lock().unwrap();
+        let mut node = self.0.lock();
         node.durable = node.content.clone();
         Ok(())
     }

@@ -13,9 +13,11 @@
 //! A [stale read](super::scan) of tables has its own moment for each scan.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Frontend;
 use super::cut::{Cut, LastCut, Taking, Wanted};
@@ -106,14 +108,14 @@ impl Snapshot {
     /// A copy that cannot restart. Reading it fails if its versions were dropped.
     pub(crate) fn kept(&self) -> Snapshot {
         let known = self.regions().iter().filter_map(|(region, reading)| Some((*region, reading.upto?))).collect();
-        let tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let tables = self.tables.lock().clone();
         let cutting = Mutex::new(self.cut().map_or(Cutting::Never, Cutting::Given));
         Snapshot { tables: Mutex::new(tables), cutting, ..Snapshot::as_of(self.now, known) }
     }
 
     /// Binds `name` to `table`. Returns false if a kept snapshot has bound it to another table.
     pub(crate) fn reads(&self, name: &str, table: TableId) -> bool {
-        let mut tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tables = self.tables.lock();
         let before = tables.insert(name.to_string(), table);
         !self.is_kept || before.is_none_or(|before| before == table)
     }
@@ -248,10 +250,10 @@ impl Snapshot {
 
     /// Lock it before `regions`.
     fn cutting(&self) -> MutexGuard<'_, Cutting> {
-        self.cutting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cutting.lock()
     }
 
     fn regions(&self) -> MutexGuard<'_, BTreeMap<RegionId, Reading>> {
-        self.regions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.regions.lock()
     }
 }

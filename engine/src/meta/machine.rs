@@ -1,8 +1,7 @@
 //! One replica's copy of meta's state, with notification of changes.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::command::Entry;
@@ -69,7 +68,7 @@ impl Machine {
 
     fn state(&self) -> MutexGuard<'_, MetaState> {
         // A panic in `apply` stops the replica. Until then, readers see the state that it left.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -1,8 +1,9 @@
 //! Cancellation: a client names its connection by an id and a secret, on a second connection to the same node.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::failure::Failure;
@@ -31,7 +32,7 @@ impl Cancels {
     }
 
     fn flags(&self) -> MutexGuard<'_, BTreeMap<Key, watch::Sender<bool>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

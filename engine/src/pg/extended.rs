@@ -7,9 +7,10 @@
 //! in those types, or the execution fails.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use datafusion::sql::sqlparser::tokenizer::TokenWithSpan;
+use parking_lot::{Mutex, MutexGuard};
 use pgwire::messages::data::{NoData, ParameterDescription};
 use pgwire::messages::extendedquery::{
     Bind, BindComplete, Close, CloseComplete, Describe, Execute, Parse, ParseComplete, TARGET_TYPE_BYTE_PORTAL,
@@ -121,7 +122,7 @@ impl Statement {
     }
 
     fn described(&self) -> MutexGuard<'_, Described> {
-        self.described.lock().unwrap_or_else(PoisonError::into_inner)
+        self.described.lock()
     }
 
     /// `constants` with an integer for each whole `numeric`.

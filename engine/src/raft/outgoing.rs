@@ -4,10 +4,11 @@
 //! transfer begins. Otherwise the only copy of a damaged region would be sent again and again.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use seedbed_io::runtime::sleep;
 
 use super::machine::SnapshotFile;
@@ -97,7 +98,7 @@ impl FailedInstalls {
     }
 
     fn counts(&self) -> MutexGuard<'_, BTreeMap<ReplicaId, Transfers>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

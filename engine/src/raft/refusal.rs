@@ -4,7 +4,9 @@
 //! returns the original error, and the node stops.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::error::{Error, Invalid};
 
@@ -16,13 +18,13 @@ impl Refusal {
     /// Converts an error from decoding or applying an entry for openraft. Keeps it if it is a mismatch.
     pub(crate) fn pass(&self, err: Error) -> io::Error {
         if let Error::Invalid { code: Invalid::Mismatch, .. } = &err {
-            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(err.clone());
+            *self.0.lock() = Some(err.clone());
         }
         io::Error::other(err)
     }
 
     /// The mismatch, if there was one.
     pub(crate) fn take(&self) -> Option<Error> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }

@@ -4,9 +4,9 @@
 //! voter a part of it. The sender makes the same check on the receiver's last report, so that it does not send in vain.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use openraft::EntryPayload;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::types::{Membership, RaftEntry};
 use crate::error::{Error, IoKind, Result};
@@ -35,7 +35,7 @@ impl FullFollowers {
     }
 
     fn inner(&self) -> MutexGuard<'_, BTreeMap<ReplicaId, Error>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -19,7 +19,7 @@ use crate::types::{Key, LogId, Op, ProcedureId, Sequence, decode_batch, encode_k
 impl Machine for Region {
     fn flushed(&self) -> (Option<LogId>, Membership) {
         // Raft calls this at the start, when the metadata is the manifest's, and for a snapshot's id.
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         (state.version.flushed.log_id, state.side.membership.clone())
     }
 
@@ -125,7 +125,7 @@ impl Region {
     pub(super) async fn judge(&self, write: &WriteRequest) -> Result<Verdict> {
         let replica = self.spec.replica;
         if let Some(request) = write.request {
-            let seen = self.state.lock().expect("no panic holds the lock").side.sessions.look(request);
+            let seen = self.state.lock().side.sessions.look(request);
             match seen {
                 Seen::New => {}
                 Seen::Answered(outcome) => {
@@ -138,7 +138,7 @@ impl Region {
             }
         }
         if let Some(file) = &write.file
-            && let Some(outcome) = self.state.lock().expect("no panic holds the lock").side.ingested.look(file)
+            && let Some(outcome) = self.state.lock().side.ingested.look(file)
         {
             self.spec.events.emit(|| Event::WriteRepeated { region: self.id, replica });
             return Ok(Verdict::Decided(outcome));
@@ -199,7 +199,7 @@ impl Region {
     pub(super) fn finish(&self, id: LogId, command: Bytes, change: impl FnOnce(&mut State) -> Bytes) -> Bytes {
         let (region, replica, incarnation) = (self.id, self.spec.replica, self.spec.incarnation);
         let (outcome, sequence, digest, is_full, is_unpinned) = {
-            let mut state = self.state.lock().expect("no panic holds the lock");
+            let mut state = self.state.lock();
             let before = state.before_entry();
             let pinned = state.side.pinned();
             let outcome = change(&mut state);

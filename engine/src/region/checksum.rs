@@ -16,7 +16,7 @@ const ROWS: usize = 1_000;
 impl Region {
     /// The last applied entry and its sequence.
     pub fn moment(&self) -> Moment {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         Moment {
             applied: state.side.applied,
             sequence: state.side.sequence,
@@ -26,7 +26,7 @@ impl Region {
 
     /// The last applied entry, and the CRC-32 of the replicated metadata.
     pub(crate) fn side_checksum(&self) -> (Option<LogId>, Option<u32>) {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         (state.side.applied, Some(crc32fast::hash(&state.side.encode())))
     }
 

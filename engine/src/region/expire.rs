@@ -86,7 +86,7 @@ impl Region {
 
     /// The nodes of the voters.
     pub fn voters(&self) -> BTreeSet<NodeId> {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         let membership = &state.side.membership;
         let voters = membership.voters.iter().flatten();
         voters.filter_map(|replica| membership.replicas.get(replica).copied()).collect()

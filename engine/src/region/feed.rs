@@ -25,17 +25,17 @@ use crate::types::LogId;
 impl Region {
     /// The table as of the last applied entry, if this region's leader reads a topic. That is region 0 of a source.
     pub(crate) fn source_table(&self) -> Option<Arc<TableDef>> {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         (self.id.number() == 0 && state.table.schema.source().is_some()).then(|| state.table.clone())
     }
 
     /// How far the region is with its topic.
     pub fn offsets(&self) -> Offsets {
-        self.state.lock().expect("no panic holds the lock").side.source.clone()
+        self.state.lock().side.source.clone()
     }
 
     pub(crate) fn progress(&self) -> Progress {
-        self.state.lock().expect("no panic holds the lock").with_progress(|progress| progress.clone())
+        self.state.lock().with_progress(|progress| progress.clone())
     }
 
     /// The command to propose for `feed`.
@@ -93,7 +93,7 @@ impl Region {
     ) -> Result<Bytes> {
         let (region, replica) = (self.id, self.spec.replica);
         let version = self.version().schema().version;
-        let conflicts = self.state.lock().expect("no panic holds the lock").side.source.conflicts(&spans);
+        let conflicts = self.state.lock().side.source.conflicts(&spans);
         let verdict = if write.schema_version != version {
             Some(Verdict::Decided(Err(Error::SchemaChanged { region, version })))
         } else if !conflicts.is_empty() {

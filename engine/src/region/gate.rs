@@ -29,7 +29,7 @@ impl Region {
     ///
     /// After this error a frontend asks meta. It retries while the view exists, and then looks the name up again.
     pub(crate) fn check_open(&self) -> Result<()> {
-        let is_closed = self.state.lock().expect("no panic holds the lock").side.gate.is_closed;
+        let is_closed = self.state.lock().side.gate.is_closed;
         if is_closed { Err(Error::RegionNotFound { region: self.id }) } else { Ok(()) }
     }
 }

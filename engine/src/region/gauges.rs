@@ -6,7 +6,7 @@ use super::fill::progress::FillState;
 impl Region {
     /// The names and values of the gauges of the region of a view, a source or a sink.
     pub(crate) fn gauges(&self) -> Vec<(&'static str, u64)> {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         let mut gauges = Vec::new();
         if let Some(filled) = &state.side.filled {
             gauges.push(("seedbed_view_failed", matches!(filled.state, FillState::Failed(_)).into()));

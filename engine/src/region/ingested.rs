@@ -107,7 +107,7 @@ fn key_of(name: &str, Pieces { first, last }: &Pieces) -> String {
 impl Region {
     /// The progress of the file `name`, which may have been ingested whole as `alias`.
     pub fn ingested(&self, name: &str, alias: &str) -> Option<FileProgress> {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         state.side.ingested.find(name, alias).map(|(_, progress)| progress)
     }
 }

@@ -68,7 +68,7 @@ impl History {
 impl Region {
     /// The intake that belongs to the rows at `upto`, or to the newest ones.
     pub(crate) fn intake(&self, upto: Option<Sequence>) -> Result<Intake> {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         let upto = upto.unwrap_or(state.side.sequence);
         if upto < state.history.since {
             return Err(Error::TooOld { region: self.id, oldest: state.history.since });

@@ -10,9 +10,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use seedbed_io::runtime::{Instant, timeout};
 use tokio::sync::{Notify, Semaphore};
 
@@ -140,15 +141,13 @@ impl Locks {
     }
 
     fn turns(&self) -> MutexGuard<'_, Turns> {
-        self.turns.lock().expect("no panic holds the lock")
+        self.turns.lock()
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        if let Ok(mut turns) = self.locks.turns.lock() {
-            turns.writing.remove(&self.number);
-        }
+        self.locks.turns.lock().writing.remove(&self.number);
         self.locks.changed.notify_waiters();
     }
 }

@@ -15,7 +15,7 @@ use crate::types::{LegId, LogId, Sequence, Timestamp};
 impl Region {
     /// The named pins, then those of legs.
     pub fn pins(&self) -> Vec<PinStatus> {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         let status = |name: String, sequence: Sequence, at| PinStatus {
             region: self.id,
             name,

@@ -80,7 +80,7 @@ impl Region {
 
     /// The table as of the last applied entry.
     pub(crate) fn applied_table(&self) -> Arc<TableDef> {
-        self.state.lock().expect("no panic holds the lock").table.clone()
+        self.state.lock().table.clone()
     }
 
     async fn page_of(&self, version: Arc<Version>, visible: Sequence, mut request: ScanRequest) -> Result<ScanAnswer> {

@@ -13,7 +13,7 @@ use crate::types::{ProcedureId, TableId};
 impl Region {
     /// Adds what meta has done to the applied state.
     pub(crate) fn add_traces(&self, traces: &mut Traces) {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         traces.note_table(&state.table);
         if let Ok(stored) = decode_definition(&state.manifest.past.definition)
             && stored.schema.version == 1
@@ -39,7 +39,7 @@ impl Region {
     pub(crate) fn add_traces_of(&self, entry: &Bytes, traces: &mut Traces) {
         match Command::decode(entry) {
             Ok(Command::Alter { schema, .. }) => {
-                let table = self.state.lock().expect("no panic holds the lock").table.clone();
+                let table = self.state.lock().table.clone();
                 traces.note_table(&TableDef { schema: *schema, ..TableDef::clone(&table) });
             }
             Ok(Command::View { change, by }) => match change {
@@ -62,7 +62,7 @@ impl Region {
     /// The first entries of a survivor. It reuses the sequences of the lost entries, so its `readers` must not go on. If it
     /// belongs to a view, it must not show older rows than before.
     pub(crate) fn first_entries(&self, readers: &BTreeSet<TableId>) -> Vec<Bytes> {
-        let table = self.state.lock().expect("no panic holds the lock").table.clone();
+        let table = self.state.lock().table.clone();
         let detach = readers.iter().map(|view| ViewChange::Detach { view: *view });
         let fail = table.view.is_some().then(|| ViewChange::Fail { reason: table.why_recovery_fails_views() });
         detach.chain(fail).map(|change| change.by(ProcedureId::default()).encode()).collect()

@@ -74,7 +74,7 @@ pub(super) struct HiddenWrites {
 
 impl Region {
     pub(crate) fn shipping(&self) -> Shipping {
-        self.state.lock().expect("no panic holds the lock").side.shipping
+        self.state.lock().side.shipping
     }
 
     pub(crate) fn ledger(&self) -> Ledger {
@@ -83,16 +83,16 @@ impl Region {
 
     /// Both as of one entry.
     pub(crate) fn shipping_with_ledger(&self) -> (Shipping, Ledger) {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         (state.side.shipping, state.side.ledger.clone())
     }
 
     pub(crate) fn custody(&self) -> Custody {
-        self.state.lock().expect("no panic holds the lock").side.custody.clone()
+        self.state.lock().side.custody.clone()
     }
 
     pub(crate) fn trail(&self) -> Trail {
-        self.state.lock().expect("no panic holds the lock").side.trail.clone()
+        self.state.lock().side.trail.clone()
     }
 
     /// For each of these keys of the sink: the row key of its claim, and whether the region has that claim now.
@@ -111,7 +111,7 @@ impl Region {
 
     /// Whether its fill has begun. The catalog has the view by then.
     pub(crate) fn has_begun(&self) -> bool {
-        self.state.lock().expect("no panic holds the lock").side.filled.is_some()
+        self.state.lock().side.filled.is_some()
     }
 
     /// The rows that follow the row key `after`, as of the sequence `at`. This replica must have reached it.

@@ -15,7 +15,7 @@ impl Region {
     /// The command to propose for `write`, and how many rows it has.
     pub fn validate(&self, write: WriteRequest) -> Result<(Bytes, u64)> {
         {
-            let state = self.state.lock().expect("no panic holds the lock");
+            let state = self.state.lock();
             state.table.check_not_source()?;
             if state.table.view.is_some() {
                 let name = &state.table.name;
@@ -38,7 +38,7 @@ impl Region {
 
         if let Some(request) = write.request {
             let (seen, remembered) = {
-                let state = self.state.lock().expect("no panic holds the lock");
+                let state = self.state.lock();
                 let sessions = &state.side.sessions;
                 (sessions.look(request), sessions.remembered(request.session, write.acknowledged))
             };
@@ -57,7 +57,7 @@ impl Region {
 impl Region {
     /// Whether the region is sure that it has not applied the request.
     pub(crate) fn is_new(&self, request: RequestId) -> bool {
-        self.state.lock().expect("no panic holds the lock").side.sessions.look(request) == Seen::New
+        self.state.lock().side.sessions.look(request) == Seen::New
     }
 
     /// On a sole voter or a damaged leader, reads in advance what applying `write` will read. A committed entry that needs

@@ -31,12 +31,13 @@ mod tally;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use seedbed_io::runtime::{Instant, sleep, timeout};
 use tokio::sync::{Mutex as AsyncMutex, Notify, watch};
 
@@ -267,7 +268,7 @@ impl Lease {
 
     /// Whether to ask for a lost lease now. Otherwise an idle node that reaches only meta would report its loss forever.
     fn begin_retry(&self) -> bool {
-        let mut retried = self.retried.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut retried = self.retried.lock();
         let is_due = retried.elapsed() >= LEASE / 2;
         if is_due {
             *retried = Instant::now();
@@ -276,11 +277,11 @@ impl Lease {
     }
 
     fn heard(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.heard.lock()
     }
 
     fn tally(&self) -> MutexGuard<'_, Tally> {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tally.lock()
     }
 }
 
@@ -293,7 +294,7 @@ impl Leased for Lease {
 impl Vouches for Lease {
     fn tick(&self) {
         // A node that starts has the time of one lease to get its first.
-        let since = *self.beating_since.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(Instant::now);
+        let since = *self.beating_since.lock().get_or_insert_with(Instant::now);
         let age = self.tally().age(Moment::now(self.clock.as_ref())).min(since.elapsed());
         if (LEASE / 2..LEASE).contains(&age) || age >= LEASE && self.begin_retry() {
             self.due.send_replace(());

@@ -10,11 +10,12 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, io};
 
+use parking_lot::{Mutex, MutexGuard};
 use seedbed_io::runtime::{Instant, sleep, timeout};
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 
@@ -226,7 +227,7 @@ impl Trash {
     }
 
     fn items(&self) -> MutexGuard<'_, BTreeMap<ReplicaId, Item>> {
-        self.items.lock().unwrap_or_else(PoisonError::into_inner)
+        self.items.lock()
     }
 }
 

@@ -42,7 +42,7 @@ impl Leader<'_> {
     }
 
     pub(super) fn record_listing(&self, asked: Instant) {
-        *self.listed_at.lock().expect("no panic holds the lock") = Some(asked);
+        *self.listed_at.lock() = Some(asked);
     }
 
     async fn check_not_ended(&self) -> Result<()> {
@@ -50,7 +50,7 @@ impl Leader<'_> {
         let within = Duration::from_millis(sinks.options.rpc_timeout_ms);
         sinks.lease.check(self.group, within).await?;
 
-        let listed_at = *self.listed_at.lock().expect("no panic holds the lock");
+        let listed_at = *self.listed_at.lock();
         if listed_at.is_none_or(|at| at.elapsed() >= LISTING_AGE_MAX) {
             sinks.frontend.lineage(self.table, None).await?;
             self.record_listing(now);

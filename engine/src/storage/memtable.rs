@@ -8,10 +8,11 @@ mod runs;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 use arrow::array::{Array, RecordBatch};
 use arrow::error::ArrowError;
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::index::{Cursor, ENTRY_BYTES, Entry, Index, InternalKey, Slot};
 use self::runs::Bulk;
@@ -268,11 +269,11 @@ impl Memtable {
 
     // A panic while the lock is held leaves at worst a batch that no index entry names.
     fn content(&self) -> RwLockReadGuard<'_, Content> {
-        self.content.read().unwrap_or_else(PoisonError::into_inner)
+        self.content.read()
     }
 
     fn lock(&self) -> RwLockWriteGuard<'_, Content> {
-        self.content.write().unwrap_or_else(PoisonError::into_inner)
+        self.content.write()
     }
 }
 

@@ -4,7 +4,9 @@
 //! node that restarts in the same process cannot learn anything from it.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::Program;
 use crate::catalog::TableDef;
@@ -40,7 +42,7 @@ impl<T> Recent<T> {
     }
 
     fn get_or_make(&self, key: Vec<u8>, make: impl FnOnce() -> Result<T>) -> Result<Arc<T>> {
-        let lock = || self.0.lock().expect("no panic holds the lock");
+        let lock = || self.0.lock();
         if let Some(value) = lock().iter().find(|entry| entry.key == key).and_then(|entry| entry.value.clone()) {
             return Ok(value);
         }

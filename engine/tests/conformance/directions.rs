@@ -30,6 +30,7 @@ const UNITS: &[Unit] = &[
     unit("metrics", &["types", "event"]),
     // Every unit may use it.
     unit("task", &[]),
+    unit("state_lock", &[]),
     // The seams.
     unit("clock", &[]),
     unit("disk", &["types"]),
@@ -40,7 +41,7 @@ const UNITS: &[Unit] = &[
     unit("testing", &[]),
     unit("testscripts", &[]),
     // What keeps bytes.
-    unit("log", &["types", "error", "format", "event", "options", "disk", "testing"]),
+    unit("log", &["types", "error", "format", "event", "options", "state_lock", "disk", "testing"]),
     unit("storage", &["types", "error", "format", "event", "options", "disk", "testscripts", "testing"]),
     // Table definitions and the messages between nodes: plain data.
     unit("access", &["error"]),
@@ -63,6 +64,7 @@ const UNITS: &[Unit] = &[
             "format",
             "event",
             "options",
+            "state_lock",
             "disk",
             "storage",
             "catalog",
@@ -144,6 +146,7 @@ const UNITS: &[Unit] = &[
             "format",
             "event",
             "options",
+            "state_lock",
             "clock",
             "disk",
             "net",

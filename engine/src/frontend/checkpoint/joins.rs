@@ -5,8 +5,8 @@
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::{FieldRef, Schema};
@@ -19,6 +19,7 @@ use datafusion::physical_expr::expressions::lit;
 use datafusion::physical_plan::execution_plan::replace_children_if_necessary;
 use datafusion::physical_plan::joins::utils::JoinFilter;
 use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec, NestedLoopJoinExecBuilder};
+use parking_lot::Mutex;
 
 use super::{Checkpoint, Plan};
 use crate::sql::{Meter, array_bytes};
@@ -73,14 +74,14 @@ struct Output {
 
 impl Output {
     fn measure(&self, side: usize, batch: &RecordBatch, columns: &[usize]) {
-        let (bytes, rows) = &mut self.inputs.lock().unwrap_or_else(PoisonError::into_inner)[side];
+        let (bytes, rows) = &mut self.inputs.lock()[side];
         *bytes += columns.iter().map(|at| array_bytes(batch.column(*at))).sum::<usize>();
         *rows += batch.num_rows();
     }
 
     /// Fails unless the query has memory for `rows` rows of the average size.
     fn check_room(&self, rows: usize) -> Result<()> {
-        let inputs = *self.inputs.lock().unwrap_or_else(PoisonError::into_inner);
+        let inputs = *self.inputs.lock();
         let row_bytes: usize = inputs.iter().map(|(bytes, rows)| bytes / rows.max(&1)).sum();
         self.meter.reserve(rows * row_bytes).map(drop)
     }

@@ -24,7 +24,6 @@
 //! | The cluster's nodes or meta's replicas have changed since that request. | At the change |
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use seedbed_io::runtime::{Instant, sleep};
@@ -127,7 +126,7 @@ impl Runner {
     /// For how long the electorate has been that of `state`, as far as this replica has seen.
     pub(super) fn electorate_age(&self, state: &MetaState) -> Duration {
         let electorate = state.electorate();
-        let mut seen = self.electorate.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.electorate.lock();
         seen.take_if(|(known, _)| *known != electorate);
         seen.get_or_insert_with(|| (electorate, Instant::now())).1.elapsed()
     }

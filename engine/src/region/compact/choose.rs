@@ -136,7 +136,7 @@ impl Region {
     pub(in crate::region) fn strategy(&self, is_asked: bool, is_strict: bool) -> Strategy {
         let options = &self.spec.options;
         let (version, window) = {
-            let state = self.state.lock().expect("no panic holds the lock");
+            let state = self.state.lock();
             (state.version.clone(), state.window)
         };
         let schema = version.schema();
@@ -170,7 +170,7 @@ impl Region {
         surveys: &'a mut Surveys,
     ) -> Option<(Chosen, &'a mut Findings)> {
         let (version, passed) = {
-            let mut state = self.state.lock().expect("no panic holds the lock");
+            let mut state = self.state.lock();
             (state.version.clone(), state.horizon.passed())
         };
         let flushed = &version.tree(index)?.flushed;
@@ -184,7 +184,7 @@ impl Region {
     /// Whether a task will be due once the running scans have ended, and the present pins are flushed.
     pub(super) fn will_have_work(&self, now: Instant, surveys: &mut Surveys) -> bool {
         let (version, pinned) = {
-            let state = self.state.lock().expect("no panic holds the lock");
+            let state = self.state.lock();
             (state.version.clone(), state.side.pinned())
         };
         surveys.0.retain(|index, _| version.tree(*index).is_some());
@@ -201,19 +201,19 @@ impl Region {
 
     /// Whether the files keep versions for a pin that has gone or moved. Compaction knows only the flushed pins.
     pub(super) fn has_released_pin(&self) -> bool {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         let flushed = &state.version.flushed;
         flushed.pinned.is_some_and(|old| old < flushed.sequence && state.side.pinned() != Some(old))
     }
 
     /// Whether no running scan reads before `sequence`.
     pub(super) fn have_scans_passed(&self, sequence: Sequence) -> bool {
-        self.state.lock().expect("no panic holds the lock").horizon.passed() >= Some(sequence)
+        self.state.lock().horizon.passed() >= Some(sequence)
     }
 
     /// Whether a released pin is worth a flush. That of a view moves all the time while its table is written.
     pub(super) fn is_flush_urgent(&self) -> bool {
-        let is_pinned = self.state.lock().expect("no panic holds the lock").side.pinned().is_some();
+        let is_pinned = self.state.lock().side.pinned().is_some();
         !is_pinned || self.have_scans_passed(self.visible()) || self.is_short_of_space()
     }
 

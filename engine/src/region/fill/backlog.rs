@@ -22,19 +22,19 @@ impl Region {
     /// Whether the leader should log a `Settle`. The backlog of a join's pairs is processed at once. Deferred groups,
     /// and join rows that are not paired yet, wait until meta asks the view to become ready.
     pub(crate) fn must_settle(&self) -> bool {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         let view = &state.side.view;
         state.has_backlog() && (self.is_join() && view.backlog.chunks() > 0 || view.is_ready_asked)
     }
 
     /// Whether the region has acknowledged changes that its rows do not show yet.
     pub(super) fn is_merging(&self) -> bool {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         state.has_backlog() && (!self.is_join() || state.side.unpaired.is_open(&state.side.view.backlog))
     }
 
     pub(in crate::region) fn has_backlog(&self) -> bool {
-        self.state.lock().expect("no panic holds the lock").has_backlog()
+        self.state.lock().has_backlog()
     }
 
     pub(crate) fn is_join(&self) -> bool {
@@ -44,9 +44,9 @@ impl Region {
     /// Waits until the current backlog is done, or the view has failed.
     pub(crate) async fn until_settled(&self) {
         let mut changes = self.watch_legs();
-        let stored = self.state.lock().expect("no panic holds the lock").side.view.backlog.stored;
+        let stored = self.state.lock().side.view.backlog.stored;
         let is_open = || {
-            let state = self.state.lock().expect("no panic holds the lock");
+            let state = self.state.lock();
             state.has_backlog() && state.side.view.backlog.settled < stored
         };
         while is_open() && changes.changed().await.is_ok() {}
@@ -54,7 +54,7 @@ impl Region {
 
     /// Why this region of a view has failed, if it has.
     pub(crate) fn failure(&self) -> Option<String> {
-        self.state.lock().expect("no panic holds the lock").failure().cloned()
+        self.state.lock().failure().cloned()
     }
 
     /// Applies `Settle`. The stored backlog says what is next, so a late or repeated entry does no harm.

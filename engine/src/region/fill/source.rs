@@ -43,13 +43,13 @@ pub struct LegPage {
 impl Region {
     /// The legs, as of the last entry that was applied.
     pub fn legs(&self) -> Vec<(LegId, Leg)> {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         state.side.legs.iter().map(|(id, leg)| (*id, leg.clone())).collect()
     }
 
     /// One leg. None: the view does not read this region.
     pub fn leg(&self, id: LegId) -> Option<Leg> {
-        self.state.lock().expect("no panic holds the lock").side.legs.get(&id).cloned()
+        self.state.lock().side.legs.get(&id).cloned()
     }
 
     /// The memory that the fills of this node share.
@@ -59,13 +59,13 @@ impl Region {
 
     /// Whether any view reads this region.
     pub(crate) fn has_legs(&self) -> bool {
-        !self.state.lock().expect("no panic holds the lock").side.legs.is_empty()
+        !self.state.lock().side.legs.is_empty()
     }
 
     /// The part of `reached` that the log does not have yet: for each leg an epoch and a sequence, as in
     /// [`Command::Advance`](crate::region::command::Command::Advance).
     pub(crate) fn unlogged(&self, reached: &BTreeMap<LegId, Progress>) -> BTreeMap<LegId, (u64, Sequence)> {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         let is_new = |(id, Progress { epoch, done, .. }): &(&LegId, &Progress)| {
             let leg = state.side.legs.get(*id).filter(|leg| leg.epoch == *epoch && leg.is_live && leg.failed.is_none());
             leg.is_some_and(|leg| Some(*done) > leg.done)
@@ -77,19 +77,19 @@ impl Region {
     /// If the view is far behind ([`Options::fill_reach`](crate::options::Options::fill_reach)), it reaches to the
     /// newest sequence.
     pub(crate) fn next_end(&self, since: Sequence, rows: u64) -> Sequence {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         state.ends.behind(since, rows).unwrap_or(state.side.sequence)
     }
 
     /// Whether all legs of the view have caught up, see [`Side::is_level`](crate::region::side::Side::is_level).
     pub fn is_level(&self, view: TableId) -> bool {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         state.side.legs.iter().filter(|(id, _)| id.view == view).all(|(_, leg)| state.side.is_level(leg))
     }
 
     /// The progress of each leg.
     pub(crate) fn leg_status(&self) -> Vec<LegStatus> {
-        let state = self.state.lock().expect("no panic holds the lock");
+        let state = self.state.lock();
         let rows =
             state.version.ssts.values().map(|sst| sst.meta().rows).sum::<u64>() + state.version.memtable_rows() as u64;
         let status = |(id, leg): (&LegId, &Leg)| LegStatus {

@@ -190,13 +190,13 @@ impl Place {
 
     /// The replicated state is what the log makes of it, from the files on.
     async fn replay(&mut self) -> String {
-        let before = self.region.state.lock().unwrap().side.encode();
+        let before = self.region.state.lock().side.encode();
         self.region.close().await;
         self.region = open(&self.disk, self.id, &self.table, Options::default()).await;
         for (id, command) in &self.since {
             self.region.apply(*id, Change::Command(command.clone())).await.unwrap();
         }
-        assert_eq!(self.region.state.lock().unwrap().side.encode(), before);
+        assert_eq!(self.region.state.lock().side.encode(), before);
         format!("the same state after {} entries", self.since.len())
     }
 
@@ -319,7 +319,7 @@ impl World {
     }
 
     fn filled(&self) -> String {
-        let state = self.view.region.state.lock().unwrap();
+        let state = self.view.region.state.lock();
         let Some(filled) = &state.side.filled else { return "not begun".to_string() };
         let mut lines = vec![format!("{:?}, {} broken", filled.state, filled.broken)];
         lines.extend(filled.sources.iter().map(|(source, one)| {

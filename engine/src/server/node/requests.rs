@@ -337,7 +337,7 @@ impl Shared {
     /// Runs a statement in the session of that number; in a new one for 0, or if it was forgotten.
     async fn sql(&self, user: Option<&str>, number: u64, sql: &str, within: Duration) -> Result<SqlAnswer> {
         let (number, session) = {
-            let mut sessions = self.sessions.lock().expect("no panic holds the lock");
+            let mut sessions = self.sessions.lock();
             sessions.find(user, number, self.options.session_window, || self.session_of(user))
         };
         let before = session.last_statement();

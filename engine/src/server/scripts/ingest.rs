@@ -1,11 +1,10 @@
 //! A [`Loader`] against a whole node.
 
-use std::sync::Mutex;
-
 use arrow::array::{ArrayRef, DictionaryArray, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::Int32Type;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::*;
 use crate::error::Error;
@@ -37,7 +36,7 @@ impl Client {
             } else {
                 None
             };
-            self.pieces.lock().unwrap().extend(piece);
+            self.pieces.lock().extend(piece);
             match self.node.handle(NodeId(0), Request::Load(request), WITHIN).await? {
                 _ if piece.is_some_and(|(start, _)| Some(start) == self.loses) => Err(Error::Stopped),
                 Response::Load(answer) => Ok(answer),
@@ -58,7 +57,7 @@ impl World {
         let client = Client { node: self.node.clone(), pieces: Mutex::default(), loses };
         let loader = Loader::new(&client, "t", false).await.unwrap().with_piece_rows(piece_rows);
         let rows = loader.load(file, &mut |_| {}).await;
-        (rows, client.pieces.into_inner().unwrap())
+        (rows, client.pieces.into_inner())
     }
 
     async fn count(&self) -> String {
@@ -144,7 +143,7 @@ async fn a_file_is_cut_into_pieces_only_if_a_region_cannot_take_it_at_once() {
         for _ in 0..2 {
             assert_eq!(loader.load(&rows, &mut |_| {}).await, Ok(count as u64));
         }
-        assert_eq!(!client.pieces.lock().unwrap().is_empty(), has_pieces);
+        assert_eq!(!client.pieces.lock().is_empty(), has_pieces);
         assert_eq!(world.count().await, format!("{count} | {}", count * (count + 1) / 2));
     }
 }

@@ -8,10 +8,11 @@
 //! Each step is durable before the next, and can be repeated.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use seedbed_io::runtime::Instant;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 
@@ -92,7 +93,7 @@ impl Store {
     pub(super) async fn save_entries(&self, replica: ReplicaId) -> Result<()> {
         let copied = self.copy_entries(replica).await;
         let is_complete = {
-            let mut failing = self.aside.failing.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut failing = self.aside.failing.lock();
             if copied.is_err() && failing.entry(replica).or_insert_with(Instant::now).elapsed() < COPY_TIMEOUT {
                 return copied.map(drop);
             }

@@ -3,12 +3,13 @@
 //! A member may have the only intact copy. So no move, repair or shrink takes it out before [`Store::check_copy`] succeeds.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _, Shared};
 use futures::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
 use seedbed_io::runtime::Instant;
 
 use super::{Store, folder, to_its_end};
@@ -41,7 +42,7 @@ impl Store {
         if let Some(file) = self.status_of(&replica).damaged {
             return Err(Error::Damaged { file, message: "it is not repaired yet".into() });
         }
-        let checks = || replica.verification.lock().unwrap_or_else(PoisonError::into_inner);
+        let checks = || replica.verification.lock();
         let start = || {
             let (options, members) = (&self.context.options, replica.group.standing().membership.replicas.len() as u64);
             let round = Duration::from_millis((members + 1) * options.rpc_timeout_ms + options.retry_max_ms);

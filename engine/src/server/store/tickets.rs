@@ -10,8 +10,10 @@
 //! A sender that still waits takes a new ticket. Nothing is stored, because a restart outdates all tickets.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+
+use parking_lot::Mutex;
 
 use super::Store;
 use crate::error::{Error, Invalid, Result};
@@ -46,7 +48,7 @@ impl Tickets {
 
     /// Fences earlier tickets, or fails if this one is outdated. A ticket can be redeemed again until then.
     pub(super) fn redeem(&self, ticket: Ticket, subject: Subject) -> Result<()> {
-        let mut redeemed = self.redeemed.lock().expect("no panic holds the lock");
+        let mut redeemed = self.redeemed.lock();
         if ticket.issuer != self.issuer || redeemed.get(&subject) > Some(&ticket.number) {
             return Err(Error::Busy { what: "a later request or a restart has overtaken this request".into() });
         }

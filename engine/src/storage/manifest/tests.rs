@@ -1,11 +1,11 @@
 mod scripts;
 
 use std::io;
-use std::sync::Mutex;
 
 use async_trait::async_trait;
 use futures::FutureExt;
 use futures::executor::block_on;
+use parking_lot::Mutex;
 
 use super::*;
 use crate::disk::memory::MemoryDisk;
@@ -100,7 +100,7 @@ impl Ending {
 
     /// Whether the operation is carried out, and whether its caller hears of it.
     fn next(&self) -> (bool, bool) {
-        let mut left = self.left.lock().unwrap();
+        let mut left = self.left.lock();
         match *left {
             None => (false, false),
             Some(0) => {
@@ -121,7 +121,7 @@ impl Ending {
     }
 
     fn ended(&self) -> bool {
-        self.left.lock().unwrap().is_none()
+        self.left.lock().is_none()
     }
 }
 
@@ -445,7 +445,7 @@ fn edits_and_checkpoints_are_told() {
     impl Listen for Heard {
         fn on_event(&self, _: NodeId, event: &Event) {
             let version = event.field("version").unwrap();
-            self.0.lock().unwrap().push(format!("{} {version}", event.name()));
+            self.0.lock().push(format!("{} {version}", event.name()));
         }
     }
     let heard = Arc::new(Heard::default());
@@ -465,7 +465,7 @@ fn edits_and_checkpoints_are_told() {
         "ManifestEdited 4",
         "ManifestCheckpointed 4",
     ];
-    assert_eq!(*heard.0.lock().unwrap(), expected);
+    assert_eq!(*heard.0.lock(), expected);
 }
 
 #[test]

@@ -8,9 +8,10 @@
 use std::fmt;
 use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 use zstd::bulk::Decompressor;
@@ -162,7 +163,7 @@ impl BlockCache {
         let size = zstd::zstd_safe::get_frame_content_size(frame).ok().flatten();
         let size =
             size.and_then(|size| i32::try_from(size).ok()).ok_or_else(|| io::Error::other("a page has no size"))?;
-        let contexts = || self.contexts.lock().unwrap_or_else(PoisonError::into_inner);
+        let contexts = || self.contexts.lock();
         let idle = contexts().pop();
         let mut context = idle.map_or_else(Decompressor::new, Ok)?;
         let bytes = context.decompress(frame, size as usize)?;
