@@ -24,7 +24,7 @@
 //! | users, placement, successors, health, lineages of sinks, recoveries, due fences, stopped nodes: sections after `MetaState`, absent while empty | `meta/state/sections.rs` | meta's |
 //! | manifest: `CURRENT`, checkpoint, delta | `storage/manifest.rs` | `SBM2`, `SBK4`, `SBD4` |
 //! | the level of a file in a manifest | `storage/sst/mod.rs` | 0 from a flush, 1 from a compaction, 2 from `ADMIN COMPACT TABLE t STRICT WINDOW` |
-//! | `TableDef` and `Side` in a manifest | `catalog.rs`, `region/side.rs` | |
+//! | `TableDef` and `ReplicatedState` in a manifest | `catalog.rs`, `region/side.rs` | |
 //! | a source's definition and offsets | `types/source.rs`, `protocol/source.rs` | |
 //! | the offsets and files that a restore gives a region | `protocol/intake.rs` | |
 //! | a sink's definition, epoch, tails and entries | `types/sink.rs`, `protocol/sink.rs` | |

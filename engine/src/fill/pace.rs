@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use crate::region::fill::progress::Leg;
+use crate::region::fill::progress::LegState;
 use crate::types::Sequence;
 
 /// Writes are delayed after this many rounds in a row that did not shrink.
@@ -60,7 +60,7 @@ impl Pace {
     }
 
     /// The current delay of each write. It is zero for a leg that the user has paused or limited.
-    pub(crate) fn delay(&self, leg: &Leg) -> Duration {
+    pub(crate) fn delay(&self, leg: &LegState) -> Duration {
         // The rate limit applies only until the leg is live.
         let is_held = leg.is_paused || leg.rate_limit.is_some() && !leg.is_live;
         if is_held { Duration::ZERO } else { self.delay }
@@ -87,19 +87,19 @@ mod tests {
         assert_eq!([Some(55), Some(56), Some(57)].map(&mut round), [0, 0, 2]);
         assert_eq!([Some(57), Some(57), Some(57), Some(57)].map(&mut round), [4, 8, 10, 10]);
         assert_eq!([Some(30), Some(20)].map(&mut round), [10, 10], "it stays until it is through");
-        let held = [Leg { is_paused: true, ..filling.clone() }, Leg { rate_limit: Some(9), ..filling }];
+        let held = [LegState { is_paused: true, ..filling.clone() }, LegState { rate_limit: Some(9), ..filling }];
         assert_eq!(held.map(|leg| pace.delay(&leg).as_millis()), [0; 2]);
     }
 
     #[test]
     fn writes_wait_for_a_live_view_that_falls_far_behind_until_it_has_caught_up() {
         let ms = Duration::from_millis;
-        let (mut pace, live) = (Pace::default(), Leg { rate_limit: Some(9), ..leg(Some(1), Some(2), true) });
+        let (mut pace, live) = (Pace::default(), LegState { rate_limit: Some(9), ..leg(Some(1), Some(2), true) });
         let mut at = 100;
         let mut window = |size: u64| {
             let since = Sequence(at);
             at += size;
-            // Destinations at different positions get the same window one after another.
+            // Targets at different positions get the same window one after another.
             (0..2).for_each(|_| pace.window(Some(since), Sequence(at), 10, ms(2), ms(10)));
             pace.delay(&live).as_millis()
         };

@@ -1,35 +1,35 @@
-//! Chooses the next step for a leg. It is a pure function of the logged leg, the destinations' positions, and the
+//! Chooses the next step for a leg. It is a pure function of the logged leg, the targets' positions, and the
 //! newest sequence.
 //!
-//! A *window* is the changes between two sequences. It is sent to each destination that has its start and not its end,
-//! from that destination's position in it. A window starts only when all destinations have the previous one. So after
+//! A *window* is the changes between two sequences. It is sent to each target that has its start and not its end,
+//! from that target's position in it. A window starts only when all targets have the previous one. So after
 //! any failure at most one window is open. The positions contain its end, and it is finished with the same bounds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::region::fill::progress::Leg;
+use crate::region::fill::progress::LegState;
 use crate::types::{FillPosition, Position, RegionId, Sequence, Timestamp};
 
-/// The reader's knowledge of a destination.
+/// The executor's knowledge of a target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Destination {
+pub(super) struct Target {
     /// The position that it reported last.
     pub position: FillPosition,
-    /// Number of feeder rows that were read in the destination's current or last window, up to its position.
+    /// Number of feeder rows that were read in the target's current or last window, up to its position.
     pub read: u64,
-    /// End of the last window that was sent whole to this destination.
+    /// End of the last window that was sent whole to this target.
     pub sent: Option<Sequence>,
 }
 
-impl Destination {
+impl Target {
     /// The sequence up to which it has all changes.
-    fn has(&self, leg: &Leg) -> Option<Sequence> {
+    fn has(&self, leg: &LegState) -> Option<Sequence> {
         self.position.done.max(self.sent).max(leg.done)
     }
 
     /// The window that it has only partly: its end, and the last key.
-    fn open(&self, leg: &Leg) -> Option<&(Sequence, Position)> {
+    fn open(&self, leg: &LegState) -> Option<&(Sequence, Position)> {
         self.position.within.as_ref().filter(|(upto, _)| self.has(leg) < Some(*upto))
     }
 }
@@ -39,7 +39,7 @@ impl Destination {
 pub(super) enum Next {
     /// Wait until rows are written.
     Wait,
-    /// All destinations have the round. Log its end and the start of the next one.
+    /// All targets have the round. Log its end and the start of the next one.
     Round {
         /// So few rows are left that no further round is needed.
         goes_live: bool,
@@ -50,27 +50,22 @@ pub(super) enum Next {
     Broken(String),
 }
 
-/// A window and its destinations.
+/// A window and its targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Window {
     /// The sequence after which the window starts. None: it has all rows.
     pub since: Option<Sequence>,
     /// The sequence at which the window ends.
     pub upto: Sequence,
-    /// The destinations that need the window, each with the last key that it already has.
+    /// The targets that need the window, each with the last key that it already has.
     pub to: BTreeMap<RegionId, Option<Position>>,
 }
 
 /// The next step of `leg`. `visible` is the newest readable sequence, or for a live leg the end of its next window. The
 /// leg goes live when at most `live_rows` versions are left.
-pub(super) fn next(
-    leg: &Leg,
-    destinations: &BTreeMap<RegionId, Destination>,
-    visible: Sequence,
-    live_rows: u64,
-) -> Next {
+pub(super) fn next(leg: &LegState, targets: &BTreeMap<RegionId, Target>, visible: Sequence, live_rows: u64) -> Next {
     // Choose the end of the window, unless a round must start or end first.
-    let all_have = reached(leg, destinations);
+    let all_have = reached(leg, targets);
     let upto = match (leg.is_live, leg.upto) {
         (false, None) => return Next::Round { goes_live: false },
         (false, Some(upto)) if all_have >= Some(upto) => {
@@ -79,7 +74,7 @@ pub(super) fn next(
         (false, Some(upto)) => upto,
         (true, _) => {
             // First finish a window that an earlier attempt started.
-            let begun = destinations.values().filter_map(|one| one.open(leg).map(|(upto, _)| *upto).max(one.has(leg)));
+            let begun = targets.values().filter_map(|one| one.open(leg).map(|(upto, _)| *upto).max(one.has(leg)));
             match begun.max().filter(|begun| all_have < Some(*begun)) {
                 Some(begun) => begun,
                 None if all_have < Some(visible) => visible,
@@ -88,12 +83,12 @@ pub(super) fn next(
         }
     };
 
-    // The window goes to the destinations that are furthest behind, and starts at their sequence.
-    let behind = || destinations.iter().filter(|(_, one)| one.has(leg) < Some(upto));
+    // The window goes to the targets that are furthest behind, and starts at their sequence.
+    let behind = || targets.iter().filter(|(_, one)| one.has(leg) < Some(upto));
     let Some(since) = behind().map(|(_, one)| one.has(leg)).min() else { return Next::Wait };
     let mut to = BTreeMap::new();
 
-    // A destination that has a part of the window continues after its last key.
+    // A target that has a part of the window continues after its last key.
     for (region, one) in behind().filter(|(_, one)| one.has(leg) == since) {
         let from = match one.open(leg) {
             Some((end, _)) if *end != upto => {
@@ -109,18 +104,18 @@ pub(super) fn next(
     Next::Send(Window { since, upto, to })
 }
 
-/// The sequence up to which all destinations have all changes.
-pub(super) fn reached(leg: &Leg, destinations: &BTreeMap<RegionId, Destination>) -> Option<Sequence> {
-    destinations.values().map(|one| one.has(leg)).min().flatten()
+/// The sequence up to which all targets have all changes.
+pub(super) fn reached(leg: &LegState, targets: &BTreeMap<RegionId, Target>) -> Option<Sequence> {
+    targets.values().map(|one| one.has(leg)).min().flatten()
 }
 
-/// The positions of the destinations that have exactly the changes up to `done`.
+/// The positions of the targets that have exactly the changes up to `done`.
 pub(super) fn positions_at(
-    leg: &Leg,
-    destinations: &BTreeMap<RegionId, Destination>,
+    leg: &LegState,
+    targets: &BTreeMap<RegionId, Target>,
     done: Sequence,
 ) -> BTreeMap<RegionId, FillPosition> {
-    let exact = destinations.iter().filter(|(_, one)| one.has(leg) == Some(done) && one.open(leg).is_none());
+    let exact = targets.iter().filter(|(_, one)| one.has(leg) == Some(done) && one.open(leg).is_none());
     exact.map(|(region, one)| (*region, one.position.clone())).collect()
 }
 
@@ -130,7 +125,7 @@ pub(super) fn positions_at(
 /// `kept` is the retained bytes. `quiet` is the time for which this leader has seen no progress. It caps the age of the
 /// versions, because the leg may have lagged only for lack of a leader, and a wall clock may jump. `limits` are the
 /// maximum bytes and the maximum age in milliseconds, where 0 means no limit.
-pub(super) fn stale(leg: &Leg, kept: u64, quiet: Duration, now: Timestamp, limits: (u64, u64)) -> Option<String> {
+pub(super) fn stale(leg: &LegState, kept: u64, quiet: Duration, now: Timestamp, limits: (u64, u64)) -> Option<String> {
     let age_ms = age_ms(leg, quiet, now);
     let is_over = |value: u64, limit: u64| limit > 0 && value > limit;
     let (bytes_max, ms_max) = limits;
@@ -141,18 +136,18 @@ pub(super) fn stale(leg: &Leg, kept: u64, quiet: Duration, now: Timestamp, limit
 }
 
 /// The age of the versions that the leg retains, for [`stale`].
-pub(super) fn age_ms(leg: &Leg, quiet: Duration, now: Timestamp) -> u64 {
+pub(super) fn age_ms(leg: &LegState, quiet: Duration, now: Timestamp) -> u64 {
     let by_clock = u64::try_from(now.0.saturating_sub(leg.at.0)).unwrap_or(0);
     by_clock.min(u64::try_from(quiet.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Number of rows read in the round that has just completed.
-pub(super) fn rows(leg: &Leg, destinations: &BTreeMap<RegionId, Destination>) -> u64 {
+pub(super) fn rows(leg: &LegState, targets: &BTreeMap<RegionId, Target>) -> u64 {
     let Some(upto) = leg.upto else { return 0 };
-    // Only a destination that reached the window's end has the full count. The others may have missed pages without
+    // Only a target that reached the window's end has the full count. The others may have missed pages without
     // rows for them.
-    let ends = |one: &&Destination| one.sent == Some(upto) || one.position == FillPosition::at(upto);
-    destinations.values().filter(ends).map(|one| one.read).max().unwrap_or(0)
+    let ends = |one: &&Target| one.sent == Some(upto) || one.position == FillPosition::at(upto);
+    targets.values().filter(ends).map(|one| one.read).max().unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -163,7 +158,7 @@ pub(super) mod tests {
 
     const S: fn(u64) -> Sequence = Sequence;
 
-    pub(in super::super) fn leg(done: Option<u64>, upto: Option<u64>, is_live: bool) -> Leg {
+    pub(in super::super) fn leg(done: Option<u64>, upto: Option<u64>, is_live: bool) -> LegState {
         let column = Column {
             id: ColumnId(1),
             name: "a".into(),
@@ -181,7 +176,7 @@ pub(super) mod tests {
             view: None,
             indexes: Default::default(),
         };
-        Leg {
+        LegState {
             view: Box::new(view),
             epoch: 1,
             takeovers: 0,
@@ -211,11 +206,11 @@ pub(super) mod tests {
         FillPosition { done: done.map(S), within: Some((S(upto), key(k))) }
     }
 
-    fn step(leg: &Leg, positions: &[FillPosition], visible: u64) -> Next {
-        let destination = |(at, position): (usize, &FillPosition)| {
-            (RegionId(at as u64), Destination { position: position.clone(), ..Destination::default() })
+    fn step(leg: &LegState, positions: &[FillPosition], visible: u64) -> Next {
+        let target = |(at, position): (usize, &FillPosition)| {
+            (RegionId(at as u64), Target { position: position.clone(), ..Target::default() })
         };
-        next(leg, &positions.iter().enumerate().map(destination).collect(), S(visible), 3)
+        next(leg, &positions.iter().enumerate().map(target).collect(), S(visible), 3)
     }
 
     fn send(since: Option<u64>, upto: u64, to: &[(u64, Option<&'static str>)]) -> Next {
@@ -259,17 +254,17 @@ pub(super) mod tests {
     #[test]
     fn what_was_sent_counts_where_nothing_was_to_be_sent() {
         let live = leg(Some(20), None, true);
-        let mut destinations = BTreeMap::new();
-        destinations.insert(RegionId(0), Destination { position: at(Some(9)), sent: Some(S(25)), read: 0 });
-        assert_eq!(next(&live, &destinations, S(25), 3), Next::Wait);
-        destinations.insert(RegionId(1), Destination { position: at(Some(22)), sent: None, read: 0 });
-        assert_eq!(next(&live, &destinations, S(25), 3), send(Some(22), 25, &[(1, None)]));
+        let mut targets = BTreeMap::new();
+        targets.insert(RegionId(0), Target { position: at(Some(9)), sent: Some(S(25)), read: 0 });
+        assert_eq!(next(&live, &targets, S(25), 3), Next::Wait);
+        targets.insert(RegionId(1), Target { position: at(Some(22)), sent: None, read: 0 });
+        assert_eq!(next(&live, &targets, S(25), 3), send(Some(22), 25, &[(1, None)]));
     }
 
     #[test]
     fn a_leg_is_given_up_when_it_keeps_too_much_or_for_too_long() {
-        let leg = Leg { at: Timestamp(1_000), ..leg(Some(20), None, true) };
-        let stale = |leg: &Leg, kept, quiet, now| {
+        let leg = LegState { at: Timestamp(1_000), ..leg(Some(20), None, true) };
+        let stale = |leg: &LegState, kept, quiet, now| {
             stale(leg, kept, Duration::from_millis(quiet), Timestamp(now), (10, 500)).is_some()
         };
         assert!(!stale(&leg, 10, 900, 1_500) && stale(&leg, 11, 900, 1_500) && stale(&leg, 10, 900, 1_501));
@@ -282,15 +277,15 @@ pub(super) mod tests {
     fn a_round_has_as_many_rows_as_were_read_to_its_end() {
         let second = leg(Some(9), Some(20), false);
         let rows = |found: &[(FillPosition, Option<u64>, u64)]| {
-            let destination = |(position, sent, read): &(FillPosition, Option<u64>, u64)| Destination {
+            let target = |(position, sent, read): &(FillPosition, Option<u64>, u64)| Target {
                 position: position.clone(),
                 sent: sent.map(S),
                 read: *read,
             };
-            let found = found.iter().map(destination).enumerate().map(|(at, one)| (RegionId(at as u64), one));
+            let found = found.iter().map(target).enumerate().map(|(at, one)| (RegionId(at as u64), one));
             rows(&second, &found.collect())
         };
-        // The count of 50 is from an earlier round: that destination had no rows in this one.
+        // The count of 50 is from an earlier round: that target had no rows in this one.
         assert_eq!(rows(&[(at(Some(20)), None, 7), (at(Some(9)), None, 50)]), 7);
         assert_eq!(rows(&[(at(Some(9)), Some(20), 7), (within(Some(9), 20, "k"), Some(20), 7)]), 7);
         assert_eq!(rows(&[(at(Some(9)), None, 50)]), 0);

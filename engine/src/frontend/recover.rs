@@ -249,7 +249,7 @@ async fn open_closed(routes: &Routes, survey: &Survey, tables: &[TableDef], dead
 /// Gives the roster to the surveyed nodes. One that cannot store it learns it from its peers' beats.
 async fn fence(frontend: &Frontend, findings: &Findings, deadline: Deadline) -> Result<()> {
     let routes = frontend.routes();
-    let request = Request::Fence(Box::new(frontend.current_roster(deadline.left()).await?));
+    let request = Request::StoreRoster(Box::new(frontend.current_roster(deadline.left()).await?));
     let soon = Deadline::after(deadline.left() / 4);
     let mut asked = Vec::new();
     for node in findings.stores.keys() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{FillPosition, LegId, NodeId, RegionId, Sequence, Source, TableId, Timestamp};
+use crate::types::{FeederLeg, FillPosition, LegId, NodeId, RegionId, Sequence, TableId, Timestamp};
 
 /// Names the pauses and holds of one attempt to take a cut. If two attempts get the same id, one of them starts again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -74,7 +74,7 @@ pub(crate) struct RegionState {
     pub term: u64,
     pub sequence: Sequence,
     /// For each source of a view: its epoch and its position.
-    pub sources: BTreeMap<Source, (u64, FillPosition)>,
+    pub sources: BTreeMap<FeederLeg, (u64, FillPosition)>,
     pub has_backlog: bool,
     /// It refuses new reads, because its view is being replaced.
     pub is_closed: bool,

@@ -170,7 +170,7 @@ subkinds! {
     Probe = "probe": [Probe],
     Release = "release": [Release],
     Sink = "sink": [Sink, ConfirmSink, SinkFitness, Lineage],
-    Roster = "roster": [Roster, ConfirmFenced, Fence, Depart],
+    Roster = "roster": [Roster, ConfirmFenced, StoreRoster, Depart],
     SetAside = "set_aside": [SetAside],
     Trash = "trash": [Trash, DescribeTrash, ScanTrash, LendTrash],
     Copied = "copied": [Copied],
@@ -213,7 +213,7 @@ impl Request {
             Request::Load(_) => Kind::Ingest,
             Request::Metrics => Kind::Metrics,
             Request::View { .. } => Kind::View,
-            Request::Greet { .. } => Kind::Greet,
+            Request::Fence { .. } => Kind::Greet,
             Request::Absorb { .. } => Kind::Absorb,
             Request::Legs { .. } | Request::CatchUp { .. } | Request::Hold { .. } => Kind::Legs,
             Request::Positions { .. } | Request::Health { .. } => Kind::Positions,
@@ -232,7 +232,7 @@ impl Request {
             | Request::StatusOf(_)
             | Request::Inventory
             | Request::Roster { .. }
-            | Request::Fence(_)
+            | Request::StoreRoster(_)
             | Request::Depart(_)
             | Request::Copied(_)
             | Request::Lag

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::TableDef;
 use crate::types::{
-    FillPosition, IndexId, LegId, LogId, NodeId, Position, Predicate, ProcedureId, ReadOrder, RegionId, ReplicaId,
-    RequestId, Sequence, Source, TableId, Timestamp,
+    FeederLeg, FillPosition, IndexId, LegId, LogId, NodeId, Position, Predicate, ProcedureId, ReadOrder, RegionId,
+    ReplicaId, RequestId, Sequence, TableId, Timestamp,
 };
 
 /// Rows to put and delete in one region, as one entry: all of them or none.
@@ -204,7 +204,7 @@ pub enum ViewChange {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Absorb {
     /// The source of the changes.
-    pub source: Source,
+    pub source: FeederLeg,
     /// The epoch of the sender's attempt.
     pub epoch: u64,
     /// The position at which the batch starts. It must be the region's current position.
@@ -262,7 +262,7 @@ pub struct LegStatus {
     pub round: u64,
     /// Number of rows read in completed rounds.
     pub read: u64,
-    /// All destinations have the changes up to this sequence.
+    /// All targets have the changes up to this sequence.
     pub done: Option<Sequence>,
     /// The end of the current round.
     pub upto: Option<Sequence>,
@@ -290,7 +290,7 @@ pub struct PositionStatus {
     /// The region of the view.
     pub region: RegionId,
     /// The source.
-    pub source: Source,
+    pub source: FeederLeg,
     /// The epoch of the current sender.
     pub epoch: u64,
     /// The stored position.

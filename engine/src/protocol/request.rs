@@ -15,7 +15,7 @@ use super::sink::SinkControl;
 use super::source::{Ends, Feed};
 use crate::catalog::{Findings, TableDef};
 use crate::types::{
-    IndexId, Lineage, LogId, NodeId, ProcedureId, RegionId, ReplicaId, RequestId, Schema, Sequence, Source, TableId,
+    FeederLeg, IndexId, Lineage, LogId, NodeId, ProcedureId, RegionId, ReplicaId, RequestId, Schema, Sequence, TableId,
 };
 
 /// A request from a node or a client to a node.
@@ -233,11 +233,11 @@ pub enum Request {
     },
     /// Fences earlier attempts of a source, and returns its position. A feeder's leader sends it to the leader of a
     /// region of the view.
-    Greet {
+    Fence {
         /// The region of the view.
         region: RegionId,
         /// The source.
-        source: Source,
+        source: FeederLeg,
         /// The epoch of the sender's attempt.
         epoch: u64,
     },
@@ -405,7 +405,7 @@ pub enum Request {
     /// Asks a region's leader about a write. The answer is `Done` if it is not applied, and a recovery has fenced it.
     ConfirmFenced { region: RegionId, write: RequestId },
     /// The answer is [`Response::Silences`], when the node has stored this roster or a newer one.
-    Fence(Box<Roster>),
+    StoreRoster(Box<Roster>),
     /// Tells meta's leader that this node has stored a roster with its own removal. The answer is `Done`.
     Depart(NodeId),
     /// As [`Request::Transfer`], but only if `to` catches up soon. `applied` is from its latest status. The answer is

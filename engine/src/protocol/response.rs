@@ -48,7 +48,7 @@ pub enum Response {
     ReadIndex(LogId),
     Meta(MetaAnswer),
     Sql(SqlAnswer),
-    /// To `Greet` and `Absorb`.
+    /// To `Fence` and `Absorb`.
     Taken(Taken),
     Legs(Vec<LegStatus>),
     Positions(Vec<PositionStatus>),

@@ -75,7 +75,7 @@ impl Region {
             Command::View { change, by } => return self.apply_view(id, command, change, by).await,
             Command::Leg { leg, epoch, step } => return Ok(self.apply_leg(id, command, leg, epoch, step)),
             Command::Advance { legs, at } => return Ok(self.apply_advance(id, command, legs, at)),
-            Command::Greet { source, epoch } => return Ok(self.apply_fence(id, command, source, epoch)),
+            Command::Fence { source, epoch } => return Ok(self.apply_fence(id, command, source, epoch)),
             Command::Absorb(batch) => return self.apply_absorb(id, command, batch).await,
             Command::Settle { limit } => return self.apply_settle(id, command, limit).await,
             Command::Feed(feed) => return self.apply_feed(id, command, feed).await,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::fill::progress::{Leg, LegStep};
+use super::fill::progress::{LegState, LegStep};
 use super::index::Chunk;
 use super::legacy;
 use crate::error::Error;
@@ -14,7 +14,7 @@ use crate::format;
 use crate::protocol::region::{Absorb, Gate, ViewChange, WriteAnswer, WriteRequest};
 use crate::protocol::sink::Ship;
 use crate::protocol::source::Feed;
-use crate::types::{LegId, ProcedureId, Schema, Sequence, Source, Timestamp};
+use crate::types::{FeederLeg, LegId, ProcedureId, Schema, Sequence, Timestamp};
 
 /// An entry of a region's log. Its effect depends only on the entry and the replicated state, and never on
 /// the options of the node that applies it.
@@ -79,15 +79,16 @@ pub enum Command {
     },
     /// Records the progress of all live legs in one entry.
     Advance {
-        /// By leg: its reader's epoch, and the sequence that all its destinations have reached.
+        /// By leg: the epoch of its attempt, and the sequence that all its targets have reached.
         legs: BTreeMap<LegId, (u64, Sequence)>,
         /// By the leader's clock.
         at: Timestamp,
     },
     /// In a view's region: a feeder's new leader fences the earlier ones.
-    Greet {
+    #[serde(rename = "Greet")]
+    Fence {
         /// The leg and its feeder region.
-        source: Source,
+        source: FeederLeg,
         /// The new epoch.
         epoch: u64,
     },
@@ -155,7 +156,7 @@ impl Command {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LegAnswer {
     /// The leg as it is now.
-    Leg(Box<Leg>),
+    Leg(Box<LegState>),
     /// Another attempt holds the leg.
     Deposed {
         /// Its epoch.
@@ -165,7 +166,7 @@ pub enum LegAnswer {
     Gone,
 }
 
-/// Encodes the outcome of [`Command::Leg`], [`Command::Advance`], [`Command::Greet`] or [`Command::Absorb`].
+/// Encodes the outcome of [`Command::Leg`], [`Command::Advance`], [`Command::Fence`] or [`Command::Absorb`].
 pub fn encode_answer<T: Serialize>(answer: &T) -> Bytes {
     postcard::to_vec(answer).expect("every answer has an encoding").into()
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::Region;
 use super::command::{Command, OutputCommand, encode_outcome};
-use super::side::Side;
+use super::side::ReplicatedState;
 use super::sink::HiddenWrites;
 use crate::error::Result;
 use crate::protocol::sink::{Ledger, Ship};
@@ -64,7 +64,7 @@ impl Region {
     }
 }
 
-fn record_page(side: &mut Side, done: Option<Sequence>, news: Ledger) {
+fn record_page(side: &mut ReplicatedState, done: Option<Sequence>, news: Ledger) {
     side.ledger.add(news);
     side.shipping.done = side.shipping.done.max(done.unwrap_or_default());
 }

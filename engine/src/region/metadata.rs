@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::ReplicaSpec;
-use super::side::Side;
+use super::side::ReplicatedState;
 use crate::error::Result;
 use crate::event::{Checksums, Metadata};
 use crate::types::RegionId;
@@ -11,7 +11,7 @@ use crate::types::RegionId;
 /// A new field does not compile until it is named here.
 macro_rules! fields {
     ($($field:ident),* $(,)?) => {
-        fn checksums(Side { $($field),* }: &Side) -> Checksums {
+        fn checksums(ReplicatedState { $($field),* }: &ReplicatedState) -> Checksums {
             let mut buffer = Vec::with_capacity(1_024);
             Checksums {
                 fields: &[$(stringify!($field),)*],
@@ -27,7 +27,7 @@ fields! {
 }
 
 /// Shows a replica's metadata to the listener, if the replica has an entry.
-pub(super) fn show(spec: &ReplicaSpec, region: RegionId, side: &Side) {
+pub(super) fn show(spec: &ReplicaSpec, region: RegionId, side: &ReplicatedState) {
     let Some(applied) = side.applied else { return };
     let (replica, digest) = (spec.replica, side.digest);
     spec.events.show_metadata(&Metadata { region, replica, applied, digest, checksums: &|| checksums(side) });
@@ -35,7 +35,7 @@ pub(super) fn show(spec: &ReplicaSpec, region: RegionId, side: &Side) {
 
 /// The checksums of the metadata that a manifest stores as `bytes`.
 pub fn stored_checksums(bytes: &[u8]) -> Result<Checksums> {
-    Side::decode(bytes).map(|side| checksums(&side))
+    ReplicatedState::decode(bytes).map(|side| checksums(&side))
 }
 
 fn checksum(field: &impl Serialize, buffer: &mut Vec<u8>) -> u32 {
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn a_section_that_a_manifest_lacks_is_named() {
-        let mut side = Side { digest: 7, ..Side::default() };
+        let mut side = ReplicatedState { digest: 7, ..ReplicatedState::default() };
         let without = side.encode();
         side.view.is_ready_asked = true;
         let stored = |bytes: &[u8]| stored_checksums(bytes).unwrap().differences(&checksums(&side));

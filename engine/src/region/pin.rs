@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::Region;
 use super::command::encode_outcome;
-use super::fill::progress::Leg;
+use super::fill::progress::LegState;
 use super::side::Pin;
 use crate::protocol::region::{PinStatus, WriteAnswer};
 use crate::types::{LegId, LogId, Sequence, Timestamp};
@@ -25,7 +25,7 @@ impl Region {
             at,
         };
         let named = state.side.pins.iter().map(|(name, pin)| status(name.clone(), pin.sequence, pin.at));
-        let of_leg = |(id, leg): (&LegId, &Leg)| {
+        let of_leg = |(id, leg): (&LegId, &LegState)| {
             Some(status(format!("materialized view {} leg {}", leg.view.name, id.leg), leg.pinned()?, leg.at))
         };
         named.chain(state.side.legs.iter().filter_map(of_leg)).collect()

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::Region;
 use super::command::encode_outcome;
-use super::side::Side;
+use super::side::ReplicatedState;
 use crate::catalog::columns;
 use crate::error::{Error, Result};
 use crate::format;
@@ -151,7 +151,7 @@ impl Region {
             _ => HiddenWrites::default(),
         };
 
-        Ok(self.finish_ship(id, command, hidden, |Side { shipping, ledger, custody, trail, .. }| {
+        Ok(self.finish_ship(id, command, hidden, |ReplicatedState { shipping, ledger, custody, trail, .. }| {
             let has_all_claims = match &ship {
                 Ship::Acknowledged { done, .. } => done.is_some(),
                 Ship::Findings { .. } => shipping.unsent_keys == 0 && !trail.settled.is_empty(),
@@ -204,7 +204,7 @@ impl Region {
         id: LogId,
         command: Bytes,
         hidden: HiddenWrites,
-        change: impl FnOnce(&mut Side) -> Result<bool>,
+        change: impl FnOnce(&mut ReplicatedState) -> Result<bool>,
     ) -> Bytes {
         let rows = hidden.writes.iter().map(|writes| writes.ops.len() as u64).sum();
         let mut written = Vec::new();
@@ -216,7 +216,7 @@ impl Region {
                 Err(refusal) => return encode_outcome(&Err(refusal)),
             };
 
-            let Side { ledger, custody, trail, .. } = &mut state.side;
+            let ReplicatedState { ledger, custody, trail, .. } = &mut state.side;
             for (partition, tail) in &ledger.tails {
                 // Retention may have passed the tail, and a loss moves it back.
                 let next = tail.end.max(custody.retained.get(partition).map_or(0, |found| found.oldest));

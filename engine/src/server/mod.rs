@@ -1,7 +1,7 @@
 //! One node: it hosts replicas of regions and of meta, and serves its peers and clients.
 //!
 //! [`Node::run`] opens the store (identity, log, replicas) and serves requests. `node::requests` dispatches each request
-//! to a handler of the `store`. `fills` and `expiry` run the background work of leaders. `drain` precedes a clean stop,
+//! to a handler of the `store`. `leader_tasks` and `expiry` run the background work of leaders. `drain` precedes a clean stop,
 //! and `readiness` says when the next node may stop.
 //!
 //! Recovery depends on what failed:
@@ -17,11 +17,11 @@ mod ballast;
 mod disk_watch;
 mod drain;
 mod expiry;
-mod fills;
 mod follower;
 mod identity;
 mod inspect;
 mod lag;
+mod leader_tasks;
 mod lease;
 mod membership;
 mod meta_replica;

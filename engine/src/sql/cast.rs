@@ -105,8 +105,8 @@ fn cast(array: &ArrayRef, column: &Column) -> Result<ArrayRef, DataFusionError> 
     }
 }
 
-/// For views of earlier plan versions. The times of `array` as a coarser `target` has them: each is the last one there that is not after it. Arrow would take the one that is
-/// nearer to 1970. Anything else as it is.
+/// Rounds the times of `array` down to the coarser unit of `target`, for views of earlier plan versions. Arrow would
+/// round toward 1970. Any other array is returned unchanged.
 pub(super) fn whole_times(array: &ArrayRef, target: &DataType) -> ArrayRef {
     let (DataType::Timestamp(from, _), DataType::Timestamp(to, _)) = (array.data_type(), target) else {
         return array.clone();

@@ -1,4 +1,4 @@
-//! How far a view has come with a feeder.
+//! The names of a view's legs, and the position of a fill.
 
 use std::fmt;
 
@@ -23,24 +23,27 @@ impl fmt::Display for LegId {
 
 /// Where the rows of a region of a view come from: a leg, and a region of its feeder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Source {
+#[serde(rename = "Source")]
+pub struct FeederLeg {
     /// Counts the scans of the view's query, from 0.
     pub leg: u32,
     /// The region that is read.
     pub feeder: RegionId,
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for FeederLeg {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}<{}", self.leg, self.feeder)
     }
 }
 
-/// What of a feeder's region a region of a view has absorbed: all that was visible at `done`; and of what changed from there to
-/// a later sequence, the keys up to some key. Grows.
+/// The changes of a feeder region that a target has absorbed: all up to the sequence `done`, and a range of keys of the
+/// next window. A position never goes back.
 ///
-/// PranaDB issue 586 stores an offset in every batch that is processed: this is it. It stands in the same entry as the rows.
+/// This is the *offset* that PranaDB's issue 586 stores with each batch. `Region::apply_absorb` writes it in the same
+/// entry as the batch's rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[doc(alias = "offset")]
 pub struct FillPosition {
     /// None: nothing yet.
     pub done: Option<Sequence>,
@@ -54,7 +57,7 @@ impl FillPosition {
         FillPosition { done: Some(sequence), within: None }
     }
 
-    /// The end of the window that it is in; or what it is through with.
+    /// The end of the open window, or else of the last complete one.
     pub fn upto(&self) -> Option<Sequence> {
         self.within.as_ref().map(|(upto, _)| *upto).or(self.done)
     }

@@ -27,7 +27,7 @@ pub use column::{
 };
 pub(crate) use column::{ROW_ID, ROW_ID_TYPE, SchemaError, key_column};
 pub use duration::{DurationError, parse_duration_ms};
-pub use fill::{FillPosition, LegId, Source};
+pub use fill::{FeederLeg, FillPosition, LegId};
 pub use id::{
     Incarnation, IndexId, LogId, NodeId, Op, ProcedureId, RegionId, ReplicaId, RequestId, Sequence, SessionId, TableId,
     Timestamp, Vote,

@@ -1,4 +1,4 @@
-//! What becomes of the changes of a feeder's rows, at the feeder.
+//! The part of a view's query that runs at the feeder: it filters, projects and pre-aggregates changed rows.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub(crate) struct Combiner<'a> {
     gathered: Gathered,
 }
 
-/// What some changes come to in the view.
+/// The result of a leg for some changes. The view's regions absorb it.
 #[derive(Clone, Debug)]
 pub(crate) struct Delta {
     /// Of a view without aggregates whole rows, at most one for each key. Otherwise one row for each group: its key, and what the

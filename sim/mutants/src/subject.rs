@@ -38,7 +38,7 @@ impl Part {
     pub fn modules(self) -> &'static [&'static str] {
         match self {
             Part::Sinks => &["sink", "frontend/sink", "kafka/produce", "kafka/producer", "region/sink"],
-            Part::Cuts => &["frontend/cut", "region/fill/cut"],
+            Part::Cuts => &["frontend/cut", "region/cut"],
             Part::Recovery => &[
                 "frontend/recover",
                 "meta/runner/survivors",

@@ -557,7 +557,7 @@ impl RegionModel {
             Command::View { change: ViewChange::Detach { view }, .. } => {
                 self.pins.retain(|pinned, _| !matches!(pinned, Pinned::Leg(leg) if leg.view == *view));
             }
-            Command::View { .. } | Command::Greet { .. } | Command::Absorb(_) | Command::Settle { .. } => {}
+            Command::View { .. } | Command::Fence { .. } | Command::Absorb(_) | Command::Settle { .. } => {}
             Command::Output(_) => {}
 
             // A refused command changes nothing.

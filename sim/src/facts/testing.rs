@@ -7,10 +7,10 @@ use engine::catalog::{LegDef, PartitionRule, PlanVersion, RegionDef, TableDef, V
 use engine::event::Event;
 use engine::protocol::region::{Absorb, WriteAnswer};
 use engine::region::command::{Command, encode_outcome};
-use engine::region::fill::progress::Leg;
+use engine::region::fill::progress::LegState;
 use engine::types::{
-    Column, ColumnId, ColumnType, FillPosition, Incarnation, LogId, ProcedureId, RegionId, ReplicaId, Schema, Sequence,
-    Source, Timestamp,
+    Column, ColumnId, ColumnType, FeederLeg, FillPosition, Incarnation, LogId, ProcedureId, RegionId, ReplicaId,
+    Schema, Sequence, Timestamp,
 };
 
 pub(crate) const FEEDER: RegionId = RegionId(1 << 32);
@@ -57,8 +57,8 @@ pub(crate) fn view() -> TableDef {
     }
 }
 
-pub(crate) fn leg() -> Leg {
-    Leg {
+pub(crate) fn leg() -> LegState {
+    LegState {
         view: Box::new(view()),
         epoch: 0,
         round: 0,
@@ -76,8 +76,8 @@ pub(crate) fn leg() -> Leg {
     }
 }
 
-pub(crate) fn source() -> Source {
-    Source { leg: 0, feeder: FEEDER }
+pub(crate) fn source() -> FeederLeg {
+    FeederLeg { leg: 0, feeder: FEEDER }
 }
 
 pub(crate) fn done() -> Bytes {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use engine::event::Event;
 use engine::protocol::region::{Taken, WriteRequest};
 use engine::region::command::{Command, LegAnswer, encode_answer};
-use engine::region::fill::progress::{Leg, LegStep};
+use engine::region::fill::progress::{LegState, LegStep};
 use engine::region::index::Chunk;
 use engine::types::{
     Alteration, ColumnType, FillPosition, Incarnation, LegId, LogId, Position, ReplicaId, Value, encode_batch,
@@ -85,10 +85,10 @@ impl Run {
     /// The table's leader of `term` takes the view's fill over in its first round.
     fn take_over(&mut self, term: u64) {
         let epoch = term << EPOCH_ATTEMPTS;
-        let now = Leg { epoch, round: 1, upto: Some(Sequence(ROWS)), ..leg() };
-        let command = Command::Leg { leg: LegId { view: PLACE.table(), leg: 0 }, epoch, step: LegStep::Reign };
+        let now = LegState { epoch, round: 1, upto: Some(Sequence(ROWS)), ..leg() };
+        let command = Command::Leg { leg: LegId { view: PLACE.table(), leg: 0 }, epoch, step: LegStep::TakeEpoch };
         self.commit(FEEDER, &command, encode_answer(&LegAnswer::Leg(Box::new(now))));
-        self.commit(PLACE, &Command::Greet { source: source(), epoch }, Bytes::new());
+        self.commit(PLACE, &Command::Fence { source: source(), epoch }, Bytes::new());
     }
 
     /// The view stores the two rows before `end`, from the leader of `term`.

@@ -19,9 +19,9 @@ use engine::event::Event;
 use engine::meta::MetaState;
 use engine::protocol::region::{Absorb, Taken, ViewChange};
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
-use engine::region::fill::progress::{Leg, LegStep};
+use engine::region::fill::progress::{LegState, LegStep};
 use engine::region::index::Chunk;
-use engine::types::{FillPosition, IndexId, LegId, ProcedureId, RegionId, Sequence, Source, TableId};
+use engine::types::{FeederLeg, FillPosition, IndexId, LegId, ProcedureId, RegionId, Sequence, TableId};
 
 use super::checks::Checks;
 use super::{Contents, Context, Oracle, Violation, fail};
@@ -37,7 +37,7 @@ pub(crate) struct Availability {
     /// How often a position of each view, source or indexed table has advanced.
     pub advances: BTreeMap<TableId, u64>,
     /// The position of each region of a view in each of its sources.
-    positions: BTreeMap<(RegionId, Source), FillPosition>,
+    positions: BTreeMap<(RegionId, FeederLeg), FillPosition>,
     /// By feeder and view.
     controls: BTreeMap<(RegionId, TableId), Control>,
     /// The attempts of legs that are not live, while their control is the newest.
@@ -109,7 +109,7 @@ impl Availability {
                 }
             }
             Command::Leg { leg: id, ref step, .. } => match (step, decode_answer(outcome)) {
-                (LegStep::Reign, Ok(LegAnswer::Leg(leg))) => self.check_takeover(context.at, region, id, &leg)?,
+                (LegStep::TakeEpoch, Ok(LegAnswer::Leg(leg))) => self.check_takeover(context.at, region, id, &leg)?,
                 (_, Ok(LegAnswer::Leg(leg))) if leg.is_live => _ = self.attempts.remove(&(region, id)),
                 _ => {}
             },
@@ -135,7 +135,7 @@ impl Availability {
         Ok(())
     }
 
-    fn check_takeover(&mut self, at: Duration, feeder: RegionId, id: LegId, leg: &Leg) -> Result<(), Violation> {
+    fn check_takeover(&mut self, at: Duration, feeder: RegionId, id: LegId, leg: &LegState) -> Result<(), Violation> {
         let Some(&control) = self.controls.get(&(feeder, id.view)) else { return Ok(()) };
         let (expected, found) = ((control.is_paused, control.rate_limit), (leg.is_paused, leg.rate_limit));
         if expected != found {
@@ -247,7 +247,7 @@ mod tests {
     use crate::facts::testing::{BY, FEEDER, PLACE, absorb, leg};
 
     /// A fill has this control. A leader takes it over as `leg`, and has read so many `rows` one second later.
-    fn check(is_paused: bool, rate_limit: Option<u64>, leg: Leg, rows: u64) -> Result<(), String> {
+    fn check(is_paused: bool, rate_limit: Option<u64>, leg: LegState, rows: u64) -> Result<(), String> {
         let (mut oracle, view) = (Availability::default(), PLACE.table());
         oracle.controls.insert((FEEDER, view), Control { is_paused, rate_limit, by: BY });
         let taken = oracle.check_takeover(Duration::ZERO, FEEDER, LegId { view, leg: 0 }, &leg);
@@ -269,12 +269,12 @@ mod tests {
 
     #[test]
     fn a_paused_fill_stores_no_batch() {
-        assert_eq!(check(true, None, Leg { is_paused: true, ..leg() }, 1).unwrap_err(), "a paused fill goes on");
+        assert_eq!(check(true, None, LegState { is_paused: true, ..leg() }, 1).unwrap_err(), "a paused fill goes on");
     }
 
     #[test]
     fn a_fill_may_be_two_seconds_ahead_of_its_limit() {
-        let read = |rows| check(false, Some(10), Leg { rate_limit: Some(10), ..leg() }, rows);
+        let read = |rows| check(false, Some(10), LegState { rate_limit: Some(10), ..leg() }, rows);
         assert_eq!([30, 31].map(read), [Ok(()), Err("a fill exceeds its rate limit".to_string())]);
     }
 }

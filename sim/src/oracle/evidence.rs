@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use arrow::util::display::array_value_to_string;
-use engine::types::{ColumnType, FillPosition, Key, Position, RegionId, Schema, Source, Value, Vote, decode_key};
+use engine::types::{ColumnType, FeederLeg, FillPosition, Key, Position, RegionId, Schema, Value, Vote, decode_key};
 
 use crate::facts::Model;
 use crate::facts::fills::EPOCH_ATTEMPTS;
@@ -98,7 +98,7 @@ pub(crate) fn vote_text(vote: Option<Vote>) -> String {
 }
 
 /// A source region, with its leg if the view's query has several scans.
-pub(crate) fn source_text(source: Source) -> String {
+pub(crate) fn source_text(source: FeederLeg) -> String {
     match source.leg {
         0 => source.feeder.to_string(),
         leg => format!("{} (leg {leg})", source.feeder),

@@ -31,7 +31,7 @@ use engine::meta::view::View;
 use engine::protocol::region::{Absorb, LegStatus, Taken, ViewChange};
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::region::fill::progress::LegStep;
-use engine::types::{FillPosition, LegId, LogId, RegionId, ReplicaId, Sequence, Source, TableId};
+use engine::types::{FeederLeg, FillPosition, LegId, LogId, RegionId, ReplicaId, Sequence, TableId};
 
 use self::text::{At, fill_name, leg_answer};
 use super::bounds::Bounds;
@@ -101,7 +101,7 @@ struct Filled {
     stage: Stage,
     /// The sequence at which it became READY. It stays when the view fails later.
     ready_at: Option<Sequence>,
-    sources: BTreeMap<Source, Progress>,
+    sources: BTreeMap<FeederLeg, Progress>,
     /// The entry whose rows may be written.
     writes: Option<u64>,
 }
@@ -273,7 +273,7 @@ impl FillOracle {
     }
 
     /// How far `place`, a region of a view, is with `source`.
-    pub(crate) fn frontier(&self, place: RegionId, source: Source) -> Frontier {
+    pub(crate) fn frontier(&self, place: RegionId, source: FeederLeg) -> Frontier {
         let leg = LegId { view: place.table(), leg: source.leg };
         let done = self.done(leg, source.feeder);
         let filled = self.regions.get(&place).and_then(|region| region.filled.as_ref());
@@ -285,7 +285,7 @@ impl FillOracle {
     }
 
     /// The number of rows that `source` claims to have read up to the position of `place`, while both are in round 1.
-    pub(super) fn read_in_first_round(&self, place: RegionId, source: Source) -> Option<u64> {
+    pub(super) fn read_in_first_round(&self, place: RegionId, source: FeederLeg) -> Option<u64> {
         let leg = self.leg_at((LegId { view: place.table(), leg: source.leg }, source.feeder))?;
         let progress = self.regions.get(&place)?.filled.as_ref()?.sources.get(&source)?;
         (leg.done.is_none() && progress.position.upto() == leg.upto).then_some(progress.read)
@@ -316,7 +316,7 @@ impl FillOracle {
         for (leg, feeder) in legs_of(model, view) {
             let known = self.regions.get(&feeder);
             let newest = due.get(&feeder).copied().unwrap_or_else(|| self.sequence(feeder));
-            let source = || source_text(Source { leg: leg.leg, feeder });
+            let source = || source_text(FeederLeg { leg: leg.leg, feeder });
             match known.and_then(|known| known.legs.get(&leg)) {
                 None => return Some(format!("the fill from {} has not been created", source())),
                 Some(leg_there) if !leg_there.is_live => {
@@ -452,7 +452,7 @@ impl FillOracle {
     /// The rows of `feeder` up to the position of the furthest destination.
     fn rows_read(&self, model: &Model, leg: LegId, feeder: RegionId) -> u64 {
         let Some((rows, view)) = model.region(feeder).zip(model.table(leg.view)) else { return 0 };
-        let source = Source { leg: leg.leg, feeder };
+        let source = FeederLeg { leg: leg.leg, feeder };
         let of_place = |place: RegionId| match self.frontier(place, source) {
             Frontier { since: Some(since), .. } => rows.visible(since).count(),
             Frontier { within: Some((upto, position)), .. } => {
@@ -500,7 +500,7 @@ impl FillOracle {
             Command::Leg { leg, epoch, ref step } => {
                 let answer: LegAnswer = answer_of(&at, outcome)?;
                 let mut checked = region.step(&at, leg, epoch, step, &answer);
-                if *step == LegStep::Reign {
+                if *step == LegStep::TakeEpoch {
                     checked = checked.and_then(|()| region.reigns(&at, leg, log_id.term));
                 }
                 self.checks.report(NAME, checked)?;
@@ -532,7 +532,7 @@ impl FillOracle {
             Command::View { change: ViewChange::Fail { .. }, .. } => {
                 region.filled.get_or_insert_default().stage = Stage::Failed;
             }
-            Command::Greet { source, epoch } => {
+            Command::Fence { source, epoch } => {
                 let answer: Taken = answer_of(&at, outcome)?;
                 let expected = region.greet(source, epoch);
                 let what =
@@ -689,7 +689,7 @@ impl FillOracle {
                 let ready = format!("{id} of view {} is READY", view.name);
                 let fill = format!(
                     "its fill from {}: {}",
-                    source_text(Source { leg: leg.leg, feeder }),
+                    source_text(FeederLeg { leg: leg.leg, feeder }),
                     super::or_nothing(there)
                 );
                 let required = match needed {
@@ -724,7 +724,7 @@ impl Region {
         };
 
         // Only the current epoch may change the leg.
-        let is_late = epoch < before.epoch || (epoch > before.epoch && *step != LegStep::Reign);
+        let is_late = epoch < before.epoch || (epoch > before.epoch && *step != LegStep::TakeEpoch);
         let now = match answer {
             LegAnswer::Leg(_) if is_late => {
                 let known = format!("the fill belongs to the leader of {}", epoch_text(before.epoch));
@@ -732,7 +732,7 @@ impl Region {
             }
             LegAnswer::Leg(leg) => {
                 let mut epochs = before.epochs.clone();
-                epochs.extend((*step == LegStep::Reign).then_some(epoch));
+                epochs.extend((*step == LegStep::TakeEpoch).then_some(epoch));
                 Leg {
                     epoch: leg.epoch,
                     round: leg.round,
@@ -771,7 +771,7 @@ impl Region {
         }
         let allowed = match step {
             LegStep::Round { .. } => now.done == before.done || now.done == before.upto,
-            LegStep::Reign | LegStep::Fail { .. } => now.done == before.done,
+            LegStep::TakeEpoch | LegStep::Fail { .. } => now.done == before.done,
         };
         if !allowed || now.done > Some(self.sequence) {
             return wrong("a leg is through with what it did not read", moved());
@@ -842,7 +842,7 @@ impl Region {
         }
     }
 
-    fn greet(&mut self, source: Source, epoch: u64) -> Taken {
+    fn greet(&mut self, source: FeederLeg, epoch: u64) -> Taken {
         let Some(filled) = &mut self.filled else { return Taken::Gone };
         if filled.stage == Stage::Failed {
             return Taken::Failed { message: String::new() };
@@ -878,7 +878,7 @@ fn answer_of<T: serde::de::DeserializeOwned>(at: &At<'_>, outcome: &Bytes) -> Re
 
 fn same(
     at: &At<'_>,
-    source: Source,
+    source: FeederLeg,
     what: &dyn Fn() -> Vec<String>,
     expected: &Taken,
     answer: &Taken,

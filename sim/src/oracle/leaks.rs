@@ -160,7 +160,7 @@ pub(crate) fn check_tasks(
             continue;
         } else if is_in(&["raft/runtime"]) {
             RAFT_TASKS * replicas.len() + RAFT_TASKS_OF_A_FOLLOWER * followers
-        } else if is_in(&["server/fills"]) {
+        } else if is_in(&["server/leader_tasks"]) {
             // One reads the rows, and one a topic.
             2 * of_tables
         } else if is_in(&["region"]) {

@@ -19,7 +19,7 @@ use engine::event::{Checksums, Metadata};
 use engine::meta::MetaState;
 use engine::region::command::{Command, decode_outcome};
 use engine::region::metadata::stored_checksums;
-use engine::region::side::Side;
+use engine::region::side::ReplicatedState;
 use engine::types::{LogId, RegionId, ReplicaId, Schema, Sequence};
 
 use crate::facts::Model;
@@ -117,7 +117,7 @@ impl History {
             same_fields(first, &stored_checksums(side).map_err(|err| err.to_string())?)?;
         }
 
-        let side = Side::decode(side).map_err(|err| err.to_string())?;
+        let side = ReplicatedState::decode(side).map_err(|err| err.to_string())?;
         same("the entry of the metadata", &Some(flushed), &side.applied)?;
         let pins = side.pins.iter().map(|(name, pin)| (name.clone(), pin.sequence));
         same("the pins", &*expected.pins, &pins.collect())

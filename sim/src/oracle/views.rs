@@ -48,7 +48,7 @@ use engine::meta::MetaState;
 use engine::protocol::region::ViewChange;
 use engine::region::command::Command;
 use engine::sql::{Planner, Statement, parse};
-use engine::types::{Column, ColumnType, FillPosition, RegionId, Schema, Sequence, Source, Value};
+use engine::types::{Column, ColumnType, FeederLeg, FillPosition, RegionId, Schema, Sequence, Value};
 
 use super::checks::Checks;
 use super::evidence::{Diff, Differing, position_text, schema_of, source_text, value_text};
@@ -501,7 +501,7 @@ impl ViewOracle {
         &mut self,
         model: &Model,
         view: &TableDef,
-        frontier: &dyn Fn(Source) -> Frontier,
+        frontier: &dyn Fn(FeederLeg) -> Frontier,
     ) -> Result<RecordBatch, Violation> {
         let def = view.view.as_ref().expect("it is a view");
         let scans = def.scans();
@@ -511,7 +511,7 @@ impl ViewOracle {
 }
 
 /// The frontier of a reader that has all of `source`.
-fn newest(model: &Model, source: Source) -> Frontier {
+fn newest(model: &Model, source: FeederLeg) -> Frontier {
     let since = model.region(source.feeder).map(|region| region.sequence());
     Frontier { since: Some(since.unwrap_or_default()), within: None }
 }
@@ -539,18 +539,18 @@ fn content<'a>(model: &'a Model, view: &'a TableDef, region: RegionId) -> impl I
 }
 
 /// The rows that a leg reads from each feeder region, up to its `frontier`.
-fn read(model: &Model, number: u32, leg: &LegDef, frontier: &dyn Fn(Source) -> Frontier) -> Vec<Row> {
+fn read(model: &Model, number: u32, leg: &LegDef, frontier: &dyn Fn(FeederLeg) -> Frontier) -> Vec<Row> {
     let mut rows = Vec::new();
     for region in model.table(leg.feeder).into_iter().flat_map(|feeder| &feeder.regions) {
         let Some(feeder) = model.region(region.id) else { continue };
-        let frontier = frontier(Source { leg: number, feeder: region.id });
+        let frontier = frontier(FeederLeg { leg: number, feeder: region.id });
         rows.extend(feeder.read(&frontier).filter(|row| is_shown(&leg.schema, row)));
     }
     rows
 }
 
-fn sources(model: &Model, view: &TableDef) -> Vec<Source> {
-    legs_of(model, view).into_iter().map(|(id, feeder)| Source { leg: id.leg, feeder }).collect()
+fn sources(model: &Model, view: &TableDef) -> Vec<FeederLeg> {
+    legs_of(model, view).into_iter().map(|(id, feeder)| FeederLeg { leg: id.leg, feeder }).collect()
 }
 
 /// Whether a feeder has changed the type of a column that `view` reads. Only a sink allows that, and is then replaced.
@@ -574,7 +574,7 @@ fn place(
     region: RegionId,
     feeder: Option<RegionId>,
 ) -> Vec<String> {
-    let received = |source: Source| {
+    let received = |source: FeederLeg| {
         let (Frontier { since, within }, newest) = (fills.frontier(region, source), fills.sequence(source.feeder));
         let position = FillPosition { done: since, within };
         let name = source_text(source);

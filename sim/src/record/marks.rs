@@ -234,7 +234,7 @@ mod tests {
     use bytes::Bytes;
     use engine::protocol::region::Absorb;
     use engine::region::command::{Command, encode_answer};
-    use engine::types::{FillPosition, Incarnation, LogId, Source, TableId};
+    use engine::types::{FeederLeg, FillPosition, Incarnation, LogId, TableId};
 
     use super::*;
 
@@ -272,7 +272,7 @@ mod tests {
         let place = RegionId::new(TableId(2), 0);
         let resumed = |round, is_live| Event::FillResumed { region, replica, view: "v".into(), leg: 0, round, is_live };
         let refused = |answer: Taken| {
-            let source = Source { leg: 0, feeder: region };
+            let source = FeederLeg { leg: 0, feeder: region };
             let (from, to) = (FillPosition::default(), FillPosition::at(Sequence(3)));
             let (rows, ops) = (Bytes::new(), Bytes::new());
             let batch =

@@ -18,7 +18,7 @@ use engine::frontend::Session;
 use engine::meta::MetaState;
 use engine::options::Options;
 use engine::sql::{Statement, quote_name};
-use engine::types::{NodeId, Source as Leg};
+use engine::types::{FeederLeg, NodeId};
 use madsim::runtime::Runtime;
 use madsim::time::{sleep, timeout};
 
@@ -351,7 +351,7 @@ fn silent_rows(model: &Model, id: FillId, row: u64) -> Range<u64> {
     let (Some(view), all) = (model.table(leg.view), round.rows.len() as u64) else { return 0..0 };
     let is_silent = |range: Range<u64>| {
         let (source, rows) =
-            (Leg { leg: leg.leg, feeder: id.source }, &round.rows[range.start as usize..range.end as usize]);
+            (FeederLeg { leg: leg.leg, feeder: id.source }, &round.rows[range.start as usize..range.end as usize]);
         course.destinations.iter().all(|region| rows_routed_to(model, view, *region, source, round.upto, rows) == 0)
     };
     if !(1..=all).contains(&row) || !is_silent(row - 1..row) {

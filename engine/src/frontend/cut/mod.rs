@@ -22,7 +22,7 @@
 //! frontends cannot deadlock. A region that has moved since its pause takes no hold, so the holds of a cut are one real
 //! moment, and the earliest cut is ahead of none in any region.
 //!
-//! Not here: a region's side of the steps (`region::fill::cut`), and which statements need a cut ([`reads`]).
+//! Not here: a region's side of the steps (`region::cut::probe`), and which statements need a cut ([`reads`]).
 
 mod cutter;
 mod queue;

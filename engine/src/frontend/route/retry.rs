@@ -162,7 +162,7 @@ impl Traits {
             is_write: matches!(request, Request::Write { .. }),
             replaces_rows: matches!(request, Request::Write { .. } | Request::Feed { .. }),
             is_large: matches!(request, Request::CheckIndex { .. } | Request::Scan { .. }),
-            is_batch: matches!(request, Request::Greet { .. } | Request::Retract { .. } | Request::Absorb { .. }),
+            is_batch: matches!(request, Request::Fence { .. } | Request::Retract { .. } | Request::Absorb { .. }),
             added_bytes: added_bytes(request),
         }
     }

@@ -185,7 +185,7 @@ impl Runner {
 
     /// None: the node may not have stored it.
     async fn store_roster(&self, node: NodeId, roster: &Roster) -> Option<Silences> {
-        match self.nodes.call(node, Request::Fence(Box::new(roster.clone())), self.call).await {
+        match self.nodes.call(node, Request::StoreRoster(Box::new(roster.clone())), self.call).await {
             Ok(Response::Silences(silences)) => Some(silences),
             _ => None,
         }

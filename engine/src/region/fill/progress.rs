@@ -1,11 +1,11 @@
 //! The stored progress of a fill: all that a new leader needs to resume it.
 //!
-//! A region of a feeder stores a [`Leg`] for each scan of each view that reads it. A region of a view stores
-//! [`Filled`], with one [`FillPosition`] for each source. Both are part of the region's replicated metadata
-//! ([`Side`](crate::region::side::Side)): only raft entries change them, and they reach the manifest and snapshots
+//! A region of a feeder stores a [`LegState`] for each scan of each view that reads it. A region of a view stores
+//! [`TargetState`], with one [`FillPosition`] for each source. Both are part of the region's replicated metadata
+//! ([`ReplicatedState`](crate::region::side::ReplicatedState)): only raft entries change them, and they reach the manifest and snapshots
 //! together with the rows that they describe.
 //!
-//! Not here: the entries that change them ([`source`](super::source), [`target`](super::target)).
+//! Not here: the entries that change them ([`feeder`](super::feeder), [`target`](super::target)).
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -13,11 +13,12 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::TableDef;
-use crate::types::{FillPosition, ProcedureId, Sequence, Source, Timestamp};
+use crate::types::{FeederLeg, FillPosition, ProcedureId, Sequence, Timestamp};
 
 /// The progress of a leg in one feeder region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Leg {
+#[serde(rename = "Leg")]
+pub struct LegState {
     /// The view's definition when it was created. Its replicas may have moved since.
     pub view: Box<TableDef>,
     /// The epoch of the current attempt, or 0 before the first.
@@ -30,7 +31,7 @@ pub struct Leg {
     pub round: u64,
     /// Number of rows read in completed rounds. Each change of a window counts once.
     pub rows: u64,
-    /// All destinations have the changes up to this sequence. None before the first round ends.
+    /// All targets have the changes up to this sequence. None before the first round ends.
     pub done: Option<Sequence>,
     /// The end of the current round. None before the first round, and once the leg is live.
     pub upto: Option<Sequence>,
@@ -48,7 +49,7 @@ pub struct Leg {
     pub at: Timestamp,
 }
 
-impl Leg {
+impl LegState {
     /// The oldest sequence that must stay readable for the leg. A failed leg pins nothing.
     pub fn pinned(&self) -> Option<Sequence> {
         self.done.or(self.upto).filter(|_| self.failed.is_none())
@@ -61,7 +62,7 @@ pub(super) const ATTEMPTS: u32 = 24;
 /// The epoch that follows `last` for the leader of `term`. None: a leader of a later term has taken the leg over.
 ///
 /// Each attempt needs its own epoch. A batch of the previous attempt may still be in flight, and it must not be applied
-/// after this attempt has read the destinations' positions.
+/// after this attempt has read the targets' positions.
 pub(crate) fn next_epoch(last: u64, term: u64) -> Option<u64> {
     match (last >> ATTEMPTS).cmp(&term) {
         Ordering::Less => Some(term << ATTEMPTS),
@@ -74,8 +75,9 @@ pub(crate) fn next_epoch(last: u64, term: u64) -> Option<u64> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LegStep {
     /// Takes the epoch: entries of earlier attempts are ignored from now on.
-    Reign,
-    /// All destinations have the round. The next round starts, or the leg goes live. This step also starts the first
+    #[serde(rename = "Reign")]
+    TakeEpoch,
+    /// All targets have the round. The next round starts, or the leg goes live. This step also starts the first
     /// round.
     Round {
         /// The completed round, or 0 before the first.
@@ -96,11 +98,12 @@ pub enum LegStep {
 
 /// The progress of a fill in one region of the view.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Filled {
+#[serde(rename = "Filled")]
+pub struct TargetState {
     /// Whether the view can be read.
     pub state: FillState,
     /// The progress of each source.
-    pub sources: BTreeMap<Source, Absorbed>,
+    pub sources: BTreeMap<FeederLeg, TargetPosition>,
     /// Number of groups that have no row because it cannot be computed. It is zero once the view is ready.
     pub broken: u64,
 }
@@ -119,7 +122,8 @@ pub enum FillState {
 
 /// The progress of one source in a region of a view.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Absorbed {
+#[serde(rename = "Absorbed")]
+pub struct TargetPosition {
     /// The epoch of the newest attempt that fenced this region.
     pub epoch: u64,
     /// The position at which the next batch must start.

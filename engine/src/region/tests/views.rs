@@ -28,9 +28,9 @@ use super::*;
 use crate::catalog::{LegDef, PlanVersion, ViewDef, columns};
 use crate::protocol::region::{Absorb, ScanRequest, Taken, ViewChange};
 use crate::region::command::{LegAnswer, decode_answer};
-use crate::region::fill::progress::{Leg, LegStep};
+use crate::region::fill::progress::{LegState, LegStep};
 use crate::types::{
-    Condition, FillPosition, Key, LegId, Op, Position, Predicate, ProcedureId, Source, Timestamp, encode_key,
+    Condition, FeederLeg, FillPosition, Key, LegId, Op, Position, Predicate, ProcedureId, Timestamp, encode_key,
 };
 use crate::view::Program;
 
@@ -255,7 +255,7 @@ impl World {
                 let epoch = epoch(&mut args)?;
                 let at = Timestamp(1_000 + self.feeder.index as i64);
                 let step = match line.name.as_str() {
-                    "reign" => LegStep::Reign,
+                    "reign" => LegStep::TakeEpoch,
                     "round" => LegStep::Round {
                         done: number(&mut args, "done")?.ok_or("done=?")?,
                         rows: number(&mut args, "rows")?.ok_or("rows=?")?,
@@ -277,7 +277,7 @@ impl World {
                     status.iter().any(|status| status.leg == id && status.is_level)
                 };
                 let legs = self.feeder.region.legs();
-                let line = |(id, leg): &(LegId, Leg)| {
+                let line = |(id, leg): &(LegId, LegState)| {
                     let pinned = leg.pinned().map_or("nothing".to_string(), |pinned| pinned.to_string());
                     let level = if level(*id) { ", level" } else { "" };
                     format!("{id}: {}, keeps {pinned}{level}", shown_leg(leg))
@@ -292,8 +292,8 @@ impl World {
                 self.view.view(ViewChange::Fail { reason }, 1).await
             }
             "greet" => {
-                let (source, epoch) = (Source { leg: leg.leg, feeder: FEEDER }, epoch(&mut args)?);
-                let answer = self.view.apply(Command::Greet { source, epoch }).await;
+                let (source, epoch) = (FeederLeg { leg: leg.leg, feeder: FEEDER }, epoch(&mut args)?);
+                let answer = self.view.apply(Command::Fence { source, epoch }).await;
                 shown_taken(&decode_answer(&answer)?)
             }
             "absorb" => {
@@ -374,7 +374,7 @@ fn batch(args: &mut ArgumentConsumer<'_>, leg: u32) -> Result<Absorb, Failure> {
         program.leg(0).run(&changes, &signs, &keys, &sequences, false, None).map_err(|failure| failure.message)?;
     let ops: Vec<u8> = delta.ops.iter().map(|op: &Op| *op as u8).collect();
     Ok(Absorb {
-        source: Source { leg, feeder: FEEDER },
+        source: FeederLeg { leg, feeder: FEEDER },
         epoch,
         from,
         to,
@@ -431,7 +431,7 @@ fn shown_taken(taken: &Taken) -> String {
     }
 }
 
-fn shown_leg(leg: &Leg) -> String {
+fn shown_leg(leg: &LegState) -> String {
     let known = |sequence: Option<Sequence>| sequence.map_or("-".to_string(), |sequence| sequence.to_string());
     let mut shown = format!(
         "epoch {} ({} takeovers, {} retries), round {}, done {}, upto {}, {} rows, since {}",

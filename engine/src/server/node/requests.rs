@@ -171,7 +171,7 @@ impl Shared {
             Request::View { region, change, by } => {
                 self.store()?.change(region, change.by(by.procedure)).boxed().await.map(|()| Response::Done)
             }
-            Request::Greet { region, source, epoch } => {
+            Request::Fence { region, source, epoch } => {
                 self.store()?.fence(region, source, epoch, within).boxed().await.map(Response::Taken)
             }
             Request::Absorb { region, batch } => {
@@ -253,7 +253,7 @@ impl Shared {
                 let current = if of_leader { Some(current?) } else { current.ok() };
                 Ok(Response::Roster(Box::new(self.lease.answer(current))))
             }
-            Request::Fence(roster) => {
+            Request::StoreRoster(roster) => {
                 self.store_roster(*roster).boxed().await?;
                 Ok(Response::Silences(self.lease.silences()))
             }
@@ -377,7 +377,8 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    /// Numbers of an earlier start of the node are none of this one's: who has one gets another, and not somebody else's session.
+    /// The numbers start with the incarnation. So a client with a number from before a restart gets a new session, and
+    /// never another client's.
     pub(super) fn of(incarnation: Incarnation) -> Sessions {
         Sessions { open: BTreeMap::new(), last: incarnation.0 << 32, used: 0 }
     }
@@ -400,8 +401,8 @@ impl Sessions {
     }
 }
 
-/// What a statement may take of the time that somebody far away waits for its answer: that arrives in time, and says what became of the
-/// statement where it could not be done.
+/// The part of a caller's timeout that its statement may use. The rest is for the answer's way back, so that the caller
+/// receives the statement's own error.
 pub(in crate::server) fn until_answered(within: Duration) -> Duration {
     within - (within / 10).min(Duration::from_secs(1))
 }

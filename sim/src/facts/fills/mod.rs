@@ -342,7 +342,7 @@ impl Fills {
     fn apply(&mut self, scene: &Scene<'_>, entry: &Arc<Entry>) -> Vec<Moved> {
         let (ids, is_turn) = match entry.command() {
             Some(Command::Leg { leg, .. }) => (Vec::from_iter(self.change_leg(scene, entry, *leg)), true),
-            Some(Command::Greet { source, epoch }) => {
+            Some(Command::Fence { source, epoch }) => {
                 (Vec::from_iter(self.fence(scene, entry.region, *source, *epoch)), false)
             }
             Some(Command::Absorb(_)) => (Vec::from_iter(self.store_batch(scene, entry)), false),

@@ -5,15 +5,15 @@ use std::time::Duration;
 use engine::event::Event;
 use engine::protocol::region::Taken;
 use engine::region::command::{LegAnswer, decode_answer};
-use engine::region::fill::progress::Leg;
-use engine::types::{LegId, RegionId, Source};
+use engine::region::fill::progress::LegState;
+use engine::types::{FeederLeg, LegId, RegionId};
 
 use super::course::{Attempt, Batch, Course};
 use super::{EPOCH_ATTEMPTS, Fill, FillId, Fills, Resent, Scene, Subject, round};
 use crate::facts::log::Entry;
 
 impl FillId {
-    pub(crate) fn of_view(destination: RegionId, source: Source) -> FillId {
+    pub(crate) fn of_view(destination: RegionId, source: FeederLeg) -> FillId {
         FillId { subject: Subject::View(LegId { view: destination.table(), leg: source.leg }), source: source.feeder }
     }
 }
@@ -60,7 +60,7 @@ impl Fills {
         &mut self,
         scene: &Scene<'_>,
         destination: RegionId,
-        source: Source,
+        source: FeederLeg,
         epoch: u64,
     ) -> Option<FillId> {
         let link = self.links.entry((source.feeder, destination)).or_default();
@@ -117,7 +117,7 @@ impl Fills {
         }
     }
 
-    fn new_view(&self, scene: &Scene<'_>, leg: &Leg) -> Fill {
+    fn new_view(&self, scene: &Scene<'_>, leg: &LegState) -> Fill {
         let def = leg.view.view.as_ref();
         let rows = def.and_then(|def| def.chunk_rows).unwrap_or(self.options.fill_chunk_rows);
         let destinations = leg.view.regions.iter().map(|region| region.id).collect();

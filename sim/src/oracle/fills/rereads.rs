@@ -17,7 +17,7 @@ use engine::event::{Event, FillPage, PageReader};
 use engine::meta::MetaState;
 use engine::options::Options;
 use engine::sql::stage_plan;
-use engine::types::{IndexId, LegId, NodeId, Position, RegionId, Sequence, Source};
+use engine::types::{FeederLeg, IndexId, LegId, NodeId, Position, RegionId, Sequence};
 
 use super::effort::{Efforts, MayInterrupt};
 use super::text::fill_name;
@@ -109,7 +109,7 @@ impl Rereads {
                 let current = fills.leg_at((leg, page.region)).filter(|known| known.epoch == epoch);
                 match current.zip(model.table(leg.view)) {
                     Some((known, view)) => {
-                        let source = Source { leg: leg.leg, feeder: page.region };
+                        let source = FeederLeg { leg: leg.leg, feeder: page.region };
                         let stored =
                             view.regions.iter().map(|region| Place::of(fills.frontier(region.id, source), upto));
                         let stored = stored.min().unwrap_or(Place::Start);

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use engine::region::command::encode_answer;
-use engine::region::fill::progress::Leg as Answered;
+use engine::region::fill::progress::LegState as Answered;
 use engine::types::{Key, Position, ReplicaId, Timestamp};
 
 use super::*;
@@ -67,7 +67,7 @@ impl Log {
     /// The leader of `epoch` logs a step, and the region returns the leg as `now`.
     fn step(&mut self, epoch: u64, step: LegStep, now: Leg) -> Result<(), String> {
         let Leg { epoch: heard, round, done, upto, is_live, .. } = now;
-        if matches!(step, LegStep::Reign) && heard > self.heard {
+        if matches!(step, LegStep::TakeEpoch) && heard > self.heard {
             // All these epochs are of one term.
             self.retries += u64::from(self.heard > 0);
             self.heard = heard;
@@ -90,7 +90,7 @@ impl Log {
     }
 
     fn greet(&mut self, epoch: u64, position: FillPosition) -> Result<(), String> {
-        self.apply(PLACE, &Command::Greet { source: source(), epoch }, encode_answer(&taken(position)))
+        self.apply(PLACE, &Command::Fence { source: source(), epoch }, encode_answer(&taken(position)))
     }
 
     fn batch(&mut self, epoch: u64, from: FillPosition, to: FillPosition, answer: Taken) -> Result<(), String> {
@@ -211,7 +211,7 @@ fn more_batches_astray_than_a_window_for_each_hello_are_seen() {
 /// Round 1 has begun, and ends at the returned sequence.
 fn in_round_1() -> (Log, u64) {
     let mut log = Log::attached();
-    log.step(1, LegStep::Reign, leg(0, 0, 0)).unwrap();
+    log.step(1, LegStep::TakeEpoch, leg(0, 0, 0)).unwrap();
     let upto = log.next();
     log.step(1, round(0), leg(1, 0, upto)).unwrap();
     (log, upto)
@@ -238,7 +238,7 @@ fn a_fill_that_is_right_is_found_right() {
     log.apply(PLACE, &ViewChange::Ready.by(BY), done()).unwrap();
     // Another leader takes over; the one before is not heard any more.
     now.epoch = 2;
-    log.step(2, LegStep::Reign, now.clone()).unwrap();
+    log.step(2, LegStep::TakeEpoch, now.clone()).unwrap();
     log.advance(1, upto + 1, None).unwrap();
     let late = Command::Leg { leg: LEG, epoch: 1, step: round(1) };
     log.apply(FEEDER, &late, encode_answer(&LegAnswer::Deposed { epoch: 2 })).unwrap();
@@ -249,7 +249,7 @@ fn a_fill_that_is_right_is_found_right() {
 #[test]
 fn a_round_that_ends_elsewhere_than_at_its_entry_is_seen() {
     let mut log = Log::attached();
-    log.step(1, LegStep::Reign, leg(0, 0, 0)).unwrap();
+    log.step(1, LegStep::TakeEpoch, leg(0, 0, 0)).unwrap();
     let upto = log.index;
     let signature = log.step(1, round(0), leg(1, 0, upto)).unwrap_err();
     assert_eq!(signature, "a round ends elsewhere than at the newest sequence of its entry");
@@ -258,7 +258,7 @@ fn a_round_that_ends_elsewhere_than_at_its_entry_is_seen() {
 #[test]
 fn a_round_that_ends_elsewhere_afterwards_is_seen() {
     let (mut log, upto) = in_round_1();
-    let signature = log.step(2, LegStep::Reign, Leg { epoch: 2, ..leg(1, 0, upto + 1) }).unwrap_err();
+    let signature = log.step(2, LegStep::TakeEpoch, Leg { epoch: 2, ..leg(1, 0, upto + 1) }).unwrap_err();
     assert_eq!(signature, "a round's end moves");
 }
 
@@ -272,7 +272,7 @@ fn a_leg_that_goes_back_is_seen() {
     ];
     for wrong in wrongs {
         let (mut log, now) = live();
-        assert_eq!(log.step(1, LegStep::Reign, wrong(now)).unwrap_err(), "a leg goes back");
+        assert_eq!(log.step(1, LegStep::TakeEpoch, wrong(now)).unwrap_err(), "a leg goes back");
     }
 }
 
@@ -294,18 +294,18 @@ fn a_leg_that_is_through_with_what_it_did_not_read_is_seen() {
 fn two_leaders_under_one_epoch_are_seen() {
     let (mut log, now) = live();
     // Its entry was resent.
-    log.step(1, LegStep::Reign, now.clone()).unwrap();
+    log.step(1, LegStep::TakeEpoch, now.clone()).unwrap();
     log.term = 2;
-    let signature = log.step(1, LegStep::Reign, now.clone()).unwrap_err();
+    let signature = log.step(1, LegStep::TakeEpoch, now.clone()).unwrap_err();
     assert_eq!(signature, "two leaders read for a leg under one epoch");
-    log.step(2, LegStep::Reign, Leg { epoch: 2, ..now }).unwrap();
+    log.step(2, LegStep::TakeEpoch, Leg { epoch: 2, ..now }).unwrap();
 }
 
 #[test]
 fn a_leader_before_the_one_that_reads_is_not_heard() {
     let (mut log, now) = live();
     let now = Leg { epoch: 3, ..now };
-    log.step(3, LegStep::Reign, now.clone()).unwrap();
+    log.step(3, LegStep::TakeEpoch, now.clone()).unwrap();
     // An epoch that was never taken is refused too.
     for epoch in [2, 4] {
         let signature = log.step(epoch, round(1), now.clone()).unwrap_err();
@@ -314,7 +314,7 @@ fn a_leader_before_the_one_that_reads_is_not_heard() {
         assert_eq!(log.advance(epoch, done, Some(done)).unwrap_err(), "a leg is answered wrongly");
     }
     log.apply(FEEDER, &ViewChange::Detach { view: LEG.view }.by(BY), done()).unwrap();
-    assert_eq!(log.step(3, LegStep::Reign, now).unwrap_err(), "a leg that is gone goes on");
+    assert_eq!(log.step(3, LegStep::TakeEpoch, now).unwrap_err(), "a leg that is gone goes on");
 }
 
 #[test]
@@ -348,7 +348,7 @@ fn a_source_may_fail_while_its_reader_becomes_ready_but_only_if_it_was_ready() {
 #[test]
 fn a_batch_that_leaves_before_its_round_has_begun_is_seen() {
     let mut log = Log::attached();
-    log.step(1, LegStep::Reign, leg(0, 0, 0)).unwrap();
+    log.step(1, LegStep::TakeEpoch, leg(0, 0, 0)).unwrap();
     log.greet(1, at(0)).unwrap();
     let upto = log.index - 1;
     let signature = log.batch(1, at(0), at(upto), taken(at(upto))).unwrap_err();

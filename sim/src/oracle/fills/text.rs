@@ -5,7 +5,7 @@ use std::fmt;
 use engine::protocol::region::{Absorb, Taken};
 use engine::region::command::LegAnswer;
 use engine::region::fill::progress::LegStep;
-use engine::types::{FillPosition, LegId, LogId, RegionId, Sequence, Source};
+use engine::types::{FeederLeg, FillPosition, LegId, LogId, RegionId, Sequence};
 
 use super::{Job, Leg};
 use crate::facts::Model;
@@ -26,7 +26,7 @@ impl fmt::Display for At<'_> {
 }
 
 impl At<'_> {
-    pub(super) fn position(&self, source: Source, position: &FillPosition) -> String {
+    pub(super) fn position(&self, source: FeederLeg, position: &FillPosition) -> String {
         position_text(schema_of(self.model, source.feeder), position)
     }
 
@@ -42,7 +42,7 @@ impl At<'_> {
         ]
     }
 
-    pub(super) fn taken(&self, source: Source, answer: &Taken) -> String {
+    pub(super) fn taken(&self, source: FeederLeg, answer: &Taken) -> String {
         match answer {
             Taken::At(position, read) => {
                 format!("it is at {}, with {} read", self.position(source, position), counted(*read, "row"))
@@ -57,7 +57,7 @@ impl At<'_> {
         let leader = epoch_text(epoch);
         let fill = fill_name(self.model, leg);
         let does = match step {
-            LegStep::Reign => format!("takes over {fill}"),
+            LegStep::TakeEpoch => format!("takes over {fill}"),
             LegStep::Round { done: 0, .. } => format!("starts round 1 of {fill}"),
             LegStep::Round { done, goes_live, rows, .. } => {
                 let live = if *goes_live { " and goes live" } else { "" };

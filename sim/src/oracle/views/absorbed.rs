@@ -17,7 +17,7 @@ use engine::catalog::{LegDef, TableDef, columns};
 use engine::frontend::split;
 use engine::sql::{LegPlan, Operator, StagePlan, stage_plan};
 use engine::types::{
-    ColumnType, Key, MergeMode, RegionId, Sequence, Source, Value, decode_key, encode_key, encode_keys,
+    ColumnType, FeederLeg, Key, MergeMode, RegionId, Sequence, Value, decode_key, encode_key, encode_keys,
 };
 
 use super::compute::Compute;
@@ -42,11 +42,11 @@ pub(super) struct Absorbed {
     bad_rows: i64,
     /// For each unit that has some: the number of its results that cannot be computed.
     broken: BTreeMap<Key, usize>,
-    frontiers: BTreeMap<Source, Frontier>,
+    frontiers: BTreeMap<FeederLeg, Frontier>,
     /// The number of changes that each frontier has passed, including those of other regions and filtered ones.
-    passed: BTreeMap<Source, u64>,
+    passed: BTreeMap<FeederLeg, u64>,
     /// By unit: the versions of the feeders' rows that count in it.
-    members: BTreeMap<Key, BTreeMap<(Source, Key, Sequence), Row>>,
+    members: BTreeMap<Key, BTreeMap<(FeederLeg, Key, Sequence), Row>>,
     /// The key of the single row of an aggregate without GROUP BY. That row exists even without input.
     only: Option<Key>,
     /// The view keys that were written, or whose members changed, since their last check.
@@ -60,7 +60,7 @@ pub(super) struct Absorbed {
     /// The last comparison from scratch: the region's sequence at the check before it, and its units.
     last_check: (Sequence, Vec<Key>),
     /// The sources that the last batch has moved, each with its earlier frontier.
-    moved: Vec<(Source, Frontier)>,
+    moved: Vec<(FeederLeg, Frontier)>,
     /// The plan, until units are large for the first time. `running` then starts from it.
     plan: Option<StagePlan>,
     running: Option<Running>,
@@ -129,7 +129,7 @@ impl Absorbed {
         self.frontiers.values().filter(|frontier| frontier.since.is_some()).count()
     }
 
-    pub(super) fn passed(&self) -> &BTreeMap<Source, u64> {
+    pub(super) fn passed(&self) -> &BTreeMap<FeederLeg, u64> {
         &self.passed
     }
 
@@ -138,7 +138,7 @@ impl Absorbed {
         &mut self,
         model: &Model,
         view: &TableDef,
-        frontiers: impl Iterator<Item = (Source, Frontier)>,
+        frontiers: impl Iterator<Item = (FeederLeg, Frontier)>,
     ) -> Result<()> {
         if let Some(own) = model.region(self.region) {
             self.touched.extend(own.written(self.seen, own.sequence()).map(|key| unit_of(view, key)));
@@ -174,7 +174,7 @@ impl Absorbed {
         Ok(())
     }
 
-    fn fold(&mut self, source: Source, into: Key, Change { key, sequence, sign, row }: Change) {
+    fn fold(&mut self, source: FeederLeg, into: Key, Change { key, sequence, sign, row }: Change) {
         let members = self.members.entry(into.clone()).or_default();
         match sign {
             1 => members.insert((source, key, sequence), row),
@@ -322,7 +322,7 @@ pub(crate) fn rows_routed_to(
     model: &Model,
     view: &TableDef,
     region: RegionId,
-    source: Source,
+    source: FeederLeg,
     upto: Sequence,
     rows: &[(Key, Sequence)],
 ) -> usize {
@@ -375,7 +375,7 @@ impl Route {
         })
     }
 
-    fn route(&self, source: Source, leg: &LegDef, changes: Vec<Change>) -> Result<Routed> {
+    fn route(&self, source: FeederLeg, leg: &LegDef, changes: Vec<Change>) -> Result<Routed> {
         let rows = query::batch(leg, &changes.iter().map(|change| change.row.clone()).collect::<Vec<_>>());
         let computed = self.compute.run(&rows)?;
         let bad_rows = computed.bad.iter().map(|row| i64::from(changes[*row].sign)).sum();

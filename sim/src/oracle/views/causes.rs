@@ -11,7 +11,7 @@ use engine::meta::view::ViewState;
 use engine::meta::{self, MetaState};
 use engine::options::Options;
 use engine::region::command::Command;
-use engine::types::{Alteration, LegId, RegionId, Source, TableId};
+use engine::types::{Alteration, FeederLeg, LegId, RegionId, TableId};
 
 use super::{
     Absorbed, FillOracle, Frontier, Model, NAME, Skip, ViewOracle, Violation, fail, newest, query_of, sources,
@@ -99,7 +99,7 @@ impl ViewOracle {
             if self.is_outdated(view.id) || excuse::doomed_view(model, view.id).is_some() {
                 continue;
             }
-            let lags = |source: &Source| {
+            let lags = |source: &FeederLeg| {
                 source.feeder == feeder
                     && fills.done(LegId { view: view.id, leg: source.leg }, feeder) < Some(fills.sequence(feeder))
             };
@@ -121,7 +121,7 @@ impl ViewOracle {
             .map(|source| fills.done(LegId { view: view.id, leg: source.leg }, feeder));
         let Some(since) = done.min() else { return false };
         view.regions.iter().any(|region| {
-            let frontier = |source: Source, end| match source.feeder == feeder {
+            let frontier = |source: FeederLeg, end| match source.feeder == feeder {
                 true => Frontier { since: Some(end), within: None },
                 false => fills.frontier(region.id, source),
             };
@@ -144,7 +144,7 @@ impl ViewOracle {
         model: &Model,
         view: &TableDef,
         region: RegionId,
-        mut states: impl Iterator<Item = Vec<(Source, Frontier)>>,
+        mut states: impl Iterator<Item = Vec<(FeederLeg, Frontier)>>,
     ) -> bool {
         if view.view.as_ref().is_some_and(|def| def.heals) {
             return false;

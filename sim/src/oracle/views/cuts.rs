@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use engine::catalog::TableDef;
-use engine::types::{RegionId, Sequence, Source, TableId};
+use engine::types::{FeederLeg, RegionId, Sequence, TableId};
 
 use super::{NAME, PLAIN_KEYS, ViewOracle, cells_shown, compare, rows_of};
 use crate::facts::Model;
@@ -62,7 +62,7 @@ impl ViewOracle {
     }
 
     fn compare_at(&mut self, model: &Model, view: &TableDef, cut: Cut) -> Result<(), Violation> {
-        let frontier = |source: Source| Frontier { since: cut.get(&source.feeder).copied(), within: None };
+        let frontier = |source: FeederLeg| Frontier { since: cut.get(&source.feeder).copied(), within: None };
         let expected = rows_of(view, &self.result(model, view, &frontier)?);
 
         let regions = view.regions.iter().filter_map(|def| Some(model.region(def.id)?.visible(cut[&def.id])));

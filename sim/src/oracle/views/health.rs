@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use engine::catalog::TableDef;
-use engine::types::{LegId, RegionId, Sequence, Source};
+use engine::types::{FeederLeg, LegId, RegionId, Sequence};
 
 use super::{NAME, ViewOracle, place, query_of, sources};
 use crate::facts::Model;
@@ -25,7 +25,7 @@ pub(super) struct Reported {
 }
 
 /// For each chunk of a backlog: the source of its batch, and the end of that batch's window.
-pub(super) type Owed = VecDeque<(Source, Sequence)>;
+pub(super) type Owed = VecDeque<(FeederLeg, Sequence)>;
 
 impl Reported {
     pub(super) fn record(&mut self, errors: u64, sources: u64, reason: &str, at: Sequence) {
@@ -109,7 +109,7 @@ impl ViewOracle {
     /// No source logs a window as done while a ready join still owes pairs of it. A fill may pair its rows at its end.
     pub(super) fn check_owed(&self, fills: &FillOracle) -> Result<(), Violation> {
         for (region, owed) in self.owed.iter().filter(|(region, _)| fills.is_ready(**region)) {
-            let done = |source: &Source| fills.done(LegId { view: region.table(), leg: source.leg }, source.feeder);
+            let done = |source: &FeederLeg| fills.done(LegId { view: region.table(), leg: source.leg }, source.feeder);
             if let Some((source, upto)) = owed.iter().find(|(source, upto)| done(source) >= Some(*upto)) {
                 let evidence =
                     format!("{} has logged {upto} as done, and {region} has a backlog of it", source_text(*source));

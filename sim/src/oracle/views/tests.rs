@@ -6,7 +6,7 @@ use arrow::array::Int64Array;
 use bytes::Bytes;
 use engine::protocol::region::{Absorb, Taken, WriteRequest};
 use engine::region::command::{LegAnswer, encode_answer};
-use engine::region::fill::progress::{Leg, LegStep};
+use engine::region::fill::progress::{LegState, LegStep};
 use engine::types::{
     FillPosition, Key, LegId, LogId, Op, Position, ReplicaId, Sequence, Timestamp, encode_batch, encode_keys,
 };
@@ -48,10 +48,10 @@ impl Logs {
         let attach = ViewChange::Attach { legs: vec![0], view: Box::new(view()) };
         logs.apply(FEEDER, attach.by(BY), done()).unwrap();
         let upto = logs.sequence(FEEDER);
-        let leg = Leg { epoch: 1, round: 1, upto: Some(upto), ..leg() };
-        logs.leg(LegStep::Reign, Leg { epoch: 1, ..self::leg() });
+        let leg = LegState { epoch: 1, round: 1, upto: Some(upto), ..leg() };
+        logs.leg(LegStep::TakeEpoch, LegState { epoch: 1, ..self::leg() });
         logs.leg(LegStep::Round { done: 0, goes_live: false, rows: 0, at: Timestamp(0) }, leg);
-        let hello = Command::Greet { source: source(), epoch: 1 };
+        let hello = Command::Fence { source: source(), epoch: 1 };
         logs.apply(PLACE, hello, encode_answer(&Taken::At(FillPosition::default(), 0))).unwrap();
         logs
     }
@@ -74,7 +74,7 @@ impl Logs {
         self.hear(&applied(region, LogId { term: 1, index: self.index }, &command, outcome, self.sequence(region).0))
     }
 
-    fn leg(&mut self, step: LegStep, now: Leg) {
+    fn leg(&mut self, step: LegStep, now: LegState) {
         let command = Command::Leg { leg: LegId { view: PLACE.table(), leg: 0 }, epoch: 1, step };
         self.apply(FEEDER, command, encode_answer(&LegAnswer::Leg(Box::new(now)))).unwrap();
     }
@@ -148,7 +148,7 @@ fn a_fill_that_is_right_is_found_right_at_each_batch() {
     logs.write(&[(1, Some(2)), (5, Some(8))]);
     logs.batch(within(4, 2), &[(1, Some(9))]).unwrap();
     logs.batch(at(4), &[(3, Some(7)), (4, Some(6))]).unwrap();
-    let second = Leg { epoch: 1, round: 2, done: Some(Sequence(4)), upto: Some(Sequence(6)), ..leg() };
+    let second = LegState { epoch: 1, round: 2, done: Some(Sequence(4)), upto: Some(Sequence(6)), ..leg() };
     logs.leg(LegStep::Round { done: 1, goes_live: false, rows: 0, at: Timestamp(0) }, second);
     logs.batch(at(6), &[(1, None), (5, Some(8))]).unwrap();
     logs.views.judge_whole(&logs.model, &view()).unwrap();
@@ -161,7 +161,7 @@ fn a_batch_may_end_right_before_a_row() {
     logs.batch(before(4, 3), &[(1, Some(9))]).unwrap();
     logs.batch(at(4), &[(3, Some(7)), (4, Some(6))]).unwrap();
     logs.write(&[(1, None), (3, Some(8))]);
-    let second = Leg { epoch: 1, round: 2, done: Some(Sequence(4)), upto: Some(Sequence(6)), ..leg() };
+    let second = LegState { epoch: 1, round: 2, done: Some(Sequence(4)), upto: Some(Sequence(6)), ..leg() };
     logs.leg(LegStep::Round { done: 1, goes_live: false, rows: 0, at: Timestamp(0) }, second);
     logs.batch(FillPosition { done: Some(Sequence(4)), ..before(6, 3) }, &[(1, None)]).unwrap();
     logs.batch(at(6), &[(3, Some(8))]).unwrap();
@@ -269,7 +269,7 @@ fn a_row_that_was_and_stays_is_seen() {
     let mut logs = Logs::begun(ROWS);
     logs.batch(at(4), &[(1, Some(9)), (3, Some(7)), (4, Some(6))]).unwrap();
     logs.write(&[(3, Some(1)), (4, None)]);
-    let second = Leg { epoch: 1, round: 2, done: Some(Sequence(4)), upto: Some(Sequence(6)), ..leg() };
+    let second = LegState { epoch: 1, round: 2, done: Some(Sequence(4)), upto: Some(Sequence(6)), ..leg() };
     logs.leg(LegStep::Round { done: 1, goes_live: false, rows: 0, at: Timestamp(0) }, second);
     assert_eq!(logs.batch(at(6), &[(4, None)]).unwrap_err(), WRONG);
 }

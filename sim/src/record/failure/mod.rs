@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use engine::catalog::TableDef;
 use engine::meta::MetaState;
-use engine::types::{FillPosition, NodeId, RegionId, Source};
+use engine::types::{FeederLeg, FillPosition, NodeId, RegionId};
 
 pub(crate) use self::stall::Impairments;
 use crate::facts::Model;
@@ -125,7 +125,7 @@ impl Explainer<'_> {
         let mut lines = vec![format!("positions of view {}:", view.name)];
         for (leg, scan) in (0..).zip(view.view.iter().flat_map(|definition| &definition.legs)) {
             for feeder in self.model.table(scan.feeder).into_iter().flat_map(|table| &table.regions) {
-                let source = Source { leg, feeder: feeder.id };
+                let source = FeederLeg { leg, feeder: feeder.id };
                 let mut groups: BTreeMap<FillPosition, Vec<RegionId>> = BTreeMap::new();
                 for region in &view.regions {
                     let frontier = self.fills.frontier(region.id, source);

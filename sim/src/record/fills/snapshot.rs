@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use engine::catalog::TableDef;
 use engine::sql::{Function, stage_plan};
-use engine::types::{RegionId, Source};
+use engine::types::{FeederLeg, RegionId};
 
 use super::Journal;
 use super::lines::Writer;
@@ -342,7 +342,7 @@ pub(super) fn has_earlier_rows(model: &Model, id: FillId, batch: &Batch, sample:
     let earlier =
         round.rows.get(batch.from as usize..batch.to.saturating_sub(*batch_rows) as usize).unwrap_or_default();
     let earlier = &earlier[earlier.len().saturating_sub(sample)..];
-    let source = Source { leg: leg.leg, feeder: id.source };
+    let source = FeederLeg { leg: leg.leg, feeder: id.source };
     !earlier.is_empty() && rows_routed_to(model, view, batch.destination, source, round.upto, earlier) > 0
 }
 

@@ -73,7 +73,7 @@ impl<'a> Scope<'a> {
         let legs = own.iter().flat_map(|table| &table.view).flat_map(|view| &view.legs);
         let all = legs.filter_map(|leg| model.table(leg.feeder)).flat_map(|table| &table.regions);
         let feeders = match entry.and_then(|entry| entry.command()) {
-            Some(Command::Absorb(Absorb { source, .. }) | Command::Greet { source, .. }) => [source.feeder].into(),
+            Some(Command::Absorb(Absorb { source, .. }) | Command::Fence { source, .. }) => [source.feeder].into(),
             _ => all.filter(|_| is_filled).map(|region| region.id).collect(),
         };
         let views = own.iter().filter(|table| table.view.is_some()).map(|table| table.id);
@@ -193,7 +193,7 @@ impl<'a> Scope<'a> {
                 }
                 _ => Concern::Work,
             },
-            Some(Command::Absorb(Absorb { source, .. }) | Command::Greet { source, .. }) => {
+            Some(Command::Absorb(Absorb { source, .. }) | Command::Fence { source, .. }) => {
                 let is_fed = is_here && (self.feeders.is_empty() || self.feeders.contains(&source.feeder));
                 let is_sent = self.regions.contains(&source.feeder) && self.follows(region.table());
                 if is_fed || is_sent { Concern::Work } else { is_here.then_some(Concern::Routine)? }

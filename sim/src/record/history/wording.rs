@@ -133,12 +133,12 @@ fn command_text(model: &Model, entry: &Entry) -> String {
             let window = batch.from.done.zip(batch.to.upto()).map(|(since, upto)| format!(" for {since}..{upto},"));
             format!("batch of {source}{} {}{refusal}", window.unwrap_or_default(), span(model, feeder, from, to))
         }
-        Some(Command::Greet { source, epoch }) => {
+        Some(Command::Fence { source, epoch }) => {
             format!("fence of {} in {}; {}", source_text(*source), epoch_text(*epoch), answer(source.feeder))
         }
         Some(Command::Leg { epoch, step, .. }) => match (step, decode_answer(&entry.outcome)) {
             (LegStep::Fail { message }, _) => format!("the fill fails: {message}"),
-            (LegStep::Reign, _) => format!("the leader of {} takes the fill", epoch_text(*epoch)),
+            (LegStep::TakeEpoch, _) => format!("the leader of {} takes the fill", epoch_text(*epoch)),
             (_, Ok(LegAnswer::Leg(leg))) if leg.is_live => "the fill goes live".to_string(),
             (_, Ok(LegAnswer::Leg(leg))) => format!("round {} starts at {}", leg.round, entry.sequence),
             _ => "a refused round".to_string(),

@@ -139,7 +139,7 @@ pub(crate) fn region_of(request: &Request) -> Option<RegionId> {
         | Request::ChangeMembers { region, .. }
         | Request::RemoveLearner { region, .. }
         | Request::View { region, .. }
-        | Request::Greet { region, .. }
+        | Request::Fence { region, .. }
         | Request::Absorb { region, .. }
         | Request::Legs { region, .. }
         | Request::Positions { region, .. }

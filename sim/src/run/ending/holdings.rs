@@ -8,7 +8,7 @@ use engine::error::Result;
 use engine::event::Events;
 use engine::options::Options;
 use engine::region::fill::progress::FillState;
-use engine::region::side::Side;
+use engine::region::side::ReplicatedState;
 use engine::storage::manifest::Manifest;
 use engine::storage::scan::Scan;
 use engine::storage::sst::{self, BlockCache, FileMeta, Sst};
@@ -36,7 +36,7 @@ pub(super) async fn measure(
     };
     let state = manifest.state();
     let table: TableDef = postcard::from_bytes(&state.past.definition).expect("the replica has opened this manifest");
-    let side = Side::decode(&state.past.side)?;
+    let side = ReplicatedState::decode(&state.past.side)?;
 
     let cache = BlockCache::new(0);
     let mut ssts = Vec::new();

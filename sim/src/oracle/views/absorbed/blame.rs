@@ -1,7 +1,7 @@
 //! After a failed comparison: finds the first wrong unit, and the changes of its feeders that explain its rows.
 
 use engine::catalog::TableDef;
-use engine::types::{Key, Source, encode_keys};
+use engine::types::{FeederLeg, Key, encode_keys};
 
 use super::super::query::Queries;
 use super::super::{Shown, cells_shown, compare, is_shown, key_columns, rows_of, shown_columns};
@@ -40,9 +40,10 @@ impl Absorbed {
 
         // Try the mistakes that a batch can make.
         let changes = self.last_changes(model, view, unit);
-        let mut explains = |undone: &[(Source, Change)]| self.gives(view, &self.inputs(units, undone), &found, queries);
+        let mut explains =
+            |undone: &[(FeederLeg, Change)]| self.gives(view, &self.inputs(units, undone), &found, queries);
         let is_at_an_end = |at: &usize| *at.min(&(changes.len() - 1 - at)) < TRIED_AT_EACH_END;
-        let mut explained: Vec<(Miss, &(Source, Change))> = Vec::new();
+        let mut explained: Vec<(Miss, &(FeederLeg, Change))> = Vec::new();
         for one @ (source, change) in (0..changes.len()).filter(is_at_an_end).map(|at| &changes[at]) {
             if explains(std::slice::from_ref(one)) {
                 explained.push((if change.sign > 0 { Miss::Lacks } else { Miss::Keeps }, one));
@@ -56,7 +57,7 @@ impl Absorbed {
 
         let miss = explained.first().map(|(miss, _)| *miss);
         explained.retain(|(other, _)| Some(*other) == miss);
-        let row = |(_, (source, change)): (Miss, &(Source, Change))| FeederRow {
+        let row = |(_, (source, change)): (Miss, &(FeederLeg, Change))| FeederRow {
             region: source.feeder,
             key: change.key.clone(),
             sequence: change.sequence,
@@ -66,10 +67,10 @@ impl Absorbed {
     }
 
     /// The members of `units` for each leg, as if the changes `undone` had not come.
-    fn inputs(&self, units: &[Key], undone: &[(Source, Change)]) -> Vec<Vec<Row>> {
+    fn inputs(&self, units: &[Key], undone: &[(FeederLeg, Change)]) -> Vec<Vec<Row>> {
         let mut inputs = vec![Vec::new(); self.routes.len()];
         for ((source, key, sequence), row) in units.iter().filter_map(|unit| self.members.get(unit)).flatten() {
-            let adds_it = |(of, change): &(Source, Change)| {
+            let adds_it = |(of, change): &(FeederLeg, Change)| {
                 change.sign > 0 && (of, &change.key, &change.sequence) == (source, key, sequence)
             };
             if !undone.iter().any(adds_it) {
@@ -95,8 +96,8 @@ impl Absorbed {
     }
 
     /// The changes that the last batch had for `unit`, in the order of their keys.
-    fn last_changes(&self, model: &Model, view: &TableDef, unit: &Key) -> Vec<(Source, Change)> {
-        let of_source = |source: Source, from| {
+    fn last_changes(&self, model: &Model, view: &TableDef, unit: &Key) -> Vec<(FeederLeg, Change)> {
+        let of_source = |source: FeederLeg, from| {
             let leg = view.view.as_ref()?.legs.get(source.leg as usize)?;
             let mut slice = model.region(source.feeder)?.slice(from, self.frontiers.get(&source)?);
             slice.retain(|change| is_shown(&leg.schema, &change.row));

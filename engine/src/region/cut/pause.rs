@@ -13,7 +13,7 @@ use crate::protocol::cut::CutId;
 
 /// The pauses of one replica.
 #[derive(Default)]
-pub(super) struct Pauses(watch::Sender<State>);
+pub(in crate::region) struct Pauses(watch::Sender<State>);
 
 #[derive(Default)]
 struct State {
@@ -23,11 +23,11 @@ struct State {
 }
 
 /// An entry is being applied until this is dropped.
-pub(super) struct Applying<'a>(&'a Pauses);
+pub(in crate::region) struct Applying<'a>(&'a Pauses);
 
 impl Pauses {
     /// Starts a pause, and waits for the entry that is being applied.
-    pub(super) async fn begin(&self, cut: CutId, lease: Duration) {
+    pub(in crate::region) async fn begin(&self, cut: CutId, lease: Duration) {
         let now = Instant::now();
         self.0.send_modify(|state| {
             state.cuts.retain(|_, until| *until > now);
@@ -36,13 +36,13 @@ impl Pauses {
         let _ = timeout(lease, self.wait_until(|state| !state.is_applying)).await;
     }
 
-    pub(super) fn end(&self, cut: CutId) {
+    pub(in crate::region) fn end(&self, cut: CutId) {
         self.0.send_if_modified(|state| state.cuts.remove(&cut).is_some());
     }
 
     /// Waits until an entry may be applied. A pause that begins meanwhile does not extend the limit of the wait, so
     /// overlapping cuts cannot starve the writers.
-    pub(super) async fn admit(&self) -> Applying<'_> {
+    pub(in crate::region) async fn admit(&self) -> Applying<'_> {
         let until = self.0.borrow().cuts.values().max().copied();
         if let Some(until) = until {
             let left = until.saturating_duration_since(Instant::now());

@@ -14,7 +14,7 @@ use seedbed_io::runtime::{Instant, sleep};
 
 use super::Context;
 use super::pace::Pace;
-use super::plan::{self, Destination, Next};
+use super::plan::{self, Next, Target};
 use crate::catalog::TableDef;
 use crate::error::{Error, Result};
 use crate::protocol::meta::MetaRequest;
@@ -23,14 +23,14 @@ use crate::protocol::{Request, Response};
 use crate::raft::Group;
 use crate::region::Region;
 use crate::region::command::{Command, LegAnswer, decode_answer};
-use crate::region::fill::progress::{Leg, LegStep, next_epoch};
+use crate::region::fill::progress::{LegState, LegStep, next_epoch};
 use crate::task::join_all;
-use crate::types::{LegId, RegionId, Sequence, Source};
+use crate::types::{FeederLeg, LegId, RegionId, Sequence};
 use crate::view::Program;
 
 /// Reads all legs and indexes of a region during one term of its leader.
 #[derive(Clone, Copy)]
-pub(super) struct Reader<'a> {
+pub(super) struct FillExecutor<'a> {
     pub context: Context<'a>,
     pub group: &'a Group,
     pub region: &'a Region,
@@ -60,7 +60,7 @@ impl From<Error> for End {
     }
 }
 
-impl Reader<'_> {
+impl FillExecutor<'_> {
     /// Reads every leg until the replica no longer leads.
     pub(super) async fn read_all(&self) {
         let mut changes = self.region.watch_legs();
@@ -105,8 +105,9 @@ impl Reader<'_> {
         loop {
             let last = self.region.leg(leg).map(|leg| leg.epoch);
             let Some(epoch) = last.and_then(|last| next_epoch(last, self.term)) else { return };
-            let (reader, begun) = (Reader { epoch, active: &active, is_cramped: &is_cramped, ..*self }, Instant::now());
-            let reason = match reader.attempt(leg).await {
+            let (executor, begun) =
+                (FillExecutor { epoch, active: &active, is_cramped: &is_cramped, ..*self }, Instant::now());
+            let reason = match executor.attempt(leg).await {
                 End::Over => return,
                 End::Interrupted(err) => {
                     tracing::debug!(%leg, region = %self.region.region(), %err, "a fill was interrupted");
@@ -115,7 +116,7 @@ impl Reader<'_> {
                 End::Failed(reason) => Some(reason),
             };
             if let Some(reason) = reason {
-                let _ = reader.log(leg, LegStep::Fail { message: reason }).await;
+                let _ = executor.log(leg, LegStep::Fail { message: reason }).await;
             } else if self.region.leg(leg).is_none() {
                 return;
             }
@@ -127,7 +128,7 @@ impl Reader<'_> {
         }
     }
 
-    /// One attempt: takes the epoch, fences the destinations, and sends windows until something ends it.
+    /// One attempt: takes the epoch, fences the targets, and sends windows until something ends it.
     async fn attempt(&self, id: LegId) -> End {
         match self.try_attempt(id).await {
             Ok(never) => match never {},
@@ -139,7 +140,7 @@ impl Reader<'_> {
         let options = self.context.options;
 
         // Take the epoch.
-        let first = self.log(id, LegStep::Reign).await?;
+        let first = self.log(id, LegStep::TakeEpoch).await?;
 
         // Stop if the leg is stale or has failed, or if this release cannot run its plan.
         if first.failed.is_none() {
@@ -154,8 +155,8 @@ impl Reader<'_> {
             return Err(End::Failed(reason.to_string()));
         }
 
-        // Fence earlier attempts, and learn the position of each destination.
-        let mut destinations = self.fence(id, &first).await?;
+        // Fence earlier attempts, and learn the position of each target.
+        let mut targets = self.fence(id, &first).await?;
 
         let mut visible = self.region.watch_visible();
         let mut changes = self.region.watch_legs();
@@ -186,8 +187,8 @@ impl Reader<'_> {
                 self.record_progress();
             }
             self.refuse_if_stale(&leg)?;
-            if let Some(done) = plan::reached(&leg, &destinations).filter(|_| leg.is_live) {
-                self.reached(id, done, plan::positions_at(&leg, &destinations, done));
+            if let Some(done) = plan::reached(&leg, &targets).filter(|_| leg.is_live) {
+                self.reached(id, done, plan::positions_at(&leg, &targets, done));
                 newest = self.region.next_end(done, options.fill_live_rows);
             }
             slow.wait(pace.delay(&leg));
@@ -197,7 +198,7 @@ impl Reader<'_> {
             let is_early = leg.round == 0 && self.region.is_filling();
 
             // A paused live leg starts no window. Under a hold, which a cut or `ADMIN CHECK` sets, it starts none that
-            // ends after the hold's sequence. In both cases it finishes an open window, so that all destinations reach
+            // ends after the hold's sequence. In both cases it finishes an open window, so that all targets reach
             // the same sequence.
             let hold = self.region.hold_of(id.view).filter(|hold| leg.is_live && hold.upto < newest);
             let held = hold.map(|hold| hold.until.saturating_duration_since(Instant::now()));
@@ -206,13 +207,13 @@ impl Reader<'_> {
             // Plan the next step, and carry it out.
             let next = match is_early || (leg.is_paused && !leg.is_live) {
                 true => Next::Wait,
-                false => plan::next(&leg, &destinations, newest, options.fill_live_rows),
+                false => plan::next(&leg, &targets, newest, options.fill_live_rows),
             };
             match next {
                 Next::Broken(message) => return Err(End::Failed(message)),
                 Next::Round { goes_live } => {
                     let at = self.context.clock.now();
-                    let rows = plan::rows(&leg, &destinations);
+                    let rows = plan::rows(&leg, &targets);
                     let now = self.log(id, LegStep::Round { done: leg.round, goes_live, rows, at }).await?;
                     if let Some(upto) = now.upto.filter(|_| now.rate_limit.is_none()) {
                         pace.round(now.done, upto, least, most);
@@ -226,7 +227,7 @@ impl Reader<'_> {
                         pace.window(window.since, window.upto, options.fill_reach(), least, most);
                         slow.wait(pace.delay(&leg));
                     }
-                    self.send(id, &leg, &program, window, &mut destinations).await?;
+                    self.send(id, &leg, &program, window, &mut targets).await?;
                 }
                 Next::Wait => {
                     // Changes pile up during a hold, so the next window is long. The fill is not slow, so do not delay
@@ -272,7 +273,7 @@ impl Reader<'_> {
     }
 
     /// The time until an aging leg passes `fill_stale_ms`. None: it has, and is stale as soon as it retains a version.
-    fn until_stale(&self, leg: &Leg) -> Option<Duration> {
+    fn until_stale(&self, leg: &LegState) -> Option<Duration> {
         let limit_ms = self.context.options.fill_stale_ms;
         let age_ms = plan::age_ms(leg, self.active().elapsed(), self.context.clock.now());
         // A wall clock that stands still must not make the leg poll.
@@ -282,7 +283,7 @@ impl Reader<'_> {
     }
 
     /// Fails a leg that retains too much, because its view is paused or the view's regions cannot be written.
-    fn refuse_if_stale(&self, leg: &Leg) -> Result<(), End> {
+    fn refuse_if_stale(&self, leg: &LegState) -> Result<(), End> {
         let (options, now) = (self.context.options, self.context.clock.now());
         let kept = leg.pinned().map_or(0, |pinned| self.region.bytes_since(pinned));
         let limits = (options.fill_stale_bytes, options.fill_stale_ms);
@@ -293,11 +294,11 @@ impl Reader<'_> {
     }
 
     /// Logs the epoch in every region of the view, which fences earlier attempts. Returns their positions.
-    async fn fence(&self, id: LegId, leg: &Leg) -> Result<BTreeMap<RegionId, Destination>, End> {
-        let source = Source { leg: id.leg, feeder: self.region.region() };
+    async fn fence(&self, id: LegId, leg: &LegState) -> Result<BTreeMap<RegionId, Target>, End> {
+        let source = FeederLeg { leg: id.leg, feeder: self.region.region() };
         let fence = |region: RegionId| async move {
-            match self.ask(&leg.view, region, Request::Greet { region, source, epoch: self.epoch }).await? {
-                Taken::At(position, read) => Ok((region, Destination { position, read, sent: None })),
+            match self.ask(&leg.view, region, Request::Fence { region, source, epoch: self.epoch }).await? {
+                Taken::At(position, read) => Ok((region, Target { position, read, sent: None })),
                 other => Err(self.refused(other)),
             }
         };
@@ -328,7 +329,7 @@ impl Reader<'_> {
     }
 
     /// Logs a step of the leg in the feeder region. Returns the leg's new state.
-    async fn log(&self, leg: LegId, step: LegStep) -> Result<Leg, End> {
+    async fn log(&self, leg: LegId, step: LegStep) -> Result<LegState, End> {
         let command = Command::Leg { leg, epoch: self.epoch, step };
         match decode_answer(&self.group.propose(command.encode()).await?)? {
             LegAnswer::Leg(leg) => Ok(*leg),

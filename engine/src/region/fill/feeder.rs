@@ -1,4 +1,4 @@
-//! The feeder's side of a fill: the entries that change a [`Leg`], and the reads of its changes.
+//! The feeder's side of a fill: the entries that change a [`LegState`], and the reads of its changes.
 //!
 //! A leg is replicated state, so the next leader continues where the previous one stopped (PranaDB issue 586). Its rows
 //! are read in *rounds*. A round ends at the sequence that was newest when its entry was applied. The proposer cannot
@@ -6,7 +6,7 @@
 //! later sequences stay readable on every replica until the round ends.
 //!
 //! After a small round the leg is *live*. The leader then sends new changes in windows that need no entry here, because
-//! the destinations' positions record each window's end. At intervals one entry records the progress of all live legs
+//! the targets' positions record each window's end. At intervals one entry records the progress of all live legs
 //! and releases older versions.
 //!
 //! A leader takes a leg over by logging an epoch: its term and the number of its attempt. Entries with an earlier epoch
@@ -18,14 +18,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::cut::Progress;
 use super::memory::FillBuffer;
-use super::progress::{ATTEMPTS, Leg, LegStep};
+use super::progress::{ATTEMPTS, LegState, LegStep};
 use crate::catalog::{TableDef, columns};
 use crate::error::Result;
 use crate::event::Event;
 use crate::protocol::region::{LegStatus, WriteAnswer};
 use crate::region::command::{LegAnswer, encode_answer, encode_outcome};
+use crate::region::cut::probe::Progress;
 use crate::region::{Region, State};
 use crate::storage::changes::ChangePage;
 pub use crate::storage::merge::Limit;
@@ -42,13 +42,13 @@ pub struct LegPage {
 
 impl Region {
     /// The legs, as of the last entry that was applied.
-    pub fn legs(&self) -> Vec<(LegId, Leg)> {
+    pub fn legs(&self) -> Vec<(LegId, LegState)> {
         let state = self.state.lock();
         state.side.legs.iter().map(|(id, leg)| (*id, leg.clone())).collect()
     }
 
     /// One leg. None: the view does not read this region.
-    pub fn leg(&self, id: LegId) -> Option<Leg> {
+    pub fn leg(&self, id: LegId) -> Option<LegState> {
         self.state.lock().side.legs.get(&id).cloned()
     }
 
@@ -81,7 +81,7 @@ impl Region {
         state.ends.behind(since, rows).unwrap_or(state.side.sequence)
     }
 
-    /// Whether all legs of the view have caught up, see [`Side::is_level`](crate::region::side::Side::is_level).
+    /// Whether all legs of the view have caught up, see [`ReplicatedState::is_level`](crate::region::side::ReplicatedState::is_level).
     pub fn is_level(&self, view: TableId) -> bool {
         let state = self.state.lock();
         state.side.legs.iter().filter(|(id, _)| id.view == view).all(|(_, leg)| state.side.is_level(leg))
@@ -92,7 +92,7 @@ impl Region {
         let state = self.state.lock();
         let rows =
             state.version.ssts.values().map(|sst| sst.meta().rows).sum::<u64>() + state.version.memtable_rows() as u64;
-        let status = |(id, leg): (&LegId, &Leg)| LegStatus {
+        let status = |(id, leg): (&LegId, &LegState)| LegStatus {
             leg: *id,
             feeder: self.id,
             epoch: leg.epoch,
@@ -147,7 +147,7 @@ impl Region {
             if !state.side.ended.contains(&view.id) {
                 let rate_limit = view.view.as_ref().and_then(|view| view.rate_limit);
                 for leg in legs {
-                    state.side.legs.entry(LegId { view: view.id, leg }).or_insert_with(|| Leg {
+                    state.side.legs.entry(LegId { view: view.id, leg }).or_insert_with(|| LegState {
                         view: Box::new(view.clone()),
                         epoch: 0,
                         takeovers: 0,
@@ -192,7 +192,7 @@ impl Region {
         (is_paused, rate_limit): (bool, Option<u64>),
     ) -> Bytes {
         let outcome = self.finish(id, command, |state| {
-            let of_view = |(id, leg): &(&LegId, &mut Leg)| id.view == view && leg.told_by <= by;
+            let of_view = |(id, leg): &(&LegId, &mut LegState)| id.view == view && leg.told_by <= by;
             for (_, leg) in state.side.legs.iter_mut().filter(of_view) {
                 (leg.is_paused, leg.rate_limit, leg.told_by) = (is_paused, rate_limit, by);
             }
@@ -249,7 +249,7 @@ impl Region {
         outcome
     }
 
-    fn emit_step(&self, leg: LegId, before: &Leg, now: &Leg) {
+    fn emit_step(&self, leg: LegId, before: &LegState, now: &LegState) {
         let (region, replica, events) = (self.id, self.spec.replica, &self.spec.events);
         let view = now.view.name.clone();
         if now.epoch != before.epoch && before.round > 0 {
@@ -277,12 +277,12 @@ impl State {
     fn step(&mut self, id: LegId, epoch: u64, step: LegStep) -> LegAnswer {
         let newest = self.side.sequence;
         let Some(leg) = self.side.legs.get_mut(&id) else { return LegAnswer::Gone };
-        if epoch < leg.epoch || (epoch > leg.epoch && step != LegStep::Reign) {
+        if epoch < leg.epoch || (epoch > leg.epoch && step != LegStep::TakeEpoch) {
             return LegAnswer::Deposed { epoch: leg.epoch };
         }
 
         match step {
-            LegStep::Reign => {
+            LegStep::TakeEpoch => {
                 match (leg.epoch, (epoch >> ATTEMPTS).cmp(&(leg.epoch >> ATTEMPTS))) {
                     // The first attempt is neither a retry nor a takeover.
                     (0, _) => {}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use seedbed_io::runtime::{sleep, timeout};
 
-use super::reader::Reader;
+use super::executor::FillExecutor;
 use crate::catalog::TableDef;
 use crate::error::{Error, Result};
 use crate::options::Options;
@@ -15,7 +15,7 @@ pub(super) fn entry_limit(view: &TableDef, options: &Options) -> u64 {
     view.view.as_ref().and_then(|view| view.chunk_rows).unwrap_or(options.fill_chunk_rows).max(8)
 }
 
-impl Reader<'_> {
+impl FillExecutor<'_> {
     /// Runs until the replica no longer leads.
     pub(super) async fn tend_view(&self) {
         if self.region.applied_table().view.is_none() {

@@ -1,4 +1,4 @@
-//! A region's part in taking a *cut*. `frontend::cut` describes the protocol.
+//! Answers the probes of a cut.
 //!
 //! The region pauses (`pause`), stops its legs at a sequence (`hold`), waits until they have reached it, and reports its
 //! state. Nothing here is logged.
@@ -24,7 +24,7 @@ pub(crate) type Reached = watch::Sender<BTreeMap<LegId, Progress>>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub epoch: u64,
-    /// All destinations have the changes up to this sequence.
+    /// All targets have the changes up to this sequence.
     pub done: Sequence,
     /// The positions of those that have no later change.
     pub positions: BTreeMap<RegionId, FillPosition>,
