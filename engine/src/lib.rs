@@ -171,8 +171,9 @@
 //!     starts the fill's procedure (`meta::view`). That procedure sends
 //!     [`ViewChange::Begin`](protocol::region::ViewChange::Begin) to the view's regions, then
 //!     [`ViewChange::Attach`](protocol::region::ViewChange::Attach) to the regions that the view reads.
-//! 22. The leader of each such region now runs `fill::run_as_leader`. It logs an epoch for the leg, then fences each region of
-//!     the view with that epoch. Their answers are their stored positions (`region::fill::progress`). `fill::plan::next` chooses
+//! 22. The leader of each such region now runs a `fill::executor::FillExecutor` for each leg. `FillExecutor::resume` logs an
+//!     epoch for the leg, then fences each region of the view with that epoch.
+//!     Their answers are their stored positions (`region::fill::progress`). `fill::plan::next` chooses
 //!     the next window of sequences and the regions that need it.
 //! 23. `region::Region::leg_page` reads a page of the window's changes (`storage::version::Version::changes`). `view::Leg::run`
 //!     filters, projects and pre-aggregates them. [`frontend::split`] divides the result among the view's regions.

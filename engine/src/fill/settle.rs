@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use seedbed_io::runtime::{sleep, timeout};
 
-use super::executor::FillExecutor;
+use super::leader::Leader;
 use crate::catalog::TableDef;
 use crate::error::{Error, Result};
 use crate::options::Options;
@@ -15,9 +15,9 @@ pub(super) fn entry_limit(view: &TableDef, options: &Options) -> u64 {
     view.view.as_ref().and_then(|view| view.chunk_rows).unwrap_or(options.fill_chunk_rows).max(8)
 }
 
-impl FillExecutor<'_> {
+impl Leader<'_> {
     /// Runs until the replica no longer leads.
-    pub(super) async fn tend_view(&self) {
+    pub(super) async fn settle_all(&self) {
         if self.region.applied_table().view.is_none() {
             return std::future::pending().await;
         }
@@ -64,8 +64,8 @@ impl FillExecutor<'_> {
 
     /// Fails the view, unless one of its errors is corrected first.
     ///
-    /// An error can be temporary: a source may lag, or a statement may have written only some of its regions. So this
-    /// first waits until the view has caught up, which shows that all sources have leaders. It then waits for a grace
+    /// An error can be temporary: a feeder may lag, or a statement may have written only some of its regions. So this
+    /// first waits until the view has caught up, which shows that all feeder regions have leaders. It then waits for a grace
     /// period, in which such a statement can finish. A second catch-up brings the statement's remaining rows.
     async fn fail_if_lasting(&self, corrections: u64) -> Result<()> {
         let options = self.context.options;
@@ -85,7 +85,7 @@ impl FillExecutor<'_> {
         }
         self.group.read_index().await?;
         let Some(reason) = reason() else { return Ok(()) };
-        self.report(&view, &reason).await?;
+        self.context.report_failure(&view, &reason).await?;
         is_over_within(within).await.then_some(()).ok_or(Error::Deadline { waiting_for: "the view to fail".into() })
     }
 }

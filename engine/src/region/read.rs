@@ -84,17 +84,7 @@ impl Region {
     }
 
     async fn page_of(&self, version: Arc<Version>, visible: Sequence, mut request: ScanRequest) -> Result<ScanAnswer> {
-        if request.schema_version != version.schema().version {
-            return Err(Error::SchemaChanged { region: self.id, version: version.schema().version });
-        }
-        let upto = request.upto.unwrap_or(visible);
-        if upto > visible {
-            let what = format!("replica {} of region {} has not applied {upto} yet", self.spec.replica, self.id);
-            return Err(Error::Busy { what });
-        }
-        if upto < version.readable() {
-            return Err(Error::TooOld { region: self.id, oldest: version.readable() });
-        }
+        let upto = self.sequence_of(&version, visible, &request)?;
 
         // Half a frame of cells leaves room for what the encoding adds.
         let options = &self.spec.options;
@@ -157,6 +147,22 @@ impl Region {
             next: page.next,
             order: ReadOrder::Keys,
         })
+    }
+
+    /// The sequence at which `request` reads. Fails if `version` cannot serve it.
+    fn sequence_of(&self, version: &Version, visible: Sequence, request: &ScanRequest) -> Result<Sequence> {
+        if request.schema_version != version.schema().version {
+            return Err(Error::SchemaChanged { region: self.id, version: version.schema().version });
+        }
+        let upto = request.upto.unwrap_or(visible);
+        if upto > visible {
+            let what = format!("replica {} of region {} has not applied {upto} yet", self.spec.replica, self.id);
+            return Err(Error::Busy { what });
+        }
+        if upto < version.readable() {
+            return Err(Error::TooOld { region: self.id, oldest: version.readable() });
+        }
+        Ok(upto)
     }
 
     /// One page in the order of the row key or of an index. None: the request needs a scan instead.

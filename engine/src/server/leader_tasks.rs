@@ -38,7 +38,7 @@ impl Drop for Reading {
     }
 }
 
-/// Starts and stops the fill tasks, for as long as the node exists.
+/// Starts and stops the tasks, for as long as the node exists.
 pub(super) async fn work(node: Weak<Shared>) {
     let mut readers: BTreeMap<(ReplicaId, Input), Reading> = BTreeMap::new();
     loop {

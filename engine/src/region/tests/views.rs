@@ -5,13 +5,13 @@
 //!
 //! - `write N`: so many rows
 //! - `attach LEG ..`, `detach`, `control [paused] [rate=N] [by=PROCEDURE]`
-//! - `reign EPOCH`, `round EPOCH done=N rows=N [live]`, `fail EPOCH`, all with `[leg=N]`
+//! - `take_epoch EPOCH`, `round EPOCH done=N rows=N [live]`, `fail EPOCH`, all with `[leg=N]`
 //! - `advance LEG/EPOCH/SEQUENCE ..`
 //! - `legs`: all of them
 //!
 //! At the region of the view; a position is `none`, `DONE`, or `DONE..UPTO/KEY`:
 //!
-//! - `begin`, `greet EPOCH`, `ready`, `failed REASON`
+//! - `begin`, `fence EPOCH`, `ready`, `failed REASON`
 //! - `absorb EPOCH from=POSITION to=POSITION [read=N] [settled=N] [put/GROUP/NUMBER] [take/GROUP/NUMBER] ..`
 //! - `filled`: what it knows of its fill; `read`: what SELECT shows
 //!
@@ -251,11 +251,11 @@ impl World {
                 let told: Vec<String> = told.iter().map(|(leg, done)| format!("{leg} at {done}")).collect();
                 if told.is_empty() { "says nothing".to_string() } else { told.join(", ") }
             }
-            "reign" | "round" | "fail" => {
+            "take_epoch" | "round" | "fail" => {
                 let epoch = epoch(&mut args)?;
                 let at = Timestamp(1_000 + self.feeder.index as i64);
                 let step = match line.name.as_str() {
-                    "reign" => LegStep::TakeEpoch,
+                    "take_epoch" => LegStep::TakeEpoch,
                     "round" => LegStep::Round {
                         done: number(&mut args, "done")?.ok_or("done=?")?,
                         rows: number(&mut args, "rows")?.ok_or("rows=?")?,
@@ -291,7 +291,7 @@ impl World {
                 let reason = args.next_pos().ok_or("why?")?.to_string();
                 self.view.view(ViewChange::Fail { reason }, 1).await
             }
-            "greet" => {
+            "fence" => {
                 let (source, epoch) = (FeederLeg { leg: leg.leg, feeder: FEEDER }, epoch(&mut args)?);
                 let answer = self.view.apply(Command::Fence { source, epoch }).await;
                 shown_taken(&decode_answer(&answer)?)
