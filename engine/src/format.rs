@@ -13,8 +13,8 @@
 //! | What | Defined in | Own version |
 //! |---|---|---|
 //! | `identity`, `incarnation`, `dropped`, `scrubbed` | `server/identity.rs` | |
-//! | `opened-N`: an empty file that shows that the log was created. `N` is the lowest id that a replica of the node may have. | `server/store/open.rs` | |
-//! | `roster`; `label` and `entries-*` in the trash | `protocol/roster.rs`, `protocol/trash.rs`, `server/store/aside.rs` | |
+//! | `opened-N`: an empty file that shows that the log was created. `N` is the lowest id that a replica of the node may have. | `server/region_server/open.rs` | |
+//! | `roster`; `label` and `entries-*` in the trash | `protocol/roster.rs`, `protocol/trash.rs`, `server/region_server/aside.rs` | |
 //! | log record | `log/record.rs` | 4, in the first record of a segment |
 //! | kind of an entry, membership | `raft/types.rs` | |
 //! | region `Command` | `region/command.rs` | |

@@ -62,7 +62,8 @@
 //!
 //! Every node runs every role. Each table is split into regions. Each region is a raft group, and each of its replicas
 //! is an LSM tree. DataFusion runs the SQL. The regions follow GreptimeDB's mito engine, and its issue
-//! [1869](https://github.com/GreptimeTeam/greptimedb/issues/1869).
+//! [1869](https://github.com/GreptimeTeam/greptimedb/issues/1869): a node's `server::region_server::RegionServer` answers each
+//! `protocol::RegionRequest`, and its `region::RegionEngine` opens the regions.
 //!
 //! ```text
 //!                  SQL
@@ -99,7 +100,7 @@
 //! 6. `rpc::router::Router::call` calls its own node directly. For another node, `rpc::Peers::call` sends a checksummed frame on
 //!    the connection of the request's `rpc::Lane`. There `rpc::serve` reads the [`Request`](protocol::Request), and
 //!    `Shared::answer` (in `server::node::requests`) dispatches it.
-//! 7. `Store::write` (in `server::store::handlers`) refuses the write unless the replica leads. `server::lease::Lease::admit`
+//! 7. `RegionServer::write` (in `server::region_server::handlers`) refuses the write unless the replica leads. `server::lease::Lease::admit`
 //!    waits for the node's lease, and refuses a replica that meta has ended. `region::Region::admit` waits for memory in the
 //!    node's `region::Buffer` and for a slot among the writes in flight. `region::Region::validate` checks the rows and builds a
 //!    `region::command::Command`. `raft::Group::propose` gives it to raft.
@@ -124,7 +125,7 @@
 //!     file, which nothing refers to yet.
 //! 13. `storage::manifest::Manifest::commit` records the file, the flushed entry and the metadata in one durable edit.
 //!     `Region::publish` swaps the `storage::version::Version` that reads see.
-//! 14. `server::store::supervise` watches for flushes (`region::Region::watch_flushed`) and reports them to raft
+//! 14. `server::region_server::supervise` watches for flushes (`region::Region::watch_flushed`) and reports them to raft
 //!     (`raft::Group::flushed`). The flushed state is raft's snapshot (`region::snapshot`). openraft purges the flushed entries
 //!     (`log::ReplicaLog::purge`), and `log::writer::delete` removes the segments that no replica needs.
 //! 15. `region::compact::work` wakes too. `storage::compaction` chooses files, and `storage::merge::Merge::retained` drops the
@@ -141,7 +142,7 @@
 //! 16. `Frontend::query` plans it with `sql::Planner::plan` and `sql::Planner::physical`. `RegionTable::scan` pushes down the
 //!     conditions that regions understand, and skips the regions that cannot match. `with_short_scans` adds an order or the keys
 //!     of a join. `RegionScan::page` requests the first page of each region, as in steps 5 and 6.
-//! 17. `Store::scan` checks the node's lease for the first page, as in step 7. It waits with `raft::Group::read_index` until the
+//! 17. `RegionServer::scan` checks the node's lease for the first page, as in step 7. It waits with `raft::Group::read_index` until the
 //!     replica has applied every acknowledged write. `region::Region::scan` takes the visible sequence, then the version, and
 //!     reads one page through `storage::version::Version::columns`. Where a file overlaps no other data, it reads only the
 //!     requested columns. Elsewhere a `storage::merge::Merge` of memtables and files yields each row's newest version at or below
@@ -155,11 +156,11 @@
 //!
 //! 18. `meta::MetaState` allocates a new replica id and starts a `meta::Procedure` of kind `move_replica`. Each step is a state
 //!     in meta's log, and `meta::Runner` sends its requests to the nodes.
-//! 19. `Store::create_replica` creates the new replica. The region's leader sends it the log, or a snapshot if the log was purged
+//! 19. `RegionServer::create_replica` creates the new replica. The region's leader sends it the log, or a snapshot if the log was purged
 //!     (`raft::Group::add_learner`). When it has nearly caught up, it replaces the old replica as a voter through joint consensus
 //!     (`raft::Group::change_members`).
 //! 20. Only then does the catalog list the new replica, and the statement returns. Frontends with the old route refresh it in
-//!     `Routes::places`. When the old replica's node is reachable, `Store::set_aside` moves that replica to the node's trash, and
+//!     `Routes::places`. When the old replica's node is reachable, `RegionServer::set_aside` moves that replica to the node's trash, and
 //!     leaves a tombstone for its id.
 //!
 //! ## A materialized view

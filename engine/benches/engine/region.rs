@@ -12,13 +12,12 @@ use engine::event::Events;
 use engine::options::Options;
 use engine::protocol::region::{ScanRequest, WriteRequest};
 use engine::raft::{Change, Machine};
-use engine::region::{BlockCache, Buffer, Region, ReplicaSpec};
+use engine::region::{Region, RegionEngine, ReplicaSpec};
 use engine::types::{
     Column, ColumnId, ColumnType, Incarnation, LogId, RegionId, ReplicaId, Schema, TableId, encode_batch,
 };
 use seedbed_io::runtime::os::runtime::Runtime;
 use tempfile::TempDir;
-use tokio::sync::Semaphore;
 
 use crate::one::{NODE, One};
 
@@ -142,19 +141,10 @@ async fn region(folder: &TempDir) -> Arc<Region> {
         compaction_small_files: u64::MAX,
         ..Options::default()
     };
-    let spec = ReplicaSpec {
-        replica: ReplicaId(1),
-        folder: "r1".into(),
-        incarnation: Incarnation(1),
-        disk,
-        buffer: Buffer::new(&options, Events::of(NODE)),
-        options: Arc::new(options),
-        events: Events::of(NODE),
-        compactions: Arc::new(Semaphore::new(1)),
-        blocks: BlockCache::new(0),
-        fills: Arc::default(),
-    };
-    Region::create(spec, RegionId::new(TableId(1), 0), &table()).await.unwrap()
+    let options = Arc::new(Options { compaction_jobs: 1, block_cache_bytes: 0, ..options });
+    let engine = Arc::new(RegionEngine::new(disk, options, Events::of(NODE)));
+    let spec = ReplicaSpec { replica: ReplicaId(1), folder: "r1".into(), incarnation: Incarnation(1) };
+    engine.create(spec, RegionId::new(TableId(1), 0), &table()).await.unwrap()
 }
 
 /// Applies the next batch of `ids` as an entry.

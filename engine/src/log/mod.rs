@@ -15,7 +15,7 @@
 //! - Segments are deleted oldest first, when they hold no needed entry and their other state is durable in a later
 //!   segment.
 //!
-//! Not here: the meaning of entries, when to purge (a flush, or `server::store`), repair (`region::repair`,
+//! Not here: the meaning of entries, when to purge (a flush, or `server::region_server`), repair (`region::repair`,
 //! `server::rejoin`), and the lock against a second process.
 
 mod index;

@@ -28,7 +28,7 @@ impl Region {
             // There may be an index to backfill.
             self.legs_changed();
             let (region, replica) = (self.id, self.spec.replica);
-            self.spec.events.emit(|| Event::VersionSwapped { region, replica, why: "alter".into() });
+            self.engine.events.emit(|| Event::VersionSwapped { region, replica, why: "alter".into() });
         }
         outcome
     }

@@ -129,7 +129,7 @@ impl Region {
             match seen {
                 Seen::New => {}
                 Seen::Answered(outcome) => {
-                    self.spec.events.emit(|| Event::WriteRepeated { region: self.id, replica });
+                    self.engine.events.emit(|| Event::WriteRepeated { region: self.id, replica });
                     return Ok(Verdict::Decided(outcome));
                 }
                 Seen::Forgotten => {
@@ -140,14 +140,14 @@ impl Region {
         if let Some(file) = &write.file
             && let Some(outcome) = self.state.lock().side.ingested.look(file)
         {
-            self.spec.events.emit(|| Event::WriteRepeated { region: self.id, replica });
+            self.engine.events.emit(|| Event::WriteRepeated { region: self.id, replica });
             return Ok(Verdict::Decided(outcome));
         }
 
         let schema = self.version().schema().clone();
         if write.schema_version != schema.version {
             let version = write.schema_version;
-            self.spec.events.emit(|| Event::WriteOutdated { region: self.id, replica, version });
+            self.engine.events.emit(|| Event::WriteOutdated { region: self.id, replica, version });
             let changed = Error::SchemaChanged { region: self.id, version: schema.version };
             return Ok(Verdict::Decided(Err(changed)));
         }
@@ -160,7 +160,7 @@ impl Region {
             let changed = self.changed(&keys, &write.expected).await?;
             if !changed.is_empty() {
                 let rows = changed.len() as u64;
-                self.spec.events.emit(|| Event::WriteConflict { region: self.id, replica, rows });
+                self.engine.events.emit(|| Event::WriteConflict { region: self.id, replica, rows });
                 return Ok(Verdict::Decided(Err(Error::Conflict { region: self.id, rows: changed })));
             }
         }
@@ -206,13 +206,13 @@ impl Region {
             state.assert_after_entry(&before);
             state.side.applied = Some(id);
             state.side.mix(id, &command, &outcome);
-            metadata::show(&self.spec, region, &state.side);
+            metadata::show(&self.engine.events, region, self.spec.replica, &state.side);
             let sequence = state.side.sequence;
             state.horizon.note(sequence);
             let is_read = !state.side.legs.is_empty();
             state.ends.note(sequence, is_read);
             let memtable = &state.version.mutable;
-            let (table, node) = (state.version.schema().options(), &self.spec.options);
+            let (table, node) = (state.version.schema().options(), &self.engine.options);
             let is_full = memtable.rows() as u64 >= table.memtable_rows.unwrap_or(node.memtable_rows)
                 || state.version.mutable_bytes() as u64 >= table.memtable_bytes.unwrap_or(node.memtable_bytes);
             let held_files = pinned.is_some_and(|pinned| pinned < state.version.flushed.sequence);
@@ -229,7 +229,7 @@ impl Region {
             self.compacting.due.notify_one();
         }
         let told = outcome.clone();
-        self.spec.events.detail(|| Event::Applied {
+        self.engine.events.detail(|| Event::Applied {
             region,
             replica,
             incarnation,

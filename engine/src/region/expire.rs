@@ -61,7 +61,7 @@ impl Region {
         let predicates =
             conditions.into_iter().flatten().map(|condition| Predicate { column: time.clone(), condition }).collect();
         let scan = Scan { columns: vec![time], predicates, upto: self.visible(), ..Scan::default() };
-        let batch_rows = usize::try_from(self.spec.options.scan_batch_rows).unwrap_or(usize::MAX);
+        let batch_rows = usize::try_from(self.engine.options.scan_batch_rows).unwrap_or(usize::MAX);
         let mut rows = version.scan(&scan, batch_rows)?;
         while let Some(batch) = rows.next().await? {
             let times = (0..batch.len()).filter_map(|row| match Value::of_cell(batch.batch.column(0), row) {
@@ -100,7 +100,7 @@ impl Region {
         });
         if is_done {
             let (region, replica) = (self.id, self.spec.replica);
-            self.spec.events.emit(|| Event::VersionSwapped { region, replica, why: "expiry".into() });
+            self.engine.events.emit(|| Event::VersionSwapped { region, replica, why: "expiry".into() });
         }
         outcome
     }

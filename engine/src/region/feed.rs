@@ -97,7 +97,7 @@ impl Region {
         let verdict = if write.schema_version != version {
             Some(Verdict::Decided(Err(Error::SchemaChanged { region, version })))
         } else if !conflicts.is_empty() {
-            self.spec.events.emit(|| Event::DeliveryRefused { region, replica });
+            self.engine.events.emit(|| Event::DeliveryRefused { region, replica });
             Some(Verdict::Decided(Err(Error::Conflict { region, rows: conflicts })))
         } else if write.rows.is_empty() {
             None
@@ -125,7 +125,7 @@ impl Region {
         });
         if let Some(rows) = stored {
             let skipped = spans.iter().map(|span| span.skipped).sum();
-            self.spec.events.emit(|| Event::DeliveryStored { region, replica, rows, skipped });
+            self.engine.events.emit(|| Event::DeliveryStored { region, replica, rows, skipped });
         }
         Ok(outcome)
     }

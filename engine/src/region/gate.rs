@@ -21,7 +21,7 @@ impl Region {
             gate = state.side.gate;
             encode_outcome(&Ok(WriteAnswer { rows: 0, sequence: state.side.sequence }))
         });
-        self.spec.events.detail(|| Event::ViewGated { region: self.id, log_id: id, is_closed: gate.is_closed });
+        self.engine.events.detail(|| Event::ViewGated { region: self.id, log_id: id, is_closed: gate.is_closed });
         outcome
     }
 

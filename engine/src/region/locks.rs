@@ -65,12 +65,12 @@ struct Place {
 impl Region {
     /// Takes a lock, or extends it. Fails with `Busy` if it is not granted `within` this time.
     pub(crate) async fn lock(&self, LockRequest { id, scope, lease_ms }: LockRequest, within: Duration) -> Result<()> {
-        let options = &self.spec.options;
+        let options = &self.engine.options;
         let lease = Duration::from_millis(lease_ms.min(options.rpc_timeout_ms.max(options.statement_timeout_ms / 2)));
         let is_whole = scope == Scope::Region;
         let place = Place { id: Some(id), is_lock: true, scope: Arc::new(scope), until: Instant::now() };
         self.locks.wait(place, lease, within).await.ok_or_else(|| self.locked())?;
-        self.spec.events.emit(|| Event::RowsLocked { region: self.id, replica: self.spec.replica, is_whole });
+        self.engine.events.emit(|| Event::RowsLocked { region: self.id, replica: self.spec.replica, is_whole });
         Ok(())
     }
 
@@ -87,7 +87,7 @@ impl Region {
             let scope = Arc::new(self.scope_of(write));
             let place = Place { id: write.request, is_lock: false, scope, until: Instant::now() };
             // A write with less time is near its deadline, and will not come again.
-            let lease = Duration::from_millis(self.spec.options.rpc_timeout_ms).min(2 * within);
+            let lease = Duration::from_millis(self.engine.options.rpc_timeout_ms).min(2 * within);
             number = self.locks.wait(place, lease, within).await;
         }
         Ok(Turn { number: number.ok_or_else(|| self.locked())?, locks: self.locks.clone() })

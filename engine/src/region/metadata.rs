@@ -2,11 +2,10 @@
 
 use serde::Serialize;
 
-use super::ReplicaSpec;
 use super::side::ReplicatedState;
 use crate::error::Result;
-use crate::event::{Checksums, Metadata};
-use crate::types::RegionId;
+use crate::event::{Checksums, Events, Metadata};
+use crate::types::{RegionId, ReplicaId};
 
 /// A new field does not compile until it is named here.
 macro_rules! fields {
@@ -27,10 +26,10 @@ fields! {
 }
 
 /// Shows a replica's metadata to the listener, if the replica has an entry.
-pub(super) fn show(spec: &ReplicaSpec, region: RegionId, side: &ReplicatedState) {
+pub(super) fn show(events: &Events, region: RegionId, replica: ReplicaId, side: &ReplicatedState) {
     let Some(applied) = side.applied else { return };
-    let (replica, digest) = (spec.replica, side.digest);
-    spec.events.show_metadata(&Metadata { region, replica, applied, digest, checksums: &|| checksums(side) });
+    let digest = side.digest;
+    events.show_metadata(&Metadata { region, replica, applied, digest, checksums: &|| checksums(side) });
 }
 
 /// The checksums of the metadata that a manifest stores as `bytes`.

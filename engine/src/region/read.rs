@@ -87,7 +87,7 @@ impl Region {
         let upto = self.sequence_of(&version, visible, &request)?;
 
         // Half a frame of cells leaves room for what the encoding adds.
-        let options = &self.spec.options;
+        let options = &self.engine.options;
         let bytes = usize::try_from(options.rpc_frame_bytes / 2).unwrap_or(usize::MAX);
         if let ReadOrder::Ascending | ReadOrder::Descending = request.order {
             if let Some(page) = Box::pin(self.ordered_page(&version, &request, upto, bytes)).await? {
@@ -176,7 +176,7 @@ impl Region {
         if request.since.is_some() || request.with_sequence || request.include_deleted {
             return Ok(None);
         }
-        let options = &self.spec.options;
+        let options = &self.engine.options;
         let batch_rows = usize::try_from(options.scan_batch_rows).unwrap_or(usize::MAX);
         let most = batch_rows.saturating_mul(PAGE_BATCHES);
         let rows = usize::try_from(request.page_rows).ok().filter(|rows| (1..most).contains(rows)).unwrap_or(most);
@@ -196,7 +196,7 @@ impl Region {
         };
         let entries = tree.ordered(&Scan { after, ..of_entries }, is_descending, batch_rows, limit).await?;
         let (region, replica, keys) = (self.id, self.spec.replica, entries.rows as u64);
-        self.spec.events.emit(|| Event::IndexUsed { region, replica, index, keys });
+        self.engine.events.emit(|| Event::IndexUsed { region, replica, index, keys });
         version.rows_of_entries(entries, scan, is_descending, batch_rows, bytes).await.map(Some)
     }
 

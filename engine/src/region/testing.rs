@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
-
-use super::{BlockCache, Buffer, Region, ReplicaSpec};
+use super::{Region, RegionEngine, ReplicaSpec};
 use crate::catalog::TableDef;
 use crate::disk::memory::MemoryDisk;
 use crate::disk::{Disk, Open, read_whole};
@@ -15,24 +13,19 @@ use crate::types::{Incarnation, NodeId, RegionId, ReplicaId};
 
 /// Creates or reopens the replica `id` of the first region of `table`.
 pub(super) async fn open(disk: &MemoryDisk, id: u64, table: &TableDef, options: Options) -> Arc<Region> {
-    let spec = spec(disk, id, options);
+    let spec = spec(id);
     disk.create_dir(&spec.folder).await.unwrap();
-    Region::create(spec, RegionId::new(table.id, 0), table).await.unwrap()
+    engine(disk, options).create(spec, RegionId::new(table.id, 0), table).await.unwrap()
 }
 
-pub(super) fn spec(disk: &MemoryDisk, id: u64, options: Options) -> ReplicaSpec {
-    ReplicaSpec {
-        replica: ReplicaId(id),
-        folder: format!("replicas/{id}"),
-        incarnation: Incarnation(1),
-        disk: Arc::new(disk.clone()),
-        buffer: Buffer::new(&options, Events::of(NodeId(1))),
-        blocks: BlockCache::new(options.block_cache_bytes),
-        options: Arc::new(options),
-        events: Events::of(NodeId(1)),
-        compactions: Arc::new(Semaphore::new(1)),
-        fills: Arc::default(),
-    }
+/// An engine that runs one compaction at a time.
+pub(super) fn engine(disk: &MemoryDisk, options: Options) -> Arc<RegionEngine> {
+    let options = Arc::new(Options { compaction_jobs: 1, ..options });
+    Arc::new(RegionEngine::new(Arc::new(disk.clone()), options, Events::of(NodeId(1))))
+}
+
+pub(super) fn spec(id: u64) -> ReplicaSpec {
+    ReplicaSpec { replica: ReplicaId(id), folder: format!("replicas/{id}"), incarnation: Incarnation(1) }
 }
 
 /// `snapshot` as it arrives at `region`.

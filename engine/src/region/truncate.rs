@@ -30,7 +30,7 @@ impl Region {
         });
         if is_done {
             let (region, replica) = (self.id, self.spec.replica);
-            self.spec.events.emit(|| Event::VersionSwapped { region, replica, why: "truncate".into() });
+            self.engine.events.emit(|| Event::VersionSwapped { region, replica, why: "truncate".into() });
             // Flush now, to free the files and the log.
             self.full.notify_one();
         }

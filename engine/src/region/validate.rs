@@ -44,12 +44,12 @@ impl Region {
             };
             // A retry stores no new reply. A statement acknowledges nothing until it ends, so a large one reaches this
             // limit and continues in a new session.
-            if seen == Seen::New && remembered >= self.spec.options.session_requests {
+            if seen == Seen::New && remembered >= self.engine.options.session_requests {
                 return Err(Error::SessionExpired { session: request.session });
             }
         }
 
-        let (sessions, files) = (self.spec.options.session_window, self.spec.options.ingested_files);
+        let (sessions, files) = (self.engine.options.session_window, self.engine.options.ingested_files);
         Ok((Command::Write { write, sessions, files }.encode(), rows))
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 
 use super::node::Shared;
-use super::store::{State, Store};
+use super::region_server::{RegionServer, State};
 use crate::catalog::TableDef;
 use crate::disk::Disk;
 use crate::error::{Error, Invalid, Result};
@@ -20,7 +20,7 @@ use crate::types::RegionId;
 
 /// The open replicas of a node. See [`Node::inspector`](super::Node::inspector).
 pub struct Inspector {
-    pub(super) store: Arc<Store>,
+    pub(super) store: Arc<RegionServer>,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) node: Arc<Shared>,
 }

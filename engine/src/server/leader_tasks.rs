@@ -11,7 +11,7 @@ use seedbed_io::runtime::JoinHandle;
 use seedbed_io::runtime::{sleep, timeout};
 
 use super::node::Shared;
-use super::store::{Replica, State};
+use super::region_server::{Replica, State};
 use crate::fill;
 use crate::task::spawn;
 use crate::types::ReplicaId;

@@ -44,7 +44,7 @@ use tokio::sync::{Mutex as AsyncMutex, Notify, watch};
 use self::tally::Tally;
 use super::follower::Moment;
 use super::identity::{Identity, load, store};
-use super::store::to_its_end;
+use super::region_server::to_its_end;
 use crate::clock::Clock;
 use crate::disk::{Disk, write_atomically};
 use crate::error::{Error, Result};

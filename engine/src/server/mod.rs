@@ -1,12 +1,12 @@
 //! One node: it hosts replicas of regions and of meta, and serves its peers and clients.
 //!
 //! [`Node::run`] opens the store (identity, log, replicas) and serves requests. `node::requests` dispatches each request
-//! to a handler of the `store`. `leader_tasks` and `expiry` run the background work of leaders. `drain` precedes a clean stop,
+//! and the `RegionServer` answers those to a region. `leader_tasks` and `expiry` run the background work of leaders. `drain` precedes a clean stop,
 //! and `readiness` says when the next node may stop.
 //!
 //! Recovery depends on what failed:
 //!
-//! * A replica that stops is reopened (`store::supervise`).
+//! * A replica that stops is reopened (`region_server::supervise`).
 //! * A replica with damaged files is repaired from a peer (`repair`).
 //! * After a failed write to the log, the whole store is reopened (`node`).
 //! * With a damaged log, the node joins its cluster again under new replica ids (`rejoin`). So it does if a part of the
@@ -27,13 +27,13 @@ mod membership;
 mod meta_replica;
 mod node;
 mod readiness;
+mod region_server;
 mod rejoin;
 mod renew;
 mod repair;
 #[cfg(test)]
 mod scripts;
 mod space;
-mod store;
 mod switch;
 #[cfg(test)]
 mod tests;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use seedbed_io::runtime::{Instant, sleep};
 
 use super::node::Shared;
-use super::store::Store;
+use super::region_server::RegionServer;
 use crate::protocol::cluster::Trouble;
 use crate::protocol::readiness::{AssignedRegion, Assignment, Reason, Unready, Wait};
 use crate::protocol::region::ReplicaStatus;
@@ -122,7 +122,7 @@ impl Shared {
         peers.is_empty() || peers.iter().any(|peer| silences.get(peer).is_some_and(|silence| *silence < recent))
     }
 
-    fn wait_of(&self, store: &Store, region: &AssignedRegion, survey: &Survey) -> Option<Wait> {
+    fn wait_of(&self, store: &RegionServer, region: &AssignedRegion, survey: &Survey) -> Option<Wait> {
         let (id, _) = region.replicas.iter().find(|(_, node)| **node == self.id())?;
         if store.is_closed(*id) {
             return None;

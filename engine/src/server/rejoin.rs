@@ -13,14 +13,14 @@
 //!
 //! The old files stay beside the new ones, so the disk needs room for `node_repairs` extra replicas.
 //!
-//! Not here: damage that loses no vote (`repair`), or only that of one replica (`store::open`).
+//! Not here: damage that loses no vote (`repair`), or only that of one replica (`region_server::open`).
 
 use std::time::Duration;
 
 use super::identity::{Identity, reread};
 use super::lease::Lease;
 use super::node::{NodeConfig, Seams};
-use super::store::LOG;
+use super::region_server::LOG;
 use crate::disk::{Disk, parent};
 use crate::error::{Error, Result};
 use crate::event::Event;

@@ -6,7 +6,7 @@
 //! * A replica is in the trash once its folder in `replicas` is gone. Until then, the store completes the move.
 //! * The trash counts as free space. Before a write would use the disk's reserve, the oldest replicas are deleted.
 //!
-//! Not here: moving a replica in, and reading it (`store::aside`).
+//! Not here: moving a replica in, and reading it (`region_server::aside`).
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -20,7 +20,7 @@ use seedbed_io::runtime::{Instant, sleep, timeout};
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 
 use super::identity::load;
-use super::store::REPLICAS;
+use super::region_server::REPLICAS;
 use crate::clock::Clock;
 use crate::disk::{Disk, Open, remove_if_there, remove_tree, room_of};
 use crate::error::{Error, Result};

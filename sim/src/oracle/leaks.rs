@@ -167,7 +167,7 @@ pub(crate) fn check_tasks(
             of_tables
         } else if is_in(&["log", "server/node", "server/meta_replica"]) {
             1
-        } else if is_in(&["server/store"]) {
+        } else if is_in(&["server/region_server"]) {
             // A store without replicas still has the task for their heartbeats.
             replicas.len().max(1)
         } else {

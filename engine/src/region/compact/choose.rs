@@ -134,7 +134,7 @@ impl Region {
 
     /// The table's settings, or else the node's. A manual compaction leaves one run in each window, and no garbage.
     pub(in crate::region) fn strategy(&self, is_asked: bool, is_strict: bool) -> Strategy {
-        let options = &self.spec.options;
+        let options = &self.engine.options;
         let (version, window) = {
             let state = self.state.lock();
             (state.version.clone(), state.window)
@@ -250,7 +250,7 @@ impl Region {
             rules,
             oldest,
             survey: &findings.survey,
-            room: room_of(self.spec.disk.as_ref()).map_or(u64::MAX, room),
+            room: room_of(self.engine.disk.as_ref()).map_or(u64::MAX, room),
             asked_at: goal.asked_at,
             // If the table sets its own window length, its windows never share a file.
             shares_windows: version.schema().options().compaction_window_ms.is_none(),
@@ -277,7 +277,7 @@ impl Region {
         let version = self.version();
         let files = version.tree(index).into_iter().flat_map(|tree| tree.ssts.values());
         let (bytes, rows) = files.fold((0, 0), |(bytes, rows), sst| (bytes + sst.meta().bytes, rows + sst.meta().rows));
-        is_large(self.spec.options.scale(), bytes, rows) && self.is_tree_filling(index)
+        is_large(self.engine.options.scale(), bytes, rows) && self.is_tree_filling(index)
     }
 
     fn is_tree_filling(&self, index: Option<IndexId>) -> bool {
@@ -288,7 +288,7 @@ impl Region {
     }
 
     pub(crate) fn is_short_of_space(&self) -> bool {
-        room_of(self.spec.disk.as_ref()).is_some_and(Room::is_short)
+        room_of(self.engine.disk.as_ref()).is_some_and(Room::is_short)
     }
 }
 

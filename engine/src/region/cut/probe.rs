@@ -35,7 +35,7 @@ impl Region {
     pub(crate) async fn probe(&self, probe: &Probe, within: Duration) -> Result<Probed> {
         self.check_ready()?;
         if let Goal::Pause { cut, lease } = probe.goal {
-            self.pauses.begin(cut, lease.min(Duration::from_millis(self.spec.options.rpc_timeout_ms))).await;
+            self.pauses.begin(cut, lease.min(Duration::from_millis(self.engine.options.rpc_timeout_ms))).await;
         }
         let state = self.begin_probe(probe);
 
@@ -79,7 +79,7 @@ impl Region {
         let mut holds = self.holds();
         let state = self.cut_state();
         if let (Goal::Hold { cut, lease, .. }, Some(upto)) = (probe.goal, probe.goal.upto(&state)) {
-            let lease = lease.min(Duration::from_millis(self.spec.options.statement_timeout_ms));
+            let lease = lease.min(Duration::from_millis(self.engine.options.statement_timeout_ms));
             let hold = Hold { upto, until: Instant::now() + lease };
             probe.readers.iter().for_each(|view| holds.hold(*view, cut, hold));
         }
@@ -155,6 +155,6 @@ impl Region {
     }
 
     fn emit_cut_step(&self, step: &str) {
-        self.spec.events.detail(|| Event::CutStep { region: self.id, step: step.to_string() });
+        self.engine.events.detail(|| Event::CutStep { region: self.id, step: step.to_string() });
     }
 }

@@ -66,7 +66,7 @@ impl Region {
 
         let mut effect = self.no_effect();
         let stored =
-            Stored { version: self.version(), is_filling: self.is_filling(), scale: self.spec.options.scale() };
+            Stored { version: self.version(), is_filling: self.is_filling(), scale: self.engine.options.scale() };
         let settled = program.settle(limit, &stored, &mut effect).await;
         let chunks = effect.backlog.chunks() + effect.unpaired.chunks;
         let rows = effect.writes.iter().map(|writes| writes.ops.len() as u64).sum();
@@ -74,7 +74,7 @@ impl Region {
         let outcome = self.commit(id, command, effect, None, answer).await?;
 
         if self.failure().is_none() {
-            self.spec.events.emit(|| Event::BacklogSettled {
+            self.engine.events.emit(|| Event::BacklogSettled {
                 region: self.id,
                 replica: self.spec.replica,
                 rows,

@@ -54,7 +54,7 @@ impl Region {
 
     /// The memory that the fills of this node share.
     pub(crate) fn fill_buffer(&self) -> &FillBuffer {
-        &self.spec.buffer.fills
+        &self.engine.buffer.fills
     }
 
     /// Whether any view reads this region.
@@ -132,7 +132,7 @@ impl Region {
         let scan = Scan { columns, predicates, upto, after, ..Scan::default() };
         let appends = version.rules.mode() == MergeMode::Append;
         // Rows that are read beyond the limit are read again for the next page. They are at most one batch.
-        let batch_rows = limit.rows.min(usize::try_from(self.spec.options.scan_batch_rows).unwrap_or(usize::MAX));
+        let batch_rows = limit.rows.min(usize::try_from(self.engine.options.scan_batch_rows).unwrap_or(usize::MAX));
         let changes = match since {
             None if !with_keys => version.came(&scan, limit, batch_rows).await,
             _ => version.changes(since, &scan, limit, batch_rows).await,
@@ -250,7 +250,7 @@ impl Region {
     }
 
     fn emit_step(&self, leg: LegId, before: &LegState, now: &LegState) {
-        let (region, replica, events) = (self.id, self.spec.replica, &self.spec.events);
+        let (region, replica, events) = (self.id, self.spec.replica, &self.engine.events);
         let view = now.view.name.clone();
         if now.epoch != before.epoch && before.round > 0 {
             let (round, is_live) = (now.round, now.is_live);
@@ -269,7 +269,7 @@ impl Region {
     /// Wakes the readers of this region's legs and indexes.
     pub(in crate::region) fn legs_changed(&self) {
         self.legs.send_modify(|changes| *changes += 1);
-        self.spec.fills.notify_one();
+        self.engine.fills.notify_one();
     }
 }
 

@@ -29,6 +29,7 @@ use crate::catalog::{LegDef, PlanVersion, ViewDef, columns};
 use crate::protocol::region::{Absorb, ScanRequest, Taken, ViewChange};
 use crate::region::command::{LegAnswer, decode_answer};
 use crate::region::fill::progress::{LegState, LegStep};
+use crate::region::testing;
 use crate::types::{
     Condition, FeederLeg, FillPosition, Key, LegId, Op, Position, Predicate, ProcedureId, Timestamp, encode_key,
 };
@@ -62,11 +63,11 @@ async fn a_view_that_cannot_be_run_leaves_nothing_behind() {
     let mut table = v();
     table.view.as_mut().unwrap().sql = "SELECT nothing FROM t".into();
     let (disk, region) = (MemoryDisk::default(), RegionId::new(table.id, 0));
-    let spec = super::super::testing::spec(&disk, 1, Options::default());
+    let (engine, spec) = (testing::engine(&disk, Options::default()), testing::spec(1));
     disk.create_dir(&spec.folder).await.unwrap();
-    let made = Region::create(spec.clone(), region, &table).await;
+    let made = engine.create(spec.clone(), region, &table).await;
     assert_eq!(made.err().map(|err| err.code()), Some("unknown_column"));
-    assert!(Region::open(spec).await.unwrap().is_none(), "there is no manifest");
+    assert!(engine.open(spec).await.unwrap().is_none(), "there is no manifest");
 }
 
 /// What came out, in the order of the script: [`Runner`] cannot wait, so commands are collected, run and printed in three passes.

@@ -1,6 +1,6 @@
 //! Answers a node's requests: checks the user's role, admits the request, and dispatches it to its handler.
 //!
-//! A client's SQL runs here, in a session that the node keeps by number. Not here: the handlers (`server::store`), and
+//! A client's SQL runs here, in a session that the node keeps by number. Not here: the handlers (`server::region_server`), and
 //! the connections (`rpc`).
 
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ use crate::protocol::{Kind as RequestKind, Request, Response, SqlAnswer};
 use crate::region::command::Command;
 use crate::rpc::Handler;
 use crate::server::membership::check_step;
-use crate::server::store::State;
+use crate::server::region_server::State;
 use crate::types::{Incarnation, NodeId, Sequence};
 
 // Without `#[async_trait]`: under its lifetime bounds the compiler caches no proof of `Send`, and takes 20 s for each of these futures.

@@ -1,6 +1,6 @@
 //! Handles beats, and the requests that take voters from a group.
 //!
-//! A member may have the only intact copy. So no move, repair or shrink takes it out before [`Store::check_copy`] succeeds.
+//! A member may have the only intact copy. So no move, repair or shrink takes it out before [`RegionServer::check_copy`] succeeds.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use seedbed_io::runtime::Instant;
 
-use super::{Store, folder, to_its_end};
+use super::{RegionServer, folder, to_its_end};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::region::Gate;
 use crate::protocol::{Replacement, Request};
@@ -31,7 +31,7 @@ pub(super) type Verification = Mutex<Option<Verdict>>;
 /// next attempt. It is never recent for longer than that caller needs to ask all members.
 const RECENT_FACTOR: u32 = 8;
 
-impl Store {
+impl RegionServer {
     pub(in crate::server) fn answer_beat(&self, claims: &Bytes) -> Result<Bytes> {
         answer_beat(claims, |id| Some(self.replica(id).ok()?.group.clone()), self.lease.vouch(), &self.context)
     }

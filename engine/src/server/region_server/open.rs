@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use super::lifecycle::Lifecycle;
 use super::supervise::Death;
 use super::tickets::Subject;
-use super::{LOG, REPLICAS, Replica, State, Store, to_its_end};
+use super::{LOG, REPLICAS, RegionServer, Replica, State, to_its_end};
 use crate::disk::Open;
 use crate::error::{Error, Invalid, Result};
 use crate::event::Event;
@@ -75,7 +75,7 @@ pub(super) async fn open_log(identity: &Identity, context: &Surroundings) -> Res
     Ok(log)
 }
 
-impl Store {
+impl RegionServer {
     /// Opens the replicas on the disk, and completes interrupted drops. A replica with a transient error goes to the
     /// supervisor. An error from this function is one that a retry of that replica would not fix.
     pub(super) async fn open_replicas(self: &Arc<Self>) -> Result<()> {
@@ -265,7 +265,7 @@ impl Store {
                 opened => opened,
             };
         }
-        let damage = match Region::open(spec).await {
+        let damage = match self.engine.open(spec).await {
             Ok(Some(region)) => return self.host_region(replica, region).await,
             Ok(None) if !self.log.replicas().contains(&replica) => return Ok(Opened::Missing),
             Ok(None) => {
@@ -286,7 +286,7 @@ impl Store {
     }
 
     async fn open_meta(self: &Arc<Self>, replica: ReplicaId) -> Result<Opened> {
-        let meta = MetaReplica::open(self.spec(replica)).await?;
+        let meta = MetaReplica::open(self.engine.clone(), self.spec(replica)).await?;
         meta.reaches(self.log.replica(replica).state().purged)?;
         if let Some(need) = self.pass_over_rotten(replica, meta.status().flushed).await? {
             return Err(need.damage);

@@ -16,14 +16,14 @@ use parking_lot::Mutex;
 use seedbed_io::runtime::Instant;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 
-use super::{Store, folder, to_its_end};
+use super::{RegionServer, folder, to_its_end};
 use crate::catalog::{RegionDef, TableDef};
 use crate::disk::{room_of, write_atomically};
 use crate::error::{Error, Invalid, Result};
 use crate::event::{Event, Events};
 use crate::protocol::trash::Label;
 use crate::raft::SnapshotFile;
-use crate::region::{BlockCache, Buffer, Region, ReplicaSpec, Want};
+use crate::region::{BlockCache, Region, RegionEngine, ReplicaSpec, Want};
 use crate::server::identity::{load, store};
 use crate::server::meta_replica;
 use crate::server::trash::{self, INCOMPLETE, LABEL, TRASH, names_in};
@@ -48,8 +48,8 @@ pub(super) struct Aside {
     opening: AsyncMutex<()>,
 }
 
-impl Store {
-    /// As [`Store::drop_replica`], but the replica goes to the trash.
+impl RegionServer {
+    /// As [`RegionServer::drop_replica`], but the replica goes to the trash.
     pub(in crate::server) async fn set_aside(
         self: &Arc<Self>,
         region: RegionId,
@@ -117,7 +117,7 @@ impl Store {
             return Ok(false);
         }
         let log = self.log.replica(replica);
-        let flushed = Want::of(&self.spec(replica)).await.ok().and_then(|want| want.from);
+        let flushed = Want::of(&self.engine, &self.spec(replica)).await.ok().and_then(|want| want.from);
         // After an interrupted repair, the log may be of another history than the files.
         if flushed.is_some_and(|flushed| log.log_id(flushed.index).is_some_and(|logged| logged != flushed)) {
             return Ok(true);
@@ -187,16 +187,13 @@ impl Store {
         // It is no replica of the node, so it has no events and no share of the node's budgets.
         let (disk, folder) = (self.context.disk.as_ref(), trash::folder(replica));
         let events = Events::of(self.identity.node);
-        let spec = ReplicaSpec {
-            folder: folder.clone(),
-            buffer: Buffer::new(&self.context.options, events.clone()),
+        let engine = Arc::new(RegionEngine {
             blocks: BlockCache::new(0),
             compactions: Arc::new(Semaphore::new(0)),
-            fills: Arc::default(),
-            events,
-            ..self.spec(replica)
-        };
-        let Some(region) = Region::open(spec).await? else { return Ok(None) };
+            ..RegionEngine::new(self.context.disk.clone(), self.context.options.clone(), events)
+        });
+        let spec = ReplicaSpec { folder: folder.clone(), ..self.spec(replica) };
+        let Some(region) = engine.open(spec).await? else { return Ok(None) };
         region.close().await;
         for name in names_in(disk, &folder).await? {
             if name.strip_prefix(ENTRIES).is_some_and(|index| index.parse::<u64>().is_ok()) {

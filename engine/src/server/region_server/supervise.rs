@@ -1,7 +1,7 @@
 //! Reopens replicas that have failed.
 //!
 //! While the log is sound, a replica is reopened alone, because the others do not share its files. When the log has failed, its state
-//! in memory may be ahead of the disk. [`Store::supervise`] then returns, and the node replaces the whole store.
+//! in memory may be ahead of the disk. [`RegionServer::supervise`] then returns, and the node replaces the whole store.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use seedbed_io::runtime::Instant;
 use tokio::sync::watch;
 
 use super::open::Opened;
-use super::{Replica, State, Store};
+use super::{RegionServer, Replica, State};
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::options::Pauses;
@@ -34,7 +34,7 @@ pub(super) struct Death {
     pub fetched: Option<Fetched>,
 }
 
-impl Store {
+impl RegionServer {
     /// Starts the background tasks of an open replica. They report flushes to raft, transfer leadership when the log
     /// stalls, and report a failure or damage to the supervisor.
     pub(super) fn tend(&self, replica: &Arc<Replica>) {

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::Store;
+use super::RegionServer;
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::{Request, Response, Ticket};
 use crate::region::command::{Command, decode_outcome};
@@ -57,7 +57,7 @@ impl Tickets {
     }
 }
 
-impl Store {
+impl RegionServer {
     /// Issues a ticket. Fails if the region `leader_of` is not led here.
     pub(crate) fn ticket(&self, leader_of: Option<RegionId>) -> Result<Ticket> {
         let Some(region) = leader_of else { return Ok(self.tickets.issue()) };

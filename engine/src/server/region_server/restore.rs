@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Store;
+use super::RegionServer;
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::protocol::{Request, Response};
 use crate::types::{LogId, RegionId, ReplicaId};
 
-impl Store {
+impl RegionServer {
     /// The payload of an entry, from an open or recovering replica of `region`.
     pub(in crate::server) async fn log_entry(&self, region: RegionId, entry: LogId) -> Result<Bytes> {
         let replicas = self.replicas().ids_of_region(region);

@@ -12,7 +12,7 @@ use seedbed_io::runtime::timeout;
 use tokio::sync::watch;
 
 use super::handlers::until_settled;
-use super::{Replica, State, Store, to_its_end};
+use super::{RegionServer, Replica, State, to_its_end};
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::protocol::region::{Absorb, Taken};
@@ -79,14 +79,14 @@ impl Proposed {
     }
 }
 
-impl Store {
+impl RegionServer {
     /// Stores a batch in a region of a view that is led here. It waits for memory as a write does.
     pub(crate) async fn absorb(&self, id: RegionId, batch: Absorb, within: Duration) -> Result<Taken> {
         let replica = self.led(id)?;
         let State::Region(region) = &replica.state else { return Err(Error::RegionNotFound { region: id }) };
         let term = replica.group.leadership().term;
         if let Some(taken) = self.answer_of_first_copy(&replica, region, &batch, term).await? {
-            return Store::once_settled(region, taken, within).await;
+            return RegionServer::once_settled(region, taken, within).await;
         }
 
         // A batch would only grow the backlog.
@@ -104,7 +104,7 @@ impl Store {
             // The answer must cover what former leaders have acknowledged.
             replica.group.read_index().await?;
             if let Some(taken) = region.refusal(&batch).filter(|_| is_early()) {
-                return Store::once_settled(region, taken, within).await;
+                return RegionServer::once_settled(region, taken, within).await;
             }
         }
 
@@ -115,7 +115,7 @@ impl Store {
             let _admitted = admitted;
             proposing.await
         });
-        Store::once_settled(region, taken.await?, within).await
+        RegionServer::once_settled(region, taken.await?, within).await
     }
 
     /// If `batch` is already proposed, waits until it is applied. None: it must be proposed.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use seedbed_io::runtime::{Instant, timeout};
 
-use super::{Replica, State, Store, to_its_end};
+use super::{RegionServer, Replica, State, to_its_end};
 use crate::clock::Clock;
 use crate::error::{Error, Result};
 use crate::event::Event;
@@ -43,7 +43,7 @@ pub(crate) struct Expiring {
     pub voters: BTreeSet<NodeId>,
 }
 
-impl Store {
+impl RegionServer {
     pub(super) fn region(&self, id: RegionId) -> Result<(Arc<Group>, Arc<Region>)> {
         let replica = self.of_region(id)?;
         match &replica.state {
@@ -154,7 +154,7 @@ impl Store {
     /// Fences the earlier attempts of a source in a region of a view, and returns its position.
     pub(crate) async fn fence(&self, id: RegionId, source: FeederLeg, epoch: u64, within: Duration) -> Result<Taken> {
         let (_, region) = self.region(id)?;
-        Store::once_settled(&region, self.take(id, Command::Fence { source, epoch }).await?, within).await
+        RegionServer::once_settled(&region, self.take(id, Command::Fence { source, epoch }).await?, within).await
     }
 
     /// Holds a join's answer to a fence or a batch back until the earlier pairs are written. The sender logs the
@@ -332,9 +332,9 @@ impl Store {
         self.all().into_iter().filter(feeds).collect()
     }
 
-    /// Resolves when the result of [`Store::feeding`] may have changed.
+    /// Resolves when the result of [`RegionServer::feeding`] may have changed.
     pub(crate) async fn feeding_changed(&self) {
-        self.fills.notified().await;
+        self.engine.fills.notified().await;
     }
 
     /// The replica of a region. Fails unless it leads.

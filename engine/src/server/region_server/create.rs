@@ -6,18 +6,17 @@ use tokio::sync::MutexGuard as AsyncMutexGuard;
 
 use super::lifecycle::Lifecycle;
 use super::open::Opened;
-use super::{REPLICAS, State, Store, folder, to_its_end};
+use super::{REPLICAS, RegionServer, State, folder, to_its_end};
 use crate::catalog::TableDef;
 use crate::disk::remove_tree;
 use crate::error::{Error, Invalid, Result};
 use crate::event::Event;
 use crate::protocol::trash::Label;
-use crate::region::Region;
 use crate::server::identity::store_dropped;
 use crate::server::meta_replica::MetaReplica;
 use crate::types::{RegionId, ReplicaId};
 
-impl Store {
+impl RegionServer {
     /// Creates a replica. Succeeds if it exists, and fails if it was dropped.
     pub(crate) async fn create_replica(
         self: &Arc<Self>,
@@ -61,12 +60,13 @@ impl Store {
             return Err(Error::Busy { what });
         }
         let opened = if region == RegionId::META {
-            let made =
-                MetaReplica::create(self.spec(replica)).await.map_err(|err| self.mark_lost_if_damaged(replica, err))?;
+            let made = MetaReplica::create(self.engine.clone(), self.spec(replica))
+                .await
+                .map_err(|err| self.mark_lost_if_damaged(replica, err))?;
             self.host(replica, region, State::Meta(made)).await?
         } else {
             // This finds the files of a closed replica, which must belong to this region.
-            let made = Region::create(self.spec(replica), region, table).await;
+            let made = self.engine.create(self.spec(replica), region, table).await;
             let made = made.map_err(|err| self.mark_lost_if_damaged(replica, err))?;
             if !made.is_made_for(region, table) {
                 made.close().await;

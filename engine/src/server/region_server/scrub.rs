@@ -21,7 +21,7 @@ use std::time::Duration;
 use seedbed_io::runtime::{Instant, sleep, sleep_until, timeout};
 use tokio::sync::Mutex;
 
-use super::{Replica, State, Store};
+use super::{RegionServer, Replica, State};
 use crate::disk::ReadRate;
 use crate::error::{Error, Result};
 use crate::event::Event;
@@ -37,7 +37,7 @@ const SETTLING: Duration = Duration::from_secs(3_600);
 /// The last check of the shared files: when it began, and its result. The lock admits one check at a time.
 pub(super) type SharedCheck = Mutex<Option<(Instant, Result<()>)>>;
 
-impl Store {
+impl RegionServer {
     /// Begins a pass twice in each `period`. Damage just behind one pass is then repaired within the period too.
     pub(in crate::server) async fn scrub(self: &Arc<Self>, period: Duration, rate: ReadRate) -> Infallible {
         if period.is_zero() {

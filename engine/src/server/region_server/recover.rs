@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use seedbed_io::runtime::timeout;
 
-use super::{Replica, State, Store};
+use super::{RegionServer, Replica, State};
 use crate::catalog::{ClusterChange, Findings, Traces};
 use crate::error::{Error, Result};
 use crate::meta::{Command, first_doubtful};
@@ -13,7 +13,7 @@ use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::protocol::{Request, Response};
 use crate::types::{LogId, NodeId, RegionId, ReplicaId, SessionId};
 
-impl Store {
+impl RegionServer {
     pub(in crate::server) async fn inventory(&self) -> Result<Inventory> {
         // In one step, so that a replica that is being reopened is on one of the lists.
         let (open, mut inventory) = {

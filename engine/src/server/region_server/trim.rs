@@ -30,7 +30,7 @@ use futures::stream::{self, StreamExt};
 use seedbed_io::runtime::{sleep, timeout};
 use tokio::sync::Mutex;
 
-use super::{State, Store};
+use super::{RegionServer, State};
 use crate::disk::room_of;
 use crate::error::{Error, Result};
 use crate::protocol::{Request, Response};
@@ -49,7 +49,7 @@ const PURGE_CHECK: Duration = Duration::from_secs(30);
 /// flush in order to purge. On a busy node, a flush for each segment would write small files.
 const RESTING_PART: u64 = 16;
 
-impl Store {
+impl RegionServer {
     /// Keeps the log short. Failures are retried later.
     pub(crate) async fn trim_log(&self) -> Infallible {
         tokio::select! {

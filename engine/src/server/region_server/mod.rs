@@ -1,4 +1,5 @@
-//! An open store: the node's log and the replicas that use it.
+//! The [`RegionServer`] hosts a node's replicas and answers their requests, as in GreptimeDB's issue 1869. It owns the
+//! open store: the node's log, and the [`RegionEngine`] that opens the regions.
 //!
 //! * `lifecycle`: the state of each replica.
 //! * `open` and `create`: open, close, create and drop replicas.
@@ -34,7 +35,7 @@ use futures::stream::{self, StreamExt as _};
 use parking_lot::{Mutex, MutexGuard};
 use seedbed_io::runtime::JoinHandle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::sync::{Mutex as AsyncMutex, Notify, Semaphore, watch};
+use tokio::sync::{Mutex as AsyncMutex, watch};
 
 use self::lifecycle::{Lifecycle, Replicas};
 use self::supervise::Death;
@@ -52,7 +53,7 @@ use crate::clock::Clock;
 use crate::error::{Error, Result};
 use crate::log::{Log, OpenError};
 use crate::raft::{Group, Surroundings, send_beats};
-use crate::region::{BlockCache, Buffer, Region, ReplicaSpec};
+use crate::region::{Region, RegionEngine, ReplicaSpec};
 use crate::task::spawn;
 use crate::types::{Incarnation, RegionId, ReplicaId};
 
@@ -60,7 +61,7 @@ pub(super) const LOG: &str = "log";
 pub(super) const REPLICAS: &str = "replicas";
 
 /// The log and the replicas of a node.
-pub(crate) struct Store {
+pub(crate) struct RegionServer {
     identity: Identity,
     incarnation: Incarnation,
     pub(super) context: Surroundings,
@@ -75,14 +76,7 @@ pub(crate) struct Store {
     changing: AsyncMutex<()>,
     tickets: Tickets,
     shared_check: scrub::SharedCheck,
-    /// Limits concurrent compactions.
-    compactions: Arc<Semaphore>,
-    /// Memory for writes.
-    pub(super) buffer: Arc<Buffer>,
-    /// The cache of decoded SST rows.
-    blocks: Arc<BlockCache>,
-    /// Notified when a leg of a view begins, ends or changes.
-    fills: Arc<Notify>,
+    pub(super) engine: Arc<RegionEngine>,
     /// The snapshots that are leased to damaged peers.
     pub(super) leases: Leases,
     /// The backoff between repairs of each replica.
@@ -120,8 +114,8 @@ pub(crate) enum State {
     Meta(Arc<MetaReplica>),
 }
 
-impl Store {
-    /// Reads the log and opens all replicas. None of them leads before [`Store::serve`].
+impl RegionServer {
+    /// Reads the log and opens all replicas. None of them leads before [`RegionServer::serve`].
     pub(super) async fn open(
         identity: &Identity,
         incarnation: Incarnation,
@@ -129,7 +123,7 @@ impl Store {
         clock: Arc<dyn Clock>,
         switcher: Switcher,
         lease: Arc<Lease>,
-    ) -> Result<Arc<Store>, OpenError> {
+    ) -> Result<Arc<RegionServer>, OpenError> {
         let trash_keep = Duration::from_millis(context.options.trash_keep_ms);
         let trash = Trash::open(context.disk.clone(), clock.clone(), context.events.clone(), trash_keep).await;
         let mut watched = context.clone();
@@ -144,8 +138,7 @@ impl Store {
         let log = open::open_log(identity, context).await?;
         let dropped = load_dropped(disk).await?;
         let (deaths, died) = unbounded_channel();
-        let jobs = usize::try_from(context.options.compaction_jobs).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
-        let store = Arc::new(Store {
+        let store = Arc::new(RegionServer {
             identity: identity.clone(),
             incarnation,
             context: context.clone(),
@@ -159,10 +152,7 @@ impl Store {
             changing: AsyncMutex::default(),
             tickets: Tickets::new(),
             shared_check: Default::default(),
-            compactions: Arc::new(Semaphore::new(jobs)),
-            buffer: Buffer::new(&context.options, context.events.clone()),
-            blocks: BlockCache::new(context.options.block_cache_bytes),
-            fills: Arc::default(),
+            engine: Arc::new(RegionEngine::new(context.disk.clone(), context.options.clone(), context.events.clone())),
             leases: Leases::default(),
             repair_backoff: RepairBackoff::default(),
             deaths,
@@ -173,7 +163,13 @@ impl Store {
         });
         match store.open_replicas().await {
             Ok(()) => {
-                spawn(Store::beat(Arc::downgrade(&store), context.clone(), watch, lease, store.closing.subscribe()));
+                spawn(RegionServer::beat(
+                    Arc::downgrade(&store),
+                    context.clone(),
+                    watch,
+                    lease,
+                    store.closing.subscribe(),
+                ));
                 Ok(store)
             }
             Err(err) => {
@@ -185,7 +181,7 @@ impl Store {
 
     /// Sends the heartbeats of all replicas until the store closes.
     async fn beat(
-        store: Weak<Store>,
+        store: Weak<RegionServer>,
         context: Surroundings,
         disk: Arc<DiskWatch>,
         lease: Arc<Lease>,
@@ -215,18 +211,7 @@ impl Store {
     }
 
     pub(super) fn spec(&self, replica: ReplicaId) -> ReplicaSpec {
-        ReplicaSpec {
-            replica,
-            folder: folder(replica),
-            incarnation: self.incarnation,
-            disk: self.context.disk.clone(),
-            options: self.context.options.clone(),
-            events: self.context.events.clone(),
-            compactions: self.compactions.clone(),
-            buffer: self.buffer.clone(),
-            blocks: self.blocks.clone(),
-            fills: self.fills.clone(),
-        }
+        ReplicaSpec { replica, folder: folder(replica), incarnation: self.incarnation }
     }
 
     /// Stops all replicas and the log. Nothing of the store runs afterwards.
