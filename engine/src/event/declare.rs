@@ -1,7 +1,5 @@
 //! The macro that turns the one list of events into their type and their schema.
 
-use crate::types::{LogId, RegionId, ReplicaId, Sequence};
-
 macro_rules! events {
     ($($(#[$doc:meta])* $name:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty),* $(,)? })*) => {
         /// One state transition of a node.
@@ -24,27 +22,21 @@ macro_rules! events {
                 }
             }
 
-            /// The value of its field `replica`, if this kind has one.
-            pub fn replica(&self) -> Option<ReplicaId> {
+            /// The field called `name`, if this kind has one.
+            #[inline]
+            pub(super) fn value(&self, name: &str) -> Option<&dyn Field> {
                 match self {
-                    $(Event::$name { $($field),* } => {
-                        $(if stringify!($field) == "replica" {
-                            return ($field as &dyn std::any::Any).downcast_ref().copied();
-                        })*
-                        None
+                    $(Event::$name { $($field),* } => match name {
+                        $(stringify!($field) => Some($field),)*
+                        _ => None,
                     })*
                 }
             }
 
-            /// The value of the field called `name`, as text; none if this kind has no such field.
-            pub fn field(&self, name: &str) -> Option<String> {
+            /// Each field with its name, in order.
+            pub(super) fn values(&self) -> Vec<(&'static str, &dyn Field)> {
                 match self {
-                    $(Event::$name { $($field),* } => {
-                        $(if name == stringify!($field) {
-                            return Some(shown(&format!("{:?}", $field), $field));
-                        })*
-                        None
-                    })*
+                    $(Event::$name { $($field),* } => vec![$((stringify!($field), $field)),*],)*
                 }
             }
         }
@@ -52,23 +44,3 @@ macro_rules! events {
 }
 
 pub(super) use events;
-
-/// Formats ids with `Display`, and everything else with `Debug`.
-pub(super) fn shown(debug: &str, field: &dyn std::any::Any) -> String {
-    if let Some(id) = field.downcast_ref::<RegionId>() {
-        return id.to_string();
-    }
-    if let Some(id) = field.downcast_ref::<ReplicaId>() {
-        return id.to_string();
-    }
-    if let Some(id) = field.downcast_ref::<LogId>() {
-        return id.to_string();
-    }
-    if let Some(text) = field.downcast_ref::<String>() {
-        return text.clone();
-    }
-    if let Some(sequences) = field.downcast_ref::<Vec<(RegionId, Sequence)>>() {
-        return Vec::from_iter(sequences.iter().map(|(region, sequence)| format!("{region}@{sequence}"))).join(",");
-    }
-    debug.to_string()
-}

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use super::{Event, SCHEMA};
+use super::Event;
 
-/// What people call a region, of its id as it is written.
+/// Finds a region's name from the text of its id.
 pub(crate) type RegionNames<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// What an event says, in one line: `region=t5/0 replica=r9 flushed=1.36`.
@@ -17,54 +17,15 @@ pub struct Fields<'a> {
 
 impl fmt::Display for Fields<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_fields(f, self.event, self.regions)
-    }
-}
-
-fn write_fields(f: &mut fmt::Formatter<'_>, event: &Event, regions: Option<RegionNames<'_>>) -> fmt::Result {
-    let kind = SCHEMA.iter().find(|(name, _)| *name == event.name());
-    let fields = kind.map_or(&[][..], |(_, fields)| *fields);
-    let mut space = "";
-    for (field, kind) in fields.iter().filter(|(_, kind)| *kind != "Bytes") {
-        let value = event.field(field).unwrap_or_default();
-        match *kind {
-            "Vec<(LogId, u64)>" => write!(f, "{space}{field}={}", value.matches("LogId").count())?,
-            "RegionId" => {
-                let name = regions.and_then(|regions| regions(&value));
-                write!(f, "{space}{field}={}", name.unwrap_or(value))?;
-            }
-            "String" => write!(f, "{space}{field}={value}")?,
-            _ => write!(f, "{space}{field}={}", as_word(&value))?,
+        let mut space = "";
+        for (name, value) in self.event.values() {
+            let Some(word) = value.word() else { continue };
+            let region_name = value.region().and(self.regions).and_then(|names| names(&word));
+            write!(f, "{space}{name}={}", region_name.unwrap_or(word))?;
+            space = " ";
         }
-        space = " ";
+        Ok(())
     }
-    Ok(())
-}
-
-/// A value as Rust prints it, as people write it: `r3` instead of `ReplicaId(3)`, and without spaces.
-fn as_word(value: &str) -> String {
-    let ids = [
-        ("NodeId(", "n"),
-        ("ReplicaId(", "r"),
-        ("IndexId(", "x"),
-        ("Sequence(", "s"),
-        ("Incarnation(", "i"),
-        ("LogId { term: ", ""),
-    ];
-    let mut word = value.replace(", index: ", ".");
-    for (name, short) in ids {
-        while let Some(at) = word.find(name) {
-            let number = at + name.len();
-            let end = word[number..].find([')', '}']).map_or(word.len(), |end| number + end);
-            word = format!(
-                "{}{short}{}{}",
-                &word[..at],
-                word[number..end].trim(),
-                word.get(end + 1..).unwrap_or_default()
-            );
-        }
-    }
-    word.replace(' ', "")
 }
 
 #[cfg(test)]

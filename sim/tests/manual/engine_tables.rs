@@ -65,7 +65,7 @@ fn the_options_page_is_current() {
 
 #[test]
 fn the_events_page_is_current() {
-    let mut items = documented_items(&read("engine/src/event.rs"), "events! {").into_iter();
+    let mut items = documented_items(&read("engine/src/event/list.rs"), "events! {").into_iter();
     let mut meaning = |expected: &str| {
         let (name, meaning) = items.next().unwrap_or_default();
         assert_eq!(name, expected, "the source and `engine::event::SCHEMA` differ");
