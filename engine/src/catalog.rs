@@ -197,6 +197,7 @@ pub mod columns {
 
 /// A scan of a feeder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredLegDef")]
 pub struct LegDef {
     /// The feeder: a table or a view.
     pub feeder: TableId,
@@ -206,12 +207,32 @@ pub struct LegDef {
     pub schema: Schema,
     /// The columns that the query uses. While the view exists, they cannot be dropped, renamed or given another type.
     pub uses: BTreeSet<ColumnId>,
+    /// Whether the feeder is a view.
+    #[serde(skip_serializing)]
+    pub reads_view: bool,
 }
 
 impl LegDef {
-    /// Whether the feeder is a view. Only a view's row key can be NULL.
-    pub(crate) fn reads_view(&self) -> bool {
-        self.schema.key().iter().any(|at| self.schema.columns()[*at].nullable)
+    /// A scan of `feeder`, equal to the one that its stored form decodes to.
+    pub fn new(feeder: TableId, name: String, schema: Schema, uses: BTreeSet<ColumnId>) -> LegDef {
+        // The stored form has no field for this. Only a view's row key can be NULL.
+        let reads_view = schema.key().iter().any(|at| schema.columns()[*at].nullable);
+        LegDef { feeder, name, schema, uses, reads_view }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename = "LegDef")]
+struct StoredLegDef {
+    feeder: TableId,
+    name: String,
+    schema: Schema,
+    uses: BTreeSet<ColumnId>,
+}
+
+impl From<StoredLegDef> for LegDef {
+    fn from(StoredLegDef { feeder, name, schema, uses }: StoredLegDef) -> LegDef {
+        LegDef::new(feeder, name, schema, uses)
     }
 }
 

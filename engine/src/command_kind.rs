@@ -3,14 +3,13 @@
 use std::fmt;
 use std::str::FromStr;
 
-use serde::de::value::StrDeserializer;
-use serde::de::{self, DeserializeOwned};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use strum::VariantNames;
 
-use crate::meta;
 use crate::protocol::region::ViewChange;
 use crate::region::command::{Command, OutputCommand};
 use crate::types::RegionId;
+use crate::{format, meta};
 
 /// The kind of a command in the log of a region or of meta, such as `settle`, `view attach` or `meta create table`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,17 +33,14 @@ impl CommandKind {
 
     /// The kind of an entry of `region`. None: the entry has no command.
     pub fn of(region: RegionId, entry: &[u8]) -> Option<CommandKind> {
-        // postcard starts with the number of each nested variant.
-        let tag = |at: usize| entry.get(at).copied().map(usize::from);
         if region == RegionId::META {
-            let command = postcard::to_vec(&meta::Entry::decode(entry).ok()?.command).ok()?;
-            return variants::<meta::Command>(META).nth(usize::from(*command.first()?));
+            return Some(CommandKind { outer: META, variant: meta::Entry::decode(entry).ok()?.command.into() });
         }
-        match variants::<Command>("").nth(tag(0)?) {
-            Some(kind) if kind.variant == OUTPUT => variants::<OutputCommand>("").nth(tag(1)?),
-            Some(kind) if kind.variant == VIEW => variants::<ViewChange>(VIEW).nth(tag(1)?),
-            kind => kind,
-        }
+        Some(match format::decode(entry, "an entry of a region").ok()? {
+            Command::Output(command) => CommandKind { outer: "", variant: command.into() },
+            Command::View { change, .. } => CommandKind { outer: VIEW, variant: change.into() },
+            command => CommandKind { outer: "", variant: command.into() },
+        })
     }
 
     /// Its name, as words in lower case.
@@ -82,24 +78,8 @@ impl fmt::Debug for CommandKind {
 }
 
 /// The variants of the enum `T`, in order.
-fn variants<T: DeserializeOwned>(outer: &'static str) -> impl Iterator<Item = CommandKind> {
-    let Expected(names) = T::deserialize(StrDeserializer::<Expected>::new("")).err().unwrap_or_default();
-    names.iter().map(move |variant| CommandKind { outer, variant })
-}
-
-/// serde lists the variants of an enum when it refuses an unknown one.
-#[derive(Debug, Default, thiserror::Error)]
-#[error("expected one of {0:?}")]
-struct Expected(&'static [&'static str]);
-
-impl de::Error for Expected {
-    fn custom<T: fmt::Display>(_: T) -> Expected {
-        Expected::default()
-    }
-
-    fn unknown_variant(_: &str, names: &'static [&'static str]) -> Expected {
-        Expected(names)
-    }
+fn variants<T: VariantNames>(outer: &'static str) -> impl Iterator<Item = CommandKind> {
+    T::VARIANTS.iter().map(move |variant| CommandKind { outer, variant })
 }
 
 #[cfg(test)]

@@ -159,7 +159,7 @@ impl Session {
     pub fn columns<'a>(&'a self, query: &'a ast::Query, within: Duration) -> BoxFuture<'a, Result<SchemaRef>> {
         let deadline = Deadline::after(within);
         Box::pin(self.again_if_changed(deadline, move || async move {
-            self.require(Role::ReadOnly, "SELECT", deadline).await?;
+            self.frontend().require(Role::ReadOnly, "SELECT", deadline).await?;
             let frontend = self.frontend();
             // No region is asked, so nothing else would notice a changed table.
             Planner::tables(query)?.iter().for_each(|name| frontend.routes().forget(name));
@@ -174,14 +174,14 @@ impl Session {
     /// The current definition of the table or view called `name`.
     pub async fn definition(&self, name: &str, within: Duration) -> Result<Arc<TableDef>> {
         let deadline = Deadline::after(within);
-        self.require(Role::ReadOnly, "DESCRIBE", deadline).await?;
+        self.frontend().require(Role::ReadOnly, "DESCRIBE", deadline).await?;
         self.frontend().routes().table_now(name, deadline).await
     }
 
     /// The current definitions of all tables and views, ordered by name.
     pub async fn definitions(&self, within: Duration) -> Result<Vec<TableDef>> {
         let deadline = Deadline::after(within);
-        self.require(Role::ReadOnly, "SHOW", deadline).await?;
+        self.frontend().require(Role::ReadOnly, "SHOW", deadline).await?;
         self.frontend().public_tables(deadline).await
     }
 }

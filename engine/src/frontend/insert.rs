@@ -97,7 +97,7 @@ impl Session {
         file: Option<&IngestedFile>,
         deadline: Deadline,
     ) -> Result<u64> {
-        self.require(Role::ReadWrite, "loading rows", deadline).await?;
+        self.frontend().require(Role::ReadWrite, "loading rows", deadline).await?;
         let table = self.frontend().routes().table(table, deadline).await?;
         refuse_view(&table, "INSERT INTO")?;
         if file.and_then(|file| file.piece.as_ref()).is_some_and(|(_, id)| *id != table.id) {

@@ -88,7 +88,7 @@ pub use self::partition::split;
 use self::route::Routes;
 pub use self::session::Session;
 pub(crate) use self::stream::{RowStream, Streamed};
-use self::users::UserCache;
+use self::users::{Login, UserCache};
 use crate::catalog::RegionDef;
 use crate::clock::Clock;
 use crate::error::Result;
@@ -120,6 +120,8 @@ pub enum Output {
 #[derive(Clone)]
 pub struct Frontend {
     shared: Arc<Shared>,
+    /// In the handle of a session, whose rights it has. None: it may do everything.
+    login: Option<Arc<Login>>,
 }
 
 struct Shared {
@@ -171,7 +173,7 @@ impl Frontend {
             cutter,
             admission: Admission::default(),
         };
-        Frontend { shared: Arc::new(shared) }
+        Frontend { shared: Arc::new(shared), login: None }
     }
 
     /// The bytes that running queries have reserved.
@@ -192,7 +194,7 @@ impl Frontend {
 
     /// A new session that may do everything. It costs nothing until it writes.
     pub fn session(&self) -> Session {
-        Session::new(self.clone())
+        Session::new(self, None)
     }
 
     /// Sends `request` to the current leader of `region`, following moved replicas. Times out after `within`.

@@ -59,7 +59,7 @@ impl Frontend {
 
     /// What a REFILL creates in the place of `view`.
     pub(super) async fn redefinition(&self, view: &TableDef, deadline: Deadline) -> Result<CreateTable> {
-        let reads_views = view.view.iter().flat_map(|def| def.scans()).any(|leg| leg.reads_view());
+        let reads_views = view.view.iter().flat_map(|def| def.scans()).any(|leg| leg.reads_view);
         if reads_views && view.schema.sink().is_none() && lacks_feeder(view, &self.routes().views(deadline).await?) {
             return Box::pin(self.plan_again(view, deadline)).await;
         }
@@ -102,5 +102,5 @@ impl Frontend {
 /// Whether `view` reads a view that has been refilled or replaced since.
 pub(super) fn lacks_feeder(view: &TableDef, views: &[ViewStatus]) -> bool {
     let mut scans = view.view.iter().flat_map(|def| def.scans());
-    scans.any(|leg| leg.reads_view() && views.iter().all(|status| status.view.id != leg.feeder))
+    scans.any(|leg| leg.reads_view && views.iter().all(|status| status.view.id != leg.feeder))
 }

@@ -13,6 +13,7 @@ use super::route::mismatch;
 use super::scan::RegionTable;
 use super::snapshot::Snapshot;
 use super::system::{batch, texts};
+use crate::access::Role;
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::cluster::NodeState;
 use crate::protocol::meta::MetaRequest;
@@ -39,6 +40,8 @@ impl Frontend {
     }
 
     pub(super) async fn rows_in_trash(&self, replica: ReplicaId, deadline: Deadline) -> Result<Arc<dyn TableProvider>> {
+        // The trash has rows that their owners have deleted.
+        self.require(Role::Admin, "reading the trash", deadline).await?;
         let rows = self.list_trash(deadline).await?;
         let found = rows.iter().find(|(_, status)| status.as_ref().is_some_and(|status| status.replica == replica));
         let Some((node, _)) = found else {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantNames};
 
 use super::health::NodeRecord;
 use crate::access::UserChange;
@@ -32,7 +33,7 @@ pub struct Entry {
 }
 
 /// What an entry of the meta group does.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantNames)]
 pub enum Command {
     /// The first entry, which defines the cluster. Repeating it unchanged has no effect.
     Bootstrap {

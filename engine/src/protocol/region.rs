@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantNames};
 
 use crate::catalog::TableDef;
 use crate::types::{
@@ -164,7 +165,7 @@ pub struct PinStatus {
 }
 
 /// A change to the state of a view, in a feeder region or in one of its own regions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantNames)]
 pub enum ViewChange {
     /// The view starts to read this region. Idempotent. It has no effect after `Detach`.
     Attach {

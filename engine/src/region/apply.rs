@@ -116,7 +116,7 @@ impl Region {
             }
             ViewChange::Begin => return self.apply_begin(id, command).await,
             ViewChange::Ready => return self.apply_ready(id, command).await,
-            ViewChange::Fail { reason } => self.apply_fill_state(id, command, Some(reason)),
+            ViewChange::Fail { reason } => self.apply_fail(id, command, reason),
         })
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantNames};
 
 use super::fill::progress::{LegState, LegStep};
 use super::index::Chunk;
@@ -18,7 +19,7 @@ use crate::types::{FeederLeg, LegId, ProcedureId, Schema, Sequence, Timestamp};
 
 /// An entry of a region's log. Its effect depends only on the entry and the replicated state, and never on
 /// the options of the node that applies it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantNames)]
 pub enum Command {
     /// Rows to put and delete.
     Write {
@@ -84,8 +85,9 @@ pub enum Command {
         /// By the leader's clock.
         at: Timestamp,
     },
-    /// In a view's region: a feeder's new leader fences the earlier ones.
+    /// In a view's region: a feeder's new leader fences the earlier ones. Scenarios call this command `greet`.
     #[serde(rename = "Greet")]
+    #[strum(serialize = "Greet")]
     Fence {
         /// The leg and its feeder region.
         source: FeederLeg,
@@ -108,7 +110,7 @@ pub enum Command {
 }
 
 /// The commands about a region's output. They are a group because their entries start with one shared tag.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantNames)]
 #[expect(private_interfaces, reason = "only the engine reads the entries of a sink")]
 pub enum OutputCommand {
     /// Closes or reopens a region of a view.

@@ -94,7 +94,7 @@ const UNITS: &[Unit] = &[
         ],
     ),
     // Names the commands of both state machines, for a listener.
-    unit("command_kind", &["types", "protocol", "region", "meta"]),
+    unit("command_kind", &["types", "format", "protocol", "region", "meta"]),
     // Runs statements by sending messages. It does not know what handles them.
     unit(
         "frontend",

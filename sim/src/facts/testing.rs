@@ -45,7 +45,7 @@ pub(crate) fn table() -> TableDef {
 pub(crate) fn view() -> TableDef {
     let schema = table().schema;
     let uses = schema.columns().iter().map(|column| column.id).collect();
-    let leg = LegDef { feeder: FEEDER.table(), name: "t".into(), schema, uses };
+    let leg = LegDef::new(FEEDER.table(), "t".into(), schema, uses);
     let query = "SELECT k, n FROM t WHERE n > 5".to_string();
     TableDef {
         id: PLACE.table(),

@@ -112,7 +112,7 @@ impl Frontend {
     /// Before the first message of `sink`: fails while a replacement of its feeder is about to respell its key.
     pub(crate) async fn check_next_feeder(&self, sink: &TableDef) -> Result<()> {
         let feeder = sink.view.as_ref().and_then(|def| def.legs.first());
-        let Some(LegDef { name, .. }) = feeder.filter(|leg| leg.reads_view()) else { return Ok(()) };
+        let Some(LegDef { name, .. }) = feeder.filter(|leg| leg.reads_view) else { return Ok(()) };
         let views = self.routes().views(self.usual_deadline()).boxed().await?;
         for next in views.iter().filter(|status| status.view.name == *name && status.failure().is_none()) {
             let mut key = sink.schema.sink().into_iter().flat_map(|def| &def.key);

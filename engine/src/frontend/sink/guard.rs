@@ -53,10 +53,10 @@ impl Session {
             let mut legs = views.iter().flat_map(|status| &status.view.view).flat_map(|def| def.scans());
             let is_listed = |name: &String| views.iter().any(|status| status.view.name == *name);
             is_hit |= changed.is_some()
-                && legs.any(|leg| upstream.contains(&leg.name) && leg.reads_view() && !is_listed(&leg.name));
+                && legs.any(|leg| upstream.contains(&leg.name) && leg.reads_view && !is_listed(&leg.name));
             if is_hit {
                 let action = format!("{} that affects sink {}", statement.class().name, sink.status.view.name);
-                return self.require(Role::Admin, &action, deadline).await;
+                return self.frontend().require(Role::Admin, &action, deadline).await;
             }
         }
         Ok(())

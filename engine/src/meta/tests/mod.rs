@@ -46,11 +46,13 @@ pub(crate) fn table(name: &str, regions: u32) -> CreateTable {
 
 /// A view with one column, in `regions` hashed regions; a scan of each of `feeders`, of all their columns.
 pub(crate) fn view(name: &str, regions: u32, feeders: &[&TableDef]) -> CreateTable {
-    let leg = |feeder: &&TableDef| LegDef {
-        feeder: feeder.id,
-        name: feeder.name.clone(),
-        schema: feeder.schema.clone(),
-        uses: feeder.schema.columns().iter().map(|column| column.id).collect(),
+    let leg = |feeder: &&TableDef| {
+        LegDef::new(
+            feeder.id,
+            feeder.name.clone(),
+            feeder.schema.clone(),
+            feeder.schema.columns().iter().map(|column| column.id).collect(),
+        )
     };
     let query = "SELECT id FROM ..".to_string();
     let legs = feeders.iter().map(leg).collect();

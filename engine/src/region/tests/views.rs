@@ -153,7 +153,7 @@ fn v() -> TableDef {
     ];
     let schema = Schema::of_view(columns, &["g".into(), columns::PART.into(), columns::VALUE.into()]);
     let uses = BTreeSet::from([ColumnId(2), ColumnId(3)]);
-    let leg = LegDef { feeder: TableId(1), name: "t".into(), schema: t().schema, uses };
+    let leg = LegDef::new(TableId(1), "t".into(), t().schema, uses);
     let query = "SELECT g, 100 / SUM(i) AS r FROM t GROUP BY g".to_string();
     let view = ViewDef { rate_limit: Some(50), ..ViewDef::new(query, PlanVersion::FIRST, vec![leg]) };
     let partition = PartitionRule::Hash { columns: vec!["g".into()], regions: 1 };

@@ -367,7 +367,7 @@ fn leg_of(feeder: TableId, schema: &Schema, name: &str, leg: &LegPlan) -> LegDef
     let named = leg.filter.iter().chain(&leg.outputs).flat_map(Expr::column_refs);
     let used = named.filter_map(|column| schema.column(&column.name)).map(|(_, column)| column.id);
     let uses = used.chain(key).collect();
-    LegDef { feeder, name: name.to_string(), schema: schema.clone(), uses }
+    LegDef::new(feeder, name.to_string(), schema.clone(), uses)
 }
 
 /// How the rows are stored, see [`columns`].

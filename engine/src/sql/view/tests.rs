@@ -98,7 +98,7 @@ impl Script {
         let scans = plan::take_apart(query, &schemas, PlanVersion::CURRENT, &Budget::default())?.scans;
         let leg = |name: &String| {
             let TableDef { id, schema, .. } = &*self.feeders[name];
-            LegDef { feeder: *id, name: name.clone(), schema: schema.clone(), uses: BTreeSet::new() }
+            LegDef::new(*id, name.clone(), schema.clone(), BTreeSet::new())
         };
         let legs = scans.iter().map(leg).collect();
         Ok(ViewDef::new(query.to_string(), PlanVersion::CURRENT, legs))
@@ -178,7 +178,7 @@ fn show_created(created: &catalog::CreateTable) -> String {
         format!("{name}: {}", columns.collect::<Vec<_>>().join(", ")),
         format!("  by {}", show_rule(partition, schema)),
     ];
-    for LegDef { feeder, name, schema, uses } in legs {
+    for LegDef { feeder, name, schema, uses, .. } in legs {
         let uses: Vec<&str> = uses.iter().map(|id| name_of(schema, id.0)).collect();
         lines.push(format!("  {name} {feeder} uses {}", uses.join(", ")));
     }
