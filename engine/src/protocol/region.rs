@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantNames};
 
 use crate::catalog::TableDef;
+use crate::event::Event;
 use crate::types::{
     FeederLeg, FillPosition, IndexId, LegId, LogId, NodeId, Position, Predicate, ProcedureId, ReadOrder, RegionId,
     ReplicaId, RequestId, Sequence, TableId, Timestamp,
@@ -224,6 +225,14 @@ pub struct Absorb {
     pub read: u64,
     /// How many of those rows all regions of the view have acknowledged.
     pub settled: u64,
+}
+
+impl Absorb {
+    /// The event for sending this batch to `target` again.
+    pub(crate) fn resent_to(&self, target: RegionId, was_refused: bool) -> Event {
+        let (source, from, to) = (self.source, self.from.clone(), self.to.clone());
+        Event::BatchResent { source, destination: target, from, to, was_refused }
+    }
 }
 
 /// The answer of a view's region to a fence or a batch.

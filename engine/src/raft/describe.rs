@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest, VoteResponse};
 
-use super::network::{Piece, Progress, decode};
+use super::network::decode;
+use super::snapshot::{Piece, Progress};
 use super::types::{Appended, RaftLogId, Types, log_id, vote};
 use crate::error::Result;
 use crate::protocol::RaftVerb;

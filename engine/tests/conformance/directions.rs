@@ -46,7 +46,7 @@ const UNITS: &[Unit] = &[
     // Table definitions and the messages between nodes: plain data.
     unit("access", &["error"]),
     unit("catalog", &["types", "error", "format"]),
-    unit("protocol", &["types", "error", "metrics", "access", "catalog"]),
+    unit("protocol", &["types", "error", "event", "metrics", "access", "catalog"]),
     // Carries messages between nodes.
     unit("rpc", &["types", "error", "event", "options", "format", "net", "protocol"]),
     // A group drives a state machine, and knows nothing of regions.

@@ -49,7 +49,7 @@ const SIZES: &[Size] = &[
     (Unit::TableBytes, 1 << 20, 15, &["storage/sst/writer DICTIONARY_BYTES", "storage/compaction COSTLY_BYTES",
         "storage/sst/reader VERIFY_BYTES", "log/mod READ_GAP", "log/writer KEPT_BUFFER", "rpc/mod LARGE",
         "rpc/frame KEPT_BUFFER", "rpc/pace FIRST_PIECE", "view/entry CHUNK_BYTES", "types/batch LARGE_BYTES"]),
-    (Unit::TableBytes, 8 << 20, 3, &["storage/sst/writer GROUP_BYTES", "raft/network UNSYNCED"]),
+    (Unit::TableBytes, 8 << 20, 3, &["storage/sst/writer GROUP_BYTES", "raft/snapshot/receive UNSYNCED"]),
     (Unit::TableBytes, 32 << 20, 1, &["view/fold PART_BYTES", "region/index PART_BYTES", "storage/merge BATCH_BYTES",
         "view/entry ENTRY_BYTES"]),
     (Unit::Files, 16, 12, &["storage/merge FILES"]),
