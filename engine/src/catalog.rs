@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::change::ClusterChange;
-pub(crate) use self::change::{SinkChange, SinkStep};
+pub use self::change::{ClusterChange, LegacyChange, SinkSetting};
+pub(crate) use self::change::{SinkChange, SinkStep, StoredChange, StoredSinkChange, StoredSinkStep};
 pub use self::findings::Findings;
 pub(crate) use self::findings::{Fate, FoundRegion, Traces};
 pub use self::plan_version::PlanVersion;

@@ -18,7 +18,7 @@
 //! | log record | `log/record.rs` | 4, in the first record of a segment |
 //! | kind of an entry, membership | `raft/types.rs` | |
 //! | region `Command` | `region/command.rs` | |
-//! | entries that only earlier releases wrote | `region/legacy.rs`, `meta/state/legacy.rs` | |
+//! | entries that only earlier releases wrote | `region/legacy.rs`; `catalog/change/stored.rs`, `meta/state/legacy.rs` | |
 //! | rows in an entry | `types/batch.rs` | an Arrow IPC record batch message |
 //! | meta `Entry`, `MetaState`; the file `catalog` | `meta/command.rs`; `server/meta_replica.rs` | 7, in the first byte |
 //! | users, placement, successors, health, lineages of sinks, recoveries, due fences, stopped nodes: sections after `MetaState`, absent while empty | `meta/state/sections.rs` | meta's |

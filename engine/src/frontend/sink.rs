@@ -14,7 +14,7 @@ use seedbed_io::runtime::Instant;
 use super::deadline::Deadline;
 use super::route::mismatch;
 use super::{Frontend, Output, Session};
-use crate::catalog::{ClusterChange, CreateTable, TableDef};
+use crate::catalog::{ClusterChange, CreateTable, SinkSetting, TableDef};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::meta::{MetaRequest, ViewPhase, ViewStatus};
 use crate::protocol::sink::{Shipping, SinkControl, SinkStatus};
@@ -66,10 +66,11 @@ impl Session {
             SinkVerb::Alter { gap, accept } => {
                 // Its error suggests a name.
                 frontend.sink(name, deadline).await?;
-                let change = match gap {
-                    Gap::Retention => ClusterChange::AlterSink { name: name.clone(), accepts_retention: accept },
-                    Gap::Duplicates => ClusterChange::AcceptDuplicates { name: name.clone(), accepts: accept },
+                let setting = match gap {
+                    Gap::Retention => SinkSetting::AcceptRetention(accept),
+                    Gap::Duplicates => SinkSetting::AcceptDuplicates(accept),
                 };
+                let change = ClusterChange::AlterSink { name: name.clone(), setting };
                 self.change_cluster(&change, deadline).await.inspect(|_| frontend.routes().forget(name))
             }
             SinkVerb::Pause => frontend.control_sink(name, true, deadline).await,

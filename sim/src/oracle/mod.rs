@@ -57,10 +57,9 @@ use std::any::Any;
 use std::fmt::Display;
 use std::time::Duration;
 
-use engine::catalog::ClusterChange;
 use engine::event::Event;
 use engine::meta::MetaState;
-use engine::types::{NodeId, RegionId};
+use engine::types::NodeId;
 
 use crate::facts::Model;
 pub(crate) use crate::facts::input::{Notice, Promise, Rewind};
@@ -184,18 +183,6 @@ fn violation(oracle: &'static str, signature: &str, evidence: impl Into<Vec<Stri
 /// The result of a check that has failed.
 pub(crate) fn fail<T>(oracle: &'static str, signature: &str, evidence: impl Into<Vec<String>>) -> Result<T, Violation> {
     Err(violation(oracle, signature, evidence))
-}
-
-/// The regions that an entry of meta gives to a survivor.
-pub(crate) fn recovered_by(change: &ClusterChange) -> Vec<RegionId> {
-    match change {
-        ClusterChange::Recovered { region, .. } => vec![*region],
-        ClusterChange::Reconcile { findings, .. }
-        | ClusterChange::Recovery { findings, .. }
-        | ClusterChange::MetaRecovery { findings, .. }
-        | ClusterChange::FullRecovery { findings, .. } => findings.without_majority().collect(),
-        _ => Vec::new(),
-    }
 }
 
 /// The value as text, or `nothing`.

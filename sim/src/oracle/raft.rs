@@ -29,7 +29,7 @@ use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId, Vote};
 pub(crate) use self::losses::Loss;
 use super::checks::{Checked, Checks, HELD};
 use super::evidence::{list, vote_text};
-use super::{Context, Notice, Oracle, Violation, excuse, fail, or_nothing, recovered_by};
+use super::{Context, Notice, Oracle, Violation, excuse, fail, or_nothing};
 use crate::facts::Model;
 
 pub(super) const NAME: &str = "raft";
@@ -149,9 +149,11 @@ impl Oracle for RaftOracle {
             Notice::ReplicaWiped(node, replica) => self.release(node, replica),
             Notice::LogEndLost(node, replica, last) => self.log_end_lost(node, replica, last),
             // The operator has given up the other voters.
-            Notice::MetaApplied(Command::ChangeCluster { change, .. }, _, meta) if !recovered_by(change).is_empty() => {
+            Notice::MetaApplied(Command::ChangeCluster { change, .. }, _, meta)
+                if !change.recovered_regions().is_empty() =>
+            {
                 let moves = meta.procedures().filter(|procedure| procedure.state.is_decided());
-                let regions = recovered_by(change);
+                let regions = change.recovered_regions();
                 for of in
                     moves.filter_map(|procedure| procedure.state.moves()).filter(|of| regions.contains(&of.region))
                 {

@@ -1,39 +1,65 @@
-//! Replays the entries that earlier releases wrote for `ADMIN RECOVER`. Each keeps its effect and its error text.
+//! Replays the changes that only earlier releases logged. Each keeps its effect and its error text.
 //!
-//! Not here: today's entry, `ClusterChange::FullRecovery`, and the steps that the old ones share with it (`reconcile`).
+//! Not here: their stored forms (`catalog::change::stored`), and the steps that an old recovery shares with today's
+//! (`reconcile`).
 
-use super::{Lock, MetaState, Started};
-use crate::catalog::ClusterChange;
+use super::shape::recovery_without_frontend;
+use super::{Lock, MetaState, Started, Verb};
+use crate::catalog::{LegacyChange, StoredChange, StoredSinkChange, StoredSinkStep};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::{Move, Procedure, ProcedureState, Subject};
+use crate::meta::{Decision, Move, Outcome, Procedure, ProcedureState, StatementId, Subject};
 use crate::protocol::Replacement;
 use crate::types::{RegionId, ReplicaId};
 
-/// Whether `change` is an old entry that recovers meta itself.
-pub(super) fn recovers_meta(change: &ClusterChange) -> bool {
+/// Whether `change` recovers meta itself.
+fn recovers_meta(change: &StoredChange) -> bool {
     match change {
-        ClusterChange::Reconcile { findings } | ClusterChange::Recovery { findings, .. } => findings.is_of_meta(),
-        ClusterChange::MetaRecovery { .. } => true,
+        StoredChange::Reconcile { findings } | StoredChange::Recovery { findings, .. } => findings.is_of_meta(),
+        StoredChange::MetaRecovery { .. } => true,
         _ => false,
     }
 }
 
 impl MetaState {
-    /// Applies an old entry of `ADMIN RECOVER`.
-    pub(super) fn replay_recovery(&mut self, change: ClusterChange) -> Result<()> {
+    /// Applies an old entry.
+    pub(super) fn replay(&mut self, change: LegacyChange, request: StatementId) -> Outcome {
+        let subject = change.subject();
+        match change.0 {
+            // These two record no tenure.
+            StoredChange::Sinks(StoredSinkChange(StoredSinkStep::Lineage { sink, was, is })) => {
+                self.replace_lineage(sink, &was, is, None)
+            }
+            StoredChange::Sinks(StoredSinkChange(StoredSinkStep::BoundLineage { sink, was, is, cluster })) => {
+                self.replace_lineage(sink, &was, is, cluster)
+            }
+            // No session can be opened before this entry, so it belongs to none.
+            change if recovers_meta(&change) => Outcome::Decided(self.replay_statement(change)),
+            change => self
+                .statement(Verb::Cluster, subject, request, |state| Started::Decided(state.replay_statement(change))),
+        }
+    }
+
+    /// Applies an old entry of `ADMIN RECOVER`, or refuses a retired one.
+    fn replay_statement(&mut self, change: StoredChange) -> Result<Decision> {
         match change {
-            ClusterChange::Recovered { region, survivor, schema_version } => {
+            StoredChange::Recovered { region, survivor, schema_version } => {
                 self.keep_survivor(region, survivor, schema_version)?;
             }
-            ClusterChange::Reconcile { findings } => self.reconcile(&findings, self.next.procedure),
-            ClusterChange::Recovery { findings, seen_roster } => self.reconcile_and_fence(&findings, seen_roster),
-            ClusterChange::MetaRecovery { findings, seen_roster } => {
+            StoredChange::Reconcile { findings } => self.reconcile(&findings, self.next.procedure),
+            StoredChange::Recovery { findings, seen_roster } => self.reconcile_and_fence(&findings, seen_roster),
+            StoredChange::MetaRecovery { findings, seen_roster } => {
                 self.end_doubtful_truncates(&findings);
                 self.reconcile_and_fence(&findings, seen_roster);
             }
-            other => unreachable!("{other:?} is no old recovery"),
+            StoredChange::Recover { .. } | StoredChange::RecoverWithEmptyRegions { .. } => {
+                return Err(recovery_without_frontend());
+            }
+            StoredChange::RefillConcurrently { .. } | StoredChange::ReplaceView { .. } => {
+                return Err(Error::invalid(Invalid::Request, "a frontend plans the successor of a view"));
+            }
+            other => unreachable!("{other:?} decodes to a change of today"),
         }
-        Ok(())
+        Ok(Decision::Controlled)
     }
 
     /// Drops the region's other replicas, lets it grow back, and fails the views that may have its lost rows.

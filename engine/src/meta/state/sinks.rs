@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::tenures::Tenures;
 use super::views::Dependants;
 use super::{Lock, MetaState, Started};
-use crate::catalog::{CreateTable, SinkChange, SinkStep, TableDef, columns};
+use crate::catalog::{CreateTable, SinkChange, SinkSetting, SinkStep, TableDef, columns};
 use crate::error::{Error, Invalid, Result};
 use crate::meta::command::{Decision, Outcome, StatementId};
 use crate::meta::procedure::{Procedure, ProcedureState};
@@ -115,24 +115,11 @@ impl MetaState {
         let is_outdated = |view| self.is_outdated(view);
         match change.0 {
             SinkStep::Track => _ = self.sinks.get_or_insert_default(),
-            SinkStep::Lineage { sink, was, is } => {
-                return self.change_sinks(SinkChange(SinkStep::BoundLineage { sink, was, is, cluster: None }));
-            }
-            SinkStep::BoundLineage { sink, was, is, cluster }
-                if self.lineage(sink).is_ok_and(|now| now.stored() == was) =>
-            {
-                let name = self.tables[&sink].name.clone();
-                let sinks = self.sinks.get_or_insert_default();
-                sinks.clusters.extend(cluster.map(|cluster| (name.clone(), cluster)));
-                sinks.lineages.insert(name, is);
-            }
-            SinkStep::TenuredLineage { sink, was, is, cluster, inherits }
-                if self.lineage(sink).is_ok_and(|now| now.stored() == was) =>
-            {
+            SinkStep::Lineage { sink, was, is, cluster, inherits } if self.has_lineage(sink, &was) => {
                 if !self.record_tenure(sink, is.clone().with_cluster(cluster.clone()), inherits) {
                     return Outcome::Stale;
                 }
-                return self.change_sinks(SinkChange(SinkStep::BoundLineage { sink, was, is, cluster }));
+                return self.replace_lineage(sink, &was, is, cluster);
             }
             SinkStep::Renew { of, table } if is_outdated(of) => {
                 return match self.start_refill(&table.name.clone(), Some((of, *table)), NO_STATEMENT) {
@@ -148,6 +135,28 @@ impl MetaState {
             _ => return Outcome::Stale,
         }
         Outcome::Decided(Ok(Decision::Controlled))
+    }
+
+    /// Replaces the lineage of `sink`, if that is still `was`. Without a `cluster`, the known one stays.
+    pub(super) fn replace_lineage(
+        &mut self,
+        sink: TableId,
+        was: &StoredLineage,
+        is: StoredLineage,
+        cluster: Option<String>,
+    ) -> Outcome {
+        if !self.has_lineage(sink, was) {
+            return Outcome::Stale;
+        }
+        let name = self.tables[&sink].name.clone();
+        let sinks = self.sinks.get_or_insert_default();
+        sinks.clusters.extend(cluster.map(|cluster| (name.clone(), cluster)));
+        sinks.lineages.insert(name, is);
+        Outcome::Decided(Ok(Decision::Controlled))
+    }
+
+    fn has_lineage(&self, sink: TableId, lineage: &StoredLineage) -> bool {
+        self.lineage(sink).is_ok_and(|now| now.stored() == *lineage)
     }
 
     /// After each entry: gives each sink a lineage, and outdates the views that have lost a feeder.
@@ -235,10 +244,15 @@ impl MetaState {
         self.detaching(table).filter(|_| !sinks.is_empty())
     }
 
-    pub(super) fn sink_mut(&mut self, name: &str) -> Result<&mut SinkDef> {
+    pub(super) fn alter_sink(&mut self, name: &str, setting: SinkSetting) -> Result<()> {
         let table = self.names.get(name).and_then(|id| self.tables.get_mut(id));
         let sink = table.and_then(|table| table.schema.sink_mut());
-        sink.ok_or_else(|| Error::invalid(Invalid::UnknownTable, format!("there is no sink {name:?}")))
+        let sink = sink.ok_or_else(|| Error::invalid(Invalid::UnknownTable, format!("there is no sink {name:?}")))?;
+        match setting {
+            SinkSetting::AcceptRetention(accepts) => sink.accepts_retention = accepts,
+            SinkSetting::AcceptDuplicates(accepts) => sink.accepts_duplicates = accepts,
+        }
+        Ok(())
     }
 
     /// Makes room for a renewed sink that is about to be published.

@@ -57,7 +57,7 @@ impl RegionServer {
             (State::Region(region), _) => region.first_entries(&traces.feeders.into_keys().collect()),
             // Meta applies the findings before any statement, which could reuse a lost id.
             (State::Meta(_), Some(findings)) => {
-                let change = ClusterChange::FullRecovery { findings, seen_roster: self.lease.version() };
+                let change = ClusterChange::Recovery { findings, seen_roster: self.lease.version() };
                 vec![Command::ChangeCluster { change, request: (SessionId(0), 0) }.at(self.clock.now()).encode()]
             }
             (State::Meta(_), None) => Vec::new(),

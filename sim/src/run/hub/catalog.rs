@@ -10,7 +10,7 @@ use engine::types::{LogId, NodeId, RegionId};
 use super::{Hub, State};
 use crate::facts::{Input, Model};
 use crate::oracle::placement::Placement;
-use crate::oracle::{Context, Notice, Oracle, excuse, recovered_by};
+use crate::oracle::{Context, Notice, Oracle, excuse};
 use crate::run::handover::Heard;
 
 impl Hub {
@@ -40,7 +40,7 @@ impl State {
         let Some(entry) = entry.of_meta() else { return };
         let outcome = self.meta.apply_entry(entry.clone());
         let recovered = match &entry.command {
-            Command::ChangeCluster { change, .. } => recovered_by(change),
+            Command::ChangeCluster { change, .. } => change.recovered_regions(),
             _ => Vec::new(),
         };
         self.check_meta(at, &entry.command, &outcome, &recovered);

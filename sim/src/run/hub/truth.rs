@@ -15,7 +15,7 @@ use crate::facts::{Input, Model};
 use crate::oracle::owed::reserve_of;
 use crate::oracle::stalls::Machines;
 use crate::oracle::truth::{Disk, Stored, TRASH, replica_of};
-use crate::oracle::{LAST_COPY, Notice, RaftOracle, excuse, harm, recovered_by};
+use crate::oracle::{LAST_COPY, Notice, RaftOracle, excuse, harm};
 use crate::run::space::Space;
 
 #[derive(Default)]
@@ -228,9 +228,9 @@ impl State {
     /// Meta has applied `command`.
     pub(super) fn record_catalog(&mut self, command: &Command, outcome: &Outcome) {
         if let Command::ChangeCluster { change, .. } = command
-            && !recovered_by(change).is_empty()
+            && !change.recovered_regions().is_empty()
         {
-            self.record.note_recovery(&mut self.model, &recovered_by(change));
+            self.record.note_recovery(&mut self.model, &change.recovered_regions());
         }
         if let (Command::StartDrop { name, .. }, Outcome::Started { .. }) = (command, outcome) {
             self.record.dropped_tables.extend(self.model.tables().filter(|it| it.name == *name).map(|it| it.id));
