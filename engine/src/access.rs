@@ -2,7 +2,7 @@
 //!
 //! Invariants: a catalog that has users has an admin. No password is stored, and `Debug` prints no verifier.
 //!
-//! Not here: the check of a statement against a role (`frontend::users`), and the login ([`pg`](crate::pg)).
+//! Not here: the check of a statement against a role (`frontend::session::users`), and the login ([`pg`](crate::pg)).
 
 use std::collections::BTreeMap;
 use std::fmt;

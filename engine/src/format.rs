@@ -33,9 +33,9 @@
 //! | aggregate state in a view's rows | `view/group.rs`, `view/packed.rs`, `view/rank.rs` | |
 //! | notes in a batch; chunks; rows of joins and top-Ns | `view/entry.rs`, `view/keyed/` | |
 //! | a view's definition and stages | `catalog/view.rs`, `catalog/stack.rs` | its plan number |
-//! | ingest checksum | `frontend/file_checksum.rs` | both kinds are tried |
+//! | ingest checksum | `frontend/ingest/file_checksum.rs` | both kinds are tried |
 //! | backup | `bin/seedbed/backup/manifest.rs` | 3, in `manifest.json`. Format 2 added sinks. Format 3 added the rows and offsets of sources, and ingested files. In its statements, FLOAT has 64 bits. |
-//! | row keys, hash partitioning | `types/key.rs`, `frontend/partition.rs` | |
+//! | row keys, hash partitioning | `types/key.rs`, `frontend/route/partition.rs` | |
 //!
 //! `Error` and `Invalid` are stored too, in sessions and procedures. `rpc/frame.rs` has the one-byte version of the
 //! wire protocol, and `Release`, that of raft's messages.

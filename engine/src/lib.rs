@@ -194,7 +194,7 @@
 //! 27. The region's leader logs the existing rows in chunks (`fill::backfill`), each with the cursor that follows it. Applying a
 //!     chunk skips the rows that have changed since it was read. A procedure of meta waits until all regions are complete, and
 //!     then marks the index as ready.
-//! 28. A query can then name the index in its scans (`frontend::index`). Regions look up keys in it, and read those rows as in
+//! 28. A query can then name the index in its scans (`frontend::ddl::index`). Regions look up keys in it, and read those rows as in
 //!     step 17.
 //!
 //! ## Design decisions

@@ -4,12 +4,22 @@
 //!
 //! 1. [`Session::execute`] parses it ([`sql::parse`](crate::sql::parse)) and gives it a deadline.
 //! 2. [`Routes::table`](route::Routes::table) finds its tables, in the cache or at meta.
-//! 3. DataFusion plans a query over [`RegionTable`](scan::RegionTable)s, and runs it on its own thread ([`running`]).
+//! 3. DataFusion plans a query over [`RegionTable`](read::scan::RegionTable)s, and runs it on its own thread ([`running`](read::running)).
 //!    A scan skips the regions that cannot match, pushes columns and filters down, and reads each region at one sequence.
-//!    Several regions, and views, are read at one [`cut`]. A statement by key needs no plan ([`lookup`]).
-//! 4. A write casts its rows, adds defaults, and [splits](partition::split) them by region. The parts are sent
+//!    Several regions, and views, are read at one [`cut`]. A statement by key needs no plan ([`lookup`](read::lookup)).
+//! 4. A write casts its rows, adds defaults, and [splits](route::partition::split) them by region. The parts are sent
 //!    concurrently. Each has an id, so a resent part is applied once ([`OpenStatement`](session::OpenStatement)).
-//! 5. UPDATE and DELETE write a row only if it is unchanged since they read it. Otherwise they read it again ([`change`]).
+//! 5. UPDATE and DELETE write a row only if it is unchanged since they read it. Otherwise they read it again ([`change`](write::change)).
+//!
+//! | Module | Job |
+//! |---|---|
+//! | [`session`] | Admits clients, checks their roles, and dispatches their statements |
+//! | [`route`] | Finds tables, regions and leaders, and retries requests |
+//! | [`read`], [`cut`] | Queries, and the moment at which they read |
+//! | [`mod@write`], [`ingest`] | INSERT, UPDATE and DELETE; Parquet files |
+//! | [`ddl`] | Statements about indexes, views, sources and sinks |
+//! | [`admin`] | `ADMIN` statements, and changes of the cluster |
+//! | [`system`] | The tables of `sys`, SHOW and DESCRIBE |
 //!
 //! Invariants:
 //!
@@ -20,51 +30,18 @@
 //! the error [`Partial`](crate::Error::Partial) names the regions that were written.
 
 mod admin;
-mod admission;
-mod change;
-mod check;
-mod checkpoint;
-mod checksum;
-mod cluster;
-mod contention;
 mod cut;
+mod ddl;
 mod deadline;
-mod describe;
-mod file_checksum;
-mod flush;
-mod full_disks;
-mod index;
 pub mod ingest;
-mod insert;
-mod jobs;
-mod lookup;
-mod memory;
-mod parquet_file;
-mod parquet_size;
-mod parquet_values;
-mod partition;
-mod query;
-mod readiness;
-mod recover;
-mod refusals;
-mod replace;
+mod read;
 mod route;
-mod row_id;
-mod running;
-mod scan;
 #[cfg(test)]
 mod scripts;
 mod session;
-mod sink;
-mod snapshot;
-mod source;
-mod stream;
 mod system;
 #[cfg(test)]
 pub(crate) mod testing;
-mod trash;
-mod users;
-mod view;
 mod write;
 
 use std::fmt;
@@ -77,18 +54,18 @@ use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryPool};
 use seedbed_io::compute::Threads;
 
-pub(crate) use self::admission::{Admission, Pass, interruption};
 use self::cut::Cutter;
 use self::deadline::Deadline;
-pub(crate) use self::full_disks::added_bytes;
-pub use self::parquet_file::parquet_reader;
-pub use self::parquet_size::decoded_bytes;
-pub use self::parquet_values::ParquetValues;
-pub use self::partition::split;
+pub use self::ingest::parquet_file::parquet_reader;
+pub use self::ingest::parquet_size::decoded_bytes;
+pub use self::ingest::parquet_values::ParquetValues;
+pub(crate) use self::read::stream::{RowStream, Streamed};
 use self::route::Routes;
+pub(crate) use self::route::full_disks::added_bytes;
+pub use self::route::partition::split;
 pub use self::session::Session;
-pub(crate) use self::stream::{RowStream, Streamed};
-use self::users::{Login, UserCache};
+pub(crate) use self::session::admission::{Admission, Pass, interruption};
+use self::session::users::{Login, UserCache};
 use crate::catalog::RegionDef;
 use crate::clock::Clock;
 use crate::error::Result;
@@ -127,7 +104,7 @@ pub struct Frontend {
 struct Shared {
     routes: Routes,
     planner: Planner,
-    programs: lookup::Programs,
+    programs: read::lookup::Programs,
     clock: Arc<dyn Clock>,
     options: Arc<Options>,
     /// The memory pool of all queries.
@@ -158,7 +135,7 @@ impl Frontend {
         let users = UserCache::default();
         let planner = Planner::with_memory(usize::try_from(options.query_memory_bytes).unwrap_or(usize::MAX))
             .with_table_columns(options.table_columns);
-        let threads = running::threads();
+        let threads = read::running::threads();
         let shared = Shared {
             routes,
             planner,

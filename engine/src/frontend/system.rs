@@ -1,5 +1,9 @@
 //! `SHOW TABLES` and the tables of schema `sys`: the catalog and the states of the replicas, as they are when asked.
 
+pub(super) mod describe;
+pub(super) mod jobs;
+pub(super) mod trash;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -5,6 +5,11 @@
 //!
 //! [`Options::atomic_bytes`]: crate::options::Options::atomic_bytes
 
+pub(super) mod change;
+pub(super) mod contention;
+pub(super) mod insert;
+pub(super) mod row_id;
+
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,13 +18,13 @@ use arrow::compute::take;
 use bytes::Bytes;
 use datafusion::common::utils::normalize_float_zero;
 
+use self::contention::Lock;
 use super::Frontend;
-use super::contention::Lock;
 use super::deadline::Deadline;
-use super::file_checksum::IngestedFile;
-use super::partition::split;
+use super::ingest::file_checksum::IngestedFile;
+use super::read::running::FEW_ROWS;
 use super::route::mismatch;
-use super::running::FEW_ROWS;
+use super::route::partition::split;
 use super::session::OpenStatement;
 use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};

@@ -40,7 +40,7 @@ pub struct WriteRequest {
 pub struct FileName {
     /// Its name.
     pub name: String,
-    /// CRC-32 of its values (`frontend::file_checksum`): another file of the same name is refused.
+    /// CRC-32 of its values (`frontend::ingest::file_checksum`): another file of the same name is refused.
     pub checksum: u32,
 }
 

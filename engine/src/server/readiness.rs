@@ -10,7 +10,7 @@
 //! region has lost all its replicas, and one whose region has lost its majority on other nodes. The last needs
 //! evidence too. A peer that does not answer this node counts as gone only if meta's leader cannot reach it either.
 //!
-//! Not here: which nodes `WAIT FOR CLUSTER` asks (`frontend::readiness`), and the balancer's question (`lag`).
+//! Not here: which nodes `WAIT FOR CLUSTER` asks (`frontend::admin::readiness`), and the balancer's question (`lag`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -37,10 +37,10 @@ impl Part {
     /// Its modules, with their submodules.
     pub fn modules(self) -> &'static [&'static str] {
         match self {
-            Part::Sinks => &["sink", "frontend/sink", "kafka/produce", "kafka/producer", "region/sink"],
+            Part::Sinks => &["sink", "frontend/ddl/sink", "kafka/produce", "kafka/producer", "region/sink"],
             Part::Cuts => &["frontend/cut", "region/cut"],
             Part::Recovery => &[
-                "frontend/recover",
+                "frontend/admin/recover",
                 "meta/runner/survivors",
                 "meta/state/reconcile",
                 "raft/group/recover",
@@ -50,7 +50,7 @@ impl Part {
             Part::Repairs => &["meta/fitness", "meta/planner", "server/repair", "server/region_server/peers"],
             Part::Scrub => &["log/scrub", "server/region_server/scrub"],
             Part::JoinOrder => &["sql/view/reorder"],
-            Part::Lookups => &["frontend/lookup", "sql/lookup"],
+            Part::Lookups => &["frontend/read/lookup", "sql/lookup"],
         }
     }
 
@@ -82,16 +82,12 @@ impl Subject {
                 "source",
                 "storage",
                 "view",
-                "frontend/change",
                 "frontend/cut",
                 "frontend/ingest",
-                "frontend/insert",
-                "frontend/lookup",
-                "frontend/partition",
-                "frontend/recover",
+                "frontend/read/lookup",
+                "frontend/admin/recover",
                 "frontend/route",
-                "frontend/row_id",
-                "frontend/sink",
+                "frontend/ddl/sink",
                 "frontend/write",
                 "kafka/produce",
                 "kafka/producer",

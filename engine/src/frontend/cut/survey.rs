@@ -7,7 +7,7 @@ use crate::catalog::RegionDef;
 use crate::error::{Error, Result};
 use crate::frontend::Frontend;
 use crate::frontend::deadline::Deadline;
-use crate::frontend::flush::{owner_of, refuse_stopped};
+use crate::frontend::read::flush::{owner_of, refuse_stopped};
 use crate::frontend::route::mismatch;
 use crate::protocol::cut::{CutId, Goal, Probe, Probed};
 use crate::protocol::meta::ViewStatus;

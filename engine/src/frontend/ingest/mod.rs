@@ -15,7 +15,11 @@
 //! Not here: finding files in folders, naming them, and the progress bar. Those are in the program `seedbed`.
 
 mod columns;
+pub(super) mod file_checksum;
 mod pandas;
+pub(super) mod parquet_file;
+pub(super) mod parquet_size;
+pub(super) mod parquet_values;
 mod resume;
 mod rows;
 mod serve;
@@ -29,10 +33,10 @@ use async_trait::async_trait;
 use futures::future::join;
 use parquet::file::reader::ChunkReader;
 
+use self::file_checksum::Checksum;
 use self::rows::{Converted, Source};
-use super::file_checksum::Checksum;
-use super::insert::{check_file_name, format_1_checksum};
 use super::route::mismatch;
+use super::write::insert::{check_file_name, format_1_checksum};
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
 pub use crate::protocol::load::Folder;

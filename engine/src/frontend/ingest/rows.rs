@@ -20,9 +20,9 @@ use super::columns::Mapping;
 use super::pandas::RangeIndex;
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
-use crate::frontend::parquet_file::footer;
-use crate::frontend::parquet_size::expanding_row_bytes;
-use crate::frontend::parquet_values::ParquetValues;
+use crate::frontend::ingest::parquet_file::footer;
+use crate::frontend::ingest::parquet_size::expanding_row_bytes;
+use crate::frontend::ingest::parquet_values::ParquetValues;
 use crate::sql::to_column;
 use crate::types::{ROW_BYTES, row_bytes};
 

@@ -8,7 +8,7 @@ use seedbed_io::runtime::Instant;
 use super::retry::Unreached;
 use crate::catalog::TableDef;
 use crate::error::Error;
-use crate::frontend::refusals::Refusals;
+use crate::frontend::route::refusals::Refusals;
 use crate::types::{NodeId, RegionId};
 
 /// A table's definition, and when it was cached.

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::error::{Error, IoKind};
-use crate::frontend::full_disks::{FullDisks, Step, added_bytes};
+use crate::frontend::route::full_disks::{FullDisks, Step, added_bytes};
 use crate::options::{Options, Pauses};
 use crate::protocol::Request;
 use crate::protocol::meta::MetaRequest;

@@ -35,7 +35,7 @@ type Size = (Unit, u64, u64, &'static [&'static str]);
 /// The weights fall with the cost. A size also crosses all smaller ones.
 #[rustfmt::skip]
 const SIZES: &[Size] = &[
-    (Unit::Rows, 128, 40, &["view/rank CHUNK_VALUES", "storage/scan FEW", "frontend/scan KEY_VALUES",
+    (Unit::Rows, 128, 40, &["view/rank CHUNK_VALUES", "storage/scan FEW", "frontend/read/scan KEY_VALUES",
         "storage/rows STRETCH_ROWS"]),
     (Unit::Rows, 2_048, 30, &["storage/sst/writer BLOCK_ROWS", "storage/sst/writer LEAST_COMPRESSED",
         "view/rank PAGE_ROWS", "region/checksum ROWS", "view/keyed/mod PAGE_ROWS"]),
@@ -43,7 +43,7 @@ const SIZES: &[Size] = &[
         "storage/sst/writer BUSY_ROWS"]),
     (Unit::Rows, 16_384, 40, &["view/fold SLICE_ENTRIES", "view/keyed/top SLICE_PARTITIONS"]),
     (Unit::Rows, 32_768, 8, &["fill/batch LARGE_PAGE_ROWS"]),
-    (Unit::Rows, 65_536, 1, &["frontend/running FEW_ROWS", "storage/compaction COSTLY_ROWS"]),
+    (Unit::Rows, 65_536, 1, &["frontend/read/running FEW_ROWS", "storage/compaction COSTLY_ROWS"]),
     (Unit::CellBytes, 256, 15, &["view/rank CHUNKED_VALUE_BYTES"]),
     (Unit::CellBytes, 2_048, 10, &["view/rank CHUNK_BYTES"]),
     (Unit::TableBytes, 1 << 20, 15, &["storage/sst/writer DICTIONARY_BYTES", "storage/compaction COSTLY_BYTES",
