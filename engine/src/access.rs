@@ -55,7 +55,8 @@ pub struct Verifier {
 impl Verifier {
     const PREFIX: &str = "SCRAM-SHA-256$";
 
-    /// Hashes `text` with a random salt. A text in the form of [`Verifier::reveal`] is taken as it is, as in PostgreSQL.
+    /// Hashes `text` with a random salt. A text in the form of [`Verifier::reveal`] is taken as it is, as in
+    /// PostgreSQL.
     pub(crate) fn of_password(text: &str) -> Result<Verifier> {
         let refused = |message: &str| Error::invalid(Invalid::Option, message);
         if text.is_empty() {
@@ -76,7 +77,8 @@ impl Verifier {
         format!("{}{}:{salt}${stored}:{server}", Verifier::PREFIX, self.iterations)
     }
 
-    /// Whether this is the verifier of `password`. It does not normalize a password beyond ASCII, so it is not for logins.
+    /// Whether this is the verifier of `password`. It does not normalize a password beyond ASCII, so it is not for
+    /// logins.
     pub fn is_of(&self, password: &str) -> bool {
         let Some(iterations) = NonZeroU32::new(self.iterations) else { return false };
         let mut salted = [0; 32];

@@ -179,7 +179,8 @@ pub mod columns {
     pub const PART: &str = "__part";
     /// BINARY: the value, encoded in the order in which the aggregate chooses. Empty in parts 0 and 1.
     pub const VALUE: &str = "__value";
-    /// BINARY: the state of a group (part 1), or the number of occurrences of a value or a chunk of values (parts 2 and up).
+    /// BINARY: the state of a group (part 1), or the number of occurrences of a value or a chunk of values (parts 2 and
+    /// up).
     pub(crate) const STATE: &str = "__state";
     /// A part of a sink. It has one row for each key whose newest value the topic may lack.
     pub const MARKS: u8 = 3;

@@ -470,8 +470,8 @@ mod tests {
         assert_eq!(err.code(), "storage_full");
     }
 
-    /// Every variant of an enum, with zeros for its fields: encodings number the variants from 0 on without gaps. So one
-    /// that is added is found without anybody adding it here.
+    /// Every variant of an enum, with zeros for its fields: encodings number the variants from 0 on without gaps. So
+    /// one that is added is found without anybody adding it here.
     fn variants<T: serde::de::DeserializeOwned>() -> Vec<T> {
         let decoded = |number: u8| {
             let mut bytes = [0; 32];

@@ -2,9 +2,10 @@
 //!
 //! `docs/formats.md` lists the format numbers and says how to change a format. Two rules hold for all formats:
 //!
-//! * Bytes whose checksum is right are never damage. If they cannot be decoded, another release wrote them. Damage makes a node
-//!   give up replicas, which would turn the start of the wrong program into a loss of data.
-//! * A stored value is decoded to its last byte. postcard ignores trailing bytes, and a field added by a later release is such bytes.
+//! * Bytes whose checksum is right are never damage. If they cannot be decoded, another release wrote them. Damage
+//!   makes a node give up replicas, which would turn the start of the wrong program into a loss of data.
+//! * A stored value is decoded to its last byte. postcard ignores trailing bytes, and a field added by a later release
+//!   is such bytes.
 //!
 //! # Where each format is defined
 //!

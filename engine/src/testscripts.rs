@@ -18,8 +18,8 @@ pub(crate) fn run_all<R: Runner + Default>(folder: &str) {
     }
 }
 
-/// Runs a script whose commands are async. A [`Runner`] cannot await, so a first pass collects the commands, the caller runs them, and
-/// a second pass compares their outputs with the script.
+/// Runs a script whose commands are async. A [`Runner`] cannot await, so a first pass collects the commands, the caller
+/// runs them, and a second pass compares their outputs with the script.
 pub(crate) struct Replay<C> {
     script: PathBuf,
     /// Each command with its prefix.

@@ -26,7 +26,8 @@ pub enum ClusterChange {
     },
     /// `ADMIN REMOVE NODE n`
     RemoveNode(NodeId),
-    /// What meta's leader logs for a `RemoveNode` of a node that answers no ping: the operator's word that it has stopped.
+    /// What meta's leader logs for a `RemoveNode` of a node that answers no ping: the operator's word that it has
+    /// stopped.
     RemoveStoppedNode {
         /// The node.
         node: NodeId,

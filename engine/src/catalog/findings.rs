@@ -75,7 +75,8 @@ impl Findings {
         self.regions.contains_key(&RegionId::META)
     }
 
-    /// Whether a table that the catalog has lost is worth keeping. An interrupted CREATE or DROP leaves only some empty regions.
+    /// Whether a table that the catalog has lost is worth keeping. An interrupted CREATE or DROP leaves only some empty
+    /// regions.
     pub(crate) fn can_adopt(&self, table: &TableDef) -> bool {
         let of_table = self.regions.iter().filter(|(id, found)| id.table() == table.id && found.fate != Fate::Lost);
         let is_complete = of_table.clone().count() as u64 == table.partition.regions();

@@ -10,7 +10,8 @@
 
 use std::fmt;
 
-/// Numbers the meaning of a view's query. It goes up when a fix changes the rows that a stored view computes, or their layout.
+/// Numbers the meaning of a view's query. It goes up when a fix changes the rows that a stored view computes, or their
+/// layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PlanVersion(pub u32);
 

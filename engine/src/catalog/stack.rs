@@ -47,8 +47,8 @@ fn owner(name: &str) -> Option<&str> {
 
 /// The views of `catalog` that are being filled to replace another one, and their stages.
 ///
-/// A successor has the name of the view that serves. That view is the last stage of its stack, so all greater ids under its
-/// name belong to the successor.
+/// A successor has the name of the view that serves. That view is the last stage of its stack, so all greater ids under
+/// its name belong to the successor.
 pub fn successors<'a>(catalog: impl IntoIterator<Item = &'a TableDef>) -> BTreeSet<TableId> {
     let by_id: BTreeMap<TableId, &TableDef> = catalog.into_iter().map(|table| (table.id, table)).collect();
     let mut served = BTreeSet::new();
@@ -123,7 +123,8 @@ impl TableDef {
 
     /// Whether this can be `view` or a stage of it.
     ///
-    /// A view and its successor share a name, so a stage of the older one matches both. Try them in the order of their ids.
+    /// A view and its successor share a name, so a stage of the older one matches both. Try them in the order of their
+    /// ids.
     pub(crate) fn is_stage_of(&self, view: &TableDef) -> bool {
         self.public_name() == view.name && self.id <= view.id
     }

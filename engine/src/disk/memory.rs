@@ -1,5 +1,6 @@
-//! A disk in memory for unit tests, with the faults that they need: a power loss that keeps nothing unsynced, files that
-//! fail, files that hang. Everything finer (subsets of unsynced writes, torn sectors, delays) is the simulated disk's.
+//! A disk in memory for unit tests, with the faults that they need: a power loss that keeps nothing unsynced, files
+//! that fail, files that hang. Everything finer (subsets of unsynced writes, torn sectors, delays) is the simulated
+//! disk's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

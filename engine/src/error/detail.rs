@@ -65,7 +65,8 @@ impl Error {
         self
     }
 
-    /// Says that an [`Error::Invalid`] is about the row at `index`, of `rows`. The message names it unless it is the only one.
+    /// Says that an [`Error::Invalid`] is about the row at `index`, of `rows`. The message names it unless it is the
+    /// only one.
     pub(crate) fn in_row(mut self, index: usize, rows: usize) -> Error {
         if let Error::Invalid { message, detail, .. } = &mut self {
             detail.0.get_or_insert_default().row = Some(BadRow { index, problem: message.clone() });

@@ -21,8 +21,8 @@ pub trait Listen: Send + Sync + 'static {
     /// Called when a leader hands `command` to raft. It is encoded as in [`Event::Applied`]. The default does nothing.
     fn on_proposal(&self, _node: NodeId, _region: RegionId, _command: &[u8]) {}
 
-    /// Called before each [`Event::Applied`], [`Event::ReplicaOpened`] and [`Event::SnapshotInstalled`] of a region that has an
-    /// entry. Its state may be locked. The default does nothing.
+    /// Called before each [`Event::Applied`], [`Event::ReplicaOpened`] and [`Event::SnapshotInstalled`] of a region
+    /// that has an entry. Its state may be locked. The default does nothing.
     fn on_metadata(&self, _node: NodeId, _metadata: &Metadata<'_>) {}
 
     /// Called before each [`Event::FillPageRead`]. The default does nothing.

@@ -685,8 +685,8 @@ events! {
     ProcedureStep {
         /// The procedure.
         procedure: u64,
-        /// `create_table`, `drop_table`, `truncate_table`, `alter_table`, `create_index`, `move_replica`, `add_replica`,
-        /// `remove_replica`, `fill_view`, `control_view`, `fail_view`, `drop_view`, `replace_view`.
+        /// `create_table`, `drop_table`, `truncate_table`, `alter_table`, `create_index`, `move_replica`,
+        /// `add_replica`, `remove_replica`, `fill_view`, `control_view`, `fail_view`, `drop_view`, `replace_view`.
         kind: String,
         /// The completed step.
         step: String,
@@ -745,7 +745,8 @@ events! {
         /// The reason that readers get, or nothing.
         reason: String,
     }
-    /// A replica of a view's region stored work of a batch in its backlog: pairs or rows of a join, or changes of many groups.
+    /// A replica of a view's region stored work of a batch in its backlog: pairs or rows of a join, or changes of many
+    /// groups.
     BatchDeferred {
         /// The region of the view.
         region: RegionId,
@@ -802,7 +803,8 @@ events! {
         /// The survivor, or a new and empty replica.
         replica: ReplicaId,
     }
-    /// A scrub, a shrink or `ADMIN CHECKSUM` found a damaged file that needs no peer. The node replaces it from its memory.
+    /// A scrub, a shrink or `ADMIN CHECKSUM` found a damaged file that needs no peer. The node replaces it from its
+    /// memory.
     FileRewritten {
         /// The path in the node's folder. For a manifest, that of its folder.
         file: String,
@@ -827,7 +829,8 @@ events! {
     CutStep {
         /// The region.
         region: RegionId,
-        /// `pause`, `hold` or `release` in a table, `verify` in a view, and `drain` when the region's readers have caught up.
+        /// `pause`, `hold` or `release` in a table, `verify` in a view, and `drain` when the region's readers have
+        /// caught up.
         step: String,
     }
     /// A frontend took a cut, to read views or several regions at one moment.
@@ -907,7 +910,8 @@ events! {
         /// A later roster has a greater version.
         version: u64,
     }
-    /// A recovery gives up the end of its survivor's log, which may never have been committed. `RegionRecovered` follows.
+    /// A recovery gives up the end of its survivor's log, which may never have been committed. `RegionRecovered`
+    /// follows.
     EntriesDoubted {
         /// The region, which is meta.
         region: RegionId,

@@ -65,8 +65,8 @@ impl Leader<'_> {
     /// Fails the view, unless one of its errors is corrected first.
     ///
     /// An error can be temporary: a feeder may lag, or a statement may have written only some of its regions. So this
-    /// first waits until the view has caught up, which shows that all feeder regions have leaders. It then waits for a grace
-    /// period, in which such a statement can finish. A second catch-up brings the statement's remaining rows.
+    /// first waits until the view has caught up, which shows that all feeder regions have leaders. It then waits for a
+    /// grace period, in which such a statement can finish. A second catch-up brings the statement's remaining rows.
     async fn fail_if_lasting(&self, corrections: u64) -> Result<()> {
         let options = self.context.options;
         let within = Duration::from_millis(options.statement_timeout_ms);

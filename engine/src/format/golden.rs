@@ -1,11 +1,13 @@
-//! Golden bytes: each struct and each enum variant that a stored type contains, compared with `testscripts/formats/NAME`.
+//! Golden bytes: each struct and each enum variant that a stored type contains, compared with
+//! `testscripts/formats/NAME`.
 //!
-//! The samples come from the types' own `Deserialize`, so a nested or private type cannot be forgotten. [`Sampler`] answers each
-//! request with a fixed value of the requested type, and records the postcard bytes of its answers. Each sample is then encoded and
-//! decoded by postcard, which shows that the recorded bytes are those that the engine writes and reads.
+//! The samples come from the types' own `Deserialize`, so a nested or private type cannot be forgotten. [`Sampler`]
+//! answers each request with a fixed value of the requested type, and records the postcard bytes of its answers. Each
+//! sample is then encoded and decoded by postcard, which shows that the recorded bytes are those that the engine writes
+//! and reads.
 //!
-//! A line holds a type's name, its field names and its bytes. A nested enum has its first variant there, so an appended variant adds
-//! one line and changes no other.
+//! A line holds a type's name, its field names and its bytes. A nested enum has its first variant there, so an appended
+//! variant adds one line and changes no other.
 
 use std::any::type_name;
 use std::collections::BTreeSet;
@@ -44,7 +46,8 @@ impl Golden {
         self
     }
 
-    /// Panics unless the file `name` has exactly these lines. Nothing rewrites the file: a changed line is a broken promise.
+    /// Panics unless the file `name` has exactly these lines. Nothing rewrites the file: a changed line is a broken
+    /// promise.
     #[expect(clippy::disallowed_methods, reason = "a test reads its expectation")]
     pub(crate) fn check(self, name: &str) {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts/formats").join(name);
@@ -66,7 +69,8 @@ fn line(name: &str, bytes: &[u8]) -> String {
     format!("{name} = {}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
 }
 
-/// A deserializer without input: an option is `Some`, a collection has one element, an enum has the variant that `choices` names.
+/// A deserializer without input: an option is `Some`, a collection has one element, an enum has the variant that
+/// `choices` names.
 #[derive(Default)]
 struct Sampler {
     /// The variant of each enum of this sample, in the order of reading; the first variant beyond its end.
@@ -88,7 +92,8 @@ impl Sampler {
         value
     }
 
-    /// Reads a struct or a variant whose bytes begin at `start`, and records its line unless it contains a later variant.
+    /// Reads a struct or a variant whose bytes begin at `start`, and records its line unless it contains a later
+    /// variant.
     fn record<T>(
         &mut self,
         name: &str,

@@ -1,5 +1,5 @@
-//! The statements that create, change and drop indexes, views, sources and sinks. Each resolves its definition, and asks
-//! meta to run a procedure.
+//! The statements that create, change and drop indexes, views, sources and sinks. Each resolves its definition, and
+//! asks meta to run a procedure.
 //!
 //! Not here: the statements of tables, which [`Session`](super::Session) sends to meta directly.
 

@@ -4,12 +4,14 @@
 //!
 //! 1. [`Session::execute`] parses it ([`sql::parse`](crate::sql::parse)) and gives it a deadline.
 //! 2. [`Routes::table`](route::Routes::table) finds its tables, in the cache or at meta.
-//! 3. DataFusion plans a query over [`RegionTable`](read::scan::RegionTable)s, and runs it on its own thread ([`running`](read::running)).
-//!    A scan skips the regions that cannot match, pushes columns and filters down, and reads each region at one sequence.
-//!    Several regions, and views, are read at one [`cut`]. A statement by key needs no plan ([`lookup`](read::lookup)).
+//! 3. DataFusion plans a query over [`RegionTable`](read::scan::RegionTable)s, and runs it on its own thread
+//!    ([`running`](read::running)). A scan skips the regions that cannot match, pushes columns and filters down, and
+//!    reads each region at one sequence. Several regions, and views, are read at one [`cut`]. A statement by key needs
+//!    no plan ([`lookup`](read::lookup)).
 //! 4. A write casts its rows, adds defaults, and [splits](route::partition::split) them by region. The parts are sent
 //!    concurrently. Each has an id, so a resent part is applied once ([`OpenStatement`](session::OpenStatement)).
-//! 5. UPDATE and DELETE write a row only if it is unchanged since they read it. Otherwise they read it again ([`change`](write::change)).
+//! 5. UPDATE and DELETE write a row only if it is unchanged since they read it. Otherwise they read it again
+//!    ([`change`](write::change)).
 //!
 //! | Module | Job |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! The Kafka clusters that a node can reach, by name. Addresses and secrets stay in the node's configuration, out of the catalog.
+//! The Kafka clusters that a node can reach, by name. Addresses and secrets stay in the node's configuration, out of
+//! the catalog.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -74,7 +75,8 @@ pub struct BrokerConfig {
 }
 
 impl BrokerConfig {
-    /// Checks the table and loads the files that it names, relative to `folder`. `read` returns the text of the password's file.
+    /// Checks the table and loads the files that it names, relative to `folder`. `read` returns the text of the
+    /// password's file.
     pub fn load(&self, net: Arc<dyn Net>, folder: &Path, read: impl FnOnce(&Path) -> Result<String>) -> Result<Broker> {
         if self.addresses.is_empty() {
             return Err(wrong("`addresses` is empty; list at least one broker as \"host:port\""));

@@ -27,7 +27,8 @@ impl Connection {
         Ok(answer.producer_id.0)
     }
 
-    /// Sends batches for partitions that this broker leads, and returns a verdict for each. `now_ms` is their timestamp.
+    /// Sends batches for partitions that this broker leads, and returns a verdict for each. `now_ms` is their
+    /// timestamp.
     pub(crate) async fn produce(&mut self, topic: &str, batches: &[Batch], now_ms: i64) -> Result<Vec<Verdict>> {
         let mut partitions = Vec::new();
         for batch in batches {

@@ -98,7 +98,8 @@ impl Producer {
         self.oversized.is_empty() && self.queues.iter().all(|queue| queue.messages.is_empty())
     }
 
-    /// The next batch of each partition that has messages. Each needs a [verdict](Producer::record) before the next call.
+    /// The next batch of each partition that has messages. Each needs a [verdict](Producer::record) before the next
+    /// call.
     pub(crate) fn batches(&self) -> Vec<Batch> {
         let batch = |(partition, queue): (u32, &Queue)| {
             let count = if queue.in_doubt > 0 { queue.in_doubt } else { queue.fitting(self.batch_bytes_max) };

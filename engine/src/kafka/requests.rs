@@ -212,9 +212,9 @@ impl Connection {
         epochs.iter().map(end).collect()
     }
 
-    /// Fetches from an offset of each partition, and returns one result for each. It waits for `source_poll_ms` if there is no
-    /// message. The partitions that come first get the room in the answer.
-    /// A partition fails if its leader epoch is not the broker's.
+    /// Fetches from an offset of each partition, and returns one result for each. It waits for `source_poll_ms` if
+    /// there is no message. The partitions that come first get the room in the answer. A partition fails if its leader
+    /// epoch is not the broker's.
     pub(crate) async fn fetch(&mut self, topic: &str, from: &[(Led, u64)], options: &Options) -> Result<Vec<Fetched>> {
         self.fetch_isolated(topic, from, READ_COMMITTED, options).await
     }

@@ -95,7 +95,8 @@ mod kind {
     pub(super) const AGAIN: u8 = 11;
 }
 
-/// The records in `bytes`, which were written at `offset` of a segment, for a person. None if they are no whole records.
+/// The records in `bytes`, which were written at `offset` of a segment, for a person. None if they are no whole
+/// records.
 pub fn describe(segment: u64, offset: u64, bytes: &[u8]) -> Option<Vec<String>> {
     let mut records = Vec::new();
     let mut at = 0;

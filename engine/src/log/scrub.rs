@@ -40,7 +40,8 @@ impl Log {
         Ok(None)
     }
 
-    /// Starts a new segment. From now on, [`Log::holders`] also names the replicas with entries in the segments up to `upto`.
+    /// Starts a new segment. From now on, [`Log::holders`] also names the replicas with entries in the segments up to
+    /// `upto`.
     pub(crate) async fn condemn(&self, upto: u64) -> Result<()> {
         self.flushed(|core| {
             core.condemned = core.condemned.max(upto);

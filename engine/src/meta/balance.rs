@@ -21,9 +21,9 @@ pub(crate) struct HandOver {
     pub to: ReplicaId,
 }
 
-/// Transfers that even out the leaders, at most one for each of `regions`. `said` is the status of the reachable replicas
-/// of all tables. A replica that lags by over `behind` entries is not chosen: the region would be leaderless meanwhile.
-/// Nor is one that would hand over again.
+/// Transfers that even out the leaders, at most one for each of `regions`. `said` is the status of the reachable
+/// replicas of all tables. A replica that lags by over `behind` entries is not chosen: the region would be leaderless
+/// meanwhile. Nor is one that would hand over again.
 pub(super) fn hand_overs(
     regions: &BTreeSet<RegionId>,
     said: &[ReplicaStatus],
@@ -38,7 +38,8 @@ pub(super) fn hand_overs(
         *known = if leader.term > known.term { leader } else { known };
     }
     leaders.values().for_each(|leader| *leads.entry(leader.node).or_default() += 1);
-    // A leader that must stay still counts. Otherwise each change of its region would move other leaders there and back.
+    // A leader that must stay still counts. Otherwise each change of its region would move other leaders there and
+    // back.
     leaders.retain(|region, _| regions.contains(region));
 
     let applied = |replica: &ReplicaStatus| replica.applied.map_or(0, |applied| applied.index);

@@ -22,8 +22,8 @@ use crate::catalog::RegionDef;
 use crate::protocol::region::ReplicaStatus;
 use crate::types::{LogId, NodeId, RegionId, ReplicaId};
 
-/// A node on which a region's replica has failed is no better place for `node_dead_ms`. If a second one fails there within
-/// this many times as long, it is none for that whole time.
+/// A node on which a region's replica has failed is no better place for `node_dead_ms`. If a second one fails there
+/// within this many times as long, it is none for that whole time.
 const DISTRUST: u32 = 16;
 
 /// The nodes' answers to one survey.

@@ -6,7 +6,8 @@
 //! # Invariants
 //!
 //! * A healthy cluster logs nothing. An outage logs its start, its end, and each tenth of `node_dead_ms`.
-//! * The leader counts time only while a majority of meta's nodes answers it, because otherwise it may be cut off itself.
+//! * The leader counts time only while a majority of meta's nodes answers it, because otherwise it may be cut off
+//!   itself.
 //! * A good moment does not clear the count toward `node_dead_ms`. Usable time takes twice as much off it.
 //! * No wall clock decides anything.
 //!

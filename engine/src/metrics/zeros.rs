@@ -1,11 +1,12 @@
-//! The counters that have counted nothing yet. Prometheus' `increase()` misses the first event of a counter that was not
-//! scraped at zero before.
+//! The counters that have counted nothing yet. Prometheus' `increase()` misses the first event of a counter that was
+//! not scraped at zero before.
 
 use std::collections::BTreeSet;
 
 use super::{Kind, Sample};
 
-/// The counters of a node, of a replica, and of a source's replica. Each list follows a gauge that its owner always has.
+/// The counters of a node, of a replica, and of a source's replica. Each list follows a gauge that its owner always
+/// has.
 const COUNTERS: [(&str, &[&str]); 3] = [
     (
         "seedbed_incarnation",

@@ -5,15 +5,16 @@ use super::Options;
 impl Options {
     /// The longest `election_max_ms` that suits `election_min_ms`.
     ///
-    /// A leader keeps its claim with one answer in `election_max_ms`, but serves only with answers within `election_min_ms`.
-    /// With a wider ratio, a leader on a lossy link may neither serve nor hand over.
+    /// A leader keeps its claim with one answer in `election_max_ms`, but serves only with answers within
+    /// `election_min_ms`. With a wider ratio, a leader on a lossy link may neither serve nor hand over.
     pub fn longest_election_ms(election_min_ms: u64) -> u64 {
         election_min_ms.saturating_mul(3)
     }
 
     /// The shortest `node_dead_ms`, other than 0, that suits disks whose fsync takes `fsync_ms`.
     ///
-    /// A node creates one replica at a time, with a dozen fsyncs. Meta withdraws a move that waits half of `node_dead_ms`.
+    /// A node creates one replica at a time, with a dozen fsyncs. Meta withdraws a move that waits half of
+    /// `node_dead_ms`.
     pub fn shortest_node_dead_ms(fsync_ms: u64) -> u64 {
         fsync_ms.saturating_mul(200)
     }

@@ -4,7 +4,8 @@
 //! small row groups, as in a simulation, would never reach it. So no threshold exceeds two row groups. With the
 //! server's defaults, each one keeps its value.
 //!
-//! Not here: the thresholds that decide what an entry writes. They must be equal on all replicas, whatever their options.
+//! Not here: the thresholds that decide what an entry writes. They must be equal on all replicas, whatever their
+//! options.
 
 use super::Options;
 

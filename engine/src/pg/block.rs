@@ -1,10 +1,10 @@
 //! Transaction commands on a server without transactions.
 //!
-//! Every statement commits by itself, so a block refuses writes: nothing could undo them. A client may allow them with the setting
-//! `allow_writes_in_begin`. Its ROLLBACK then fails if the block has written.
+//! Every statement commits by itself, so a block refuses writes: nothing could undo them. A client may allow them with
+//! the setting `allow_writes_in_begin`. Its ROLLBACK then fails if the block has written.
 //!
-//! After an error, a block refuses all statements until it ends, as in PostgreSQL: scripts rely on that to skip the statements that
-//! depend on the failed one.
+//! After an error, a block refuses all statements until it ends, as in PostgreSQL: scripts rely on that to skip the
+//! statements that depend on the failed one.
 //!
 //! A ROLLBACK outside a block fails too, if a statement has written since the last BEGIN, COMMIT or ROLLBACK. ROLLBACK
 //! TO fails if a statement has written since the savepoint. The COMMIT of a failed block acts as ROLLBACK. READ
@@ -115,7 +115,8 @@ impl Block {
         self.has_request_written = false;
     }
 
-    /// Records a failure, and returns it as the client gets it. Outside a block, a driver would take it to undo the whole request.
+    /// Records a failure, and returns it as the client gets it. Outside a block, a driver would take it to undo the
+    /// whole request.
     pub(crate) fn fail(&mut self, failure: Failure) -> Failure {
         self.has_failed = self.is_open;
         if self.is_open || !self.has_request_written || failure.state == OUTCOME_UNKNOWN {

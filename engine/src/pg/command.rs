@@ -1,4 +1,5 @@
-//! From tokens to a command. The port answers the commands that only PostgreSQL has, and passes the others to the engine.
+//! From tokens to a command. The port answers the commands that only PostgreSQL has, and passes the others to the
+//! engine.
 
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 

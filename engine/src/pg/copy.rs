@@ -1,7 +1,7 @@
 //! `COPY .. FROM STDIN` and `COPY .. TO STDOUT`, in PostgreSQL's CSV and text formats.
 //!
-//! COPY FROM is one write, up to `write_batch_bytes` of text. There is no transaction around the writes of a larger one. Its
-//! error says how many rows were written.
+//! COPY FROM is one write, up to `write_batch_bytes` of text. There is no transaction around the writes of a larger
+//! one. Its error says how many rows were written.
 //!
 //! In that size, each field counts with 4 more bytes. A byte order mark, CRLF and blank lines are accepted, and spaces
 //! are part of a text. An integer column accepts `2.0`, but no other fraction and no exponent.

@@ -81,7 +81,8 @@ impl Cursor {
         Ok(Cursor { columns, tag, rows, cells: Vec::new(), length: 0, next: 0, text: String::new() })
     }
 
-    /// Sends the rows in the formats of a Bind, and in the types that the client was told when it prepared the statement.
+    /// Sends the rows in the formats of a Bind, and in the types that the client was told when it prepared the
+    /// statement.
     pub(crate) fn conform(&mut self, described: Option<&[Column]>, formats: &[i16]) -> Outcome<()> {
         if let Some(described) = described {
             let fits =
@@ -156,7 +157,8 @@ impl Cursor {
     }
 }
 
-/// Whether a column that was described as `was` can carry values of type `is`. They differ where a parameter became a literal.
+/// Whether a column that was described as `was` can carry values of type `is`. They differ where a parameter became a
+/// literal.
 fn is_convertible(is: &DataType, was: &DataType) -> bool {
     WireType::of(is) == WireType::of(was)
         || matches!(is, DataType::Null | DataType::Utf8)

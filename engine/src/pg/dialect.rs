@@ -36,7 +36,8 @@ pub(super) fn adapt(query: &mut ast::Query, settings: &Settings, connection_id: 
     names
 }
 
-/// Gives each computed or repeated column an alias of its own. DataFusion refuses `SELECT $1, $2` if the values are equal.
+/// Gives each computed or repeated column an alias of its own. DataFusion refuses `SELECT $1, $2` if the values are
+/// equal.
 fn alias_computed(body: &mut SetExpr, names: &mut Names) {
     match body {
         SetExpr::Select(select) => {

@@ -85,7 +85,8 @@ impl Connection<'_> {
         self.wire.send(&CommandComplete::new(tag))
     }
 
-    /// Refuses `action` if the client has asked for a read-only connection or block, or could expect a rollback to undo it.
+    /// Refuses `action` if the client has asked for a read-only connection or block, or could expect a rollback to undo
+    /// it.
     pub(crate) fn check_writable(&self, action: &str) -> Outcome<()> {
         if self.is_read_only() {
             let message = format!("{action} in a read-only transaction");

@@ -1,7 +1,8 @@
 //! The extended protocol: prepared statements and portals.
 //!
 //! A prepared statement is its text and the types of its parameters. Each Bind puts the values into its syntax tree
-//! ([`Templates`]). Names are resolved at each execution, so a statement never runs with the plan of a table that has changed.
+//! ([`Templates`]). Names are resolved at each execution, so a statement never runs with the plan of a table that has
+//! changed.
 //!
 //! A client decodes rows by the last description that it got, of the statement or of one of its portals. Rows are sent
 //! in those types, or the execution fails.
@@ -274,7 +275,8 @@ impl Connection<'_> {
         Ok(Some(columns))
     }
 
-    /// None: the portal's command has no rows, and has run. `is_describing`: the client is about to be told the columns.
+    /// None: the portal's command has no rows, and has run. `is_describing`: the client is about to be told the
+    /// columns.
     async fn open(&mut self, portal: Portal, is_describing: bool) -> Outcome<Option<Box<Cursor>>> {
         let (command, statement, constants, formats) = match portal {
             Portal::Open(cursor) => return self.block.check().map(|()| Some(cursor)),

@@ -1,8 +1,8 @@
 //! Answers to the catalog queries of psql's `\d` commands, and to those that drivers send when they connect.
 //!
-//! There is no `pg_catalog`. A query is recognized by its first column and its first table, and its conditions are read from the places
-//! where its client puts them. Columns are matched by name, and an unknown one is NULL, so other versions of psql work too. Any other
-//! query of `pg_catalog` is refused.
+//! There is no `pg_catalog`. A query is recognized by its first column and its first table, and its conditions are read
+//! from the places where its client puts them. Columns are matched by name, and an unknown one is NULL, so other
+//! versions of psql work too. Any other query of `pg_catalog` is refused.
 
 use arrow::array::StringArray;
 use arrow::compute::kernels::regexp::regexp_is_match_scalar;

@@ -1,8 +1,8 @@
 //! The syntax trees of a connection's prepared statements, so that a Bind need not parse.
 //!
-//! The tree depends on the kinds of tokens that the parameters become: `7`, `-7` and `NULL` give three trees. It does not
-//! depend on their digits and letters. So the first Bind of each form parses, and later ones put their literals into a
-//! copy of that tree. The tokens of a parameter have the span of its `$n`, by which its literal is found.
+//! The tree depends on the kinds of tokens that the parameters become: `7`, `-7` and `NULL` give three trees. It does
+//! not depend on their digits and letters. So the first Bind of each form parses, and later ones put their literals
+//! into a copy of that tree. The tokens of a parameter have the span of its `$n`, by which its literal is found.
 //!
 //! A connection caches about 32 KiB of statements. One with an INTERVAL, or above about 8 KiB, is parsed at each Bind.
 
@@ -61,7 +61,8 @@ impl Templates {
         Some(statement)
     }
 
-    /// Keeps `statement`, which was parsed from the `tokens` of `text` with these constants, if others can replace them.
+    /// Keeps `statement`, which was parsed from the `tokens` of `text` with these constants, if others can replace
+    /// them.
     pub(crate) fn add(
         &mut self,
         text: &Arc<str>,

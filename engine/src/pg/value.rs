@@ -72,7 +72,8 @@ impl Cells {
         self.array.is_null(row)
     }
 
-    /// Appends the text form of a cell that is not NULL. Without `has_nanos` a timestamp is rounded down to microseconds.
+    /// Appends the text form of a cell that is not NULL. Without `has_nanos` a timestamp is rounded down to
+    /// microseconds.
     pub(crate) fn text(&self, row: usize, has_nanos: bool, out: &mut String) -> Outcome<()> {
         let array = &self.array;
         let nanos = || if has_nanos { self.nanos(row) } else { self.nanos(row).div_euclid(1_000) * 1_000 };

@@ -1,4 +1,5 @@
-//! What a region remembers of the input that it has taken in. A backup saves it with the rows, and a restore puts it back.
+//! What a region remembers of the input that it has taken in. A backup saves it with the rows, and a restore puts it
+//! back.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::load::FileProgress;
 use super::source::{Offsets, Track};
 
-/// The start of the name of a backup's pin. While a region has such a pin, it can report its [`Intake`] at a recent sequence.
+/// The start of the name of a backup's pin. While a region has such a pin, it can report its [`Intake`] at a recent
+/// sequence.
 pub const BACKUP_PIN: &str = "backup_";
 
 /// The messages and the files that a region's rows came from.

@@ -1,7 +1,7 @@
 //! The names by which logs and faults refer to requests.
 //!
-//! Each request has a [`Kind`]. Some also have a [`Subkind`], which tells them apart from the others of their kind. Scenarios
-//! store these names, and generators draw from both lists in their order.
+//! Each request has a [`Kind`]. Some also have a [`Subkind`], which tells them apart from the others of their kind.
+//! Scenarios store these names, and generators draw from both lists in their order.
 
 use serde::{Deserialize, Serialize};
 

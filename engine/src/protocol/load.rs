@@ -107,7 +107,8 @@ pub struct Piece {
 }
 
 impl Piece {
-    /// How a write names the piece. A [`FileName`] is stored in logs and has only a name, so that has all parts, separated by NUL.
+    /// How a write names the piece. A [`FileName`] is stored in logs and has only a name, so that has all parts,
+    /// separated by NUL.
     pub fn file_name(&self) -> FileName {
         let Piece { name, alias, checksum, rows: Range { start, end }, total } = self;
         FileName { name: format!("{name}\0{alias}\0{start}\0{end}\0{total}"), checksum: *checksum }

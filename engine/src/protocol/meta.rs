@@ -234,8 +234,8 @@ impl ViewStatus {
 pub struct ProcedureStatus {
     /// The procedure.
     pub id: ProcedureId,
-    /// `create_table`, `drop_table`, `truncate_table`, `alter_table`, `move_replica`, `fill_view`, `control_view`, `drop_view`,
-    /// `fail_view`, `add_replica`, `remove_replica`.
+    /// `create_table`, `drop_table`, `truncate_table`, `alter_table`, `move_replica`, `fill_view`, `control_view`,
+    /// `drop_view`, `fail_view`, `add_replica`, `remove_replica`.
     pub kind: String,
     /// The table's name.
     pub table: String,

@@ -85,7 +85,8 @@ pub struct ScanRequest {
 }
 
 impl ScanRequest {
-    /// As `upto`: whatever the asked replica has applied. The caller must find out whether that sequence is recent enough.
+    /// As `upto`: whatever the asked replica has applied. The caller must find out whether that sequence is recent
+    /// enough.
     pub(crate) const APPLIED: Sequence = Sequence(u64::MAX);
 }
 
@@ -216,8 +217,8 @@ pub struct Absorb {
     /// Rows, encoded by [`encode_batch`](crate::types::encode_batch). For a view without aggregates they are whole rows
     /// of the view. Otherwise they are the output of [`Leg::run`](crate::view::Leg::run).
     pub rows: Bytes,
-    /// If `rows` are rows of the view: one byte for each, see [`Op`](crate::types::Op). From plan version 5 on, notes on
-    /// errors and limits may follow.
+    /// If `rows` are rows of the view: one byte for each, see [`Op`](crate::types::Op). From plan version 5 on, notes
+    /// on errors and limits may follow.
     pub ops: Bytes,
     /// Number of rows in `rows`.
     pub changes: u64,

@@ -39,7 +39,8 @@ pub enum Request {
         /// The lock under which they were read.
         lock: Option<RequestId>,
     },
-    /// Holds other writes of some rows back. Sent to the leader. The answer is `Done`, when the earlier writes are applied.
+    /// Holds other writes of some rows back. Sent to the leader. The answer is `Done`, when the earlier writes are
+    /// applied.
     Lock { region: RegionId, lock: LockRequest },
     /// Ends a lock. Sent to the leader. The answer is `Done`.
     Unlock { region: RegionId, lock: RequestId },
@@ -297,8 +298,8 @@ pub enum Request {
         /// See [`Piece::alias`](super::load::Piece::alias).
         alias: String,
     },
-    /// Waits until a view has a feeder region's changes, for at most half of the timeout. Returns the progress of the region's
-    /// legs. Sent to the leader.
+    /// Waits until a view has a feeder region's changes, for at most half of the timeout. Returns the progress of the
+    /// region's legs. Sent to the leader.
     CatchUp {
         /// The feeder region.
         region: RegionId,
@@ -307,7 +308,8 @@ pub enum Request {
         /// The sequence of the last change to wait for.
         upto: Sequence,
     },
-    /// Changes the rows or the offsets of a region of a source, or restores the intake of a region. Sent to the leader. Idempotent.
+    /// Changes the rows or the offsets of a region of a source, or restores the intake of a region. Sent to the leader.
+    /// Idempotent.
     Feed {
         /// The region.
         region: RegionId,

@@ -32,8 +32,8 @@ pub enum Response {
     Raft(Bytes),
     Write(WriteAnswer),
     Scan(ScanAnswer),
-    /// To `CreateReplica`, `InitGroup`, `DropReplica`, `Close`, `Flush`, `Compact`, `Transfer`, `Truncate`, `Alter`, `Pin`,
-    /// `Unpin`, `AddLearner`, `ChangeMembers`, `RemoveLearner`, `View`.
+    /// To `CreateReplica`, `InitGroup`, `DropReplica`, `Close`, `Flush`, `Compact`, `Transfer`, `Truncate`, `Alter`,
+    /// `Pin`, `Unpin`, `AddLearner`, `ChangeMembers`, `RemoveLearner`, `View`.
     Done,
     /// The result for each region.
     Opened(BTreeMap<RegionId, Result<()>>),

@@ -146,7 +146,8 @@ pub(crate) enum Ship {
     /// Adds to [`Custody::swept`].
     Sweep(BTreeMap<u32, Tail>),
     /// Removes the `marks` that were not written again after the sequence `read_at`, and the `released` claims. Writes
-    /// the claims of the keys that the page has sent first, and adds `news` to the ledger. The last page of a pass has `done`.
+    /// the claims of the keys that the page has sent first, and adds `news` to the ledger. The last page of a pass has
+    /// `done`.
     Acknowledged {
         marks: Vec<Key>,
         claimed: Vec<Key>,

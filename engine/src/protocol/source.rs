@@ -8,7 +8,8 @@ use super::intake::Intake;
 use super::region::WriteRequest;
 use crate::types::{SourceDef, StartAt};
 
-/// A change to a region of a source. Each is conditional on the region's offsets, so a resent or late one has no effect.
+/// A change to a region of a source. Each is conditional on the region's offsets, so a resent or late one has no
+/// effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Feed {
     /// In logs of format 3: adds partitions. It has no effect unless the region has exactly `first` partitions.

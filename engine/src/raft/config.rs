@@ -10,7 +10,8 @@ use crate::types::RegionId;
 const WAITING_BATCHES: u64 = 1 << 20;
 
 pub(crate) fn config(region: RegionId, options: &Options) -> Result<Config> {
-    // openraft refuses candidates for its longest timeout after each append. That lease must end before an election is due.
+    // openraft refuses candidates for its longest timeout after each append. That lease must end before an election is
+    // due.
     let lease = options.election_min_ms.max(options.heartbeat_ms + 2);
     let config = Config {
         cluster_name: region.to_string(),

@@ -10,8 +10,8 @@
 //! up. Otherwise the loss of one more voter would stall the group.
 //!
 //! A late request does not fit, because a replica that has left never returns. An addition is the exception: its voters
-//! return when the new replica is removed again. So the leader asks meta before it adds such a learner. It also asks before a
-//! removal, which meta may have aborted.
+//! return when the new replica is removed again. So the leader asks meta before it adds such a learner. It also asks
+//! before a removal, which meta may have aborted.
 
 use std::collections::BTreeSet;
 

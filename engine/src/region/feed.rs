@@ -1,7 +1,7 @@
 //! The receiving side of a source: a region stores each partition's offset in the same entry as its rows.
 //!
-//! A delivery applies only if it starts at the stored offsets. That one check makes resent deliveries, and those of a deposed reader,
-//! harmless. So a source needs neither sessions nor fences.
+//! A delivery applies only if it starts at the stored offsets. That one check makes resent deliveries, and those of a
+//! deposed reader, harmless. So a source needs neither sessions nor fences.
 //!
 //! Not here: how messages are fetched and decoded (`source`).
 

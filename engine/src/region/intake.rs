@@ -1,8 +1,8 @@
 //! A region's offsets and ingested files as of a recent sequence, and their restore.
 //!
-//! Rows have versions, and the [`Intake`] has none. A backup needs both at one sequence. So while a backup has a pin, each
-//! replica keeps what its latest writes have replaced. That [`History`] is only in memory. If it does not reach back to
-//! the sequence, the backup starts again.
+//! Rows have versions, and the [`Intake`] has none. A backup needs both at one sequence. So while a backup has a pin,
+//! each replica keeps what its latest writes have replaced. That [`History`] is only in memory. If it does not reach
+//! back to the sequence, the backup starts again.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -189,7 +189,8 @@ impl Region {
             return version.ordered(&Scan { after, ..scan }, is_descending, batch_rows, limit).await.map(Some);
         };
 
-        // A reader's pages grow while its conditions reject their rows. At some size a scan is cheaper than the lookups.
+        // A reader's pages grow while its conditions reject their rows. At some size a scan is cheaper than the
+        // lookups.
         let served = self.index_scan(version, index, &request.predicates, upto);
         let Some((tree, of_entries)) = served.filter(|_| request.page_rows <= options.index_keys) else {
             return Ok(None);

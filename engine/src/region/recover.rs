@@ -59,8 +59,8 @@ impl Region {
         }
     }
 
-    /// The first entries of a survivor. It reuses the sequences of the lost entries, so its `readers` must not go on. If it
-    /// belongs to a view, it must not show older rows than before.
+    /// The first entries of a survivor. It reuses the sequences of the lost entries, so its `readers` must not go on.
+    /// If it belongs to a view, it must not show older rows than before.
     pub(crate) fn first_entries(&self, readers: &BTreeSet<TableId>) -> Vec<Bytes> {
         let table = self.state.lock().table.clone();
         let detach = readers.iter().map(|view| ViewChange::Detach { view: *view });

@@ -1,8 +1,9 @@
 //! Deduplication of writes: a region applies a resent write only once.
 //!
 //! [`Sessions`] remembers the outcome of each request until its client acknowledges it. [`Ingested`] remembers the
-//! names of ingested files. Both are part of the replicated metadata ([`ReplicatedState`](super::side::ReplicatedState)), so every replica
-//! recognizes the same duplicates, also after a restart or a snapshot.
+//! names of ingested files. Both are part of the replicated metadata
+//! ([`ReplicatedState`](super::side::ReplicatedState)), so every replica recognizes the same duplicates, also after a
+//! restart or a snapshot.
 //!
 //! Not here: how requests get their ids (`frontend::session`), and where an entry is checked against these records
 //! (`apply`).

@@ -244,7 +244,8 @@ impl Region {
         Ok(HiddenWrites { writes: removal.into_iter().chain(claims).chain(releases).collect(), unmarked })
     }
 
-    /// The deletion of those `marks` that are unchanged since `read_at`. A newer mark stands for a value that was not sent.
+    /// The deletion of those `marks` that are unchanged since `read_at`. A newer mark stands for a value that was not
+    /// sent.
     pub(super) async fn removal(&self, marks: &[Key], read_at: Sequence) -> Result<Option<Writes>> {
         let version = self.version();
         let newest = match version.newest(marks, Sequence(u64::MAX)).await {

@@ -60,8 +60,8 @@ impl Region {
         self.state.lock().side.sessions.look(request) == Seen::New
     }
 
-    /// On a sole voter or a damaged leader, reads in advance what applying `write` will read. A committed entry that needs
-    /// a damaged file could stop the region for good. Refusing the write keeps the other files readable.
+    /// On a sole voter or a damaged leader, reads in advance what applying `write` will read. A committed entry that
+    /// needs a damaged file could stop the region for good. Refusing the write keeps the other files readable.
     pub async fn rehearse(&self, write: &WriteRequest) -> Result<()> {
         let version = self.version();
         let schema = version.schema();

@@ -14,10 +14,10 @@
 //!                     node and, from a node, its store format and the version of its raft messages
 //! ```
 //!
-//! Numbers are little-endian. The first frame of a connection is a handshake (`Hello`) from the node that opened it. A node
-//! that is not the intended receiver replies with its own `Hello`. An answer with the id 0 refuses the whole connection.
-//! No input makes the decoder panic, allocate out of
-//! proportion to the received bytes, or recurse without bound.
+//! Numbers are little-endian. The first frame of a connection is a handshake (`Hello`) from the node that opened it. A
+//! node that is not the intended receiver replies with its own `Hello`. An answer with the id 0 refuses the whole
+//! connection. No input makes the decoder panic, allocate out of proportion to the received bytes, or recurse without
+//! bound.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -7,7 +7,8 @@
 //!
 //! - An answer is the result of the peer's [`Handler`].
 //! - `Busy` or `Deadline`: the request was not sent, so it was not applied.
-//! - `permission_denied`: one end of a client's connection refused the other's certificate. The request was not applied.
+//! - `permission_denied`: one end of a client's connection refused the other's certificate. The request was not
+//!   applied.
 //! - `Unknown`: the request was sent and no answer arrived in time. It may have been applied. It may also be applied
 //!   later, because an abandoned connection can still deliver it.
 //!
@@ -55,7 +56,8 @@ pub trait Handler: Send + Sync + 'static {
     /// A client that has proved to be `user` has only that user's rights.
     async fn handle(&self, from: NodeId, user: Option<&str>, request: Request, within: Duration) -> Result<Response>;
 
-    /// A guard for a request of this kind. The connection drops it when the answer is written or cannot be sent any more.
+    /// A guard for a request of this kind. The connection drops it when the answer is written or cannot be sent any
+    /// more.
     fn track(&self, _kind: Kind) -> Option<Box<dyn Send>> {
         None
     }

@@ -76,7 +76,8 @@ impl Shared {
                 sleep(pauses.next_pause()).await;
             }
 
-            // A silent peer would delay the first round by a timeout. Later rounds ask it, because it may have just returned.
+            // A silent peer would delay the first round by a timeout. Later rounds ask it, because it may have just
+            // returned.
             let mut nodes = Vec::from_iter(self.peers());
             nodes.retain(|node| round > 0 || !self.router().vitals().is_silent(*node));
             let asks_all = nodes.len() == self.peers().count();

@@ -21,8 +21,8 @@ pub(super) const IDENTITY: &str = "identity";
 const INCARNATION: &str = "incarnation";
 const DROPPED: &str = "dropped";
 
-/// Begins the identity from format 2 on. A release of format 1 does not read the file `format`. It reads these bytes as a cluster name
-/// that is not UTF-8, and stops before it changes anything.
+/// Begins the identity from format 2 on. A release of format 1 does not read the file `format`. It reads these bytes as
+/// a cluster name that is not UTF-8, and stops before it changes anything.
 const AFTER_FORMAT_1: [u8; 2] = [1, 0xff];
 
 /// The cluster and the node that a store belongs to.
@@ -83,7 +83,8 @@ impl Identity {
             let (format, identity) =
                 futures::future::join(write_temporary(disk, FORMAT, format_text()), identity).await;
             let (format, identity) = (format?, identity?);
-            // The identity makes the folder a store, so it comes last. If a power loss keeps it alone, the first start adds the number.
+            // The identity makes the folder a store, so it comes last. If a power loss keeps it alone, the first start
+            // adds the number.
             disk.rename(&format, FORMAT).await?;
             disk.rename(&identity, IDENTITY).await?;
             disk.sync_dir("").await
@@ -92,8 +93,8 @@ impl Identity {
         Ok(self)
     }
 
-    /// Raises the store's format to [`STORE_FORMAT`], durably. Comes before the first write in that format. The number is written
-    /// last, so the next start repeats an upgrade that was interrupted.
+    /// Raises the store's format to [`STORE_FORMAT`], durably. Comes before the first write in that format. The number
+    /// is written last, so the next start repeats an upgrade that was interrupted.
     pub(crate) async fn upgrade(&self, disk: &dyn Disk) -> Result<()> {
         self.store(disk).await?;
         write_format(disk).await

@@ -1,7 +1,7 @@
 //! Reads the replicas of a suspended node, as a debugger would.
 //!
-//! An inspection asks no leader, waits for nothing that the node does, and emits no event. It sees what each replica has
-//! applied, which may be less than what is committed.
+//! An inspection asks no leader, waits for nothing that the node does, and emits no event. It sees what each replica
+//! has applied, which may be less than what is committed.
 
 use std::sync::Arc;
 use std::time::Duration;

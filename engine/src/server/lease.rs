@@ -162,7 +162,8 @@ impl Lease {
         Ok(())
     }
 
-    /// Any request may renew the lease of `peer`: a beat, a question, or an append by which it confirms that it leads meta.
+    /// Any request may renew the lease of `peer`: a beat, a question, or an append by which it confirms that it leads
+    /// meta.
     pub(crate) fn record_request(&self, peer: NodeId) {
         self.heard().insert(peer, Instant::now());
     }
@@ -266,7 +267,8 @@ impl Lease {
         Error::Busy { what }
     }
 
-    /// Whether to ask for a lost lease now. Otherwise an idle node that reaches only meta would report its loss forever.
+    /// Whether to ask for a lost lease now. Otherwise an idle node that reaches only meta would report its loss
+    /// forever.
     fn begin_retry(&self) -> bool {
         let mut retried = self.retried.lock();
         let is_due = retried.elapsed() >= LEASE / 2;

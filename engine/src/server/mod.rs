@@ -1,8 +1,8 @@
 //! One node: it hosts replicas of regions and of meta, and serves its peers and clients.
 //!
-//! [`Node::run`] opens the store (identity, log, replicas) and serves requests. `node::requests` dispatches each request
-//! and the `RegionServer` answers those to a region. `leader_tasks` and `expiry` run the background work of leaders. `drain` precedes a clean stop,
-//! and `readiness` says when the next node may stop.
+//! [`Node::run`] opens the store (identity, log, replicas) and serves requests. `node::requests` dispatches each
+//! request and the `RegionServer` answers those to a region. `leader_tasks` and `expiry` run the background work of
+//! leaders. `drain` precedes a clean stop, and `readiness` says when the next node may stop.
 //!
 //! Recovery depends on what failed:
 //!

@@ -143,7 +143,8 @@ impl Leader<'_> {
             return Err(Error::invalid(Invalid::Option, message));
         }
 
-        // Only the old id fences a late batch. But a rebuilt cluster may have kept its own id, and gives that one out again.
+        // Only the old id fences a late batch. But a rebuilt cluster may have kept its own id, and gives that one out
+        // again.
         if let Some(&newest) = lineage.producers.last()
             && !authors.has_own
         {

@@ -22,7 +22,8 @@ impl Leader<'_> {
         Ok(())
     }
 
-    /// One claimed row for each of these partitions that has any. Sent again, it fences the batches of earlier attempts.
+    /// One claimed row for each of these partitions that has any. Sent again, it fences the batches of earlier
+    /// attempts.
     pub(super) async fn fences(
         &self,
         at: Sequence,

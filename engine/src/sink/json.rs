@@ -1,6 +1,7 @@
 //! The key and the value of a sink's message: JSON objects that a source reads back unchanged. Pure.
 //!
-//! The bytes of a key decide its partition, and compaction compares them. So they are a stored format, and never change.
+//! The bytes of a key decide its partition, and compaction compares them. So they are a stored format, and never
+//! change.
 //!
 //! A DECIMAL is a string, because many readers round a number to a double. The special floats are `"NaN"`, `"Infinity"`
 //! and `"-Infinity"`. A time outside the years 0 to 9999 is the count of its type's unit since 1970, which a source

@@ -1,6 +1,7 @@
 //! The live keys of a topic that an audit has in memory, each with a digest of its value. Pure.
 //!
-//! A slice is a range of partitions and keys. It gives up its last keys when it is full, and the next slice starts there.
+//! A slice is a range of partitions and keys. It gives up its last keys when it is full, and the next slice starts
+//! there.
 //!
 //! An audit needs several slices if the topic's keys exceed half of `fill_buffer_bytes`.
 

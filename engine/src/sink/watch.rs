@@ -1,7 +1,7 @@
 //! Compares what the brokers report of the topic with what the sink has stored: the topic's id, and each tail.
 //!
-//! The watch also runs while the sink is paused or idle. It stops the sink if the topic is another one, and it logs that
-//! an audit is due if a partition has changed, or if retention may have removed a live key.
+//! The watch also runs while the sink is paused or idle. It stops the sink if the topic is another one, and it logs
+//! that an audit is due if a partition has changed, or if retention may have removed a live key.
 //!
 //! A report of removed keys ends with a refill, or once all those rows have changed or gone. The sink cannot tell who
 //! wrote an expired message. So a row that is inserted and deleted during a pause can cause a report too.

@@ -1,5 +1,5 @@
-//! Converts one part of a message to a column's type. Text converts as a string does in an INSERT. A fraction is never rounded to
-//! an integer.
+//! Converts one part of a message to a column's type. Text converts as a string does in an INSERT. A fraction is never
+//! rounded to an integer.
 //!
 //! A number in a TIMESTAMP column loses its fraction. A JSON string in a BINARY column is base64, but a key or a header
 //! gives its bytes unchanged.

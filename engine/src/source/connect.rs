@@ -118,7 +118,8 @@ impl<'a> Typed<'a> {
         json.len() >= UNAVAILABLE[0].len() && UNAVAILABLE.iter().any(|form| compact().eq(form.bytes()))
     }
 
-    /// Whether Debezium may have made this value up for a column that the database did not log: null, zero or the default.
+    /// Whether Debezium may have made this value up for a column that the database did not log: null, zero or the
+    /// default.
     pub(crate) fn may_be_filler(&self) -> bool {
         serde_json::from_str(self.json())
             .is_ok_and(|value| is_zero(&value) || self.schema.as_ref().is_some_and(|schema| schema.0.default == value))

@@ -1,5 +1,5 @@
-//! From a message to a row. Pure: the row depends only on the message and the table's definition, so every reader routes a message
-//! to the same region.
+//! From a message to a row. Pure: the row depends only on the message and the table's definition, so every reader
+//! routes a message to the same region.
 
 mod doubt;
 
@@ -158,7 +158,8 @@ impl<'a> Decoder<'a> {
             && rows.iter().any(|row| row.op == Op::Put && row.cells.iter().any(Value::is_null))
     }
 
-    /// Whether a stored cell cannot be the large value that a placeholder stands for. The row may be older than the column.
+    /// Whether a stored cell cannot be the large value that a placeholder stands for. The row may be older than the
+    /// column.
     fn is_unstored(&self, at: usize, cell: &Value) -> bool {
         self.is_whole_field(at) && (cell.is_null() || *cell == self.schema.absent(self.schema.columns()[at].id))
     }
@@ -192,7 +193,8 @@ impl<'a> Decoder<'a> {
 
     fn changed_rows(&self, parts: &mut Parts) -> Result<Vec<Decoded>, String> {
         let Some(change) = &parts.change else {
-            // A tombstone repeats the deletion before it, so it need not name a row. After compaction it is all that is left.
+            // A tombstone repeats the deletion before it, so it need not name a row. After compaction it is all that is
+            // left.
             return match self.row(parts, Image::Before) {
                 Err(cause) if self.can_delete() && self.is_named_by_key(parts) => Err(cause),
                 row => Ok(row.into_iter().filter(|_| !self.is_log).collect()),

@@ -1,4 +1,5 @@
-//! Finds values in a JSON document without building its tree. A number keeps its digits until its column's type is known.
+//! Finds values in a JSON document without building its tree. A number keeps its digits until its column's type is
+//! known.
 
 use std::borrow::Cow;
 use std::fmt;

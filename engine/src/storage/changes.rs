@@ -103,7 +103,8 @@ impl Version {
         page.finish(rest, empty)
     }
 
-    /// The rows of `scan` that were last written after `since`, which need not be readable. Older tombstones cost nothing.
+    /// The rows of `scan` that were last written after `since`, which need not be readable. Older tombstones cost
+    /// nothing.
     pub(crate) fn scan_since(&self, since: Sequence, scan: &Scan, batch_rows: usize) -> Result<Merge> {
         let is_in_memory = self.ssts.values().all(|sst| sst.meta().last_sequence <= since);
         let is_short = is_in_memory && since < scan.upto && scan.upto.0 - since.0 <= FEW_VERSIONS;

@@ -1,7 +1,8 @@
 //! Pages in ascending or descending key order, for a reader that stops early.
 //!
-//! The merge only runs forward. So the keys are read in *windows*, from one end of the range. A window has few blocks of
-//! each file, which lets it use the cache. A descending page reverses each window. The windows double until the page is full.
+//! The merge only runs forward. So the keys are read in *windows*, from one end of the range. A window has few blocks
+//! of each file, which lets it use the cache. A descending page reverses each window. The windows double until the page
+//! is full.
 
 use std::collections::VecDeque;
 

@@ -51,7 +51,8 @@ impl Authority {
         Ok(Authority(Issuer::new(authority_params(&subject.name), pair)))
     }
 
-    /// The certificate of a node that is reached under `hosts`, which are names or IP addresses. It serves as a client too.
+    /// The certificate of a node that is reached under `hosts`, which are names or IP addresses. It serves as a client
+    /// too.
     pub fn node(&self, node: u64, hosts: &[String], now: Duration, lifetime: Duration) -> Result<Issued> {
         let is_host = |host: &&String| tokio_rustls::rustls::pki_types::ServerName::try_from(host.as_str()).is_ok();
         if let Some(host) = hosts.iter().find(|host| !is_host(host)) {

@@ -1,8 +1,8 @@
 //! Changes of a table's columns and options: from a schema to the next one, or a reason why not. Pure.
 //!
-//! A column is known by its id, which is never used again: one that is dropped and added under its old name is another one,
-//! and does not find the cells of the first. Rows that are older than a column read in it what its default was *when it was
-//! added* ([`Schema::absent`]), however the default is changed later. The row key never changes.
+//! A column is known by its id, which is never used again: one that is dropped and added under its old name is another
+//! one, and does not find the cells of the first. Rows that are older than a column read in it what its default was
+//! *when it was added* ([`Schema::absent`]), however the default is changed later. The row key never changes.
 
 use std::collections::BTreeSet;
 
@@ -162,8 +162,8 @@ impl Schema {
         Ok(next)
     }
 
-    /// The changes that give this schema the indexes of `other`, with their pauses and rate limits, and no others. Indexes
-    /// and columns are matched by name. An index is left out if this schema lacks one of its columns.
+    /// The changes that give this schema the indexes of `other`, with their pauses and rate limits, and no others.
+    /// Indexes and columns are matched by name. An index is left out if this schema lacks one of its columns.
     pub(crate) fn changes_to_indexes_of(&self, other: &Schema) -> Vec<Alteration> {
         let names = |schema: &Schema, index: &IndexDef| {
             Vec::from_iter(schema.indexed_columns(index).map(|column| column.name.clone()))
@@ -318,8 +318,8 @@ fn check_default(column: &str, column_type: ColumnType, default: Option<&ColumnD
 
 /// Whether every value of `from` is one of `to`.
 ///
-/// So it does not matter by which types a value comes to one: a file may be read, or merged, at each step or at none. Of a text that
-/// is not so: an INT that was a DOUBLE in between would be '5.0'.
+/// So it does not matter by which types a value comes to one: a file may be read, or merged, at each step or at none.
+/// Of a text that is not so: an INT that was a DOUBLE in between would be '5.0'.
 pub fn widens(from: ColumnType, to: ColumnType) -> bool {
     use ColumnType::*;
     if from == to {

@@ -11,8 +11,8 @@ use arrow::ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteContext, I
 use arrow::ipc::{MetadataVersion, root_as_message};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Memory of the cells of one row at most, see [`row_bytes`]. A column of 2,048 of them, which are read together, is just what an
-/// Arrow array can hold.
+/// Memory of the cells of one row at most, see [`row_bytes`]. A column of 2,048 of them, which are read together, is
+/// just what an Arrow array can hold.
 pub(crate) const ROW_BYTES: usize = 1 << 20;
 
 /// A batch of this size is encoded without copies, at the price of encoding its schema.
@@ -46,8 +46,8 @@ pub fn row_bytes(batch: &RecordBatch) -> Vec<usize> {
     bytes
 }
 
-/// `column` with one value for what is not a number. `0.0 / 0.0` has a sign, another one on other processors, by which it would be
-/// less than all others, and not equal to `'NaN'`.
+/// `column` with one value for what is not a number. `0.0 / 0.0` has a sign, another one on other processors, by which
+/// it would be less than all others, and not equal to `'NaN'`.
 pub fn with_one_nan(column: &ArrayRef) -> ArrayRef {
     match column.data_type() {
         DataType::Float64 if column.as_primitive::<Float64Type>().values().iter().any(|cell| cell.is_nan()) => {

@@ -214,7 +214,8 @@ struct StoredColumn {
     default: Option<StoredDefault>,
 }
 
-/// A struct cannot get a field, so a variant of the default marks a plain column. The others are those of [`ColumnDefault`].
+/// A struct cannot get a field, so a variant of the default marks a plain column. The others are those of
+/// [`ColumnDefault`].
 #[derive(Serialize, Deserialize)]
 enum StoredDefault {
     Constant(Value),
@@ -378,8 +379,8 @@ impl Schema {
         Ok(Schema::of_view(columns, &[ROW_ID.to_string()]))
     }
 
-    /// The columns of a view: the engine's own ones may be among them, whose names begin with two underscores, and key columns
-    /// stay nullable.
+    /// The columns of a view: the engine's own ones may be among them, whose names begin with two underscores, and key
+    /// columns stay nullable.
     ///
     /// # Panics
     /// If a name is there twice, or a key column is not there: views are made by `sql`.
@@ -396,8 +397,8 @@ impl Schema {
     }
 
     /// The columns of an index: those that it is ordered by, called [`index_column`], then those of the row key, called
-    /// [`key_column`]. All of them are its row key, so an entry is there or not, and has no fields. As the columns of an index
-    /// keep their types, this is the same for as long as the index is there.
+    /// [`key_column`]. All of them are its row key, so an entry is there or not, and has no fields. As the columns of
+    /// an index keep their types, this is the same for as long as the index is there.
     pub fn of_index(&self, index: &IndexDef) -> Schema {
         let ordered =
             self.indexed_columns(index).enumerate().map(|(at, column)| (index_column(at), column.column_type));

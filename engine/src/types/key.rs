@@ -32,7 +32,8 @@ use super::{ColumnType, Sequence, Value};
 pub struct Key(pub Bytes);
 
 impl Key {
-    /// The time of a row of a table with a TIME INDEX, in the unit of that: a row key ends with it, and it is never NULL.
+    /// The time of a row of a table with a TIME INDEX, in the unit of that: a row key ends with it, and it is never
+    /// NULL.
     pub fn time(&self) -> Option<i64> {
         self.0.last_chunk::<8>().map(|time| (u64::from_be_bytes(*time) ^ (1 << 63)) as i64)
     }
@@ -98,7 +99,8 @@ pub enum ReadOrder {
     /// This page goes on in the slice of the times from the first to the second, both included.
     Within(i64, i64),
     /// By the key of the request's index, or else by the row key, for a reader that stops early. The page's position
-    /// is in that key. A region that cannot use the index starts again with [`ReadOrder::Slices`], and its answer shows that.
+    /// is in that key. A region that cannot use the index starts again with [`ReadOrder::Slices`], and its answer shows
+    /// that.
     Ascending,
     /// The reverse of [`ReadOrder::Ascending`]. A page has the rows *before* the request's position.
     Descending,
@@ -219,7 +221,8 @@ fn put_key(columns: &[Cells], bytes: &mut Vec<u8>, row: usize) {
 /// Appends the cell of a row, which is not NULL.
 type Put<'a> = Box<dyn Fn(&mut Vec<u8>, usize) + 'a>;
 
-/// A key column whose type is looked at once and not for each cell: the keys of a file's rows are a large part of reading it.
+/// A key column whose type is looked at once and not for each cell: the keys of a file's rows are a large part of
+/// reading it.
 struct Cells<'a> {
     nulls: Option<&'a NullBuffer>,
     /// What all of them take, about.

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{ColumnType, TableId};
 
-/// The topic that a sink writes to. It is part of the [`Schema`](super::Schema) of the view that stores the sink's rows.
+/// The topic that a sink writes to. It is part of the [`Schema`](super::Schema) of the view that stores the sink's
+/// rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SinkDef {

@@ -1,7 +1,7 @@
 //! The definition of a source: a table whose rows come from a Kafka topic.
 //!
-//! The definition is part of the table's [`Schema`](super::Schema). So a log entry changes it at the same point on all replicas, and
-//! a region refuses the rows that were decoded under an earlier definition.
+//! The definition is part of the table's [`Schema`](super::Schema). So a log entry changes it at the same point on all
+//! replicas, and a region refuses the rows that were decoded under an earlier definition.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -17,7 +17,8 @@ pub(super) const ENTRY_BYTES: usize = 32 << 20;
 /// A chunk of a backlog takes no further change at this size.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// What a batch carries beside its rows, from plan version 5 on. It follows the batch's operations, unless it is the default.
+/// What a batch carries beside its rows, from plan version 5 on. It follows the batch's operations, unless it is the
+/// default.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Notes {
     /// The change of the leg's bad rows. A bad row may have no partition key, so each region of the view gets this.

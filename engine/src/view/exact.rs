@@ -1,8 +1,9 @@
 //! Sums of floats that do not depend on the order.
 //!
-//! Every finite DOUBLE is a whole number of units of 2^-1074, the least one that there is. So a sum is kept as a whole number of
-//! these, wide enough for as many of the largest ones as an i64 counts: what was added can be taken away again without a trace,
-//! and equal multisets have equal sums, bit by bit. Only what is shown is rounded, once. What is not finite is counted.
+//! Every finite DOUBLE is a whole number of units of 2^-1074, the least one that there is. So a sum is kept as a whole
+//! number of these, wide enough for as many of the largest ones as an i64 counts: what was added can be taken away
+//! again without a trace, and equal multisets have equal sums, bit by bit. Only what is shown is rounded, once. What is
+//! not finite is counted.
 //!
 //! (The idea is Kulisch's long accumulator.)
 
@@ -69,9 +70,9 @@ impl ExactSum {
         self.nans < 0 || self.above < 0 || self.below < 0
     }
 
-    /// The DOUBLE that is nearest to the sum, of two the even one. One that is too large for a DOUBLE is infinite, though not for
-    /// ever: what is added and taken away later counts from the sum itself. Zero is 0.0, also where there are only -0.0, as
-    /// DataFusion has it. NaN is always the same one.
+    /// The DOUBLE that is nearest to the sum, of two the even one. One that is too large for a DOUBLE is infinite,
+    /// though not for ever: what is added and taken away later counts from the sum itself. Zero is 0.0, also where
+    /// there are only -0.0, as DataFusion has it. NaN is always the same one.
     pub(crate) fn value(&self) -> f64 {
         match (self.nans != 0, self.above != 0, self.below != 0) {
             (false, false, false) => self.rounded(),

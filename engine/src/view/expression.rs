@@ -70,8 +70,8 @@ impl Expression {
 
     /// What it is for each of `rows`; `named` says, for a message, which row one is.
     ///
-    /// DataFusion computes the second operand of AND and OR for all rows as soon as it needs it for some. So a batch that cannot
-    /// be computed is computed row by row: only a row that cannot be computed by itself is a failure.
+    /// DataFusion computes the second operand of AND and OR for all rows as soon as it needs it for some. So a batch
+    /// that cannot be computed is computed row by row: only a row that cannot be computed by itself is a failure.
     pub(super) fn column(&self, rows: &RecordBatch, named: &dyn Fn(usize) -> String) -> Result<ArrayRef, Failure> {
         if rows.num_rows() == 0 {
             return Ok(new_empty_array(&self.data_type));

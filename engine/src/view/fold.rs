@@ -1,12 +1,14 @@
 //! Adds deltas to the groups of a view with aggregates, at the view.
 //!
-//! [`columns`](crate::catalog::columns) describes the rows of a group. Its state (part 1) has its counts and sums, and the current results of MIN and MAX.
-//! Parts 2 and up have all values of a DISTINCT, MIN or MAX call. DISTINCT keeps a count row for each value, and its result changes
-//! when such a row appears or disappears. [`rank`](super::rank) describes MIN and MAX.
+//! [`columns`](crate::catalog::columns) describes the rows of a group. Its state (part 1) has its counts and sums, and
+//! the current results of MIN and MAX. Parts 2 and up have all values of a DISTINCT, MIN or MAX call. DISTINCT keeps a
+//! count row for each value, and its result changes when such a row appears or disappears. [`rank`](super::rank)
+//! describes MIN and MAX.
 //!
-//! A group's row is computed from its state, and that can fail: `100 / sum(x)` of a sum that is 0, or a sum beyond BIGINT. The state
-//! may be one that the table never had, because a group's rows arrive in several batches and from several regions. So such a group is
-//! only *broken*: it keeps its state, has no row, and counts as an error. The region decides what an error means for the view.
+//! A group's row is computed from its state, and that can fail: `100 / sum(x)` of a sum that is 0, or a sum beyond
+//! BIGINT. The state may be one that the table never had, because a group's rows arrive in several batches and from
+//! several regions. So such a group is only *broken*: it keeps its state, has no row, and counts as an error. The
+//! region decides what an error means for the view.
 
 mod deferred;
 
@@ -34,19 +36,20 @@ use crate::types::{ColumnType, Key, Op, Value, encode_keys};
 /// A delta is applied in slices of about this many groups and values. That bounds the memory for decoded states.
 const SLICE_ENTRIES: usize = 16_384;
 
-/// The rows of groups are made in parts of about so many bytes. A small delta may meet many groups with long values, and no array has
-/// more than 2 GiB.
+/// The rows of groups are made in parts of about so many bytes. A small delta may meet many groups with long values,
+/// and no array has more than 2 GiB.
 const PART_BYTES: usize = 32 << 20;
 
 /// The rows of a view as they are stored. Only what [`Fold::fold`] asks for is read.
 #[async_trait]
 pub(crate) trait Groups: Sync {
-    /// The cells in [`STATE`](crate::catalog::columns::STATE) of the rows with these row keys, which are ascending; none where there is no row.
+    /// The cells in [`STATE`](crate::catalog::columns::STATE) of the rows with these row keys, which are ascending;
+    /// none where there is no row.
     async fn states(&self, keys: &[Key]) -> Result<Vec<Option<Vec<u8>>>>;
 
-    /// The first `most` rows of a part of a group in the order of their keys, fewer only if there are no more: the cells in
-    /// [`VALUE`](crate::catalog::columns::VALUE) and [`STATE`](crate::catalog::columns::STATE). `group` are the cells of the columns of GROUP BY; with `behind`
-    /// it begins at the first row whose value is greater.
+    /// The first `most` rows of a part of a group in the order of their keys, fewer only if there are no more: the
+    /// cells in [`VALUE`](crate::catalog::columns::VALUE) and [`STATE`](crate::catalog::columns::STATE). `group` are
+    /// the cells of the columns of GROUP BY; with `behind` it begins at the first row whose value is greater.
     async fn values(
         &self,
         group: &[Value],
@@ -56,8 +59,8 @@ pub(crate) trait Groups: Sync {
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>>;
 }
 
-/// Rows to put and to delete: whole rows of the view. A fold gives each key once, in order. Of a row to delete only the key
-/// says anything, and the rest is NULL.
+/// Rows to put and to delete: whole rows of the view. A fold gives each key once, in order. Of a row to delete only the
+/// key says anything, and the rest is NULL.
 #[derive(Clone, Debug)]
 pub(crate) struct Writes {
     /// The rows.
@@ -247,8 +250,8 @@ impl Fold {
         Ok(())
     }
 
-    /// Why one of these groups cannot be shown; none: all can. `states` are rows of part 1 with the columns of GROUP BY, then
-    /// [`STATE`](crate::catalog::columns::STATE).
+    /// Why one of these groups cannot be shown; none: all can. `states` are rows of part 1 with the columns of GROUP
+    /// BY, then [`STATE`](crate::catalog::columns::STATE).
     pub(crate) fn first_broken(&self, states: &RecordBatch) -> Result<Option<Failure>> {
         let (cells, column) = states.columns().split_at(self.layout.types.len());
         let [column] = column else { return Err(self.layout.unreadable(&Key::default())) };

@@ -1,4 +1,5 @@
-//! Sums up changes by group at the feeder, over any number of pages. Each call has one column of totals, indexed by group.
+//! Sums up changes by group at the feeder, over any number of pages. Each call has one column of totals, indexed by
+//! group.
 
 use std::sync::Arc;
 
@@ -287,7 +288,8 @@ impl List {
         });
     }
 
-    /// Sorts the entries by group and value. Returns where each of the `groups` groups starts, and where the last one ends.
+    /// Sorts the entries by group and value. Returns where each of the `groups` groups starts, and where the last one
+    /// ends.
     fn sort(&mut self, groups: usize) -> Vec<usize> {
         let mut starts = vec![0; groups + 1];
         self.entries.iter().for_each(|entry| starts[entry.group as usize + 1] += 1);

@@ -1,8 +1,8 @@
 //! What the aggregates of a group know, and what a delta adds to it.
 //!
-//! A [`Partial`] is a difference: it may be negative, and adding two of them is adding what they are of. A [`State`] is what is
-//! there: its counts are not negative, and as nothing is rounded, it is the same whatever way it came about. Both are stored and
-//! sent as postcard.
+//! A [`Partial`] is a difference: it may be negative, and adding two of them is adding what they are of. A [`State`] is
+//! what is there: its counts are not negative, and as nothing is rounded, it is the same whatever way it came about.
+//! Both are stored and sent as postcard.
 
 use std::collections::BTreeMap;
 

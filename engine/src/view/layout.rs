@@ -23,8 +23,8 @@ pub(super) struct Layout {
     pub(super) types: Vec<ColumnType>,
     /// Whether the key starts with the part.
     pub(super) is_part_first: bool,
-    /// Whether MIN and MAX store chunks. A view from before plan version 3 does not: its replicas must replay their logs
-    /// to the same rows as the release that wrote them.
+    /// Whether MIN and MAX store chunks. A view from before plan version 3 does not: its replicas must replay their
+    /// logs to the same rows as the release that wrote them.
     pub(super) has_chunks: bool,
 }
 

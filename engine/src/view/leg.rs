@@ -48,11 +48,12 @@ pub(crate) struct Combiner<'a> {
 /// The result of a leg for some changes. The view's regions absorb it.
 #[derive(Clone, Debug)]
 pub(crate) struct Delta {
-    /// Of a view without aggregates whole rows, at most one for each key. Otherwise one row for each group: its key, and what the
-    /// changes come to, which is not nothing. A join or top-N has such a row for each changed row. In the order of the keys.
+    /// Of a view without aggregates whole rows, at most one for each key. Otherwise one row for each group: its key,
+    /// and what the changes come to, which is not nothing. A join or top-N has such a row for each changed row. In the
+    /// order of the keys.
     pub rows: RecordBatch,
-    /// What is done with the rows of a view without aggregates; of a row to delete only the key says anything, and the rest is
-    /// NULL.
+    /// What is done with the rows of a view without aggregates; of a row to delete only the key says anything, and the
+    /// rest is NULL.
     pub ops: Vec<Op>,
 }
 
@@ -121,9 +122,10 @@ impl Leg {
 
     /// What some changes of the feeder's rows come to.
     ///
-    /// `rows` has the columns that [`columns`](Leg::columns) says; beside each row stands its sign (-1: it was, 1: it is), and its
-    /// key and sequence, which may be left out if they are not [needed](Leg::needs_keys). They are in the order of the keys, and of
-    /// one key what was stands before what is. `appends` says that the feeder tells rows of one key apart by their sequence.
+    /// `rows` has the columns that [`columns`](Leg::columns) says; beside each row stands its sign (-1: it was, 1: it
+    /// is), and its key and sequence, which may be left out if they are not [needed](Leg::needs_keys). They are in the
+    /// order of the keys, and of one key what was stands before what is. `appends` says that the feeder tells rows of
+    /// one key apart by their sequence.
     ///
     /// With `errors`, a row that cannot be computed is left out and counted there.
     ///

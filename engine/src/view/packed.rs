@@ -1,4 +1,5 @@
-//! A sorted list of values with counts, in one buffer. Deltas carry such lists, and MIN and MAX store pieces of them unchanged.
+//! A sorted list of values with counts, in one buffer. Deltas carry such lists, and MIN and MAX store pieces of them
+//! unchanged.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -3,15 +3,15 @@
 //! A value is encoded so that the best one is the least. How often it occurs is the sum of two kinds of rows:
 //!
 //! * A *count row* has one value. Changing it needs a lookup.
-//! * A *chunk* has up to [`CHUNK_VALUES`] sorted values of one delta. Writing it needs no lookup, so a fill writes only chunks.
-//!   Chunks are ordered by their first values, and their ranges overlap.
+//! * A *chunk* has up to [`CHUNK_VALUES`] sorted values of one delta. Writing it needs no lookup, so a fill writes only
+//!   chunks. Chunks are ordered by their first values, and their ranges overlap.
 //!
-//! A retraction always changes a count row, which is negative while its value is still in a chunk. Chunks are *unpacked* into
-//! count rows, least first, and each only once:
+//! A retraction always changes a count row, which is negative while its value is still in a chunk. Chunks are
+//! *unpacked* into count rows, least first, and each only once:
 //!
 //! * when the best value is retracted, until no chunk starts below the next one;
-//! * [`UNPACKED_PER_RETRACTION`] values for each retraction. Chunks therefore run out before the group does, and no delta
-//!   has to clean up after an unbounded number of earlier ones.
+//! * [`UNPACKED_PER_RETRACTION`] values for each retraction. Chunks therefore run out before the group does, and no
+//!   delta has to clean up after an unbounded number of earlier ones.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,8 @@ const CHUNKED_VALUE_BYTES: usize = 256;
 /// A ready view writes a chunk only for at least this many values.
 const LIVE_CHUNK_VALUES: usize = 8;
 const UNPACKED_PER_RETRACTION: u64 = 2;
-/// The first byte of a chunk's VALUE. Encoded values start with a greater byte. The chunk's first value and its number follow.
+/// The first byte of a chunk's VALUE. Encoded values start with a greater byte. The chunk's first value and its number
+/// follow.
 const CHUNK: u8 = 0;
 
 /// Maximum number of count rows that are read at once.

@@ -1,7 +1,8 @@
 //! Exact SUM and AVG of floats for a query that a view is checked against.
 //!
-//! A view adds floats exactly and rounds once. DataFusion rounds after each addition, so its error has no bound relative to the
-//! result: of 1e16, 1 and -1e16 it makes 0. No tolerance covers that, nor a HAVING that such a sum decides.
+//! A view adds floats exactly and rounds once. DataFusion rounds after each addition, so its error has no bound
+//! relative to the result: of 1e16, 1 and -1e16 it makes 0. No tolerance covers that, nor a HAVING that such a sum
+//! decides.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

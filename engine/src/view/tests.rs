@@ -1,17 +1,18 @@
-//! Golden scripts: `testscripts/operator/*`. Rows of a feeder go in, rows of a view come out. The views: `tests/programs.rs`.
+//! Golden scripts: `testscripts/operator/*`. Rows of a feeder go in, rows of a view come out. The views:
+//! `tests/programs.rs`.
 //!
-//! - `view NAME [filling]`: begins anew with that view, and prints its query; while it is filled, groups that cannot be shown are
-//!   hidden
+//! - `view NAME [filling]`: begins anew with that view, and prints its query; while it is filled, groups that cannot be
+//!   shown are hidden
 //! - `broken`: how many are, and why the first cannot; `ready`: from now on that is an error
-//! - `> + COLUMN=VALUE ..` and `> - COLUMN=VALUE ..`: a row of the table `t` that is there from now on, or no more; what is not
-//!   named is NULL
+//! - `> + COLUMN=VALUE ..` and `> - COLUMN=VALUE ..`: a row of the table `t` that is there from now on, or no more;
+//!   what is not named is NULL
 //! - `absorb N`: takes the next N changes as one delta, or as one of each leg
 //! - `crash`: what is in memory is gone; the rows of the view stay, and how many changes are in them
 //! - `recover`: goes on there
 //! - `stored`: how many rows each part of the groups has
 //!
-//! At the end of a block all changes that are left are absorbed, and what changed in the view is printed. A delta that fails
-//! changes nothing; its changes stay, and are tried again together with those of the next block.
+//! At the end of a block all changes that are left are absorbed, and what changed in the view is printed. A delta that
+//! fails changes nothing; its changes stay, and are tried again together with those of the next block.
 
 mod chunks;
 mod programs;
@@ -375,7 +376,8 @@ fn only_the_columns_that_are_used_are_read() {
     assert_eq!(view("count").program.leg(0).columns(), [""; 0]);
 }
 
-/// As no delta counts twice, this is a function that another system computes otherwise: the view fails, and no node does.
+/// As no delta counts twice, this is a function that another system computes otherwise: the view fails, and no node
+/// does.
 #[test]
 fn a_row_that_goes_without_having_been_there_is_a_failure() {
     let view = view("having");

@@ -1,7 +1,7 @@
 //! Checks that no import runs upward: compares the paths that the sources name with a table of the engine's layers.
 //!
-//! A unit is a top-level module. It may use only the units that its row names, and those must come earlier in the table, so there are
-//! no cycles. A row must not name a unit that it does not use. The rules also apply to unit tests.
+//! A unit is a top-level module. It may use only the units that its row names, and those must come earlier in the
+//! table, so there are no cycles. A row must not name a unit that it does not use. The rules also apply to unit tests.
 //!
 //! Not checked: items that arrive through a re-export of an allowed unit, through a macro, or as an inferred type.
 

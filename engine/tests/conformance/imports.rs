@@ -20,7 +20,8 @@ pub struct Use {
     pub is_inner: bool,
 }
 
-/// The modules of the library in `folder`, which is relative to the repository. Programs use a library from outside, and are left out.
+/// The modules of the library in `folder`, which is relative to the repository. Programs use a library from outside,
+/// and are left out.
 #[allow(clippy::disallowed_methods, reason = "reads the sources, is no part of the engine")]
 pub fn sources(folder: &str) -> Vec<Source> {
     let shown = Path::new(folder);
@@ -53,7 +54,8 @@ pub fn sources(folder: &str) -> Vec<Source> {
     sources
 }
 
-/// The paths that `text`, the source of `module`, names: those that begin at the crate, and the first names of all others.
+/// The paths that `text`, the source of `module`, names: those that begin at the crate, and the first names of all
+/// others.
 pub fn uses(text: &str, module: &[String]) -> Vec<Use> {
     let tokens = tokens(text);
     let mut found = Vec::new();

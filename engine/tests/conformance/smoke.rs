@@ -467,7 +467,8 @@ fn check_transcript(cluster: &Cluster, release: &str, file: &Path, paused: &[(&s
     check_steps(cluster, &pending);
 }
 
-/// Each step is a statement and the lines of its answer. One process runs them all, because its start costs more than most.
+/// Each step is a statement and the lines of its answer. One process runs them all, because its start costs more than
+/// most.
 fn check_steps(cluster: &Cluster, steps: &[&str]) {
     if steps.is_empty() {
         return;

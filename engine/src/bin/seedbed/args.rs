@@ -41,8 +41,8 @@ pub struct Args {
 pub enum Command {
     /// Create or reopen a cluster on this machine, and run it until Ctrl-C or SIGTERM.
     ///
-    /// All ports are on loopback. The command creates certificates, and an admin with a random password. It prints how to
-    /// connect when the cluster is ready.
+    /// All ports are on loopback. The command creates certificates, and an admin with a random password. It prints how
+    /// to connect when the cluster is ready.
     #[command(after_help = help("start trial --nodes 3"))]
     Start {
         /// The folder for the stores, configurations and certificates. A new cluster needs an empty or missing one.
@@ -51,8 +51,8 @@ pub enum Command {
         /// The number of nodes of a new cluster. Several nodes run as one process each. [default: 1]
         #[arg(long, value_parser = value_parser!(u64).range(1..=15))]
         nodes: Option<u64>,
-        /// The PostgreSQL port of node 1. The other nodes take the next ones. 0 takes any free ports. [default: as before,
-        /// or the first free one from 5433]
+        /// The PostgreSQL port of node 1. The other nodes take the next ones. 0 takes any free ports. [default: as
+        /// before, or the first free one from 5433]
         #[arg(long)]
         port: Option<u16>,
         #[command(flatten)]
@@ -79,7 +79,8 @@ pub enum Command {
     },
     /// Run a node until Ctrl-C or SIGTERM.
     ///
-    /// The node needs the certificates of `certs`. The first signal stops it cleanly. A second signal ends the process at once.
+    /// The node needs the certificates of `certs`. The first signal stops it cleanly. A second signal ends the process
+    /// at once.
     #[command(after_help = help("serve --config node1.toml"))]
     Serve {
         /// The node's configuration file (TOML).
@@ -140,7 +141,8 @@ pub enum Command {
         /// How rows are printed. [default: table]
         #[arg(long, value_enum, ignore_case = true)]
         format: Option<Format>,
-        /// The text for NULL. [default: NULL in a table, unless arguments are piped out without --format; nothing in CSV]
+        /// The text for NULL. [default: NULL in a table, unless arguments are piped out without --format; nothing in
+        /// CSV]
         #[arg(long, value_name = "TEXT", env = "SEEDBED_NULL")]
         null: Option<String>,
         /// The statements. Without any, and without --file, they are read from standard input.
@@ -188,8 +190,8 @@ pub enum Command {
     },
     /// Load Parquet files, or folders of them, into a table.
     ///
-    /// No row of a file is written twice. After an interruption, run the same command again: it resumes where it stopped.
-    /// Column names match in any case, and a partition folder like year=2024 gives its column.
+    /// No row of a file is written twice. After an interruption, run the same command again: it resumes where it
+    /// stopped. Column names match in any case, and a partition folder like year=2024 gives its column.
     #[command(after_help = help("ingest --config node1.toml --table flights january.parquet february.parquet"))]
     Ingest {
         #[command(flatten)]
@@ -203,8 +205,8 @@ pub enum Command {
         /// Skip the columns that the table lacks. By default a file that has one is refused.
         #[arg(long, visible_alias = "skip-extra-columns")]
         skip_unknown_columns: bool,
-        /// What to do with a file that has the same rows as one that was ingested before, such as a moved file or a copy.
-        /// By default it is refused.
+        /// What to do with a file that has the same rows as one that was ingested before, such as a moved file or a
+        /// copy. By default it is refused.
         #[arg(long, value_name = "ACTION")]
         same_rows: Option<SameRows>,
         /// The Parquet files and folders. All paths to one file count as that file.
@@ -224,8 +226,8 @@ pub struct Cluster {
 /// Whether a node may admit clients without a secret.
 #[derive(Clone, Copy, clap::Args)]
 pub struct Security {
-    /// Allow a node without TLS, and PostgreSQL clients without a password until the first user exists. Such clients are
-    /// admins.
+    /// Allow a node without TLS, and PostgreSQL clients without a password until the first user exists. Such clients
+    /// are admins.
     #[arg(long, env = "SEEDBED_INSECURE", value_parser = switch)]
     pub insecure: bool,
 }

@@ -1,6 +1,7 @@
 //! A command's connection to the cluster. It moves to another node when its node is down.
 //!
-//! A request is sent to a second node only if the first certainly did not apply it, or if applying it twice is harmless.
+//! A request is sent to a second node only if the first certainly did not apply it, or if applying it twice is
+//! harmless.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

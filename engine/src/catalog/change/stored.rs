@@ -70,7 +70,8 @@ pub(crate) enum StoredChange {
         findings: Box<Findings>,
         seen_roster: u64,
     },
-    /// The successor of `Recovery` for meta itself, from format 15 on. It also ends the TRUNCATEs that may have returned.
+    /// The successor of `Recovery` for meta itself, from format 15 on. It also ends the TRUNCATEs that may have
+    /// returned.
     MetaRecovery {
         findings: Box<Findings>,
         seen_roster: u64,
@@ -82,8 +83,8 @@ pub(crate) enum StoredChange {
         name: String,
         accepts_retention: bool,
     },
-    /// The successor of `Recovery` and `MetaRecovery`, from format 18 on. It also drops a former member whose move into the
-    /// region has not ended yet.
+    /// The successor of `Recovery` and `MetaRecovery`, from format 18 on. It also drops a former member whose move into
+    /// the region has not ended yet.
     FullRecovery {
         findings: Box<Findings>,
         seen_roster: u64,

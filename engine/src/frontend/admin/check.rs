@@ -1,14 +1,15 @@
 //! `ADMIN CHECK MATERIALIZED VIEW`: the view against its query.
 //!
-//! 1. The check finds a [cut](crate::frontend::cut) of the view's stages. Each leg may have its own sequences of its feeder, so the
-//!    view need not be current and may be paused.
+//! 1. The check finds a [cut](crate::frontend::cut) of the view's stages. Each leg may have its own sequences of its
+//!    feeder, so the view need not be current and may be paused.
 //! 2. It runs the query on the feeders as of the cut, and reads the view as of the cut.
 //! 3. It returns the rows that only one side has.
 //!
-//! A view that is being written seldom has a cut, so the check then holds its legs during step 1 (`region::cut::hold`). If
-//! the cut's versions are removed before they are read, the check starts again and holds the legs to its end.
+//! A view that is being written seldom has a cut, so the check then holds its legs during step 1 (`region::cut::hold`).
+//! If the cut's versions are removed before they are read, the check starts again and holds the legs to its end.
 //!
-//! The query adds floats exactly, as the view does. Floats are compared to nine digits, and DECIMALs by their value, whatever their scale.
+//! The query adds floats exactly, as the view does. Floats are compared to nine digits, and DECIMALs by their value,
+//! whatever their scale.
 //!
 //! A hold delays the view's updates and `FLUSH`, until at most two `rpc_timeout_ms` after the check.
 
@@ -260,8 +261,8 @@ fn as_planned(feeder: &Schema) -> SchemaRef {
     Arc::new(ArrowSchema::new(shown))
 }
 
-/// The columns that a view's query may name, by the names that they had when it was made. Of one that is gone since only the name is in the
-/// query: no view reads it.
+/// The columns that a view's query may name, by the names that they had when it was made. Of one that is gone since
+/// only the name is in the query: no view reads it.
 fn as_known(known: &Schema, now: &Schema) -> Vec<Expr> {
     let shown = known.columns().iter().filter(|column| !is_hidden(&column.name));
     let column = |column: &Column| match now.columns().iter().find(|now| now.id == column.id) {

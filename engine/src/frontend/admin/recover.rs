@@ -285,7 +285,8 @@ async fn recover_meta(routes: &Routes, survey: &Survey, findings: &Findings, dea
     routes.replica(RegionId::META, meta.node, request, deadline).await
 }
 
-/// Gives each region to its survivor, or to the empty replica that meta has placed. One region's failure stops no other.
+/// Gives each region to its survivor, or to the empty replica that meta has placed. One region's failure stops no
+/// other.
 async fn recover_regions(routes: &Routes, survey: &Survey, findings: &Findings, deadline: Deadline) -> Result<()> {
     let mut asked = Vec::new();
     for table in routes.tables(deadline).await? {

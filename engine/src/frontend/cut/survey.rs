@@ -33,8 +33,8 @@ impl Survey<'_> {
         self.run_with(&|_| goal, &|_| true, &|| (), deadline).await
     }
 
-    /// As [`Survey::run`], with a goal for each root. Only a view that `is_confirmed` surely reports that it is closed, and has its route corrected
-    /// after an election. `before_last` is called when the last level has all its changes.
+    /// As [`Survey::run`], with a goal for each root. Only a view that `is_confirmed` surely reports that it is closed,
+    /// and has its route corrected after an election. `before_last` is called when the last level has all its changes.
     pub(super) async fn run_with(
         &self,
         goal_of: &(dyn Fn(RegionId) -> Goal + Sync),
@@ -104,7 +104,8 @@ impl Survey<'_> {
         let mut answer = self.ask(region, probe(goal), deadline).await?;
         let upto = goal.upto(&answer.state);
         loop {
-            // A view was replaced, dropped or has failed. After this error the statement starts again with the new catalog.
+            // A view was replaced, dropped or has failed. After this error the statement starts again with the new
+            // catalog.
             if answer.state.is_closed || readers.iter().any(|view| answer.legs.keys().all(|leg| leg.view != *view)) {
                 return Err(Error::RegionNotFound { region: region.id });
             }

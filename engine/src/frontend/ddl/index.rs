@@ -1,5 +1,5 @@
-//! Statements about indexes. An index is a part of the schema of its table or view: it comes and goes by an ALTER, and the
-//! regions' leaders backfill it by themselves (`fill`).
+//! Statements about indexes. An index is a part of the schema of its table or view: it comes and goes by an ALTER, and
+//! the regions' leaders backfill it by themselves (`fill`).
 
 use std::sync::Arc;
 

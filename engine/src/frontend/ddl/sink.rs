@@ -281,7 +281,8 @@ impl Frontend {
         }))
     }
 
-    /// The sequence of a sink's region at a new cut. It fails while the feeder lacks rows, which would become deletions.
+    /// The sequence of a sink's region at a new cut. It fails while the feeder lacks rows, which would become
+    /// deletions.
     async fn sink_sequence(&self, sink: &TableDef, deadline: Deadline) -> Result<Sequence> {
         let region = RegionId::new(sink.id, 0);
         let cut = self.take_cut([sink.id].into(), &sink.name, deadline).boxed().await?;

@@ -1,4 +1,5 @@
-//! The statements of sources, and `sys.sources`. A source is a table, so CREATE, DROP and PAUSE are procedures on a table.
+//! The statements of sources, and `sys.sources`. A source is a table, so CREATE, DROP and PAUSE are procedures on a
+//! table.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -73,8 +74,8 @@ impl Session {
         }
     }
 
-    /// Creates the table. With `start = 'latest'` it then waits until the first offsets are stored, so that the source gets every
-    /// message that is produced after the statement.
+    /// Creates the table. With `start = 'latest'` it then waits until the first offsets are stored, so that the source
+    /// gets every message that is produced after the statement.
     pub(in crate::frontend) async fn create_source(&self, table: CreateTable, deadline: Deadline) -> Result<Output> {
         let frontend = self.frontend();
         let source = table.schema.source().expect("the caller has checked that");

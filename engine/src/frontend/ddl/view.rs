@@ -108,8 +108,8 @@ struct Fill {
 }
 
 impl Fill {
-    /// The row of `SHOW JOBS`. What only some of the regions know is NULL unless all of them said it: before they are told of the
-    /// view, while one does not answer, and when it has failed and they have let go of it.
+    /// The row of `SHOW JOBS`. What only some of the regions know is NULL unless all of them said it: before they are
+    /// told of the view, while one does not answer, and when it has failed and they have let go of it.
     fn job(&self) -> Job {
         let sum = |value: fn(&LegStatus) -> u64| self.of_all(|legs| legs.iter().map(value).sum());
         // Two scans of a region are taken over together.
@@ -162,8 +162,8 @@ impl Fill {
         (self.legs.len() == self.total).then(|| value(&self.legs))
     }
 
-    /// Rows that were read for the leg before it was live, of which all that came is in the view; and about how many there are to
-    /// read.
+    /// Rows that were read for the leg before it was live, of which all that came is in the view; and about how many
+    /// there are to read.
     fn rows(&self, leg: &LegStatus) -> (u64, u64) {
         let is_source = |one: &&PositionStatus| {
             one.region.table() == leg.leg.view && one.source.leg == leg.leg.leg && one.source.feeder == leg.feeder

@@ -16,8 +16,8 @@ use crate::types::{Column, ColumnDefault, ColumnType, Value, encode_key};
 const NULL_FOLDER: &str = "__HIVE_DEFAULT_PARTITION__";
 
 impl Folder {
-    /// None if `name` is no such name. `is_inside`: the folder is below the one that is ingested, so its column is part of the data.
-    /// Any other folder counts only if the table has its column.
+    /// None if `name` is no such name. `is_inside`: the folder is below the one that is ingested, so its column is part
+    /// of the data. Any other folder counts only if the table has its column.
     pub fn parse(name: &str, is_inside: bool) -> Option<Folder> {
         let (column, value) = name.split_once('=').filter(|(column, _)| !column.is_empty())?;
         Some(Folder { column: unescaped(column), value: unescaped(value), is_inside })

@@ -1,12 +1,12 @@
 //! The checksum by which a region recognises an ingested file.
 //!
-//! Regions store it, so it must be the same in every release. It covers the names of the columns and the values of the cells. It does
-//! not depend on the order of the columns, on Arrow's layout, or on the width or unit of a type.
+//! Regions store it, so it must be the same in every release. It covers the names of the columns and the values of the
+//! cells. It does not depend on the order of the columns, on Arrow's layout, or on the width or unit of a type.
 //!
 //! The values of a file's partition folders and of a pandas range index are part of its checksum.
 //!
-//! Store format 1 used a checksum of the Arrow IPC encoding. A region does not know which kind it holds: the frontend sends the
-//! checksum of values, and the one of format 1 if the region refuses that.
+//! Store format 1 used a checksum of the Arrow IPC encoding. A region does not know which kind it holds: the frontend
+//! sends the checksum of values, and the one of format 1 if the region refuses that.
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use arrow::compute::cast;
@@ -39,7 +39,8 @@ pub(in crate::frontend) struct IngestedFile {
 }
 
 impl IngestedFile {
-    /// The file `name` with `rows`. `format_1_rows`: the same file as a release of format 1 read it. Neither has a dictionary.
+    /// The file `name` with `rows`. `format_1_rows`: the same file as a release of format 1 read it. Neither has a
+    /// dictionary.
     pub(crate) fn new(name: &str, rows: &RecordBatch, format_1_rows: &RecordBatch) -> Result<IngestedFile> {
         let refused = |err: &dyn std::fmt::Display| {
             Error::invalid(Invalid::WrongType, format!("file {name:?} has a column of an unsupported type: {err}"))
@@ -247,8 +248,8 @@ mod tests {
         assert_eq!(nulls(DataType::Null), nulls(DataType::Utf8));
     }
 
-    /// If only the second checksum of a line changes, Arrow's IPC writer has changed. Files that format 1 remembers would no longer
-    /// be recognised: keep the earlier writer for that checksum.
+    /// If only the second checksum of a line changes, Arrow's IPC writer has changed. Files that format 1 remembers
+    /// would no longer be recognised: keep the earlier writer for that checksum.
     #[test]
     fn golden_bytes() {
         let mut columns: Vec<ArrayRef> = Vec::new();

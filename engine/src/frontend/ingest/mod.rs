@@ -1,11 +1,11 @@
 //! Ingests Parquet files of any size: in bounded memory, resumably, and once. A [`Loader`] runs in the client.
 //!
 //! 1. It matches the file's columns and its partition folders to the table (`columns`).
-//! 2. It reads the whole file (`rows`), checks every value, computes the checksum and cuts the rows into pieces. A file with a bad
-//!    value therefore writes nothing.
+//! 2. It reads the whole file (`rows`), checks every value, computes the checksum and cuts the rows into pieces. A file
+//!    with a bad value therefore writes nothing.
 //! 3. It asks the regions what they have of the file, and chooses where to start (`resume`).
-//! 4. It sends the file as one piece if the node can take that. Otherwise it reads the file again and sends one piece at a time
-//!    (`serve`). Each region applies its rows of a piece atomically.
+//! 4. It sends the file as one piece if the node can take that. Otherwise it reads the file again and sends one piece
+//!    at a time (`serve`). Each region applies its rows of a piece atomically.
 //!
 //! The client keeps no state. Each region stores which pieces it has, in the same log entry as their rows.
 //!
@@ -99,7 +99,8 @@ impl ParquetFile<bytes::Bytes> {
     }
 }
 
-/// What a [`Loader`] reports about a file, in this order. Each pair is a number of rows, and that of all rows of the file.
+/// What a [`Loader`] reports about a file, in this order. Each pair is a number of rows, and that of all rows of the
+/// file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step<'a> {
     /// The table lacks these columns, and they are skipped.
@@ -152,7 +153,8 @@ impl<'a> Loader<'a> {
         Loader { piece_rows: Some(rows.max(1)), ..self }
     }
 
-    /// Refuses more files than the regions remember, if the table would then get some rows twice when the ingest is repeated.
+    /// Refuses more files than the regions remember, if the table would then get some rows twice when the ingest is
+    /// repeated.
     pub fn check_file_count(&self, files: usize) -> Result<()> {
         if self.table.schema.options().merge_mode != MergeMode::Append || files as u64 <= self.remembered_files {
             return Ok(());
@@ -177,7 +179,8 @@ impl<'a> Loader<'a> {
         Ok(known)
     }
 
-    /// Writes the rows of `file` that the table lacks. Returns the number of rows in the file. After an error, call it again to resume.
+    /// Writes the rows of `file` that the table lacks. Returns the number of rows in the file. After an error, call it
+    /// again to resume.
     pub async fn load<R: ChunkReader + Clone + 'static>(
         &self,
         file: &ParquetFile<R>,
@@ -301,7 +304,8 @@ impl<'a> Loader<'a> {
     }
 }
 
-/// The checksum under which the regions know the file: `own`, or one of a release that took only whole files and no folders.
+/// The checksum under which the regions know the file: `own`, or one of a release that took only whole files and no
+/// folders.
 fn known_checksum<R: ChunkReader>(
     file: &ParquetFile<R>,
     own: u32,
@@ -321,7 +325,8 @@ fn known_checksum<R: ChunkReader>(
     Err(Error::invalid(Invalid::DuplicateFile, message))
 }
 
-/// The next `count` rows of the file `name`: those of `rest`, then those of `batches`. What is left of the last batch stays in `rest`.
+/// The next `count` rows of the file `name`: those of `rest`, then those of `batches`. What is left of the last batch
+/// stays in `rest`.
 fn next_rows(
     name: &str,
     batches: &mut impl Iterator<Item = Result<Converted>>,

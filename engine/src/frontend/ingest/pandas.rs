@@ -1,7 +1,7 @@
 //! The index of a pandas data frame in a Parquet file.
 //!
-//! An index without a name is not data. A named index is an ordinary column, unless its values are evenly spaced integers. pandas then
-//! writes no column and only notes the range in the file's metadata.
+//! An index without a name is not data. A named index is an ordinary column, unless its values are evenly spaced
+//! integers. pandas then writes no column and only notes the range in the file's metadata.
 //!
 //! Such a range gives its column if the table has one. pandas loses its values in a partitioned folder, which is then
 //! refused.

@@ -1,8 +1,8 @@
 //! Opens a user's Parquet file.
 //!
-//! An INT96 timestamp (Spark, Hive, Impala) holds a day and the nanoseconds within it. The `parquet` crate converts it to 64 bits of
-//! nanoseconds, which wrap outside the years 1677 to 2262 without an error. Each INT96 column is therefore read in the finest unit
-//! that holds all of its values.
+//! An INT96 timestamp (Spark, Hive, Impala) holds a day and the nanoseconds within it. The `parquet` crate converts it
+//! to 64 bits of nanoseconds, which wrap outside the years 1677 to 2262 without an error. Each INT96 column is
+//! therefore read in the finest unit that holds all of its values.
 
 use std::sync::Arc;
 
@@ -67,7 +67,8 @@ fn finest_unit<R: ChunkReader + Clone + 'static>(content: &R, leaf: usize) -> Re
     Ok(units.into_iter().find(|(_, per_unit)| fits(*per_unit)).map_or(TimeUnit::Second, |(unit, _)| unit))
 }
 
-/// `field` with no timestamp finer than `units` allows. Each of its leaves takes one unit, in the order of the file's columns.
+/// `field` with no timestamp finer than `units` allows. Each of its leaves takes one unit, in the order of the file's
+/// columns.
 fn coarsened(field: &FieldRef, units: &mut dyn Iterator<Item = TimeUnit>) -> FieldRef {
     let data_type = match field.data_type() {
         DataType::List(item) => DataType::List(coarsened(item, units)),
@@ -109,7 +110,8 @@ mod tests {
     const LAST_DAY: i128 = 2_932_896 * DAY;
     const FIRST_DAY: i128 = -719_162 * DAY;
 
-    /// A file of the INT96 columns in `message`, with a row group for each row. `hint`: the Arrow schema in its metadata.
+    /// A file of the INT96 columns in `message`, with a row group for each row. `hint`: the Arrow schema in its
+    /// metadata.
     fn file(message: &str, hint: Option<Schema>, rows: &[&[i128]]) -> Bytes {
         let mut properties = WriterProperties::default();
         hint.iter().for_each(|hint| add_encoded_arrow_schema_to_metadata(hint, &mut properties));

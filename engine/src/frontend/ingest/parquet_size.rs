@@ -1,7 +1,8 @@
 //! Measures the rows of a Parquet file without holding them.
 //!
-//! Dictionaries, runs, shared prefixes and compression let a file of a few hundred bytes decode to many gigabytes. The footer gives
-//! the size of the values of fixed width. Texts are counted one by one, unless the writer has recorded their sum.
+//! Dictionaries, runs, shared prefixes and compression let a file of a few hundred bytes decode to many gigabytes. The
+//! footer gives the size of the values of fixed width. Texts are counted one by one, unless the writer has recorded
+//! their sum.
 
 use std::sync::Arc;
 
@@ -21,7 +22,8 @@ const STEP_BYTES: u64 = 16 << 20;
 /// The most rows that are held meanwhile.
 const STEP_ROWS: u64 = 1_024;
 
-/// About the bytes that `columns` of the first `rows` rows take when they are decoded. The count stops once it exceeds `most`.
+/// About the bytes that `columns` of the first `rows` rows take when they are decoded. The count stops once it exceeds
+/// `most`.
 pub fn decoded_bytes<R: ChunkReader + Clone + 'static>(
     content: &R,
     footer: &ParquetMetaData,
@@ -43,8 +45,8 @@ pub fn decoded_bytes<R: ChunkReader + Clone + 'static>(
     Ok(bytes)
 }
 
-/// The bytes of an average row in the widest row group, of those `columns` that expand although texts are read as views. The count
-/// stops once it exceeds `most`.
+/// The bytes of an average row in the widest row group, of those `columns` that expand although texts are read as
+/// views. The count stops once it exceeds `most`.
 pub(in crate::frontend) fn expanding_row_bytes<R: ChunkReader + Clone + 'static>(
     content: &R,
     footer: &ParquetMetaData,
@@ -121,7 +123,8 @@ impl Chunk<'_> {
 
     /// The lengths of the texts in the first `rows` rows, until they exceed `most`.
     fn text_bytes<R: ChunkReader + Clone + 'static>(&self, content: &R, mut rows: u64, most: u64) -> Result<u64> {
-        // A text refers to its page or its dictionary. Only one with a prefix is copied, and it can be as long as its page.
+        // A text refers to its page or its dictionary. Only one with a prefix is copied, and it can be as long as its
+        // page.
         let stored = count(self.metadata.uncompressed_size());
         let row_bytes = if self.has_prefixes() { stored } else { stored / self.rows };
         let step = (STEP_BYTES / row_bytes.saturating_add(self.fixed_bytes() / self.rows).max(1)).clamp(1, STEP_ROWS);

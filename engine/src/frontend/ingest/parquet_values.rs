@@ -77,7 +77,8 @@ impl ParquetValues {
         ParquetValues { columns, is_from_pandas: entries().any(|entry| entry.key == "pandas"), has_julian_days }
     }
 
-    /// `cells` of the file's column `at`, ready for a cast to `to`. An error names the column, and not the file or the row.
+    /// `cells` of the file's column `at`, ready for a cast to `to`. An error names the column, and not the file or the
+    /// row.
     pub fn castable(&self, at: usize, cells: &ArrayRef, to: ColumnType) -> Result<ArrayRef> {
         let (name, meaning) = &self.columns[at];
         let refused = |code, why: &str| Error::invalid(code, format!("column {name:?} {why}"));

@@ -4,10 +4,11 @@ use std::ops::Range;
 
 use crate::protocol::load::FileProgress;
 
-/// The rows of each piece to send. `regions` says what each region has. `ends` has the end of each piece of a new ingest.
+/// The rows of each piece to send. `regions` says what each region has. `ends` has the end of each piece of a new
+/// ingest.
 ///
-/// A piece is sent only when all regions have the one before it. So only the last piece that any region has can be incomplete. It is
-/// sent again with the same bounds, whatever `ends` says.
+/// A piece is sent only when all regions have the one before it. So only the last piece that any region has can be
+/// incomplete. It is sent again with the same bounds, whatever `ends` says.
 pub(super) fn pieces(regions: &[Option<FileProgress>], ends: &[u64]) -> Vec<Range<u64>> {
     let total = ends.last().copied().unwrap_or(0);
     let known = || regions.iter().flatten();

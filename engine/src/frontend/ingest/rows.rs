@@ -166,7 +166,8 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
         Ok(Converted { given: batch(self.names(), given).map_err(broken)?, rows, sizes })
     }
 
-    /// The result of `cast` for `cells`, of which the first is of the row `first`. An error names the first refused row.
+    /// The result of `cast` for `cells`, of which the first is of the row `first`. An error names the first refused
+    /// row.
     fn cast(&self, cells: &ArrayRef, first: u64, cast: &dyn Fn(&ArrayRef) -> Result<ArrayRef>) -> Result<ArrayRef> {
         let refusal = |row: usize| match cast(&cells.slice(row, 1)) {
             Err(Error::Invalid { code, message, .. }) => Some(self.in_row(first + row as u64, code, &message)),
@@ -231,7 +232,8 @@ fn guarded<T, E: Display>(name: &str, read: impl FnOnce() -> Result<T, E>) -> Re
     }
 }
 
-/// `footer` with strings and binaries as views. A view does not copy a long value of a dictionary for each row that has it.
+/// `footer` with strings and binaries as views. A view does not copy a long value of a dictionary for each row that has
+/// it.
 fn with_views(footer: ArrowReaderMetadata) -> ArrowReaderMetadata {
     let viewed = |field: &FieldRef| {
         let values =
@@ -247,7 +249,8 @@ fn with_views(footer: ArrowReaderMetadata) -> ArrowReaderMetadata {
     ArrowReaderMetadata::try_new(footer.metadata().clone(), options).unwrap_or(footer)
 }
 
-/// How many of the first rows of `batch` have at most [`BATCH_BYTES`] of strings and binaries. At least one, if it has any.
+/// How many of the first rows of `batch` have at most [`BATCH_BYTES`] of strings and binaries. At least one, if it has
+/// any.
 fn fitting(batch: &RecordBatch) -> usize {
     let views = |cells: &ArrayRef| {
         let strings = cells.as_string_view_opt().map(|cells| cells.views().clone());

@@ -1,8 +1,8 @@
 //! The places in a physical plan where a query can be stopped.
 //!
 //! Each batch that leaves an operator passes a checkpoint. A join can work for long without any output, so [`joins`]
-//! also checks between its steps. Checkpoints count two kinds of memory that DataFusion does not: the rows that a window
-//! buffers, and the batch that a join is about to build.
+//! also checks between its steps. Checkpoints count two kinds of memory that DataFusion does not: the rows that a
+//! window buffers, and the batch that a join is about to build.
 
 mod joins;
 

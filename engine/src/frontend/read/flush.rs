@@ -1,9 +1,11 @@
 //! `FLUSH`: waits until views have every write that was acknowledged before it.
 //!
-//! The leader of each feeder region names its newest sequence, in a linearizable read. FLUSH then waits until the region's log says
-//! that all regions of the view have the changes up to that sequence. Later writes do not prolong the wait.
+//! The leader of each feeder region names its newest sequence, in a linearizable read. FLUSH then waits until the
+//! region's log says that all regions of the view have the changes up to that sequence. Later writes do not prolong the
+//! wait.
 //!
-//! A view on a view takes its turn after its feeder. Only then does the feeder's newest sequence cover the writes to the tables.
+//! A view on a view takes its turn after its feeder. Only then does the feeder's newest sequence cover the writes to
+//! the tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,7 +41,8 @@ impl Frontend {
                 && only.is_none_or(|name| status.view.name == name)
         };
 
-        // A successor may be catching up to an earlier moment than this one. So the statement waits for the outcome of the switch.
+        // A successor may be catching up to an earlier moment than this one. So the statement waits for the outcome of
+        // the switch.
         let mut backoff = self.options().pauses();
         let mut views = self.routes().serving_views(deadline).await?;
         while let Some(status) = views.iter().find(|status| is_wanted(status) && status.is_switching()) {
@@ -105,8 +108,8 @@ impl Frontend {
         try_join_all(waits).await
     }
 
-    /// Waits until `view` has all that `source` has now, and returns that sequence. `status` is that of the view that it
-    /// is a stage of.
+    /// Waits until `view` has all that `source` has now, and returns that sequence. `status` is that of the view that
+    /// it is a stage of.
     async fn catch_up(
         &self,
         view: TableId,
@@ -124,7 +127,8 @@ impl Frontend {
         let (mut legs, mut target) = (self.routes().legs(source, deadline).await.map_err(late)?, None);
         loop {
             legs.retain(|leg| leg.leg.view == view);
-            // The view was dropped or has failed meanwhile. After this error the statement starts again with the new catalog.
+            // The view was dropped or has failed meanwhile. After this error the statement starts again with the new
+            // catalog.
             let Some(first) = legs.first() else { return Err(Error::RegionNotFound { region: source.id }) };
             // A leg that was paused just now may have the changes, and log that when it is asked.
             let has_waited = target.is_some();

@@ -1,7 +1,7 @@
 //! Runs a SELECT by key without a plan ([`Lookup`]), also that of an UPDATE or DELETE.
 //!
-//! The regions get the same requests as from the planned query, except that only equalities are pushed down. If an expression fails, the
-//! planner runs the query again, so each error is the planner's own.
+//! The regions get the same requests as from the planned query, except that only equalities are pushed down. If an
+//! expression fails, the planner runs the query again, so each error is the planner's own.
 
 mod program;
 

@@ -95,7 +95,8 @@ fn with_limit(err: DataFusionError, memory: &QueryMemory, options: &Options) -> 
     }
 }
 
-/// Points the scans of `plan` at `legs`, from left to right. The plan must not be optimized yet: the optimizer drops scans.
+/// Points the scans of `plan` at `legs`, from left to right. The plan must not be optimized yet: the optimizer drops
+/// scans.
 fn bind_legs(plan: LogicalPlan, legs: &[Arc<dyn TableProvider>]) -> Result<LogicalPlan, DataFusionError> {
     // An older view may have a different number of legs than its corrected query has scans. The plan then stays as it
     // is, and each scan reads the last leg of its table.

@@ -119,7 +119,8 @@ impl RegionTable {
         }
     }
 
-    /// `table` as UPDATE and DELETE read it: with the ids and sequences of its rows; all rows, or those with these keys.
+    /// `table` as UPDATE and DELETE read it: with the ids and sequences of its rows; all rows, or those with these
+    /// keys.
     pub(crate) fn target(
         frontend: Frontend,
         table: Arc<TableDef>,
@@ -484,7 +485,8 @@ impl RegionScan {
             cut.check(region.id)?;
         }
 
-        // Most errors of a view that heals pass with the next batch. After the grace, the statement starts again at a cut.
+        // Most errors of a view that heals pass with the next batch. After the grace, the statement starts again at a
+        // cut.
         let options = frontend.options();
         let heals = table.view.as_ref().is_some_and(|view| view.heals);
         let grace =
@@ -507,8 +509,8 @@ impl RegionScan {
         }
     }
 
-    /// Waits for the cut. Whenever `region` is likely to be at the cut, it reads its newest rows meanwhile. Returns that
-    /// page if the cut has the same sequence.
+    /// Waits for the cut. Whenever `region` is likely to be at the cut, it reads its newest rows meanwhile. Returns
+    /// that page if the cut has the same sequence.
     async fn page_beside(&self, taking: Taking, region: &RegionDef) -> Result<Option<ScanAnswer>> {
         let Taking { cut, is_quiet, mut nearly } = taking;
         let guess = || self.page(region, None, Some(ScanRequest::APPLIED)).map(Result::ok).boxed();

@@ -1,8 +1,8 @@
 //! The state that one statement reads: one sequence for each region, and one value of `now()`.
 //!
-//! By default, a statement that scans a view or several regions has all its sequences from a [cut](crate::frontend::cut). Otherwise
-//! a region's sequence is that of its first page. If several scans read the region, the sequence is fixed before any of
-//! them starts, or a subquery could see a write that the outer scan missed.
+//! By default, a statement that scans a view or several regions has all its sequences from a
+//! [cut](crate::frontend::cut). Otherwise a region's sequence is that of its first page. If several scans read the
+//! region, the sequence is fixed before any of them starts, or a subquery could see a write that the outer scan missed.
 //!
 //! UPDATE and DELETE read conflicting rows again at the newest sequence. Their other reads [keep](Snapshot::kept) the
 //! old sequences, so that they do not see the statement's own writes.
@@ -235,7 +235,8 @@ impl Snapshot {
         self.upto(region) < Some(oldest) && self.regions().get(&region).is_some_and(|reading| reading.scans > 0)
     }
 
-    /// Forgets the sequences, so that the statement can restart. Returns false if the snapshot is kept, or was given its cut.
+    /// Forgets the sequences, so that the statement can restart. Returns false if the snapshot is kept, or was given
+    /// its cut.
     pub(crate) fn try_begin_anew(&self) -> bool {
         let mut cutting = self.cutting();
         match &*cutting {

@@ -1,7 +1,8 @@
 //! Results that a client reads batch by batch, in bounded memory.
 //!
-//! The first [`BUFFERED_BYTES`] of a result are read before any row is returned. A result within that size therefore behaves as in
-//! [`Session::execute`]: it restarts if a table changes meanwhile. A larger result can fail after its first rows.
+//! The first [`BUFFERED_BYTES`] of a result are read before any row is returned. A result within that size therefore
+//! behaves as in [`Session::execute`]: it restarts if a table changes meanwhile. A larger result can fail after its
+//! first rows.
 
 use std::collections::VecDeque;
 use std::fmt;

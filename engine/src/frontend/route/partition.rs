@@ -143,8 +143,8 @@ pub(in crate::frontend) fn prune(table: &TableDef, predicates: &[Predicate]) -> 
     }
 }
 
-/// The `predicates` for each region, with only its own values in the lists of hashed columns. A region would otherwise read a
-/// block for each value of the others. Empty: all regions get the same predicates.
+/// The `predicates` for each region, with only its own values in the lists of hashed columns. A region would otherwise
+/// read a block for each value of the others. Empty: all regions get the same predicates.
 pub(in crate::frontend) fn split_lists(
     table: &TableDef,
     predicates: &[Predicate],

@@ -4,7 +4,8 @@
 //!
 //! 1. [`Retry::begin_refresh`]: should meta say where the replicas are now?
 //! 2. [`Retry::plan`]: which node gets the request, for how long, and with which [`Caution`]?
-//! 3. [`Retry::classify`]: which [`Rule`] applies to the error? [`Retry::advance`] then names the next node and the wait.
+//! 3. [`Retry::classify`]: which [`Rule`] applies to the error? [`Retry::advance`] then names the next node and the
+//!    wait.
 
 #[cfg(test)]
 mod tests;
@@ -127,11 +128,13 @@ pub(super) struct Failure<'a> {
 /// What an error means, and so what follows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
-    /// The attempt was skipped as [`Caution::HandedOver`]. Ask the next node at once, unless a full circle found no replica.
+    /// The attempt was skipped as [`Caution::HandedOver`]. Ask the next node at once, unless a full circle found no
+    /// replica.
     Skipped,
     /// The error is due to a full disk. The module `full_disks` has chosen the next step.
     FullDisk(Step),
-    /// The node names the leader. Ask that one at once. Pause after a full circle, because two nodes may name each other.
+    /// The node names the leader. Ask that one at once. Pause after a full circle, because two nodes may name each
+    /// other.
     FollowHint(NodeId),
     /// The leader needs more time to read the rows that the write replaces. Ask it again, with twice the time.
     MoreTime,
@@ -230,15 +233,16 @@ impl Retry {
         is_due
     }
 
-    /// Meta has not answered the refresh. One silent node is enough for that, and the next refresh avoids that node. So the
-    /// first such refresh is repeated after one more attempt at each replica.
+    /// Meta has not answered the refresh. One silent node is enough for that, and the next refresh avoids that node. So
+    /// the first such refresh is repeated after one more attempt at each replica.
     pub(crate) fn fail_refresh(&mut self) {
         if !std::mem::replace(&mut self.has_missed_meta, true) {
             self.in_vain = (IN_VAIN - 1) * self.turns.nodes.len() + 1;
         }
     }
 
-    /// Takes meta's answer. A node that has lost its replica is not asked next, and a new node is asked before the old ones.
+    /// Takes meta's answer. A node that has lost its replica is not asked next, and a new node is asked before the old
+    /// ones.
     pub(crate) fn reroute(&mut self, places: Vec<NodeId>) {
         let old = std::mem::replace(&mut self.turns.nodes, places);
         if !old.contains(&self.node) {

@@ -1,7 +1,7 @@
 //! Sessions of users: each statement is checked against the user's current role.
 //!
-//! A frontend caches the users for `user_cache_ms`. It refuses a statement only after it has asked meta, so a new right applies at
-//! once, and a lost right ends within that time. Without an answer from meta the statement fails.
+//! A frontend caches the users for `user_cache_ms`. It refuses a statement only after it has asked meta, so a new right
+//! applies at once, and a lost right ends within that time. Without an answer from meta the statement fails.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -103,8 +103,8 @@ impl Session {
 }
 
 impl Frontend {
-    /// Until when regions are waited for that are only asked how far they are: an election goes by, and where one has no leader for
-    /// longer there is time left to tell of the others.
+    /// Until when regions are waited for that are only asked how far they are: an election goes by, and where one has
+    /// no leader for longer there is time left to tell of the others.
     pub(in crate::frontend) fn soon(&self, deadline: Deadline) -> Deadline {
         let patience = Duration::from_millis(self.options().rpc_timeout_ms.saturating_mul(3));
         Deadline::after(patience.min(deadline.left() / 2))

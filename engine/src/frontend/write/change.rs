@@ -1,8 +1,8 @@
 //! UPDATE and DELETE, by optimistic concurrency control.
 //!
 //! A query reads the matching rows of the table, under the name [`TARGET`]. It returns each row's sequence, old columns
-//! and new values. A region writes its rows only if all their sequences are unchanged, so two concurrent `n = n + 1` both
-//! count. After a refusal the statement reads again, mostly under a [lock](super::contention):
+//! and new values. A region writes its rows only if all their sequences are unchanged, so two concurrent `n = n + 1`
+//! both count. After a refusal the statement reads again, mostly under a [lock](super::contention):
 //!
 //! | So far | It reads again |
 //! |---|---|

@@ -44,7 +44,8 @@ pub(in crate::frontend) struct Lock {
     frontend: Frontend,
     region: RegionDef,
     request: LockRequest,
-    /// It is extended for this long. So a statement that is stuck elsewhere does not hold the writers until its deadline.
+    /// It is extended for this long. So a statement that is stuck elsewhere does not hold the writers until its
+    /// deadline.
     extended_for: Duration,
     is_released: AtomicBool,
 }

@@ -42,17 +42,19 @@ impl Session {
         self.again_if_changed(deadline, || self.insert_batch(table, &batch, None, deadline)).await
     }
 
-    /// Inserts the rows of `batch` as the file called `file`, within `within`: all that belong to a region as one write, and
-    /// only where rows of that name were not written before. Says how many rows the file has, also if they were there.
+    /// Inserts the rows of `batch` as the file called `file`, within `within`: all that belong to a region as one
+    /// write, and only where rows of that name were not written before. Says how many rows the file has, also if they
+    /// were there.
     ///
     /// # Errors
-    /// `partial` if some regions have their part: ingest it again. `out_of_range` if a region's part is larger than half of
-    /// [`Options::rpc_frame_bytes`](crate::options::Options::rpc_frame_bytes).
+    /// `partial` if some regions have their part: ingest it again. `out_of_range` if a region's part is larger than
+    /// half of [`Options::rpc_frame_bytes`](crate::options::Options::rpc_frame_bytes).
     pub async fn ingest_within(&self, table: &str, file: &str, batch: RecordBatch, within: Duration) -> Result<u64> {
         self.ingest(table, file, &batch, &batch, None, within).await
     }
 
-    /// The same for the content of a Parquet file. [`ingest::Loader`](crate::frontend::ingest::Loader) takes files of any size.
+    /// The same for the content of a Parquet file. [`ingest::Loader`](crate::frontend::ingest::Loader) takes files of
+    /// any size.
     pub async fn ingest_parquet(&self, table: &str, file: &str, content: Bytes, within: Duration) -> Result<u64> {
         let most = self.frontend().options().query_memory_bytes;
         check_decoded_size(file, &content, most)?;
@@ -219,7 +221,8 @@ pub(in crate::frontend) fn format_1_checksum(file: &str, content: Bytes, most: u
     Some(IngestedFile::new(file, &rows, &rows).ok()?.named_in_format_1()?.checksum)
 }
 
-/// All rows of the Parquet file called `file`, unless they take more than `most` bytes: a short file may have many rows.
+/// All rows of the Parquet file called `file`, unless they take more than `most` bytes: a short file may have many
+/// rows.
 pub(in crate::frontend) fn read_rows(
     file: &str,
     reader: parquet::errors::Result<ParquetRecordBatchReaderBuilder<Bytes>>,
@@ -242,7 +245,8 @@ pub(in crate::frontend) fn read_rows(
     concat_batches(&schema, &batches).map_err(|err| unreadable(&err))
 }
 
-/// Refuses a file whose rows take more than `most` bytes, before one batch of them does. [`read_rows`] reports a damaged file.
+/// Refuses a file whose rows take more than `most` bytes, before one batch of them does. [`read_rows`] reports a
+/// damaged file.
 pub(in crate::frontend) fn check_decoded_size(file: &str, content: &Bytes, most: u64) -> Result<()> {
     let footer = ParquetMetaDataReader::new().parse_and_finish(content);
     match footer.and_then(|footer| decoded_bytes(content, &footer, &ProjectionMask::all(), u64::MAX, most)) {

@@ -7,8 +7,8 @@
 //! | a statement | 0 | the session (44 bits), the statement's number (44), the row's number (36) |
 //! | a file | 1 | a hash of the file's name and checksum (80 bits), the row's number in the file (44) |
 //!
-//! The id decides the row's region, and a region remembers which files it has. A row of a file therefore gets the same id each time
-//! that the file is ingested.
+//! The id decides the row's region, and a region remembers which files it has. A row of a file therefore gets the same
+//! id each time that the file is ingested.
 
 use std::sync::Arc;
 

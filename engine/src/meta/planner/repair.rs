@@ -1,4 +1,5 @@
-//! Rebuilds the replicas that are lost, have failed or are on dead nodes, and aborts the steps that wait for unusable nodes.
+//! Rebuilds the replicas that are lost, have failed or are on dead nodes, and aborts the steps that wait for unusable
+//! nodes.
 //!
 //! A move that exceeds `move_patience_ms` is aborted, and the next move of that region to that node gets twice as long.
 //! An operator's move is also aborted if its target keeps failing to install its copy while the region lacks a replica.

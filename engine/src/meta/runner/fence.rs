@@ -1,7 +1,7 @@
 //! Ends the service of a dropped table or view whose replicas do not confirm the drop.
 //!
-//! The leader stores the roster on so many nodes that the others lose their leases (`server::lease`), and waits for that.
-//! It does not wait for the time in which those nodes have heard nothing from the others.
+//! The leader stores the roster on so many nodes that the others lose their leases (`server::lease`), and waits for
+//! that. It does not wait for the time in which those nodes have heard nothing from the others.
 //!
 //! The removal of a node and the drop of a view on dead nodes lose no write, so they end before their fence. Meta logs
 //! that the fence is due, and only a later owner of a name waits for it.
@@ -60,8 +60,8 @@ impl Runner {
         Err(Error::Busy { what: format!("the earlier {} may still answer{cause}", procedure.subject.name()) })
     }
 
-    /// The progress that a stuck drop makes without its silent replicas. The error says what that waits for. `leases_end`
-    /// is set once enough nodes have the roster.
+    /// The progress that a stuck drop makes without its silent replicas. The error says what that waits for.
+    /// `leases_end` is set once enough nodes have the roster.
     pub(super) async fn fence(
         &self,
         procedure: &Procedure,

@@ -24,7 +24,8 @@ pub(super) struct Copying {
 }
 
 impl Runner {
-    /// Records whether a change of members is stuck. A copy may rest for `node_dead_ms`, and the region's leader is busy meanwhile.
+    /// Records whether a change of members is stuck. A copy may rest for `node_dead_ms`, and the region's leader is
+    /// busy meanwhile.
     pub(super) async fn note_stall(&self, procedure: &Procedure, answers: &[Answered], copy: &mut Copying) {
         let Some(of) = procedure.state.moves() else { return };
         let is_switching = matches!(procedure.state, ProcedureState::Switching(_));

@@ -45,7 +45,8 @@ impl Runner {
         self.verify_a_member(&def).await.map_err(|cause| kept(&format!("has verified a replica ({cause})")))
     }
 
-    /// Whether the cluster can do without the former members that `node` still stores. The planner learns of the others.
+    /// Whether the cluster can do without the former members that `node` still stores. The planner learns of the
+    /// others.
     pub(super) async fn can_spare(&self, node: NodeId) -> bool {
         if self.watch.health().is_dead(node) {
             return true;

@@ -1,8 +1,8 @@
 //! Finds the entries that the survivor of meta must not commit.
 //!
-//! A later leader may have discarded the end of the survivor's log, and have used the same ids for other things. An entry
-//! there that starts or aborts a procedure could drop or alter what has been in use since. Without the entry nothing is
-//! destroyed: the catalog follows the regions.
+//! A later leader may have discarded the end of the survivor's log, and have used the same ids for other things. An
+//! entry there that starts or aborts a procedure could drop or alter what has been in use since. Without the entry
+//! nothing is destroyed: the catalog follows the regions.
 
 use std::collections::BTreeMap;
 

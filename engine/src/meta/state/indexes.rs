@@ -3,8 +3,8 @@
 //! A refilled view or a successor is created with the indexes of the old view. Its regions start empty, so these
 //! *inherited* indexes are ready at once, and the fill of the view writes their entries.
 //!
-//! Statements name only the view that serves. If they change its indexes while it has a successor, meta repeats the change
-//! in the successor, and the switch waits for that.
+//! Statements name only the view that serves. If they change its indexes while it has a successor, meta repeats the
+//! change in the successor, and the switch waits for that.
 
 use std::collections::BTreeSet;
 

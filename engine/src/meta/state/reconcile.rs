@@ -97,7 +97,8 @@ impl MetaState {
         }
     }
 
-    /// Adopts the tables that an earlier recovery of meta did not see. Returns those that it cannot adopt, and such views.
+    /// Adopts the tables that an earlier recovery of meta did not see. Returns those that it cannot adopt, and such
+    /// views.
     fn adopt_missed(&mut self, findings: &Findings) -> BTreeSet<TableId> {
         let mut forgotten = BTreeSet::new();
         // Of two tables with one name, the later one has replaced the other.

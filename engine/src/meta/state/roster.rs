@@ -57,8 +57,8 @@ impl MetaState {
         &self.unfenced.nodes & &self.shape.removed
     }
 
-    /// Whether these `members` could go on serving without any other, together with the removed nodes that they may count.
-    /// They could not if the operator has said of each one that it has stopped.
+    /// Whether these `members` could go on serving without any other, together with the removed nodes that they may
+    /// count. They could not if the operator has said of each one that it has stopped.
     pub(crate) fn could_serve_alone(&self, members: &BTreeSet<NodeId>) -> bool {
         let side = members | &self.unfenced_nodes();
         self.are_enough(&side) && !side.is_subset(&self.stopped)

@@ -7,7 +7,8 @@
 //! does, and meta's leader renews it (`server::renew`). A failed view between the two is outdated and refilled in the
 //! same way. Only an outdated view can read a table that is gone.
 //!
-//! These rules begin with the entry [`SinkStep::Track`], so the log of an earlier release is replayed as it was decided.
+//! These rules begin with the entry [`SinkStep::Track`], so the log of an earlier release is replayed as it was
+//! decided.
 
 use std::collections::{BTreeMap, BTreeSet};
 

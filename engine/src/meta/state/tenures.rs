@@ -32,8 +32,8 @@ impl Tenures {
         ended
     }
 
-    /// Records the attempt in `new`, which `inherits` its producer id or goes on with its own. Returns false, and changes
-    /// nothing, if another sink has inherited the id first.
+    /// Records the attempt in `new`, which `inherits` its producer id or goes on with its own. Returns false, and
+    /// changes nothing, if another sink has inherited the id first.
     pub(super) fn record(&mut self, mut new: Tenure, inherits: bool, is_held: impl Fn(&Tenure) -> bool) -> bool {
         let at = self.0.iter().position(|old| old.topic == new.topic && old.attempt.producer == new.attempt.producer);
         new.first_epoch = match at.map(|at| &self.0[at]) {

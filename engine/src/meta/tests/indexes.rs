@@ -73,7 +73,8 @@ impl Catalog {
         }
     }
 
-    /// Gives `v` a ready successor, and then a second index. Returns the job of the successor's copy, which still fills.
+    /// Gives `v` a ready successor, and then a second index. Returns the job of the successor's copy, which still
+    /// fills.
     fn index_during_a_replacement(&mut self) -> ProcedureId {
         self.replace();
         self.finish(|_| true);

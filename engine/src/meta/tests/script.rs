@@ -11,14 +11,16 @@
 //! - `clock MS`: of the leader that proposes from now on
 //! - `away [N ..]`: who does not answer that leader
 //! - `truncate NAME by=SESSION.STATEMENT`
-//! - `alter NAME version=N [table=ID] (add=COLUMN | drop=COLUMN | rename=COLUMN:NAME | default=COLUMN:NUMBER | index=NAME:COLUMN |
-//!   unindex=NAME) by=SESSION.STATEMENT`
-//! - `job PROCEDURE (pause | resume | cancel | N) by=SESSION.STATEMENT`: what is wanted of the filling of an index or view
+//! - `alter NAME version=N [table=ID] (add=COLUMN | drop=COLUMN | rename=COLUMN:NAME | default=COLUMN:NUMBER |
+//!   index=NAME:COLUMN | unindex=NAME) by=SESSION.STATEMENT`
+//! - `job PROCEDURE (pause | resume | cancel | N) by=SESSION.STATEMENT`: what is wanted of the filling of an index or
+//!   view
 //! - `move NAME REGION from=NODE to=NODE by=SESSION.STATEMENT`
 //! - `repair REGION from=NODE among=N,N ..`, a region as `t1/0`, that of meta as `t0/0`
 //! - `join NODE by=SESSION.STATEMENT`: it has a new store
 //! - `lose REPLICA`: its node cannot open it any more
-//! - `advance PROCEDURE (all | refused | given_up | r1 r2 .. | REGION .. | t1/0 ..) [from=STEP] [term=TERM]`: that took effect
+//! - `advance PROCEDURE (all | refused | given_up | r1 r2 .. | REGION .. | t1/0 ..) [from=STEP] [term=TERM]`: that took
+//!   effect
 //! - `asks PROCEDURE [attempt=N]`: what its runner asks of which node
 //! - `restart`: the log is replayed from nothing, and a snapshot taken and restored
 //! - `show`: everything

@@ -1,4 +1,5 @@
-//! Gives a membership to a replica that no leader can reach: after the loss of a majority, or of a new group's first leader.
+//! Gives a membership to a replica that no leader can reach: after the loss of a majority, or of a new group's first
+//! leader.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -49,11 +50,12 @@ impl Group {
         &self.log
     }
 
-    /// Appends a membership of this replica alone. The replica then elects itself, and commits its whole log. This breaks
-    /// raft's guarantees, so only an operator asks for it. It does nothing if the region was recovered after `surveyed`.
+    /// Appends a membership of this replica alone. The replica then elects itself, and commits its whole log. This
+    /// breaks raft's guarantees, so only an operator asks for it. It does nothing if the region was recovered after
+    /// `surveyed`.
     ///
-    /// The commands `first` are applied before any new proposal. They precede the membership, because a crash may keep a prefix.
-    /// The entries from `doubted` on are given up first.
+    /// The commands `first` are applied before any new proposal. They precede the membership, because a crash may keep
+    /// a prefix. The entries from `doubted` on are given up first.
     pub(crate) async fn become_sole_voter(
         &self,
         node: NodeId,
@@ -110,8 +112,8 @@ impl Group {
         }
     }
 
-    /// Gives the first entry to a replica that has voted, which openraft then refuses to initialize. Without it the replica
-    /// knows no members and cannot stand, so the group would depend on its first candidate.
+    /// Gives the first entry to a replica that has voted, which openraft then refuses to initialize. Without it the
+    /// replica knows no members and cannot stand, so the group would depend on its first candidate.
     pub(super) async fn learn_members(&self, members: &BTreeMap<ReplicaId, NodeId>) -> Result<()> {
         // The rounding keeps this term apart from those in which the other replicas stand after their own skip.
         let term = (self.leadership().term + SKIPPED_TERMS).next_multiple_of(SKIPPED_TERMS);

@@ -270,7 +270,8 @@ impl Receiver {
                 // A cancelled call that creates a file finishes in the background.
                 sleep(silent).await;
                 let strays = std::mem::take(&mut *self.strays());
-                // On a stalled disk it may take longer. It fails once the folder is gone; if it came first, the second pass removes its file.
+                // On a stalled disk it may take longer. It fails once the folder is gone; if it came first, the second
+                // pass removes its file.
                 for path in strays.iter().chain(&strays) {
                     let _ = crate::disk::remove_if_there(disk.as_ref(), path).await;
                     let _ = disk.remove_dir(crate::disk::parent(path)).await;

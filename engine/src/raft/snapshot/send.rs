@@ -134,9 +134,9 @@ impl Link {
         broken(&err)
     }
 
-    /// Sends a piece of no transfer at each `interval`. A receiver that has lost power resets the connection only when it
-    /// gets bytes, and that ends the wait for its install. A piece that has no answer `within` its time ends the wait too,
-    /// because the RPC layer then closes the silent connection.
+    /// Sends a piece of no transfer at each `interval`. A receiver that has lost power resets the connection only when
+    /// it gets bytes, and that ends the wait for its install. A piece that has no answer `within` its time ends the
+    /// wait too, because the RPC layer then closes the silent connection.
     async fn keep_alive(&self, transfer: Transfer, interval: Duration, within: Duration) -> Infallible {
         let transfer = Transfer { from: self.to, ..transfer };
         let piece = Piece::Chunk { transfer, file: 0, offset: 0, bytes: Bytes::new() };

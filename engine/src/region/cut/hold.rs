@@ -1,8 +1,9 @@
 //! A *hold* briefly stops a view's live legs at a sequence, so that a cut or `ADMIN CHECK` finds the view at rest. This
 //! module does no I/O and reads no clock.
 //!
-//! A hold is a lease in the memory of a feeder's leader. It ends by itself, so a holder that dies leaves nothing behind.
-//! It is independent of `PAUSE JOB`. No result depends on it, because the holder verifies that the view did not move.
+//! A hold is a lease in the memory of a feeder's leader. It ends by itself, so a holder that dies leaves nothing
+//! behind. It is independent of `PAUSE JOB`. No result depends on it, because the holder verifies that the view did not
+//! move.
 
 use std::collections::BTreeMap;
 

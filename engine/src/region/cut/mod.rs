@@ -1,5 +1,5 @@
-//! A region's part of a *cut*, the moment at which a consistent read sees several regions. `frontend::cut` describes the
-//! protocol. Nothing here is logged.
+//! A region's part of a *cut*, the moment at which a consistent read sees several regions. `frontend::cut` describes
+//! the protocol. Nothing here is logged.
 //!
 //! * `probe`: answers the frontend's requests.
 //! * `pause`: briefly keeps the leader from applying entries.

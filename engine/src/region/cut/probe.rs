@@ -1,7 +1,7 @@
 //! Answers the probes of a cut.
 //!
-//! The region pauses (`pause`), stops its legs at a sequence (`hold`), waits until they have reached it, and reports its
-//! state. Nothing here is logged.
+//! The region pauses (`pause`), stops its legs at a sequence (`hold`), waits until they have reached it, and reports
+//! its state. Nothing here is logged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

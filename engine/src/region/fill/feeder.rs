@@ -81,7 +81,8 @@ impl Region {
         state.ends.behind(since, rows).unwrap_or(state.side.sequence)
     }
 
-    /// Whether all legs of the view have caught up, see [`ReplicatedState::is_level`](crate::region::side::ReplicatedState::is_level).
+    /// Whether all legs of the view have caught up, see
+    /// [`ReplicatedState::is_level`](crate::region::side::ReplicatedState::is_level).
     pub fn is_level(&self, view: TableId) -> bool {
         let state = self.state.lock();
         state.side.legs.iter().filter(|(id, _)| id.view == view).all(|(_, leg)| state.side.is_level(leg))

@@ -2,8 +2,8 @@
 //!
 //! A region of a feeder stores a [`LegState`] for each scan of each view that reads it. A region of a view stores
 //! [`TargetState`], with one [`FillPosition`] for each source. Both are part of the region's replicated metadata
-//! ([`ReplicatedState`](crate::region::side::ReplicatedState)): only raft entries change them, and they reach the manifest and snapshots
-//! together with the rows that they describe.
+//! ([`ReplicatedState`](crate::region::side::ReplicatedState)): only raft entries change them, and they reach the
+//! manifest and snapshots together with the rows that they describe.
 //!
 //! Not here: the entries that change them ([`feeder`](super::feeder), [`target`](super::target)).
 

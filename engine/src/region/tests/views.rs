@@ -1,5 +1,6 @@
-//! Golden scripts of what entries do for views: `testscripts/region/*`. There are two regions, each with one replica: one of the
-//! table `t`, which is read, and one of the view `v`, `SELECT g, 100 / SUM(i) AS r FROM t GROUP BY g`. An epoch is TERM.ATTEMPT.
+//! Golden scripts of what entries do for views: `testscripts/region/*`. There are two regions, each with one replica:
+//! one of the table `t`, which is read, and one of the view `v`, `SELECT g, 100 / SUM(i) AS r FROM t GROUP BY g`. An
+//! epoch is TERM.ATTEMPT.
 //!
 //! At the region of the table:
 //!
@@ -15,8 +16,8 @@
 //! - `absorb EPOCH from=POSITION to=POSITION [read=N] [settled=N] [put/GROUP/NUMBER] [take/GROUP/NUMBER] ..`
 //! - `filled`: what it knows of its fill; `read`: what SELECT shows
 //!
-//! At both, `t` or `v`: `flush`, and `replay`: what is in memory is gone, and all entries since the last flush are applied again
-//! (none of them a `write`).
+//! At both, `t` or `v`: `flush`, and `replay`: what is in memory is gone, and all entries since the last flush are
+//! applied again (none of them a `write`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error as StdError;
@@ -70,7 +71,8 @@ async fn a_view_that_cannot_be_run_leaves_nothing_behind() {
     assert!(engine.open(spec).await.unwrap().is_none(), "there is no manifest");
 }
 
-/// What came out, in the order of the script: [`Runner`] cannot wait, so commands are collected, run and printed in three passes.
+/// What came out, in the order of the script: [`Runner`] cannot wait, so commands are collected, run and printed in
+/// three passes.
 struct Replay {
     commands: Vec<Line>,
     outputs: Option<std::vec::IntoIter<String>>,

@@ -1,14 +1,15 @@
 //! Checks exhaustively that no node holds a lease for a name that meta has given away.
 //!
 //! The model visits each state that joins, rejoins, replacements and removals can reach, up to the numbering of the
-//! nodes. Only the number of completed removals is bounded; any number of nodes may drain. In each state it tries a fence under every partition. Meta is a [`MetaState`], and each node a [`Tally`].
+//! nodes. Only the number of completed removals is bounded; any number of nodes may drain. In each state it tries a
+//! fence under every partition. Meta is a [`MetaState`], and each node a [`Tally`].
 //!
-//! It is harsher than a real cluster. Meta works on any side, however small. After the fence, each node gets the vouches
-//! of all others, and may have learned any older roster.
+//! It is harsher than a real cluster. Meta works on any side, however small. After the fence, each node gets the
+//! vouches of all others, and may have learned any older roster.
 //!
 //! It assumes that each configuration lists all nodes. It also assumes that an operator who removes every node of a
-//! silent side, while it is silent, has stopped them. Not here: time. All older leases have ended when the name is free.
-//! The tests of `MetaState::lease_age_min`, and the scenarios in `owners`, check how long meta waits for that.
+//! silent side, while it is silent, has stopped them. Not here: time. All older leases have ended when the name is
+//! free. The tests of `MetaState::lease_age_min`, and the scenarios in `owners`, check how long meta waits for that.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;

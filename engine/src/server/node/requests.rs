@@ -1,7 +1,7 @@
 //! Answers a node's requests: checks the user's role, admits the request, and dispatches it to its handler.
 //!
-//! A client's SQL runs here, in a session that the node keeps by number. Not here: the handlers (`server::region_server`), and
-//! the connections (`rpc`).
+//! A client's SQL runs here, in a session that the node keeps by number. Not here: the handlers
+//! (`server::region_server`), and the connections (`rpc`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +30,8 @@ use crate::server::membership::check_step;
 use crate::server::region_server::State;
 use crate::types::{Incarnation, NodeId, Sequence};
 
-// Without `#[async_trait]`: under its lifetime bounds the compiler caches no proof of `Send`, and takes 20 s for each of these futures.
+// Without `#[async_trait]`: under its lifetime bounds the compiler caches no proof of `Send`, and takes 20 s for each
+// of these futures.
 impl Handler for Shared {
     fn handle<'s: 'f, 'u: 'f, 'f>(
         &'s self,

@@ -167,7 +167,8 @@ impl RegionServer {
         Ok(region.failure().map_or(taken, |message| Taken::Failed { message }))
     }
 
-    /// Proposes a change in a region of a source that is led here. Rows wait for memory, and for slow fills, as a write does.
+    /// Proposes a change in a region of a source that is led here. Rows wait for memory, and for slow fills, as a write
+    /// does.
     pub(crate) async fn feed(&self, id: RegionId, feed: Feed, within: Duration) -> Result<()> {
         let until = Instant::now() + until_answered(within);
         let (group, region) = self.region(id)?;
@@ -321,7 +322,8 @@ impl RegionServer {
         Ok(checksum)
     }
 
-    /// The replicas that a view or an index backfill reads, and those of views with work of their own, whether they lead or not.
+    /// The replicas that a view or an index backfill reads, and those of views with work of their own, whether they
+    /// lead or not.
     pub(crate) fn feeding(&self) -> Vec<Arc<Replica>> {
         let feeds = |replica: &Arc<Replica>| match &replica.state {
             State::Region(region) => {
@@ -515,7 +517,8 @@ impl RegionServer {
     }
 }
 
-/// Rehearses a write, or refuses it at `until`. The sender then still hears that its timeout was too short, and allows more time.
+/// Rehearses a write, or refuses it at `until`. The sender then still hears that its timeout was too short, and allows
+/// more time.
 async fn rehearse(region: &Region, write: &WriteRequest, until: Instant) -> Result<()> {
     let late = |_| Err(Error::Deadline { waiting_for: "the rows that a write replaces".into() });
     timeout(until.saturating_duration_since(Instant::now()), region.rehearse(write)).await.unwrap_or_else(late)

@@ -12,7 +12,8 @@
 //!
 //! A replica that was closed and then lost can still make the transitions of a closed one. `Dropped` is final.
 //!
-//! A transition here is instantaneous. The disk work around it takes time, and the store's lock `changing` serializes that work.
+//! A transition here is instantaneous. The disk work around it takes time, and the store's lock `changing` serializes
+//! that work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -72,7 +73,8 @@ impl Lifecycle {
     }
 }
 
-/// The replicas that this node knows. Only [`Replicas::set`] writes the fields, and it derives the last two from the first.
+/// The replicas that this node knows. Only [`Replicas::set`] writes the fields, and it derives the last two from the
+/// first.
 #[derive(Default)]
 pub(super) struct Replicas {
     states: BTreeMap<ReplicaId, Lifecycle>,
@@ -146,8 +148,8 @@ impl Replicas {
         true
     }
 
-    /// Keeps the known region and damage of a replica that is recovering already, unless new ones are given. Returns the damage that
-    /// was known.
+    /// Keeps the known region and damage of a replica that is recovering already, unless new ones are given. Returns
+    /// the damage that was known.
     pub(crate) fn mark_recovering(
         &mut self,
         id: ReplicaId,

@@ -312,8 +312,8 @@ impl Replica {
         matches!(&self.state, State::Region(region) if region.is_damaged())
     }
 
-    /// Writes what was applied to files. The flush continues if the caller is dropped. A dropped flush would release its lock while its
-    /// last disk call still runs, and that call could overwrite the files of the next flush.
+    /// Writes what was applied to files. The flush continues if the caller is dropped. A dropped flush would release
+    /// its lock while its last disk call still runs, and that call could overwrite the files of the next flush.
     async fn flush(self: Arc<Self>) -> Result<()> {
         to_its_end(async move {
             match &self.state {

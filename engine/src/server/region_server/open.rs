@@ -305,7 +305,8 @@ impl RegionServer {
         err
     }
 
-    /// Gives a lost replica back to the supervisor when its unreadable log entries can be read again. Runs until it is dropped.
+    /// Gives a lost replica back to the supervisor when its unreadable log entries can be read again. Runs until it is
+    /// dropped.
     pub(super) async fn revive_lost(&self) -> Infallible {
         let mut lost = self.watch_lost();
         let mut backoff = self.context.options.mend_pauses();

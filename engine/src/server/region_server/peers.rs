@@ -1,6 +1,7 @@
 //! Handles beats, and the requests that take voters from a group.
 //!
-//! A member may have the only intact copy. So no move, repair or shrink takes it out before [`RegionServer::check_copy`] succeeds.
+//! A member may have the only intact copy. So no move, repair or shrink takes it out before
+//! [`RegionServer::check_copy`] succeeds.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

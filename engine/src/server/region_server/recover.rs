@@ -30,7 +30,8 @@ impl RegionServer {
         for replica in open {
             let mut status = self.status_of(&replica);
             if status.region == RegionId::META {
-                // A preview promises the applied entries, so their commit must outlast a crash. A bad disk still answers.
+                // A preview promises the applied entries, so their commit must outlast a crash. A bad disk still
+                // answers.
                 let within = Duration::from_millis(self.context.options.rpc_timeout_ms / 4);
                 let _ = timeout(within, replica.group.log().append(Vec::new())).await;
             }

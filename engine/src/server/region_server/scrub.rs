@@ -6,7 +6,8 @@
 //! | A manifest, meta's catalog, or one of the node's small files | The file is written again from memory. |
 //! | A segment of the log | The log goes on in a new one. Its replicas flush, and the segment is deleted (`trim`). |
 //!
-//! The background scrub reads at a bounded rate. A shrink and `ADMIN CHECKSUM` check one replica and the shared files at full speed.
+//! The background scrub reads at a bounded rate. A shrink and `ADMIN CHECKSUM` check one replica and the shared files
+//! at full speed.
 //!
 //! Not read: the files of a closed replica, apart from its entries in the log.
 //!

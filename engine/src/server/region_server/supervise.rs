@@ -1,7 +1,8 @@
 //! Reopens replicas that have failed.
 //!
-//! While the log is sound, a replica is reopened alone, because the others do not share its files. When the log has failed, its state
-//! in memory may be ahead of the disk. [`RegionServer::supervise`] then returns, and the node replaces the whole store.
+//! While the log is sound, a replica is reopened alone, because the others do not share its files. When the log has
+//! failed, its state in memory may be ahead of the disk. [`RegionServer::supervise`] then returns, and the node
+//! replaces the whole store.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -141,8 +142,8 @@ impl RegionServer {
         let reopened = self.try_reopen(id, dead, fetched).await;
         self.replicas().end_recovery(id);
 
-        // Repeat a flush whose new file may have been the damaged one. Otherwise the replica would look intact for a whole
-        // flush interval. It would lead again, and meta would never rebuild it.
+        // Repeat a flush whose new file may have been the damaged one. Otherwise the replica would look intact for a
+        // whole flush interval. It would lead again, and meta would never rebuild it.
         if was_flushing
             && let Ok(replica) = self.replica(id)
             && let State::Region(region) = &replica.state

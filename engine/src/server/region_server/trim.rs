@@ -14,8 +14,8 @@
 //! entries cannot be purged and are rewritten at the end of the log: uncommitted entries of a group without a majority,
 //! and entries that a follower needs after a snapshot in transfer.
 //!
-//! A disk that is nearly full keeps no closed segment. That makes room for the compactions that free more. Nor does it wait
-//! for the flush interval to free the rows of a released pin.
+//! A disk that is nearly full keeps no closed segment. That makes room for the compactions that free more. Nor does it
+//! wait for the flush interval to free the rows of a released pin.
 //!
 //! The check runs every 30 s. The log has hardly grown if it has gained less than a sixteenth of a segment since.
 //!

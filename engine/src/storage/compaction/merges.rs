@@ -1,7 +1,7 @@
 //! Keeps the files that a read opens few (size-tiered compaction within time windows).
 //!
-//! A file belongs to the *window* of its latest time. A window's files form *runs* with disjoint key ranges, so a lookup
-//! reads at most one file of each run. [One rule](super::similar) merges three kinds of parts:
+//! A file belongs to the *window* of its latest time. A window's files form *runs* with disjoint key ranges, so a
+//! lookup reads at most one file of each run. [One rule](super::similar) merges three kinds of parts:
 //!
 //! 1. The runs of a window.
 //! 2. The adjacent small files of a run.
@@ -168,7 +168,8 @@ fn is_large_flush(file: &FileMeta, strategy: &Strategy) -> bool {
     file.level == 0 && is_large(strategy.scale, file.bytes, file.rows)
 }
 
-/// Adjacent files of one run that are due, and have at most `bytes_max`. A file that `may_take` refuses counts as too large.
+/// Adjacent files of one run that are due, and have at most `bytes_max`. A file that `may_take` refuses counts as too
+/// large.
 fn adjacent_files<'a>(
     files: &[&'a FileMeta],
     rule: Rule,

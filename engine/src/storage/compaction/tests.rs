@@ -1,14 +1,14 @@
 //! Golden scripts: `testscripts/compaction/*`. Files are defined and the choice is printed.
 //!
-//! - `unit UNIT`, `strategy [window=N] [active=N] [inactive=N] [small=N] [inputs=N] [output=BYTES] [strict=0|1]`: what is
-//!   not named stays
-//! - `file ID keys=FIRST..LAST times=FIRST..LAST bytes=N [level=N] [rows=N] [sequence=N]`: times in units of the TIME INDEX; none: no TIME INDEX.
-//!   By default a row has one byte
+//! - `unit UNIT`, `strategy [window=N] [active=N] [inactive=N] [small=N] [inputs=N] [output=BYTES] [strict=0|1]`: what
+//!   is not named stays
+//! - `file ID keys=FIRST..LAST times=FIRST..LAST bytes=N [level=N] [rows=N] [sequence=N]`: times in units of the TIME
+//!   INDEX; none: no TIME INDEX. By default a row has one byte
 //! - `drop ID ..`
 //! - `runs`: how all files are cut into runs
 //! - `pick`: the window and its files
-//! - `compact`: picks, and puts as many files of the size of an output as it takes in the place of those, until nothing is
-//!   picked
+//! - `compact`: picks, and puts as many files of the size of an output as it takes in the place of those, until nothing
+//!   is picked
 
 mod aging;
 mod growth;

@@ -221,8 +221,8 @@ impl Disk for Hanging {
     }
 }
 
-/// Runs `work` with the disk ending after 0, 1, 2, .. operations, in both ways, until it is not reached; `check` is called
-/// after each with the disk as it is then and what `work` answered.
+/// Runs `work` with the disk ending after 0, 1, 2, .. operations, in both ways, until it is not reached; `check` is
+/// called after each with the disk as it is then and what `work` answered.
 fn at_every_end<T>(
     prepared: impl Fn() -> MemoryDisk,
     work: impl Fn(Arc<Ending>) -> T,

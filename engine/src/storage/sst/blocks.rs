@@ -1,11 +1,11 @@
 //! Reads a file block by block, through the cache.
 //!
-//! Missed blocks share one decoder if they are many, or if their row group is small. Otherwise each is read from its own
-//! [pages](super::pages). If the cache will not keep such a block, only its key columns are decoded whole. Its other
-//! columns are not even decompressed if it has no wanted row.
+//! Missed blocks share one decoder if they are many, or if their row group is small. Otherwise each is read from its
+//! own [pages](super::pages). If the cache will not keep such a block, only its key columns are decoded whole. Its
+//! other columns are not even decompressed if it has no wanted row.
 //!
-//! An UPDATE reads rows, and then the region looks up some of their columns again. So a read of a few rows leaves them in
-//! the cache as an [`Excerpt`]. A lookup also uses a cached block that has all columns.
+//! An UPDATE reads rows, and then the region looks up some of their columns again. So a read of a few rows leaves them
+//! in the cache as an [`Excerpt`]. A lookup also uses a cached block that has all columns.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -239,8 +239,8 @@ impl<'a> Wanted<'a> {
         }
     }
 
-    /// The positions of the wanted rows among `rows` ascending ones, unless there are more than `most`. `put_key` appends
-    /// the key of a row.
+    /// The positions of the wanted rows among `rows` ascending ones, unless there are more than `most`. `put_key`
+    /// appends the key of a row.
     fn among(self, rows: usize, most: usize, put_key: impl Fn(&mut Vec<u8>, usize)) -> Option<Vec<usize>> {
         let encode = |key: &mut Vec<u8>, row: usize| {
             key.clear();

@@ -2,8 +2,8 @@
 //!
 //! Only key lookups and short reads use it, because a full scan would evict everything and get no hits. The blocks of a
 //! deleted file stay until they are evicted. A sixteenth of the cache holds [merge orders](super::overlap).
-//! Three sixteenths hold [verified bytes](super::fetch) that the next read is likely to need, and the rows that were last
-//! read of missed blocks.
+//! Three sixteenths hold [verified bytes](super::fetch) that the next read is likely to need, and the rows that were
+//! last read of missed blocks.
 
 use std::fmt;
 use std::hash::{BuildHasherDefault, DefaultHasher};

@@ -4,8 +4,9 @@
 //! first. The footer holds an [`Index`] with the schema, the first key of each block, sequences and checksums.
 //!
 //! Every byte is verified before use. The manifest has the footer's checksum, and the footer has that of each column
-//! chunk. If a row group has several blocks, it also has Parquet's offset index and a checksum of each *sector* of 4 KiB,
-//! so that one block can be read alone. (The Parquet library writes no page checksums.) A mismatch is [`Error::Damaged`].
+//! chunk. If a row group has several blocks, it also has Parquet's offset index and a checksum of each *sector* of 4
+//! KiB, so that one block can be read alone. (The Parquet library writes no page checksums.) A mismatch is
+//! [`Error::Damaged`].
 //!
 //! A file contains neither its id nor its replica's, so a raft snapshot can send it unchanged.
 

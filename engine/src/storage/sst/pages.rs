@@ -1,7 +1,7 @@
 //! Decodes one block from its own Parquet pages.
 //!
-//! Parquet's decoder is made for scans. For each column it creates two zstd contexts, and decodes the dictionary even if
-//! the wanted pages do not use it. For one block, that costs more than the rows do. So the pages are fetched and
+//! Parquet's decoder is made for scans. For each column it creates two zstd contexts, and decodes the dictionary even
+//! if the wanted pages do not use it. For one block, that costs more than the rows do. So the pages are fetched and
 //! decompressed here, and Parquet only turns them into arrays.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -34,8 +34,8 @@ const BLOCK_ROWS: usize = 2_048;
 /// and would otherwise decode megabytes of each file for them.
 const BLOCK_BINARY_BYTES: u64 = 512 << 10;
 
-/// With long keys, such a block ends only at the size of this many keys. The index has two keys of each row group, so it
-/// would otherwise be as large as the rows.
+/// With long keys, such a block ends only at the size of this many keys. The index has two keys of each row group, so
+/// it would otherwise be as large as the rows.
 const BLOCK_KEYS: u64 = 8;
 
 /// Approximate size limit of a row group. A scan fetches whole column chunks.
@@ -376,8 +376,8 @@ impl Group {
 
 /// Gives a buffer to each BINARY column whose cells are all empty, as they are in the results of an aggregate.
 ///
-/// Parquet compares each cell with the least and the greatest one. An empty buffer has an address that is not mapped, and
-/// `memcmp` with AVX-512 takes over 100 ns there, even for no bytes.
+/// Parquet compares each cell with the least and the greatest one. An empty buffer has an address that is not mapped,
+/// and `memcmp` with AVX-512 takes over 100 ns there, even for no bytes.
 fn with_mapped_cells(batch: &RecordBatch) -> Result<RecordBatch, ParquetError> {
     let mapped = |column: &ArrayRef| -> ArrayRef {
         let Some(cells) = column.as_binary_opt::<i32>().filter(|cells| cells.values().is_empty()) else {

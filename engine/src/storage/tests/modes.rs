@@ -1,5 +1,5 @@
-//! What the versions of a row come to, in each merge mode and across truncations and expiries, against the shortest model:
-//! the list of all that was written, read from the end.
+//! What the versions of a row come to, in each merge mode and across truncations and expiries, against the shortest
+//! model: the list of all that was written, read from the end.
 
 use std::cmp::Reverse;
 

@@ -1,5 +1,5 @@
-//! Golden scripts: `testscripts/schemas/*`. A table is altered while there are rows in memory and in files, and what is read of them
-//! is printed.
+//! Golden scripts: `testscripts/schemas/*`. A table is altered while there are rows in memory and in files, and what is
+//! read of them is printed.
 //!
 //! - `add NAME TYPE [default=VALUE]`, `drop NAME`, `rename NAME to=NAME`, `widen NAME TYPE`, `default NAME [VALUE]`
 //! - `put NUMBER [NAME=VALUE] ..`, `delete NUMBER`: the number is the row key `k`

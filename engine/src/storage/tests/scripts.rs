@@ -1,8 +1,8 @@
 //! Golden scripts: `testscripts/versions/*`. Rows are written, and what is read of their versions is printed.
 //!
 //! - `mode last_row|last_non_null|append [after=SEQUENCE]`: what the versions of a row come to
-//! - `put KEY [v=NUMBER] [s=TEXT]`, `delete KEY`: each gets the next sequence; a key is `HOST/TIME` with the hosts a and b and the
-//!   times 0 to 2
+//! - `put KEY [v=NUMBER] [s=TEXT]`, `delete KEY`: each gets the next sequence; a key is `HOST/TIME` with the hosts a
+//!   and b and the times 0 to 2
 //! - `truncate`, `expire TIME`
 //! - `freeze`, `flush`
 //! - `compact [FILE ..] [horizon=SEQUENCE]`: these files, or all; what only older reads see goes

@@ -4,7 +4,8 @@
 //! sorted chunks, without lookups. A chunk is a row of part 2, keyed by its first group. At the end of the fill, each
 //! `Settle` entry merges the first chunks. It folds the groups that no later chunk can have, and stores the rest again.
 //!
-//! A small batch is stored too where it meets the deferred groups. Otherwise it could retract a row that is not folded yet.
+//! A small batch is stored too where it meets the deferred groups. Otherwise it could retract a row that is not folded
+//! yet.
 //!
 //! A view with MIN, MAX or DISTINCT cannot defer its batches.
 //!

@@ -1,8 +1,8 @@
 //! Applies changes to a top-N.
 //!
-//! Part 2 holds every [candidate](Change) of a partition, in order. Part 1 holds their number and a *bound*: the winners
-//! are exactly the candidates up to it. Part 0 shows the winners. Each changed row moves the bound by at most one
-//! candidate, so an entry's writes are bounded by its batch. A change beyond the bound reads no candidate.
+//! Part 2 holds every [candidate](Change) of a partition, in order. Part 1 holds their number and a *bound*: the
+//! winners are exactly the candidates up to it. Part 0 shows the winners. Each changed row moves the bound by at most
+//! one candidate, so an entry's writes are bounded by its batch. A change beyond the bound reads no candidate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -88,8 +88,8 @@ type Moved = (BTreeSet<Vec<u8>>, Option<Vec<u8>>);
 
 /// Moves the bound of each partition that has too many winners.
 ///
-/// In part 2 the winners lie among the losers, so reading them decodes most of the view. Part 0 has them side by side. It
-/// lacks those that a filter or an error hides, and only their partitions read part 2.
+/// In part 2 the winners lie among the losers, so reading them decodes most of the view. Part 0 has them side by side.
+/// It lacks those that a filter or an error hides, and only their partitions read part 2.
 async fn evictions<'a>(
     partitions: &[Partition<'a>],
     limit: i64,

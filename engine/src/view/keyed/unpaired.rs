@@ -1,9 +1,9 @@
 //! Fills a large join by a merge sort.
 //!
 //! If a side is not read in the order of the join key, each of its batches looks up rows all over the other side. The
-//! fill then takes quadratic time. Instead such batches are stored in sorted chunks, without lookups. A chunk is a hidden
-//! row, keyed by its first join key and its number. At the end of the fill, each `Settle` entry merges the first chunks
-//! of one side. It joins the changes that precede all other chunks, and stores the rest again.
+//! fill then takes quadratic time. Instead such batches are stored in sorted chunks, without lookups. A chunk is a
+//! hidden row, keyed by its first join key and its number. At the end of the fill, each `Settle` entry merges the first
+//! chunks of one side. It joins the changes that precede all other chunks, and stores the rest again.
 //!
 //! The changes of a key keep their order, because the rest of a chunk keeps the chunk's number. Once a side has chunks,
 //! all its later changes are stored too, unless the merge has passed their key.

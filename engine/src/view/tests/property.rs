@@ -17,7 +17,8 @@ type Table = BTreeMap<i64, Vec<Value>>;
 /// The row that is at a key from now on; none: it is deleted.
 type Step = (i64, Option<Vec<Value>>);
 
-/// Those whose queries can always be computed. (DataFusion computes the second operand of AND where the first one is false.)
+/// Those whose queries can always be computed. (DataFusion computes the second operand of AND where the first one is
+/// false.)
 const VIEWS: &[&str] = &[
     "filter",
     "project",
@@ -155,7 +156,8 @@ proptest! {
         }
     }
 
-    /// However it came there: broken are the groups of which nothing can be computed of the rows that are there, and no others.
+    /// However it came there: broken are the groups of which nothing can be computed of the rows that are there, and no
+    /// others.
     #[test]
     fn a_view_that_is_filled_hides_what_cannot_be_computed(
         steps in prop::collection::vec(step(), 0..40),

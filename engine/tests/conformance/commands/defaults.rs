@@ -26,7 +26,8 @@ impl Local {
     }
 }
 
-/// A store and its file `node.toml`, without TLS. The test holds its port, so a node that passes its checks fails to bind.
+/// A store and its file `node.toml`, without TLS. The test holds its port, so a node that passes its checks fails to
+/// bind.
 fn plain_node() -> (Local, TcpListener) {
     let (local, held) = (Local::secure(), TcpListener::bind("127.0.0.1:0").unwrap());
     local.write("node.toml", plain_config(held.local_addr().unwrap().port()));

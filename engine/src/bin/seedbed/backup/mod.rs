@@ -1,8 +1,8 @@
 //! `seedbed backup` and `seedbed restore`.
 //!
-//! A backup is a folder: one Parquet file for each region, and a [`manifest`] with the definitions as SQL, the offsets of
-//! sources and the names of ingested files. Both commands run a frontend in their own process,
-//! which reads and writes at the leaders and follows them through failures.
+//! A backup is a folder: one Parquet file for each region, and a [`manifest`] with the definitions as SQL, the offsets
+//! of sources and the names of ingested files. Both commands run a frontend in their own process, which reads and
+//! writes at the leaders and follows them through failures.
 
 mod definitions;
 mod intake;

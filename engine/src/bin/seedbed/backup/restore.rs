@@ -1,8 +1,8 @@
 //! `seedbed restore`
 //!
 //! It changes nothing until it has verified every file and found every name free. Then it creates the users, so that
-//! no row is ever open to a stranger. It loads the tables and the sources, and creates the views, the indexes and the sinks.
-//! It never drops or replaces anything.
+//! no row is ever open to a stranger. It loads the tables and the sources, and creates the views, the indexes and the
+//! sinks. It never drops or replaces anything.
 
 use std::path::Path;
 use std::time::Duration;
@@ -258,8 +258,8 @@ impl Run<'_> {
         })
     }
 
-    /// A view's `fill_rate_limit` protects the clients of its tables, and restored tables have none yet. Only the job loses
-    /// the limit. The definition keeps it for a later REFILL.
+    /// A view's `fill_rate_limit` protects the clients of its tables, and restored tables have none yet. Only the job
+    /// loses the limit. The definition keeps it for a later REFILL.
     async fn lift_rate_limits(&self, views: &[Definition]) -> Result<()> {
         let limited = "SELECT job_id, object FROM sys.fills \
                        WHERE kind = 'materialized view' AND state = 'filling' AND rate_limit IS NOT NULL";

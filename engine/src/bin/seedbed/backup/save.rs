@@ -6,8 +6,8 @@
 //! 4. It releases the pins, also after an error or a signal.
 //! 5. It writes the manifest.
 //!
-//! So a backup is one moment, with every write that was acknowledged before it began. If a table is altered or dropped before it is read, the
-//! backup starts again. So it does if a region no longer knows the answer of step 2.
+//! So a backup is one moment, with every write that was acknowledged before it began. If a table is altered or dropped
+//! before it is read, the backup starts again. So it does if a region no longer knows the answer of step 2.
 
 use std::collections::BTreeMap;
 use std::path::Path;

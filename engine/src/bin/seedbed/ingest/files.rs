@@ -90,7 +90,8 @@ fn walk(
     let mut paths = entries.collect::<std::io::Result<Vec<_>>>().map_err(failed)?;
     paths.sort();
     for path in paths {
-        // Writers keep their markers, checksums and unfinished files under such names: `_SUCCESS`, `.part-0.crc`, `_temporary`.
+        // Writers keep their markers, checksums and unfinished files under such names: `_SUCCESS`, `.part-0.crc`,
+        // `_temporary`.
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         if name.starts_with('.') || (name.starts_with('_') && !name.contains('=')) {
             continue;

@@ -1,5 +1,5 @@
-//! Recognizes the files of table formats such as Iceberg. They are Parquet files, but only the table's log says which of
-//! their rows are current. The others were deleted or replaced.
+//! Recognizes the files of table formats such as Iceberg. They are Parquet files, but only the table's log says which
+//! of their rows are current. The others were deleted or replaced.
 #![expect(clippy::disallowed_methods, reason = "a user's files are not in a store")]
 
 use std::collections::BTreeSet;

@@ -1,10 +1,10 @@
 //! Chooses the name under which a table remembers a file, so that one file is written once, whatever path leads to it.
 //!
 //! 1. A new file gets its canonical path.
-//! 2. If a remembered name leads to the file, the file keeps that name. That covers hard links, and the relative paths that
-//!    earlier releases stored.
-//! 3. A file that was moved or copied has only its checksum left. That cannot tell it from another file with the same rows,
-//!    so the user decides.
+//! 2. If a remembered name leads to the file, the file keeps that name. That covers hard links, and the relative paths
+//!    that earlier releases stored.
+//! 3. A file that was moved or copied has only its checksum left. That cannot tell it from another file with the same
+//!    rows, so the user decides.
 #![expect(clippy::disallowed_methods, reason = "a user's files are not in a store")]
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -20,7 +20,8 @@ pub struct Printer {
 }
 
 impl Printer {
-    /// Scripts parse the tables that statements in the arguments print without `--format`. NULL stays an empty cell there.
+    /// Scripts parse the tables that statements in the arguments print without `--format`. NULL stays an empty cell
+    /// there.
     pub fn new(format: Option<Format>, null: Option<String>, has_arguments: bool) -> Printer {
         let is_parsed = format.is_none() && has_arguments && !std::io::stdout().is_terminal();
         Printer { format: format.unwrap_or(Format::Table), null: null.or(is_parsed.then(String::new)) }

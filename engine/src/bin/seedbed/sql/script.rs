@@ -2,8 +2,8 @@
 //!
 //! It does not use the parser's tokenizer, whose tokens take a hundred times the memory of a large script.
 
-/// The statements of `script`, as slices of it. Comments between statements are left out. A quote or comment that is never
-/// closed becomes part of the last statement, so the parser reports it.
+/// The statements of `script`, as slices of it. Comments between statements are left out. A quote or comment that is
+/// never closed becomes part of the last statement, so the parser reports it.
 pub fn split_statements(script: &str) -> Vec<&str> {
     let mut statements = Vec::new();
     let (mut start, mut at) = (None, 0);

@@ -1,7 +1,8 @@
 //! The first user of a local cluster, and how a PostgreSQL client logs in.
 //!
-//! The password is only in the file `pgpass`, in libpq's format. It is never printed: other users could read it in a log, or in the
-//! arguments of psql. The file is written before the user is created, so an interruption loses no password.
+//! The password is only in the file `pgpass`, in libpq's format. It is never printed: other users could read it in a
+//! log, or in the arguments of psql. The file is written before the user is created, so an interruption loses no
+//! password.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

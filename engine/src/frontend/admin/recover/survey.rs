@@ -1,4 +1,5 @@
-//! Decides from the nodes' inventories which regions have lost their majority, and which replica of each survives. Pure.
+//! Decides from the nodes' inventories which regions have lost their majority, and which replica of each survives.
+//! Pure.
 //!
 //! A recovery of meta takes each region's members from its newest open log. That log may be a former member's. It is
 //! current if a majority of its voters is open, because each later change would be in one of their logs. Otherwise the
@@ -165,7 +166,8 @@ impl Survey {
                 is_decisive && self.open.contains_key(&region) && !self.has_voters_of(def)
             });
 
-            // Both may have missed a move, which gives its replica a higher id. One that cannot open has no known region.
+            // Both may have missed a move, which gives its replica a higher id. One that cannot open has no known
+            // region.
             let last = members.map(|(id, _)| id).max();
             let closed = self.closed.iter().filter(|((_, of), _)| *of == region);
             let closed = closed.flat_map(|((node, _), replicas)| replicas.iter().map(move |id| (id, node)));
@@ -241,7 +243,8 @@ impl Survey {
             self.with_entries(region).all(|one| !def.replicas.contains_key(&one.status.replica))
                 && 2 * def.replicas.keys().filter(|id| self.may_open(id)).count() > def.replicas.len()
         };
-        // A majority that is being opened may have rows that the others lack. To give it up, the operator names its nodes.
+        // A majority that is being opened may have rows that the others lack. To give it up, the operator names its
+        // nodes.
         let is_opening = |def: &RegionDef| {
             2 * def.replicas.keys().filter(|id| self.opening.contains_key(id)).count() > def.replicas.len()
         };

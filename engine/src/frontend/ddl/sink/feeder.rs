@@ -68,7 +68,8 @@ impl Session {
         Ok(())
     }
 
-    /// Whether several of `rows` have one key. None: there is no row or key, or the query fails, for example for lack of memory.
+    /// Whether several of `rows` have one key. None: there is no row or key, or the query fails, for example for lack
+    /// of memory.
     async fn has_duplicates(&self, rows: &str, key: &[String], deadline: Deadline) -> Option<bool> {
         if key.is_empty() {
             return None;
@@ -198,8 +199,8 @@ impl Sink {
         lineage.attempt.is_none() || status.is_some_and(is_untouched)
     }
 
-    /// Fails if a reader could take a key with the columns of `schema` for an earlier one with other bytes. `query` is that
-    /// of the feeder, if it is a view. Returns the earlier types that such a feeder leaves behind.
+    /// Fails if a reader could take a key with the columns of `schema` for an earlier one with other bytes. `query` is
+    /// that of the feeder, if it is a view. Returns the earlier types that such a feeder leaves behind.
     pub(super) fn check_spelling(&self, schema: &Schema, query: Option<&str>) -> Result<FormerKeyTypes> {
         let own = &self.status.view.schema;
         let mut sent = self.def.heritage().former_key_types;

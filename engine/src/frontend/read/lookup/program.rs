@@ -1,6 +1,7 @@
 //! The compiled expressions of statements by key, and a node's cache of them.
 //!
-//! The planner plans a [`Shape`] once, as a query. The filters and projections of that plan then run on each execution's row.
+//! The planner plans a [`Shape`] once, as a query. The filters and projections of that plan then run on each
+//! execution's row.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};

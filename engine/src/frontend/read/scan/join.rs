@@ -1,8 +1,8 @@
 //! A hash join that reads its smaller side first, and gives the keys of that side to a scan of the other.
 //!
 //! There are no statistics. So the join guesses from the conditions which side is smaller, and reads the start of that
-//! side. If the side ends there, it becomes the hash table. Otherwise the rows that were read are put back. A wrong guess
-//! therefore costs no second read, and no large hash table.
+//! side. If the side ends there, it becomes the hash table. Otherwise the rows that were read are put back. A wrong
+//! guess therefore costs no second read, and no large hash table.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -246,8 +246,8 @@ fn with_keys(plan: &Plan, at: usize, keys: &[ArrayRef]) -> Result<Option<Plan>> 
     replace_children_if_necessary(plan.clone(), inputs).map(Some)
 }
 
-/// The input of `plan` that its column `at` comes from, and the column there. None unless leaving out the rows with some
-/// value there only removes the rows with that value here.
+/// The input of `plan` that its column `at` comes from, and the column there. None unless leaving out the rows with
+/// some value there only removes the rows with that value here.
 fn origin(plan: &Plan, at: usize) -> Option<(usize, usize)> {
     if let Some(input) = row_by_row(plan) {
         return Some((0, input_column(plan, at, |expr| key_column(expr, &input.schema()))?));

@@ -58,7 +58,8 @@ pub(super) fn first_rows(plan: &Plan, sort: &SortExec) -> Result<Option<Plan>> {
     with_walks(plan, scan, vec![walk]).map(Some)
 }
 
-/// Lets the scan below `aggregate`, which is `plan`, read only the rows at its ends. None: the aggregate needs others too.
+/// Lets the scan below `aggregate`, which is `plan`, read only the rows at its ends. None: the aggregate needs others
+/// too.
 pub(super) fn extremes(plan: &Plan, aggregate: &AggregateExec) -> Result<Option<Plan>> {
     let is_total = matches!(aggregate.mode(), AggregateMode::Single | AggregateMode::Partial)
         && aggregate.group_expr().is_true_no_grouping()
@@ -99,8 +100,8 @@ fn sort_key<'a>(mut plan: &'a Plan, expr: &Arc<dyn PhysicalExpr>, options: SortO
     Some(SortKey { at, column: plan.downcast_ref::<RegionScan>()?.column(at)?, options })
 }
 
-/// The access that is sorted by most of `keys`, and their number. It must be as narrow as the best one, because a walk may
-/// have to read all of it.
+/// The access that is sorted by most of `keys`, and their number. It must be as narrow as the best one, because a walk
+/// may have to read all of it.
 fn access_for<'a>(scan: &'a RegionScan, keys: &[SortKey]) -> Option<(Access<'a>, usize)> {
     let all = Access::all(&scan.source, &scan.predicates);
     let narrowest = all.iter().map(|access| access.narrowed).max()?;

@@ -1,7 +1,8 @@
 //! The rewrite of a finished physical plan that shortens its scans.
 //!
 //! DataFusion's own pushdowns do not get there. Its filter passes no order on, and its dynamic filters find columns by
-//! name, which mixes up the sides of a self-join. The rewrite changes no claim about order, so nothing is planned again.
+//! name, which mixes up the sides of a self-join. The rewrite changes no claim about order, so nothing is planned
+//! again.
 
 use std::sync::Arc;
 
@@ -43,7 +44,8 @@ pub(super) fn row_by_row(plan: &Plan) -> Option<&Plan> {
     if is_row_by_row && plan.fetch().is_none() { plan.children().pop() } else { None }
 }
 
-/// The input column of a [`row_by_row`] operator that its column `at` comes from. `column_of` finds it in an expression.
+/// The input column of a [`row_by_row`] operator that its column `at` comes from. `column_of` finds it in an
+/// expression.
 pub(super) fn input_column(
     plan: &Plan,
     at: usize,

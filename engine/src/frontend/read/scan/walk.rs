@@ -2,9 +2,10 @@
 //!
 //! # Invariants
 //!
-//! * A walk stops only when enough of the region's *own* rows have passed the filters, and no unread row ties with them.
-//!   The first rows of the table are then among those that the regions have returned.
-//! * All pages of a region are read at one sequence, and their positions are keys. So any replica can serve the next one.
+//! * A walk stops only when enough of the region's *own* rows have passed the filters, and no unread row ties with
+//!   them. The first rows of the table are then among those that the regions have returned.
+//! * All pages of a region are read at one sequence, and their positions are keys. So any replica can serve the next
+//!   one.
 //! * A region may answer any page of an index with a scan instead. All its rows are then returned, each of them once.
 
 use std::collections::VecDeque;
@@ -193,7 +194,8 @@ impl Part {
     }
 }
 
-/// Splits sorted `rows` after the ties of the first row, and before those of the last. The walk can stop at those places.
+/// Splits sorted `rows` after the ties of the first row, and before those of the last. The walk can stop at those
+/// places.
 fn pieces(rows: &RecordBatch, ties: &[usize]) -> Vec<Piece> {
     if ties.is_empty() {
         return vec![Piece { rows: rows.clone(), first: Key::default(), last: Key::default() }];
