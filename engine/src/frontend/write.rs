@@ -139,33 +139,7 @@ impl Frontend {
                 Err(_) => break,
             }
         }
-        let mut failures = Vec::new();
-        let mut in_part = false;
-        for part in parts {
-            written.rows += part.rows;
-            if !part.refused.is_empty() {
-                written.refused.insert(part.region.id, part.refused);
-            }
-            match part.failure {
-                None if part.rows > 0 => {
-                    written.regions.insert(part.region.id);
-                }
-                None => {}
-                Some(failure) if part.rows > 0 => {
-                    in_part = true;
-                    let (region, all) = (part.region.id, part.chunks + part.left.len());
-                    let message = format!("region {region} applied only {} of {all} pieces: {failure}", part.chunks);
-                    failures.push(Error::Unknown { message });
-                }
-                Some(failure) => failures.push(failure),
-            }
-        }
-        // Report an unknown outcome before a certain failure.
-        failures.sort_by_key(|err| !err.may_have_applied());
-        match failures.into_iter().next() {
-            None => Ok(()),
-            Some(failure) => Err(written.failed(failure, in_part)),
-        }
+        written.add(parts)
     }
 
     /// The pieces of `images` for each region, with the region's position in `table`.
@@ -410,6 +384,37 @@ impl Part<'_> {
 }
 
 impl Written {
+    /// Counts the rows of finished parts. Fails if any part has.
+    fn add(&mut self, parts: Vec<Part<'_>>) -> Result<()> {
+        let mut failures = Vec::new();
+        let mut in_part = false;
+        for part in parts {
+            self.rows += part.rows;
+            if !part.refused.is_empty() {
+                self.refused.insert(part.region.id, part.refused);
+            }
+            match part.failure {
+                None if part.rows > 0 => {
+                    self.regions.insert(part.region.id);
+                }
+                None => {}
+                Some(failure) if part.rows > 0 => {
+                    in_part = true;
+                    let (region, all) = (part.region.id, part.chunks + part.left.len());
+                    let message = format!("region {region} applied only {} of {all} pieces: {failure}", part.chunks);
+                    failures.push(Error::Unknown { message });
+                }
+                Some(failure) => failures.push(failure),
+            }
+        }
+        // Report an unknown outcome before a certain failure.
+        failures.sort_by_key(|err| !err.may_have_applied());
+        match failures.into_iter().next() {
+            None => Ok(()),
+            Some(failure) => Err(self.failed(failure, in_part)),
+        }
+    }
+
     /// The error of a statement that stopped at `failure`.
     pub(crate) fn failed(&self, failure: Error, in_part: bool) -> Error {
         let cause = match failure {

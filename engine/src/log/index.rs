@@ -95,6 +95,8 @@ impl Index {
         let replica = self.replicas.entry(id).or_default();
         let segment = place.segment;
         replica.newest = segment;
+        let Payload { len: payload_len, crc: payload_crc, is_rotten, .. } = payload;
+        let slot = |term| Slot { term, place, payload_len, payload_crc, is_rotten };
         match *change {
             Change::Entry(entry) => {
                 if entry.index < replica.next() {
@@ -109,8 +111,7 @@ impl Index {
                     replica.first = entry.index;
                 }
 
-                let Payload { len: payload_len, crc: payload_crc, is_rotten, .. } = payload;
-                replica.push(Slot { term: entry.term, place, payload_len, payload_crc, is_rotten }, totals);
+                replica.push(slot(entry.term), totals);
                 if is_rotten {
                     replica.rotten.insert(entry.index);
                 }
@@ -119,24 +120,7 @@ impl Index {
                     replica.recent.push_back(bytes);
                 }
             }
-            Change::Again(entry) => {
-                let Payload { len: payload_len, crc: payload_crc, is_rotten, .. } = payload;
-                let slot = Slot { term: entry.term, place, payload_len, payload_crc, is_rotten };
-                if replica.slot(entry.index).is_some_and(|known| known.term == entry.term) {
-                    replica.moved(entry.index, slot, totals);
-                } else if entry.index + 1 == replica.first && !replica.entries.is_empty() {
-                    // The original's segment is deleted. Copies are written last entry first.
-                    replica.push_front(slot, totals);
-                } else {
-                    replica.keep(0, totals);
-                    replica.first = entry.index;
-                    replica.push(slot, totals);
-                }
-                match is_rotten {
-                    true => replica.rotten.insert(entry.index),
-                    false => replica.rotten.remove(&entry.index),
-                };
-            }
+            Change::Again(entry) => replica.put_copy(entry.index, slot(entry.term), totals),
             Change::Truncate { from } => {
                 let kept = from.saturating_sub(replica.first);
                 if kept < replica.entries.len() as u64 {
@@ -345,6 +329,25 @@ impl Replica {
         self.entries.push_front(slot);
         self.first -= 1;
         *totals.live.entry(slot.place.segment).or_default() += 1;
+    }
+
+    /// Records that the entry at `index` was written again, to `slot`.
+    fn put_copy(&mut self, index: u64, slot: Slot, totals: &mut Totals) {
+        let is_rotten = slot.is_rotten;
+        if self.slot(index).is_some_and(|known| known.term == slot.term) {
+            self.moved(index, slot, totals);
+        } else if index + 1 == self.first && !self.entries.is_empty() {
+            // The original's segment is deleted. Copies are written last entry first.
+            self.push_front(slot, totals);
+        } else {
+            self.keep(0, totals);
+            self.first = index;
+            self.push(slot, totals);
+        }
+        match is_rotten {
+            true => self.rotten.insert(index),
+            false => self.rotten.remove(&index),
+        };
     }
 
     /// Points an entry to its rewritten copy.
