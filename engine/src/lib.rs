@@ -101,7 +101,7 @@
 //!    and backs off, until it has a final answer or the deadline passes.
 //! 6. `rpc::router::Router::call` calls its own node directly. For another node, `rpc::Peers::call` sends a checksummed
 //!    frame on the connection of the request's `rpc::Lane`. There `rpc::serve` reads the
-//!    [`Request`](protocol::Request), and `Shared::answer` (in `server::node::requests`) dispatches it.
+//!    [`Request`](protocol::Request), and `Shared::answer` (in `server::node::requests`) passes its `protocol::RegionRequest` to `RegionServer::handle`.
 //! 7. `RegionServer::write` (in `server::region_server::handlers`) refuses the write unless the replica leads.
 //!    `server::lease::Lease::admit` waits for the node's lease, and refuses a replica that meta has ended.
 //!    `region::Region::admit` waits for memory in the node's `region::Buffer` and for a slot among the writes in

@@ -14,7 +14,7 @@ use engine::frontend::{Output, Session};
 use engine::net::OsNet;
 use engine::options::Options;
 use engine::protocol::meta::{MetaAnswer, MetaRequest, ViewPhase};
-use engine::protocol::{Request, Response};
+use engine::protocol::{RegionRequest, Request, Response};
 use engine::server::{Node, NodeConfig, Seams};
 use engine::types::{NodeId, RegionId};
 use seedbed_io::runtime::os::runtime::Runtime;
@@ -178,8 +178,7 @@ impl One {
             let newest = status[0].sequence;
             for view in views {
                 loop {
-                    let asked =
-                        self.node.handle(NodeId(0), Request::Positions { region: *view }, WITHIN).await.unwrap();
+                    let asked = self.node.handle(NodeId(0), RegionRequest::Positions.to(*view), WITHIN).await.unwrap();
                     let Response::Positions(found) = asked else {
                         panic!("another answer than to the request: {asked:?}")
                     };
@@ -218,7 +217,7 @@ async fn node(folder: &Path, config: NodeConfig, events: Events, clock: Arc<dyn 
     let within = Duration::from_secs(10);
     while bootstraps
         && node
-            .handle(NodeId(0), Request::InitGroup { region: RegionId::META, members: members.clone() }, within)
+            .handle(NodeId(0), RegionRequest::InitGroup { members: members.clone() }.to(RegionId::META), within)
             .await
             .is_err()
     {

@@ -20,7 +20,7 @@ use super::plan::{self, Next, Target, Window};
 use crate::catalog::TableDef;
 use crate::error::{Error, Result};
 use crate::protocol::region::Taken;
-use crate::protocol::{Request, Response};
+use crate::protocol::{RegionRequest, Request, Response};
 use crate::raft::Group;
 use crate::region::command::{Command, LegAnswer, decode_answer};
 use crate::region::cut::hold::Hold;
@@ -178,7 +178,7 @@ impl<'a> FillExecutor<'a> {
     async fn fence(&self, leg: &LegState) -> Result<BTreeMap<RegionId, Target>, End> {
         let source = self.feeder_leg();
         let fence = |region: RegionId| async move {
-            match self.ask(&leg.view, region, Request::Fence { region, source, epoch: self.epoch }).await? {
+            match self.ask(&leg.view, region, RegionRequest::Fence { source, epoch: self.epoch }.to(region)).await? {
                 Taken::At(position, read) => Ok((region, Target { position, read, sent: None })),
                 other => Err(self.refused(other)),
             }

@@ -29,7 +29,7 @@ use super::session::OpenStatement;
 use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::region::{WriteAnswer, WriteRequest};
-use crate::protocol::{Request, Response};
+use crate::protocol::{RegionRequest, Response};
 use crate::sql::to_column;
 use crate::task::join_all;
 use crate::types::{
@@ -317,11 +317,11 @@ impl Frontend {
                 acknowledged: open.acknowledged(),
                 file: file.clone(),
             };
-            let request = Request::Write { region: region.id, write, lock };
+            let request = RegionRequest::Write { write, lock }.to(region.id);
             let mut answer = self.routes().region(region, &request, deadline).await;
             if answer.uncertain && matches!(answer.result, Err(Error::SessionExpired { .. })) {
                 // After a recovery, the attempt without an answer has mostly gone to a lost node.
-                let confirm = Request::ConfirmFenced { region: region.id, write: id };
+                let confirm = RegionRequest::ConfirmFenced { write: id }.to(region.id);
                 answer.uncertain = Box::pin(self.routes().region(region, &confirm, deadline)).await.result.is_err();
             }
             match answer.result {

@@ -36,7 +36,7 @@ use super::command::{Progress, Reached, StatementId, Step};
 use super::view::{After, Doing, ViewWork};
 use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::{ProcedureRef, Replacement, Request, Response};
+use crate::protocol::{ProcedureRef, RegionRequest, Replacement, Request, Response};
 use crate::types::{IndexId, NodeId, ProcedureId, RegionId, ReplicaId, Schema, TableId};
 
 /// A procedure that has not ended.
@@ -284,11 +284,11 @@ impl Procedure {
                 let Subject::Whole(table) = &self.subject else { return Vec::new() };
                 self.of_replicas(open, |region, replica| {
                     let table = Box::new(table.of_region(region.id));
-                    Request::CreateReplica { region: region.id, replica, table, by }
+                    RegionRequest::CreateReplica { replica, table, by }.to(region.id)
                 })
             }
             ProcedureState::ReplicasCreated { missing, open } => self.of_regions(open, missing, attempt, |region| {
-                Request::InitGroup { region: region.id, members: region.replicas.clone() }
+                RegionRequest::InitGroup { members: region.replicas.clone() }.to(region.id)
             }),
             ProcedureState::GroupsFormed { missing, open } => {
                 self.of_regions(open, missing, attempt, |region| Request::Status { region: Some(region.id) })
@@ -296,17 +296,17 @@ impl Procedure {
             ProcedureState::Undoing { open, .. }
             | ProcedureState::Unpublished { open, .. }
             | ProcedureState::Dropping { open } => {
-                self.of_replicas(open, |region, replica| Request::DropReplica { region: region.id, replica, by })
+                self.of_replicas(open, |region, replica| RegionRequest::DropReplica { replica, by }.to(region.id))
             }
             ProcedureState::Altering { schema, open } => self.of_regions(open, &BTreeSet::new(), attempt, |region| {
-                Request::Alter { region: region.id, by, schema: schema.clone() }
+                RegionRequest::Alter { by, schema: schema.clone() }.to(region.id)
             }),
             ProcedureState::Indexing { open, .. } => {
                 // Only the leader can reply, and a client may be waiting, so ask all replicas at once.
                 let regions = self.subject.regions().iter().filter(|region| open.contains(&region.id));
                 let asked = |region: &RegionDef| {
                     let region_id = region.id;
-                    let request = Request::Indexes { region: region_id };
+                    let request = RegionRequest::Indexes.to(region_id);
                     let nodes: Vec<NodeId> = region.replicas.values().copied().collect();
                     let target = Target::Region(region_id);
                     nodes.into_iter().map(move |node| Action { target, node, request: request.clone() })
@@ -315,35 +315,31 @@ impl Procedure {
             }
             ProcedureState::Truncating { open } => {
                 // The first replica is often the leader. Each further attempt tries the next.
-                self.of_regions(open, &BTreeSet::new(), attempt, |region| Request::Truncate { region: region.id, by })
+                self.of_regions(open, &BTreeSet::new(), attempt, |region| RegionRequest::Truncate { by }.to(region.id))
             }
             ProcedureState::Making(Move { region, change }) => {
                 let Subject::Whole(table) = &self.subject else { return Vec::new() };
                 let ((replica, node), table) = (change.joins, Box::new(table.of_region(*region)));
-                let request = Request::CreateReplica { region: *region, replica, table, by };
+                let request = RegionRequest::CreateReplica { replica, table, by }.to(*region);
                 vec![Action { target: Target::Replica(replica), node, request }]
             }
-            ProcedureState::Joining(of) => self.of_members(of, |Move { region, change }| Request::AddLearner {
-                region: *region,
-                change: change.clone(),
-                by,
+            ProcedureState::Joining(of) => self.of_members(of, |Move { region, change }| {
+                RegionRequest::AddLearner { change: change.clone(), by }.to(*region)
             }),
-            ProcedureState::Switching(of) => self.of_members(of, |Move { region, change }| Request::ChangeMembers {
-                region: *region,
-                change: change.clone(),
-                by,
+            ProcedureState::Switching(of) => self.of_members(of, |Move { region, change }| {
+                RegionRequest::ChangeMembers { change: change.clone(), by }.to(*region)
             }),
             ProcedureState::Retracting { of, .. } => self.of_members(of, |Move { region, change }| {
-                Request::RemoveLearner { region: *region, change: change.clone(), by }
+                RegionRequest::RemoveLearner { change: change.clone(), by }.to(*region)
             }),
             ProcedureState::Leaving(Move { region, change }) => {
                 let (replica, node) = change.leaves;
-                let request = Request::DropReplica { region: *region, replica, by };
+                let request = RegionRequest::DropReplica { replica, by }.to(*region);
                 vec![Action { target: Target::Replica(replica), node, request }]
             }
             ProcedureState::Withdrawing { of: Move { region, change }, .. } => {
                 let (replica, node) = change.joins;
-                let request = Request::DropReplica { region: *region, replica, by };
+                let request = RegionRequest::DropReplica { replica, by }.to(*region);
                 vec![Action { target: Target::Replica(replica), node, request }]
             }
         }

@@ -21,7 +21,7 @@ use super::procedure::{Action, Target};
 use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::region::{LegStatus, ViewChange};
-use crate::protocol::{ProcedureRef, Request, Response};
+use crate::protocol::{ProcedureRef, RegionRequest, Request, Response};
 use crate::types::{NodeId, ProcedureId, RegionId, TableId, Timestamp};
 
 /// A view's state and the settings of its fill.
@@ -174,14 +174,14 @@ impl ViewWork {
             (Doing::Attaching, Some(feeder)) => {
                 ViewChange::Attach { legs: feeder.legs.clone(), view: Box::new(view.clone()) }
             }
-            (Doing::Filling, Some(_)) => return Some(Request::Legs { region, level: Some(view.id) }),
+            (Doing::Filling, Some(_)) => return Some(RegionRequest::Legs { level: Some(view.id) }.to(region)),
             (Doing::Controlling { is_paused, rate_limit }, Some(_)) => {
                 ViewChange::Control { view: view.id, is_paused: *is_paused, rate_limit: *rate_limit }
             }
             (Doing::Detaching(_), Some(_)) => ViewChange::Detach { view: view.id },
             _ => return None,
         };
-        Some(Request::View { region, change, by })
+        Some(RegionRequest::View { change, by }.to(region))
     }
 
     /// The error of a region that has failed instead of becoming ready, if any.

@@ -18,7 +18,6 @@ pub struct CutId {
 /// Asks a region's leader for its state, and for the progress of the legs that read it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
-    pub(crate) region: RegionId,
     /// The views whose legs count.
     pub(crate) readers: BTreeSet<TableId>,
     pub(crate) goal: Goal,

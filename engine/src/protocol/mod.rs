@@ -1,7 +1,7 @@
 //! The messages between nodes, as plain data. A frame carries a [`Request`] or the `Result` of a [`Response`], encoded
 //! by postcard.
 //!
-//! [`region`] has the payloads of requests to a region, and [`meta`] those of requests to meta.
+//! A [`RegionRequest`] goes to one region. [`region`] has its payloads, and [`meta`] those of requests to meta.
 //!
 //! Not here: framing and connections ([`rpc`](crate::rpc)), and the handlers ([`server`](crate::server)).
 
@@ -15,6 +15,7 @@ pub mod lock;
 pub mod meta;
 pub mod readiness;
 pub mod region;
+mod region_request;
 mod request;
 mod response;
 pub(crate) mod roster;
@@ -22,7 +23,8 @@ pub mod sink;
 pub mod source;
 pub mod trash;
 
-pub use self::kind::{Kind, Subkind};
+pub use self::kind::Kind;
+pub use self::region_request::{RegionKind, RegionRequest};
+pub use self::request::{NodeKind, RaftVerb, Request, Ticket};
 pub(crate) use self::request::{ProcedureRef, Replacement};
-pub use self::request::{RaftVerb, Request, Ticket};
 pub use self::response::{Response, SqlAnswer};

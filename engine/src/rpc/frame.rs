@@ -32,14 +32,14 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use super::Lane;
 use crate::error::{Error, Invalid, Result};
 use crate::format::STORE_FORMAT;
-use crate::protocol::{Kind, Request, Response, Subkind};
+use crate::protocol::{Kind, Request, Response};
 use crate::types::NodeId;
 
 /// Length of a header.
 pub const HEADER_BYTES: usize = 28;
 
 /// The upper four bits identify the protocol, and the lower four its version.
-const VERSION: u8 = 0xd4;
+const VERSION: u8 = 0xd5;
 const ANSWER: u8 = 1;
 const HELLO: u8 = 2;
 
@@ -85,15 +85,6 @@ pub fn peek_request(frame: &[u8]) -> Option<Request> {
     decode(frame.get(HEADER_BYTES..)?).ok()
 }
 
-/// The subkind of the request in this whole frame.
-pub fn peek_subkind(frame: &[u8]) -> Option<Subkind> {
-    // Most frames are appends, and those have none.
-    if peek(frame)?.kind? == Kind::Append {
-        return None;
-    }
-    peek_request(frame)?.subkind()
-}
-
 /// Decodes the whole frame of an answer, for an observer of the stream.
 pub fn peek_response(frame: &[u8]) -> Option<Result<Response>> {
     decode(frame.get(HEADER_BYTES..)?).ok()
@@ -111,7 +102,7 @@ pub(super) struct Release {
 impl Release {
     /// Raise `raft` when a message between replicas changes, as it may with each release of openraft. Also
     /// raise it when a node of the previous release would apply a new entry differently.
-    pub(crate) const THIS: Release = Release { format: STORE_FORMAT, raft: 4 };
+    pub(crate) const THIS: Release = Release { format: STORE_FORMAT, raft: 5 };
 }
 
 /// The unit that is sent on a connection.
@@ -266,8 +257,8 @@ impl Frame {
                 hello = postcard::to_vec(&(cluster, to, release)).expect("plain data has an encoding").into();
                 (HELLO, 0, *lane as u8, node.0, Duration::ZERO, &hello)
             }
-            Frame::Request { kind, id, within, body } => (0, *kind as u8, 0, *id, *within, body),
-            Frame::Answer { kind, id, body } => (ANSWER, *kind as u8, 0, *id, Duration::ZERO, body),
+            Frame::Request { kind, id, within, body } => (0, kind.byte(), 0, *id, *within, body),
+            Frame::Answer { kind, id, body } => (ANSWER, kind.byte(), 0, *id, Duration::ZERO, body),
         };
         // Round up, so that a remaining half millisecond does not become a timeout of zero.
         let within_ms = within.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u32::MAX);
@@ -319,7 +310,7 @@ impl Frame {
                 Frame::Hello { cluster, node: NodeId(id), to, lane, release }
             }
             (kind, lane) => {
-                let (kind, lane) = (kind.map_or(0, |kind| kind as u8), lane.map_or(0, |lane| lane as u8));
+                let (kind, lane) = (kind.map_or(0, Kind::byte), lane.map_or(0, |lane| lane as u8));
                 return Err(Malformed::Header { flags: header.flags, kind, lane });
             }
         }))
@@ -484,8 +475,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::protocol::NodeKind;
     use crate::protocol::{Request, Response};
     use crate::types::{RegionId, Sequence};
+
+    const STATUS: Kind = Kind::Node(NodeKind::Status);
 
     const LIMIT: u64 = 1 << 20;
 
@@ -500,8 +494,8 @@ mod tests {
                 lane: Lane::Bulk,
                 release: Some(Release::THIS),
             },
-            Frame::Request { kind: Kind::Status, id: u64::MAX, within: Duration::from_millis(250), body },
-            Frame::Answer { kind: Kind::Status, id: 0, body: answer },
+            Frame::Request { kind: STATUS, id: u64::MAX, within: Duration::from_millis(250), body },
+            Frame::Answer { kind: STATUS, id: 0, body: answer },
         ]
     }
 
@@ -537,8 +531,8 @@ mod tests {
             seen,
             [
                 Peek { kind: None, id: 3, answer: false, len: lens[0] },
-                Peek { kind: Some(Kind::Status), id: u64::MAX, answer: false, len: lens[1] },
-                Peek { kind: Some(Kind::Status), id: 0, answer: true, len: lens[2] },
+                Peek { kind: Some(STATUS), id: u64::MAX, answer: false, len: lens[1] },
+                Peek { kind: Some(STATUS), id: 0, answer: true, len: lens[2] },
             ]
         );
         assert_eq!(peek(&bytes_of(&frames)[..HEADER_BYTES - 1]), None);
@@ -564,7 +558,7 @@ mod tests {
             bytes[HEADER_BYTES - 4..HEADER_BYTES].copy_from_slice(&crc.to_le_bytes());
             bytes
         };
-        assert_eq!(take(&sealed(1, 7)), Malformed::Header { flags: 7, kind: Kind::Status as u8, lane: 0 });
+        assert_eq!(take(&sealed(1, 7)), Malformed::Header { flags: 7, kind: STATUS.byte(), lane: 0 });
         assert_eq!(take(&sealed(2, 200)), Malformed::Header { flags: 0, kind: 200, lane: 0 });
         assert!(matches!(take(&sealed(19, 1)), Malformed::TooLarge { len, limit: LIMIT } if len > LIMIT));
     }

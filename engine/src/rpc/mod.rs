@@ -36,12 +36,12 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Result;
-use crate::protocol::{Kind, Request, Response};
+use crate::protocol::{Kind, NodeKind, RaftVerb, RegionKind, Request, Response};
 use crate::types::NodeId;
 
 pub use client::Peers;
 pub(crate) use departure::{client_left, watch_client};
-pub use frame::{HEADER_BYTES, Peek, peek, peek_request, peek_response, peek_subkind};
+pub use frame::{HEADER_BYTES, Peek, peek, peek_request, peek_response};
 pub(crate) use pace::Pace;
 pub use server::serve;
 pub(crate) use server::serve_guarded;
@@ -87,49 +87,15 @@ impl Lane {
 
     /// The lane for a request of this kind and size, and for its answer.
     pub fn of(kind: Kind, bytes: usize) -> Lane {
+        use NodeKind::{DescribeTrash, Files, LentPiece, Load, ScanTrash, Sql, Trash};
+        use RegionKind::{Absorb, Compact, Feed, Lend, LendTrash, LogEntry, Retract, Scan};
         match kind {
-            Kind::Append if bytes > LARGE => Lane::Entries,
-            Kind::Append | Kind::Vote | Kind::PreVote | Kind::RaftTransfer => Lane::Raft,
-            Kind::Snapshot
-            | Kind::Scan
-            | Kind::Sql
-            | Kind::Ingest
-            | Kind::Absorb
-            | Kind::Feed
-            | Kind::Compact
-            | Kind::Files
-            | Kind::Lend
-            | Kind::LentPiece => Lane::Bulk,
-            Kind::Write
-            | Kind::CreateReplica
-            | Kind::InitGroup
-            | Kind::DropReplica
-            | Kind::Close
-            | Kind::Open
-            | Kind::Flush
-            | Kind::Transfer
-            | Kind::Truncate
-            | Kind::Alter
-            | Kind::Pin
-            | Kind::Unpin
-            | Kind::Pins
-            | Kind::Status
-            | Kind::ReadIndex
-            | Kind::AddLearner
-            | Kind::ChangeMembers
-            | Kind::RemoveLearner
-            | Kind::Ping
-            | Kind::Metrics
-            | Kind::View
-            | Kind::Greet
-            | Kind::Legs
-            | Kind::Positions
-            | Kind::Offsets
-            | Kind::Indexes
-            | Kind::CheckIndex
-            | Kind::Moment
-            | Kind::Checksum
-            | Kind::Meta => Lane::Request,
+            Kind::Raft(RaftVerb::Append) | Kind::Node(NodeKind::Beat) if bytes > LARGE => Lane::Entries,
+            Kind::Raft(RaftVerb::Snapshot) => Lane::Bulk,
+            Kind::Raft(_) | Kind::Node(NodeKind::Beat) => Lane::Raft,
+            Kind::Region(Scan | Absorb | Retract | Feed | Compact | Lend | LendTrash | LogEntry) => Lane::Bulk,
+            Kind::Node(Sql | Load | Files | LentPiece | Trash | DescribeTrash | ScanTrash) => Lane::Bulk,
+            Kind::Region(_) | Kind::Node(_) => Lane::Request,
         }
     }
 }

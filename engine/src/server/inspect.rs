@@ -14,7 +14,7 @@ use crate::catalog::TableDef;
 use crate::disk::Disk;
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::source::Ends;
-use crate::protocol::{Request, Response};
+use crate::protocol::{RegionRequest, Request, Response};
 use crate::region::Region;
 use crate::types::RegionId;
 
@@ -38,22 +38,25 @@ impl Inspector {
     }
 
     async fn read(&self, request: Request) -> Result<Response> {
-        let message = format!("a suspended node cannot answer this {} request", request.kind().name());
+        let message = format!("a suspended node cannot answer this {} request", request.name());
         let unsupported = Error::invalid(Invalid::Unsupported, message);
         Ok(match request {
-            Request::Scan { region, scan } => {
-                Response::Scan(self.region(region)?.inspect(scan, self.disk.as_ref()).await?)
-            }
-            Request::Moment { region } => Response::Moment(self.region(region)?.moment()),
-            Request::Legs { region, .. } => Response::Legs(self.region(region)?.leg_status()),
-            Request::Positions { region } => Response::Positions(self.region(region)?.fill_status()),
-            Request::Indexes { region } => Response::Indexes(self.region(region)?.index_status()),
-            Request::Pins { region } => Response::Pins(self.region(region)?.pins()),
-            Request::Progress { region, .. } => {
-                let region = self.region(region)?;
-                let (status, tracks) = self.node.sources().progress(&region, Ends::None, Duration::ZERO).await;
-                Response::Progress(status, tracks)
-            }
+            Request::Region { region, request } => match request {
+                RegionRequest::Scan { scan } => {
+                    Response::Scan(self.region(region)?.inspect(scan, self.disk.as_ref()).await?)
+                }
+                RegionRequest::Moment => Response::Moment(self.region(region)?.moment()),
+                RegionRequest::Legs { .. } => Response::Legs(self.region(region)?.leg_status()),
+                RegionRequest::Positions => Response::Positions(self.region(region)?.fill_status()),
+                RegionRequest::Indexes => Response::Indexes(self.region(region)?.index_status()),
+                RegionRequest::Pins => Response::Pins(self.region(region)?.pins()),
+                RegionRequest::Progress { .. } => {
+                    let region = self.region(region)?;
+                    let (status, tracks) = self.node.sources().progress(&region, Ends::None, Duration::ZERO).await;
+                    Response::Progress(status, tracks)
+                }
+                _ => return Err(unsupported),
+            },
             Request::Status { region } => Response::Status(self.store.status(region)?),
             Request::Metrics => Response::Metrics(self.node.samples(true)),
             Request::Files => Response::Files(self.store.files()),

@@ -25,7 +25,7 @@ use crate::disk::{Disk, parent};
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::frontend::Frontend;
-use crate::protocol::Request;
+use crate::protocol::RegionRequest;
 use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::types::{NodeId, ReplicaId};
 
@@ -100,7 +100,7 @@ async fn needed_by(frontend: &Frontend, node: NodeId, within: Duration) -> Resul
             if region.replicas.len() < ENOUGH {
                 return Ok(Some(table.name));
             }
-            frontend.ask_leader(region, &Request::ReadIndex { region: region.id }, within).await?;
+            frontend.ask_leader(region, &RegionRequest::ReadIndex.to(region.id), within).await?;
         }
     }
     Ok(None)

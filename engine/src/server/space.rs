@@ -25,8 +25,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::disk::{Disk, reserve_of, room_of};
 use crate::error::{Error, IoKind, Result};
 use crate::frontend::added_bytes;
-use crate::protocol::Request;
 use crate::protocol::meta::MetaRequest;
+use crate::protocol::{RegionRequest, Request};
 use crate::types::{NodeId, Purpose};
 
 /// A new session needs only this much room, because DROP TABLE needs a session.
@@ -64,8 +64,12 @@ impl DiskAdmission {
         let for_compaction = (space.total_bytes / 4).min(COMPACTION_BYTES_MAX);
         let reserve = match request {
             Request::Meta(MetaRequest::OpenSession) => SESSION_BYTES,
-            Request::Retract { .. } => room_of(disk).map_or(0, |room| room.needed(0, Purpose::Retraction)),
-            Request::Absorb { batch, .. } if batch.to.done.is_some() => reserve_of(space.total_bytes),
+            Request::Region { request: RegionRequest::Retract { .. }, .. } => {
+                room_of(disk).map_or(0, |room| room.needed(0, Purpose::Retraction))
+            }
+            Request::Region { request: RegionRequest::Absorb { batch, .. }, .. } if batch.to.done.is_some() => {
+                reserve_of(space.total_bytes)
+            }
             _ if space.free_bytes < 2 * for_compaction + bytes as u64 => {
                 reserve_of(space.total_bytes) + (2 * largest_pinned()).min(for_compaction)
             }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use engine::error::{Error, Result};
 use engine::event::{Event, Events, Listen};
 use engine::options::Options;
+use engine::protocol::NodeKind;
 use engine::protocol::{RaftVerb, Request, Response, SqlAnswer};
 use engine::rpc::{Handler, Peers, serve};
 use engine::types::{NodeId, ReplicaId};
@@ -101,7 +102,7 @@ impl Two {
     fn first(&self, answer: bool, fate: FrameFate) {
         let once = Mutex::new(Some(fate));
         self.net.on_frame(Some(Arc::new(move |frame| {
-            assert_eq!((frame.kind, frame.from), (Kind::Sql, if frame.answer { N2 } else { N1 }));
+            assert_eq!((frame.kind, frame.from), (Kind::Node(NodeKind::Sql), if frame.answer { N2 } else { N1 }));
             if frame.answer != answer {
                 return FrameFate::Deliver;
             }

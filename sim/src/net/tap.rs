@@ -12,18 +12,15 @@ use std::{fmt, io};
 use async_trait::async_trait;
 use bytes::Bytes;
 use engine::net::{Listener, Net, Stream};
-use engine::protocol::{Kind, Subkind};
-use engine::rpc::{HEADER_BYTES, Peek, peek, peek_subkind};
+use engine::protocol::{Kind, RegionKind};
+use engine::rpc::{HEADER_BYTES, Peek, peek};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-
-use super::Frame;
 
 /// A request with all that is needed to send it again.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     /// Its kind.
     pub kind: Kind,
-    pub(crate) subkind: Option<Subkind>,
     /// Its receiver.
     pub addr: Arc<str>,
     /// The handshake of its connection, which names the sender.
@@ -54,16 +51,6 @@ pub(crate) type Interceptor = Arc<dyn Fn(&Request) -> bool + Send + Sync>;
 pub(crate) struct Tap {
     watchers: Arc<Mutex<Vec<Watcher>>>,
     interceptor: Arc<Mutex<Option<Interceptor>>>,
-    subkinds: Arc<Mutex<Subkinds>>,
-}
-
-/// The subkinds of requests, which only their bodies tell.
-#[derive(Default)]
-struct Subkinds {
-    /// The request in the current write. The network's frame hook runs inside that write.
-    writing: Option<Subkind>,
-    /// By connection and id.
-    sent: BTreeMap<(u64, u64), Subkind>,
 }
 
 impl Tap {
@@ -91,19 +78,6 @@ impl Tap {
 
     fn interceptor(&self) -> MutexGuard<'_, Option<Interceptor>> {
         self.interceptor.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The subkind of the request that `frame` is or answers. The frame hook must call this for each frame.
-    pub(crate) fn subkind(&self, frame: &Frame) -> Option<Subkind> {
-        let (mut calls, call) = (self.subkinds(), (frame.connection, frame.id));
-        if let Some(kind) = calls.writing {
-            calls.sent.insert(call, kind);
-        }
-        calls.sent.get(&call).copied()
-    }
-
-    fn subkinds(&self) -> MutexGuard<'_, Subkinds> {
-        self.subkinds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn pass(&self, request: &Request, stage: Stage) -> io::Result<()> {
@@ -159,7 +133,6 @@ impl Net for TappedNet {
             addr: addr.into(),
             hello: Bytes::new(),
             unwritten: 0,
-            subkind: None,
             open: BTreeMap::new(),
             answers: Answers::default(),
         }))
@@ -173,8 +146,6 @@ struct TappedStream {
     hello: Bytes,
     /// The remaining bytes of the frame that is being written.
     unwritten: usize,
-    /// The subkind of that frame.
-    subkind: Option<Subkind>,
     /// The watched requests without an answer, by id.
     open: BTreeMap<u64, Request>,
     answers: Answers,
@@ -189,19 +160,21 @@ impl TappedStream {
             return Ok(false);
         };
         self.unwritten = len;
-        self.subkind = kind.and_then(|_| peek_subkind(&bytes[..len]));
         let frame = || Bytes::copy_from_slice(&bytes[..len]);
         let Some(kind) = kind else {
             self.hello = frame();
             return Ok(false);
         };
 
-        let interceptor = if kind == Kind::Absorb { self.tap.interceptor().clone() } else { None };
+        let interceptor = if matches!(kind, Kind::Region(RegionKind::Absorb) | Kind::Region(RegionKind::Retract)) {
+            self.tap.interceptor().clone()
+        } else {
+            None
+        };
         if interceptor.is_none() && self.tap.watchers().is_empty() {
             return Ok(false);
         }
-        let request =
-            Request { kind, subkind: self.subkind, addr: self.addr.clone(), hello: self.hello.clone(), frame: frame() };
+        let request = Request { kind, addr: self.addr.clone(), hello: self.hello.clone(), frame: frame() };
         if interceptor.is_some_and(|takes| takes(&request)) {
             return Ok(true);
         }
@@ -217,9 +190,7 @@ impl AsyncWrite for TappedStream {
             return Poll::Ready(Ok(std::mem::take(&mut self.unwritten)));
         }
 
-        self.tap.subkinds().writing = self.subkind;
         let polled = Pin::new(&mut self.stream).poll_write(cx, buf);
-        self.tap.subkinds().writing = None;
 
         // The simulated network ends each write at the end of a frame.
         let written = ready!(polled)?;

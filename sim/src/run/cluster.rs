@@ -22,7 +22,7 @@ use engine::frontend::Frontend;
 use engine::kafka::Brokers;
 use engine::net::Net;
 use engine::options::Options;
-use engine::protocol::{Request, Response};
+use engine::protocol::{RegionRequest, Request, Response};
 use engine::rpc::Peers;
 use engine::rpc::router::Router;
 use engine::server::{Node, NodeConfig, Seams, Stop};
@@ -266,7 +266,7 @@ impl Cluster {
     /// Forms the meta group, once for each cluster. A silent node may be lost for good, so the next one is asked.
     pub(crate) async fn bootstrap(&self) -> Result<()> {
         let members = Node::meta_members(&self.founding_config(NodeId(1)));
-        let request = Request::InitGroup { region: RegionId::META, members };
+        let request = RegionRequest::InitGroup { members }.to(RegionId::META);
         let named = self.first_leader(RegionId::META, "").filter(|node| self.members().contains(node));
         let mut nodes = named.map_or_else(|| self.members(), |node| vec![node]).into_iter().cycle();
         loop {

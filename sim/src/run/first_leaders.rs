@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use engine::catalog::RegionDef;
 use engine::meta::ProcedureState;
-use engine::protocol::{Kind, Request};
+use engine::protocol::{Kind, RegionKind, RegionRequest};
 use engine::types::{NodeId, RegionId};
 
 use super::cluster::Cluster;
@@ -36,7 +36,7 @@ impl Cluster {
     pub(super) fn with_head_start(&self, frame: &Frame, fate: FrameFate) -> FrameFate {
         // A run that counts its points asks to be told of each frame. It must be the same run as one that does not.
         let is_delivered = matches!(fate, FrameFate::Deliver | FrameFate::Tell);
-        let is_news = frame.kind == Kind::CreateReplica && frame.answer && is_delivered;
+        let is_news = frame.kind == Kind::Region(RegionKind::CreateReplica) && frame.answer && is_delivered;
         if !is_news || self.first_leaders().keys().all(|regions| *regions == Regions::One(Region::Meta)) {
             return fate;
         }
@@ -85,6 +85,6 @@ async fn form(cluster: Cluster, hub: Hub, region: RegionDef, leader: NodeId) {
     }
     if unformed(&hub).iter().any(|(_, open)| *open == region) {
         // If a fault prevents this, meta forms the group.
-        let _ = cluster.ask(leader, Request::InitGroup { region: region.id, members: region.replicas }, TIMEOUT).await;
+        let _ = cluster.ask(leader, RegionRequest::InitGroup { members: region.replicas }.to(region.id), TIMEOUT).await;
     }
 }

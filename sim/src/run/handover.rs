@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use engine::event::Event;
-use engine::protocol::{Request, Response};
+use engine::protocol::{RegionRequest, Response};
 use engine::types::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -109,7 +109,7 @@ pub(super) async fn check_fills(cluster: &Cluster, clients: &Clients) -> Result<
     }
     for (index, region) in checks {
         for (replica, node) in region.replicas {
-            let request = Request::CheckIndex { region: region.id, index: index.id, here: true };
+            let request = RegionRequest::CheckIndex { index: index.id, here: true }.to(region.id);
             let answer = cluster.ask(node, request, Duration::from_secs(60)).await;
             let answer = answer.map_err(|err| failed(&err, format!("index {} on {node}: {err}", index.name)))?;
             let Response::IndexChecked(found) = answer else { unreachable!("{answer:?} answers a check of an index") };

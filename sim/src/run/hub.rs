@@ -38,7 +38,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use engine::meta::MetaState;
-use engine::protocol::Subkind;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence, TableId};
 use tokio::sync::{mpsc, watch};
 
@@ -292,9 +291,9 @@ impl Hub {
     }
 
     /// As [`Hub::fired_by_step`], for a frame that a node is about to send, or has sent.
-    pub(crate) fn fired_by_frame(&self, frame: &Frame, subkind: Option<Subkind>) -> Vec<Firing> {
+    pub(crate) fn fired_by_frame(&self, frame: &Frame) -> Vec<Firing> {
         let State { rules, model, .. } = &mut *self.state();
-        rules.sending(model, frame, subkind)
+        rules.sending(model, frame)
     }
 
     /// Sets the executor of the rules that must act within their event.

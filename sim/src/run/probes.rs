@@ -11,7 +11,7 @@ use engine::catalog::TableDef;
 use engine::error::Invalid;
 use engine::protocol::region::{ReplicaStatus, ScanRequest};
 use engine::protocol::source::Ends;
-use engine::protocol::{Request, Response};
+use engine::protocol::{RegionRequest, Request, Response};
 use engine::storage::changes::SIGN_COLUMN;
 use engine::types::{
     Column, ColumnType, Condition, IndexId, NodeId, Predicate, ReadOrder, RegionId, ReplicaId, Schema, Sequence, Value,
@@ -87,7 +87,7 @@ pub(super) async fn is_readable(
     let Some(schema) = schema_of(hub, &status) else { return true };
     let scan = full_scan(&schema, status.sequence);
     // A view that is not ready refuses the read, whatever its files are like.
-    let page = cluster.ask(node, Request::Scan { region, scan }, within).await;
+    let page = cluster.ask(node, RegionRequest::Scan { scan }.to(region), within).await;
     status.damaged.is_none() && matches!(page, Ok(_) | Err(Error::Invalid { .. }))
 }
 
@@ -187,7 +187,7 @@ pub(super) async fn compare_latest(
     let known = hub.state().model.region(region).and_then(|rows| Some((rows.newest()?.clone(), rows.sequence())));
     let Some((schema, due)) = known else { return Ok(()) };
     let scan = ScanRequest { upto: None, page_rows: FIRST_ROWS, ..full_scan(&schema, due) };
-    let answer = cluster.ask(node, Request::Scan { region, scan }, LOOK).await?;
+    let answer = cluster.ask(node, RegionRequest::Scan { scan }.to(region), LOOK).await?;
     let Response::Scan(page) = answer else { unreachable!("{answer:?} answers a scan") };
 
     let arrow = schema.to_arrow();
@@ -232,7 +232,11 @@ async fn ask(cluster: &Cluster, hub: &Hub, part: &'static str, node: NodeId, req
 /// Asks a node. A read that needs a leader counts for the check of progress, or its timeout would hide a stall from the
 /// queries that follow.
 async fn ask_owed(cluster: &Cluster, hub: &Hub, node: NodeId, request: Request) -> engine::Result<Response> {
-    let (Request::Pins { region } | Request::Legs { region, .. } | Request::Progress { region, .. }) = request else {
+    let Request::Region {
+        region,
+        request: RegionRequest::Pins | RegionRequest::Legs { .. } | RegionRequest::Progress { .. },
+    } = request
+    else {
         return cluster.ask(node, request, LOOK).await;
     };
     let table = hub.state().model.name(region.table().0).unwrap_or_default();
@@ -268,7 +272,7 @@ async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Re
     let (region, replica) = (status.region, status.replica);
     let Some(schema) = schema_of(hub, status) else { return };
     for index in schema.indexes() {
-        let request = Request::CheckIndex { region, index: index.id, here: true };
+        let request = RegionRequest::CheckIndex { index: index.id, here: true }.to(region);
         // Its entries cannot be checked while it is being filled. A read that asks for it must be right all the same.
         if let Some(Response::IndexChecked(found)) = ask(cluster, hub, IndexOracle::NAME, node, request).await
             && !hub.check(|state| state.oracles.indexes.judge_entries(&index.name, node, replica, &found))
@@ -383,7 +387,7 @@ async fn pages(
 ) -> engine::Result<Vec<RecordBatch>> {
     let mut batches = Vec::new();
     loop {
-        let answer = cluster.ask(node, Request::Scan { region, scan: scan.clone() }, LOOK).await?;
+        let answer = cluster.ask(node, RegionRequest::Scan { scan: scan.clone() }.to(region), LOOK).await?;
         let Response::Scan(page) = answer else { unreachable!("{answer:?} answers a scan") };
         batches.extend(
             page.batches
@@ -469,7 +473,7 @@ pub(crate) async fn look_at_views(cluster: &Cluster, hub: &Hub, regions: &[Regio
     for region in regions.iter().filter(|region| **region != RegionId::META) {
         let Some(leader) = leader_for(hub, FillOracle::NAME, *region) else { continue };
         // The leader may just have changed.
-        let request = Request::Legs { region: *region, level: None };
+        let request = RegionRequest::Legs { level: None }.to(*region);
         let Some(Response::Legs(legs)) = ask(cluster, hub, FillOracle::NAME, leader, request).await else { continue };
         // A successor may have taken over while the answer was confirmed.
         let overtaken = |state: &State| (state.leader(*region) != Some(leader)).then_some(Skip::Overtaken);
@@ -484,7 +488,7 @@ pub(crate) async fn look_at_sources(cluster: &Cluster, hub: &Hub) {
     let regions = hub.state().source_regions();
     for region in regions {
         let Some(leader) = leader_for(hub, SOURCES, region) else { continue };
-        let request = Request::Progress { region, ends: Ends::None };
+        let request = RegionRequest::Progress { ends: Ends::None }.to(region);
         let Some(Response::Progress(status, _)) = ask(cluster, hub, SOURCES, leader, request).await else { continue };
         if !hub.check(|state| state.oracles.sources.check_offsets(region, &status.offsets)) {
             return;
@@ -497,7 +501,7 @@ pub(crate) async fn look_at_pins(cluster: &Cluster, hub: &Hub, region: RegionId)
     let newest = || hub.state().model.region(region).and_then(|model| model.last());
     let Some(leader) = leader_for(hub, SCANS, region) else { return };
     let before = newest();
-    let pins = match ask_owed(cluster, hub, leader, Request::Pins { region }).await {
+    let pins = match ask_owed(cluster, hub, leader, RegionRequest::Pins.to(region)).await {
         Ok(Response::Pins(pins)) => pins,
         // Meta has no pins, and refuses the request.
         Err(err) if region != RegionId::META => return skip_scan(hub, reason_of(&err)),

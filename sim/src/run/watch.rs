@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use engine::event::{Event, FillPage, Listen, Metadata};
 use engine::protocol::region::ScanRequest;
-use engine::protocol::{Request, Response};
+use engine::protocol::{RegionRequest, Response};
 use engine::server::Inspector;
 use engine::types::{Key, NodeId, Position, RegionId, Schema, Sequence, decode_batch};
 use futures::future::LocalBoxFuture;
@@ -246,7 +246,8 @@ async fn read_key(
     let mut scan =
         ScanRequest { schema_version: schema.version, columns, upto, after, page_rows: 1, ..Default::default() };
     loop {
-        let Ok(Response::Scan(page)) = inspector.answer(Request::Scan { region, scan: scan.clone() }).await else {
+        let Ok(Response::Scan(page)) = inspector.answer(RegionRequest::Scan { scan: scan.clone() }.to(region)).await
+        else {
             return None;
         };
         for batch in &page.batches {

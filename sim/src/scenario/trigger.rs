@@ -3,13 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
-use engine::protocol::Subkind;
 use engine::types::NodeId;
 
 use super::condition::Condition;
 use super::durable::{Durable, When};
 use super::fault::Side;
-use super::fault::network::FrameKind;
+use super::fault::requests::FrameKind;
 use super::period::as_text;
 use super::progress::FillPlace;
 use super::target::Target;
@@ -72,8 +71,8 @@ pub(crate) struct Sending {
 
 impl Sending {
     /// Whether `frame` is one of these, before or after it was sent.
-    pub(crate) fn matches(&self, frame: &Frame, subkind: Option<Subkind>) -> bool {
-        self.kind.covers(frame.kind, subkind)
+    pub(crate) fn matches(&self, frame: &Frame) -> bool {
+        self.kind.covers(frame.kind)
             && (self.side == Side::Answer, self.when == When::After) == (frame.answer, frame.sent)
             && self.node.is_none_or(|node| NodeId(u64::from(node)) == frame.from)
     }
@@ -111,7 +110,7 @@ as_text!(Trigger);
 mod tests {
     use std::time::Duration;
 
-    use engine::protocol::Kind;
+    use engine::protocol::{Kind, RaftVerb};
 
     use super::*;
 
@@ -139,10 +138,10 @@ mod tests {
             Frame { at, connection: 1, from, to, kind, id: 7, answer, len: 9, sent: false }
         };
         let sending: Sending = "before sending append answer on n2".parse().unwrap();
-        assert!(sending.matches(&frame(2, Kind::Append, true), None));
-        assert!(!sending.matches(&Frame { sent: true, ..frame(2, Kind::Append, true) }, None));
-        assert!(!sending.matches(&frame(1, Kind::Append, true), None));
-        assert!(!sending.matches(&frame(2, Kind::Append, false), None));
-        assert!(!sending.matches(&frame(2, Kind::Vote, true), None));
+        assert!(sending.matches(&frame(2, Kind::Raft(RaftVerb::Append), true)));
+        assert!(!sending.matches(&Frame { sent: true, ..frame(2, Kind::Raft(RaftVerb::Append), true) }));
+        assert!(!sending.matches(&frame(1, Kind::Raft(RaftVerb::Append), true)));
+        assert!(!sending.matches(&frame(2, Kind::Raft(RaftVerb::Append), false)));
+        assert!(!sending.matches(&frame(2, Kind::Raft(RaftVerb::Vote), true)));
     }
 }

@@ -2,7 +2,6 @@
 //!
 //! `UPDATE_MANUAL=1` rewrites the generated tables. Not here: the commands in the pages (`documented` in `tests/cli`).
 
-mod declared_tables;
 mod engine_tables;
 mod examples;
 mod links;

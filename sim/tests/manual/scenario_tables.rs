@@ -3,20 +3,19 @@
 use std::sync::LazyLock;
 
 use engine::error::Error;
+use proc_macro2::TokenStream;
 use proc_macro2::TokenTree;
 use serde_json::{Value, json};
 use sim::internal::Happened;
-use syn::Lit;
+use syn::{Item, Lit};
 
-use crate::declared_tables::{calls, carried_requests, items};
-use crate::page::{Page, cell, table};
+use crate::page::{Page, cell, read, table};
 
 const EVENTS: &str = "../../engine/docs/events.md";
 /// How the schema's description of an event's field begins.
 const EVENT_FIELD: &str = "Only events whose field";
 const REGIONS: &str = "`REGIONS` is `flights/1`, `flights/*`, `meta`, or `each region of flights`.";
-const CARRIED: &str =
-    "A fault or a rule on a kind in this table [also hits](faults.md#messages) the requests beside it.";
+const REQUESTS: &str = "A [fault or a rule](faults.md#messages) names one request, such as `region.write`, or a whole group, such as `raft`.";
 
 static VOCABULARIES: LazyLock<[Vocabulary; 4]> = LazyLock::new(|| {
     [
@@ -96,6 +95,29 @@ fn keys(schema: &Value) -> Vec<(&String, &Value)> {
 fn requests() -> Vec<String> {
     let schema = sim::internal::schema();
     serde_json::from_value(schema["$defs"]["step"]["properties"]["cut"]["properties"]["kind"]["enum"].clone()).unwrap()
+}
+
+/// The table of the groups and their requests.
+fn request_groups() -> String {
+    let names = requests();
+    let row = |group: &str| {
+        let own = names.iter().filter(|name| name.split_once('.').is_some_and(|(of, _)| of == group));
+        [format!("`{group}`"), format!("`{}`", Vec::from_iter(own.map(String::as_str)).join("`, `"))]
+    };
+    table(["Group", "Requests"], ["raft", "region", "node"].map(row))
+}
+
+fn items(path: &str) -> Vec<Item> {
+    syn::parse_file(&read(path)).unwrap().items
+}
+
+/// The arguments of each call of the macro `name`.
+fn calls(items: &[Item], name: &str) -> Vec<TokenStream> {
+    let arguments = |item: &Item| match item {
+        Item::Macro(call) if call.mac.path.is_ident(name) => Some(call.mac.tokens.clone()),
+        _ => None,
+    };
+    items.iter().filter_map(arguments).collect()
 }
 
 /// The values that a key takes.
@@ -201,8 +223,7 @@ fn the_scenario_reference_is_current() {
     let Reference { text, undescribed } = Reference::of(&sim::internal::schema());
     let claims: String = Happened::forms().iter().map(|form| format!("- `{form}`\n")).collect();
     let vocabularies: String = VOCABULARIES.iter().map(Vocabulary::section).collect();
-    let text = format!("{text}{vocabularies}\n## Requests\n\n`{}`\n", requests().join("`, `"));
-    let text = format!("{text}\n{CARRIED}\n\n{}", carried_requests());
+    let text = format!("{text}{vocabularies}\n## Requests\n\n{REQUESTS}\n\n{}", request_groups());
     let text = format!("{text}\n## Claims\n\nThese are the sentences of `happened`. {REGIONS}\n\n{claims}\n");
     Page::read("sim/docs/reference.md").assert_generated(&text);
     assert!(undescribed.is_empty(), "the schema has no description of: {}", undescribed.join(", "));

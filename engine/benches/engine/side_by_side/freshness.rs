@@ -13,7 +13,7 @@ use engine::Error;
 use engine::event::{Event, Events, Listen};
 use engine::options::Options;
 use engine::protocol::region::WriteRequest;
-use engine::protocol::{Request, Response};
+use engine::protocol::{RegionRequest, Response};
 use engine::types::{NodeId, RegionId, Sequence, encode_batch};
 use futures::future::try_join_all;
 
@@ -149,7 +149,7 @@ fn at_rate(one: &One, source: &mut Source, rows: f64) -> Vec<(Sequence, Instant)
 /// As clients do: who is told that the region has enough to do tries again.
 async fn send(node: &engine::server::Node, region: RegionId, write: WriteRequest) -> (Sequence, Instant) {
     loop {
-        let request = Request::Write { region, write: write.clone(), lock: None };
+        let request = RegionRequest::Write { write: write.clone(), lock: None }.to(region);
         match node.handle(NodeId(0), request, Duration::from_secs(30)).await {
             Ok(Response::Write(written)) => return (written.sequence, Instant::now()),
             Err(Error::Busy { .. }) => seedbed_io::runtime::sleep(Duration::from_millis(10)).await,

@@ -8,7 +8,7 @@ use arrow::array::AsArray;
 use arrow::datatypes::{DataType, Field, Float64Type, Schema, SchemaRef};
 use engine::event::Events;
 use engine::protocol::region::ScanRequest;
-use engine::protocol::{Request, Response};
+use engine::protocol::{RegionRequest, Response};
 use engine::types::{Condition, NodeId, Predicate, RegionId, Value, decode_batch};
 
 use super::ingest::{BATCH, rows};
@@ -147,7 +147,7 @@ impl Both {
         self.one.wait(async {
             while read < most {
                 scan.page_rows = (most - read) as u64;
-                let request = Request::Scan { region: self.region, scan: scan.clone() };
+                let request = RegionRequest::Scan { scan: scan.clone() }.to(self.region);
                 let answer = self.one.node.handle(NodeId(0), request, WITHIN).await.unwrap();
                 let Response::Scan(page) = answer else { panic!("another answer than to the request: {answer:?}") };
                 for batch in &page.batches {

@@ -8,7 +8,7 @@ use engine::clock::OsClock;
 use engine::disk::OsDisk;
 use engine::error::{Error, Invalid, Result};
 use engine::event::Events;
-use engine::protocol::{Request, Response};
+use engine::protocol::{RegionRequest, Request, Response};
 use engine::server::{Node, NodeConfig, Seams};
 use engine::types::RegionId;
 use futures::future::join_all;
@@ -35,7 +35,7 @@ pub async fn join(config: &Config) -> Result<()> {
 
 pub async fn bootstrap(config: &Config) -> Result<()> {
     let (node, _) = config.member()?;
-    let request = Request::InitGroup { region: RegionId::META, members: Node::meta_members(&node) };
+    let request = RegionRequest::InitGroup { members: Node::meta_members(&node) }.to(RegionId::META);
     Client::new(config)?.call_node(node.node, request, Duration::from_secs(10)).await.map(drop)
 }
 

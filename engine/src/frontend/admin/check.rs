@@ -46,7 +46,7 @@ use crate::frontend::read::scan::RegionTable;
 use crate::frontend::read::snapshot::Snapshot;
 use crate::frontend::system::batch;
 use crate::frontend::{Frontend, Output, Session};
-use crate::protocol::Request;
+use crate::protocol::RegionRequest;
 use crate::protocol::cut::Goal;
 use crate::protocol::meta::ViewPhase;
 use crate::sql::{Statement, Tables, invalid, parse, show_value};
@@ -161,7 +161,7 @@ impl Check<'_> {
         let mut lease_ms = FIRST_LEASE_MS;
         loop {
             // The check's own requests report a region that cannot be reached.
-            let request = Request::Hold { region: region.id, view, lease_ms };
+            let request = RegionRequest::Hold { view, lease_ms }.to(region.id);
             self.frontend.routes().region(region, &request, self.deadline).await;
             sleep(Duration::from_millis(lease_ms.into()) / 4).await;
             lease_ms = lease_ms.saturating_mul(2).min(longest);

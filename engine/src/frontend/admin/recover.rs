@@ -35,7 +35,7 @@ use crate::frontend::route::{Routes, mismatch};
 use crate::frontend::{Frontend, Output, Session};
 use crate::protocol::meta::MetaAnswer;
 use crate::protocol::region::{ReplicaStatus, ViewChange};
-use crate::protocol::{ProcedureRef, Request, Response};
+use crate::protocol::{ProcedureRef, RegionRequest, Request, Response};
 use crate::sql::Recovery;
 use crate::task::join_all;
 use crate::types::{NodeId, ProcedureId, RegionId};
@@ -320,7 +320,7 @@ async fn fail_views(routes: &Routes, deadline: Deadline) -> Result<()> {
     for status in routes.views(deadline).await? {
         let Some(reason) = status.failure() else { continue };
         for def in &status.view.regions {
-            let fail = Request::View { region: def.id, change: ViewChange::Fail { reason: reason.clone() }, by };
+            let fail = RegionRequest::View { change: ViewChange::Fail { reason: reason.clone() }, by }.to(def.id);
             match routes.region(def, &fail, deadline).await.result {
                 // The view was dropped meanwhile.
                 Ok(_) | Err(Error::RegionNotFound { .. }) => {}
@@ -348,7 +348,7 @@ async fn finish_truncates(routes: &Routes, findings: &Findings, deadline: Deadli
             let by = ProcedureRef { procedure: procedure.id, step: 0, term: 0 };
             let regions = tables.iter().filter(|table| table.name == procedure.table).flat_map(|table| &table.regions);
             for def in regions.filter(serves) {
-                let answer = routes.region(def, &Request::Truncate { region: def.id, by }, soon).await;
+                let answer = routes.region(def, &RegionRequest::Truncate { by }.to(def.id), soon).await;
                 outcome = outcome.and(answer.result.map(drop));
             }
         }

@@ -11,7 +11,7 @@ use crate::frontend::read::flush::{owner_of, refuse_stopped};
 use crate::frontend::route::mismatch;
 use crate::protocol::cut::{CutId, Goal, Probe, Probed};
 use crate::protocol::meta::ViewStatus;
-use crate::protocol::{Request, Response};
+use crate::protocol::{RegionRequest, Response};
 use crate::task::{join_all, try_join_all};
 use crate::types::{RegionId, TableId};
 
@@ -86,7 +86,7 @@ impl Survey<'_> {
     pub(super) async fn release(&self, cut: CutId, deadline: Deadline) {
         let mut releases = Vec::new();
         for region in self.roots.iter().filter(|region| !self.readers(region.id.table()).is_empty()) {
-            let request = Request::Release { region: region.id, cut };
+            let request = RegionRequest::Release { cut }.to(region.id);
             releases.push(async move { self.frontend.routes().region(region, &request, deadline).await });
         }
         join_all(releases).await;
@@ -100,7 +100,7 @@ impl Survey<'_> {
     /// Asks one region until its legs have reached the goal.
     async fn drain(&self, region: &RegionDef, goal: Goal, deadline: Deadline) -> Result<(RegionId, Probed)> {
         let readers = self.readers(region.id.table());
-        let probe = |goal| Probe { region: region.id, readers: readers.clone(), goal };
+        let probe = |goal| Probe { readers: readers.clone(), goal };
         let mut answer = self.ask(region, probe(goal), deadline).await?;
         let upto = goal.upto(&answer.state);
         loop {
@@ -126,7 +126,8 @@ impl Survey<'_> {
     }
 
     async fn ask(&self, region: &RegionDef, probe: Probe, deadline: Deadline) -> Result<Probed> {
-        match self.frontend.routes().region(region, &Request::Probe(probe), deadline).await.result? {
+        match self.frontend.routes().region(region, &RegionRequest::Probe(probe).to(region.id), deadline).await.result?
+        {
             Response::Probed(answer) => Ok(answer),
             other => Err(mismatch(&other)),
         }

@@ -15,7 +15,7 @@ use crate::frontend::system::{batch, texts};
 use crate::frontend::{Frontend, Output, Session};
 use crate::protocol::meta::MetaRequest;
 use crate::protocol::region::{IndexCheck, IndexStatus};
-use crate::protocol::{Request, Response};
+use crate::protocol::{RegionRequest, Response};
 use crate::task::{join_all, try_join_all};
 use crate::types::{Alteration, IndexDef, Schema};
 
@@ -127,7 +127,7 @@ impl Frontend {
         let table = self.routes().table_now(table, deadline).await?;
         let index = known(&table, name)?.id;
         let asked = table.regions.iter().map(|region| async move {
-            let request = Request::CheckIndex { region: region.id, index, here: false };
+            let request = RegionRequest::CheckIndex { index, here: false }.to(region.id);
             match self.routes().region(region, &request, deadline).await.result? {
                 Response::IndexChecked(check) => Ok(check),
                 other => Err(mismatch(&other)),

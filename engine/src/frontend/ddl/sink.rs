@@ -18,7 +18,7 @@ use crate::frontend::route::mismatch;
 use crate::frontend::{Frontend, Output, Session};
 use crate::protocol::meta::{MetaRequest, ViewPhase, ViewStatus};
 use crate::protocol::sink::{Shipping, SinkControl, SinkStatus};
-use crate::protocol::{Request, Response};
+use crate::protocol::{RegionRequest, Request, Response};
 use crate::sql::{CreateSink, SinkStatement, SinkVerb, suggest};
 use crate::types::{Gap, Heritage, Refill, RegionId, Sequence, SinkDef, TableId};
 
@@ -265,7 +265,7 @@ impl Frontend {
 
         if let Some(goal) = goal.as_mut().filter(|goal| status.has_shipped(goal.sequence)) {
             let age_ms_max = goal.shipped_at.get_or_insert_with(Instant::now).elapsed().as_millis() as u64;
-            let request = Request::ConfirmSink { region: table.regions[0].id, age_ms_max };
+            let request = RegionRequest::ConfirmSink { age_ms_max }.to(table.regions[0].id);
             status = self.ask_region_of(sink, request, deadline).await?;
             sink.check_alive(Some(&status.shipping))?;
             match &status.confirmation {
@@ -290,7 +290,7 @@ impl Frontend {
     }
 
     async fn ask_sink(&self, sink: &Sink, control: Option<SinkControl>, deadline: Deadline) -> Result<SinkStatus> {
-        self.ask_region_of(sink, Request::Sink { region: sink.status.view.regions[0].id, control }, deadline).await
+        self.ask_region_of(sink, RegionRequest::Sink { control }.to(sink.status.view.regions[0].id), deadline).await
     }
 
     async fn ask_region_of(&self, sink: &Sink, request: Request, deadline: Deadline) -> Result<SinkStatus> {

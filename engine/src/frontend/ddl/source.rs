@@ -22,7 +22,7 @@ use crate::frontend::{Frontend, Output, Session};
 use crate::protocol::cluster::ClusterChange;
 use crate::protocol::meta::MetaRequest;
 use crate::protocol::source::{Ends, Progress, SourceStatus};
-use crate::protocol::{Request, Response};
+use crate::protocol::{RegionRequest, Response};
 use crate::sql::{Statement, parse, suggest};
 use crate::task::join_all;
 use crate::types::{Alteration, SourceControl, SourceDef, StartAt, Value, encode_key};
@@ -248,7 +248,7 @@ impl Frontend {
 
     async fn source_status(&self, regions: &[RegionDef], ends: Ends, deadline: Deadline) -> Result<Status> {
         let asked = regions.iter().map(|region| async move {
-            self.routes().region(region, &Request::Progress { region: region.id, ends }, deadline).await.result
+            self.routes().region(region, &RegionRequest::Progress { ends }.to(region.id), deadline).await.result
         });
         let mut status = Status::default();
         for answer in join_all(asked).await {

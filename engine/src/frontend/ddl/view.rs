@@ -18,7 +18,7 @@ use crate::frontend::route::mismatch;
 use crate::frontend::system::jobs::Job;
 use crate::frontend::system::{batch, texts};
 use crate::frontend::{Frontend, Output, Session};
-use crate::protocol::Request;
+use crate::protocol::RegionRequest;
 use crate::protocol::meta::{Control, MetaAnswer, MetaRequest, ViewPhase, ViewStatus};
 use crate::protocol::region::{LegStatus, PositionStatus};
 use crate::sql::{CreateView, JobVerb, restated};
@@ -259,7 +259,7 @@ impl Frontend {
     /// Fails if the view lacks rows, both now and at a cut. An error may come from a state that its tables never had.
     pub(in crate::frontend) async fn require_rows(&self, view: &TableDef, deadline: Deadline) -> Result<()> {
         let asked = view.regions.iter().map(|region| async move {
-            self.routes().region(region, &Request::Health { region: region.id }, deadline).await.result.map(drop)
+            self.routes().region(region, &RegionRequest::Health.to(region.id), deadline).await.result.map(drop)
         });
         let err = match join_all(asked).await.into_iter().collect() {
             Err(err @ Error::Invalid { code: Invalid::ViewFailed, .. }) => err,

@@ -22,7 +22,7 @@ use crate::frontend::write::another_table;
 use crate::frontend::write::insert::{check_decoded_size, check_file_name, read_rows};
 use crate::options::Options;
 use crate::protocol::load::{FileProgress, LoadAnswer, LoadRequest, Piece, WholeFile};
-use crate::protocol::{Request, Response};
+use crate::protocol::{RegionRequest, Response};
 use crate::task::try_join_all;
 use crate::types::{TableId, decode_batch};
 
@@ -111,7 +111,7 @@ impl Session {
         let Some(region) = table.regions.get(at).filter(|_| table.id == *id) else {
             return Err(another_table(&table.name));
         };
-        let request = Request::Intake { region: region.id, upto: None };
+        let request = RegionRequest::Intake { upto: None }.to(region.id);
         match self.frontend().routes().region(region, &request, deadline).await.result? {
             Response::Intake(intake) => {
                 Ok(intake.files.into_iter().map(|file| (file.name, file.progress.checksum)).collect())
@@ -127,7 +127,7 @@ impl Session {
         alias: &str,
         deadline: Deadline,
     ) -> Result<Option<FileProgress>> {
-        let request = Request::Ingested { region: region.id, name: name.to_string(), alias: alias.to_string() };
+        let request = RegionRequest::Ingested { name: name.to_string(), alias: alias.to_string() }.to(region.id);
         match self.frontend().routes().region(region, &request, deadline).await.result? {
             Response::Ingested(progress) => Ok(progress),
             other => Err(mismatch(&other)),

@@ -16,7 +16,7 @@ use crate::frontend::deadline::Deadline;
 use crate::frontend::route::mismatch;
 use crate::frontend::{Frontend, Output};
 use crate::protocol::meta::{ViewPhase, ViewStatus};
-use crate::protocol::{Request, Response};
+use crate::protocol::{RegionRequest, Response};
 use crate::task::try_join_all;
 use crate::types::{Sequence, TableId};
 
@@ -138,7 +138,7 @@ impl Frontend {
                 let instead = "name another view in FLUSH MATERIALIZED VIEW";
                 refuse_stopped(status, behind.failed.as_ref(), behind.is_paused, instead)?;
             }
-            let request = Request::CatchUp { region: source.id, view, upto };
+            let request = RegionRequest::CatchUp { view, upto }.to(source.id);
             legs = match self.routes().region(source, &request, deadline).await.result.map_err(late)? {
                 Response::Legs(legs) => legs,
                 other => return Err(mismatch(&other)),

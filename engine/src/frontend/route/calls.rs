@@ -14,19 +14,19 @@ use crate::protocol::region::{
     Checksum, IndexStatus, LegStatus, Moment, PinStatus, PositionStatus, ReplicaStatus, ScanRequest, SstStatus,
 };
 use crate::protocol::trash::TrashStatus;
-use crate::protocol::{Request, Response};
+use crate::protocol::{RegionRequest, Request, Response};
 use crate::types::{NodeId, RegionId};
 
 impl Routes {
     /// Scans `region` on its leader. If the scan names a sequence, any replica that has reached it may answer.
     pub(crate) async fn scan(&self, region: &RegionDef, scan: ScanRequest, deadline: Deadline) -> Result<Response> {
         let has_sequence = scan.upto.is_some();
-        let request = Request::Scan { region: region.id, scan };
+        let request = RegionRequest::Scan { scan }.to(region.id);
         match self.region(region, &request, deadline).await.result {
             // The end of a fill has no sequence, so a follower can have all rows and still refuse. Only a leader that
             // has caught up answers `Health`, so that request corrects the route. Its verdict does not matter here.
             Err(Error::Invalid { code: Invalid::ViewNotReady, .. }) if has_sequence => {
-                self.region(region, &Request::Health { region: region.id }, deadline).await;
+                self.region(region, &RegionRequest::Health.to(region.id), deadline).await;
                 self.region(region, &request, deadline).await.result
             }
             answer => answer,
@@ -52,7 +52,7 @@ impl Routes {
         let first = first.min(nodes.len());
         nodes.rotate_left(first);
         let stale_ms = Some(staleness.as_millis() as u64);
-        let stale = Request::Scan { region: region.id, scan: ScanRequest { stale_ms, ..scan.clone() } };
+        let stale = RegionRequest::Scan { scan: ScanRequest { stale_ms, ..scan.clone() } }.to(region.id);
         for node in nodes {
             if deadline.is_over() {
                 break;
@@ -72,7 +72,7 @@ impl Routes {
             }
         }
         self.cache().near.remove(&region.id);
-        self.region(region, &Request::Scan { region: region.id, scan }, deadline).await.result
+        self.region(region, &RegionRequest::Scan { scan }.to(region.id), deadline).await.result
     }
 
     /// The procedures that have not ended.
@@ -101,7 +101,7 @@ impl Routes {
 
     /// The progress of the legs that read `region`.
     pub(crate) async fn legs(&self, region: &RegionDef, deadline: Deadline) -> Result<Vec<LegStatus>> {
-        match self.region(region, &Request::Legs { region: region.id, level: None }, deadline).await.result? {
+        match self.region(region, &RegionRequest::Legs { level: None }.to(region.id), deadline).await.result? {
             Response::Legs(legs) => Ok(legs),
             other => Err(mismatch(&other)),
         }
@@ -109,7 +109,7 @@ impl Routes {
 
     /// The position of each source in a region of a view.
     pub(crate) async fn positions(&self, region: &RegionDef, deadline: Deadline) -> Result<Vec<PositionStatus>> {
-        match self.region(region, &Request::Positions { region: region.id }, deadline).await.result? {
+        match self.region(region, &RegionRequest::Positions.to(region.id), deadline).await.result? {
             Response::Positions(positions) => Ok(positions),
             other => Err(mismatch(&other)),
         }
@@ -117,7 +117,7 @@ impl Routes {
 
     /// The progress of the backfill of each index in `region`.
     pub(crate) async fn indexes(&self, region: &RegionDef, deadline: Deadline) -> Result<Vec<IndexStatus>> {
-        match self.region(region, &Request::Indexes { region: region.id }, deadline).await.result? {
+        match self.region(region, &RegionRequest::Indexes.to(region.id), deadline).await.result? {
             Response::Indexes(indexes) => Ok(indexes),
             other => Err(mismatch(&other)),
         }
@@ -165,7 +165,7 @@ impl Routes {
 
     /// The pins of a region.
     pub(crate) async fn pins(&self, region: &RegionDef, deadline: Deadline) -> Result<Vec<PinStatus>> {
-        match self.region(region, &Request::Pins { region: region.id }, deadline).await.result? {
+        match self.region(region, &RegionRequest::Pins.to(region.id), deadline).await.result? {
             Response::Pins(pins) => Ok(pins),
             other => Err(mismatch(&other)),
         }
@@ -205,7 +205,7 @@ impl Routes {
 
     /// The current point in the history of `region`: its last applied entry, its sequence and its schema version.
     pub(crate) async fn moment(&self, region: &RegionDef, deadline: Deadline) -> Result<Moment> {
-        match self.region(region, &Request::Moment { region: region.id }, deadline).await.result? {
+        match self.region(region, &RegionRequest::Moment.to(region.id), deadline).await.result? {
             Response::Moment(moment) => Ok(moment),
             other => Err(mismatch(&other)),
         }
@@ -227,7 +227,7 @@ impl Routes {
         let mut attempt_timeout = self.within(deadline);
         let mut away = Deadline::after(attempt_timeout);
         loop {
-            let request = Request::Checksum { region, at };
+            let request = RegionRequest::Checksum { at }.to(region);
             let err = match self.router.call(node, request, attempt_timeout.min(deadline.left())).await {
                 Ok(Response::Checksum(checksum)) => return Ok(checksum),
                 Ok(other) => return Err(mismatch(&other)),

@@ -7,16 +7,20 @@ use std::collections::BTreeSet;
 
 use crate::catalog::ClusterChange;
 use crate::error::{Error, IoKind};
-use crate::protocol::Request;
 use crate::protocol::meta::MetaRequest;
+use crate::protocol::{RegionRequest, Request};
 use crate::types::NodeId;
 
 /// The bytes of rows in a request that adds data. None: a node accepts the request even if its disk is full.
 pub(crate) fn added_bytes(request: &Request) -> Option<usize> {
     match request {
-        Request::Write { write, .. } => Some(write.rows.len()),
-        Request::Absorb { batch, .. } | Request::Retract { batch, .. } => Some(batch.rows.len()),
-        Request::Feed { feed, .. } => feed.delivery().map(|delivery| delivery.write.rows.len()),
+        Request::Region { request: RegionRequest::Write { write, .. }, .. } => Some(write.rows.len()),
+        Request::Region {
+            request: RegionRequest::Absorb { batch, .. } | RegionRequest::Retract { batch, .. }, ..
+        } => Some(batch.rows.len()),
+        Request::Region { request: RegionRequest::Feed { feed, .. }, .. } => {
+            feed.delivery().map(|delivery| delivery.write.rows.len())
+        }
         Request::Meta(MetaRequest::CreateTable { .. } | MetaRequest::OpenSession) => Some(0),
         Request::Meta(MetaRequest::ChangeCluster { change: ClusterChange::AddSuccessor { .. }, .. }) => Some(0),
         _ => None,

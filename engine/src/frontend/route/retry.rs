@@ -16,8 +16,8 @@ use std::time::Duration;
 use crate::error::{Error, IoKind};
 use crate::frontend::route::full_disks::{FullDisks, Step, added_bytes};
 use crate::options::{Options, Pauses};
-use crate::protocol::Request;
 use crate::protocol::meta::MetaRequest;
+use crate::protocol::{Kind, RegionKind, RegionRequest, Request};
 use crate::types::{NodeId, RegionId};
 
 /// Each node is asked in vain this many times before meta is asked where the replicas are.
@@ -160,12 +160,14 @@ pub(super) struct Next {
 
 impl Traits {
     pub(crate) fn of(request: &Request) -> Traits {
+        use RegionKind::{Absorb, CheckIndex, Feed, Fence, Retract, Scan, Write};
+        let kind = request.kind();
         Traits {
             has_effect: has_effect(request),
-            is_write: matches!(request, Request::Write { .. }),
-            replaces_rows: matches!(request, Request::Write { .. } | Request::Feed { .. }),
-            is_large: matches!(request, Request::CheckIndex { .. } | Request::Scan { .. }),
-            is_batch: matches!(request, Request::Fence { .. } | Request::Retract { .. } | Request::Absorb { .. }),
+            is_write: kind == Kind::Region(Write),
+            replaces_rows: matches!(kind, Kind::Region(Write | Feed)),
+            is_large: matches!(kind, Kind::Region(CheckIndex | Scan)),
+            is_batch: matches!(kind, Kind::Region(Fence | Retract | Absorb)),
             added_bytes: added_bytes(request),
         }
     }
@@ -412,22 +414,22 @@ impl Turns {
 fn has_effect(request: &Request) -> bool {
     matches!(
         request,
-        Request::Write { .. }
-            | Request::Pin { .. }
-            | Request::Unpin { .. }
-            | Request::Meta(
-                MetaRequest::CreateTable { .. }
-                    | MetaRequest::DropTable { .. }
-                    | MetaRequest::TruncateTable { .. }
-                    | MetaRequest::AlterTable { .. }
-                    | MetaRequest::MoveReplica { .. }
-                    | MetaRequest::RefillView { .. }
-                    | MetaRequest::RedefineView { .. }
-                    | MetaRequest::ControlJob { .. }
-                    | MetaRequest::ChangeUser { .. }
-                    | MetaRequest::Join { .. }
-                    | MetaRequest::ChangeCluster { .. }
-                    | MetaRequest::RepartitionView { .. }
-            )
+        Request::Region {
+            request: RegionRequest::Write { .. } | RegionRequest::Pin { .. } | RegionRequest::Unpin { .. },
+            ..
+        } | Request::Meta(
+            MetaRequest::CreateTable { .. }
+                | MetaRequest::DropTable { .. }
+                | MetaRequest::TruncateTable { .. }
+                | MetaRequest::AlterTable { .. }
+                | MetaRequest::MoveReplica { .. }
+                | MetaRequest::RefillView { .. }
+                | MetaRequest::RedefineView { .. }
+                | MetaRequest::ControlJob { .. }
+                | MetaRequest::ChangeUser { .. }
+                | MetaRequest::Join { .. }
+                | MetaRequest::ChangeCluster { .. }
+                | MetaRequest::RepartitionView { .. }
+        )
     )
 }

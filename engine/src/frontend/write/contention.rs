@@ -23,7 +23,7 @@ use crate::frontend::Frontend;
 use crate::frontend::deadline::Deadline;
 use crate::frontend::session::OpenStatement;
 use crate::options::Pauses;
-use crate::protocol::Request;
+use crate::protocol::RegionRequest;
 use crate::protocol::lock::{LockRequest, Scope};
 use crate::types::{Key, RegionId, RequestId};
 
@@ -124,7 +124,7 @@ impl Lock {
     /// Lets the other writers go on. If the leader does not answer soon, the lease ends the lock.
     pub(in crate::frontend) async fn release(&self, deadline: Deadline) {
         if !self.is_released.swap(true, Ordering::Relaxed) {
-            let request = Request::Unlock { region: self.region.id, lock: self.id() };
+            let request = RegionRequest::Unlock { lock: self.id() }.to(self.region.id);
             // The client must still get the statement's answer in time.
             let within = Duration::from_millis(self.frontend.options().rpc_timeout_ms).min(deadline.left() / 2);
             self.frontend.routes().region(&self.region, &request, Deadline::after(within)).await;
@@ -134,7 +134,7 @@ impl Lock {
     /// An attempt is correct without its lock, and meets the cause of an error itself. So the answer does not matter.
     async fn take(&self, deadline: Deadline) {
         let lease_ms = self.request.lease_ms.min(deadline.left().as_millis() as u64);
-        let request = Request::Lock { region: self.region.id, lock: LockRequest { lease_ms, ..self.request.clone() } };
+        let request = RegionRequest::Lock { lock: LockRequest { lease_ms, ..self.request.clone() } }.to(self.region.id);
         self.frontend.routes().region(&self.region, &request, deadline).await;
     }
 

@@ -18,7 +18,7 @@ use crate::catalog::RegionDef;
 use crate::meta::command::Reshape;
 use crate::meta::procedure::Procedure;
 use crate::meta::state::MetaState;
-use crate::protocol::Request;
+use crate::protocol::{RegionRequest, Request};
 use crate::rpc::vitals::Duty;
 use crate::types::{NodeId, RegionId, ReplicaId};
 
@@ -132,9 +132,10 @@ impl Planner<'_> {
             };
             let actions = procedure.next(0, 0);
             is_awaited
-                && actions
-                    .iter()
-                    .any(|action| action.node == node && matches!(action.request, Request::DropReplica { .. }))
+                && actions.iter().any(|action| {
+                    action.node == node
+                        && matches!(action.request, Request::Region { request: RegionRequest::DropReplica { .. }, .. })
+                })
         };
         let dropping = || self.state.procedures().find(drops_there);
         match self.state.arriving_on(node).or_else(dropping) {

@@ -39,7 +39,7 @@ use crate::meta::{
 };
 use crate::protocol::meta::Control;
 use crate::protocol::region::ViewChange;
-use crate::protocol::{Replacement, Request};
+use crate::protocol::{RegionRequest, Replacement, Request};
 use crate::types::{
     Alteration, ColumnDefault, NodeId, ProcedureId, RegionId, ReplicaId, SessionId, TableId, Timestamp, Value,
 };
@@ -316,7 +316,7 @@ fn progress(known: Option<&Procedure>, done: &[&str]) -> Result<Progress, Box<dy
 
 fn shown_request(request: &Request) -> String {
     match request {
-        Request::CreateReplica { region, replica, table, by } => {
+        Request::Region { region, request: RegionRequest::CreateReplica { replica, table, by } } => {
             // A log begins with the first version.
             let version = table.schema.version;
             let version = if version == 1 { String::new() } else { format!(" with version {version}") };
@@ -325,34 +325,34 @@ fn shown_request(request: &Request) -> String {
                 by.procedure, by.step, by.term
             )
         }
-        Request::DropReplica { region, replica, by } => {
+        Request::Region { region, request: RegionRequest::DropReplica { replica, by } } => {
             format!("drop replica {replica} of {region} ({} step {} term {})", by.procedure, by.step, by.term)
         }
-        Request::InitGroup { region, members } => {
+        Request::Region { region, request: RegionRequest::InitGroup { members } } => {
             let members: Vec<String> = members.iter().map(|(replica, node)| format!("{replica}@{node}")).collect();
             format!("form {region} of {}", members.join(" "))
         }
-        Request::Alter { region, by, schema } => {
+        Request::Region { region, request: RegionRequest::Alter { by, schema } } => {
             let version = schema.version;
             format!("alter {region} to version {version} ({} step {} term {})", by.procedure, by.step, by.term)
         }
-        Request::AddLearner { region, change, by } => {
+        Request::Region { region, request: RegionRequest::AddLearner { change, by } } => {
             format!("add {} to {region} ({} step {} term {})", shown_change(change), by.procedure, by.step, by.term)
         }
-        Request::ChangeMembers { region, change, by } => {
+        Request::Region { region, request: RegionRequest::ChangeMembers { change, by } } => {
             format!("vote of {region} to {} ({} step {} term {})", shown_change(change), by.procedure, by.step, by.term)
         }
-        Request::RemoveLearner { region, change, by } => {
+        Request::Region { region, request: RegionRequest::RemoveLearner { change, by } } => {
             format!("do not add {} to {region} ({} step {})", shown_change(change), by.procedure, by.step)
         }
-        Request::View { region, change, by } => {
+        Request::Region { region, request: RegionRequest::View { change, by } } => {
             let what = match change {
                 ViewChange::Attach { legs, view } => format!("attach legs {legs:?} of {}", view.id),
                 other => format!("{other:?}"),
             };
             format!("tell {region}: {what} ({} step {} term {})", by.procedure, by.step, by.term)
         }
-        Request::Legs { region, .. } => format!("how far are the legs of {region}?"),
+        Request::Region { region, request: RegionRequest::Legs { .. } } => format!("how far are the legs of {region}?"),
         Request::Status { region: Some(region) } => format!("who leads {region}?"),
         other => format!("{other:?}"),
     }

@@ -1,6 +1,6 @@
 //! Handles the requests to open replicas: writes, scans, batches of fills, and status.
 //!
-//! Not here: which request calls which method (`node::requests`), and the requests that change a replica's lifecycle.
+//! Not here: which request calls which method (`requests`), and the requests that change a replica's lifecycle.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +9,6 @@ use std::time::Duration;
 use seedbed_io::runtime::{Instant, timeout};
 
 use super::{RegionServer, Replica, State, to_its_end};
-use crate::clock::Clock;
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::meta::Service;
@@ -246,17 +245,17 @@ impl RegionServer {
     }
 
     /// The part of a cut of a region that is led here. It waits for the legs for at most `within`.
-    pub(crate) async fn probe(&self, probe: &Probe, within: Duration) -> Result<Probed> {
-        self.led(probe.region)?;
-        let (group, region) = self.region(probe.region)?;
+    pub(crate) async fn probe(&self, id: RegionId, probe: Probe, within: Duration) -> Result<Probed> {
+        self.led(id)?;
+        let (group, region) = self.region(id)?;
         self.admit(&group).await?;
         // A majority confirms the leader while the legs drain.
         let confirmation = group.begin_read().await?;
         let confirmed = async { if probe.goal.is_confirmed() { confirmation.await } else { Ok(()) } };
         let (probed, confirmed) = tokio::select! {
             biased;
-            both = futures::future::join(region.probe(probe, within), confirmed) => both,
-            () = group.deposed() => return Err(Error::NotLeader { region: probe.region, hint: group.leadership().leader }),
+            both = futures::future::join(region.probe(&probe, within), confirmed) => both,
+            () = group.deposed() => return Err(Error::NotLeader { region: id, hint: group.leadership().leader }),
         };
         confirmed.and(probed)
     }
@@ -268,11 +267,11 @@ impl RegionServer {
     }
 
     /// How much of a file a region that is led here has.
-    pub(crate) async fn ingested(&self, id: RegionId, name: &str, alias: &str) -> Result<Option<FileProgress>> {
+    pub(crate) async fn ingested(&self, id: RegionId, name: String, alias: String) -> Result<Option<FileProgress>> {
         let (group, region) = self.region(id)?;
         group.read_index().await?;
         self.admit(&group).await?;
-        Ok(region.ingested(name, alias))
+        Ok(region.ingested(&name, &alias))
     }
 
     /// A region that is led here, for a report of its progress. It waits for a busy region only for a part of `within`.
@@ -354,15 +353,8 @@ impl RegionServer {
         self.of_region(id)?.group.committed().await
     }
 
-    /// Reads rows of a region that is led here. A follower serves the scan if it allows stale data. `clock` is the
-    /// node's own.
-    pub(crate) async fn scan(
-        &self,
-        id: RegionId,
-        mut scan: ScanRequest,
-        clock: &dyn Clock,
-        within: Duration,
-    ) -> Result<ScanAnswer> {
+    /// Reads rows of a region that is led here. A follower serves the scan if it allows stale data.
+    pub(crate) async fn scan(&self, id: RegionId, mut scan: ScanRequest, within: Duration) -> Result<ScanAnswer> {
         let (group, region) = self.region(id)?;
         if scan.upto == Some(ScanRequest::APPLIED) {
             scan.upto = Some(region.visible());
@@ -373,7 +365,7 @@ impl RegionServer {
         if let (Some(bound), None, false) = (scan.stale_ms, scan.upto, group.leadership().is_leader) {
             let Surroundings { router, events, .. } = &self.context;
             let (bound, follower) = (Duration::from_millis(bound), &self.of_region(id)?.follower);
-            follower.catch_up(&group, router, clock, events, bound, within).await?;
+            follower.catch_up(&group, router, self.clock.as_ref(), events, bound, within).await?;
             let asked = scan.schema_version;
             return match region.scan(scan).await {
                 // The table was altered, and this replica has not applied that yet.

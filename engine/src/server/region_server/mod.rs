@@ -1,6 +1,7 @@
 //! The [`RegionServer`] hosts a node's replicas and answers their requests, as in GreptimeDB's issue 1869. It owns the
 //! open store: the node's log, and the [`RegionEngine`] that opens the regions.
 //!
+//! * `requests`: [`RegionServer::handle`] dispatches each `RegionRequest`.
 //! * `lifecycle`: the state of each replica.
 //! * `open` and `create`: open, close, create and drop replicas.
 //! * `aside`: moves replicas to the trash, and reads them there.
@@ -20,6 +21,7 @@ mod lifecycle;
 mod open;
 mod peers;
 mod recover;
+mod requests;
 mod restore;
 mod scrub;
 mod supervise;
@@ -38,6 +40,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
 use self::lifecycle::{Lifecycle, Replicas};
+pub(super) use self::requests::Roles;
 use self::supervise::Death;
 use self::tickets::Tickets;
 use super::ballast::make_room;

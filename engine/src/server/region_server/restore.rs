@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::RegionServer;
 use crate::error::{Error, Result};
 use crate::event::Event;
-use crate::protocol::{Request, Response};
+use crate::protocol::{RegionRequest, Response};
 use crate::types::{LogId, RegionId, ReplicaId};
 
 impl RegionServer {
@@ -48,7 +48,7 @@ impl RegionServer {
     async fn fetch_entry(&self, region: RegionId, entry: LogId) -> Option<Bytes> {
         let within = Duration::from_millis(self.context.options.rpc_timeout_ms);
         for node in self.context.nodes.iter().filter(|node| **node != self.identity.node) {
-            let answer = self.context.router.call(*node, Request::LogEntry { region, entry }, within).await;
+            let answer = self.context.router.call(*node, RegionRequest::LogEntry { entry }.to(region), within).await;
             if let Ok(Response::LogEntry(payload)) = answer {
                 return Some(payload);
             }

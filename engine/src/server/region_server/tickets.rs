@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use super::RegionServer;
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::{Request, Response, Ticket};
+use crate::protocol::{RegionRequest, Request, Response, Ticket};
 use crate::region::command::{Command, decode_outcome};
 use crate::types::RegionId;
 
@@ -72,12 +72,16 @@ impl RegionServer {
     pub(crate) async fn in_order(self: &Arc<Self>, ticket: Ticket, request: Request) -> Result<Response> {
         match request {
             Request::Open { regions } => return self.open_in_order(ticket, regions).await.map(Response::Opened),
-            Request::Close { region, flush } => self.close_in_order(ticket, region, flush).await?,
-            Request::Pin { region, name } => {
+            Request::Region { region, request: RegionRequest::Close { flush } } => {
+                self.close_in_order(ticket, region, flush).await?
+            }
+            Request::Region { region, request: RegionRequest::Pin { name } } => {
                 self.change_pins(ticket, region, Command::Pin { name, at: self.clock.now() }).await?;
             }
-            Request::Unpin { region, name } => self.change_pins(ticket, region, Command::Unpin { name }).await?,
-            other => return Err(Error::invalid(Invalid::Request, format!("{} takes no ticket", other.kind().name()))),
+            Request::Region { region, request: RegionRequest::Unpin { name } } => {
+                self.change_pins(ticket, region, Command::Unpin { name }).await?
+            }
+            other => return Err(Error::invalid(Invalid::Request, format!("{} takes no ticket", other.name()))),
         }
         Ok(Response::Done)
     }

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use super::*;
 use crate::error::Error;
 use crate::frontend::ingest::{Destination, Loader, ParquetFile};
-use crate::protocol::Response;
 use crate::protocol::load::{LoadAnswer, LoadRequest};
+use crate::protocol::{Request, Response};
 
 const WITHIN: Duration = Duration::from_secs(30);
 

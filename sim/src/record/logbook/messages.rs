@@ -117,42 +117,7 @@ fn kind(header: Peek) -> &'static str {
 /// The region that a request names.
 pub(crate) fn region_of(request: &Request) -> Option<RegionId> {
     match request {
-        Request::Write { region, .. }
-        | Request::Lock { region, .. }
-        | Request::Unlock { region, .. }
-        | Request::Scan { region, .. }
-        | Request::ReadIndex { region, .. }
-        | Request::CreateReplica { region, .. }
-        | Request::InitGroup { region, .. }
-        | Request::DropReplica { region, .. }
-        | Request::Close { region, .. }
-        | Request::Flush { region, .. }
-        | Request::Transfer { region, .. }
-        | Request::Lend { region, .. }
-        | Request::Compact { region, .. }
-        | Request::Alter { region, .. }
-        | Request::Pin { region, .. }
-        | Request::Unpin { region, .. }
-        | Request::Pins { region, .. }
-        | Request::Truncate { region, .. }
-        | Request::AddLearner { region, .. }
-        | Request::ChangeMembers { region, .. }
-        | Request::RemoveLearner { region, .. }
-        | Request::View { region, .. }
-        | Request::Fence { region, .. }
-        | Request::Absorb { region, .. }
-        | Request::Legs { region, .. }
-        | Request::Positions { region, .. }
-        | Request::Indexes { region, .. }
-        | Request::CheckIndex { region, .. }
-        | Request::Moment { region, .. }
-        | Request::Checksum { region, .. }
-        | Request::Ingested { region, .. }
-        | Request::Intake { region, .. }
-        | Request::CatchUp { region, .. }
-        | Request::Feed { region, .. }
-        | Request::Hold { region, .. }
-        | Request::Progress { region, .. } => Some(*region),
+        Request::Region { region, .. } => Some(*region),
         Request::Status { region } | Request::Ticket { leader_of: region } => *region,
         Request::Ticketed { request, .. } => region_of(request),
         _ => None,

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::Error;
-use engine::protocol::Request;
+use engine::protocol::RegionRequest;
 use engine::protocol::region::Moment;
 use engine::types::{NodeId, RegionId, ReplicaId};
 use futures::future::join_all;
@@ -70,7 +70,7 @@ impl Finale {
         }
 
         let at = Moment { applied: None, sequence: status.sequence, schema_version: status.schema_version };
-        match self.cluster.ask(node, Request::Checksum { region, at }, timeout).await {
+        match self.cluster.ask(node, RegionRequest::Checksum { at }.to(region), timeout).await {
             Ok(_) if self.has_sound_image(node, replica).await => Replica::Intact,
             Ok(_) => Replica::Broken,
             Err(Error::Damaged { file, .. }) if Class::of(&file) == Class::Sst => Replica::Broken,

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use engine::protocol::Request;
 use engine::protocol::meta::MetaRequest;
+use engine::protocol::{RegionRequest, Request};
 use engine::types::{NodeId, RegionId};
 use futures::future::{join, join_all};
 
@@ -181,8 +181,11 @@ impl Finale {
 
     pub(super) async fn is_served(&self, region: RegionId) -> bool {
         let Some(leader) = self.hub.state().leader(region) else { return false };
-        let request =
-            if region == RegionId::META { Request::Meta(MetaRequest::Cluster) } else { Request::ReadIndex { region } };
+        let request = if region == RegionId::META {
+            Request::Meta(MetaRequest::Cluster)
+        } else {
+            RegionRequest::ReadIndex.to(region)
+        };
         // A node behind a cut or poor link can be the whole majority of a region. The link then decides nothing.
         let timeout = Duration::from_millis(self.cluster.options().rpc_timeout_ms).min(ASK);
         let is_near = |(from, to)| {

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::TableDef;
-use engine::protocol::Request;
+use engine::protocol::RegionRequest;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId};
 use futures::future::try_join_all;
 
@@ -246,9 +246,9 @@ impl Finale {
         let is_strict = self.draw(4) == 0;
         let replicas = self.nodes().into_iter().flat_map(|node| self.replicas_on(node));
         let compacted = replicas.map(|(node, region, replica)| async move {
-            let compact = (region != RegionId::META).then_some(Request::Compact { region, is_strict });
-            for request in std::iter::once(Request::Flush { region }).chain(compact) {
-                let what = format!("{} of {region} on {node}", request.kind().name());
+            let compact = (region != RegionId::META).then_some(RegionRequest::Compact { is_strict }.to(region));
+            for request in std::iter::once(RegionRequest::Flush.to(region)).chain(compact) {
+                let what = format!("{} of {region} on {node}", request.name());
                 let send = async |within| match self.exists(replica) {
                     true => self.cluster.call(node, request.clone(), within).await.map(drop),
                     false => Ok(()),
@@ -306,7 +306,7 @@ impl Finale {
             }
             if let Some(leader) = leader.filter(|_| now() >= again)
                 && probes::apart(&self.cluster, &self.hub, &[region]).await.is_none()
-                && self.cluster.call(leader, Request::Transfer { region, to: replica }, ASK).await.is_ok()
+                && self.cluster.call(leader, RegionRequest::Transfer { to: replica }.to(region), ASK).await.is_ok()
             {
                 again = now() + Duration::from_millis(self.cluster.options().election_max_ms);
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::protocol::region::{ReplicaStatus, SstStatus};
-use engine::protocol::{Request, Response};
+use engine::protocol::{RegionRequest, Request, Response};
 use engine::storage::sst::FileMeta;
 use engine::types::{NodeId, RegionId, ReplicaId, Sequence};
 
@@ -118,7 +118,7 @@ impl Finale {
     ) -> Checked {
         let (region, replica) = (status.region, status.replica);
         let Some(leader) = self.hub.state().leader(region) else { return Ok(Some(Skip::Unavailable)) };
-        let Ok(Response::Pins(pins)) = self.cluster.ask(leader, Request::Pins { region }, ASK).await else {
+        let Ok(Response::Pins(pins)) = self.cluster.ask(leader, RegionRequest::Pins.to(region), ASK).await else {
             return Ok(Some(Skip::Unavailable));
         };
         let pinned = pins.iter().map(|pin| pin.sequence).min();

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use std::{fmt, io};
 
 use engine::net::{Listener, Net, Stream};
-use engine::protocol::{Kind, RaftVerb, Response};
+use engine::protocol::{Kind, NodeKind, RaftVerb, RegionKind, Response};
 use engine::rpc::{HEADER_BYTES, Peek, peek};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 use futures::future::BoxFuture;
@@ -114,7 +114,7 @@ impl AsyncRead for Watched<Connection> {
         let before = buf.filled().len();
         ready!(Pin::new(stream).poll_read(cx, buf))?;
         requests.feed(&buf.filled()[before..], |header, body| {
-            if header.kind == Some(Kind::Append) {
+            if matches!(header.kind, Some(Kind::Raft(RaftVerb::Append) | Kind::Node(NodeKind::Beat))) {
                 hub.state().oracles.readiness.record_call(now(), *node, addressee(body));
             }
             open.extend(header.kind.and_then(|kind| Asked::of(kind, body)).map(|asked| (header.id, asked)));
@@ -171,7 +171,19 @@ impl Frames {
                 return;
             }
             match peek(&self.frame) {
-                Some(header @ Peek { kind: Some(Kind::Append | Kind::Vote | Kind::Write), len, .. }) => {
+                Some(
+                    header @ Peek {
+                        kind:
+                            Some(
+                                Kind::Raft(RaftVerb::Append)
+                                | Kind::Node(NodeKind::Beat)
+                                | Kind::Raft(RaftVerb::Vote)
+                                | Kind::Region(RegionKind::Write),
+                            ),
+                        len,
+                        ..
+                    },
+                ) => {
                     if !self.fill(len, &mut bytes) {
                         return;
                     }
@@ -219,16 +231,15 @@ impl Asked {
     /// Decodes the start of a [`Request`](engine::protocol::Request), without a copy of its rows. None: no answer
     /// promises anything.
     fn of(kind: Kind, body: &[u8]) -> Option<Asked> {
-        if kind == Kind::Write {
+        if kind == Kind::Region(RegionKind::Write) {
             let (_variant, region): (u32, RegionId) = decoded(body);
             return Some(Asked::Write(region));
         }
-        // A beat has the kind of an append. `Request::Raft` is the first variant.
-        if decoded::<u32>(body) != 0 {
+        if kind == Kind::Node(NodeKind::Beat) {
             return None;
         }
         let (_variant, to, _, message): (u32, ReplicaId, RaftVerb, &[u8]) = decoded(body);
-        if kind == Kind::Vote {
+        if kind == Kind::Raft(RaftVerb::Vote) {
             let (term, candidate, _): WireVote = decoded(message);
             return Some(Asked::Vote { voter: to, term, candidate: ReplicaId(candidate?) });
         }

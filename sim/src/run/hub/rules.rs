@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::event::Event;
-use engine::protocol::Subkind;
 use engine::types::{NodeId, RegionId};
 
 use super::pending::Pendings;
@@ -86,9 +85,9 @@ impl Rules {
         })
     }
 
-    pub(super) fn sending(&mut self, model: &Model, frame: &Frame, subkind: Option<Subkind>) -> Vec<Firing> {
+    pub(super) fn sending(&mut self, model: &Model, frame: &Frame) -> Vec<Firing> {
         self.meet(model, frame.from, None, |trigger, _| match trigger {
-            Trigger::Sending(sending) => sending.matches(frame, subkind),
+            Trigger::Sending(sending) => sending.matches(frame),
             _ => false,
         })
     }

@@ -18,6 +18,8 @@ use crate::disk::{Class, Effect, Op, Rule};
 use crate::net::{Frame, FrameFate};
 use crate::run::exposure::Payee;
 use crate::run::hub::now;
+use crate::scenario::build::named;
+use crate::scenario::fault::requests::FrameKind;
 use crate::scenario::fault::{Activity, Hold};
 use crate::scenario::overlap::{Operation, Row};
 
@@ -165,7 +167,7 @@ impl Injector {
                     Grip::Stall(..) | Grip::Broker => return None,
                 }
             };
-            let is_meant = kinds.contains(&frame.kind.name());
+            let is_meant = kinds.iter().any(|word| named::<FrameKind>(word).covers(frame.kind));
             (is_meant && self.is_caught(number, Place::Link { caller, callee })).then_some(fate)
         })
     }

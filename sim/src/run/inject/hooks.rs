@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use engine::command_kind::CommandKind;
 use engine::event::{Event, FillPage, Listen, Metadata};
-use engine::protocol::Subkind;
 use engine::types::{NodeId, RegionId};
 use tokio::sync::mpsc;
 
@@ -152,8 +151,7 @@ impl Injector {
                 injector.cluster.exposure().report(Meets::Task, || Spot::Node(node));
             }
             injector.sample_progress();
-            let subkind = injector.cluster.tap().subkind(frame);
-            let fate = if watches_sends { injector.at_send(frame, subkind) } else { injector.fate(frame, subkind) };
+            let fate = if watches_sends { injector.at_send(frame) } else { injector.fate(frame) };
             injector.report_fate(frame, fate);
             // A rule would not hear that a delayed frame has left.
             if has_sending_rule { fate } else { injector.cluster.with_head_start(frame, fate) }
@@ -282,9 +280,9 @@ impl Injector {
     }
 
     /// Decides the fate of a frame, and asks to be called again when the frame has left.
-    fn at_send(&self, frame: &Frame, subkind: Option<Subkind>) -> FrameFate {
+    fn at_send(&self, frame: &Frame) -> FrameFate {
         if !is_client(frame.from) {
-            self.hub.fired_by_frame(frame, subkind).into_iter().for_each(|fired| self.fire_and_halt(fired));
+            self.hub.fired_by_frame(frame).into_iter().for_each(|fired| self.fire_and_halt(fired));
             let when = if frame.sent { "after" } else { "before" };
             let side = if frame.answer { "answer" } else { "request" };
             self.pass_point(frame.from, None, format_args!("{when} sending {} {side}", frame.kind.name()));
@@ -292,7 +290,7 @@ impl Injector {
         if frame.sent {
             return FrameFate::Deliver;
         }
-        match self.fate(frame, subkind) {
+        match self.fate(frame) {
             FrameFate::Deliver => FrameFate::Tell,
             other => other,
         }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::protocol::Request;
+use engine::protocol::{RegionRequest, Request};
 use engine::types::{NodeId, RegionId};
 
 use super::Injector;
@@ -104,7 +104,11 @@ impl Injector {
 
     /// Whether this batch is intercepted. It runs in the task of the sender's connection.
     fn takes(&self, request: &tap::Request) -> bool {
-        let Some(Request::Absorb { region, batch } | Request::Retract { region, batch }) = request.decode() else {
+        let Some(Request::Region {
+            region,
+            request: RegionRequest::Absorb { batch } | RegionRequest::Retract { batch },
+        }) = request.decode()
+        else {
             return false;
         };
         let (id, mut state) = (FillId::of_view(region, batch.source), self.hub.state());

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use engine::protocol::Subkind;
 use engine::types::NodeId;
 
 use super::super::hub::It;
@@ -12,7 +11,7 @@ use crate::oracle::stalls::Part;
 use crate::outcome::report::Effect as Did;
 use crate::run::cluster::CLIENTS;
 use crate::run::exposure::Payee;
-use crate::scenario::fault::network::FrameKind;
+use crate::scenario::fault::requests::FrameKind;
 use crate::scenario::fault::{Direction, SlowLink};
 use crate::scenario::target::Target;
 
@@ -124,13 +123,13 @@ impl Injector {
     }
 
     /// Decides whether a frame is delivered, late or lost.
-    pub(super) fn fate(&self, frame: &Frame, subkind: Option<Subkind>) -> FrameFate {
+    pub(super) fn fate(&self, frame: &Frame) -> FrameFate {
         // An answer travels the other way; the scenario names the ends of the call.
         let (asker, asked) = if frame.answer { (frame.to, frame.from) } else { (frame.from, frame.to) };
         let hit: Vec<(Payee, Option<Duration>)> = {
             let mut shared = self.shared();
             let aimed = |cut: &&mut Cut| {
-                cut.kind.covers(frame.kind, subkind)
+                cut.kind.covers(frame.kind)
                     && cut.answer == frame.answer
                     && cut.from.is_none_or(|from| from == asker)
                     && cut.to.is_none_or(|to| to == asked)

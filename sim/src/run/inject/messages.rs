@@ -47,20 +47,20 @@ impl Injector {
         let until = fault.lasts.map(|lasts| now() + lasts.duration());
         let name = format!("messages/{name}/{}", fault.effect);
         let (injector, label, fault) = (self.clone(), label.to_string(), fault.clone());
-        let tallies = Mutex::new(BTreeMap::<&str, Tally>::new());
+        let tallies = Mutex::new(BTreeMap::<String, Tally>::new());
         self.cluster.tap().watch(Arc::new(move |request: &Request, stage: Stage| {
             let is_due = match fault.effect {
                 MessageEffect::Lose | MessageEffect::Late => stage == Stage::Unsent,
                 MessageEffect::LoseAnswer => stage != Stage::Unsent,
                 MessageEffect::Repeat => stage == Stage::Answered { is_ok: true },
             };
-            let Some(kind) = fault.kind_of(request.kind, request.subkind).map(|kind| kind.name()) else { return false };
+            let Some(kind) = fault.kind_of(request.kind) else { return false };
             if !is_due || until.is_some_and(|until| now() >= until) {
                 return false;
             }
             {
                 let mut tallies = tallies.lock().unwrap_or_else(PoisonError::into_inner);
-                let tally = tallies.entry(kind).or_default();
+                let tally = tallies.entry(kind.to_string()).or_default();
                 tally.seen += 1;
                 let draw = || injector.hub.draws().range(format_args!("{name}/{kind}/{}", tally.seen), 0..100);
                 if tally.hit >= fault.times || draw() >= fault.percent {

@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use engine::event::Event;
-use engine::protocol::{Request, Response};
+use engine::protocol::{RegionRequest, Response};
 use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::Injector;
@@ -117,7 +117,9 @@ impl Injector {
 
     async fn probe_read_index(&self, region: RegionId, node: NodeId) {
         let committed = self.hub.state().oracles.raft.last_committed(region);
-        if let Ok(Response::ReadIndex(found)) = self.cluster.ask(node, Request::ReadIndex { region }, PATIENCE).await {
+        if let Ok(Response::ReadIndex(found)) =
+            self.cluster.ask(node, RegionRequest::ReadIndex.to(region), PATIENCE).await
+        {
             self.hub.check(|state| state.oracles.raft.check_read_index(region, node, committed, found));
         }
     }

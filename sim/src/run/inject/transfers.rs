@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use engine::protocol::Request;
+use engine::protocol::RegionRequest;
 use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::accounts::Miss;
@@ -191,7 +191,8 @@ impl Injector {
     }
 
     async fn request(&self, Handover { region, leader, receiver, replica, .. }: Handover) -> Result<(), Hindrance> {
-        match self.cluster.ask(leader, Request::Transfer { region, to: replica }, Duration::from_secs(2)).await {
+        match self.cluster.ask(leader, RegionRequest::Transfer { to: replica }.to(region), Duration::from_secs(2)).await
+        {
             Ok(_) if receiver == leader => Ok(()),
             Ok(_) => {
                 self.shared().transfers.insert(region, (leader, now()));

@@ -10,6 +10,7 @@ mod plain;
 mod process;
 pub(crate) mod producers;
 pub(crate) mod properties;
+pub(crate) mod requests;
 pub(crate) mod storm;
 pub(crate) mod wear;
 

@@ -5,9 +5,10 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::network::{FrameKind, MessageFault};
+use super::network::MessageFault;
 use super::producers::ProducerFault;
 use super::properties::{End, Kill, Loss, Meets, Outage, Properties, Role, dies, erases, hits, stops};
+use super::requests::FrameKind;
 use super::wear::{Corrupt, Crowd, SlowCpu};
 use super::{Cutoff, Death, Direction, DiskFault, Hold, Side, SlowLink, Stay};
 use crate::scenario::kafka::BrokerFault;

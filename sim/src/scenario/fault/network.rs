@@ -3,10 +3,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-use engine::protocol::{Kind, Subkind};
+use engine::protocol::{Kind, NodeKind};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::requests::{FrameKind, request_key};
 use super::words;
 use crate::scenario::keys::*;
 use crate::scenario::period::{Period, as_text};
@@ -69,17 +70,15 @@ pub struct MessageFault {
 }
 
 impl MessageFault {
-    /// The kind under which it counts such a request. None: it spares the request.
-    pub(crate) fn kind_of(&self, class: Kind, subkind: Option<Subkind>) -> Option<FrameKind> {
-        match self.kinds[..] {
-            _ if !self.effect.applies_to(class) => None,
-            [] => Some(FrameKind::Class(class)),
-            _ => subkind
-                .map(FrameKind::Subkind)
-                .into_iter()
-                .chain([FrameKind::Class(class)])
-                .find(|it| self.kinds.contains(it)),
+    /// The word under which it counts such a request: the narrowest of its own. None: it spares the request.
+    pub(crate) fn kind_of(&self, kind: Kind) -> Option<FrameKind> {
+        if !self.effect.applies_to(kind) {
+            return None;
         }
+        if self.kinds.is_empty() {
+            return Some(FrameKind::One(kind));
+        }
+        self.kinds.iter().copied().filter(|own| own.covers(kind)).min_by_key(|own| own.kinds().count())
     }
 }
 
@@ -116,7 +115,7 @@ words! {
 impl MessageEffect {
     /// Whether a correct engine survives it. No sender resends a `sql` request, because that has no request id.
     pub(crate) fn applies_to(self, kind: Kind) -> bool {
-        (self, kind) != (MessageEffect::Repeat, Kind::Sql)
+        (self, kind) != (MessageEffect::Repeat, Kind::Node(NodeKind::Sql))
     }
 
     /// Whether the request is held for a time.
@@ -135,56 +134,8 @@ impl MessageEffect {
     }
 }
 
-/// The kind of a frame, by the name that the engine gives it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FrameKind {
-    /// The kind in a frame's header. It includes its subkinds.
-    Class(Kind),
-    Subkind(Subkind),
-}
-
-impl fmt::Display for FrameKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl FromStr for FrameKind {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<FrameKind, String> {
-        let found = FrameKind::all().find(|kind| kind.name() == text);
-        found.ok_or_else(|| one_of("a kind of request", text, &FrameKind::words()))
-    }
-}
-
-as_text!(FrameKind);
-
-impl FrameKind {
-    pub(in crate::scenario) fn words() -> Vec<&'static str> {
-        FrameKind::all().map(FrameKind::name).collect()
-    }
-
-    pub(crate) fn all() -> impl Iterator<Item = FrameKind> {
-        let classes = Kind::ALL.iter().map(|(kind, _)| FrameKind::Class(*kind));
-        classes.chain(Subkind::ALL.iter().copied().map(FrameKind::Subkind))
-    }
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            FrameKind::Class(kind) => kind.name(),
-            FrameKind::Subkind(kind) => kind.name(),
-        }
-    }
-
-    pub(crate) fn covers(self, class: Kind, subkind: Option<Subkind>) -> bool {
-        self == FrameKind::Class(class) || Some(self) == subkind.map(FrameKind::Subkind)
-    }
-}
-
 #[rustfmt::skip]
 pub(super) fn verbs() -> Vec<Key> {
-    let kind = |name, help| word(name, is::<FrameKind>, &FrameKind::words(), help);
     vec![
         target("isolate", "Isolates these nodes from all others.").beside(&["for", "direction"]),
         target("starve", "Isolates these nodes until they can catch up only by a snapshot.").beside(&["for"]),
@@ -210,7 +161,7 @@ pub(super) fn verbs() -> Vec<Key> {
         key("heal", Shape::Flag, json!({ "const": true }), "Ends all partitions, clogs and link \
             faults.").checked(check_heal),
         table("cut", "Loses or delays the requests or the answers of one kind.", vec![
-            kind("kind", "The kind of request.").required("the kind of request"),
+            request_key("kind", "The kind of request.").required("the kind of request"),
             word("side", is::<Side>, Side::WORDS, "Whether the request or its answer is affected.")
                 .required("request or answer"),
             count("nth", 1, MANY, "The first matching message that is affected.").or(1),
@@ -225,7 +176,7 @@ pub(super) fn verbs() -> Vec<Key> {
                 answer is lost, it arrives after its connection broke, or it succeeds and arrives again.")
                 .required(&MessageEffect::WORDS.join(", ")),
             list("kinds", "The kinds of request. Default: all. A refused request is never repeated, and neither is \
-                `sql`, which has no request id.", kind("", ""))
+                `sql`, which has no request id.", request_key("", ""))
                 .with("minItems", 1),
             percent("percent", 100, "The chance that a message is affected.").or(100),
             count("times", 1, MANY, "The most messages of each kind that are affected.").or(1),
@@ -275,8 +226,9 @@ fn check_messages(keys: &Node, source: &mut Source) {
         source.wrong(keys.at("kinds"), "expected at least one kind; without `kinds`, all kinds are affected");
     }
     for item in keys.items("kinds") {
-        if let Ok(kind @ FrameKind::Class(class)) = item.text().parse()
-            && !effect.applies_to(class)
+        if let Ok(kind) = item.text().parse::<FrameKind>()
+            && kind.kinds().next().is_some()
+            && !kind.kinds().any(|kind| effect.applies_to(kind))
         {
             let message = format!("\"{kind}\" cannot be repeated: it has no request id, so it would run twice");
             source.wrong(item.span(), message);

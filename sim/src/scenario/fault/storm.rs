@@ -3,9 +3,6 @@
 use std::fmt;
 use std::str::FromStr;
 
-use engine::protocol::Kind;
-
-use super::network::FrameKind;
 use super::producers::{ProducerEffect, ProducerFault};
 use super::properties::Part;
 use super::wear::{Corrupt, Crowd, SlowCpu, StoredFile};
@@ -345,8 +342,7 @@ impl FaultDraw<'_> {
 
     /// Of requests that are sent continuously, by any node.
     fn cut(&self, side: Side, late: Option<Period>) -> Fault {
-        let kinds = [Kind::Write, Kind::Append];
-        let kind = FrameKind::Class(if self.nodes == 1 { Kind::Write } else { self.one_of("kind", &kinds) });
+        let kind = build::named(if self.nodes == 1 { "write" } else { self.one_of("kind", &["write", "append"]) });
         let (nth, times) = (self.number("nth", 1, 5), self.number("times", 1, 3));
         Fault::Cut { kind, side, nth, times, late, from: None, to: None }
     }

@@ -13,7 +13,7 @@ use super::clients::Protocol;
 use super::condition::Condition;
 use super::durable::{FileKind, StepKind, When};
 use super::fault::Side;
-use super::fault::network::FrameKind;
+use super::fault::requests::request_key;
 use super::fault::storm::StormKind;
 use super::happened::Happened;
 use super::kafka::{BROKERS_MAX, PARTITIONS_MAX};
@@ -141,7 +141,7 @@ fn rule() -> Key {
             when("when", "Whether the rule fires before or after the operation."),
         ]),
         table("sending", "Triggers just before or after a node sends a message.", vec![
-            word("kind", is::<FrameKind>, &FrameKind::words(), "The kind of request.").required("the kind of request"),
+            request_key("kind", "The kind of request.").required("the kind of request"),
             word("side", is::<Side>, Side::WORDS, "Whether the message is the request or its answer.")
                 .required("request or answer"),
             when("when", "Whether the rule fires before or after the message is sent."),

@@ -1,11 +1,10 @@
 //! Draws one fault of a class. A [`StormKind`] gives the fault, and this module aims it at the work of the run.
 
-use engine::protocol::Kind;
-
 use super::faults::{Class, Drawn, Place};
 use super::topics::{self, Topic};
 use super::walk::Walk;
 use crate::scenario::build::{self, millis, named};
+use crate::scenario::fault::requests::FrameKind;
 use crate::scenario::fault::storm::StormKind;
 use crate::scenario::fault::{
     Cutoff, Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, MessageEffect, Side, SlowLink,
@@ -129,19 +128,22 @@ impl Walk {
     }
 
     /// A kind of request that `topic` sends, or sometimes any kind.
-    pub(super) fn message_kind(&self, topic: &Topic) -> &'static str {
-        if self.dice.percent(90) { self.dice.pick(topic.messages) } else { self.dice.pick(Kind::ALL).1 }
+    pub(super) fn message_kind(&self, topic: &Topic) -> FrameKind {
+        if self.dice.percent(90) {
+            return named(self.dice.pick(topic.messages));
+        }
+        self.dice.pick(&Vec::from_iter(FrameKind::all()))
     }
 
     fn aim_at_messages(&mut self, of: StormKind, topic: &Topic) -> Fault {
         let (kind, times, late) = (self.message_kind(topic), self.dice.pick(&[1, 1, 2, 4]), self.lateness());
         let (side, nth) = (self.dice.pick(Side::ALL), self.dice.spread(1, 4));
-        let cut = |late| Fault::Cut { kind: named(kind), side, nth, times, late, from: None, to: None };
+        let cut = |late| Fault::Cut { kind, side, nth, times, late, from: None, to: None };
         let (effect, fault) = match of {
             StormKind::Cut => ("lost", cut(None)),
             // A request of the kind `sql` has no id, so a copy of it would run again.
-            StormKind::Messages if kind != "sql" => {
-                ("repeated", build::messages(MessageEffect::Repeat, &[kind], 100, times, Some(late)))
+            StormKind::Messages if kind.kinds().any(|kind| MessageEffect::Repeat.applies_to(kind)) => {
+                ("repeated", build::messages(MessageEffect::Repeat, &[&kind.to_string()], 100, times, Some(late)))
             }
             _ => ("late", cut(millis(late))),
         };

@@ -1,7 +1,6 @@
 //! Faults that wait for a state: an event, a durable step, a message or a place in a fill. Also the occasional storm.
 
 use engine::event::SCHEMA;
-use engine::protocol::Subkind;
 
 use super::catalog::Relation;
 use super::dice::Dice;
@@ -28,6 +27,17 @@ pub(super) const PROGRESS: &[&str] = &[
     "first batch of round 2",
     "50% of round 2",
     "going live",
+];
+
+/// The requests that no topic names.
+#[rustfmt::skip]
+const RARE_REQUESTS: &[&str] = &[
+    "node.examine", "node.force", "node.inventory", "node.purge_first_entry", "region.gate", "node.local_tables",
+    "node.status_of", "region.retract", "node.cluster_health", "region.log_entry", "region.probe", "region.release",
+    "region.sink", "region.confirm_sink", "region.sink_fitness", "node.lineage", "node.roster", "region.confirm_fenced",
+    "node.store_roster", "node.depart", "region.set_aside", "node.trash", "node.describe_trash", "node.scan_trash",
+    "region.lend_trash", "node.copied", "region.hand_over", "node.lag", "node.readiness", "node.assignment",
+    "region.lock", "region.unlock",
 ];
 
 impl Walk {
@@ -166,14 +176,14 @@ impl Walk {
         let mut has_region = false;
         let (trigger, name) = match self.dice.range(0, 9) {
             0 | 1 if self.nodes > 1 => {
-                let (kind, side) = (self.message_kind(topic), self.dice.pick(Side::ALL));
-                nth += match kind {
+                let (kind, side) = (self.message_kind(topic).to_string(), self.dice.pick(Side::ALL));
+                nth += match kind.as_str() {
                     "vote" => cause.replicas - cause.groups,
                     "absorb" => self.dice.spread(0, self.data.rows),
                     "append" => self.dice.range(0, 40 * cause.replicas),
                     _ => 0,
                 };
-                (build::sending(kind, side, when), format!("sending {kind}"))
+                (build::sending(&kind, side, when), format!("sending {kind}"))
             }
             2..=4 if !topic.files.is_empty() => {
                 let file = self.dice.pick(if self.dice.percent(90) { topic.files } else { FileKind::WORDS });
@@ -282,14 +292,14 @@ impl Walk {
         }
     }
 
-    /// May aim at the subkinds of request. They are rare among those of their class, which use up other faults.
-    pub(super) fn aim_at_subkinds(&mut self, seed: u64) {
+    /// May aim at the requests that are rare beside their related ones, which use up the other faults.
+    pub(super) fn aim_at_rare_requests(&mut self, seed: u64) {
         let dice = Dice::new(seed ^ (3 << 60));
         if !self.faults.classes.contains(&Class::Messages) || self.faults.only_intrude || !dice.percent(40) {
             return;
         }
 
-        let mut kinds = dice.shuffled(Subkind::ALL.iter().map(|kind| kind.name()).collect());
+        let mut kinds = dice.shuffled(RARE_REQUESTS.to_vec());
         kinds.truncate(dice.range(4, kinds.len() as u64) as usize);
         let effect = dice.pick(MessageEffect::ALL);
         let delay = effect.needs_delay().then(|| dice.spread(5, 10_000));

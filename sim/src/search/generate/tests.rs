@@ -10,6 +10,7 @@ use super::*;
 use crate::plan::Plan;
 use crate::scenario::Action;
 use crate::scenario::clients::Protocol;
+use crate::scenario::fault::requests::FrameKind;
 use crate::scenario::fault::storm::StormKind;
 use crate::scenario::fault::{DiskEffect, Fault, MessageEffect};
 use crate::scenario::kafka::BrokerEffect;
@@ -101,18 +102,21 @@ fn every_option_message_type_and_fault_is_generated() {
     wanted.extend(["stop", "rolling_restart"].map(|it| format!("rule:{it}")));
     wanted.extend(["option", "SET"].map(|how| format!("view_reads:{how}")));
     wanted.extend(["hold", "drain", "verify", "release"].map(|step| format!("trigger:cut {step}")));
-    let mut kinds =
-        Vec::from_iter(crate::scenario::fault::network::FrameKind::all().map(|kind| format!("message:{kind} ")));
+    let mut kinds = Vec::from_iter(engine::protocol::Kind::all());
     // A storm that damages disks is rare, and draws one of several kinds. The loop ends once everything was found.
     for seed in 0..5 * MANY {
         let found = BTreeSet::from_iter(features(seed));
         wanted.retain(|feature| !found.contains(feature));
-        kinds.retain(|kind| !found.iter().any(|feature| feature.starts_with(kind)));
+        let words =
+            found.iter().filter_map(|feature| feature.strip_prefix("message:")?.split(' ').next()?.parse().ok());
+        for word in words.filter(|word| !matches!(word, FrameKind::Group(_))) {
+            kinds.retain(|kind| !FrameKind::covers(word, *kind));
+        }
         if wanted.is_empty() && kinds.is_empty() {
             break;
         }
     }
-    wanted.extend(kinds);
+    wanted.extend(kinds.iter().map(|kind| format!("message:{}", kind.name())));
     // A disk that lies loses acknowledged rows, so only the storm kind has it, under `--profile lying`.
     let mut effects = BTreeSet::from_iter(DiskEffect::ALL.iter().filter(|effect| **effect != DiskEffect::Lie));
     let mut steps = (0..MANY).flat_map(|seed| Walk::of(seed).steps);

@@ -154,7 +154,7 @@ impl Walk {
             walk.add_slow_cpus(seed);
             walk.add_drawn_fault(seed);
             walk.add_clean_stop(seed);
-            walk.aim_at_subkinds(seed);
+            walk.aim_at_rare_requests(seed);
             return Some(walk);
         }
         None

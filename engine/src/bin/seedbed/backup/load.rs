@@ -11,7 +11,7 @@ use bytes::Bytes;
 use engine::catalog::{RegionDef, TableDef};
 use engine::error::{Error, Invalid, Result};
 use engine::frontend::{Frontend, split};
-use engine::protocol::Request;
+use engine::protocol::RegionRequest;
 use engine::protocol::intake::Intake;
 use engine::protocol::load::Piece;
 use engine::protocol::region::WriteRequest;
@@ -127,7 +127,7 @@ impl Load<'_> {
     }
 
     async fn feed(&self, region: &RegionDef, feed: Feed) -> Result<()> {
-        self.frontend.ask_leader(region, &Request::Feed { region: region.id, feed }, self.within).await.map(drop)
+        self.frontend.ask_leader(region, &RegionRequest::Feed { feed }.to(region.id), self.within).await.map(drop)
     }
 
     fn other_regions(&self) -> Error {

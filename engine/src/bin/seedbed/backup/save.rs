@@ -20,7 +20,7 @@ use engine::error::{Error, Invalid, Result};
 use engine::frontend::Frontend;
 use engine::protocol::intake::{BACKUP_PIN, Intake};
 use engine::protocol::region::ScanRequest;
-use engine::protocol::{Request, Response};
+use engine::protocol::{RegionRequest, Request, Response};
 use engine::sql::quote_name;
 use engine::types::{RegionId, Sequence, decode_batch};
 use futures::future::join_all;
@@ -144,11 +144,11 @@ impl Backup<'_> {
     }
 
     async fn pin(&self, table: &TableDef, region: &RegionDef) -> Result<()> {
-        self.ask(region, Request::Pin { region: region.id, name: self.pin.clone() }).await?;
+        self.ask(region, RegionRequest::Pin { name: self.pin.clone() }.to(region.id)).await?;
         if table.regions.first() != Some(region) {
             return Ok(());
         }
-        let Response::Pins(pins) = self.ask(region, Request::Pins { region: region.id }).await? else {
+        let Response::Pins(pins) = self.ask(region, RegionRequest::Pins.to(region.id)).await? else {
             return Err(unexpected_answer());
         };
         for other in pins.iter().filter(|pin| pin.name.starts_with(BACKUP_PIN) && pin.name != self.pin) {
@@ -161,7 +161,7 @@ impl Backup<'_> {
     }
 
     async fn intake(&self, region: &RegionDef, upto: Sequence) -> Result<(RegionId, Intake)> {
-        match self.ask(region, Request::Intake { region: region.id, upto: Some(upto) }).await? {
+        match self.ask(region, RegionRequest::Intake { upto: Some(upto) }.to(region.id)).await? {
             Response::Intake(intake) => Ok((region.id, *intake)),
             _ => Err(unexpected_answer()),
         }
@@ -180,7 +180,7 @@ impl Backup<'_> {
         };
         loop {
             let Response::Scan(page) =
-                self.ask(region, Request::Scan { region: region.id, scan: scan.clone() }).await?
+                self.ask(region, RegionRequest::Scan { scan: scan.clone() }.to(region.id)).await?
             else {
                 return Err(unexpected_answer());
             };
@@ -199,7 +199,7 @@ impl Backup<'_> {
 
     async fn unpin(&self) {
         let of_table = async |table: &TableDef| {
-            let request = |region: &RegionDef| Request::Unpin { region: region.id, name: self.pin.clone() };
+            let request = |region: &RegionDef| RegionRequest::Unpin { name: self.pin.clone() }.to(region.id);
             let answers = join_all(table.regions.iter().map(|region| self.ask(region, request(region)))).await;
             let mut errors = answers.into_iter().filter_map(Result::err);
             if let Some(err) = errors.find(|err| !matches!(err, Error::RegionNotFound { .. })) {

@@ -22,7 +22,7 @@ use crate::catalog::{LegDef, TableDef};
 use crate::error::{Error, Invalid, Result};
 use crate::frontend::deadline::Deadline;
 use crate::frontend::{Frontend, Output, Session};
-use crate::protocol::Request;
+use crate::protocol::RegionRequest;
 use crate::protocol::meta::ViewPhase;
 use crate::protocol::sink::SinkStatus;
 use crate::sql::{CreateView, is_labelled, quote_name, row_key};
@@ -133,7 +133,7 @@ impl Frontend {
         if old == 0 || sink.def.reuses_topic || lineage.is_shared {
             return Ok(false);
         }
-        let request = Request::ConfirmSink { region: sink.status.view.regions[0].id, age_ms_max: 0 };
+        let request = RegionRequest::ConfirmSink { age_ms_max: 0 }.to(sink.status.view.regions[0].id);
         Ok(self.ask_region_of(sink, request, deadline).await?.unwritten_topic?.is_some_and(|id| id != old))
     }
 

@@ -10,7 +10,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::frontend::Frontend;
 use crate::frontend::deadline::Deadline;
 use crate::frontend::route::mismatch;
-use crate::protocol::{Request, Response};
+use crate::protocol::{RegionRequest, Request, Response};
 use crate::types::{Attempt, Lineage, NodeId, RegionId, Sequence};
 
 impl Frontend {
@@ -48,7 +48,7 @@ impl Frontend {
         bytes: u64,
         within: Duration,
     ) -> Result<()> {
-        let request = Request::SinkFitness { region, bytes };
+        let request = RegionRequest::SinkFitness { bytes }.to(region);
         self.routes().replica(region, node, request, Deadline::after(within)).boxed().await
     }
 
