@@ -8,10 +8,8 @@ use std::sync::Arc;
 use arrow::datatypes::DataType;
 use datafusion::common::DFSchema;
 use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::datasource::source_as_provider;
-use datafusion::functions_table::generate_series::GenerateSeriesTable;
 use datafusion::logical_expr::utils::{grouping_set_to_exprlist, merge_schema};
-use datafusion::logical_expr::{Distinct, Expr, ExprSchemable, LogicalPlan, Operator, TableScan};
+use datafusion::logical_expr::{Distinct, Expr, ExprSchemable, LogicalPlan, Operator};
 use datafusion::scalar::ScalarValue;
 
 use super::Lowering;
@@ -222,7 +220,7 @@ impl<'a> Search<'a> {
             Join(join) if at >= first => self.columns.push((&join.right, at - first)),
             Distinct(self::Distinct::On(on)) => computed.push(&on.select_expr[at]),
             Union(_) => self.columns.extend(inputs.iter().map(|input| (*input, at))),
-            TableScan(scan) if is_series(scan) => stored = Some(Part::Series),
+            TableScan(scan) if scan.table_name.table().ends_with("()") => stored = Some(Part::Series),
             Unnest(_) => stored = Some(Part::Stored),
             _ if at < first => self.columns.push((inputs[0], at)),
             _ => stored = Some(Part::Stored),
@@ -250,9 +248,4 @@ pub(super) fn inputs_of(plan: &LogicalPlan) -> Vec<Arc<LogicalPlan>> {
         LogicalPlan::Join(node) => vec![node.left.clone(), node.right.clone()],
         _ => Vec::new(),
     }
-}
-
-/// Whether `scan` reads the result of `generate_series` or `range`.
-fn is_series(scan: &TableScan) -> bool {
-    source_as_provider(&scan.source).is_ok_and(|provider| provider.is::<GenerateSeriesTable>())
 }
