@@ -73,6 +73,8 @@ pub(crate) use scalar::decimal::{Rounding, divided};
 pub use setting::Setting;
 pub use sink::{CreateSink, SinkStatement, SinkVerb};
 pub use values::{Values, for_column, is_default};
+#[cfg(test)]
+pub(crate) use view::stages_under;
 pub use view::{
     AggregatePlan, Call, CreateView, Function, KeyedPlan, LegPlan, Operator, StagePlan, break_ties, restated,
     stage_plan,

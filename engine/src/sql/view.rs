@@ -36,6 +36,8 @@ pub(crate) use resolve::redefine;
 pub use restate::restated;
 pub(crate) use rewrite::row_key;
 pub(super) use rewrite::with_joins;
+#[cfg(test)]
+pub(crate) use tests::stages_under;
 pub use top::break_ties;
 pub use version::stage_plan;
 

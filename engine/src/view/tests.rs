@@ -15,6 +15,7 @@
 //! fails changes nothing; its changes stay, and are tried again together with those of the next block.
 
 mod chunks;
+mod meanings;
 mod programs;
 mod property;
 

@@ -47,6 +47,21 @@ fn what_is_written_out_is_not_too_deep() {
     assert!(matches!(refused, crate::Error::Invalid { code: crate::error::Invalid::QueryTooLarge, .. }), "{refused}");
 }
 
+/// The stages that `version` makes of `query`, each with the names of its feeders.
+pub(crate) fn stages_under(
+    query: &str,
+    tables: &BTreeMap<String, Schema>,
+    version: PlanVersion,
+) -> Result<Vec<(StagePlan, Vec<String>)>> {
+    let schemas = tables.iter().map(|(name, schema)| (name.as_str(), schema)).collect();
+    let stages = plan::take_apart(&*plan::read(query)?, &schemas, version, &Budget::default())?;
+    let name = |feeder: &stages::Feeder<usize>| match feeder {
+        stages::Feeder::Table(scan) => stages.scans[*scan].clone(),
+        stages::Feeder::Stage(stage) => format!("stage {stage}"),
+    };
+    Ok(stages.planned.iter().map(|(stage, feeders)| (stage.clone(), feeders.iter().map(name).collect())).collect())
+}
+
 #[derive(Default)]
 struct Script {
     planner: Planner,
