@@ -1,16 +1,18 @@
 //! `sim list`, `sim check`, `sim schema`
 
+use std::fmt::Display;
 use std::io::{self, IsTerminal};
 
 use clap::Args;
 
-use super::{Ended, Failure, project_for, say};
+use super::{Ended, Failure, cores, project_for, say};
 use crate::outcome::Outcome;
 use crate::plan::Plan;
 use crate::report::text::counted;
 use crate::scenario::period::Period;
 use crate::scenario::{PLAN_BYTES_MAX, Scenario, file, warnings, within_limit};
-use crate::sweep::orphans;
+use crate::sweep::orphans::{self, Unread};
+use crate::sweep::project::{Project, in_order};
 use crate::text::printable_line;
 
 #[derive(Debug, Args)]
@@ -34,34 +36,38 @@ impl Check {
     pub(super) fn run(self) -> Ended {
         let project = project_for(&self.scenarios)?;
         let files = project.select(&self.scenarios).map_err(Failure::usage)?;
-        let scenarios = project.read_scenarios(&files).map_err(Failure::usage)?;
-        let cells = |scenario: &Scenario| (1..=scenario.cells.len().max(1) as u64).collect::<Vec<_>>();
-        for (scenario, seed) in scenarios.iter().flat_map(|one| cells(one).into_iter().map(move |seed| (one, seed))) {
-            // A plan that cannot be printed and read again could not be replayed.
-            let plan = Plan::resolve(scenario, seed);
-            let text = plan.to_toml().map_err(|err| Failure::harness(format!("{}: {err}", scenario.name)))?;
-            within_limit(text.len(), &project.shown(&scenario.file()), "scenario's plan", PLAN_BYTES_MAX)
-                .map_err(Failure::usage)?;
-            let again = Plan::read(&text, "plan.toml");
-            if again.map_err(|err| Failure::harness(format!("{}: {err}", scenario.name)))? != plan {
-                return Err(Failure::harness(format!(
-                    "{}: its plan changes when it is written and read back",
-                    scenario.name
-                )));
-            }
-        }
+        let scenarios = project.read_scenarios(&files, cores()).map_err(Failure::usage)?;
+        in_order(&scenarios, cores(), &|scenario| check_plans(&project, scenario))
+            .into_iter()
+            .try_for_each(|checked| checked)?;
         scenarios.iter().flat_map(|scenario| scenario.picked_options()).for_each(say);
         for scenario in &scenarios {
             warnings::of(scenario, &project.shown(&scenario.file()), self.wall).iter().for_each(say);
         }
         let mut summary = super::empty_summary(&project, &[], false)?;
-        summary.unused = orphans::messages(&project, &scenarios);
+        let unread = if self.scenarios.is_empty() { Unread::Opened } else { Unread::Trusted };
+        summary.unused = orphans::messages(&project, &scenarios, unread);
         summary.stale_entries().iter().for_each(|expiry| say(format!("warning: {expiry}")));
-        orphans::skipped(&project).iter().for_each(say);
+        orphans::skipped(&project, &self.scenarios).iter().for_each(say);
         let are = if scenarios.len() == 1 { "is" } else { "are" };
         say(format!("{} {are} well-formed", counted(scenarios.len() as u64, "scenario")));
         Ok(Outcome::Pass)
     }
+}
+
+/// Writes the plan of each cell, and reads it back. A plan that does not survive that could not be replayed.
+fn check_plans(project: &Project, scenario: &Scenario) -> Result<(), Failure> {
+    let broken = |why: &dyn Display| Failure::harness(format!("{}: {why}", scenario.name));
+    let shown = project.shown(&scenario.file());
+    for seed in 1..=scenario.cells.len().max(1) as u64 {
+        let plan = Plan::resolve(scenario, seed);
+        let text = plan.to_toml().map_err(|err| broken(&err))?;
+        within_limit(text.len(), &shown, "scenario's plan", PLAN_BYTES_MAX).map_err(Failure::usage)?;
+        if Plan::read(&text, "plan.toml").map_err(|err| broken(&err))? != plan {
+            return Err(broken(&"its plan changes when it is written and read back"));
+        }
+    }
+    Ok(())
 }
 
 impl List {

@@ -93,7 +93,7 @@ impl Doctor {
         if range.end() - range.start() >= 1_000_000 {
             return Err(Failure::usage("--seeds: `doctor` takes at most a million seeds"));
         }
-        let (scenarios, cases) = deal(&project, &files, range.clone())?;
+        let (scenarios, cases) = deal(&project, &files, range.clone(), self.work.jobs())?;
         let again = |names: &[String], from: u64, to: u64| {
             let (profile, self_tests) = (argument(self.work.profile), self.work.self_test.clone().unwrap_or_default());
             let words = [&["doctor".to_string()], names, &["--seeds".to_string(), format!("{from}..{to}")]].concat();
@@ -175,6 +175,7 @@ fn deal(
     project: &Project,
     files: &[PathBuf],
     seeds: RangeInclusive<u64>,
+    jobs: usize,
 ) -> Result<(Vec<Scenario>, Vec<Case>), Failure> {
     // A seed runs the same scenario in any range. Each round begins with another one, or else a scenario would always
     // meet the same cells of its matrix.
@@ -187,7 +188,7 @@ fn deal(
     }
 
     let wanted = Vec::from_iter(dealt.iter().map(|(file, seeds)| (files[*file].as_path(), Cells::OfSeeds(seeds))));
-    let scenarios = project.read_cells(&wanted).map_err(Failure::usage)?;
+    let scenarios = project.read_cells(&wanted, jobs).map_err(Failure::usage)?;
     let mut cases = Vec::new();
     for (position, seeds) in dealt.values().enumerate() {
         cases.extend(seeds.iter().map(|seed| (position, *seed)));

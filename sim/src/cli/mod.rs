@@ -418,16 +418,21 @@ fn cells_of_scenario(project: &Project, name: &str, cells: Cells<'_>) -> Result<
         let (many, first) = (files.len(), files[0].file_stem().unwrap_or_default().display());
         return Err(Failure::usage(format!("\"{name}\" matches {many} scenarios, such as {first}: name one")));
     }
-    Ok(project.read_cells(&[(&files[0], cells)]).map_err(Failure::usage)?.remove(0))
+    Ok(project.read_cells(&[(&files[0], cells)], 1).map_err(Failure::usage)?.remove(0))
 }
 
 fn scenarios(project: &Project, named: &[String]) -> Result<Vec<Scenario>, Failure> {
-    scenarios_without(project, named, &[])
+    scenarios_without(project, named, &[], cores())
 }
 
 /// An excluded scenario is not read, so it may have mistakes.
-fn scenarios_without(project: &Project, named: &[String], excluded: &[String]) -> Result<Vec<Scenario>, Failure> {
-    project.read_scenarios(&scenario_files(project, named, excluded)?).map_err(Failure::usage)
+fn scenarios_without(
+    project: &Project,
+    named: &[String],
+    excluded: &[String],
+    jobs: usize,
+) -> Result<Vec<Scenario>, Failure> {
+    project.read_scenarios(&scenario_files(project, named, excluded)?, jobs).map_err(Failure::usage)
 }
 
 /// At least one file.
@@ -458,9 +463,12 @@ fn stop_on_signals() -> Result<Arc<AtomicBool>, Failure> {
     Ok(stop)
 }
 
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
 impl Work {
     fn jobs(&self) -> usize {
-        let cores = || std::thread::available_parallelism().map_or(1, usize::from);
         self.jobs.map_or_else(cores, |jobs| jobs as usize)
     }
 

@@ -33,8 +33,7 @@ impl Limits {
     /// Workers within these limits, stopped by Ctrl-C. `default_time` applies without `--for`.
     pub(super) fn trials(&self, default_time: Option<Duration>) -> Result<Trials, Failure> {
         let program = std::env::current_exe().map_err(Failure::harness)?;
-        let cores = || std::thread::available_parallelism().map_or(1, usize::from);
-        let jobs = self.jobs.map_or_else(cores, |jobs| jobs as usize);
+        let jobs = self.jobs.map_or_else(super::cores, |jobs| jobs as usize);
         let time = self.time.map(Period::duration).or(default_time);
         Ok(Trials::new(Workers::new(program, self.wall.duration()), jobs, self.memory_mb, time, stop_on_signals()?))
     }

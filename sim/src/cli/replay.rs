@@ -540,6 +540,6 @@ fn is_of(plan: &Plan, scenario: &Scenario) -> bool {
 fn scenario_of(project: &Project, plan: &Plan) -> Option<(Scenario, String)> {
     let files = project.select(std::slice::from_ref(&plan.scenario)).ok()?;
     let file = files.first()?;
-    let scenario = project.read_cells(&[(file, Cells::OfSeeds(&[plan.seed]))]).ok()?.pop()?;
+    let scenario = project.read_cells(&[(file, Cells::OfSeeds(&[plan.seed]))], 1).ok()?.pop()?;
     Some((scenario, project.shown(file)))
 }

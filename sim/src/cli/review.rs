@@ -2,7 +2,8 @@
 
 mod answers;
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
@@ -13,8 +14,8 @@ use super::{Ended, Failure, note, project, project_for, say, scenarios};
 use crate::outcome::Outcome;
 use crate::report::diff::{coloured, diff};
 use crate::report::snapshot::{self, PENDING, Stored, is_pending_of};
-use crate::sweep::orphans;
-use crate::sweep::project::{Project, absolute, files_below};
+use crate::sweep::orphans::{self, Unread};
+use crate::sweep::project::{Listings, Project, absolute, files_below};
 use crate::text::{command, near, printable_line};
 
 /// Unchanged lines around each difference.
@@ -54,6 +55,7 @@ impl Review {
             return Ok(Outcome::Pass);
         }
         let mut answers = self.answers();
+        let mut listings = Listings::default();
         let (mut accepted, mut rejected, mut orphaned) = (0, 0, 0);
         for (at, pending) in files.iter().enumerate() {
             let file = pending.with_extension("");
@@ -63,7 +65,7 @@ impl Review {
             say(format!("[{}/{}] {}: {state}", at + 1, files.len(), printable_line(&near(&file))));
             show(&diff(&old.unwrap_or_default().text, &new.text, CONTEXT));
             match answers.ask("[a]ccept, [r]eject, [s]kip, accept [A]ll or [q]uit? ")? {
-                Answer::Accept | Answer::AcceptAll if orphans::has_lost_its_scenario(pending) => {
+                Answer::Accept | Answer::AcceptAll if orphans::has_lost_its_scenario(pending, &mut listings) => {
                     say(format!("not accepted: it has no scenario; `{}` removes it", command(&["review", "--reject"])));
                     orphaned += 1;
                 }
@@ -96,7 +98,7 @@ impl Review {
         // An invalid scenario is an error, because its snapshots are unknown.
         let project = project()?;
         let scenarios = scenarios(&project, &[])?;
-        let files = orphans::snapshots(&project, &Vec::from_iter(&scenarios));
+        let files = orphans::snapshots(&project, &Vec::from_iter(&scenarios), Unread::Opened);
 
         let mut answers = self.answers();
         let mut removed = 0;
@@ -123,6 +125,7 @@ impl Review {
             return Ok(pending_in(&project)?.into_iter().collect());
         }
         let mut found = BTreeSet::new();
+        let mut named = Vec::new();
         for name in &self.scenarios {
             let path = absolute(Path::new(name));
             let file = if name.ends_with(".snap") { snapshot::pending(&path) } else { path };
@@ -132,14 +135,23 @@ impl Review {
                 );
                 continue;
             }
-            for file in project.select(std::slice::from_ref(name)).map_err(Failure::usage)? {
-                let Some(own) = Project::of_file(&file) else { continue };
-                let scenario = file.file_stem().unwrap_or_default().to_string_lossy();
-                let is_its = |pending: &PathBuf| {
-                    is_pending_of(&pending.file_name().unwrap_or_default().to_string_lossy(), &scenario)
-                };
-                found.extend(pending_in(&own)?.into_iter().filter(is_its));
-            }
+            named.push(name.clone());
+        }
+
+        // Each project's pending files are listed once.
+        let mut listed: BTreeMap<PathBuf, BTreeSet<PathBuf>> = BTreeMap::new();
+        let files = if named.is_empty() { Vec::new() } else { project.select(&named).map_err(Failure::usage)? };
+        for file in files {
+            let Some(own) = Project::of_file(&file) else { continue };
+            let all = match listed.entry(own.root.clone()) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(unknown) => unknown.insert(pending_in(&own)?),
+            };
+            let scenario = file.file_stem().unwrap_or_default().to_string_lossy();
+            let is_its = |pending: &&PathBuf| {
+                is_pending_of(&pending.file_name().unwrap_or_default().to_string_lossy(), &scenario)
+            };
+            found.extend(all.iter().filter(is_its).cloned());
         }
         Ok(found.into_iter().collect())
     }

@@ -136,7 +136,7 @@ impl Run {
             // What all of them have in common.
             vec![generate::generate(0, &project.root, self.work.profile).map_err(Failure::harness)?.0]
         } else {
-            self.runnable(scenarios_without(&project, &self.scenarios, &self.exclude)?)?
+            self.runnable(scenarios_without(&project, &self.scenarios, &self.exclude, self.work.jobs())?)?
         };
         let choice = self.choose(&project, &scenarios)?;
         self.sweep(project, scenarios, &choice, None)
@@ -198,7 +198,7 @@ impl Run {
             self.strictness.allow.push(Allowed::Slow);
         }
         self.work.profile = again.failures.first().map_or(Profile::Default, |(failed, _)| failed.profile);
-        let scenarios = project.read_scenarios(&again.files()).map_err(Failure::usage)?;
+        let scenarios = project.read_scenarios(&again.files(), self.work.jobs()).map_err(Failure::usage)?;
         let seeds = again.failures.iter().map(|(failed, _)| Seeds::List(vec![failed.seed])).collect();
         let choice = Choice { seeds, option: ("--failed", sweep), pinned: false, cells: false, endless: false };
 
@@ -329,9 +329,12 @@ impl Run {
         let policy = self.strictness.policy();
         let may_write = !run.interrupted && ran.is_ok() && self.work.profile == Profile::Default && !self.vary;
         let mut files = collector.finish(&mut summary, policy, may_write);
-        files.lines = [picked, collector.remarks(&summary.resumes, self.work.verbose), files.lines].concat();
+        files.lines =
+            [picked, collector.remarks(&summary.resumes, &self.scenarios, self.work.verbose), files.lines].concat();
         if !self.is_generated && (writes_snapshots || summary.denies_unused()) {
-            summary.unused = orphans::messages(&project, &scenarios);
+            let is_whole = self.scenarios.is_empty() || summary.denies_unused();
+            let unread = if is_whole { orphans::Unread::Opened } else { orphans::Unread::Trusted };
+            summary.unused = orphans::messages(&project, &scenarios, unread);
         }
         let has_stopped = self.fail_fast && summary.decisive().failed() > 0;
         if writes_snapshots && may_write && !has_stopped && self.shard.is_none_or(|shard| shard.part == 1) {

@@ -69,8 +69,8 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// The ranges of the resumes, and the files that are no scenarios.
-    pub(super) fn remarks(&self, resumes: &Resumes, verbose: bool) -> Vec<String> {
+    /// The ranges of the resumes, and the files among the `named` ones that are no scenarios.
+    pub(super) fn remarks(&self, resumes: &Resumes, named: &[String], verbose: bool) -> Vec<String> {
         let mut lines = resumes.lines();
         let most = if self.scenarios.len() > 1 { LISTED_RESUMES } else { LISTED_RESUMES_OF_ONE };
         if !verbose && lines.len() > most {
@@ -78,7 +78,7 @@ impl<'a> Collector<'a> {
         }
 
         if !self.scenarios.is_empty() {
-            lines.extend(orphans::skipped(self.project));
+            lines.extend(orphans::skipped(self.project, named));
         }
         lines
     }

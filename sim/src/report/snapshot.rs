@@ -252,27 +252,31 @@ pub(crate) fn pending(file: &Path) -> PathBuf {
 
 /// Whether the pending file of this name belongs to the scenario.
 pub(crate) fn is_pending_of(file_name: &str, scenario: &str) -> bool {
-    file_name.strip_suffix(PENDING).is_some_and(|stem| is_of(stem, scenario))
+    file_name.strip_suffix(PENDING).is_some_and(|stem| possible_scenarios(stem).any(|name| name == scenario))
 }
 
-/// Whether the file `STEM.snap` belongs to the scenario.
-pub(crate) fn is_of(stem: &str, scenario: &str) -> bool {
-    let suffix = stem.strip_prefix(scenario);
-    suffix.is_some_and(|suffix| suffix.is_empty() || suffix == ".fill" || suffix == ".cost" || suffix.starts_with('@'))
+/// The names of the scenarios that the file `STEM.snap` may belong to, the longest first.
+pub(crate) fn possible_scenarios(stem: &str) -> impl Iterator<Item = &str> {
+    let without_kind = [".fill", ".cost"].into_iter().filter_map(|kind| stem.strip_suffix(kind));
+    let without_cell = stem.rmatch_indices('@').map(|(at, _)| &stem[..at]);
+    [stem].into_iter().chain(without_kind).chain(without_cell)
 }
 
 /// `@CELL` for a scenario with a matrix. A hash tells apart the cells whose names are long or differ only in signs.
 fn cell_suffix(scenario: &Scenario, seed: u64) -> String {
     let Some(cell) = scenario.cell_name(seed) else { return String::new() };
-    let slug = |name: &str| {
-        let words = name.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| !word.is_empty());
-        words.collect::<Vec<_>>().join("-").to_lowercase().chars().take(CELL_NAME_MAX).collect::<String>()
-    };
-    let own = slug(cell);
-    match scenario.cells.iter().any(|(other, _)| other != cell && slug(other) == own) {
+    let own = String::from_iter(slug(cell));
+    match scenario.cells.iter().any(|(other, _)| slug(other).eq(own.chars()) && other != cell) {
         true => format!("@{own}-{:08x}", Hash128::of(cell.as_bytes()) as u32),
         false => format!("@{own}"),
     }
+}
+
+/// The words of a cell's name, in lower case and joined by dashes. It is lazy, so a comparison ends at the first difference.
+fn slug(name: &str) -> impl Iterator<Item = char> {
+    let words = name.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| !word.is_empty());
+    let joined = words.flat_map(|word| ['-'].into_iter().chain(word.chars())).skip(1);
+    joined.map(|c| c.to_ascii_lowercase()).take(CELL_NAME_MAX)
 }
 
 impl Snapshot {

@@ -3,11 +3,12 @@
 mod listing;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::path::{self, Component, Path, PathBuf};
 use std::process::Command;
 
+use super::pool;
 use crate::report::directory::{REPRO, read_repro, seed_directories};
 use crate::report::program;
 use crate::scenario::Scenario;
@@ -15,7 +16,7 @@ use crate::scenario::file::{Cells, Check, is_other_toml};
 use crate::scenario::folders::{SCENARIOS, is_flat};
 use crate::scenario::position::{Problems, beside, one_of};
 use crate::text::near;
-use listing::Listings;
+pub(crate) use listing::{Listing, Listings};
 
 /// A directory with `scenarios/`.
 #[derive(Clone, Debug)]
@@ -43,13 +44,8 @@ impl Project {
             let project = Project::find(file.parent()?).ok()?;
             let top = project.root.join(SCENARIOS);
             let below = file.parent()?.strip_prefix(&top).ok()?;
-            let is_namesake = |other: &PathBuf| other.file_name() == file.file_name() && !is_same(other, file);
-            (is_flat(below)
-                || !files_below(&top, "toml")
-                    .unwrap_or_default()
-                    .iter()
-                    .any(|other| is_namesake(other) && !is_other_toml(other)))
-            .then_some(project)
+            let is_namesake = |other: &PathBuf| !is_same(other, file) && !is_other_toml(other);
+            (is_flat(below) || !project.files_named_like(file).iter().any(is_namesake)).then_some(project)
         };
         owner(&file).or_else(|| owner(&fs::canonicalize(&file).ok()?))
     }
@@ -71,25 +67,19 @@ impl Project {
         if recorded.exists() || !recorded.starts_with(self.root.join(SCENARIOS)) {
             return recorded;
         }
-        let files = self.files().unwrap_or_default();
-        files.into_iter().find(|file| file.file_name() == recorded.file_name()).unwrap_or(recorded)
+        let is_scenario = |file: &PathBuf| !is_other_toml(file);
+        self.files_named_like(&recorded).into_iter().find(is_scenario).unwrap_or(recorded)
     }
 
     /// The scenario files in `scenarios/` and its subfolders, sorted by name. Two files of one name are an error.
     pub fn files(&self) -> Result<Vec<PathBuf>, String> {
-        let mut files = self.toml_files()?.0;
-        files.sort_by(|one, other| (one.file_name(), one).cmp(&(other.file_name(), other)));
-        match files.windows(2).find(|two| two[0].file_name() == two[1].file_name()) {
-            Some(two) => Err(self.same_name(&two[0], &two[1])),
-            None => Ok(files),
-        }
+        let listing = Listing::of(self)?;
+        Ok(listing.files().filter(|file| listing.is_scenario(file)).cloned().collect())
     }
 
-    /// The scenario files, and the other TOML files of subfolders.
-    pub(super) fn toml_files(&self) -> Result<(Vec<PathBuf>, Vec<PathBuf>), String> {
-        let top = self.root.join(SCENARIOS);
-        let is_flat = |file: &Path| file.strip_prefix(&top).ok().and_then(Path::parent).is_some_and(is_flat);
-        Ok(files_below(&top, "toml")?.into_iter().partition(|file| is_flat(file) || !is_other_toml(file)))
+    /// The files in and below `scenarios/` that have the file name of `file`.
+    fn files_named_like(&self, file: &Path) -> Vec<PathBuf> {
+        files_where(&self.root.join(SCENARIOS), &|name| Some(name) == file.file_name()).unwrap_or_default()
     }
 
     /// The files that the user names, each by name, pattern, folder or path; all if none is named.
@@ -154,17 +144,19 @@ impl Project {
         format!("{one} and {other} have the same name: rename one, because snapshots and reports go by the name")
     }
 
-    /// Reads scenario files. The error has the problems of all of them, each once.
-    pub(crate) fn read_scenarios(&self, files: &[PathBuf]) -> Result<Vec<Scenario>, Problems> {
-        self.read_cells(&Vec::from_iter(files.iter().map(|file| (file.as_path(), Cells::All))))
+    /// Reads scenario files, `jobs` at a time. The error has the problems of all of them, each once.
+    pub(crate) fn read_scenarios(&self, files: &[PathBuf], jobs: usize) -> Result<Vec<Scenario>, Problems> {
+        self.read_cells(&Vec::from_iter(files.iter().map(|file| (file.as_path(), Cells::All))), jobs)
     }
 
     /// The same for some cells of each file.
-    pub(crate) fn read_cells(&self, files: &[(&Path, Cells<'_>)]) -> Result<Vec<Scenario>, Problems> {
+    pub(crate) fn read_cells(&self, files: &[(&Path, Cells<'_>)], jobs: usize) -> Result<Vec<Scenario>, Problems> {
+        let read =
+            |(file, cells): &(&Path, Cells<'_>)| Scenario::read_cells(file, &self.shown(file), Check::DryRun, *cells);
         let mut scenarios = Vec::new();
         let mut problems = Vec::new();
-        for (file, cells) in files {
-            match Scenario::read_cells(file, &self.shown(file), Check::DryRun, *cells) {
+        for result in in_order(files, jobs, &read) {
+            match result {
                 Ok(scenario) => scenarios.push(scenario),
                 Err(Problems(found)) => problems.extend(found),
             }
@@ -201,9 +193,7 @@ impl Project {
     pub(crate) fn selector(&self, scenario: &Scenario) -> String {
         let (name, file) = (&scenario.name, scenario.file());
         let is_plain = !name.starts_with('-') && name != crate::search::generate::NAME;
-        let is_listed = files_below(&self.root.join(SCENARIOS), "toml").is_ok_and(|files| {
-            files.contains(&file) && !files.iter().any(|other| other.file_name() == file.file_name() && *other != file)
-        });
+        let is_listed = self.files_named_like(&file) == std::slice::from_ref(&file);
         if is_plain && is_listed && self.is_current() { name.clone() } else { near(&file) }
     }
 
@@ -249,6 +239,17 @@ impl Scenario {
     }
 }
 
+/// The result of `work` for each item, in their order. It runs on up to `jobs` threads.
+pub(crate) fn in_order<T: Sync, R: Send>(items: &[T], jobs: usize, work: &(dyn Fn(&T) -> R + Sync)) -> Vec<R> {
+    if jobs.min(items.len()) <= 1 {
+        return items.iter().map(work).collect();
+    }
+    let mut results = BTreeMap::new();
+    let numbered = |(at, item)| (at, work(item));
+    pool::each(jobs.min(items.len()), items.iter().enumerate(), numbered, |done| results.extend([done]));
+    results.into_values().collect()
+}
+
 /// Whether an argument is written as a path, and not as a name.
 pub(crate) fn is_path(argument: &str) -> bool {
     argument.contains('/') || Path::new(argument).extension().is_some()
@@ -269,6 +270,11 @@ pub(crate) fn absolute(path: &Path) -> PathBuf {
 
 /// The files below `top` with this extension, except hidden ones and those in hidden folders and run directories.
 pub(crate) fn files_below(top: &Path, extension: &str) -> Result<Vec<PathBuf>, String> {
+    files_where(top, &|name| Path::new(name).extension() == Some(extension.as_ref()))
+}
+
+/// The same for the files whose name `is_wanted`.
+fn files_where(top: &Path, is_wanted: &dyn Fn(&OsStr) -> bool) -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
     let mut folders = VecDeque::from([top.to_path_buf()]);
     let top = fs::canonicalize(top).unwrap_or_default();
@@ -281,13 +287,18 @@ pub(crate) fn files_below(top: &Path, extension: &str) -> Result<Vec<PathBuf>, S
         }
 
         for entry in fs::read_dir(&folder).map_err(unread)? {
-            let path = entry.map_err(unread)?.path();
-            match path.is_dir() {
-                _ if is_hidden(&path) => {}
+            // The folder has the type of each entry, so an ordinary file costs no system call.
+            let entry = entry.map_err(unread)?;
+            let (name, kind) = (entry.file_name(), entry.file_type().map_err(unread)?);
+            if name.as_encoded_bytes().starts_with(b".") || kind.is_file() && !is_wanted(&name) {
+                continue;
+            }
+            let path = entry.path();
+            match kind.is_dir() || kind.is_symlink() && path.is_dir() {
                 true if path.join(REPRO).exists() => {}
-                true if path.is_symlink() => folders.push_back(path),
+                true if kind.is_symlink() => folders.push_back(path),
                 true => folders.push_front(path),
-                false => files.extend((path.extension() == Some(extension.as_ref())).then_some(path)),
+                false => files.extend(is_wanted(&name).then_some(path)),
             }
         }
     }

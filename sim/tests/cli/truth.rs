@@ -81,6 +81,22 @@ fn the_batch_size_suits_the_side_that_a_rule_watches() {
     assert!(project.sim("check x", 0).contains("fill_chunk_rows = 64"));
 }
 
+/// Only its content shows that `data/book.toml` is no scenario. So the warnings tell which commands have opened it.
+#[test]
+fn a_command_for_one_scenario_opens_no_other_file() {
+    let project = Project::new();
+    project.write("scenarios/data/book.toml", "[book]\n");
+    project.write("snapshots/book.snap", "");
+    let warnings = |command: &str| {
+        let output = all(&project.command(command).output().unwrap());
+        ["book.toml is skipped", "book.snap has no scenario"].map(|warning| output.contains(warning))
+    };
+    assert_eq!(warnings("check one"), [false, false]);
+    assert_eq!(warnings("run one --seed 1"), [false, false]);
+    assert_eq!(warnings("check *o*"), [true, false]);
+    assert_eq!(warnings("run --seed 1"), [true, true]);
+}
+
 #[test]
 fn another_toml_file_in_a_subfolder_is_skipped_with_a_warning() {
     let project = Project::new();

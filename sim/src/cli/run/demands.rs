@@ -84,7 +84,7 @@ fn list_unused_files(scenarios: &[Scenario], ledger: &mut Accounts) {
     let detail =
         format!("{}. Restore that, or remove the file with `{}`", Skip::Unused, command(&["review", "--unused"]));
     for (project, scenarios) in projects.values() {
-        for (file, source) in orphans::unused(project, scenarios) {
+        for (file, source) in orphans::unused(project, scenarios, orphans::Unread::Trusted) {
             let Some(scenario) = scenarios.iter().find(|scenario| Some(scenario.file()) == source) else { continue };
             let demand = Demand::new(Kind::Snapshot, project.relative(&file));
             let mut account = Account::default();

@@ -3,6 +3,9 @@
 use std::sync::mpsc::sync_channel;
 use std::sync::{Mutex, PoisonError};
 
+/// More than a main thread has, so that work which moves into the pool cannot overflow its stack there.
+const STACK_BYTES: usize = 32 << 20;
+
 /// Runs `work` for each case on `jobs` threads. Calls `done` on the caller's thread, in the order of completion.
 pub fn each<C: Send, R: Send>(
     jobs: usize,
@@ -16,7 +19,8 @@ pub fn each<C: Send, R: Send>(
         let (sender, results) = sync_channel(jobs.max(1) * 2);
         for _ in 0..jobs.max(1) {
             let (sender, cases, work) = (sender.clone(), &cases, &work);
-            scope.spawn(move || {
+            let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+            let spawned = thread.spawn_scoped(scope, move || {
                 loop {
                     let case = cases.lock().unwrap_or_else(PoisonError::into_inner).next();
                     let Some(case) = case else { return };
@@ -25,6 +29,7 @@ pub fn each<C: Send, R: Send>(
                     }
                 }
             });
+            spawned.expect("the system starts a thread");
         }
         drop(sender);
         results.into_iter().for_each(&mut done);
