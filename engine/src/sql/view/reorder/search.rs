@@ -39,7 +39,6 @@ pub(super) fn cheaper(graph: &Graph, written: &Tree) -> Option<Tree> {
     while levels.len() < graph.inputs.len() {
         let mut best: BTreeMap<Inputs, (f64, Order)> = BTreeMap::new();
         for (lefts, rights) in levels.iter().rev().zip(&levels) {
-            // A `flat_map` here meets the miscompilation that `.cargo/rustc` describes, and not every build uses that script.
             for left in lefts {
                 for order in rights.iter().filter_map(|right| search.joined(left, right)) {
                     let score = score(&order);
