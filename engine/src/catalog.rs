@@ -217,7 +217,7 @@ impl LegDef {
     /// A scan of `feeder`, equal to the one that its stored form decodes to.
     pub fn new(feeder: TableId, name: String, schema: Schema, uses: BTreeSet<ColumnId>) -> LegDef {
         // The stored form has no field for this. Only a view's row key can be NULL.
-        let reads_view = schema.key().iter().any(|at| schema.columns()[*at].nullable);
+        let reads_view = schema.key().iter().filter_map(|at| schema.columns().get(*at)).any(|column| column.nullable);
         LegDef { feeder, name, schema, uses, reads_view }
     }
 }

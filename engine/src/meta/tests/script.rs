@@ -353,6 +353,10 @@ fn shown_request(request: &Request) -> String {
             format!("tell {region}: {what} ({} step {} term {})", by.procedure, by.step, by.term)
         }
         Request::Region { region, request: RegionRequest::Legs { .. } } => format!("how far are the legs of {region}?"),
+        Request::Region { region, request: RegionRequest::Indexes } => format!("how far are the indexes of {region}?"),
+        Request::Region { region, request: RegionRequest::Truncate { by } } => {
+            format!("truncate {region} ({} step {} term {})", by.procedure, by.step, by.term)
+        }
         Request::Status { region: Some(region) } => format!("who leads {region}?"),
         other => format!("{other:?}"),
     }
