@@ -136,7 +136,7 @@ step = [
             ("", true, vec![3, 4, 5, 6]),
             ("budget = '3m'", false, vec![3, 4, 5, 6]),
             ("cluster.clients.steps.within = '5s'", true, vec![6]),
-            ("cluster.disks.capacity = '1MiB'", false, vec![]),
+            ("cluster.disks.capacity = 1600000", false, vec![]),
         ] {
             for change in [Plan::loosen, Plan::relax] {
                 let mut plan = plan(more);

@@ -25,6 +25,11 @@ step = [
     project
 }
 
+/// The words that a shell passes for a printed command.
+fn unquoted(command: &str) -> String {
+    command.replace('\'', "")
+}
+
 /// A generated run that misses a bound.
 const SLOW: &str = "fuzz --self-test slow --seeds";
 
@@ -40,7 +45,7 @@ fn a_slow_run_is_listed_and_fails_without_the_flag() {
     assert!(fs::read_to_string(project.path("report.xml")).unwrap().contains(listed));
 
     let replay = summary["slow"]["listed"][0]["replay"].as_str().unwrap().strip_prefix("cargo sim ").unwrap();
-    assert_eq!(project.json(replay, 0).0[0]["overruns"], runs[0]["overruns"]);
+    assert_eq!(project.json(&unquoted(replay), 0).0[0]["overruns"], runs[0]["overruns"]);
 }
 
 #[test]
@@ -50,7 +55,7 @@ fn shrink_and_why_name_the_replay_that_makes_a_slow_run_fail() {
     let told = project.refusal("shrink slow");
     assert_eq!(project.refusal("why slow"), told);
     let (_, replay) = told.lines().find_map(|line| line.split_once("cargo sim ")).unwrap();
-    project.sim(replay, 11);
+    project.sim(&unquoted(replay), 11);
 }
 
 #[test]

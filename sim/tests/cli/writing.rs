@@ -46,7 +46,7 @@ fn a_scenario_names_the_newest_option_and_events() {
     let project = project(&[TABLE, VIEW, replace], &lines);
     project.sim("replay x --seed 1 --out out", 0);
     let events = read(&project, "out/x@1/events");
-    assert!(events.contains(" ViewGated ") && events.contains(" gate call="));
+    assert!(events.contains(" ViewGated ") && events.contains(" bytes: gate "));
     assert!(read(&project, "out/x@1/timeline.html").contains(" v (2)"), "the successor has its own lane");
 }
 
