@@ -101,19 +101,11 @@ fn observed<T: DeserializeOwned>(report: &Report, name: &str) -> Option<T> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use serde_json::json;
 
     use super::*;
     use crate::draw::Decision;
-    use crate::outcome::Outcome;
-
-    /// A failure of which only the signature was stored.
-    pub(crate) fn failed(outcome: Outcome, signature: &str, what: &str) -> Report {
-        let mut report = Report { cause: None, ..Report::failed(outcome, signature, what) };
-        upgrade(&mut report);
-        report
-    }
 
     #[test]
     fn observations_leave_the_decisions() {

@@ -3,8 +3,9 @@ use std::path::Path;
 
 use super::*;
 use crate::outcome::Outcome;
+use crate::outcome::cause::{Cause, Part};
+use crate::outcome::report::Report;
 use crate::plan::Leeway;
-use crate::report::stored::tests::failed;
 use crate::scenario::Scenario;
 
 const TEXT: &str = r#"# Goal.
@@ -87,13 +88,15 @@ fn a_company_explains_only_the_failures_of_steps() {
     let mut plan = plan("");
     companies(&plan)[0].join(&mut plan);
     plan.loosen();
-    let is_inconclusive = |outcome, signature| Leeway(&plan).is_inconclusive(&failed(outcome, signature, ""));
-    assert!(is_inconclusive(Outcome::Harness, "harness: line 3 of x"));
-    assert!(!is_inconclusive(Outcome::Safety, "views: a view has failed"));
-    assert!(!is_inconclusive(Outcome::Safety, "safety: n# stopped by itself"));
-    assert!(!is_inconclusive(Outcome::Harness, "harness: wall limit"));
-    assert!(!is_inconclusive(Outcome::Liveness, "liveness: the ending settle does not finish"));
-    assert!(!is_inconclusive(Outcome::Liveness, "liveness: not converged # s after the faults were lifted"));
+    let is_inconclusive = |outcome, cause| {
+        Leeway(&plan).is_inconclusive(&Report { cause: Some(cause), ..Report::failed(outcome, "", "") })
+    };
+    assert!(is_inconclusive(Outcome::Harness, Cause::Step(3)));
+    assert!(!is_inconclusive(Outcome::Safety, Cause::Oracle("views".into(), "a view has failed".into())));
+    assert!(!is_inconclusive(Outcome::Safety, Cause::Other("n1 stopped by itself".into())));
+    assert!(!is_inconclusive(Outcome::Harness, Cause::Other("wall limit".into())));
+    assert!(!is_inconclusive(Outcome::Liveness, Cause::Other("the ending settle does not finish".into())));
+    assert!(!is_inconclusive(Outcome::Liveness, Cause::Convergence(Part::Replicas)));
 }
 
 #[test]
