@@ -130,5 +130,5 @@ fn gdb_stops_in_the_function_that_reports_the_event() {
     assert!(Command::new("gdb").arg("--version").output().is_ok(), "gdb is not installed");
     let (project, _) = recorded();
     let output = all(&replay(&project, "BatchAbsorbed", &["--debugger", "gdb -batch -ex bt"]));
-    assert!(output.contains("SIGTRAP") && output.contains("engine::region"), "{output}");
+    assert!(output.contains("SIGTRAP") && output.contains("::apply_absorb"), "{output}");
 }
