@@ -1,7 +1,7 @@
 //! Golden scripts: `testscripts/operator/*`. Rows of a feeder go in, rows of a view come out. The views:
 //! `tests/programs.rs`.
 //!
-//! - `view NAME [filling]`: begins anew with that view, and prints its query; while it is filled, groups that cannot be
+//! - `view NAME [filling]`: restarts with that view, and prints its query; while it is filled, groups that cannot be
 //!   shown are hidden
 //! - `broken`: how many are, and why the first cannot; `ready`: from now on that is an error
 //! - `> + COLUMN=VALUE ..` and `> - COLUMN=VALUE ..`: a row of the table `t` that is there from now on, or no more;
