@@ -110,7 +110,7 @@ pub(super) async fn recover(disk: &dyn Disk, dir: &str) -> Result<Recovered, Ope
     // Cut off the torn end, and make the rest of the last batch durable.
     let end = replay.finish().map_err(|damage| damage.error(dir))?;
     let torn_bytes = tail.len() as u64 - end.place.offset;
-    let mut place = end.place;
+    let place = end.place;
     match files.last() {
         Some((number, file)) => {
             let io = |err| Error::io(&err, format!("repair {}", path(dir, *number)));
@@ -128,7 +128,17 @@ pub(super) async fn recover(disk: &dyn Disk, dir: &str) -> Result<Recovered, Ope
         }
     }
 
-    // Write the `Opened` batch.
+    let (number, file) = files.last().expect("there is one since the repair");
+    let place =
+        write_opened(&**file, &end).await.map_err(|err| Error::io(&err, format!("write {}", path(dir, *number))))?;
+    disk.sync_dir(dir).await.map_err(|err| Error::io(&err, format!("sync {dir}")))?;
+    let rotten = replay.rotten;
+    Ok(Recovered { index: replay.index, files, end: place, batch: end.batch + 1, torn_bytes, rotten })
+}
+
+/// Writes the `Opened` batch at `end`, and makes it durable. Returns the place after it.
+async fn write_opened(file: &dyn File, end: &End) -> io::Result<Place> {
+    let mut place = end.place;
     let mut bytes = BytesMut::new();
     let first = (place.offset == 0).then_some(Record::Segment(place.segment));
     for record in first.into_iter().chain([Record::Opened]) {
@@ -136,13 +146,9 @@ pub(super) async fn recover(disk: &dyn Disk, dir: &str) -> Result<Recovered, Ope
         bytes.extend_from_slice(&Header::new(&record, end.batch, last, 0, crc32fast::hash(&[])).encode(place));
         place.offset = end.place.offset + bytes.len() as u64;
     }
-    let (number, file) = files.last().expect("there is one since the repair");
-    let io = |err| Error::io(&err, format!("write {}", path(dir, *number)));
-    file.write_at(end.place.offset, bytes.freeze()).await.map_err(io)?;
-    file.sync().await.map_err(io)?;
-    disk.sync_dir(dir).await.map_err(|err| Error::io(&err, format!("sync {dir}")))?;
-    let rotten = replay.rotten;
-    Ok(Recovered { index: replay.index, files, end: place, batch: end.batch + 1, torn_bytes, rotten })
+    file.write_at(end.place.offset, bytes.freeze()).await?;
+    file.sync().await?;
+    Ok(place)
 }
 
 fn unread_error(err: &io::Error, path: &str, action: &str) -> OpenError {

@@ -418,7 +418,28 @@ impl Procedure {
 
     /// The state after `progress`. Fails with `Invalid` if the current state does not expect it.
     pub fn after(&self, progress: Progress) -> Result<Next> {
-        let next = match (&self.state, progress) {
+        use ProcedureState as S;
+        match self.state {
+            S::Prepared { .. }
+            | S::ReplicasCreated { .. }
+            | S::GroupsFormed { .. }
+            | S::Published { .. }
+            | S::Undoing { .. } => self.after_in_creation(progress),
+            S::Unpublished { .. } | S::Dropping { .. } => self.after_in_drop(progress),
+            S::Truncating { .. } | S::Indexing { .. } | S::Altering { .. } | S::View(_) => {
+                self.after_in_change(progress)
+            }
+            S::Making(_)
+            | S::Joining(_)
+            | S::Switching(_)
+            | S::Leaving(_)
+            | S::Retracting { .. }
+            | S::Withdrawing { .. } => self.after_in_move(progress),
+        }
+    }
+
+    fn after_in_creation(&self, progress: Progress) -> Result<Next> {
+        Ok(match (&self.state, progress) {
             (ProcedureState::Prepared { open }, Progress::Replicas(made)) => {
                 let open = closed(open, &made)?;
                 match self.subject.regions().iter().all(|region| has_majority(region, &open)) {
@@ -452,8 +473,12 @@ impl Procedure {
                 let (error, open) = (error.clone(), closed(open, &gone)?);
                 if open.is_empty() { Next::Ended } else { Next::Same(ProcedureState::Undoing { error, open }) }
             }
+            (_, progress) => return Err(self.unexpected(progress)),
+        })
+    }
 
-            // Drop.
+    fn after_in_drop(&self, progress: Progress) -> Result<Next> {
+        Ok(match (&self.state, progress) {
             (ProcedureState::Unpublished { open, members }, Progress::Replicas(gone)) => {
                 let open = closed(open, &gone)?;
                 let has_majority =
@@ -470,8 +495,13 @@ impl Procedure {
                 let open = closed(open, &gone)?;
                 if open.is_empty() { Next::Ended } else { Next::Same(ProcedureState::Dropping { open }) }
             }
+            (_, progress) => return Err(self.unexpected(progress)),
+        })
+    }
 
-            // Changes to an existing table or view.
+    /// For the changes to an existing table or view.
+    fn after_in_change(&self, progress: Progress) -> Result<Next> {
+        Ok(match (&self.state, progress) {
             (ProcedureState::Truncating { open }, Progress::Regions(empty)) => {
                 let open = closed(open, &empty)?;
                 if open.is_empty() { Next::Ended } else { Next::Same(ProcedureState::Truncating { open }) }
@@ -493,8 +523,12 @@ impl Procedure {
                     After::Ends => Next::Ended,
                 }
             }
+            (_, progress) => return Err(self.unexpected(progress)),
+        })
+    }
 
-            // Move.
+    fn after_in_move(&self, progress: Progress) -> Result<Next> {
+        Ok(match (&self.state, progress) {
             (ProcedureState::Making(of), Progress::Replicas(made)) => {
                 closed(&[of.change.joins.0].into(), &made)?;
                 Next::Entered(ProcedureState::Joining(of.clone()))
@@ -531,18 +565,19 @@ impl Procedure {
                 closed(&[of.change.joins.0].into(), &gone)?;
                 Next::Ended
             }
-            (state, progress) => {
-                let report = match progress {
-                    Progress::Replicas(_) => "progress of replicas".to_string(),
-                    Progress::Regions(_) => "progress of regions".to_string(),
-                    Progress::Refused(err) => format!("a refusal: {err}"),
-                    Progress::GivenUp(err) => format!("an abort: {err}"),
-                };
-                let message = format!("procedure {} at {} does not expect {report}", self.id, state.step().name());
-                return Err(Error::invalid(Invalid::Request, message));
-            }
+            (_, progress) => return Err(self.unexpected(progress)),
+        })
+    }
+
+    fn unexpected(&self, progress: Progress) -> Error {
+        let report = match progress {
+            Progress::Replicas(_) => "progress of replicas".to_string(),
+            Progress::Regions(_) => "progress of regions".to_string(),
+            Progress::Refused(err) => format!("a refusal: {err}"),
+            Progress::GivenUp(err) => format!("an abort: {err}"),
         };
-        Ok(next)
+        let message = format!("procedure {} at {} does not expect {report}", self.id, self.state.step().name());
+        Error::invalid(Invalid::Request, message)
     }
 
     /// All replicas of the table.

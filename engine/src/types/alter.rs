@@ -229,15 +229,7 @@ impl Schema {
                 self.refuse_if_indexed(at)?;
                 self.remove(at);
             }
-            Alteration::Rename { column, to } => {
-                let at = self.position(column)?;
-                let id = self.columns()[at].id;
-                // The messages keep the field's name.
-                if let Some(source) = self.source_mut() {
-                    source.selectors.entry(id).or_insert_with(|| Selector::Named(column.clone()));
-                }
-                self.change(at, |column| column.name.clone_from(to));
-            }
+            Alteration::Rename { column, to } => self.rename_column(column, to)?,
             Alteration::SetType { column, to } => {
                 let at = self.field(column)?;
                 let from = self.columns()[at].column_type;
@@ -253,17 +245,7 @@ impl Schema {
                 self.change(at, |column| column.default.clone_from(default));
             }
             Alteration::SetOption { option, value } => self.set_option(option, value.as_deref())?,
-            Alteration::AddIndex { name, columns } => {
-                if self.index(name).is_some() {
-                    return Err(AlterError::DuplicateIndex(name.clone()));
-                }
-                let id = |column: &String| Ok(self.columns()[self.position(column)?].id);
-                let ids = columns.iter().map(id).collect::<Result<Vec<_>, AlterError>>()?;
-                if ids.is_empty() || ids.iter().collect::<BTreeSet<_>>().len() < ids.len() {
-                    return Err(AlterError::IndexColumns(name.clone()));
-                }
-                self.add_index(name, ids);
-            }
+            Alteration::AddIndex { name, columns } => self.create_index(name, columns)?,
             Alteration::DropIndex { name } => {
                 let at = self.index_position(name)?;
                 self.indexes_mut().remove(at);
@@ -280,6 +262,30 @@ impl Schema {
             true => Err(AlterError::IndexedAppend),
             false => Ok(()),
         }
+    }
+
+    fn rename_column(&mut self, column: &str, to: &str) -> Result<(), AlterError> {
+        let at = self.position(column)?;
+        let id = self.columns()[at].id;
+        // The messages keep the field's name.
+        if let Some(source) = self.source_mut() {
+            source.selectors.entry(id).or_insert_with(|| Selector::Named(column.to_string()));
+        }
+        self.change(at, |column| column.name = to.to_string());
+        Ok(())
+    }
+
+    fn create_index(&mut self, name: &str, columns: &[String]) -> Result<(), AlterError> {
+        if self.index(name).is_some() {
+            return Err(AlterError::DuplicateIndex(name.to_string()));
+        }
+        let id = |column: &String| Ok(self.columns()[self.position(column)?].id);
+        let ids = columns.iter().map(id).collect::<Result<Vec<_>, AlterError>>()?;
+        if ids.is_empty() || ids.iter().collect::<BTreeSet<_>>().len() < ids.len() {
+            return Err(AlterError::IndexColumns(name.to_string()));
+        }
+        self.add_index(name, ids);
+        Ok(())
     }
 
     fn index_position(&self, name: &str) -> Result<usize, AlterError> {

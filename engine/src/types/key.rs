@@ -376,17 +376,7 @@ impl Value {
             };
         }
         match column_type {
-            ColumnType::Boolean => {
-                let mut builder = BooleanBuilder::with_capacity(values.len());
-                for value in values {
-                    match value {
-                        Value::Null => builder.append_null(),
-                        Value::Boolean(v) => builder.append_value(*v),
-                        other => panic!("{other} is not a {column_type}"),
-                    }
-                }
-                Arc::new(builder.finish())
-            }
+            ColumnType::Boolean => boolean_array(values),
             ColumnType::Int8 => primitive!(Int, Int8Type),
             ColumnType::Int16 => primitive!(Int, Int16Type),
             ColumnType::Int32 => primitive!(Int, Int32Type),
@@ -432,6 +422,18 @@ impl Value {
             ),
         }
     }
+}
+
+fn boolean_array<'a>(values: impl ExactSizeIterator<Item = &'a Value>) -> ArrayRef {
+    let mut builder = BooleanBuilder::with_capacity(values.len());
+    for value in values {
+        match value {
+            Value::Null => builder.append_null(),
+            Value::Boolean(v) => builder.append_value(*v),
+            other => panic!("{other} is not a {}", ColumnType::Boolean),
+        }
+    }
+    Arc::new(builder.finish())
 }
 
 fn put(out: &mut Vec<u8>, value: &Value, column_type: ColumnType) {

@@ -318,6 +318,26 @@ fn check_set_nulls(resolved: &Resolved, was: &RecordBatch, images: &[ArrayRef]) 
     Ok(())
 }
 
+/// Refuses a SET of an unknown column, or of a column of the row key.
+fn check_assignable(table: &TableDef, assignments: &[(String, ast::Expr)]) -> Result<()> {
+    for (name, _) in assignments {
+        let Some((at, _)) = table.schema.visible_column(name) else {
+            let known = suggest(name, table.schema.visible_columns().map(|column| column.name.as_str()));
+            let message = format!("table {} has no column {name:?}{known}", table.name);
+            return Err(Error::invalid(Invalid::UnknownColumn, message));
+        };
+        if table.schema.is_key(at) {
+            let message = format!(
+                "column {name:?} is in the row key of table {}, which never changes; DELETE the row and INSERT \
+                 another",
+                table.name
+            );
+            return Err(Error::invalid(Invalid::KeyChange, message));
+        }
+    }
+    Ok(())
+}
+
 impl crate::frontend::Frontend {
     /// Resolves the names in `change`, and builds the query that reads its rows. The query returns the sequence, the
     /// old columns (only the key for a DELETE), and the values of SET.
@@ -342,21 +362,7 @@ impl crate::frontend::Frontend {
             Some(assignments) => {
                 let mut set: Vec<New> = Vec::with_capacity(table.schema.columns().len());
                 let keeps = table.schema.options().merge_mode == MergeMode::LastNonNull;
-                for (name, _) in assignments {
-                    let Some((at, _)) = table.schema.visible_column(name) else {
-                        let known = suggest(name, table.schema.visible_columns().map(|column| column.name.as_str()));
-                        let message = format!("table {} has no column {name:?}{known}", table.name);
-                        return Err(Error::invalid(Invalid::UnknownColumn, message));
-                    };
-                    if table.schema.is_key(at) {
-                        let message = format!(
-                            "column {name:?} is in the row key of table {}, which never changes; DELETE the row and INSERT \
-                             another",
-                            table.name
-                        );
-                        return Err(Error::invalid(Invalid::KeyChange, message));
-                    }
-                }
+                check_assignable(&table, assignments)?;
                 for column in table.schema.columns() {
                     let assigned = assignments.iter().find(|(name, _)| *name == column.name);
                     before.push((keeps && assigned.is_some()).then(|| {
