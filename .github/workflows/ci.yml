@@ -29,6 +29,7 @@ jobs:
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v7
+      - uses: ./.github/actions/java
       - uses: ./.github/actions/setup
         with:
           cache: check
@@ -88,4 +89,5 @@ jobs:
       - uses: actions/checkout@v7
       - uses: EmbarkStudios/cargo-deny-action@v2
         with:
+          rust-version: stable
           command: check bans licenses sources

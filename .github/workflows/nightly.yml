@@ -53,18 +53,6 @@ jobs:
           .ci/fingerprints target/{default,sweep}/sim
           .ci/fingerprints target/{default,sweep}/sim run --seeds "$from..$from" --wall 15m
 
-  # The `rust-version` of Cargo.toml.
-  oldest-rust:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v7
-      - uses: ./.github/actions/setup
-        with:
-          cache: oldest
-          rust: "1.100.0"
-          build: cargo check --workspace --all-targets --locked
-
   # The optimized server links without madsim and has random hash seeds. `check` of ci.yml tests only the server of the default build.
   server:
     runs-on: ubuntu-24.04
@@ -119,7 +107,8 @@ jobs:
         with:
           cache: real
           build: cargo real --version
-      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends default-jre-headless maven postgresql
+      - uses: ./.github/actions/java
+      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends postgresql
       - run: python3 -m venv target/venv && target/venv/bin/pip install --requirement engine/tests/clients/requirements.txt
       - run: target/venv/bin/python -B engine/tests/clients/kafka.py target/real/release/seedbed --all
 

@@ -58,11 +58,15 @@ jobs:
       - run: echo "STORMS=$(git grep --files-with-matches -E '^(\[\[storm\]\]|storm =)' -- 'scenarios/*.toml' | xargs)" >> "$GITHUB_ENV"
       - name: Written storms
         if: ${{ !cancelled() && env.FROM != '' }}
-        run: cargo sim run $STORMS --allow unchecked --seeds "$FROM..$((FROM + 4))" --allow vacuous --shrink --format github --out found/storms
+        run: |
+          # shellcheck disable=SC2086 # Each path is an argument.
+          cargo sim run $STORMS --allow unchecked --seeds "$FROM..$((FROM + 4))" --allow vacuous --shrink --format github --out found/storms
       # Much is refused then, and nothing may be wrong.
       - name: Damage beyond repair
         if: ${{ !cancelled() && env.FROM != '' }}
-        run: cargo sim run $STORMS --profile unbounded --allow unchecked --seeds "$FROM..$((FROM + 4))" --allow vacuous --shrink --format github --out found/unbounded
+        run: |
+          # shellcheck disable=SC2086 # Each path is an argument.
+          cargo sim run $STORMS --profile unbounded --allow unchecked --seeds "$FROM..$((FROM + 4))" --allow vacuous --shrink --format github --out found/unbounded
       # One seed cannot make every check of a scenario. The gate demands those.
       - name: Written scenarios
         if: ${{ !cancelled() && env.FROM != '' }}
@@ -121,4 +125,5 @@ jobs:
       - uses: actions/checkout@v7
       - uses: EmbarkStudios/cargo-deny-action@v2
         with:
+          rust-version: stable
           command: check advisories

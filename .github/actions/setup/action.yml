@@ -1,5 +1,5 @@
 name: setup
-description: Installs Rust, and builds from the cached dependencies.
+description: Installs Python and Rust, and builds from the cached dependencies.
 
 inputs:
   cache:
@@ -8,25 +8,25 @@ inputs:
   build:
     description: The command that builds what the cache holds.
     default: cargo sim --version
-  rust:
-    description: The version is pinned, because each release of clippy has new lints.
-    default: "1.95.0"
 
 runs:
   using: composite
   steps:
-    - uses: actions/setup-python@v6
+    # This Python needs the runner's C library. The only job in a container builds a release, and needs no Python.
+    - uses: actions/setup-python@v7
+      if: ${{ !job.container.id }}
       with:
         python-version-file: .python-version
+    # The latest patch of Cargo.toml's `rust-version`. Not `stable`, because each release of clippy has new lints.
     - id: rust
       shell: bash
-      env:
-        RUST: ${{ inputs.rust }}
       run: |
-        rustup toolchain install "$RUST" --profile minimal --component rustfmt,clippy
-        rustup default "$RUST"
+        rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+        rustup toolchain install "${rust:?Cargo.toml has no rust-version}" --profile minimal --component rustfmt,clippy
+        rustup default "$rust"
         echo "CARGO_BUILD_JOBS=$(.ci/jobs)" >> "$GITHUB_ENV"
         {
+          echo "version=$(rustc --version | cut -d ' ' -f 2)"
           echo 'paths<<END'
           printf '%s\n' '~/.cargo/registry/'{index,cache} target/{debug,sweep,real/release}/build
           echo END
@@ -37,8 +37,8 @@ runs:
       id: cache
       with:
         path: ${{ steps.rust.outputs.paths }}
-        key: ${{ inputs.cache }}-${{ runner.os }}-${{ runner.arch }}-${{ inputs.rust }}-${{ hashFiles('sim/foldhash/**') }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '*/Cargo.toml', '.cargo/*') }}
-        restore-keys: ${{ inputs.cache }}-${{ runner.os }}-${{ runner.arch }}-${{ inputs.rust }}-${{ hashFiles('sim/foldhash/**') }}-
+        key: ${{ inputs.cache }}-${{ runner.os }}-${{ runner.arch }}-${{ steps.rust.outputs.version }}-${{ hashFiles('sim/foldhash/**') }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '*/Cargo.toml', '.cargo/*') }}
+        restore-keys: ${{ inputs.cache }}-${{ runner.os }}-${{ runner.arch }}-${{ steps.rust.outputs.version }}-${{ hashFiles('sim/foldhash/**') }}-
     # Cargo rebuilds a path dependency whose files are newer than its build, and a checkout makes all files new.
     # Both keys cover their content, so an old date hides no change.
     - shell: bash

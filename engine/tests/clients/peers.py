@@ -1,4 +1,4 @@
-"""Apache Kafka, Kafka Connect with Debezium, and PostgreSQL, on free ports of loopback. Needs Java 25, Maven and PostgreSQL's server.
+"""Apache Kafka, Kafka Connect with Debezium, and PostgreSQL, on free ports of loopback. Needs Java 25, Maven 3.10 and PostgreSQL's server.
 
     peers.py install              resolves the artifacts into target/peers
     peers.py kafka -- COMMAND...  runs COMMAND with SEEDBED_KAFKA=host:port of a new broker, and returns its exit code
@@ -22,15 +22,15 @@ import urllib.request
 from cluster import free_ports, until
 
 HOME = pathlib.Path(__file__).resolve().parents[3] / "target" / "peers"
-KAFKA, DEBEZIUM = "4.4.0", "3.7.1.Final"
+KAFKA, DEBEZIUM = "4.4.0", "3.8.0.Final"
 KAFKA_MODULES = ["kafka_2.13", "kafka-clients", "kafka-tools", "connect-runtime", "connect-json", "connect-transforms"]
-LOGGER = [("org.slf4j", name, "2.0.17") for name in ["slf4j-api", "slf4j-simple"]]
+LOGGER = [("org.slf4j", name, "2.0.20") for name in ["slf4j-api", "slf4j-simple"]]
 # The artifacts of each folder of jars. Debezium is a plugin, so its dependencies stay apart from Kafka's.
 ARTIFACTS = {
     "kafka": [("org.apache.kafka", name, KAFKA) for name in KAFKA_MODULES] + LOGGER,
     "plugins/debezium": [("io.debezium", "debezium-connector-postgres", DEBEZIUM)],
 }
-COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
+COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies"
 # These processes are too short-lived to repay an optimizing compiler or a concurrent collector.
 JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xms128m", "-Xmx512m", "-XX:MetaspaceSize=128m", "-XX:-UsePerfData"]
 PR_SET_PDEATHSIG = 1
