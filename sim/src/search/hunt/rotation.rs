@@ -3,10 +3,11 @@
 use crate::draw::Draws;
 use crate::sweep::seeds::{END, Shard};
 
-/// The kinds of run, in the order of their turns. Generated scenarios find most, and written ones cost little.
+/// The kinds of run, in the order of their turns. A generated scenario costs about three written ones, so these two kinds
+/// get similar parts of the time.
 const ROTATION: [Source; 12] = {
     use Source::*;
-    [Swarm, Scenarios, Swarm, Vary, Swarm, Scenarios, Swarm, Explore, Swarm, Scenarios, Swarm, Vary]
+    [Scenarios, Swarm, Scenarios, Vary, Scenarios, Swarm, Scenarios, Explore, Scenarios, Swarm, Scenarios, Vary]
 };
 
 /// A kind of run.
@@ -165,7 +166,7 @@ mod tests {
         assert_eq!(together, Vec::from_iter(rotation.turns(WHOLE).take(72)));
 
         let count = |source| of_shard(2).filter(|turn| turn.source == source).count();
-        assert_eq!(Source::ALL.map(count), [12, 6, 4, 2]);
+        assert_eq!(Source::ALL.map(count), [6, 12, 4, 2]);
     }
 
     #[test]
