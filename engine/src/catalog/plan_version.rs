@@ -1,10 +1,12 @@
 //! The versions of a view's plan, and a name for each difference between them.
 //!
-//! A view is stored as SQL text, and planned again at each open. A leading comment such as `/* plan 15 */` gives the
+//! A view is stored as SQL text, and planned again at each open. A leading comment such as `/* plan 17 */` gives the
 //! version, by default 1. From version 5 on, the comment also holds `heal` and the stages.
 //!
-//! `ADMIN CHECK` compares a view of version 4 to 13 with its query in version 13, and so reports the rows that an older
-//! plan gets wrong. The expression of a column's DEFAULT has no version, so it always behaves as in the newest one.
+//! `ADMIN CHECK` compares a view of version 4 to 13 with its query in version 13, and one of version 14 in version 15. So it
+//! reports the rows that an older plan gets wrong.
+//!
+//! The expression of a column's DEFAULT has no version, so it always behaves as in the newest one.
 //!
 //! Not here: how a stored view is planned under its version (`sql::view::version`).
 
@@ -22,8 +24,10 @@ impl PlanVersion {
     pub(crate) const FIRST_REPLANNED: PlanVersion = PlanVersion(3);
     /// The last version with DataFusion's values.
     pub(crate) const BEFORE_POSTGRES_VALUES: PlanVersion = PlanVersion(13);
+    /// The last version with the results of DataFusion 55.
+    pub(crate) const LAST_OF_DATAFUSION_55: PlanVersion = PlanVersion(15);
     /// New views get this one, or its variant [in the written order](PlanVersion::in_written_order).
-    pub const CURRENT: PlanVersion = PlanVersion(15);
+    pub const CURRENT: PlanVersion = PlanVersion(17);
 
     /// The nearest version that keeps the joins in their written order, and still has this one's values.
     pub(crate) fn in_written_order(self) -> PlanVersion {
@@ -161,6 +165,11 @@ impl PlanVersion {
     pub fn has_postgres_values(self) -> bool {
         self.0 >= 14
     }
+
+    /// The plan keeps the results that DataFusion 56 has corrected; see `sql::compat::earlier`.
+    pub(crate) fn computes_as_datafusion_55(self) -> bool {
+        self <= PlanVersion::LAST_OF_DATAFUSION_55
+    }
 }
 
 impl fmt::Display for PlanVersion {
@@ -178,6 +187,6 @@ mod tests {
         let all = (1..=PlanVersion::CURRENT.0).map(PlanVersion);
         let reordering = all.filter(|version| version.reorders_joins());
         let pairs = Vec::from_iter(reordering.map(|version| (version.0, version.in_written_order().0)));
-        assert_eq!(pairs, [(9, 10), (11, 10), (13, 12), (15, 14)]);
+        assert_eq!(pairs, [(9, 10), (11, 10), (13, 12), (15, 14), (17, 16)]);
     }
 }

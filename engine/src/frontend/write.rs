@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use arrow::array::{ArrayRef, RecordBatch, UInt64Array, new_null_array};
 use arrow::compute::take;
 use bytes::Bytes;
-use datafusion::common::utils::normalize_float_zero;
+use datafusion::common::float_semantics::normalize_floats;
 
 use self::contention::Lock;
 use super::Frontend;
@@ -364,7 +364,7 @@ fn pieces(sizes: impl Iterator<Item = u64>, most: u64) -> Vec<(usize, usize)> {
 
 /// 0.0 and -0.0 are equal, so they are one row key, and one value of a list; and there is [one NaN](with_one_nan).
 fn normalized(rows: RecordBatch) -> RecordBatch {
-    let columns = rows.columns().iter().map(|column| normalize_float_zero(&with_one_nan(column))).collect();
+    let columns = rows.columns().iter().map(|column| normalize_floats(&with_one_nan(column))).collect();
     RecordBatch::try_new(rows.schema(), columns).expect("the same columns")
 }
 

@@ -4,10 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::{CastOptions, can_cast_types, cast_with_options};
-use arrow::datatypes::{
-    DataType, Decimal128Type, Int64Type, TimeUnit, TimestampMicrosecondType, TimestampMillisecondType,
-    TimestampNanosecondType,
-};
+use arrow::datatypes::{DataType, Decimal128Type, Int64Type, TimeUnit};
 use arrow::temporal_conversions::timestamp_s_to_datetime;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::error::DataFusionError;
@@ -102,30 +99,6 @@ fn cast(array: &ArrayRef, column: &Column) -> Result<ArrayRef, DataFusionError> 
             Err(too_large())
         }
         _ => Ok(cells),
-    }
-}
-
-/// Rounds the times of `array` down to the coarser unit of `target`, for views of earlier plan versions. Arrow would
-/// round toward 1970. Any other array is returned unchanged.
-pub(super) fn whole_times(array: &ArrayRef, target: &DataType) -> ArrayRef {
-    let (DataType::Timestamp(from, _), DataType::Timestamp(to, _)) = (array.data_type(), target) else {
-        return array.clone();
-    };
-    let ratio = (nanoseconds(*to) / nanoseconds(*from)) as i64;
-    if ratio <= 1 {
-        return array.clone();
-    }
-    let whole = |time: i64| time.saturating_sub(time.rem_euclid(ratio));
-    macro_rules! of {
-        ($type:ty) => {
-            Arc::new(array.as_primitive::<$type>().unary::<_, $type>(whole).with_data_type(array.data_type().clone()))
-        };
-    }
-    match from {
-        TimeUnit::Second => array.clone(),
-        TimeUnit::Millisecond => of!(TimestampMillisecondType),
-        TimeUnit::Microsecond => of!(TimestampMicrosecondType),
-        TimeUnit::Nanosecond => of!(TimestampNanosecondType),
     }
 }
 

@@ -65,9 +65,16 @@ fn classify(err: &DataFusionError) -> Error {
             )
         }
         DataFusionError::NotImplemented(message) => Error::invalid(Invalid::Unsupported, without_dump(message)),
+        DataFusionError::Plan(message)
+            if let Some(why) = message.strip_prefix("Regular expression did not compile: ") =>
+        {
+            Error::invalid(Invalid::Evaluation, why)
+        }
         DataFusionError::Plan(message) => match plan(message) {
             Invalid::WrongType => {
-                let message = format!("{}; {}", first_line(message), retyping(message));
+                let line = first_line(message);
+                let cause = line.split_once(" No function matches").filter(|_| line.starts_with("Function "));
+                let message = format!("{}; {}", cause.map_or(&*line, |(cause, _)| cause), retyping(message));
                 Error::invalid(Invalid::WrongType, message)
             }
             Invalid::UnknownFunction => {

@@ -382,7 +382,7 @@ fn without_casts(expr: &Expr, of: ColumnType) -> Option<&Expr> {
     use ast::DataType as Sql;
     let (inner, to) = match expr {
         Expr::Nested(inner) => return without_casts(inner, of),
-        Expr::Cast { kind: _, expr: inner, data_type, array: false, format: None } => (inner, data_type),
+        Expr::Cast { kind: _, expr: inner, data_type, format: None } => (inner, data_type),
         _ => return Some(expr),
     };
     let inner = without_casts(inner, of)?;

@@ -46,6 +46,8 @@ use super::compat::barrier::Barriers;
 use super::compat::buckets::widened;
 use super::compat::chain::{ChainUnions, OnePartition};
 use super::compat::checked::CheckedArithmetic;
+use super::compat::earlier::functions::as_earlier;
+use super::compat::earlier::operators::{EarlierOperators, ZoneAsCast};
 use super::compat::exact::{exact, folded};
 use super::compat::literals::with_all_digits;
 use super::compat::namesakes::told_apart;
@@ -103,7 +105,8 @@ impl Planner {
     /// older plans. A view of version 1 that still runs has the plan of version 3.
     pub fn of_view(view: &ViewDef) -> Planner {
         Planner::of_version(match view.version {
-            version if version.has_postgres_values() => PlanVersion::CURRENT,
+            version if !version.computes_as_datafusion_55() => PlanVersion::CURRENT,
+            version if version.has_postgres_values() => PlanVersion::LAST_OF_DATAFUSION_55,
             version if version.casts_like_insert() => PlanVersion::BEFORE_POSTGRES_VALUES,
             _ => PlanVersion::FIRST_REPLANNED,
         })
@@ -298,6 +301,7 @@ fn shared_session(version: PlanVersion, is_metered: bool) -> Arc<SessionState> {
 fn session(version: PlanVersion, is_metered: bool) -> SessionState {
     let mut functions =
         Vec::from_iter(SessionStateDefaults::default_scalar_functions().into_iter().map(with_bounded_types));
+    functions = functions.into_iter().map(|function| as_earlier(function, version)).collect();
     if version.buckets_all_times() {
         functions = functions.into_iter().map(widened).collect();
     }
@@ -321,8 +325,13 @@ fn session(version: PlanVersion, is_metered: bool) -> SessionState {
     rules.push(Arc::new(OnePartition));
     let mut planners = SessionStateDefaults::default_expr_planners();
     planners.insert(0, Arc::new(BoundedStructs));
+    planners.insert(0, Arc::new(ZoneAsCast));
+    let mut logical_rules = optimizer::rules();
     if version.has_postgres_values() {
         planners.push(Arc::new(LongProducts));
+    }
+    if version.computes_as_datafusion_55() {
+        logical_rules.insert(0, Arc::new(EarlierOperators(version)));
     }
     let mut session = SessionStateBuilder::new()
         // Otherwise it draws a random one.
@@ -335,7 +344,7 @@ fn session(version: PlanVersion, is_metered: bool) -> SessionState {
         .with_window_functions(SessionStateDefaults::default_window_functions())
         .with_table_function_list(SessionStateDefaults::default_table_functions())
         .with_analyzer_rules(conversions::analyzer_rules(version))
-        .with_optimizer_rules(optimizer::rules())
+        .with_optimizer_rules(logical_rules)
         .with_physical_optimizer_rules(rules)
         .build();
 

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, BinaryBuilder, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type, SchemaRef, UInt64Type, i256};
-use datafusion::common::utils::normalize_float_zero;
+use datafusion::common::float_semantics::normalize_floats;
 use datafusion::logical_expr::EmitTo;
 use datafusion::physical_plan::aggregates::group_values::{GroupValues, new_group_values};
-use datafusion::physical_plan::aggregates::order::GroupOrdering;
+use datafusion::physical_plan::aggregates::order::GroupClustering;
 
 use super::exact::ExactSums;
 use super::expression::cells;
@@ -94,7 +94,7 @@ impl Gathered {
         let by: Vec<usize> = (0..delta.fields().len() - 1).collect();
         let groups = (!by.is_empty()).then(|| {
             let schema = Arc::new(delta.project(&by).expect("columns of the delta"));
-            new_group_values(schema, &GroupOrdering::None).expect("every column type can be grouped by")
+            new_group_values(schema, &GroupClustering::None).expect("every column type can be grouped by")
         });
         let mut lists = Vec::new();
         let calls = calls.iter().map(|(call, _)| (call.clone(), Totals::new(call, &mut lists))).collect();
@@ -110,7 +110,7 @@ impl Gathered {
         let mut count = 1;
         if let Some(groups) = &mut self.groups {
             // -0.0 and 0.0 are one group, as in a query, but have two keys.
-            let by: Vec<ArrayRef> = outputs[..self.delta.fields().len() - 1].iter().map(normalize_float_zero).collect();
+            let by: Vec<ArrayRef> = outputs[..self.delta.fields().len() - 1].iter().map(normalize_floats).collect();
             groups.intern(&by, &mut numbers).expect("columns of the groups' types");
             count = groups.len();
             let bytes: usize = by.iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or(0)).sum();
@@ -274,7 +274,7 @@ impl Page<'_> {
 impl List {
     fn add(&mut self, outputs: &[ArrayRef], page: Page<'_>) {
         let input = &outputs[self.input];
-        let input = if self.has_one_zero { normalize_float_zero(input) } else { input.clone() };
+        let input = if self.has_one_zero { normalize_floats(input) } else { input.clone() };
         let values = keys(std::slice::from_ref(&input));
         page.each_value(&input, |row, group, sign| {
             let value = values.get(row);

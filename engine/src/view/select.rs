@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use arrow::array::{ArrayRef, RecordBatch, UInt32Array};
-use arrow::datatypes::FieldRef;
+use arrow::datatypes::{FieldRef, Metadata};
 use datafusion::common::DFSchema;
 
 use super::expression::{Expression, pick};
@@ -38,7 +38,7 @@ impl Select {
             plan.input.fields().iter().filter(|field| used.contains(field.name().as_str())).cloned().collect();
         let columns = fields.iter().map(|field| field.name().clone()).collect();
 
-        let input = DFSchema::from_unqualified_fields(fields.into(), Default::default()).map_err(invalid)?;
+        let input = DFSchema::from_unqualified_fields(fields.into(), Metadata::default()).map_err(invalid)?;
         let filter = plan.filter.as_ref().map(|filter| Expression::condition(filter, &input)).transpose()?;
         let outputs = plan.outputs.iter().map(|output| Expression::new(output, &input)).collect::<Result<_>>()?;
         Ok(Select { columns, filter, outputs })

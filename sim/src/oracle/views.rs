@@ -62,7 +62,7 @@ use crate::statement::facts;
 use absorbed::Absorbed;
 pub(crate) use absorbed::rows_routed_to;
 pub(crate) use cuts::Cut;
-use datafusion::common::utils::normalize_float_zero;
+use datafusion::common::float_semantics::normalize_floats;
 pub(super) use float_sum::with_exact_sums;
 use query::Queries;
 
@@ -487,7 +487,7 @@ impl ViewOracle {
             return Ok(());
         };
         // Both zeros are one key, which lies in the region of 0.0.
-        let columns = result.columns().iter().map(normalize_float_zero).collect();
+        let columns = result.columns().iter().map(normalize_floats).collect();
         let result = RecordBatch::try_new(result.schema(), columns).map_err(|err| unable(view, &err.to_string()))?;
         let shares = split(&result, view).map_err(|err| unable(view, &err.to_string()))?;
         let share = shares.into_iter().find(|share| view.regions[share.region].id == region);

@@ -15,7 +15,7 @@ use arrow::compute::{CastOptions, cast_with_options};
 use arrow::error::ArrowError;
 use arrow::ipc::reader::StreamReader;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
-use datafusion::common::utils::normalize_float_zero;
+use datafusion::common::float_semantics::normalize_floats;
 use engine::catalog::TableDef;
 use engine::frontend::{Output, Session};
 use engine::meta::view::ViewState;
@@ -430,7 +430,7 @@ impl Clients {
         let inserted = self.load(client, table, batch.clone(), file, within).await;
         let told = inserted.as_ref().map(|_| ()).map_err(Clone::clone);
         // A table stores -0.0 as 0.0.
-        let stored = batch.columns().iter().map(normalize_float_zero).collect();
+        let stored = batch.columns().iter().map(normalize_floats).collect();
         let stored = RecordBatch::try_new(batch.schema(), stored).unwrap_or(batch);
         // Only the engine knows the ids of rows without a key. The statement's count of rows is still checked.
         for (key, row) in if table.schema.row_id().is_some() { Vec::new() } else { keyed(table, &stored) } {

@@ -131,19 +131,8 @@ impl RegionTable {
         let mut fields: Vec<Field> = table.schema.columns().iter().map(field).collect();
         fields.push(sequence_field());
         let schema = Arc::new(ArrowSchema::new(fields));
-        let (keys, staleness) = (keys.map(Arc::new), Duration::ZERO);
-        RegionTable {
-            frontend,
-            table,
-            schema,
-            keys,
-            region: None,
-            staleness,
-            trash: None,
-            is_lookup: false,
-            snapshot,
-            deadline,
-        }
+        let all = RegionTable::of_columns(frontend, table, schema, snapshot, Duration::ZERO, deadline);
+        RegionTable { keys: keys.map(Arc::new), ..all }
     }
 
     /// The same, but it reads only `region`, if one is given.
@@ -206,7 +195,7 @@ pub(in crate::frontend) fn sequence_field() -> Field {
 impl RegionTable {
     fn plan_scan(
         &self,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         filters: &[Expr],
         limit: Option<usize>,
     ) -> DataFusionResult<Arc<dyn ExecutionPlan>> {
@@ -274,7 +263,7 @@ impl TableProvider for RegionTable {
     fn scan<'a, 'b, 'c, 'd, 'future>(
         &'a self,
         _state: &'b dyn Session,
-        projection: Option<&'c Vec<usize>>,
+        projection: Option<&'c [usize]>,
         filters: &'d [Expr],
         limit: Option<usize>,
     ) -> BoxFuture<'future, DataFusionResult<Arc<dyn ExecutionPlan>>>

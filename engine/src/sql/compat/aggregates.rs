@@ -85,12 +85,18 @@ impl AggregateUDFImpl for Corrected {
             [of @ DataType::Decimal128(..)] if self.rounds && self.name() == "avg" => {
                 Ok(Size::of(of).expect("it is a DECIMAL").averaged().data_type())
             }
+            // DataFusion's own type would have more than 38 digits.
+            [DataType::Decimal128(digits, places)] if self.name() == "avg" => {
+                Ok(DataType::Decimal128((digits + 4).min(38), (places + 4).min(38)))
+            }
             _ => self.of.return_type(arg_types),
         }
     }
 
-    fn is_nullable(&self) -> bool {
-        self.of.is_nullable()
+    fn return_field(&self, arguments: &[FieldRef]) -> Result<FieldRef> {
+        let types = Vec::from_iter(arguments.iter().map(|argument| argument.data_type().clone()));
+        let field = self.of.return_field(arguments)?;
+        Ok(Arc::new(Field::clone(&field).with_data_type(self.return_type(&types)?)))
     }
 
     fn coerce_types(&self, arg_types: &[DataType]) -> Result<Vec<DataType>> {

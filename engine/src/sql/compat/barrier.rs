@@ -1,7 +1,7 @@
 //! Keeps the physical optimizer from trusting false claims about order and constants.
 //!
 //! Each operator claims an order for its rows, and that some of its columns are constant. The optimizer removes and moves
-//! sorts by these claims, and an aggregate ends a group by them. DataFusion 55 gets them wrong in these places:
+//! sorts by these claims, and an aggregate ends a group by them. DataFusion gets them wrong in these places:
 //!
 //! | Operator | Mistake |
 //! |---|---|

@@ -1,7 +1,7 @@
 //! `date_trunc` and `date_bin` for every time that a column can hold.
 //!
-//! DataFusion 55 computes both in 64 bits of nanoseconds, which span the years 1677 to 2262. Outside them `date_trunc` fails and
-//! `date_bin` returns NULL. It also casts a DATE or a text to nanoseconds first. Here such an argument is cast to microseconds, and
+//! DataFusion truncates in 64 bits of nanoseconds, which span the years 1677 to 2262, and takes an origin only within them.
+//! It also casts a DATE or a text to nanoseconds first. Here such an argument is cast to microseconds, and
 //! the bucket is computed in 128 bits. Times with a zone, times of day and invalid arguments are left to DataFusion.
 
 use std::sync::Arc;
@@ -236,7 +236,6 @@ mod tests {
     fn datafusion_still_computes_buckets_in_nanoseconds() {
         let fixed = "DataFusion has a bucket for the year 9999 now: keep only the coercion of this function";
         assert!(call(&date_trunc(), "month".into(), LAST_DAY, None).is_err(), "{fixed}");
-        assert!(call(&date_bin(), interval(1, 0, 0), LAST_DAY, None).unwrap().is_null(), "{fixed}");
         let date = [DataType::Utf8, DataType::Date32].map(|of| Arc::new(Field::new("", of, true)));
         assert_eq!(*fields_with_udf(&date, date_trunc().as_ref()).unwrap()[1].data_type(), NANOSECONDS);
     }

@@ -34,6 +34,7 @@ use datafusion::physical_plan::filter::{FilterExec, FilterExecBuilder};
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::scalar::ScalarValue;
 
+use super::earlier::operators::PREPARED;
 use super::exact::refused;
 use super::scalar::OR_NULL;
 use crate::error::Invalid;
@@ -134,7 +135,7 @@ fn aggregate(aggregate: &AggregateExec) -> Result<Option<Arc<dyn ExecutionPlan>>
     }
     let (input, schema) = (aggregate.input().clone(), aggregate.input_schema());
     let checked = AggregateExec::try_new(*aggregate.mode(), groups, calls, filters, input, schema)?;
-    Ok(Some(Arc::new(checked.with_new_limit_options(aggregate.limit_options()))))
+    Ok(Some(Arc::new(checked)))
 }
 
 /// Settles the floats that `aggregate` computes, above `plan`. The sum of both infinities is a NaN with a sign, which would be less
@@ -285,7 +286,7 @@ fn risk(expr: &Arc<dyn PhysicalExpr>, input: &ArrowSchema) -> Result<Risk> {
             match (call.name(), call.args()) {
                 (DIVIDE, [_, divisor]) if !is_divisor(divisor) => Risk::High,
                 (CAST, [operand]) if operand.data_type(input)?.is_string() => Risk::High,
-                (name, _) if name == OR_NULL || TOTAL.contains(&name) => Risk::None,
+                (name, _) if name == OR_NULL || name == PREPARED || TOTAL.contains(&name) => Risk::None,
                 _ => Risk::Some,
             }
         } else {

@@ -20,7 +20,6 @@ use datafusion::optimizer::{Analyzer, AnalyzerRule};
 use datafusion::scalar::ScalarValue;
 
 use super::parts::{has_part, rewrite_parts};
-use super::quotient::{is_division, widened};
 use crate::catalog::PlanVersion;
 use crate::sql::text::{castable, castable_type, parse_bytea};
 use crate::sql::tree::{PlanTree, Tree};
@@ -31,11 +30,7 @@ const CASTABLE: &str = "castable";
 pub(in crate::sql) fn analyzer_rules(version: PlanVersion) -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {
     let mut rules = Analyzer::new().rules;
     if version.casts_like_insert() {
-        let is_wanted = |part: &Expr| matches!(part, Expr::Cast(_) | Expr::TryCast(_));
-        rules.push(Arc::new(AfterCoercion { name: "convert_text", is_wanted, rewrite: coerced }));
-    }
-    if version.widens_quotients() && !version.has_postgres_values() {
-        rules.push(Arc::new(AfterCoercion { name: "widen_quotients", is_wanted: is_division, rewrite: widened }));
+        rules.push(Arc::new(ConvertText));
     }
     rules
 }
@@ -82,26 +77,22 @@ fn coerced(expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
     }
 }
 
-/// Rewrites the expressions of each node that has a wanted part.
+/// Rewrites the casts that type coercion has added.
 #[derive(Debug)]
-struct AfterCoercion {
-    name: &'static str,
-    is_wanted: fn(&Expr) -> bool,
-    rewrite: fn(Expr, &DFSchema) -> Transformed<Expr>,
-}
+struct ConvertText;
 
-impl AnalyzerRule for AfterCoercion {
+impl AnalyzerRule for ConvertText {
     fn name(&self) -> &str {
-        self.name
+        "convert_text"
     }
 
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
         plan.rewrite_nodes_up(|node| {
-            if !has_part(&node, &self.is_wanted)? {
+            if !has_part(&node, &|part| matches!(part, Expr::Cast(_) | Expr::TryCast(_)))? {
                 return Ok(Transformed::no(node));
             }
             let schema = merge_schema(&node.inputs());
-            rewrite_parts(node, &|part| Ok((self.rewrite)(part, &schema)))
+            rewrite_parts(node, &|part| Ok(coerced(part, &schema)))
         })
         .data()
     }

@@ -41,13 +41,14 @@ use self::functions::pattern;
 pub(in crate::sql) use self::times::unit;
 use self::times::{Time, compared, finer, in_unit, is_span, parsed, span_beside};
 use super::conversions::converted;
+use super::earlier::branches::by_first_branch;
 use super::scalar::with_nullable_subqueries;
 use super::subquery::{refuse_condition, refuse_correlated, refuse_lateral, renamed, with_unknown_in};
 use super::totals::{exists_by_total, refuse_lost_totals};
 use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid};
 use crate::sql::budget::Budget;
-use crate::sql::postgres::lower::{lowered_constant, lowered_node, refuse_rounded_recursion, unified_inputs};
+use crate::sql::postgres::lower::{lowered_constant, lowered_node, unified_inputs};
 use crate::sql::text::Number;
 use crate::sql::tree::{PlanTree, Tree};
 use crate::types::{ColumnType, widens};
@@ -62,7 +63,6 @@ pub(in crate::sql) fn exact(
 ) -> Result<LogicalPlan> {
     let simplifier = ExprSimplifier::new(context);
     refuse_lost_totals(&plan, &simplifier)?;
-    refuse_rounded_recursion(&plan)?;
 
     // Whether the types of columns may have changed so far.
     let mut is_other = false;
@@ -127,10 +127,11 @@ pub(in crate::sql) fn exact(
         if written.transformed { written.map_data(LogicalPlan::recompute_schema) } else { Ok(written) }
     };
     if version.unifies_branches() {
-        scopes::transform_in_scope(plan, &mut Vec::new(), &mut rewrite).data()
-    } else {
-        plan.rewrite_nodes_up(rewrite).data()
+        return scopes::transform_in_scope(plan, &mut Vec::new(), |plan| plan.schema().clone(), &mut rewrite).data();
     }
+    let mut keep = |node| Ok(Transformed::no(node));
+    let plan = scopes::transform_in_scope(plan, &mut Vec::new(), by_first_branch, &mut keep)?.data;
+    plan.rewrite_nodes_up(rewrite).data()
 }
 
 fn computes(plan: &LogicalPlan) -> bool {
@@ -289,7 +290,7 @@ impl Sides<'_> {
                 let written = self.binary(binary)?;
                 Ok(listed.into_iter().fold(written, |written, listed| Transformed::yes(written.data.and(listed))))
             }
-            // DataFusion treats the minus as `~` when it simplifies `&`, `|` and `^`.
+            // The order of a stored view's joins depends on this form.
             Expr::Negative(of) if of.get_type(self.schema).is_ok_and(|of| of.is_signed_integer()) => {
                 let zero = Box::new(lit(ScalarValue::new_zero(&of.get_type(self.schema)?)?));
                 let opposite = self.computed(BinaryExpr { left: zero, op: Operator::Minus, right: of })?;
@@ -426,10 +427,8 @@ impl Sides<'_> {
         {
             return Ok(Transformed::yes(Expr::BinaryExpr(BinaryExpr { left, op, right: Box::new(pattern) })));
         }
-        // DataFusion simplifies `d % 1` to 0 even for a DECIMAL, and `a ^ b ^ a` to `b` even if `a` is NULL.
-        if let (Operator::Modulo, Some(of @ DataType::Decimal128(..))) | (Operator::BitwiseXor, Some(of)) =
-            (op, self.type_of(&left))
-        {
+        // DataFusion simplifies `d % 1` to a 0 of the wrong type.
+        if let (Operator::Modulo, Some(of @ DataType::Decimal128(..))) = (op, self.type_of(&left)) {
             let left = Box::new(unseen(*left, of, true));
             return Ok(Transformed::yes(Expr::BinaryExpr(BinaryExpr { left, op, right })));
         }

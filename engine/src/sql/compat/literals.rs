@@ -31,7 +31,7 @@ pub(in crate::sql) fn with_all_digits<T: VisitMut>(mut written: T, version: Plan
 /// `CAST('text' AS data_type)`
 fn cast_of_text(text: String, data_type: DataType) -> Expr {
     let expr = Box::new(Expr::value(Value::SingleQuotedString(text)));
-    Expr::Cast { kind: CastKind::Cast, expr, data_type, array: false, format: None }
+    Expr::Cast { kind: CastKind::Cast, expr, data_type, format: None }
 }
 
 fn rewrite(expr: &mut Expr) {

@@ -1,4 +1,4 @@
-//! Workarounds for DataFusion 55 and its parser.
+//! Workarounds for DataFusion 56 and its parser.
 //!
 //! Each module covers cases where DataFusion gives a wrong answer, differs from PostgreSQL, or would make a run nondeterministic.
 //! A workaround either computes the right answer or refuses the query. Review this folder when you upgrade DataFusion.
@@ -16,7 +16,6 @@
 //! | `checked` | integer arithmetic that wraps, and conditions that do not short-circuit |
 //! | `sealed` | the same in sorts, joins, windows and folded constants |
 //! | `sums` | sums that wrap |
-//! | `quotient` | divisions of DECIMALs that overflow although the result fits, in views of earlier plan versions |
 //! | `literals` | numbers that lose digits when they are read, in such views |
 //! | `conversions` | casts that convert text differently from an INSERT |
 //! | `aggregates` | aggregates that lose precision or mishandle NaN |
@@ -24,6 +23,7 @@
 //! | `distinct` | DISTINCT aggregates that follow the order of a hash map |
 //! | `buckets` | `date_trunc` and `date_bin` outside the years 1677 to 2262 |
 //! | `using` | columns of USING that it calls ambiguous |
+//! | `earlier` | results that have changed since a view was stored |
 //! | `chain` | UNION ALL, which would spawn tasks |
 //! | `type_names` | names of types that overflow the stack or take all memory |
 //! | `wide` | planning that takes time by the square of a table's columns |
@@ -35,13 +35,13 @@ pub(super) mod chain;
 pub(super) mod checked;
 pub(super) mod conversions;
 mod distinct;
+pub(super) mod earlier;
 pub(super) mod exact;
 mod frames;
 pub(super) mod literals;
 pub(super) mod namesakes;
 pub(super) mod optimizer;
 pub(super) mod parts;
-mod quotient;
 pub(super) mod refused;
 pub(super) mod scalar;
 pub(super) mod sealed;

@@ -1,14 +1,11 @@
-//! DataFusion's logical optimizer, with workarounds for seven of its rules and with a deadline.
+//! DataFusion's logical optimizer, with workarounds for four of its rules and with a deadline.
 //!
 //! Each workaround has a test that runs DataFusion's own rule and fails when the workaround can go.
 
-mod case;
+mod constants;
 mod distinct;
 mod filters;
 mod joins;
-mod lists;
-mod projections;
-mod unions;
 
 use std::sync::Arc;
 
@@ -18,8 +15,6 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 
-pub(in crate::sql) use self::case::keeping_case;
-pub(in crate::sql) use self::lists::keeping_lists;
 use super::wide::without_projection;
 use crate::sql::budget::Budget;
 
@@ -29,13 +24,10 @@ type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 pub(in crate::sql) fn rules() -> Vec<Rule> {
     let corrected = |rule: Rule| -> Rule {
         match rule.name() {
-            "simplify_expressions" => Arc::new(case::KeepCase(Arc::new(lists::KeepLists(rule)))),
+            "simplify_expressions" => Arc::new(constants::CheckConstants(rule)),
             "extract_equijoin_predicate" => Arc::new(joins::KeepNullsApart(rule)),
-            "eliminate_cross_join" => Arc::new(joins::KeepJoinKeys(rule)),
-            "optimize_projections" => Arc::new(projections::KeepProjections(rule)),
             "push_down_filter" => Arc::new(filters::KeepFilters(rule)),
             "single_distinct_aggregation_to_group_by" => Arc::new(distinct::KeepDistinct(rule)),
-            "propagate_empty_relation" => Arc::new(unions::KeepUnionNames(rule)),
             _ => rule,
         }
     };

@@ -85,7 +85,7 @@ pub(in crate::sql) fn query(query: &ast::Query) -> Result<()> {
         PipeOperator::Select { exprs } | PipeOperator::Extend { exprs } => items(exprs),
         PipeOperator::Join(join) => self::join(join),
         PipeOperator::Aggregate { full_table_exprs, group_by_expr }
-            if full_table_exprs.iter().chain(group_by_expr).any(|by| by.order_by.asc.is_some()) =>
+            if full_table_exprs.iter().chain(group_by_expr).any(|by| by.order_by.sort.is_some()) =>
         {
             Err(unsupported("ASC or DESC in |> AGGREGATE", "write |> ORDER BY after it"))
         }

@@ -1,8 +1,7 @@
 //! A scalar subquery without a row is NULL.
 //!
-//! DataFusion 55 gives the subquery the nullability of its column, and then removes a COALESCE or IS NULL around it.
-//! Here the subquery becomes the argument of a function that may be NULL. A nullable column needs that too, because the
-//! optimizer may find out that it has no NULLs.
+//! Such a subquery becomes the argument of a function that may be NULL, so that no COALESCE or IS NULL around it is removed.
+//! The stages of stored views depend on that function.
 
 use arrow::datatypes::DataType;
 use datafusion::common::tree_node::Transformed;

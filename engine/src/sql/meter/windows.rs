@@ -58,10 +58,6 @@ impl AggregateUDFImpl for Metered {
         self.0.return_field(args)
     }
 
-    fn is_nullable(&self) -> bool {
-        self.0.is_nullable()
-    }
-
     fn default_value(&self, of: &DataType) -> Result<ScalarValue> {
         self.0.default_value(of)
     }

@@ -26,7 +26,7 @@ use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::scalar::ScalarValue;
 
 pub(in crate::sql) use self::functions::lenient;
-pub(in crate::sql) use self::nodes::{lowered_constant, lowered_node, refuse_rounded_recursion, unified_inputs};
+pub(in crate::sql) use self::nodes::{lowered_constant, lowered_node, unified_inputs};
 pub(in crate::sql) use self::operators::LongProducts;
 use super::casts::PLAIN;
 use super::zone::is_utc;

@@ -7,6 +7,7 @@
 //! | `x AT TIME ZONE z` | [`timezone(z, x)`](super::zone) |
 //! | `f('hour'::text)` | `f('hour')`, because some functions read their constants before those are folded |
 //! | `'01:30:00'::interval` | `'01 hours 30 minutes 00 seconds'::interval` |
+//! | `WITH w AS MATERIALIZED (..)` | `WITH w AS (..)`, in each plan version |
 //! | `GROUP BY (a, b)` | `GROUP BY a, b` |
 //! | `a ^ b` | [`power(a, b)`](super::precedence) |
 //! | `1e3` | `1000.`, or a DOUBLE if no DECIMAL can hold it |
@@ -19,8 +20,8 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     ArrayElemTypeDef, BinaryOperator, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr,
-    FunctionArgumentList, FunctionArguments, GroupByExpr, Ident, Select, SelectItem, TimezoneInfo, TypedString, Value,
-    ValueWithSpan, VisitMut, VisitorMut,
+    FunctionArgumentList, FunctionArguments, GroupByExpr, Ident, Query, Select, SelectItem, TimezoneInfo, TypedString,
+    Value, ValueWithSpan, VisitMut, VisitorMut,
 };
 
 use super::casts::is_text;
@@ -37,9 +38,7 @@ use crate::sql::visit::{folded_name, visit_mut};
 /// Rewrites a query or an expression.
 pub(in crate::sql) fn respelled<T: VisitMut>(mut written: T, version: PlanVersion) -> Result<T> {
     let mut speller = Speller { version, refusal: None };
-    if version.reads_postgres_spellings() {
-        visit_mut(&mut written, &mut speller);
-    }
+    visit_mut(&mut written, &mut speller);
     speller.refusal.map_or(Ok(written), Err)
 }
 
@@ -51,7 +50,17 @@ struct Speller {
 impl VisitorMut for Speller {
     type Break = ();
 
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
+        for table in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
+            table.materialized = None;
+        }
+        ControlFlow::Continue(())
+    }
+
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        if !self.version.reads_postgres_spellings() {
+            return ControlFlow::Continue(());
+        }
         name_calls(&mut select.projection);
         if let GroupByExpr::Expressions(keys, _) = &mut select.group_by {
             let flat = |key| match key {
@@ -66,7 +75,8 @@ impl VisitorMut for Speller {
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         let rewritten = match self.version.has_postgres_values() {
             true => rewrite_value(expr).and_then(|()| rewrite(expr)),
-            false => rewrite(expr).map(|()| mark_instant(expr)),
+            false if self.version.reads_postgres_spellings() => rewrite(expr).map(|()| mark_instant(expr)),
+            false => Ok(()),
         };
         self.refusal = rewritten.err();
         if self.refusal.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -350,7 +360,7 @@ pub(in crate::sql) fn call(name: &str, arguments: [Expr; 2]) -> Expr {
 }
 
 fn cast(expr: Expr, data_type: DataType) -> Expr {
-    Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, array: false, format: None }
+    Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, format: None }
 }
 
 pub(super) fn string(text: &str) -> Expr {

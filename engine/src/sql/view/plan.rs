@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow::datatypes::{DataType, Field, Fields, Schema as ArrowSchema};
+use arrow::datatypes::{DataType, Field, Fields, Metadata, Schema as ArrowSchema};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion, TreeNodeVisitor};
 use datafusion::common::{Column, DFSchema, ScalarValue};
 use datafusion::config::ConfigOptions;
@@ -19,7 +19,6 @@ use datafusion::logical_expr::expr::AggregateFunction;
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::utils::{conjunction, grouping_set_to_exprlist};
 use datafusion::logical_expr::{Aggregate, Case, Cast, Distinct, Expr, ExprSchemable, LogicalPlan, Union, lit};
-use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::sql::sqlparser::ast;
 
 use super::refuse::{allowed, named_twice, refuse_by_name, refused, refused_aggregate, unsupported};
@@ -29,7 +28,7 @@ use super::top::{break_ties, shared_ties, tops, with_order};
 use super::{Call, Function, LegPlan, StagePlan};
 use crate::catalog::{PlanVersion, ViewDef, columns};
 use crate::error::{Error, Invalid, Result};
-use crate::sql::compat::optimizer::{keeping_case, keeping_lists};
+use crate::sql::compat::earlier::conditions;
 use crate::sql::compat::sealed::seal_constant;
 use crate::sql::error::invalid;
 use crate::sql::postgres::zone::UTC;
@@ -361,10 +360,7 @@ impl Walk<'_> {
             true => expr.transform_up(seal_constant).data().map_err(invalid)?,
             false => expr,
         };
-        let simplify = |expr| ExprSimplifier::new(context).simplify(expr);
-        let keeps_lists = self.version.keeps_lists();
-        keeping_case(expr, schema, |expr| if keeps_lists { keeping_lists(expr, simplify) } else { simplify(expr) })
-            .map_err(invalid)
+        conditions::simplified(expr, context, self.version).map_err(invalid)
     }
 }
 
@@ -373,7 +369,7 @@ pub(super) fn column(name: &str) -> Expr {
 }
 
 pub(super) fn unqualified(fields: Fields) -> Result<Arc<DFSchema>> {
-    DFSchema::from_unqualified_fields(fields, Default::default()).map(Arc::new).map_err(invalid)
+    DFSchema::from_unqualified_fields(fields, Metadata::default()).map(Arc::new).map_err(invalid)
 }
 
 pub(super) fn cast(expr: Expr, schema: &DFSchema, to: &DataType) -> Result<Expr> {

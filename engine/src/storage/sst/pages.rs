@@ -106,7 +106,7 @@ impl<'a> Pages<'a> {
 
     /// The bytes of the column's pages that have the block's rows, and the number of rows before those pages.
     fn locate(&self, column: usize) -> Option<(Range<u64>, u32)> {
-        let all = self.metadata().offset_index()?.get(self.group)?.get(column)?.page_locations();
+        let all = self.metadata().page_index()?.offset_index(self.group, column)?.page_locations();
         let page_of = |row: usize| all.partition_point(|page| page.first_row_index as usize <= row).checked_sub(1);
         let (first, last) = (&all[page_of(self.rows.start)?], &all[page_of(self.rows.end - 1)?]);
         let bytes = first.offset as u64..last.offset as u64 + last.compressed_page_size as u64;

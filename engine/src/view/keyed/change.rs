@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, BinaryBuilder, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::SortOptions;
 use arrow::datatypes::SchemaRef;
-use datafusion::common::utils::normalize_float_zero;
+use datafusion::common::float_semantics::normalize_floats;
 use serde::Deserialize;
 
 use crate::error::Result;
@@ -73,7 +73,7 @@ impl Encoder {
         let flat = |columns: &[ArrayRef]| FlatKeys::of_columns(columns.iter(), ids.len());
         let (key_columns, rest) = passed.outputs.split_at(self.keys);
         let (sorted, values) = rest.split_at(self.order.as_ref().map_or(0, Vec::len));
-        let key_columns: Vec<ArrayRef> = key_columns.iter().map(normalize_float_zero).collect();
+        let key_columns: Vec<ArrayRef> = key_columns.iter().map(normalize_floats).collect();
         let keys = flat(&key_columns);
         let sorted: Vec<FlatKeys> = sorted.chunks(1).map(flat).collect();
         let values = flat(values);

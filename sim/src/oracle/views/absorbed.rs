@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, BinaryArray, RecordBatch, UInt8Array};
 use arrow::compute::filter_record_batch;
-use datafusion::common::utils::normalize_float_zero;
+use datafusion::common::float_semantics::normalize_floats;
 use datafusion::error::Result;
 use engine::catalog::{LegDef, TableDef, columns};
 use engine::frontend::split;
@@ -390,7 +390,7 @@ impl Route {
         for (name, column) in &self.key {
             let cells: ArrayRef = match column {
                 // Zeros are one group.
-                KeyColumn::Output(at) => normalize_float_zero(computed.outputs.column(*at)),
+                KeyColumn::Output(at) => normalize_floats(computed.outputs.column(*at)),
                 KeyColumn::OfTheFeeder => Arc::new(BinaryArray::from_iter_values(changes.iter().map(hidden))),
                 KeyColumn::Part => Arc::new(UInt8Array::from_value(0, changes.len())),
                 KeyColumn::Value => Arc::new(BinaryArray::from_iter_values(changes.iter().map(|_| b""))),

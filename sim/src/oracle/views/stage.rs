@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use arrow::array::{ArrayRef, RecordBatch, UInt32Array};
 use arrow::compute::{LexicographicalComparator, SortColumn, SortOptions, concat_batches, take_arrays};
-use datafusion::common::utils::normalize_float_zero;
+use datafusion::common::float_semantics::normalize_floats;
 use datafusion::error::Result;
 use engine::catalog::ViewDef;
 use engine::sql::{AggregatePlan, Call, Function, KeyedPlan, LegPlan, Operator, Planner, StagePlan};
@@ -98,7 +98,7 @@ fn grouping(groups: usize, calls: &[Call]) -> String {
 
 /// The positions of the rows, by their first `keys` cells.
 fn by_key(rows: &RecordBatch, keys: usize) -> BTreeMap<Vec<Value>, Vec<u32>> {
-    let columns: Vec<ArrayRef> = rows.columns()[..keys].iter().map(normalize_float_zero).collect();
+    let columns: Vec<ArrayRef> = rows.columns()[..keys].iter().map(normalize_floats).collect();
     let mut all: BTreeMap<_, Vec<u32>> = BTreeMap::new();
     for row in 0..rows.num_rows() {
         all.entry(columns.iter().map(|column| Value::of_cell(column, row)).collect()).or_default().push(row as u32);

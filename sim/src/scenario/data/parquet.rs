@@ -159,7 +159,7 @@ fn has_lost_digits(values: &ArrayRef, converted: &ArrayRef) -> bool {
         _ => Some(values.clone()).zip(cast(converted, from)),
     };
     // -0.0 is 0.
-    let unsigned = |values: &ArrayRef| datafusion::common::utils::normalize_float_zero(values);
+    let unsigned = |values: &ArrayRef| datafusion::common::float_semantics::normalize_floats(values);
     compared.is_some_and(|(one, other)| {
         distinct(&unsigned(&one), &unsigned(&other)).is_ok_and(|rows| rows.true_count() > 0)
     })

@@ -12,10 +12,9 @@ use datafusion::logical_expr::expr::{Cast, ScalarFunction, TryCast};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
-use datafusion::scalar::ScalarValue;
 
 use super::reads_rows;
-use crate::sql::cast::whole_times;
+use crate::sql::compat::earlier::operators::{in_whole, refuse_ambiguous, toward_1970};
 use crate::sql::postgres::zone::is_utc;
 use crate::types::{ColumnType, widens};
 
@@ -90,12 +89,13 @@ impl ScalarUDFImpl for NarrowCast {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let options = CastOptions { safe: !self.may_fail, ..CastOptions::default() };
-        let value = match &args.args[0] {
-            ColumnarValue::Array(array) => ColumnarValue::Array(whole_times(array, &self.to)),
-            ColumnarValue::Scalar(value) => {
-                ColumnarValue::Scalar(ScalarValue::try_from_array(&whole_times(&value.to_array()?, &self.to), 0)?)
-            }
-        };
+        let mut value = args.args[0].clone();
+        if let DataType::Timestamp(unit, _) = self.to {
+            refuse_ambiguous(&value, &self.to)?;
+            // Arrow rounds down too, but stored views have the next later time for the earliest ones.
+            let down = |time: i64, unit| time.checked_sub(time.rem_euclid(unit)).unwrap_or(toward_1970(time, unit));
+            value = in_whole(unit, &value, down)?;
+        }
         value.cast_to(&self.to, Some(&options))
     }
 }

@@ -1,7 +1,6 @@
 //! Keeps the types of outer columns up to date while a plan is rewritten.
 //!
-//! DataFusion copies an outer column's type and nullability into the subquery when it reads the SQL. A UNION or CASE
-//! still has the type of its first branch then.
+//! DataFusion copies an outer column's type and nullability into the subquery when it reads the SQL.
 
 use datafusion::common::DFSchemaRef;
 use datafusion::common::tree_node::Transformed;
@@ -13,10 +12,11 @@ use crate::sql::tree::{PlanTree, Tree};
 type Rewritten = Result<Transformed<LogicalPlan>>;
 
 /// Applies `rewrite` to the inputs of each node, then to its subqueries, and then to the node. `scopes` has the columns
-/// of the queries around `plan`, the innermost last.
+/// of the queries around `plan`, the innermost last. `columns` gives those of one query.
 pub(super) fn transform_in_scope(
     plan: LogicalPlan,
     scopes: &mut Vec<DFSchemaRef>,
+    columns: fn(&LogicalPlan) -> DFSchemaRef,
     rewrite: &mut dyn FnMut(LogicalPlan) -> Rewritten,
 ) -> Rewritten {
     let depth = scopes.len();
@@ -25,17 +25,17 @@ pub(super) fn transform_in_scope(
         _ => false,
     };
     let below = plan.map_children(|input| {
-        let input = transform_in_scope(input, scopes, rewrite)?;
+        let input = transform_in_scope(input, scopes, columns, rewrite)?;
         if is_lateral {
-            scopes.push(input.data.schema().clone());
+            scopes.push(columns(&input.data));
         }
         Ok(input)
     })?;
     scopes.truncate(depth);
 
     below.transform_data(|node| {
-        scopes.extend(node.inputs().into_iter().map(|input| input.schema().clone()));
-        let node = node.rewrite_subqueries(|subquery| transform_in_scope(subquery, scopes, rewrite))?;
+        scopes.extend(node.inputs().into_iter().map(columns));
+        let node = node.rewrite_subqueries(|subquery| transform_in_scope(subquery, scopes, columns, rewrite))?;
         scopes.truncate(depth);
         node.transform_data(|node| retyped(node, scopes))?.transform_data(rewrite)
     })

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use arrow::datatypes::{DataType, Field};
+use arrow::datatypes::{DataType, Field, Metadata};
 use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema};
 use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::expr_rewriter::{NamePreserver, coerce_plan_expr_for_schema};
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Projection, RecursiveQuery};
+use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Projection, RecursiveQuery};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::prelude::ident;
 
@@ -16,7 +16,6 @@ use super::origin::inputs_of;
 use super::{Lowering, Purpose, text};
 use crate::sql::budget::Budget;
 use crate::sql::compat::exact::{unsupported, with_all_casts};
-use crate::sql::compat::parts::has_node;
 use crate::sql::scalar::decimal::Size;
 use crate::sql::tree::{PlanTree, Tree};
 
@@ -62,7 +61,7 @@ pub(in crate::sql) fn unified_inputs(
         // `unify` takes the columns of one schema, so each input's column is named by the input's number.
         let types = Vec::from_iter(inputs.iter().map(|input| input.schema().field(at).data_type()));
         let fields = types.iter().enumerate().map(|(number, of)| Field::new(number.to_string(), (*of).clone(), true));
-        let schema = DFSchema::from_unqualified_fields(fields.collect(), Default::default())?;
+        let schema = DFSchema::from_unqualified_fields(fields.collect(), Metadata::default())?;
         let value = |(number, input): (usize, &Arc<LogicalPlan>)| {
             string_constant(input, at).unwrap_or_else(|| ident(number.to_string()))
         };
@@ -124,22 +123,6 @@ impl Lowering<'_> {
         }
         LogicalPlanBuilder::values(rows)?.build()
     }
-}
-
-/// DataFusion casts the rows of a recursion to the types of its first rows, where PostgreSQL's NUMERIC would grow.
-pub(in crate::sql) fn refuse_rounded_recursion(plan: &LogicalPlan) -> Result<()> {
-    let places = |of: &DataType| Size::of(of).map(|size| size.places);
-    let rounds = has_node(plan, &|node| {
-        let LogicalPlan::RecursiveQuery(query) = node else { return Ok(false) };
-        let LogicalPlan::Projection(next) = query.recursive_term.as_ref() else { return Ok(false) };
-        Ok(next.expr.iter().any(|output| match output.clone().unalias() {
-            Expr::Cast(cast) if cast.field.name().is_empty() && cast.field.data_type().is_decimal() => {
-                cast.expr.get_type(next.input.schema()).is_ok_and(|from| places(&from) > places(cast.field.data_type()))
-            }
-            _ => false,
-        }))
-    })?;
-    if rounds { Err(growing()) } else { Ok(()) }
 }
 
 /// The recursion reads its own rows in the types that they had before the rewrite.
