@@ -16,6 +16,9 @@ use crate::frontend::{Frontend, Output, Session};
 use crate::sql::WaitFor;
 use crate::types::{ProcedureId, TableId, Timestamp};
 
+/// `WAIT FOR` asks for the last time when this much of its timeout is left.
+const LAST_TRY: Duration = Duration::from_millis(100);
+
 /// A row of `SHOW JOBS`. None: not known.
 #[derive(Clone, Debug)]
 pub(in crate::frontend) struct Job {
@@ -69,7 +72,7 @@ impl Session {
         let mut pauses = self.frontend().options().pauses();
         // The reason is fetched while there is still time for that.
         let last_stretch = Duration::from_millis(self.frontend().options().rpc_timeout_ms.saturating_mul(3));
-        let mut reason: Option<String> = None;
+        let (mut reason, mut has_answer): (Option<String>, bool) = (None, false);
         loop {
             let (is_ready, name) = match what {
                 WaitFor::Cluster => return self.frontend().wait_for_cluster(deadline).await,
@@ -79,15 +82,15 @@ impl Session {
             };
             match is_ready {
                 Ok(true) => return Ok(Output::Done),
-                Ok(false) => {}
-                Err(Error::Deadline { .. }) if reason.is_some() => break,
+                Ok(false) => has_answer = true,
+                Err(Error::Deadline { .. }) if has_answer => break,
                 Err(err) => return Err(err),
             }
             if deadline.left() < last_stretch {
                 let waits = self.frontend().fill_waits(deadline).await;
                 reason = waits.into_iter().find(|wait| wait.name == *name).map(|wait| wait.what).or(reason);
             }
-            if !deadline.pause(&mut pauses).await {
+            if !deadline.pause_until_last_try(&mut pauses, LAST_TRY).await {
                 break;
             }
         }
